@@ -6,7 +6,7 @@ from contextlib import ExitStack, contextmanager
 from unittest import mock
 
 from raftsched.dispatch import fire_ahead, fire_pump
-from raftsched.state import lanes
+from raftsched.state.memory import lanes
 
 # Whose jobs come in bursts, under a limit of one at a time.
 TENANT = "c"

@@ -17,20 +17,12 @@ from raftsched.raft import log_records
 from raftsched.raft.log import RaftLog
 from raftsched.raft.replica import Replica
 from raftsched.raft.snapshot_receiver import Incoming
-from raftsched.state import (
-    cancel,
-    dedup,
-    due,
-    graph,
-    idempotency,
-    limits,
-    machine,
-    retention,
-    settle,
-    update,
-)
+from raftsched.state import machine
+from raftsched.state.commands import cancel, dedup, retention, settle, update
 from raftsched.state.context import Context
+from raftsched.state.memory import limits
 from raftsched.state.results import CancelNeedsWorker, JobCancelled
+from raftsched.state.rules import due, graph, idempotency
 from raftsched.store import keys
 from raftsched.store.graph_rows import Ended
 from tests.sim.core import LOG_TYPES, REPLICA_TYPES
@@ -222,8 +214,8 @@ def _take_early(context: Context, shards: Any, limit: int) -> Any:
 def _overlaps() -> Iterator[None]:
     """Starts each occurrence whatever else of its job is under way."""
     with (
-        mock.patch("raftsched.state.fire._busy_executions", return_value=frozenset()),
-        mock.patch("raftsched.state.overlap._is_unfinished", return_value=False),
+        mock.patch("raftsched.state.commands.fire._busy_executions", return_value=frozenset()),
+        mock.patch("raftsched.state.rules.overlap._is_unfinished", return_value=False),
     ):
         yield
 

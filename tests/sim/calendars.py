@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
-from raftsched.state.catalog import Schedule
+from raftsched.state.memory.catalog import Schedule
 from raftsched.store import rows
 from raftsched.v1 import calendar_pb2
 

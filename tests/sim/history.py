@@ -3,8 +3,8 @@
 from dataclasses import dataclass, field
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.catalog import Schedule
 from raftsched.state.context import Context
+from raftsched.state.memory.catalog import Schedule
 from raftsched.store import keys, rows
 from raftsched.store.backfill_rows import backfill_key
 from raftsched.v1 import calendar_pb2, execution_pb2

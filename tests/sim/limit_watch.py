@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import Context
-from raftsched.state.limits import key_slot, slots_of
+from raftsched.state.memory.limits import key_slot, slots_of
 from raftsched.store import rows
 from tests.sim.timeline import Violation
 

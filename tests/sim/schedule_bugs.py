@@ -10,10 +10,12 @@ from raftsched.dispatch.fire_ahead import FireAhead
 from raftsched.model.instants import TickSearch
 from raftsched.model.retention import RetentionSettings
 from raftsched.model.transitions import ExecutionState
-from raftsched.state import catalog, due, fire, instances, once, restamp, retention, tick_rules, update
+from raftsched.state.commands import fire, restamp, retention, update
 from raftsched.state.context import Context
-from raftsched.state.due import Taken
-from raftsched.state.lifecycle import IS_TERMINAL
+from raftsched.state.memory import catalog, tick_rules
+from raftsched.state.rules import due, instances, once
+from raftsched.state.rules.due import Taken
+from raftsched.state.rules.lifecycle import IS_TERMINAL
 from raftsched.store import keys, rows
 from raftsched.store.graph_rows import Work
 from tests.sim.bugs import Bug

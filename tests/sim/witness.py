@@ -10,8 +10,8 @@ from raftsched.internal.v1 import command_pb2, peer_pb2
 from raftsched.model.transitions import EXECUTION_TRANSITIONS, ExecutionState
 from raftsched.node.engine import Engine
 from raftsched.raft.replica import Replica
-from raftsched.state.catalog import Schedule
 from raftsched.state.machine import Machine
+from raftsched.state.memory.catalog import Schedule
 from raftsched.state.results import Effects
 from raftsched.store import execution_columns as columns
 from raftsched.store import keys, rows

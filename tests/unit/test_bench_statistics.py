@@ -21,7 +21,7 @@ from bench.stages import (
 from bench.trend import growth_per_minute
 
 CORE = "Core._run (raftsched/node/core.py:229)"
-SETTLE = "apply_ack (raftsched/state/settle.py:55)"
+SETTLE = "apply_ack (raftsched/state/commands/settle.py:55)"
 GET_MANY = "Writer.get_many (raftsched/store/writer.py:47)"
 
 
@@ -111,7 +111,7 @@ def test_the_time_of_a_thread_is_divided_among_its_samples() -> None:
     samples = list(
         parse_samples(
             f"thread (1): x;{CORE};{SETTLE} 3\n"
-            f"thread (1): x;{CORE};apply_fire (raftsched/state/fire.py:1) 1\n"
+            f"thread (1): x;{CORE};apply_fire (raftsched/state/commands/fire.py:1) 1\n"
             f"thread (1): x;{CORE};Machine.commit (raftsched/state/machine.py:1);fdatasync (libc.so.6) 50\n"
             "thread (1): x;select (selectors.py:1);epoll_wait (libc.so.6) 900\n"
         )

@@ -18,10 +18,10 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import BackfillNotFound, EtagMismatch, InvalidField, JobStateForbids
 from raftsched.model.schedule import ticks_after
-from raftsched.state.backfill import find_repeated
-from raftsched.state.calendars import cron_schedule, found_by
-from raftsched.state.queries import JobRecord, get_job
-from raftsched.state.queries_backfills import BackfillRecord, get_backfill, list_backfills, times_that_ran
+from raftsched.state.commands.backfill import find_repeated
+from raftsched.state.commands.calendars import cron_schedule, found_by
+from raftsched.state.queries.backfills import BackfillRecord, get_backfill, list_backfills, times_that_ran
+from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.state.results import BackfillChanged, Result
 from raftsched.store import keys, rows
 from raftsched.store.environment import View

@@ -18,7 +18,7 @@ from raftsched.dispatch.cluster_view import ClusterView, DiskView
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import BackupNotRead, RaftschedError
 from raftsched.model.zones import database_version
-from raftsched.state.queries_cluster import WorkerRecord, counts, kept, list_workers, oldest_due_ms, queue_names
+from raftsched.state.queries.cluster import WorkerRecord, counts, kept, list_workers, oldest_due_ms, queue_names
 from raftsched.state.results import VerificationStarted
 from raftsched.v1 import cluster_pb2, cluster_pb2_grpc, job_pb2
 

@@ -9,8 +9,8 @@ from raftsched.api.ports import Core, Look
 from raftsched.api.shared_barrier import SharedBarrier
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import NodeDiverged, NotAMember, OutcomeUnknown, RaftschedError, ReadTimeout
-from raftsched.state.added_work import adds_work, is_repeated
 from raftsched.state.results import Rejected, Result
+from raftsched.state.rules.added_work import adds_work, is_repeated
 from raftsched.store.environment import View
 from raftsched.v1 import cluster_pb2, job_pb2
 

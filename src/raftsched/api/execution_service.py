@@ -21,8 +21,7 @@ from raftsched.api.validate import check_id, check_namespace, check_request_id, 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ExecutionNotFound, InvalidField, JobNotFound
 from raftsched.model.limits import REPLAY_MAX_EXECUTIONS
-from raftsched.state.queries import DEFAULT_NAME, JobRecord, get_job
-from raftsched.state.queries_executions import (
+from raftsched.state.queries.executions import (
     DeadLetterPosition,
     ExecutionRecord,
     attempts_of,
@@ -32,7 +31,8 @@ from raftsched.state.queries_executions import (
     list_executions,
     list_skipped,
 )
-from raftsched.state.queries_occurrences import OccurrencePosition, list_occurrences
+from raftsched.state.queries.jobs import DEFAULT_NAME, JobRecord, get_job
+from raftsched.state.queries.occurrences import OccurrencePosition, list_occurrences
 from raftsched.state.results import CancelNeedsWorker, Replayed
 from raftsched.store import keys
 from raftsched.store.environment import View

@@ -16,9 +16,9 @@ from raftsched.api.validate import check_id, check_payload, check_request_id, ch
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import EtagMismatch, InvalidField, JobNotFound, RaftschedError
-from raftsched.state.once import was_carried_out
-from raftsched.state.queries import JobRecord, get_job
+from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.state.results import Triggered
+from raftsched.state.rules.once import was_carried_out
 from raftsched.v1 import job_pb2, job_pb2_grpc
 
 Mutation = (

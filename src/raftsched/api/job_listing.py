@@ -6,8 +6,8 @@ import asyncio
 from dataclasses import dataclass
 
 from raftsched.model.errors import UnknownName
-from raftsched.state.queries import PAGE_MAX_BYTES, JobFilter, JobRecord, list_jobs
-from raftsched.state.queries_handlers import HandlerNames
+from raftsched.state.queries.handlers import HandlerNames
+from raftsched.state.queries.jobs import PAGE_MAX_BYTES, JobFilter, JobRecord, list_jobs
 from raftsched.store.environment import Store
 
 # Rows that one page may look at, and how many of them in one go: about 2 ms.

@@ -33,8 +33,8 @@ from raftsched.model.errors import (
     RaftschedError,
 )
 from raftsched.model.limits import BATCH_MAX_JOBS, BULK_MAX_REQUESTS
-from raftsched.state.queries import DEFAULT_NAME, JobFilter, JobRecord, find_job_by_name, get_job
-from raftsched.state.queries_handlers import HandlerNames
+from raftsched.state.queries.handlers import HandlerNames
+from raftsched.state.queries.jobs import DEFAULT_NAME, JobFilter, JobRecord, find_job_by_name, get_job
 from raftsched.state.results import CancelNeedsWorker, CreatedEach, JobsCreated, KeyConflict, Rejected, Result
 from raftsched.store import keys
 from raftsched.store.environment import View

@@ -13,7 +13,7 @@ from raftsched.api.unknown_fields import refuse_unknown_fields
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
-from raftsched.state.queries_limits import LimitRecord, get_limit, list_limits
+from raftsched.state.queries.limits import LimitRecord, get_limit, list_limits
 from raftsched.state.results import LimitStored
 from raftsched.v1 import job_pb2, limit_pb2, limit_pb2_grpc
 

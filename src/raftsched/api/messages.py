@@ -7,10 +7,10 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.queries import JobRecord
-from raftsched.state.queries_executions import DeadLetterRecord, ExecutionRecord, SkippedRecord
-from raftsched.state.queries_occurrences import OccurrenceRecord
-from raftsched.state.queries_workflows import NodeRecord
+from raftsched.state.queries.executions import DeadLetterRecord, ExecutionRecord, SkippedRecord
+from raftsched.state.queries.jobs import JobRecord
+from raftsched.state.queries.occurrences import OccurrenceRecord
+from raftsched.state.queries.workflows import NodeRecord
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2, job_pb2, workflow_pb2
 

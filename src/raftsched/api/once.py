@@ -4,7 +4,7 @@ from typing import Any
 
 from raftsched.api.validate import check_request_id
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.idempotency import FINGERPRINT_BYTES
+from raftsched.state.rules.idempotency import FINGERPRINT_BYTES
 from raftsched.store import keys
 
 

@@ -11,7 +11,7 @@ import heapq
 from collections.abc import Sequence
 
 from raftsched.dispatch.ports import Clock, MachineViews
-from raftsched.state.lanes import FULL
+from raftsched.state.memory.lanes import FULL
 from raftsched.store import keys
 
 # Rows looked at in one step: some 10 ms.

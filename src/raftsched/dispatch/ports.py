@@ -4,8 +4,8 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.due_lanes import DueLanes
 from raftsched.state.results import Result
+from raftsched.state.rules.due_lanes import DueLanes
 
 OnResult = Callable[[Result], None]
 

@@ -10,7 +10,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.model.schedule import TickBatch, more_ticks
 from raftsched.model.zones import TZDATA, ZoneData
-from raftsched.state.calendars import cron_schedule, tick_rules
+from raftsched.state.commands.calendars import cron_schedule, tick_rules
 from raftsched.state.results import Result
 from raftsched.store import rows
 

@@ -7,14 +7,14 @@ from typing import TypeVar
 
 from raftsched.model.errors import InvalidField
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.catalog import Catalog
-from raftsched.state.ended import EndedExecutions
-from raftsched.state.graph_work import GraphWork
-from raftsched.state.limits import Limits
-from raftsched.state.ready import ReadyLanes
-from raftsched.state.refusals import Refusals
+from raftsched.state.memory.catalog import Catalog
+from raftsched.state.memory.ended_executions import EndedExecutions
+from raftsched.state.memory.graph_inbox import GraphWork
+from raftsched.state.memory.limits import Limits
+from raftsched.state.memory.ready import ReadyLanes
+from raftsched.state.memory.refusals import Refusals
+from raftsched.state.memory.ticks import TickTables
 from raftsched.state.results import Effects
-from raftsched.state.ticks import TickTables
 from raftsched.store import keys, rows
 from raftsched.store.environment import Store
 from raftsched.store.executions import Executions

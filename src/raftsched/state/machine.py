@@ -18,33 +18,34 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ImpossibleState, InvalidField, RaftschedError, StoreCorrupt
 from raftsched.model.retention import RetentionSettings
 from raftsched.model.transitions import ExecutionState
-from raftsched.state import deadlines, dedup, due, due_lanes, graph, once, overlap, retention
-from raftsched.state.backfill import apply_cancel_backfill, apply_create_backfill
-from raftsched.state.calendars import apply_delete_calendar, apply_put_calendar
-from raftsched.state.cancel import apply_cancel_job
-from raftsched.state.cancel_execution import apply_cancel_execution
-from raftsched.state.catalog import decode_profile
+from raftsched.state.commands import deadlines, dedup, retention
+from raftsched.state.commands.backfill import apply_cancel_backfill, apply_create_backfill
+from raftsched.state.commands.calendars import apply_delete_calendar, apply_put_calendar
+from raftsched.state.commands.cancel import apply_cancel_job
+from raftsched.state.commands.cancel_execution import apply_cancel_execution
+from raftsched.state.commands.create import apply_create_jobs
+from raftsched.state.commands.create_each import apply_create_each
+from raftsched.state.commands.dead_letters import apply_discard_dead_letters, apply_replay_dead_letters
+from raftsched.state.commands.delete import apply_delete_job
+from raftsched.state.commands.fire import apply_fire
+from raftsched.state.commands.leadership import apply_assign_shards, apply_leader_started, apply_membership
+from raftsched.state.commands.lease import apply_lease
+from raftsched.state.commands.pause import apply_pause_job, apply_resume_job, follow_failures
+from raftsched.state.commands.put_limit import apply_delete_limit, apply_put_limit
+from raftsched.state.commands.restamp import apply_replace_ticks
+from raftsched.state.commands.schedules import apply_extend_ticks
+from raftsched.state.commands.sessions import apply_close_session, apply_open_session, apply_renew
+from raftsched.state.commands.settle import apply_ack, apply_fail, apply_release, apply_started
+from raftsched.state.commands.trigger import apply_trigger_job
+from raftsched.state.commands.update import apply_reschedule_job, apply_update_job
+from raftsched.state.commands.verify import apply_verify
 from raftsched.state.context import Context
-from raftsched.state.create import apply_create_jobs
-from raftsched.state.create_each import apply_create_each
-from raftsched.state.dead_letters import apply_discard_dead_letters, apply_replay_dead_letters
-from raftsched.state.delete import apply_delete_job
-from raftsched.state.ended import EndedExecutions
-from raftsched.state.fire import apply_fire
-from raftsched.state.leadership import apply_assign_shards, apply_leader_started, apply_membership
-from raftsched.state.lease import apply_lease
-from raftsched.state.pause import apply_pause_job, apply_resume_job, follow_failures
-from raftsched.state.put_limit import apply_delete_limit, apply_put_limit
-from raftsched.state.refusals import is_refusal
-from raftsched.state.restamp import apply_replace_ticks
+from raftsched.state.memory.catalog import decode_profile
+from raftsched.state.memory.ended_executions import EndedExecutions
+from raftsched.state.memory.refusals import is_refusal
+from raftsched.state.memory.ticks import ScheduleNeed
 from raftsched.state.results import CancelNeedsWorker, Effects, Rejected, Repeated, Result
-from raftsched.state.schedules import apply_extend_ticks
-from raftsched.state.sessions import apply_close_session, apply_open_session, apply_renew
-from raftsched.state.settle import apply_ack, apply_fail, apply_release, apply_started
-from raftsched.state.ticks import ScheduleNeed
-from raftsched.state.trigger import apply_trigger_job
-from raftsched.state.update import apply_reschedule_job, apply_update_job
-from raftsched.state.verify import apply_verify
+from raftsched.state.rules import due, due_lanes, graph, once, overlap
 from raftsched.store import keys, rows
 from raftsched.store.environment import DAMAGE, Store, View
 

@@ -173,7 +173,7 @@ def attempt(execution: bytes, token: int) -> bytes:
 
 
 # dedup: digest of namespace and key -> dedup_rows.DedupRow, and (expiry_ms u64, that digest) -> empty.
-# A time and a digest: also in idempotency, see state/timed_keys.py.
+# A time and a digest: also in idempotency, see state/rules/timed_keys.py.
 TIMED_KEY_BYTES = 40
 
 
@@ -461,7 +461,7 @@ def meta_interned(kind: int) -> bytes:
 
 
 def meta_refused(time_ms: int, origin: int, request: int) -> bytes:
-    """A command that was refused then, by the node that asked and its number there; see state/refusals.py."""
+    """A command that was refused then, by the node that asked and its number there; see state/memory/refusals.py."""
     return META_REFUSED + _REFUSED.pack(time_ms, origin, request)
 
 

@@ -115,7 +115,7 @@ WORKFLOW = struct.Struct(">II")
 # skipped: (job, scheduled_for_ms) -> reason u8 (raftsched.v1.SkipReason), count u64, last scheduled_for_ms u64
 SKIPPED = struct.Struct(">BQQ")
 
-# meta: META_RECLAIM, META_RECLAIM_ASIDE: phase u8 (state/retention.py), then the key of its table to go on at
+# meta: META_RECLAIM, META_RECLAIM_ASIDE: phase u8 (state/commands/retention.py), then the key of its table to go on at
 # META_RETENTION: least age in ms u64 (0: none), whether a number of executions is asked for u8
 RETENTION = struct.Struct(">QB")
 
@@ -132,7 +132,7 @@ RETENTION = struct.Struct(">QB")
 #   EXTRA_WORKFLOW: workflow u64
 #   EXTRA_TICK_NUMBER: the number u64 (see ticks) of the tick that a paused job waits for
 #   EXTRA_BESIDE: empty
-#   EXTRA_GAP: the execution u64 to go on at, see state/gaps.py
+#   EXTRA_GAP: the execution u64 to go on at, see state/rules/gaps.py
 #   EXTRA_SCHEDULED_SINCE: up to when the job had the ticks of an earlier schedule, u64; absent: it has had no other
 #   EXTRA_UNSEARCHED: empty; any number of executions may be under way since before a change of policy
 #   EXTRA_PASSED: an execution u64 that retention may remove if nothing before it is under way, and where the search for

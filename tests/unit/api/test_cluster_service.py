@@ -7,7 +7,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.api import cluster_service
 from raftsched.dispatch.cluster_view import DiskView
-from raftsched.state.queries_cluster import WorkerRecord, list_workers
+from raftsched.state.queries.cluster import WorkerRecord, list_workers
 from raftsched.store.environment import View
 from raftsched.v1 import cluster_pb2, job_pb2
 from tests.unit.api.support import SESSION_TTL_MS, START_MS, Api

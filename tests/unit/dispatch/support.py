@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 from raftsched.dispatch.ports import OnResult
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.retention import RetentionSettings
-from raftsched.state.due_lanes import DueLanes
 from raftsched.state.results import Result
+from raftsched.state.rules.due_lanes import DueLanes
 from raftsched.store import rows
 
 

@@ -15,7 +15,7 @@ from raftsched.dispatch.fire_pump import BEHIND_MS, FirePump
 from raftsched.dispatch.ports import OnResult
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import OutcomeUnknown
-from raftsched.state import lanes
+from raftsched.state.memory import lanes
 from raftsched.state.results import Fired, LimitStored, Rejected
 from raftsched.store import keys
 from raftsched.v1 import limit_pb2
@@ -213,7 +213,7 @@ def test_what_was_lost_on_its_way_is_picked_again(node: Node) -> None:
 
 
 def test_what_one_command_does_not_get_through_is_named_again(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftsched.state.work.Budget.is_spent", True)
+    monkeypatch.setattr("raftsched.state.rules.row_budget.Budget.is_spent", True)
     limit_tenant(node, "a")
     node.create(2_000, due_ms=START_MS, tenant="a")
     jobs = node.create(4, due_ms=START_MS + 1_000, tenant="b", start_deadline_ms=60_000)

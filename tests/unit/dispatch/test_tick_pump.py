@@ -18,8 +18,8 @@ from raftsched.model.instants import SEARCH_MAX
 from raftsched.model.limits import CATCH_UP_MAX, YEAR_MS
 from raftsched.model.schedule import EXTEND_TICKS
 from raftsched.model.zones import Span, ZoneData, database_version, spans_of_year
+from raftsched.state.memory.ticks import TickTables
 from raftsched.state.results import Done
-from raftsched.state.ticks import TickTables
 from raftsched.store import rows
 from raftsched.v1 import calendar_pb2, job_pb2
 from tests.unit.dispatch.support import ManualClock, Submitted, Views

@@ -6,8 +6,8 @@ from pathlib import Path
 from raftsched.api.convert import create_jobs_command
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import NameTaken
-from raftsched.state.queries import get_job
-from raftsched.state.queries_backfills import get_backfill
+from raftsched.state.queries.backfills import get_backfill
+from raftsched.state.queries.jobs import get_job
 from raftsched.state.results import BackfillChanged, JobsCreated, Rejected, Result
 from raftsched.store import keys
 from raftsched.store.environment import View

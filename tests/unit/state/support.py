@@ -7,10 +7,10 @@ from typing import Any, TypeVar
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import RaftschedError
 from raftsched.model.transitions import ExecutionState
-from raftsched.state import due
-from raftsched.state.limits import slots_of
 from raftsched.state.machine import Machine
+from raftsched.state.memory.limits import slots_of
 from raftsched.state.results import Effects, JobsCreated, Leased, Reclaimed, Rejected, Result, SessionOpened, Settled
+from raftsched.state.rules import due
 from raftsched.store import keys, rows
 from raftsched.store.environment import TABLE_NAMES, Store
 from raftsched.store.executions import Executions

@@ -1,7 +1,7 @@
 """What is kept of the attempts of an execution."""
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.queries_executions import attempts_of, get_execution
+from raftsched.state.queries.executions import attempts_of, get_execution
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2
 from tests.unit.state.support import START_MS, Node

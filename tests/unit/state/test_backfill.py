@@ -12,12 +12,13 @@ from raftsched.model.errors import (
     JobNotFound,
     JobStateForbids,
 )
-from raftsched.state import backfill as backfill_states
-from raftsched.state import backfill_steps, deadlines
-from raftsched.state.queries import get_job
-from raftsched.state.queries_backfills import times_that_ran
-from raftsched.state.removal import remove_executions
+from raftsched.state.commands import backfill as backfill_states
+from raftsched.state.commands import deadlines
+from raftsched.state.queries.backfills import times_that_ran
+from raftsched.state.queries.jobs import get_job
 from raftsched.state.results import BackfillChanged
+from raftsched.state.rules import backfill_steps
+from raftsched.state.rules.removal import remove_executions
 from raftsched.store import keys
 from raftsched.store.backfill_rows import BackfillRow, backfill_key
 from raftsched.v1 import backfill_pb2, execution_pb2, job_pb2

@@ -2,8 +2,8 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import JobFinished, JobNotFound, JobRunning
-from raftsched.state import unfinished
 from raftsched.state.results import CancelNeedsWorker, JobCancelled
+from raftsched.state.rules import unfinished
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.unit.state.support import (

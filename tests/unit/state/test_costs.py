@@ -14,9 +14,9 @@ from typing import Any
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.lanes import _Tree
-from raftsched.state.limits import Limits
-from raftsched.state.ready import ReadyLanes
+from raftsched.state.memory.lanes import _Tree
+from raftsched.state.memory.limits import Limits
+from raftsched.state.memory.ready import ReadyLanes
 from raftsched.state.results import Fired
 from raftsched.store import keys
 from raftsched.store.writer import Writer

@@ -7,7 +7,7 @@ import pytest
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField, KeyNotOwned, LeaseOver
-from raftsched.state import dedup
+from raftsched.state.commands import dedup
 from raftsched.state.results import Done, KeyClaimed
 from tests.unit.state.support import START_MS, Node, replayed
 

@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state import due
 from raftsched.state.results import Fired
+from raftsched.state.rules import due
 from raftsched.store import keys, rows
 
 from .support import ALL_SHARDS, START_MS, Node

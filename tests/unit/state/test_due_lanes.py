@@ -4,7 +4,7 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
-from raftsched.state import lanes
+from raftsched.state.memory import lanes
 from raftsched.state.results import Fired
 from raftsched.store import keys, rows
 from tests.unit.state.support import MINUTE_MS, START_MS, Node

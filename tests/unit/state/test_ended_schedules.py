@@ -4,8 +4,8 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField, JobFinished, NameTaken
+from raftsched.state.commands.schedules import STAMP_AT_ONCE
 from raftsched.state.results import Done, JobChanged
-from raftsched.state.schedules import STAMP_AT_ONCE
 from raftsched.store import keys, rows
 from raftsched.v1 import job_pb2
 from tests.unit.state.support import MINUTE_MS, START_MS, Node, create_command, minutely

@@ -6,10 +6,10 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.limits import DAY_MS
-from raftsched.state import delete as deleting
-from raftsched.state import retention
-from raftsched.state.queries_executions import list_executions
-from raftsched.state.queries_occurrences import OccurrencePosition, list_occurrences
+from raftsched.state.commands import delete as deleting
+from raftsched.state.commands import retention
+from raftsched.state.queries.executions import list_executions
+from raftsched.state.queries.occurrences import OccurrencePosition, list_occurrences
 from raftsched.state.results import JobCancelled, Replayed
 from raftsched.store import keys
 from raftsched.store.environment import TABLE_NAMES

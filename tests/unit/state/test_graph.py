@@ -4,9 +4,9 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import DependencyCycle, InvalidField, JobNotFound
-from raftsched.state import graph
 from raftsched.state.results import JobChanged, JobsCreated, Leased
-from raftsched.state.upstreams import BYTES_EACH
+from raftsched.state.rules import graph
+from raftsched.state.rules.upstreams import BYTES_EACH
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2
 from tests.unit.state.graph_support import (

@@ -6,8 +6,8 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.dag import Rule
-from raftsched.state import graph
 from raftsched.state.results import JobChanged
+from raftsched.state.rules import graph
 from raftsched.store import keys
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.unit.state.graph_support import (

@@ -4,7 +4,7 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.dag import Rule
-from raftsched.state import instances
+from raftsched.state.rules import instances
 from raftsched.store import rows
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.unit.state.graph_support import ALL_DONE, ALL_SUCCESS, ANY_SUCCESS, UPSTREAM_FAILED, Graph

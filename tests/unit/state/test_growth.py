@@ -9,7 +9,7 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.limits import CATCH_UP_MAX, DAY_MS
-from raftsched.state.catalog import Schedule
+from raftsched.state.memory.catalog import Schedule
 from raftsched.store import keys, rows
 from raftsched.v1 import job_pb2
 from tests.unit.state.support import MINUTE_MS, Node, create_command, minutely

@@ -2,7 +2,7 @@
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
-from raftsched.state.catalog import MOST_INTERNED
+from raftsched.state.memory.catalog import MOST_INTERNED
 from tests.unit.state.support import Node, create_command, minutely
 from tests.unit.state.test_backfill import create as backfill_command
 from tests.unit.state.test_backfill import earlier

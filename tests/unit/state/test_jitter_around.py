@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.model.jitter import job_jitter_ms
-from raftsched.state import settled
-from raftsched.state.ticks import EXTEND_BEFORE_MS
+from raftsched.state.memory.ticks import EXTEND_BEFORE_MS
+from raftsched.state.rules import ticks_had
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.unit.state.support import ALL_SHARDS, MINUTE_MS, START_MS, Node, profile, replayed
@@ -168,7 +168,7 @@ def test_an_update_at_any_moment_neither_skips_nor_repeats(
             if change["phase"] is None:
                 node.do(update(node, job, **chosen))
                 continue
-            settled = max(now_ms, *expected[job], 0)
+            ticks_had = max(now_ms, *expected[job], 0)
             ticks = [tick for tick in minutes(range(change["phase"], 200, 10)) if tick > now_ms]
             if change["is_interval"]:
                 node.do(update(node, job, reschedule=True, every_ms=10 * MINUTE_MS, due_ms=ticks[0], **chosen))
@@ -176,7 +176,7 @@ def test_an_update_at_any_moment_neither_skips_nor_repeats(
                 # As many schedules as there are sets of ticks.
                 name = f"{change['phase']} * * * *"
                 node.do(update(node, job, reschedule=True, ticks_ms=ticks, expression=name, **chosen))
-            coming[job] = [tick for tick in ticks if tick > settled]
+            coming[job] = [tick for tick in ticks if tick > ticks_had]
         node.check()
     run_until(node, minute(70))
     node.check()
@@ -222,7 +222,7 @@ def test_the_new_schedule_goes_on_after_what_has_run_early(
 def test_what_has_run_early_is_known_however_much_ran_beside_it_since(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(settled, "_MAX_EXECUTIONS", 1)
+    monkeypatch.setattr(ticks_had, "_MAX_EXECUTIONS", 1)
     job = early_job(node)
     run_until(node, minute(8))
     node.do(command_pb2.TriggerJob(job=job))

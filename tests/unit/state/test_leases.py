@@ -1,8 +1,8 @@
 import pytest
 
 from raftsched.model.errors import ImpossibleState
-from raftsched.state import leases
 from raftsched.state.context import Context
+from raftsched.state.rules import lease_blocks
 from raftsched.store import keys
 from tests.unit.state.support import Node, profile
 
@@ -15,14 +15,14 @@ def block(node: Node, *executions: int) -> tuple[Context, bytes]:
     context.token = 9
     settings = profile()
     interned = context.catalog.intern_profile(settings.SerializeToString(deterministic=True), settings)
-    leases.add(context, SESSION, keys.pack_ids(executions), {keys.pack_small_id(interned.id): len(executions)})
+    lease_blocks.add(context, SESSION, keys.pack_ids(executions), {keys.pack_small_id(interned.id): len(executions)})
     return context, keys.lease(SESSION, 9)
 
 
 def left(context: Context, key: bytes, *gone: int) -> tuple[int, ...]:
     """What the block holds without these."""
-    leases.remove(context, key, keys.pack_ids(gone))
-    found = leases.find(context, key)
+    lease_blocks.remove(context, key, keys.pack_ids(gone))
+    found = lease_blocks.find(context, key)
     return keys.unpack_ids(found.executions) if found is not None else ()
 
 
@@ -54,6 +54,6 @@ def test_bytes_that_look_like_an_id_across_two_others_are_not_it(node: Node) -> 
 def test_what_is_not_in_the_block_cannot_leave_it(node: Node) -> None:
     context, key = block(node, 1, 2)
     with pytest.raises(ImpossibleState):
-        leases.remove(context, key, keys.pack_ids([3]))
+        lease_blocks.remove(context, key, keys.pack_ids([3]))
     with pytest.raises(ImpossibleState):
-        leases.remove(context, keys.lease(SESSION, 8), keys.pack_ids([1]))
+        lease_blocks.remove(context, keys.lease(SESSION, 8), keys.pack_ids([1]))

@@ -8,8 +8,9 @@ import pytest
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import BURST_MAX, CONCURRENCY_MAX
-from raftsched.state import put_limit, unfinished
+from raftsched.state.commands import put_limit
 from raftsched.state.results import Done, Leased, LimitStored
+from raftsched.state.rules import unfinished
 from raftsched.store import keys, rows
 from raftsched.v1 import job_pb2, limit_pb2
 from tests.unit.state.support import QUEUE, Node, cancel_command, profile

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state import lanes
+from raftsched.state.memory import lanes
 from raftsched.state.results import Leased
 from raftsched.store import keys
 from raftsched.v1 import limit_pb2

@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state import overlap
 from raftsched.state.results import LeaseEnded, Replayed
+from raftsched.state.rules import overlap
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2, job_pb2, worker_pb2
 from tests.unit.state.support import (

@@ -8,7 +8,7 @@ import pytest
 
 from raftsched.model.errors import StoreCorrupt, UnknownName
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.queries import JobFilter, find_job_by_name, get_job, list_jobs
+from raftsched.state.queries.jobs import JobFilter, find_job_by_name, get_job, list_jobs
 from raftsched.store import keys, rows
 from raftsched.v1 import job_pb2
 from tests.unit.state.queries_support import Rows

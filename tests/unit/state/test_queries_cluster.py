@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.state.queries_cluster import Counts, counts, list_workers, oldest_due_ms, queue_names
-from raftsched.state.queries_handlers import HandlerNames
+from raftsched.state.queries.cluster import Counts, counts, list_workers, oldest_due_ms, queue_names
+from raftsched.state.queries.handlers import HandlerNames
 from tests.unit.state.queries_support import Rows
 
 

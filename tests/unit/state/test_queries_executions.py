@@ -7,7 +7,7 @@ import pytest
 
 from raftsched.model.errors import UnknownName
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.queries_executions import (
+from raftsched.state.queries.executions import (
     DeadLetterPosition,
     get_execution,
     list_dead_letters,

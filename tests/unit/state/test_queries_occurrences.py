@@ -5,8 +5,9 @@ import random
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state import overlap, queries_occurrences
-from raftsched.state.queries_occurrences import OccurrencePosition, OccurrenceRecord, list_occurrences
+from raftsched.state.queries import occurrences as occurrence_queries
+from raftsched.state.queries.occurrences import OccurrencePosition, OccurrenceRecord, list_occurrences
+from raftsched.state.rules import overlap
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.unit.state.support import CANCELLED, MINUTE_MS, START_MS, SUCCEEDED, Node
@@ -156,7 +157,7 @@ def test_missed_start_deadlines_of_neighbours_are_told_once(node: Node, limit: i
 def test_pages_are_bounded_by_rows_looked_at_and_still_come_to_an_end(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(queries_occurrences, "MAX_EXAMINED", 3)
+    monkeypatch.setattr(occurrence_queries, "MAX_EXAMINED", 3)
     job = busy_history(node)
     for number in range(20):
         start(node, job, minute(-100 + number), BACKFILL, ignore_overlap=True)
@@ -190,7 +191,7 @@ def test_every_occurrence_is_told_exactly_once_in_any_history(
             dead = [keys.unpack_dead_letter(key)[2] for key, _ in node.table("dead_letters")]
             node.do(command_pb2.ReplayDeadLetters(executions=keys.pack_ids(dead)))
     node.check()
-    monkeypatch.setattr(queries_occurrences, "MAX_EXAMINED", chance.choice((2, 5, 1_000)))
+    monkeypatch.setattr(occurrence_queries, "MAX_EXAMINED", chance.choice((2, 5, 1_000)))
     whole = listed(node, job, limit=1_000)
     times = [record.scheduled_for_ms for record in whole]
     assert times == sorted(set(times), reverse=True)

@@ -4,7 +4,7 @@ from pathlib import Path
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField, JobRunning, NameTaken
-from raftsched.state.refusals import REMEMBERED_MS
+from raftsched.state.memory.refusals import REMEMBERED_MS
 from raftsched.state.results import Effects, JobCancelled, JobsCreated, Rejected, Result
 from raftsched.store import keys
 from tests.unit.state.support import MINUTE_MS, Node, create_command, replayed

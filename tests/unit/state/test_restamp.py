@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
-from raftsched.state import restamp
+from raftsched.state.commands import restamp
 from raftsched.state.results import Done
 from raftsched.store import keys, rows
 from raftsched.v1 import job_pb2

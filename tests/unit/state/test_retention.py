@@ -10,7 +10,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ExecutionNotFound, IllegalTransition, InvalidField
 from raftsched.model.limits import DAY_MS, REPLAY_MAX_EXECUTIONS, YEAR_MS
 from raftsched.model.retention import RetentionSettings
-from raftsched.state.queries_executions import list_dead_letters, list_executions
+from raftsched.state.queries.executions import list_dead_letters, list_executions
 from raftsched.state.results import JobCancelled, JobsCreated, Replayed
 from raftsched.store import keys, rows
 from raftsched.v1 import job_pb2

@@ -7,7 +7,7 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.limits import HOUR_MS
-from raftsched.state.lifecycle import IS_TERMINAL
+from raftsched.state.rules.lifecycle import IS_TERMINAL
 from raftsched.store import keys, rows
 from raftsched.v1 import job_pb2
 from tests.unit.state.support import DEAD_LETTER, MINUTE_MS, Node, minutely, replayed

@@ -102,7 +102,7 @@ def test_many_cancelled_jobs_go_in_bounded_steps(node: Node) -> None:
 
 
 def test_a_cancelled_job_leaves_none_of_many_backfills(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftsched.state.removal.BACKFILLS_AT_ONCE", 2)
+    monkeypatch.setattr("raftsched.state.rules.removal.BACKFILLS_AT_ONCE", 2)
     (job,) = node.create(ticks_ms=TICKS)
     for number in range(1, 6):
         node.do(create(node, job, earlier(3)))

@@ -4,9 +4,9 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
+from raftsched.state.commands.schedules import STAMP_AT_ONCE
+from raftsched.state.memory.ticks import EXTEND_BEFORE_MS
 from raftsched.state.results import Done, Fired
-from raftsched.state.schedules import STAMP_AT_ONCE
-from raftsched.state.ticks import EXTEND_BEFORE_MS
 from raftsched.store import keys, rows
 from raftsched.v1 import job_pb2
 from tests.unit.state.support import MINUTE_MS, START_MS, Node, minutely, replayed

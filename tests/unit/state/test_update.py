@@ -4,9 +4,9 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import EtagMismatch, InvalidField, JobNotFound, JobStateForbids, NameTaken
-from raftsched.state import update as updating
-from raftsched.state.etag import etag_of
+from raftsched.state.commands import update as updating
 from raftsched.state.results import JobChanged
+from raftsched.state.rules.etag import etag_of
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.unit.state.graph_support import graph_command

@@ -6,15 +6,15 @@ from typing import Any
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state import upstreams, work
 from raftsched.state.results import Fired, Leased
+from raftsched.state.rules import row_budget, upstreams
 from raftsched.v1 import job_pb2, worker_pb2
 from tests.unit.state.graph_support import graph_command
 from tests.unit.state.support import ALL_SHARDS, CANCELLED, FAILED, LEASED, MINUTE_MS, PENDING, Node, ack_command
 
 BLOCK = 500
 # What one item more than the budget allows may be: a whole lease block, three rows for each execution.
-MAX_ROWS = work.MAX_ROWS + 3 * BLOCK + 10
+MAX_ROWS = row_budget.MAX_ROWS + 3 * BLOCK + 10
 HELD = 5_000
 
 
@@ -123,7 +123,7 @@ def test_jobs_that_are_fired_one_by_one_wait_their_turn_oldest_first(node: Node)
     node.advance(2_000)
     written, count = fires_until_quiet(node)
     assert len(written) > 1
-    assert max(written) < work.MAX_ROWS + 2 * 1_500 + 10, "taken out of the due index, and some put back"
+    assert max(written) < row_budget.MAX_ROWS + 2 * 1_500 + 10, "taken out of the due index, and some put back"
     assert count == 1_500
     executions = {job: node.job(job).last_execution for job in first + second}
     assert max(executions[job] for job in second) < min(executions[job] for job in first)
@@ -137,7 +137,7 @@ def test_replacing_what_is_leased_is_done_for_some_jobs_at_a_time(node: Node) ->
     node.advance(MINUTE_MS)
     written, count = fires_until_quiet(node)
     assert len(written) > 2
-    assert max(written) < work.MAX_ROWS + 2 * 1_000 + 10
+    assert max(written) < row_budget.MAX_ROWS + 2 * 1_000 + 10
     assert count == 1_000
     assert statuses(node, blocks) == {CANCELLED: 1_000}
     assert {node.state_of(node.job(job).last_execution) for job in jobs} == {PENDING}

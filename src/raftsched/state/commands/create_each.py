@@ -1,0 +1,57 @@
+"""CreateEach: creates that have nothing to do with each other, written together since that costs a third."""
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import limits
+from raftsched.model.errors import InvalidField
+from raftsched.state.commands.create import check_jobs, check_profile, columns, intern_profiles, write_jobs
+from raftsched.state.context import Context
+from raftsched.state.results import CreatedEach, JobsCreated, KeyConflict
+from raftsched.state.rules import dependents, idempotency
+from raftsched.state.rules.idempotency import Known
+from raftsched.store import keys
+
+
+def apply_create_each(context: Context, command: command_pb2.CreateEach) -> CreatedEach:
+    """Raises InvalidField, having written nothing: then each can still be sent by itself."""
+    create = command.create
+    count = len(create.jobs)
+    if not 1 <= count <= limits.BATCH_MAX_JOBS:
+        raise InvalidField(f"holds {count} jobs", field="create.jobs")
+    for field, size in (("keys", keys.IDEMPOTENCY_BYTES), ("fingerprints", idempotency.FINGERPRINT_BYTES)):
+        if len(getattr(command, field)) != count * size:
+            raise InvalidField(f"is not {size} bytes for each job", field=field)
+    profiles = [check_profile(number, data) for number, data in enumerate(create.profiles)]
+    jobs = columns(create)
+    if create.schedules or create.nodes or create.key or any(jobs.names):
+        raise InvalidField("holds more than plain one-offs", field="create")
+    check_jobs(context, jobs, create, profiles)
+    if dependents.check(context, create, profiles) is not None:
+        raise InvalidField("holds jobs that depend on others", field="create")
+
+    own = keys.split(command.keys, keys.IDEMPOTENCY_BYTES)
+    fingerprints = keys.split(command.fingerprints, idempotency.FINGERPRINT_BYTES)
+    known = idempotency.find_each(context, own)
+    # The first with its key makes the job; others, which repeat or contradict it, find that.
+    new: dict[bytes, int] = {}
+    for number, key in enumerate(own):
+        if key not in known:
+            new.setdefault(key, number)
+    if new:
+        made = jobs.some([*new.values()])
+        first = write_jobs(context, made, intern_profiles(context, made, create, profiles), [])
+        digests = [fingerprints[number] for number in new.values()]
+        idempotency.remember_each(context, [*new], digests, first)
+        known.update(
+            (key, Known(digest, range(job, job + 1)))
+            for job, (key, digest) in enumerate(zip(new, digests, strict=True), first)
+        )
+    if not context.is_own:
+        return CreatedEach(())
+    return CreatedEach(
+        [
+            JobsCreated(known[key].job_ids, existed=new.get(key) != number)
+            if known[key].fingerprint == fingerprint
+            else KeyConflict(known[key].job_ids)
+            for number, (key, fingerprint) in enumerate(zip(own, fingerprints, strict=True))
+        ]
+    )

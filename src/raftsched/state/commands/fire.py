@@ -1,0 +1,400 @@
+"""Fire: what is due becomes PENDING, and each recurring job is moved to its next tick in the same step.
+
+Oldest first, or what the command names, see dispatch/fire_ahead.py.
+"""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+from itertools import chain
+from operator import itemgetter
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import ImpossibleState, InvalidField
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.context import Context, grouped
+from raftsched.state.memory.catalog import Profile, Schedule
+from raftsched.state.memory.ticks import Timetable
+from raftsched.state.results import Fired
+from raftsched.state.rules import catch_up, due, fire_singly, skipped
+from raftsched.state.rules.due import Taken
+from raftsched.state.rules.lifecycle import IS_TERMINAL, RETRY, status
+from raftsched.state.rules.row_budget import Budget
+from raftsched.store import keys, rows
+from raftsched.store.execution_columns import Segment, segment
+from raftsched.v1 import execution_pb2
+
+# What one command may fire: more would hold up everything else that waits for its turn.
+MAX_FIRED = 10_000
+# As many as a lease of a busy worker takes, more or less.
+LEASED_TOGETHER = 1_000
+
+_WAITING = bytes((rows.JOB_WAITING,))
+_FIRED = bytes((rows.JOB_FIRED,))
+_STARVED = bytes((rows.JOB_STARVED,))
+_PENDING = status(ExecutionState.PENDING)
+# The pieces of a job's row that firing keeps or copies: see the layouts in rows.py.
+_LAST_AND_TICK_AND_KIND = slice(1, 25)
+_LAST_AT = 1
+_LAST = slice(1, 9)
+_STATUS = rows.EXECUTION_STATUS
+_TICK = slice(9, 17)
+_AFTER_LAST = slice(9, None)
+_AFTER_TICK = slice(17, None)
+_PAYLOAD_AND_PROFILE = slice(17, 25)
+_PROFILE_AND_SCHEDULE = slice(21, 29)
+
+_DUE_MS = keys.DUE_MS
+_ONE_OFF = bytes(4)
+
+
+@dataclass(frozen=True, slots=True)
+class _Jobs:
+    """Jobs that are due: where each waited (keys.DUE_PLACE), its key and its row."""
+
+    places: Sequence[bytes]
+    keys: Sequence[bytes]
+    rows: Sequence[bytes]
+
+    def __len__(self) -> int:
+        return len(self.keys)
+
+    def by(self, labels: Sequence[bytes]) -> Iterable[tuple[bytes, "_Jobs"]]:
+        """Those that share a label, in order of each label's first appearance. Free when all labels are equal."""
+        if labels.count(labels[0]) == len(labels):
+            return ((labels[0], self),)
+        numbers = range(len(labels))
+        return [(label, self.some(chosen)) for label, chosen in grouped(labels, numbers)]
+
+    def some(self, numbers: Sequence[int]) -> "_Jobs":
+        """Those with these numbers, the first being 0. Free when that is all in their order."""
+        if numbers == range(len(self)):
+            return self
+        return _Jobs(*([column[number] for number in numbers] for column in (self.places, self.keys, self.rows)))
+
+
+@dataclass(slots=True)
+class _Batch:
+    """What one command writes, gathered so that each table is written once."""
+
+    next_execution: int
+    # What all new executions have in common.
+    new_state: bytes
+    executions: list[Segment] = field(default_factory=list)
+    job_keys: list[bytes] = field(default_factory=list)
+    job_values: list[bytes] = field(default_factory=list)
+    # Jobs that wait for another tick, and when they are due.
+    due_jobs: list[int] = field(default_factory=list)
+    due_ms: list[int] = field(default_factory=list)
+    starved_keys: list[bytes] = field(default_factory=list)
+    runs: list[tuple[bytes, int, int]] = field(default_factory=list)
+    # Jobs that are fired one by one, once all this is written: where each waited, its key and its row.
+    singly: list[tuple[bytes, bytes, bytes]] = field(default_factory=list)
+
+    def add(self, lanes: Iterable[tuple[bytes, int]], jobs: Sequence[bytes], heads: Sequence[bytes]) -> list[bytes]:
+        """A new execution of each of these jobs becomes ready, in lanes that so many of them in turn belong to; their
+        keys. `heads`: the second and third pieces of their rows."""
+        first = self.next_execution
+        self.executions.append(segment(first, b"".join(jobs), heads, self.new_state))
+        for lane, count in lanes:
+            if self.runs and self.runs[-1][0] == lane:
+                _, run_first, run_count = self.runs[-1]
+                self.runs[-1] = (lane, run_first, run_count + count)
+            else:
+                self.runs.append((lane, self.next_execution, count))
+            self.next_execution += count
+        return keys.pack_id_range(first, len(jobs))
+
+    def add_singly(self, jobs: _Jobs) -> None:
+        self.singly += zip(jobs.places, jobs.keys, jobs.rows, strict=True)
+
+
+@dataclass(frozen=True, slots=True)
+class _Step:
+    """How jobs of one schedule that wait for the same tick go on."""
+
+    fire_ms: int
+    next_ms: int | None
+    # Occurrences before fire_ms that are passed over: from the tick they wait for to passed_last_ms.
+    passed: int
+    passed_last_ms: int
+
+
+def apply_fire(context: Context, command: command_pb2.Fire) -> Fired:
+    """Raises InvalidField, having written nothing."""
+    shards = sorted(set(command.shards))
+    if shards and shards[-1] >= keys.SHARDS:
+        raise InvalidField(f"is not below {keys.SHARDS}", field="shards")
+    if command.ahead:
+        taken, more = _take_ahead(context, command.ahead), False
+    else:
+        taken, more = due.take(context, shards, min(command.limit, MAX_FIRED))
+    if not taken:
+        return Fired(0, more)
+    batch = _Batch(
+        next_execution=context.state.executions + 1,
+        new_state=keys.pack_id(context.now_ms) + bytes(rows.EXECUTION_STATUS - 40) + _PENDING,
+    )
+    if taken.jobs:
+        _fire_jobs(context, taken, batch)
+    _write(context, batch)
+    # What follows may start executions of its own, whose numbers come after the batch's.
+    if taken.retries:
+        _retry(context, taken.retries)
+    left = _fire_singly(context, batch.singly) if batch.singly else 0
+    if (batch.due_jobs or batch.singly) and not more:
+        due_ms = due.next_due_ms(context, shards)
+        more = due_ms is not None and due_ms <= context.now_ms
+    return Fired(len(taken) - left, more)
+
+
+def _take_ahead(context: Context, column: bytes) -> Taken:
+    """Of what is named, what is due, in the order given."""
+    if len(column) % keys.DUE_BYTES or len(column) > MAX_FIRED * keys.DUE_BYTES:
+        raise InvalidField(f"is not a column of up to {MAX_FIRED} keys", field="ahead")
+    end = keys.pack_id(context.now_ms + 1)
+    named = [key for key in keys.split(column, keys.DUE_BYTES) if key[_DUE_MS] < end]
+    kinds = due.remove_named(context, named)
+    taken = Taken()
+    for key in dict.fromkeys(named):
+        if key in kinds:
+            taken.add(key, kinds[key])
+    return taken
+
+
+def _fire_singly(context: Context, jobs: Sequence[tuple[bytes, bytes, bytes]]) -> int:
+    """Fires jobs one by one as far as one command may; the others are due as before, and this is how many."""
+    jobs = sorted(jobs, key=lambda job: job[0][_DUE_MS])
+    fired = fire_singly.fire_jobs(context, [key for _, key, _ in jobs], Budget(context.writer))
+    left = sorted(jobs[fired:])
+    for schedule, same in grouped([row[rows.JOB_SCHEDULE] for _, _, row in left], left):
+        kind = rows.DUE_TICK if schedule != _ONE_OFF else rows.DUE_FIRST
+        times_ms = [keys.due_ms_of(place) for place, _, _ in same]
+        due.put_jobs(context, [keys.unpack_id(key) for _, key, _ in same], times_ms, kind)
+    return len(left)
+
+
+def _fire_jobs(context: Context, taken: Taken, batch: _Batch) -> None:
+    job_rows = context.writer.get_all(context.tables.jobs, taken.jobs)
+    if {row[0] for row in job_rows} != {rows.JOB_WAITING}:
+        raise ImpossibleState("a job is in the due index though it does not wait")
+    found = _Jobs(taken.places, taken.jobs, job_rows)
+    one_offs: list[tuple[bytes, Sequence[int]]] = []
+    # Rows begin with the state, which is the same, and the newest execution.
+    any_has_run = max(job_rows)[_LAST] != keys.NO_EXECUTION
+
+    def fire_one_offs() -> None:
+        if one_offs:
+            lanes, chosen = _dealt_out(one_offs)
+            _fire_one_offs(lanes, found.some(chosen), batch)
+            one_offs.clear()
+
+    for label, same in grouped([row[_PROFILE_AND_SCHEDULE] for row in job_rows], range(len(found))):
+        profile = context.catalog.profile(label[:4])
+        if profile.fires_in_batches and label[4:] == _ONE_OFF:
+            if any_has_run and profile.skips_overlap:
+                same = _never_run(found, same, batch)
+            if same:
+                # Neighbours together, since each may have a tenant of its own.
+                one_offs.append((profile.lane, same))
+            continue
+        fire_one_offs()
+        jobs = found.some(same)
+        if profile.fires_in_batches:
+            _fire_recurring(context, profile, context.catalog.schedule(label[4:]), jobs, batch)
+        else:
+            batch.add_singly(jobs)
+    fire_one_offs()
+
+
+def _never_run(found: _Jobs, one_offs: Sequence[int], batch: _Batch) -> Sequence[int]:
+    """Those without an execution. Of the others, which were triggered, two may now be unfinished at once: that is noted
+    where jobs are fired one by one."""
+    has_run = [at for at in one_offs if found.rows[at][_LAST] != keys.NO_EXECUTION]
+    if not has_run:
+        return one_offs
+    batch.add_singly(found.some(has_run))
+    return [at for at in one_offs if found.rows[at][_LAST] == keys.NO_EXECUTION]
+
+
+def _dealt_out(by_lane: Sequence[tuple[bytes, Sequence[int]]]) -> tuple[list[tuple[bytes, int]], Sequence[int]]:
+    """How many of which lane follow each other, and all the jobs, given by lane, in this order: the one in which leases
+    will deal them out. What is leased together then has neighbouring ids, and costs little more than one."""
+    if len(by_lane) == 1:
+        lane, jobs = by_lane[0]
+        return [(lane, len(jobs))], jobs
+    each = max(1, LEASED_TOGETHER // len(by_lane))
+    parts = [(at, lane, jobs[at : at + each]) for lane, jobs in by_lane for at in range(0, len(jobs), each)]
+    parts.sort(key=itemgetter(0, 1))
+    return [(lane, len(jobs)) for _, lane, jobs in parts], list(chain.from_iterable([jobs for _, _, jobs in parts]))
+
+
+def _fire_one_offs(lanes: Sequence[tuple[bytes, int]], jobs: _Jobs, batch: _Batch) -> None:
+    """`lanes`: as in _Batch.add."""
+    numbers = batch.add(lanes, jobs.keys, [row[_LAST_AND_TICK_AND_KIND] for row in jobs.rows])
+    batch.job_keys += jobs.keys
+    batch.job_values += _stamped(jobs.rows, _FIRED, numbers)
+
+
+def _fire_recurring(context: Context, profile: Profile, schedule: Schedule, jobs: _Jobs, batch: _Batch) -> None:
+    timetable = context.ticks.timetable(schedule)
+    busy = _busy_executions(context, jobs) if profile.skips_overlap else frozenset()
+    for label, same_tick in jobs.by([row[_TICK] for row in jobs.rows]):
+        tick_ms = keys.unpack_id(label)
+        for step, same_step in _steps(context, profile, timetable, tick_ms, same_tick):
+            if step is None:
+                batch.add_singly(same_step)
+                continue
+            if step.passed:
+                last_ms, count = step.passed_last_ms, step.passed
+                for key in same_step.keys:
+                    jitter_ms = profile.jitter_of(keys.unpack_id(key))
+                    skipped.record_passed(context, timetable, key, tick_ms, last_ms, count, jitter_ms=jitter_ms)
+            is_busy = [row[_LAST] in busy for row in same_step.rows] if busy else []
+            if any(is_busy):
+                _skip(context, timetable, step, same_step.some([at for at, held in enumerate(is_busy) if held]), batch)
+                free = same_step.some([at for at, held in enumerate(is_busy) if not held])
+            else:
+                free = same_step
+            if free:
+                _advance(profile, step, free, batch)
+            _wait(profile, schedule, tick_ms, step, same_step, batch)
+
+
+def _steps(
+    context: Context, profile: Profile, timetable: Timetable, tick_ms: int, jobs: _Jobs
+) -> list[tuple[_Step | None, _Jobs]]:
+    """How jobs that wait for this tick go on; None: each has to be looked at by itself.
+
+    They may differ only by their jitter, after a delay.
+    """
+    if not profile.fires_latest_only:
+        if profile.message.catch_up_interval_ms and any(keys.due_ms_of(place) != tick_ms for place in jobs.places):
+            # Catching up at a pace has moved some, and left a note of that.
+            return [(None, jobs)]
+        return [(_on_time(context, profile, timetable, tick_ms), jobs)]
+    undelayed = _catch_up(timetable, tick_ms, context.now_ms + profile.early_ms)
+    if not profile.jitter_ms or (undelayed is not None and not undelayed.passed):
+        return [(undelayed, jobs)]
+    steps: dict[_Step | None, list[int]] = {}
+    for number, place in enumerate(jobs.places):
+        jitter_ms = keys.due_ms_of(place) - tick_ms
+        steps.setdefault(_catch_up(timetable, tick_ms, context.now_ms - jitter_ms), []).append(number)
+    return [(step, jobs.some(numbers)) for step, numbers in steps.items()]
+
+
+def _on_time(context: Context, profile: Profile, timetable: Timetable, tick_ms: int) -> _Step | None:
+    """Fires this tick, unless it is late, or may be."""
+    if profile.jitter_ms or catch_up.is_missed(tick_ms, context.now_ms):
+        return None
+    next_ms = timetable.after(tick_ms)
+    return None if next_ms is not None and next_ms <= context.now_ms else _Step(tick_ms, next_ms, 0, 0)
+
+
+def _catch_up(timetable: Timetable, tick_ms: int, until_ms: int) -> _Step | None:
+    """Fires the latest tick that is over; None when the table does not tell which that is, or how many are passed."""
+    fire_ms, before_ms, missed = timetable.latest(tick_ms, until_ms)
+    next_ms = timetable.after(fire_ms)
+    if (next_ms is None and timetable.is_cut_off(fire_ms, until_ms)) or not timetable.holds(tick_ms):
+        return None
+    return _Step(fire_ms, next_ms, missed, before_ms if missed else 0)
+
+
+def _busy_executions(context: Context, jobs: _Jobs) -> frozenset[bytes]:
+    """The newest executions of jobs that have one unfinished: the newest itself, where no more is kept track of."""
+    newest = [row[_LAST] for row in jobs.rows if row[_LAST] != keys.NO_EXECUTION]
+    found = context.executions.get_many(newest)
+    busy = {key for key, row in found if row[_STATUS] not in IS_TERMINAL}
+    if context.tracked:
+        pairs = zip(jobs.keys, jobs.rows, strict=True)
+        busy.update([row[_LAST] for key, row in pairs if key in context.tracked])
+    return frozenset(busy)
+
+
+def _advance(profile: Profile, step: _Step, jobs: _Jobs, batch: _Batch) -> None:
+    """Fires the jobs and lets each wait for its next tick."""
+    tick = keys.pack_id(step.fire_ms)
+    heads = [row[_LAST] + tick + row[_PAYLOAD_AND_PROFILE] for row in jobs.rows]
+    numbers = batch.add(((profile.lane, len(jobs)),), jobs.keys, heads)
+    state, following = _stamp(step)
+    batch.job_keys += jobs.keys
+    batch.job_values += _stamped(jobs.rows, state, numbers, following)
+
+
+def _skip(context: Context, timetable: Timetable, step: _Step, jobs: _Jobs, batch: _Batch) -> None:
+    """Passes the occurrence over, since the one before it is not finished."""
+    reason = execution_pb2.SKIP_REASON_OVERLAP
+    for key in jobs.keys:
+        skipped.record(context, timetable, key, reason, step.fire_ms, step.fire_ms, 1)
+    state, following = _stamp(step)
+    batch.job_keys += jobs.keys
+    batch.job_values += [state + row[_LAST] + following + row[_AFTER_TICK] for row in jobs.rows]
+
+
+def _stamp(step: _Step) -> tuple[bytes, bytes]:
+    """State and scheduled_for_ms of a job's row after this step."""
+    if step.next_ms is None:
+        return _STARVED, keys.pack_id(step.fire_ms)
+    return _WAITING, keys.pack_id(step.next_ms)
+
+
+def _stamped(job_rows: Sequence[bytes], state: bytes, numbers: Sequence[bytes], tick: bytes = b"") -> list[bytes]:
+    """The rows in another state, each with its newest execution and, if given, the tick that all wait for."""
+    joined = bytearray(b"".join(job_rows))
+    width, count = rows.JOB.size, len(job_rows)
+    if len(joined) != width * count:
+        # Some have names or labels.
+        after = _AFTER_TICK if tick else _AFTER_LAST
+        return [state + number + tick + row[after] for number, row in zip(numbers, job_rows, strict=True)]
+    column = b"".join(numbers)
+    joined[::width] = state * count
+    for at in range(keys.ID_BYTES):
+        joined[_LAST_AT + at :: width] = column[at :: keys.ID_BYTES]
+    for at, byte in enumerate(tick, _TICK.start):
+        joined[at::width] = bytes((byte,)) * count
+    return keys.split(joined, width)
+
+
+def _wait(profile: Profile, schedule: Schedule, tick_ms: int, step: _Step, jobs: _Jobs, batch: _Batch) -> None:
+    """Puts the jobs, which waited for `tick_ms`, where their next tick, or more ticks, will find them."""
+    if step.next_ms is None:
+        schedule_key = keys.pack_small_id(schedule.id)
+        batch.starved_keys += [schedule_key + key for key in jobs.keys]
+        return
+    numbers = keys.unpack_ids(b"".join(jobs.keys))
+    batch.due_jobs += numbers
+    if profile.early_ms:
+        batch.due_ms += [profile.due_ms(number, step.next_ms) for number in numbers]
+    elif profile.jitter_ms:
+        later_ms = step.next_ms - tick_ms
+        batch.due_ms += [keys.due_ms_of(place) + later_ms for place in jobs.places]
+    else:
+        batch.due_ms += [step.next_ms] * len(numbers)
+
+
+def _retry(context: Context, numbers: Sequence[bytes]) -> None:
+    """The backoff of these executions is over: they are ready again."""
+    found = context.executions.get_all(numbers)
+    values = []
+    lanes: dict[bytes, list[int]] = {}
+    for number, row in zip(numbers, found, strict=True):
+        after = RETRY.get(row[rows.EXECUTION_STATUS])
+        if after is None:
+            raise ImpossibleState("an execution waits for its backoff though it has not failed")
+        values.append(row[: rows.EXECUTION_STATUS] + after + row[71:87] + bytes(8) + row[95:])
+        lane = context.catalog.profile(row[rows.EXECUTION_PROFILE]).lane
+        lanes.setdefault(lane, []).append(keys.unpack_id(number))
+    context.executions.put_many(numbers, values)
+    context.ready.add(lanes)
+
+
+def _write(context: Context, batch: _Batch) -> None:
+    writer, tables = context.writer, context.tables
+    if batch.executions:
+        context.executions.put_segments(batch.executions)
+        context.state.executions = batch.next_execution - 1
+        context.ready.add_runs(batch.runs)
+    if batch.job_keys:
+        writer.put_many(tables.jobs, batch.job_keys, batch.job_values)
+    due.put_jobs(context, batch.due_jobs, batch.due_ms, rows.DUE_TICK)
+    if batch.starved_keys:
+        writer.put_same(tables.starved, batch.starved_keys, b"")

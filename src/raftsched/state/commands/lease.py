@@ -1,0 +1,177 @@
+"""Lease: hands ready executions to a worker's session, as one block under one fencing token."""
+
+import struct
+from collections.abc import Callable, Sequence
+from itertools import accumulate
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import ImpossibleState
+from raftsched.model.limits import SESSION_QUEUES_MAX
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.commands.cancel import end_as_cancelled
+from raftsched.state.context import Context
+from raftsched.state.memory.turns import Run
+from raftsched.state.results import Leased
+from raftsched.state.rules import failures, lease_blocks, start_deadline, upstreams
+from raftsched.state.rules.lifecycle import LEASE
+from raftsched.state.rules.row_budget import Budget
+from raftsched.store import execution_columns as columns
+from raftsched.store import keys, rows
+from raftsched.store.execution_columns import Segment
+
+# Executions one command may lease: more would hold up everything else that waits for its turn.
+MAX_EXECUTIONS = 2_000
+
+_LEASED_TAIL = struct.Struct(">HQQQ")
+_PENDING = int(ExecutionState.PENDING)
+_LEASED = LEASE[_PENDING]
+# Of executions that have left the ready queue (keys, rows), those that may be leased; the others have been ended.
+Check = Callable[[Context, Sequence[bytes], Sequence[bytes]], tuple[list[bytes], list[bytes]]]
+
+
+def apply_lease(context: Context, command: command_pb2.Lease) -> Leased:
+    """Empty when the session is not open or nothing is ready."""
+    nothing = Leased(command.session, context.token, (), (), (), (), ())
+    if command.session not in context.sessions:
+        return nothing
+    queues = [context.catalog.find_queue(name) for name in command.queues[:SESSION_QUEUES_MAX]]
+    asked = list(dict.fromkeys(queue for queue in queues if queue is not None))
+    limit, budget = min(command.limit, MAX_EXECUTIONS), Budget(context.writer)
+    taken: list[Segment] = []
+    while not taken and not budget.is_spent:
+        found = _take(context, asked, limit, command.payload_bytes_limit)
+        if not found:
+            break
+        # If all of it has been ended, what comes after it is looked at: a limit may let through one at a time.
+        taken = _startable(context, found)
+    if not taken:
+        return nothing
+    _write(context, command.session, taken)
+    if not context.is_own:
+        return nothing
+    return _told(context, command.session, taken)
+
+
+def _startable(context: Context, taken: list[Segment]) -> list[Segment]:
+    """Of what has left the ready queue, what may still be leased; the others are ended."""
+    if context.cancelling:
+        taken = _checked(context, taken, _without_cancelled)
+    profiles = [context.catalog.profile(key) for key in columns.tally(taken)]
+    if any(profile.message.max_elapsed_ms for profile in profiles):
+        taken = _checked(context, taken, failures.without_late)
+    if any(profile.start_deadline_ms for profile in profiles):
+        taken = _checked(context, taken, start_deadline.without_expired)
+    return taken
+
+
+def _take(context: Context, queues: Sequence[int], limit: int, payload_bytes_limit: int) -> list[Segment]:
+    """Takes up to `limit` executions out of the ready queue, or as many as their payloads together allow."""
+    selection = context.ready.select(queues, limit, context.limits, context.now_ms)
+    found = _fetch(context, selection.runs())
+    if _fitting(context, found, payload_bytes_limit) < columns.count(found):
+        # Counted in the order of turns: by age, who has the newest would wait until all others have nothing left.
+        fitting = _fitting(context, _fetch(context, selection.in_turn()), payload_bytes_limit)
+        # Dealt out anew, so that it is the block, not what was thought of, in which everybody has a share.
+        selection = context.ready.select(queues, fitting, context.limits, context.now_ms)
+        selection.cut(_fitting(context, _fetch(context, selection.in_turn()), payload_bytes_limit))
+        found = _fetch(context, selection.runs())
+    context.ready.take(selection)
+    return found
+
+
+def _fetch(context: Context, selected: Sequence[Run]) -> list[Segment]:
+    found = context.executions.segments(selected)
+    if any(one.status != _PENDING for one in found):
+        raise ImpossibleState("an execution is in the ready queue though it is not PENDING")
+    return found
+
+
+def _fitting(context: Context, found: Sequence[Segment], payload_bytes_limit: int) -> int:
+    """How many of these, from the first on, have payloads, and upstreams, that together are within the limit."""
+    fitting = columns.count(found)
+    counts = upstreams.count_each(context, found) if upstreams.any_depends(context, found) else []
+    if counts:
+        fitting = _within(upstreams.MAX_AT_ONCE, counts)
+    if payload_bytes_limit and (counts or columns.have_payloads(found)):
+        sizes = columns.payload_sizes(found)
+        if counts:
+            sizes = [size + upstreams.BYTES_EACH * count for size, count in zip(sizes, counts, strict=True)]
+        fitting = min(fitting, _within(payload_bytes_limit, sizes))
+    return fitting
+
+
+def _within(limit: int, sizes: Sequence[int]) -> int:
+    """How many of these, from the first on, are together within the limit.
+
+    The first is whatever its size: it would never be leased otherwise.
+    """
+    return sum(1 for total in accumulate(sizes) if total <= limit) or 1
+
+
+def _checked(context: Context, taken: Sequence[Segment], check: Check) -> list[Segment]:
+    numbers, found = columns.numbers(taken), columns.rows_of(taken)
+    kept, _ = check(context, numbers, found)
+    return (
+        list(taken)
+        if len(kept) == len(numbers)
+        else context.executions.segments(columns.runs(keys.unpack_ids(b"".join(kept))))
+    )
+
+
+def _without_cancelled(
+    context: Context, numbers: Sequence[bytes], found: Sequence[bytes]
+) -> tuple[list[bytes], list[bytes]]:
+    """Cancels the executions of jobs that were cancelled; returns the others."""
+    kept: list[tuple[bytes, bytes]] = []
+    for number, row in zip(numbers, found, strict=True):
+        if row[rows.EXECUTION_JOB] in context.cancelling:
+            end_as_cancelled(context, number, row)
+        else:
+            kept.append((number, row))
+    return [number for number, _ in kept], [row for _, row in kept]
+
+
+def _write(context: Context, session: int, taken: Sequence[Segment]) -> None:
+    leased = []
+    for one in taken:
+        tail = _LEASED_TAIL.pack(one.failures + 1, session, context.token, context.now_ms)
+        leased.append(one.with_state(one.state[: columns.ATTEMPT_AT] + tail + _LEASED, columns.NO_TIMES))
+    context.executions.put_segments(sorted(leased, key=columns.first))
+    lease_blocks.add(context, session, columns.ids(taken), columns.tally(taken))
+
+
+def _told(context: Context, session: int, taken: Sequence[Segment]) -> Leased:
+    """What the worker is told."""
+    scheduled_for_ms: list[int] = []
+    profiles: list[int] = []
+    attempts: list[int] = []
+    for one in taken:
+        times, numbers = one.scheduled_and_profiles()
+        scheduled_for_ms += times
+        profiles += numbers
+        attempts += [one.failures + 1] * one.count
+    depends = upstreams.any_depends(context, taken)
+    return Leased(
+        session=session,
+        token=context.token,
+        executions=keys.unpack_ids(columns.ids(taken)),
+        jobs=keys.unpack_ids(columns.jobs(taken)),
+        scheduled_for_ms=scheduled_for_ms,
+        attempts=attempts,
+        profiles=profiles,
+        payloads=_payloads(context, taken) if columns.have_payloads(taken) else (),
+        upstreams=upstreams.of_executions(context, columns.numbers(taken), columns.rows_of(taken)) if depends else (),
+    )
+
+
+def _payloads(context: Context, taken: Sequence[Segment]) -> list[bytes]:
+    job_keys = keys.split_ids(columns.jobs(taken))
+    by_job = dict(context.writer.get_many(context.tables.payloads, job_keys))
+    payloads = [by_job.get(job, b"") for job in job_keys]
+    own = [at for at, cause in enumerate(columns.causes(taken)) if cause & rows.OWN_PAYLOAD]
+    if own:
+        numbers = columns.numbers(taken)
+        by_execution = dict(context.writer.get_many(context.tables.execution_payloads, [numbers[at] for at in own]))
+        for at in own:
+            payloads[at] = by_execution[numbers[at]]
+    return payloads

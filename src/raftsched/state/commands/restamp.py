@@ -1,0 +1,155 @@
+"""ReplaceTicks: the coming ticks of a schedule become others, and the jobs that wait for one of them wait for theirs.
+
+What comes up to a time that the leader chooses stays as it was: it lets jobs be found and changed before their tick is
+due. No index leads from a schedule to the jobs that wait for its ticks, since keeping one would cost at every firing;
+they are searched for among all jobs, a bounded number per command.
+"""
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from itertools import islice, takewhile
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.state.commands import schedules
+from raftsched.state.commands.create import check_ticks, tick_table
+from raftsched.state.context import Context
+from raftsched.state.memory.ticks import Timetable
+from raftsched.state.results import Done
+from raftsched.state.rules import due, due_place
+from raftsched.state.rules.ticks_had import last_had_ms
+from raftsched.store import keys, rows
+
+_STARVED = bytes((rows.JOB_STARVED,))
+
+
+@dataclass(slots=True)
+class _Moves:
+    """Jobs that wait for another tick now, gathered so that neighbours are moved together."""
+
+    # Keys of those that waited in the due index, and their rows of then.
+    waited: list[tuple[bytes, bytes]] = field(default_factory=list)
+    # Those that wait there again, and when they are due.
+    jobs: list[int] = field(default_factory=list)
+    due_ms: list[int] = field(default_factory=list)
+
+
+def apply_replace_ticks(context: Context, command: command_pb2.ReplaceTicks) -> Done:
+    """Void when the schedule is not in use, or its table does not follow from the rules that are to be replaced.
+
+    Raises InvalidField, having written nothing.
+    """
+    check_ticks(command.ticks_ms, "ticks_ms", after_ms=command.after_ms)
+    schedule = context.catalog.find_schedule(keys.pack_small_id(command.schedule))
+    if schedule is None or schedule.every_ms or not (command.ticks_ms or command.final):
+        return Done()
+    if not context.ticks.rules.is_used(schedule.id):
+        return Done()
+    before = context.ticks.rules.of(schedule.id)
+    if tick_table(command.replaced, is_final=before.is_final) != before:
+        return Done()
+    # What is due by now has fired, or will; beyond the table's end nothing has.
+    due_until_ms = context.now_ms + context.ticks.early_ms(schedule.id)
+    after_ms = max(command.after_ms, min(due_until_ms, context.ticks.last(schedule.id)))
+    ticks_ms = [tick_ms for tick_ms in command.ticks_ms if tick_ms > after_ms]
+    context.ticks.replace_after(schedule, after_ms, ticks_ms, tick_table(command.rules, is_final=command.final))
+    writer, tables = context.writer, context.tables
+    since = keys.meta_restamp_after(schedule.id)
+    # Jobs that have not been looked at since an earlier change may wait for a tick that went with that one.
+    writer.put(tables.meta, since, min(keys.pack_id(after_ms), writer.get(tables.meta, since) or keys.LAST_ID))
+    writer.put(tables.meta, keys.META_RESTAMPING, keys.pack_id(0))
+    schedules.look_at_starved(context, schedule)
+    return Done()
+
+
+def is_under_way(context: Context) -> bool:
+    """Whether jobs remain to be looked at."""
+    return context.writer.get(context.tables.meta, keys.META_RESTAMPING) is not None
+
+
+def restamp_some(context: Context, limit: int) -> None:
+    """Looks at up to `limit` jobs; those that wait for a tick that has changed wait for their next one."""
+    writer, tables = context.writer, context.tables
+    place = writer.get(tables.meta, keys.META_RESTAMPING)
+    if place is None or not limit:
+        return
+    cursor = writer.cursor(tables.jobs)
+    found = list(islice(cursor.iternext(), limit + 1)) if cursor.set_range(place) else []
+    following = found.pop()[0] if len(found) > limit else None
+    changed = _changed(context, [row[rows.JOB_SCHEDULE] for _, row in found])
+    if following is None and _forget_changes(context, limit):
+        writer.delete(tables.meta, keys.META_RESTAMPING)
+    else:
+        writer.put(tables.meta, keys.META_RESTAMPING, following or keys.LAST_ID)
+    timetables: dict[bytes, Timetable] = {}
+    moves = _Moves()
+    for key, row in found:
+        schedule = row[rows.JOB_SCHEDULE]
+        after_ms = changed.get(schedule)
+        if after_ms is None or row[rows.JOB_STATE] not in (rows.JOB_WAITING, rows.JOB_PAUSED):
+            continue
+        if keys.unpack_id(row[rows.JOB_SCHEDULED_FOR]) > after_ms:
+            if schedule not in timetables:
+                timetables[schedule] = context.ticks.timetable(context.catalog.schedule(schedule))
+            _restamp(context, timetables[schedule], key, row, after_ms, moves)
+    due_place.remove_many(context, moves.waited)
+    due.put_jobs(context, moves.jobs, moves.due_ms, rows.DUE_TICK)
+
+
+def _changed(context: Context, schedules: Iterable[bytes]) -> dict[bytes, int]:
+    """Those of these schedules whose ticks have changed, and since when.
+
+    All that have may be a hundred thousand, after a new release of the tz database.
+    """
+    wanted = dict.fromkeys([keys.META_RESTAMP_AFTER + schedule for schedule in schedules])
+    found = context.writer.get_many(context.tables.meta, wanted)
+    return {key[len(keys.META_RESTAMP_AFTER) :]: keys.unpack_id(value) for key, value in found}
+
+
+def _forget_changes(context: Context, limit: int) -> bool:
+    """Removes up to `limit` changes, all jobs having been looked at; whether these were the last."""
+    cursor = context.writer.cursor(context.tables.meta)
+    found: list[bytes] = []
+    if cursor.set_range(keys.META_RESTAMP_AFTER):
+        changes = takewhile(lambda key: key.startswith(keys.META_RESTAMP_AFTER), cursor.iternext(values=False))
+        found += islice(changes, limit)
+    for key in found:
+        context.writer.delete(context.tables.meta, key)
+    return len(found) < limit
+
+
+def _restamp(context: Context, timetable: Timetable, key: bytes, row: bytes, after_ms: int, moves: _Moves) -> None:
+    """The job waits for the first tick that it has not had."""
+    waits_for_ms = keys.unpack_id(row[rows.JOB_SCHEDULED_FOR])
+    if timetable.after(after_ms) == waits_for_ms:
+        return
+    is_paused = row[rows.JOB_STATE] == rows.JOB_PAUSED
+    if is_paused and context.writer.get(context.tables.starved, row[rows.JOB_SCHEDULE] + key) is not None:
+        # It has had that tick, and is given its next one with all that have starved.
+        return
+    # Not beyond what it waits for: a trigger that was skipped may be later.
+    had_ms = max(after_ms, min(last_had_ms(context, key, row), waits_for_ms - 1))
+    next_ms = timetable.after(had_ms)
+    if next_ms == waits_for_ms:
+        return
+    if not is_paused:
+        moves.waited.append((key, row))
+    if next_ms is not None:
+        row = row[:9] + keys.pack_id(next_ms) + row[17:]
+        context.writer.put(context.tables.jobs, key, row)
+        if is_paused:
+            _renumber(context, timetable, key, next_ms)
+        else:
+            job = keys.unpack_id(key)
+            moves.jobs.append(job)
+            moves.due_ms.append(context.catalog.profile(row[rows.JOB_PROFILE]).due_ms(job, next_ms))
+        return
+    row = (row[:1] if is_paused else _STARVED) + row[1:9] + keys.pack_id(had_ms) + row[17:]
+    context.writer.put(context.tables.jobs, key, row)
+    context.writer.put(context.tables.starved, row[rows.JOB_SCHEDULE] + key, b"")
+
+
+def _renumber(context: Context, timetable: Timetable, key: bytes, tick_ms: int) -> None:
+    """A paused job knows the number of the tick that it waits for."""
+    extra, number = keys.extra(key, keys.EXTRA_TICK_NUMBER), timetable.number(tick_ms)
+    if number is not None and context.writer.get(context.tables.extras, extra) is not None:
+        context.writer.put(context.tables.extras, extra, keys.pack_id(number))

@@ -1,0 +1,268 @@
+"""What a worker says of what it holds: Started, Ack, Fail and Release. Anything under a token that is over is stale."""
+
+from collections.abc import Callable, Iterable, Sequence
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import limits
+from raftsched.model.errors import InvalidField
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.context import Context, check_column, check_time, check_time_column
+from raftsched.state.memory.ended_executions import EndedExecutions
+from raftsched.state.results import Settled
+from raftsched.state.rules import endings, failures, lease_blocks, start_deadline
+from raftsched.state.rules.lifecycle import FAIL, RELEASE, START, SUCCEED
+from raftsched.state.rules.revoke import end_as_revoked
+from raftsched.store import execution_columns as columns
+from raftsched.store import keys, rows
+from raftsched.store.execution_columns import Segment
+
+# Executions one command may settle: more would hold up everything else that waits for its turn.
+MAX_EXECUTIONS = 20_000
+
+_STATUS = rows.EXECUTION_STATUS
+# With status and token of that name the event was applied before.
+_STARTED_BEFORE = {int(ExecutionState.RUNNING), int(ExecutionState.SUCCEEDED)}
+_PENDING = int(ExecutionState.PENDING)
+
+# What `settle` does with executions of one state that hold the token; False: their status refuses it.
+Settle = Callable[[int, Sequence[Segment]], bool]
+
+
+def apply_ack(context: Context, command: command_pb2.Ack) -> Settled:
+    """Raises InvalidField, having written nothing."""
+    for number, block in enumerate(command.blocks):
+        field = f"blocks[{number}]"
+        check_column(block.executions, f"{field}.executions")
+        count = len(block.executions) // keys.ID_BYTES
+        check_time_column(block.started_ms, f"{field}.started_ms", count)
+        check_time_column(block.ended_ms, f"{field}.ended_ms", count)
+        if block.results:
+            _check_results(block.results, f"{field}.results", count)
+    _check_total(sum(len(block.executions) for block in command.blocks) // keys.ID_BYTES)
+    stale: list[int] = []
+    for block in command.blocks:
+        places = _Places(block.executions)
+        times = keys.interleave(block.started_ms, block.ended_ms)
+
+        def succeed(
+            status: int,
+            held: Sequence[Segment],
+            places: _Places = places,
+            times: bytes = times,
+            results: Sequence[bytes] = block.results,
+        ) -> bool:
+            after = SUCCEED.get(status)
+            if after is None:
+                return status == int(ExecutionState.SUCCEEDED)
+            ended = [one.with_status(after, places.pick(one, times, columns.TIMES_BYTES)) for one in held]
+            context.executions.put_segments(ended)
+            _end_lease(context, held)
+            if results:
+                _keep_results(context, columns.numbers(held), [results[places.of(number)] for number in _ids(held)])
+            endings.ended(context, EndedExecutions(ended), ExecutionState.SUCCEEDED)
+            return True
+
+        _settle(context, block.token, places, succeed, stale)
+    return Settled(stale)
+
+
+def apply_started(context: Context, command: command_pb2.Started) -> Settled:
+    """Raises InvalidField, having written nothing."""
+    _check_blocks(command.blocks)
+    check_time(command.started_ms, "started_ms")
+    started = keys.pack_id(command.started_ms)
+
+    def start(status: int, held: Sequence[Segment]) -> bool:
+        after = START.get(status)
+        if after is None:
+            return status in _STARTED_BEFORE
+        # Of what is leased no time is known yet.
+        context.executions.put_segments([one.with_status(after, started + bytes(8)) for one in held])
+        return True
+
+    stale: list[int] = []
+    for block in command.blocks:
+        _settle(context, block.token, _Places(block.executions), start, stale)
+    return Settled(stale)
+
+
+def apply_release(context: Context, command: command_pb2.Release) -> Settled:
+    """Raises InvalidField, having written nothing."""
+    _check_blocks(command.blocks)
+
+    def release(status: int, held: Sequence[Segment]) -> bool:
+        after = RELEASE.get(status)
+        if after is None:
+            return status == _PENDING
+        _end_lease(context, held)
+        wanted = list(held)
+        if any(cause & rows.CANCEL_REQUESTED for cause in columns.causes(held)):
+            wanted = _without_unwanted(context, held)
+        context.executions.put_segments([one.given_back(after) for one in wanted])
+        make_ready(context, wanted)
+        start_deadline.watch_again(context, wanted)
+        return True
+
+    stale: list[int] = []
+    for block in command.blocks:
+        _settle(context, block.token, _Places(block.executions), release, stale)
+    return Settled(stale)
+
+
+def _without_unwanted(context: Context, held: Sequence[Segment]) -> list[Segment]:
+    """Ends those that a caller wanted cancelled; the others."""
+    kept = []
+    for number, row in zip(columns.numbers(held), columns.rows_of(held), strict=True):
+        if row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
+            end_as_revoked(context, number, row)
+        else:
+            kept.append(number)
+    return context.executions.segments(columns.runs(keys.unpack_ids(b"".join(kept))))
+
+
+def apply_fail(context: Context, command: command_pb2.Fail) -> Settled:
+    """Raises InvalidField, having written nothing."""
+    _check_total(len(command.failures))
+    for place, failure in enumerate(command.failures):
+        check_time(failure.started_ms, f"failures[{place}].started_ms")
+        check_time(failure.ended_ms, f"failures[{place}].ended_ms")
+        _check_failure(failure, f"failures[{place}]")
+    asked = [keys.pack_id(failure.execution) for failure in command.failures]
+    found = dict(context.executions.get_many(asked))
+    # By lease block, so that each is rewritten once.
+    accepted: dict[bytes, dict[bytes, command_pb2.FailedExecution]] = {}
+    stale: list[int] = []
+    for number, failure in zip(asked, command.failures, strict=True):
+        row = found.get(number)
+        if row is None or row[rows.EXECUTION_TOKEN] != keys.pack_id(failure.token):
+            stale.append(failure.execution)
+        elif row[_STATUS] in FAIL:
+            accepted.setdefault(row[rows.EXECUTION_LEASE], {}).setdefault(number, failure)
+        elif not failures.failed_already(row):
+            stale.append(failure.execution)
+    for lease, of_block in accepted.items():
+        lease_blocks.remove(context, lease, b"".join(of_block))
+        for number, failure in of_block.items():
+            ended = failures.Failure(
+                failure.started_ms,
+                failure.ended_ms,
+                failure.error.encode()[: limits.ERROR_MAX_BYTES].decode(errors="ignore"),
+                permanent=failure.permanent,
+                classes=failure.error_classes,
+                retry_after_ms=failure.retry_after_ms,
+            )
+            end = failures.snooze if failure.snooze else failures.fail
+            end(context, number, found[number], ended)
+    return Settled(stale)
+
+
+def _check_failure(failure: command_pb2.FailedExecution, field: str) -> None:
+    if not 0 <= failure.retry_after_ms <= limits.BACKOFF_MAX_MS:
+        raise InvalidField("is out of range", field=f"{field}.retry_after_ms")
+    if failure.snooze and (failure.permanent or not failure.retry_after_ms):
+        raise InvalidField("goes with retry_after_ms, and not with permanent", field=f"{field}.snooze")
+    if len(failure.error_classes) > limits.ERROR_CLASSES_MAX_COUNT or any(
+        len(name) > limits.ERROR_CLASS_MAX_LENGTH for name in failure.error_classes
+    ):
+        raise InvalidField("holds too many names, or one that is too long", field=f"{field}.error_classes")
+
+
+def make_ready(context: Context, segments: Iterable[Segment]) -> None:
+    """Puts executions that have become PENDING into the ready queue."""
+    lanes: dict[bytes, list[int]] = {}
+    for one in segments:
+        _, profiles = one.scheduled_and_profiles()
+        for number, profile in enumerate(profiles, one.first):
+            lane = context.catalog.profile(keys.pack_small_id(profile)).lane
+            lanes.setdefault(lane, []).append(number)
+    context.ready.add(lanes)
+
+
+def _check_blocks(blocks: Iterable[command_pb2.LeasedBlock]) -> None:
+    total = 0
+    for number, block in enumerate(blocks):
+        check_column(block.executions, f"blocks[{number}].executions")
+        total += len(block.executions) // keys.ID_BYTES
+    _check_total(total)
+
+
+def _check_results(results: Sequence[bytes], field: str, count: int) -> None:
+    if len(results) != count:
+        raise InvalidField(f"has {len(results)} results for {count} executions", field=field)
+    longest = max(map(len, results))
+    if longest > limits.RESULT_MAX_BYTES:
+        raise InvalidField(
+            f"{longest:,} bytes are too many; at most {limits.RESULT_MAX_BYTES:,} are right",
+            field=field,
+            limit=str(limits.RESULT_MAX_BYTES),
+        )
+
+
+def _keep_results(context: Context, numbers: Sequence[bytes], results: Sequence[bytes]) -> None:
+    kept = [(number, result) for number, result in zip(numbers, results, strict=True) if result]
+    if kept:
+        context.writer.put_many(context.tables.results, [key for key, _ in kept], [value for _, value in kept])
+
+
+def _check_total(total: int) -> None:
+    if total > MAX_EXECUTIONS:
+        raise InvalidField(f"names {total} executions; at most {MAX_EXECUTIONS} fit in a command", field="blocks")
+
+
+class _Places:
+    """The executions that a block names, and where; of one that is named twice the first place counts."""
+
+    def __init__(self, executions: bytes) -> None:
+        asked = keys.unpack_ids(executions)
+        self.runs: list[tuple[int, int]] = []
+        self._places: dict[int, int] | None = None
+        if not asked:
+            return
+        self._first = asked[0]
+        if asked == tuple(range(asked[0], asked[0] + len(asked))):
+            # As a worker names them that was as quick with each.
+            self.runs = [(asked[0], len(asked))]
+            return
+        self._places = {number: at for at, number in reversed(list(enumerate(asked)))}
+        self.runs = columns.runs(sorted(self._places))
+
+    def of(self, number: int) -> int:
+        return number - self._first if self._places is None else self._places[number]
+
+    def pick(self, one: Segment, column: bytes, width: int) -> bytes:
+        """What a column that is in the order of the block holds for these executions."""
+        if self._places is None:
+            return column[(one.first - self._first) * width : (one.end - self._first) * width]
+        places = [self._places[number] for number in range(one.first, one.end)]
+        return b"".join([column[at * width : (at + 1) * width] for at in places])
+
+
+def _settle(context: Context, token: int, places: _Places, settle: Settle, stale: list[int]) -> None:
+    """Calls `settle` with the executions that hold this token, once for each status and session.
+
+    It says whether that status allows it; the executions it refuses, and all others, are added to `stale`.
+    """
+    found = context.executions.find(places.runs)
+    if columns.count(found) != sum(count for _, count in places.runs):
+        known = set(_ids(found))
+        stale += [number for number in _of_runs(places.runs) if number not in known]
+    wanted = keys.pack_id(token)
+    groups: dict[bytes, list[Segment]] = {}
+    for one in found:
+        groups.setdefault(one.state[columns.LEASE_AND_STATUS], []).append(one)
+    for held in groups.values():
+        if held[0].state[columns.TOKEN] != wanted or not settle(held[0].status, held):
+            stale += _ids(held)
+
+
+def _ids(segments: Iterable[Segment]) -> list[int]:
+    return [number for one in segments for number in range(one.first, one.end)]
+
+
+def _of_runs(runs: Iterable[tuple[int, int]]) -> list[int]:
+    return [number for first, count in runs for number in range(first, first + count)]
+
+
+def _end_lease(context: Context, held: Sequence[Segment]) -> None:
+    """Takes executions of one block out of it."""
+    lease_blocks.remove(context, held[0].state[columns.LEASE], columns.ids(held), held)

@@ -1,0 +1,297 @@
+"""UpdateJob and RescheduleJob: a job with other settings. What is due when the schedule changes fires first."""
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import EtagMismatch, InvalidField, JobStateForbids, NameTaken
+from raftsched.model.schedule import next_interval_tick
+from raftsched.state.commands import create, pause, schedules
+from raftsched.state.context import Context
+from raftsched.state.memory.catalog import Profile
+from raftsched.state.results import JobChanged
+from raftsched.state.rules import catch_up, due_place, fire_singly, job_lookup, overlap, skipped, unfinished
+from raftsched.state.rules.etag import etag_of
+from raftsched.state.rules.ticks_had import settled_until_ms
+from raftsched.store import keys, rows
+from raftsched.v1 import execution_pb2, job_pb2
+
+# Ticks of the old schedule that fire with its change; a job has more only if it stood still, or has a large jitter.
+FIRE_AT_ONCE = 200
+# Executions under way that keep the payload they were fired with.
+KEEP_PAYLOADS = 100
+
+_WAITING = bytes((rows.JOB_WAITING,))
+_STARVED = bytes((rows.JOB_STARVED,))
+_PAUSED = bytes((rows.JOB_PAUSED,))
+_ONE_OFF = bytes(4)
+_NEVER_AGAIN = (rows.JOB_CANCELLED,)
+_NO_SCHEDULE = (rows.JOB_FIRED, rows.JOB_BLOCKED, rows.JOB_HELD, rows.JOB_UPSTREAM_FAILED)
+
+
+def apply_update_job(context: Context, command: command_pb2.UpdateJob) -> JobChanged:
+    """Raises InvalidField, JobNotFound, EtagMismatch, JobStateForbids or NameTaken, having written nothing."""
+    settings = command.settings
+    key, row = job_lookup.find(context, command.job)
+    if etag_of(row, _payload(context, key, row), _every_ms(context, row)) != command.etag:
+        raise EtagMismatch(field="etag", job=str(command.job))
+    if not command.HasField("settings"):
+        return JobChanged(command.job)
+    message = _check(context, command, key, row)
+    if command.changes_payload and len(_with_its_payload(context, key, row)) > KEEP_PAYLOADS:
+        raise JobStateForbids(
+            f"more than {KEEP_PAYLOADS} executions under way need the payload that they were fired with",
+            job=str(command.job),
+        )
+    new = settings.jobs[0]
+    changes_schedule = command.changes_schedule and not _is_same_cron(context, settings, row)
+    profile = context.catalog.intern_profile(settings.profiles[0], message)
+    was_completed = row[rows.JOB_STATE] == rows.JOB_COMPLETED
+    # A time that moves is another thing: a job that runs once, and has not yet, just waits for the other one.
+    if changes_schedule and (settings.schedules or row[rows.JOB_SCHEDULE] != _ONE_OFF):
+        row = _fire_what_is_due(context, key, row)
+    settled_ms = settled_until_ms(context, key, row) if changes_schedule else 0
+    if changes_schedule:
+        _leave_schedule(context, key, row)
+    # What has just fired came due before the change.
+    for execution in _with_its_payload(context, key, row) if command.changes_payload else ():
+        overlap.give_payload(context, execution, _payload(context, key, row))
+    if command.changes_payload:
+        row = _change_payload(context, key, row, new.payload)
+    row = _change_profile(context, key, row, profile, is_rescheduled=changes_schedule)
+    row = _change_tail(context, command, key, row, profile)
+    context.writer.put(context.tables.jobs, key, row)
+    if changes_schedule:
+        _change_schedule(context, settings, key, row, profile, after_ms=settled_ms)
+        since = keys.extra(key, keys.EXTRA_SCHEDULED_SINCE)
+        context.writer.put(context.tables.extras, since, keys.pack_id(settled_ms))
+    if was_completed and changes_schedule:
+        # It begins anew.
+        context.writer.delete(context.tables.extras, keys.extra(key, keys.EXTRA_RUNS))
+        _take_name(context, key, row, profile.message.namespace)
+    return JobChanged(command.job)
+
+
+def apply_reschedule_job(context: Context, command: command_pb2.RescheduleJob) -> JobChanged:
+    """Raises InvalidField, JobNotFound or JobStateForbids, having written nothing."""
+    if not 0 <= command.due_ms < create.MAX_DUE_MS:
+        raise InvalidField("is out of range", field="run_at")
+    key, row = job_lookup.find(context, command.job)
+    if row[rows.JOB_SCHEDULE] != _ONE_OFF or row[rows.JOB_STATE] not in (rows.JOB_WAITING, rows.JOB_PAUSED):
+        raise JobStateForbids("only a job that runs once, and has not yet, can be rescheduled", job=str(command.job))
+    if row[rows.JOB_STATE] == rows.JOB_WAITING:
+        due_place.remove(context, key, row)
+    row = row[:9] + keys.pack_id(command.due_ms) + row[17:]
+    context.writer.put(context.tables.jobs, key, row)
+    if row[rows.JOB_STATE] == rows.JOB_WAITING:
+        due_place.put(context, key, row)
+    return JobChanged(command.job)
+
+
+def _check(context: Context, command: command_pb2.UpdateJob, key: bytes, row: bytes) -> command_pb2.Profile:
+    """The profile that the job is to have."""
+    settings = command.settings
+    if len(settings.jobs) != 1 or len(settings.profiles) != 1 or len(settings.schedules) > 1:
+        raise InvalidField("is not one job with its profile", field="settings")
+    message = create.check_profile(0, settings.profiles[0])
+    for number, new in enumerate(settings.schedules):
+        create.check_schedule(context, number, new)
+    create.check_jobs(context, create.columns(settings), settings, [message])
+    state = row[rows.JOB_STATE]
+    if state in _NEVER_AGAIN:
+        raise JobStateForbids("the job is cancelled", job=str(command.job))
+    if command.changes_schedule and state in _NO_SCHEDULE:
+        raise JobStateForbids("the job has no schedule that could be changed", job=str(command.job))
+    is_once = row[rows.JOB_SCHEDULE] == _ONE_OFF
+    if command.changes_schedule and is_once == bool(settings.schedules) and _has_dependents(context, key):
+        raise JobStateForbids(
+            f"others depend on the job as {'one that runs once' if is_once else 'a recurring one'}; delete these first,"
+            " or create another job",
+            job=str(command.job),
+        )
+    before = context.catalog.profile(row[rows.JOB_PROFILE]).message
+    for name in ("namespace", "dependency_rule"):
+        if getattr(before, name) != getattr(message, name):
+            raise InvalidField("cannot be changed", field=name)
+    if command.changes_schedule and state == rows.JOB_COMPLETED and not command.changes_name:
+        _check_name_is_free(context, row, before.namespace)
+    return message
+
+
+def _has_dependents(context: Context, key: bytes) -> bool:
+    return context.writer.get(context.tables.edges, keys.edges_of(key)) is not None
+
+
+def _is_same_cron(context: Context, settings: command_pb2.CreateJobs, row: bytes) -> bool:
+    """The job then goes on to wait for what it waits for, be it between a tick and its jitter."""
+    if not settings.schedules or row[rows.JOB_STATE] == rows.JOB_COMPLETED:
+        return False
+    known = context.writer.get(context.tables.schedule_ids, keys.content(settings.schedules[0].schedule))
+    return known == row[rows.JOB_SCHEDULE] and not _every_ms(context, row)
+
+
+def _check_name_is_free(context: Context, row: bytes, namespace: str) -> None:
+    """A job that was through, and is to run again, may have lost its name to another that has it still."""
+    name = rows.JobRow.unpack(row).name
+    if name and create.name_holder(context, keys.job_name(namespace, name)):
+        raise NameTaken(field="jobs[0].name")
+
+
+def _take_name(context: Context, key: bytes, row: bytes, namespace: str) -> None:
+    name = rows.JobRow.unpack(row).name
+    if name:
+        context.writer.put(context.tables.names, keys.job_name(namespace, name), key)
+
+
+def _payload(context: Context, key: bytes, row: bytes) -> bytes:
+    if row[rows.JOB_PAYLOAD_BYTES] == bytes(3):
+        return b""
+    return context.writer.get_all(context.tables.payloads, [key])[0]
+
+
+def _every_ms(context: Context, row: bytes) -> int:
+    schedule = row[rows.JOB_SCHEDULE]
+    return context.catalog.schedule(schedule).every_ms if schedule != _ONE_OFF else 0
+
+
+def _with_its_payload(context: Context, key: bytes, row: bytes) -> list[bytes]:
+    """The executions of a job that are not finished and have its payload, newest first."""
+    found, _ = unfinished.under_way(context, key, row)
+    return [execution for execution, value in found if not value[rows.EXECUTION_CAUSE] & rows.OWN_PAYLOAD]
+
+
+def _fire_what_is_due(context: Context, key: bytes, row: bytes) -> bytes:
+    """Fires the ticks that have come or are due, also those that their jitter or catch-up still delays; the job's row.
+
+    Of a paused job nothing fires: those that have passed are recorded as skipped.
+    """
+    for _ in range(FIRE_AT_ONCE):
+        if row[rows.JOB_STATE] != rows.JOB_WAITING or not _is_due(context, key, row):
+            break
+        due_place.remove(context, key, row)
+        fire_singly.fire_job(context, key)
+        row = context.writer.get_all(context.tables.jobs, [key])[0]
+    starved = keys.starved(keys.unpack_small_id(row[rows.JOB_SCHEDULE]), keys.unpack_id(key))
+    is_starved = context.writer.get(context.tables.starved, starved) is not None
+    if row[rows.JOB_STATE] in (rows.JOB_WAITING, rows.JOB_PAUSED) and not is_starved and _has_come(context, row):
+        _record_passed(context, key, row)
+    return row
+
+
+def _is_due(context: Context, key: bytes, row: bytes) -> bool:
+    early_ms = context.catalog.profile(row[rows.JOB_PROFILE]).early_by(keys.unpack_id(key))
+    return keys.unpack_id(row[rows.JOB_SCHEDULED_FOR]) <= context.now_ms + early_ms
+
+
+def _has_come(context: Context, row: bytes) -> bool:
+    return keys.unpack_id(row[rows.JOB_SCHEDULED_FOR]) <= context.now_ms
+
+
+def _record_passed(context: Context, key: bytes, row: bytes) -> None:
+    is_paused = row[rows.JOB_STATE] == rows.JOB_PAUSED
+    reason = execution_pb2.SKIP_REASON_PAUSED if is_paused else execution_pb2.SKIP_REASON_UPDATED
+    first_ms = keys.unpack_id(row[rows.JOB_SCHEDULED_FOR])
+    if row[rows.JOB_SCHEDULE] == _ONE_OFF:
+        return
+    timetable = context.ticks.timetable(context.catalog.schedule(row[rows.JOB_SCHEDULE]))
+    number = catch_up.number_beside_table(context, timetable, key, first_ms)
+    last_ms, _, missed = timetable.latest(first_ms, context.now_ms, number=number)
+    skipped.record(context, timetable, key, reason, first_ms, last_ms, missed + 1)
+
+
+def _change_payload(context: Context, key: bytes, row: bytes, payload: bytes) -> bytes:
+    if payload:
+        context.writer.put(context.tables.payloads, key, payload)
+    elif row[rows.JOB_PAYLOAD_BYTES] != bytes(3):
+        context.writer.delete(context.tables.payloads, key)
+    return row[:17] + len(payload).to_bytes(4, "big") + row[21:]
+
+
+def _change_profile(context: Context, key: bytes, row: bytes, profile: Profile, *, is_rescheduled: bool) -> bytes:
+    """Unless the schedule changes too, the due row goes where the jitter has it."""
+    before = context.catalog.profile(row[rows.JOB_PROFILE])
+    changed = row[:21] + keys.pack_small_id(profile.id) + row[25:]
+    if changed == row:
+        return row
+    is_paced = context.writer.get(context.tables.extras, keys.extra(key, keys.EXTRA_PACED)) is not None
+    # Where catch-up has put it, it stays, as long as the job is one that is caught up with at a pace.
+    paces = profile.message.catch_up == job_pb2.CATCH_UP_POLICY_ALL and profile.message.catch_up_interval_ms > 0
+    is_misplaced = not paces if is_paced else _jitter(before) != _jitter(profile)
+    moves = not is_rescheduled and row[rows.JOB_STATE] == rows.JOB_WAITING and is_misplaced
+    if moves:
+        due_place.remove(context, key, row)
+    context.writer.put(context.tables.jobs, key, changed)
+    if moves:
+        due_place.put(context, key, changed)
+    if not is_rescheduled and row[rows.JOB_SCHEDULE] != _ONE_OFF and row[rows.JOB_STATE] != rows.JOB_COMPLETED:
+        context.ticks.note_early(context.catalog.schedule(row[rows.JOB_SCHEDULE]), profile.early_ms)
+    overlap.policy_changed(context, key, row, changed)
+    # What fires on time goes in a batch, which does not look whether ticks are kept; nor does a job that is through.
+    is_behind = row[rows.JOB_STATE] == rows.JOB_PAUSED or (
+        row[rows.JOB_STATE] == rows.JOB_WAITING
+        and catch_up.is_missed(keys.unpack_id(row[rows.JOB_SCHEDULED_FOR]), context.now_ms)
+    )
+    if not is_rescheduled and row[rows.JOB_SCHEDULE] != _ONE_OFF and is_behind:
+        # It may now have to catch up with what it would have passed over, in a pause also with what is still to come.
+        catch_up.keep_ticks(context, key, changed)
+    return changed
+
+
+def _jitter(profile: Profile) -> tuple[int, int]:
+    return profile.early_ms, profile.jitter_ms
+
+
+def _change_tail(context: Context, command: command_pb2.UpdateJob, key: bytes, row: bytes, profile: Profile) -> bytes:
+    """Name and labels."""
+    old = rows.JobRow.unpack(row).name
+    new = command.settings.jobs[0]
+    if command.changes_name:
+        namespace, names = profile.message.namespace, context.tables.names
+        if old and context.writer.get(names, keys.job_name(namespace, old)) == key:
+            context.writer.delete(names, keys.job_name(namespace, old))
+        if new.name:
+            context.writer.put(names, keys.job_name(namespace, new.name), key)
+    name = new.name if command.changes_name else old
+    tail = rows.pack_job_tail(name, new.labels.items()) if name or new.labels else b""
+    return row[:45] + len(name.encode()).to_bytes(2, "big") + tail
+
+
+def _change_schedule(
+    context: Context, settings: command_pb2.CreateJobs, key: bytes, row: bytes, profile: Profile, *, after_ms: int
+) -> None:
+    """Has the job, whose ticks are settled up to `after_ms`, wait for the first one later of its new schedule."""
+    is_paused = row[rows.JOB_STATE] == rows.JOB_PAUSED
+    due_ms = max(settings.jobs[0].due_ms, context.now_ms) if not settings.schedules else settings.jobs[0].due_ms
+    new_schedule, state = _ONE_OFF, _WAITING
+    (pending,) = create.intern_schedules(context, settings, create.columns(settings)) if settings.schedules else (None,)
+    if pending is not None:
+        new_schedule = keys.pack_small_id(pending.schedule.id)
+        if pending.schedule.every_ms:
+            if due_ms <= after_ms:
+                due_ms = next_interval_tick(pending.schedule.every_ms, due_ms, after_ms)
+            if pending.schedule.end_ms and due_ms >= pending.schedule.end_ms:
+                # It has come too late for any tick: the job is completed as one whose ticks have run out.
+                due_ms, state = after_ms, _STARVED
+        else:
+            first_ms = context.ticks.timetable(pending.schedule).after(after_ms)
+            due_ms, state = (first_ms, _WAITING) if first_ms is not None else (after_ms, _STARVED)
+        context.ticks.note_early(pending.schedule, profile.early_ms)
+    changed = (_PAUSED if is_paused else state) + row[1:9] + keys.pack_id(due_ms) + row[17:25] + new_schedule + row[29:]
+    context.writer.put(context.tables.jobs, key, changed)
+    if state == _STARVED:
+        context.writer.put(context.tables.starved, new_schedule + key, b"")
+        schedules.look_at_starved(context, context.catalog.schedule(new_schedule))
+    elif not is_paused:
+        due_place.put(context, key, changed)
+    if is_paused:
+        pause.remember_tick(context, key, changed, waits=state == _WAITING)
+
+
+def _leave_schedule(context: Context, key: bytes, row: bytes) -> None:
+    """Takes the job from wherever it waits for the next tick of its old schedule."""
+    if row[rows.JOB_STATE] == rows.JOB_WAITING:
+        due_place.remove(context, key, row)
+    if row[rows.JOB_SCHEDULE] == _ONE_OFF:
+        return
+    schedule = context.catalog.schedule(row[rows.JOB_SCHEDULE])
+    context.writer.delete(context.tables.starved, keys.starved(schedule.id, keys.unpack_id(key)))
+    catch_up.caught_up(context, key, row)
+    if row[rows.JOB_STATE] != rows.JOB_COMPLETED:
+        context.ticks.use(schedule, -1)

@@ -1,0 +1,1 @@
+"""Views that a machine keeps in memory. Each is derived from the store alone."""

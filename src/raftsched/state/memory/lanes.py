@@ -1,0 +1,388 @@
+"""Which lanes of the ready queue have something, arranged by queue, priority and tenant, in memory.
+
+What a limit holds back is parked: it is left out until that limit lets something through again, so that looking for
+work costs nothing for a backlog that must wait. Parking is only a shortcut. What is parked could not be leased anyway,
+so a replica that has parked nothing, since it has just begun, leases the same.
+
+The limit of a handler or a concurrency key may hold back very many lanes, one for each tenant say, and let one
+execution through at a time. They have a tree of their own then, which is shut and opened as a whole.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right, insort
+from collections.abc import Callable, Iterator, Sequence
+from heapq import heappop, heappush, merge
+
+from raftsched.state.memory.limits import handler_slot, key_slot
+from raftsched.store import keys
+
+# So many executions of a lane that are ready are plenty: there is no hurry to have more of it. It is more than all
+# nodes together fire for one lane when workers have enough, so that where there is one lane none is ever full.
+FULL = 24_000
+# Lanes that such a limit holds back one by one; when there are more, they get a tree of their own.
+MANY = 64
+# Where the parts of a lane begin and end, the innermost first.
+_PARTS = (
+    (keys.SHARE_BYTES, keys.LANE_BYTES),
+    (keys.LEVEL_BYTES, keys.SHARE_BYTES),
+    (keys.QUEUE_BYTES, keys.LEVEL_BYTES),
+)
+
+
+class _Tree:
+    """Lanes that are neither empty nor parked, by the prefixes that they have in common."""
+
+    def __init__(self, parked: dict[bytes, int]) -> None:
+        # Shared by all trees.
+        self._parked = parked
+        # Executions in lanes that are not parked, by share, and in shares that are not parked, by queue.
+        self.open: dict[bytes, int] = {}
+        # Sorted, by prefix: what continues it and is neither empty nor parked.
+        self.parts: dict[bytes, list[bytes]] = {}
+
+    def bring_in(self, prefix: bytes) -> None:
+        for start, end in _PARTS:
+            if end > len(prefix):
+                continue
+            if prefix[:end] in self._parked:
+                return
+            parts = self.parts.get(prefix[:start])
+            if parts is not None:
+                part = prefix[start:end]
+                at = bisect_left(parts, part)
+                if at == len(parts) or parts[at] != part:
+                    insort(parts, part)
+                return
+            self.parts[prefix[:start]] = [prefix[start:end]]
+
+    def leave_out(self, prefix: bytes) -> None:
+        for start, end in _PARTS:
+            if end > len(prefix):
+                continue
+            parts = self.parts.get(prefix[:start])
+            part = prefix[start:end]
+            if parts is None:
+                return
+            at = bisect_left(parts, part)
+            if at == len(parts) or parts[at] != part:
+                return
+            if len(parts) > 1:
+                del parts[at]
+                return
+            del self.parts[prefix[:start]]
+
+    def change_open(self, share: bytes, by: int) -> None:
+        """So many executions more, or fewer, are in lanes of that share that are not parked."""
+        self._add_open(share, by)
+        if share not in self._parked:
+            self._add_open(share[: keys.QUEUE_BYTES], by)
+
+    def park_share(self, share: bytes) -> None:
+        self._add_open(share[: keys.QUEUE_BYTES], -self.open.get(share, 0))
+        self.leave_out(share)
+
+    def unpark_share(self, share: bytes) -> None:
+        if share in self.parts:
+            self._add_open(share[: keys.QUEUE_BYTES], self.open.get(share, 0))
+            self.bring_in(share)
+
+    def _add_open(self, prefix: bytes, by: int) -> None:
+        count = self.open.get(prefix, 0) + by
+        if count:
+            self.open[prefix] = count
+        else:
+            self.open.pop(prefix, None)
+
+
+class _LimitedTree(_Tree):
+    """Lanes of one handler, or of one concurrency key and the same limit of it; the limit has the number `slot`."""
+
+    def __init__(self, parked: dict[bytes, int], slot: int, concurrency_limit: int) -> None:
+        super().__init__(parked)
+        self.slot = slot
+        # 0: a handler's.
+        self.concurrency_limit = concurrency_limit
+        self.is_shut = False
+        # Parked ones too; and how many there are of each queue.
+        self.lanes: set[bytes] = set()
+        self.queues: dict[bytes, int] = {}
+
+
+class Lanes:
+    """A prefix is a whole lane, a share (a tenant at a priority of a queue), a level (a priority of a queue) or a
+    queue."""
+
+    def __init__(self) -> None:
+        # Executions by lane; no zeros.
+        self._counts: dict[bytes, int] = {}
+        # Lanes with FULL executions or more.
+        self._full: set[bytes] = set()
+        # Lanes that are not empty, by share.
+        self._siblings: dict[bytes, int] = {}
+        # Prefixes that are parked, with the slot of the limit, and the other way round.
+        self._parked: dict[bytes, int] = {}
+        self._parked_by: dict[int, dict[bytes, None]] = {}
+        self._common = _Tree(self._parked)
+        # By slot, and by queue and slot. None is empty.
+        self._limited: dict[int, _LimitedTree] = {}
+        self._limited_in: dict[bytes, dict[int, _LimitedTree]] = {}
+        # When a rate lets something through again, by the slot of its limit.
+        self._refills: dict[int, int] = {}
+        # Heaps of (time, slot), by queue, and b"" for all; what _refills does not say any more counts for nothing.
+        self._refill_heaps: dict[bytes, list[tuple[int, int]]] = {}
+
+    def change(self, lane: bytes, by: int) -> None:
+        """So many executions more, or fewer, are ready in a lane."""
+        count = self._counts.get(lane, 0) + by
+        share = lane[: keys.SHARE_BYTES]
+        is_new = count == by
+        tree = self._tree_of(lane, is_new=is_new) if self._limited else self._common
+        if lane not in self._parked:
+            tree.change_open(share, by)
+        if count >= FULL:
+            self._full.add(lane)
+        elif count - by >= FULL:
+            self._full.remove(lane)
+        if not count:
+            del self._counts[lane]
+            self._siblings[share] -= 1
+            if not self._siblings[share]:
+                del self._siblings[share]
+            tree.leave_out(lane)
+            if isinstance(tree, _LimitedTree):
+                self._forget(tree, lane)
+            return
+        self._counts[lane] = count
+        if is_new:
+            self._siblings[share] = self._siblings.get(share, 0) + 1
+            tree.bring_in(lane)
+
+    def count(self, lane: bytes) -> int:
+        """Executions in a lane, parked or not."""
+        return self._counts.get(lane, 0)
+
+    @property
+    def has_full(self) -> bool:
+        """Whether a lane has FULL executions or more."""
+        return bool(self._full)
+
+    def levels(self, queue: bytes) -> Sequence[bytes]:
+        """What continues a queue, in order of key."""
+        common = self._common.parts.get(queue, ())
+        others = self._open_trees(queue)
+        return sorted({*common, *(part for tree in others for part in tree.parts.get(queue, ()))}) if others else common
+
+    def around(
+        self, prefix: bytes, last: bytes, has_room: Callable[[int, int], bool], *, inclusive: bool
+    ) -> Iterator[bytes]:
+        """What continues a level (tenants) or a share (the rest of lanes), in order of key: all once, from the one
+        after `last` on, or from `last`. Of lanes that a limit holds back together no more come once `has_room` says
+        that it lets nothing more through; it is given the limit's slot, and of a concurrency key the limit."""
+        others = self._open_trees(prefix[: keys.QUEUE_BYTES])
+        common = _around(self._common.parts.get(prefix, ()), last, inclusive=inclusive)
+        if not others:
+            return (part for _, part in common)
+
+        def of_limit(tree: _LimitedTree) -> Iterator[tuple[bool, bytes]]:
+            for found in _around(tree.parts.get(prefix, ()), last, inclusive=inclusive):
+                if not has_room(tree.slot, tree.concurrency_limit):
+                    return
+                yield found
+
+        return _each_once(merge(common, *map(of_limit, others)))
+
+    def only(self, share: bytes) -> bytes:
+        """The rest of the only lane of a share that has no other, parked or not, and is not parked itself."""
+        for tree in (self._common, *self._open_trees(share[: keys.QUEUE_BYTES])):
+            if parts := tree.parts.get(share):
+                return parts[0]
+        raise KeyError(share)
+
+    def siblings(self, share: bytes) -> int:
+        """The lanes of a share that are not empty, parked ones too."""
+        return self._siblings.get(share, 0)
+
+    def sole(self, queue: bytes) -> bytes | None:
+        """The lane of a queue that has no other, parked or not, under its only tenant; b"" when nothing is open; None
+        when there is more to choose from."""
+        if self._open_trees(queue):
+            return None
+        prefix = queue
+        for _ in _PARTS:
+            parts = self._common.parts.get(prefix)
+            if parts is None:
+                return b""
+            if len(parts) > 1:
+                return None
+            prefix += parts[0]
+        return prefix if self._siblings[prefix[: keys.SHARE_BYTES]] == 1 else None
+
+    def open_count(self, queue: bytes) -> int:
+        """Executions of a queue that no limit is known to hold back."""
+        if queue in self._parked:
+            return 0
+        return self._common.open.get(queue, 0) + sum(tree.open.get(queue, 0) for tree in self._open_trees(queue))
+
+    def park(self, prefix: bytes, slot: int, until_ms: int | None) -> None:
+        """Leaves out a lane, share or queue that the limit at `slot` holds back; until a time, if that is known."""
+        if prefix in self._parked:
+            return
+        if len(prefix) == keys.LANE_BYTES:
+            share, count = prefix[: keys.SHARE_BYTES], self._counts[prefix]
+            tree = self._tree_of(prefix)
+            limited = self._limited.get(slot)
+            if limited is not None and tree is limited:
+                self.shut(slot, until_ms)
+                return
+            tree.change_open(share, -count)
+            tree.leave_out(prefix)
+            if limited is not None and (slot, limited.concurrency_limit) in _limits_of(prefix):
+                self._move(prefix, limited)
+                self.shut(slot, until_ms)
+                return
+        elif len(prefix) == keys.SHARE_BYTES:
+            for tree in (self._common, *self._limited_in.get(prefix[: keys.QUEUE_BYTES], {}).values()):
+                tree.park_share(prefix)
+        self._parked[prefix] = slot
+        parked = self._parked_by.setdefault(slot, {})
+        parked[prefix] = None
+        self._refill(slot, until_ms, (prefix[: keys.QUEUE_BYTES], b""))
+        if len(parked) > MANY and len(prefix) == keys.LANE_BYTES and slot not in self._limited:
+            self._gather(slot, dict(_limits_of(prefix))[slot])
+
+    def shut(self, slot: int, until_ms: int | None) -> None:
+        """Leaves out all lanes that have been gathered, which the limit at `slot` holds back."""
+        self._limited[slot].is_shut = True
+        # Its queues are asked when somebody wants to know: there may be very many.
+        self._refill(slot, until_ms, (b"",))
+
+    @property
+    def has_parked(self) -> bool:
+        return bool(self._parked or self._limited)
+
+    def unpark(self, slot: int) -> None:
+        """The limit at `slot` may let something through again."""
+        if slot in self._limited:
+            self._limited[slot].is_shut = False
+        for prefix in self._parked_by.pop(slot, ()):
+            del self._parked[prefix]
+            if len(prefix) == keys.LANE_BYTES:
+                if prefix not in self._counts:
+                    continue
+                tree = self._tree_of(prefix)
+                tree.change_open(prefix[: keys.SHARE_BYTES], self._counts[prefix])
+                tree.bring_in(prefix)
+            elif len(prefix) == keys.SHARE_BYTES:
+                for tree in (self._common, *self._limited_in.get(prefix[: keys.QUEUE_BYTES], {}).values()):
+                    tree.unpark_share(prefix)
+        self._refills.pop(slot, None)
+
+    def unpark_refilled(self, now_ms: int) -> None:
+        """Brings back what waited for a time that has come."""
+        while True:
+            refill_ms = self._next_refill_ms(b"")
+            if refill_ms is None or now_ms < refill_ms:
+                return
+            self.unpark(self._refill_heaps[b""][0][1])
+
+    def refill_ms(self, queue: bytes) -> int | None:
+        """When the next of the rates that hold something of a queue back lets it through."""
+        times = [self._refills.get(slot) for slot, tree in self._limited_in.get(queue, {}).items() if tree.is_shut]
+        return min((time_ms for time_ms in (self._next_refill_ms(queue), *times) if time_ms is not None), default=None)
+
+    def _next_refill_ms(self, queue: bytes) -> int | None:
+        heap = self._refill_heaps.get(queue)
+        while heap:
+            until_ms, slot = heap[0]
+            if self._refills.get(slot) == until_ms:
+                return until_ms
+            heappop(heap)
+        return None
+
+    def _refill(self, slot: int, until_ms: int | None, queues: Sequence[bytes]) -> None:
+        if until_ms is None:
+            return
+        self._refills[slot] = until_ms
+        for queue in queues:
+            # Takes out what is outdated: nobody else does on a node that no worker of the queue is connected to.
+            self._next_refill_ms(queue)
+            heappush(self._refill_heaps.setdefault(queue, []), (until_ms, slot))
+
+    # --- trees of lanes that a limit holds back together --------------------------------------------------------------
+
+    def _open_trees(self, queue: bytes) -> list[_LimitedTree]:
+        trees = self._limited_in.get(queue)
+        return [tree for tree in trees.values() if not tree.is_shut] if trees else []
+
+    def _tree_of(self, lane: bytes, *, is_new: bool = False) -> _Tree:
+        for slot, concurrency_limit in _limits_of(lane) if self._limited else ():
+            tree = self._limited.get(slot)
+            if tree is None or tree.concurrency_limit != concurrency_limit:
+                continue
+            if is_new:
+                self._enter(lane, tree)
+            if lane in tree.lanes:
+                return tree
+        return self._common
+
+    def _gather(self, slot: int, concurrency_limit: int) -> None:
+        """Gives the lanes that a limit holds back a tree of their own."""
+        tree = self._limited[slot] = _LimitedTree(self._parked, slot, concurrency_limit)
+        tree.is_shut = True
+        parked = self._parked_by[slot]
+        for lane in [lane for lane in parked if (slot, concurrency_limit) in _limits_of(lane)]:
+            del self._parked[lane], parked[lane]
+            if lane in self._counts:
+                self._move(lane, tree)
+
+    def _move(self, lane: bytes, tree: _LimitedTree) -> None:
+        """What was left out elsewhere comes into this tree."""
+        before = self._tree_of(lane)
+        if isinstance(before, _LimitedTree):
+            self._forget(before, lane)
+        self._enter(lane, tree)
+        tree.change_open(lane[: keys.SHARE_BYTES], self._counts[lane])
+        tree.bring_in(lane)
+
+    def _enter(self, lane: bytes, tree: _LimitedTree) -> None:
+        queue = lane[: keys.QUEUE_BYTES]
+        tree.lanes.add(lane)
+        tree.queues[queue] = tree.queues.get(queue, 0) + 1
+        self._limited_in.setdefault(queue, {})[tree.slot] = tree
+
+    def _forget(self, tree: _LimitedTree, lane: bytes) -> None:
+        queue = lane[: keys.QUEUE_BYTES]
+        tree.lanes.remove(lane)
+        tree.queues[queue] -= 1
+        if not tree.queues[queue]:
+            del tree.queues[queue]
+            del self._limited_in[queue][tree.slot]
+            if not self._limited_in[queue]:
+                del self._limited_in[queue]
+        if not tree.lanes:
+            del self._limited[tree.slot]
+
+
+def _limits_of(lane: bytes) -> list[tuple[int, int]]:
+    """The slots of the limits of a lane's handler and concurrency key, with the limit if jobs name it, else 0."""
+    handler, concurrency_key, concurrency_limit = keys.lane_limited(lane)
+    of_handler = (handler_slot(handler), 0)
+    return [of_handler, (key_slot(concurrency_key), concurrency_limit)] if concurrency_key else [of_handler]
+
+
+def _around(parts: Sequence[bytes], last: bytes, *, inclusive: bool) -> Iterator[tuple[bool, bytes]]:
+    """All of them once, beginning after the last one served, or with it; and whether they come before it by key."""
+    start = bisect_left(parts, last) if inclusive else bisect_right(parts, last)
+    for at in range(start, len(parts)):
+        yield False, parts[at]
+    for at in range(start):
+        yield True, parts[at]
+
+
+def _each_once(found: Iterator[tuple[bool, bytes]]) -> Iterator[bytes]:
+    before = None
+    for one in found:
+        if one != before:
+            yield one[1]
+        before = one

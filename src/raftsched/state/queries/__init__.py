@@ -1,0 +1,1 @@
+"""Queries: reads of one view of the store. They change nothing."""

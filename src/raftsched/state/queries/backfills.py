@@ -1,0 +1,74 @@
+"""Reads of backfills: one by id, those of a job, and which of some scheduled times have run."""
+
+from dataclasses import dataclass
+
+from raftsched.model.errors import StoreCorrupt
+from raftsched.model.jitter import job_jitter_ms
+from raftsched.model.limits import JITTER_MAX_MS
+from raftsched.state.queries.jobs import JobRecord, Page
+from raftsched.state.queries.occurrences import queued_ms
+from raftsched.store import keys, rows
+from raftsched.store.backfill_rows import BackfillRow, backfill_key, id_of, of_job
+from raftsched.store.environment import View
+from raftsched.store.executions import ExecutionReader
+
+_FIRED_MS = slice(32, 40)
+_PREVIOUS = slice(8, 16)
+
+
+@dataclass(frozen=True, slots=True)
+class BackfillRecord:
+    id: int
+    row: BackfillRow
+
+
+def get_backfill(view: View, backfill: int) -> BackfillRecord | None:
+    """The backfill with this id."""
+    value = view.get(view.tables.backfills, backfill_key(backfill))
+    return BackfillRecord(backfill, BackfillRow.unpack(value)) if value is not None else None
+
+
+def list_backfills(view: View, job: int, *, before: int | None, limit: int) -> Page[BackfillRecord, int]:
+    """Backfills of a job below the id `before` (None: all), newest first."""
+    key = keys.pack_id(job)
+    prefix = of_job(key)[: -keys.ID_BYTES]
+    items: list[BackfillRecord] = []
+    cursor = view.cursor(view.tables.backfills)
+    found = cursor.set_range(of_job(key, keys.MAX_ID if before is None else before))
+    found = cursor.prev() if found else cursor.last()
+    while found and cursor.key().startswith(prefix):
+        if len(items) == limit:
+            return Page(items, items[-1].id, limit, 0)
+        record = get_backfill(view, id_of(cursor.key()))
+        if record is None:
+            raise StoreCorrupt(f"backfill {id_of(cursor.key())} of job {job} is missing")
+        items.append(record)
+        found = cursor.prev()
+    return Page(items, None, len(items), 0)
+
+
+def times_that_ran(view: View, job: JobRecord, start_ms: int, limit: int) -> tuple[set[int], int]:
+    """Scheduled times from `start_ms` on that have an execution, out of at most `limit` executions, newest first, or
+    that wait for one in the overlap queue.
+
+    And the time up to which all count as run, since what was fired for it is not kept any more; 0: all is kept.
+    """
+    execution, key = keys.pack_id(job.row.last_execution), keys.pack_id(job.id)
+    ran = set(queued_ms(view, key))
+    fired_ms = keys.MAX_MS
+    for _ in range(limit):
+        if execution == keys.NO_EXECUTION or fired_ms + JITTER_MAX_MS < start_ms:
+            break
+        row = ExecutionReader(view).get(execution)
+        if row is None or row[rows.EXECUTION_JOB] != key:
+            return ran, fired_ms + _early_by(job)
+        fired_ms = keys.unpack_id(row[_FIRED_MS])
+        ran.add(keys.unpack_id(row[rows.EXECUTION_SCHEDULED_FOR]))
+        execution = row[_PREVIOUS]
+    return ran, 0
+
+
+def _early_by(job: JobRecord) -> int:
+    """How long before its scheduled time each occurrence of the job fires; 0 when that is not before it."""
+    early_ms = job.profile.jitter_ms if job.profile.jitter_around else 0
+    return max(0, -job_jitter_ms(job.id, early_ms, early_ms))

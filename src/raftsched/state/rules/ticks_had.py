@@ -1,0 +1,54 @@
+"""Up to which time a job has had its ticks: also some that are still to come, if its jitter lies around them."""
+
+from raftsched.state.context import Context
+from raftsched.state.rules import overlap_queue
+from raftsched.store import keys, rows
+from raftsched.v1 import execution_pb2
+
+# Executions of one job looked at, newest first, for the last one that was a tick's.
+_MAX_EXECUTIONS = 100
+_NOT_OF_SCHEDULE = (
+    execution_pb2.EXECUTION_CAUSE_TRIGGER,
+    execution_pb2.EXECUTION_CAUSE_BACKFILL,
+    execution_pb2.EXECUTION_CAUSE_REPLAY,
+)
+_ONE_OFF = bytes(4)
+
+
+def settled_until_ms(context: Context, job: bytes, row: bytes) -> int:
+    """Now, or a later tick that the job (its key and row) has had already. What was due has been fired."""
+    now_ms = context.now_ms
+    scheduled_for_ms = keys.unpack_id(row[rows.JOB_SCHEDULED_FOR])
+    if row[rows.JOB_SCHEDULE] == _ONE_OFF or scheduled_for_ms <= now_ms:
+        return now_ms
+    schedule = context.catalog.schedule(row[rows.JOB_SCHEDULE])
+    is_starved = context.writer.get(context.tables.starved, keys.starved(schedule.id, keys.unpack_id(job))) is not None
+    if is_starved or row[rows.JOB_STATE] == rows.JOB_COMPLETED:
+        return scheduled_for_ms
+    until_ms = max(now_ms, last_had_ms(context, job, row))
+    # Not for an interval, whose first tick may be of any time.
+    before_ms = None if schedule.every_ms else context.ticks.timetable(schedule).before(scheduled_for_ms)
+    return max(until_ms, before_ms or 0)
+
+
+def last_had_ms(context: Context, job: bytes, row: bytes) -> int:
+    """The latest time up to which the job has had its ticks: created, given its schedule, queued, fired or skipped."""
+    since = context.writer.get(context.tables.extras, keys.extra(job, keys.EXTRA_SCHEDULED_SINCE))
+    queued = [one.scheduled_for_ms for one in overlap_queue.of_job(context, job) if one.cause not in _NOT_OF_SCHEDULE]
+    had_ms = max(rows.JobRow.unpack(row).created_ms, keys.unpack_id(since) if since is not None else 0, *queued)
+    execution = row[rows.JOB_LAST_EXECUTION]
+    for _ in range(_MAX_EXECUTIONS):
+        if execution == keys.NO_EXECUTION:
+            break
+        found = context.executions.get(execution)
+        if found is None:
+            break
+        if rows.cause_of(found) not in _NOT_OF_SCHEDULE:
+            had_ms = max(had_ms, keys.unpack_id(found[rows.EXECUTION_SCHEDULED_FOR]))
+            break
+        execution = found[8:16]
+    cursor = context.writer.cursor(context.tables.skipped)
+    found_later = cursor.set_range(job + keys.pack_id(keys.MAX_ID))
+    if (cursor.prev() if found_later else cursor.last()) and cursor.key()[: keys.ID_BYTES] == job:
+        had_ms = max(had_ms, rows.SkippedRow.unpack(cursor.value()).last_scheduled_for_ms)
+    return had_ms
