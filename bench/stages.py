@@ -11,10 +11,10 @@ from dataclasses import dataclass
 # (ready.py, writer.py) are not listed: they count to whoever called them, and so does native code.
 _STAGES: Sequence[tuple[str, str]] = (
     (r"take_digest \(raftsched/store/writer\.py", "digest"),
-    (r"\(raftsched/state/(fire|due|due_row|occurrences|overlap|overlap_queue|catch_up|skipped|spawn)\.py", "fire"),
-    (r"\(raftsched/state/(lease|lanes|turns|limits)\.py", "lease"),
-    (r"\(raftsched/state/(settle|completion|endings|failures|retention|unfinished)\.py", "ack"),
-    (r"\(raftsched/state/create\.py", "create"),
+    (r"\(raftsched/state/\w+/(fire\w*|due|due_place|overlap\w*|catch_up|skipped|spawn)\.py", "fire"),
+    (r"\(raftsched/state/\w+/(lease|lanes|turns|limits)\.py", "lease"),
+    (r"\(raftsched/state/\w+/(settle|completion|endings|failures|retention|unfinished)\.py", "ack"),
+    (r"\(raftsched/state/commands/create\.py", "create"),
     (r"commit \(raftsched/(state/machine|store/environment)\.py", "state commit"),
     (r"\(raftsched/state/", "apply, other"),
     (r"\(raftsched/raft/log", "log"),

@@ -91,7 +91,11 @@ def test_samples_are_read_with_their_threads() -> None:
         ([CORE, "Machine.commit (raftsched/state/machine.py:1)", "fdatasync (libc.so.6)"], "state commit", "flush"),
         ([CORE, "write (raftsched/raft/log_records.py:1)", "pwrite64 (libc.so.6)"], "log", "page writes"),
         ([CORE, "TcpPeers.flush (raftsched/raft/tcp_peers.py:1)"], "peer connections", "Python"),
-        (["_run (raftsched/client/streams.py:1)", "write (grpc/aio/_call.py:1)", "0x1 (cygrpc.so)"], "gRPC", "gRPC"),
+        (
+            ["_run (raftsched/client/worker/streams.py:1)", "write (grpc/aio/_call.py:1)", "0x1 (cygrpc.so)"],
+            "gRPC",
+            "gRPC",
+        ),
         (["loop (asyncio/base_events.py:1)"], "event loop", "Python"),
         (["elsewhere (site.py:1)"], "other", "Python"),
     ],

@@ -101,7 +101,7 @@ from raftsched.client.values import (
     Upstream,
     Workflow,
 )
-from raftsched.client.worker import Worker, WorkerStats
+from raftsched.client.worker.app import Worker, WorkerStats
 
 __all__ = [
     "Alarm",

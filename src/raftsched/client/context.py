@@ -6,8 +6,8 @@ from datetime import UTC, datetime, timedelta
 from enum import StrEnum
 from typing import Any
 
+from raftsched.client.block import Block
 from raftsched.client.dedup import Dedup, HandlerCalls
-from raftsched.client.leases import Block
 from raftsched.client.values import Upstream
 from raftsched.v1 import worker_pb2
 

@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from raftsched.client import link, loop_watch, outbox, runners, session, streams
+from raftsched.client.worker import link, loop_watch, outbox, runners, session, streams
 
 
 @pytest.fixture(autouse=True)

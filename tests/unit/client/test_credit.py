@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftsched.client.credit import CreditLine, CreditPolicy, spread
+from raftsched.client.worker.credit import CreditLine, CreditPolicy, spread
 
 
 class Clock:

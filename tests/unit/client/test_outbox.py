@@ -1,8 +1,8 @@
 """Results on their way while no node is connected."""
 
 from raftsched.client.failures import Report
-from raftsched.client.leases import HeldBlock
-from raftsched.client.outbox import Outbox, OutboxCounts, Route
+from raftsched.client.worker.leases import HeldBlock
+from raftsched.client.worker.outbox import Outbox, OutboxCounts, Route
 from raftsched.v1 import worker_pb2
 
 

@@ -6,9 +6,10 @@ from datetime import timedelta
 
 import pytest
 
-from raftsched.client import Context, RetryAfter, Snooze, Worker, runners
+from raftsched.client import Context, RetryAfter, Snooze, Worker
 from raftsched.client.dedup import KeyBusy
 from raftsched.client.failures import class_names, report_of
+from raftsched.client.worker import runners
 
 from . import handlers_for_processes as handlers
 from .scripted_cluster import ScriptedCluster, serving

@@ -3,7 +3,7 @@ import threading
 
 import pytest
 
-from raftsched.client.threads import DaemonThreads, ThreadsLeftBehind
+from raftsched.client.worker.threads import DaemonThreads, ThreadsLeftBehind
 
 
 async def test_a_thread_that_could_not_be_started_is_started_by_a_later_call(monkeypatch: pytest.MonkeyPatch) -> None:

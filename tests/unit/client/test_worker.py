@@ -8,7 +8,8 @@ from typing import Any
 
 import pytest
 
-from raftsched.client import Context, InvalidField, PermanentError, StopReason, Worker, link
+from raftsched.client import Context, InvalidField, PermanentError, StopReason, Worker
+from raftsched.client.worker import link
 from raftsched.v1 import worker_pb2
 
 from .scripted_cluster import TIMEOUT_S, ScriptedCluster, serving

@@ -6,7 +6,8 @@ import threading
 
 import pytest
 
-from raftsched.client import Context, HandlersStuck, StopReason, Worker, runners
+from raftsched.client import Context, HandlersStuck, StopReason, Worker
+from raftsched.client.worker import runners
 
 from .scripted_cluster import TIMEOUT_S, ScriptedCluster, serving
 

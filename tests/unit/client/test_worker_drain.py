@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.client import Context, StopReason, Worker, link
+from raftsched.client import Context, StopReason, Worker
+from raftsched.client.worker import link
 from raftsched.dispatch.worker_messages import release_command
 
 from .scripted_cluster import TIMEOUT_S, ScriptedCluster, serving

@@ -10,10 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.client import Context, Worker, link
-from raftsched.client.leases import Block
-from raftsched.client.processes import HandlerProcesses
-from raftsched.client.threads import DaemonThreads
+from raftsched.client import Context, Worker
+from raftsched.client.block import Block
+from raftsched.client.worker import link
+from raftsched.client.worker.processes import HandlerProcesses
+from raftsched.client.worker.threads import DaemonThreads
 from raftsched.v1 import worker_pb2
 
 from . import handlers_for_processes as handlers

@@ -6,7 +6,8 @@ from datetime import timedelta
 
 import pytest
 
-from raftsched.client import Context, StopReason, Worker, link, session, streams
+from raftsched.client import Context, StopReason, Worker
+from raftsched.client.worker import link, session, streams
 from raftsched.v1 import worker_pb2
 
 from .conftest import WorkerClock

@@ -9,7 +9,7 @@ from itertools import islice
 from typing import Protocol
 
 from raftsched.client.failures import Report
-from raftsched.client.leases import HeldBlock
+from raftsched.client.worker.leases import HeldBlock
 from raftsched.v1 import worker_pb2
 
 logger = logging.getLogger(__name__)

@@ -10,15 +10,15 @@ from typing import Any
 import grpc
 
 from raftsched.client.context import StopReason
-from raftsched.client.credit import CreditPolicy, spread
 from raftsched.client.dedup import HandlerCalls
 from raftsched.client.errors import HandlersStuck, RaftschedError
-from raftsched.client.handlers import HandlerRegistry
-from raftsched.client.loop_watch import LoopWatch
-from raftsched.client.outbox import OutboxCounts, Route
-from raftsched.client.runners import RunnerPool, Running
-from raftsched.client.session import Session
-from raftsched.client.streams import NodeStream, SessionOver
+from raftsched.client.worker.credit import CreditPolicy, spread
+from raftsched.client.worker.handlers import HandlerRegistry
+from raftsched.client.worker.loop_watch import LoopWatch
+from raftsched.client.worker.outbox import OutboxCounts, Route
+from raftsched.client.worker.runners import RunnerPool, Running
+from raftsched.client.worker.session import Session
+from raftsched.client.worker.streams import NodeStream, SessionOver
 from raftsched.v1 import worker_pb2
 
 logger = logging.getLogger(__name__)

@@ -13,11 +13,11 @@ from multiprocessing.process import BaseProcess
 from types import FrameType
 from typing import Any
 
+from raftsched.client.block import Block
 from raftsched.client.context import Context
 from raftsched.client.failures import PlainFailure, Report, ReportedFailure, report_of
-from raftsched.client.leases import Block
 from raftsched.client.results import encode_result
-from raftsched.client.threads import DaemonThreads
+from raftsched.client.worker.threads import DaemonThreads
 from raftsched.v1 import worker_pb2
 
 # How often a process that runs a handler is looked at, for the case that nothing tells of its end.

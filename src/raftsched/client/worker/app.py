@@ -14,11 +14,11 @@ import grpc
 from raftsched.client.channels import checked_addresses
 from raftsched.client.errors import InvalidField
 from raftsched.client.fields import require
-from raftsched.client.handlers import HandlerRegistry
-from raftsched.client.link import Link
-from raftsched.client.processes import imports_parents_main
-from raftsched.client.tasks import leave_tasks_behind
-from raftsched.client.threads import ThreadsLeftBehind
+from raftsched.client.worker.handlers import HandlerRegistry
+from raftsched.client.worker.link import Link
+from raftsched.client.worker.processes import imports_parents_main
+from raftsched.client.worker.tasks import leave_tasks_behind
+from raftsched.client.worker.threads import ThreadsLeftBehind
 
 F = TypeVar("F", bound=Callable[..., Any])
 

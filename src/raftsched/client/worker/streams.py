@@ -12,9 +12,9 @@ import grpc
 import grpc.aio
 
 from raftsched.client.channels import open_channel
-from raftsched.client.credit import CreditLine
 from raftsched.client.errors import InvalidField, RaftschedError, from_rpc
-from raftsched.client.session import Session
+from raftsched.client.worker.credit import CreditLine
+from raftsched.client.worker.session import Session
 from raftsched.v1 import worker_pb2
 
 logger = logging.getLogger(__name__)

@@ -17,11 +17,11 @@ from typing import Protocol
 
 from raftsched.client.context import Context, StopReason, log_fields
 from raftsched.client.failures import RUN_TIMEOUT_CLASS, PlainFailure, Report, report_of
-from raftsched.client.handlers import Handler, Mode
-from raftsched.client.leases import HeldBlock, Released
-from raftsched.client.processes import HandlerProcesses
 from raftsched.client.results import encode_result
-from raftsched.client.threads import DaemonThreads
+from raftsched.client.worker.handlers import Handler, Mode
+from raftsched.client.worker.leases import HeldBlock, Released
+from raftsched.client.worker.processes import HandlerProcesses
+from raftsched.client.worker.threads import DaemonThreads
 
 logger = logging.getLogger(__name__)
 

@@ -8,9 +8,9 @@ import time
 import traceback
 from collections.abc import Callable
 
-from raftsched.client import runners
 from raftsched.client.context import StopReason
-from raftsched.client.session import Session
+from raftsched.client.worker import runners
+from raftsched.client.worker.session import Session
 
 logger = logging.getLogger(__name__)
 

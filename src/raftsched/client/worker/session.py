@@ -7,10 +7,10 @@ from collections.abc import Callable, Sequence
 
 from raftsched.client.context import StopReason
 from raftsched.client.dedup import HandlerCalls
-from raftsched.client.handlers import HandlerRegistry
-from raftsched.client.leases import HeldBlock, LeaseBook, release_messages
-from raftsched.client.outbox import ChooseRoute, Outbox, OutboxCounts, Route
-from raftsched.client.runners import RunnerPool, Running
+from raftsched.client.worker.handlers import HandlerRegistry
+from raftsched.client.worker.leases import HeldBlock, LeaseBook, release_messages
+from raftsched.client.worker.outbox import ChooseRoute, Outbox, OutboxCounts, Route
+from raftsched.client.worker.runners import RunnerPool, Running
 from raftsched.v1 import worker_pb2
 
 logger = logging.getLogger(__name__)

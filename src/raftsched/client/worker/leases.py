@@ -4,54 +4,15 @@ import logging
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from raftsched.client.handlers import Handler
+from raftsched.client.block import Block
+from raftsched.client.worker.handlers import Handler
 from raftsched.v1 import worker_pb2
 
 if TYPE_CHECKING:
     from raftsched.client.dedup import HandlerCalls
-    from raftsched.client.outbox import Outbox
+    from raftsched.client.worker.outbox import Outbox
 
 logger = logging.getLogger(__name__)
-
-
-class Block:
-    """The columns of one LeaseBatch. Those that few handlers look at stay in the message."""
-
-    def __init__(self, batch: worker_pb2.LeaseBatch, *, received_ms: int) -> None:
-        self.batch = batch
-        self.token = batch.token
-        self.ids = list(batch.execution_ids)
-        self.count = len(self.ids)
-        self.kind_indexes = list(batch.kind_indexes)
-        self.payloads = list(batch.payloads)
-        # By the wall clock.
-        self.received_ms = received_ms
-        # What its handlers ask of the cluster; None in a process of its own.
-        self.calls: HandlerCalls | None = None
-        self._upstreams: dict[int, Sequence[worker_pb2.UpstreamExecution]] | None = None
-
-    def kind(self, index: int) -> worker_pb2.JobKind:
-        return self.batch.kinds[self.kind_indexes[index] if self.kind_indexes else 0]
-
-    def single(self, index: int) -> worker_pb2.LeaseBatch:
-        """A batch of that one execution, to hand to another process."""
-        batch = self.batch
-        return worker_pb2.LeaseBatch(
-            token=self.token,
-            execution_ids=[self.ids[index]],
-            job_ids=[batch.job_ids[index]],
-            scheduled_for_ms=[batch.scheduled_for_ms[index]],
-            attempts=[batch.attempts[index]] if batch.attempts else [],
-            kinds=[self.kind(index)],
-            payloads=[self.payloads[index]] if self.payloads else [],
-            upstreams=[found for found in batch.upstreams if found.execution_id == self.ids[index]],
-        )
-
-    def upstreams(self, index: int) -> Sequence[worker_pb2.UpstreamExecution]:
-        """The executions that this one follows."""
-        if self._upstreams is None:
-            self._upstreams = {found.execution_id: found.executions for found in self.batch.upstreams}
-        return self._upstreams.get(self.ids[index], ())
 
 
 class HeldBlock(Block):
