@@ -15,6 +15,7 @@ class MachineViews(Protocol):
 
     applied_index: int
     now_ms: int
+    level: int
     ready_by_queue: Mapping[str, int]
     shard_owners: tuple[int, ...]
 

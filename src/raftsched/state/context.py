@@ -16,7 +16,7 @@ from raftsched.state.memory.refusals import Refusals
 from raftsched.state.memory.ticks import TickTables
 from raftsched.state.results import Effects
 from raftsched.store import keys, rows
-from raftsched.store.environment import Store
+from raftsched.store.environment import Store, level_of
 from raftsched.store.executions import Executions
 from raftsched.store.writer import Writer
 
@@ -30,6 +30,8 @@ class Context:
         self.node_id = node_id
         self.writer = Writer(store)
         self.tables = store.tables
+        # Behaviour that is new at a level asks for it here; see model/levels.py.
+        self.level = level_of(self.writer)
         self.executions = Executions(self.writer)
         value = self.writer.get(self.tables.meta, keys.META_STATE)
         self.state = rows.StateRow.unpack(value) if value is not None else rows.StateRow()

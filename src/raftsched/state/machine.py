@@ -15,6 +15,7 @@ from typing import Any
 from google.protobuf.message import DecodeError
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState, InvalidField, RaftschedError, StoreCorrupt
 from raftsched.model.retention import RetentionSettings
 from raftsched.model.transitions import ExecutionState
@@ -35,6 +36,7 @@ from raftsched.state.commands.put_limit import apply_delete_limit, apply_put_lim
 from raftsched.state.commands.restamp import apply_replace_ticks
 from raftsched.state.commands.schedules import apply_extend_ticks
 from raftsched.state.commands.sessions import apply_close_session, apply_open_session, apply_renew
+from raftsched.state.commands.set_level import apply_set_level
 from raftsched.state.commands.settle import apply_ack, apply_fail, apply_release, apply_started
 from raftsched.state.commands.trigger import apply_trigger_job
 from raftsched.state.commands.update import apply_reschedule_job, apply_update_job
@@ -49,8 +51,10 @@ from raftsched.state.rules import due, due_lanes, graph, once, overlap
 from raftsched.store import keys, rows
 from raftsched.store.environment import DAMAGE, Store, View
 
-# By the name of the field in Command.op.
-_APPLY: dict[str, Callable[[Context, Any], Result]] = {
+_Apply = Callable[[Context, Any], Result]
+
+# The function of each command at level 1, by the name of its field in Command.op.
+_APPLY: dict[str, _Apply] = {
     "create_jobs": apply_create_jobs,
     "create_each": apply_create_each,
     "cancel_job": apply_cancel_job,
@@ -74,6 +78,7 @@ _APPLY: dict[str, Callable[[Context, Any], Result]] = {
     "assign_shards": apply_assign_shards,
     "leader_started": apply_leader_started,
     "verify": apply_verify,
+    "set_level": apply_set_level,
     "open_session": apply_open_session,
     "close_session": apply_close_session,
     "renew": apply_renew,
@@ -87,6 +92,10 @@ _APPLY: dict[str, Callable[[Context, Any], Result]] = {
     "complete_key": dedup.apply_complete_key,
     "put_limit": apply_put_limit,
     "delete_limit": apply_delete_limit,
+}
+# Commands that are new at a level, or have another function from that level on.
+_APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
+    levels.LEVEL_2: {},
 }
 # Told of executions that have ended, in this order.
 _END_FOLLOWERS: tuple[Callable[[Context, EndedExecutions, ExecutionState], None], ...] = (
@@ -111,6 +120,8 @@ class Machine:
     see; a power loss may undo the latest commit alone. `dirty_ops` counts the rows written since the last commit.
     """
 
+    # The level of the state. Proposers use a new command or field only from its level on.
+    level: int
     # PENDING executions in the ready queue, by queue.
     ready_by_queue: Mapping[str, int]
     # The node that dispatches each shard; 0: none yet.
@@ -145,6 +156,7 @@ class Machine:
         """Makes what is kept in memory readable."""
         context = self._context
         context.end_followers = _END_FOLLOWERS
+        self.level = context.level
         self.ready_by_queue = context.ready.by_queue
         self.shard_owners = context.shard_owners
         self.sessions = context.sessions
@@ -210,13 +222,13 @@ class Machine:
             return
         result: Result
         try:
-            if name is None:
+            if name is None or (apply := _function_of(name, context.level)) is None:
                 context.state.unintelligible += 1
-                raise InvalidField("names no operation of this version", field="op")
+                raise InvalidField("names no operation of this level", field="op")
             if command.HasField("once"):
-                result = _apply_once(context, name, command)
+                result = _apply_once(context, apply, name, command)
             else:
-                result = _APPLY[name](context, getattr(command, name))
+                result = apply(context, getattr(command, name))
         except _FATAL:
             raise
         except DAMAGE as error:
@@ -353,11 +365,19 @@ class Machine:
         return decode_profile(profile_id, value).message
 
 
-def _apply_once(context: Context, name: str, command: command_pb2.Command) -> Result:
+def _function_of(name: str, level: int) -> _Apply | None:
+    """The function of a command at a level; None: the level has no such command."""
+    for since in range(level, levels.LEVEL_1, -1):
+        if name in _APPLY_FROM_LEVEL[since]:
+            return _APPLY_FROM_LEVEL[since][name]
+    return _APPLY.get(name)
+
+
+def _apply_once(context: Context, apply: _Apply, name: str, command: command_pb2.Command) -> Result:
     once.check(command.once)
     if once.was_carried_out(context.writer, command.once):
         return Repeated()
-    result = _APPLY[name](context, getattr(command, name))
+    result = apply(context, getattr(command, name))
     if not isinstance(result, CancelNeedsWorker):
         once.remember(context, command.once)
     return result

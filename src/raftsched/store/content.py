@@ -10,6 +10,7 @@ from raftsched.store.environment import TABLE_NAMES, View
 BATCH_ROWS = 256
 BATCH_BYTES = 256 << 10
 
+_TABLES_OF_LEVEL_1 = TABLE_NAMES.index("meta") + 1
 _SIZES = struct.Struct(">II")
 _TABLE = struct.Struct(">IQ")
 
@@ -36,6 +37,8 @@ def content_hash(view: View, rest: Callable[[], None] = lambda: None) -> tuple[b
                 gathered = 0
                 rest()
         digest.update(b"".join(parts))
-        digest.update(_TABLE.pack(number, found))
+        # Nodes of an earlier release lack the later tables, and must come to the same hash.
+        if found or number < _TABLES_OF_LEVEL_1:
+            digest.update(_TABLE.pack(number, found))
         rows += found
     return digest.digest(), rows

@@ -14,9 +14,11 @@ from typing import Protocol
 
 import lmdb
 
+from raftsched.model import levels
 from raftsched.model.errors import NodeDraining, OtherFormat, StoreCorrupt
 from raftsched.store import keys, rows
 from raftsched.store.durable import sync_folder
+from raftsched.store.formats import format_of_level, level_of_format
 from raftsched.store.structure import check_end, check_structure
 
 LEAST_MAP_BYTES = 1 << 40
@@ -78,6 +80,7 @@ class Tables:
     limits: lmdb._Database
     dedup: lmdb._Database
     meta: lmdb._Database
+    # Tables of later levels follow here, since digests count a table by its position. They are empty at level 1.
 
 
 TABLE_NAMES = tuple(field.name for field in fields(Tables))
@@ -89,6 +92,11 @@ class Reader(Protocol):
     tables: Tables
 
     def get(self, table: lmdb._Database, key: bytes) -> bytes | None: ...
+
+
+def level_of(reader: Reader) -> int:
+    """The level of the state that a view or the writer sees."""
+    return level_of_format(int.from_bytes(reader.get(reader.tables.meta, keys.META_FORMAT) or b""))
 
 
 class View:
@@ -296,7 +304,7 @@ class Store:
             with self._env.begin(write=True) as txn:
                 found = txn.get(keys.META_FORMAT, db=meta)
                 if found is None and txn.get(keys.META_STATE, db=meta) is None:
-                    txn.put(keys.META_FORMAT, keys.pack_small_id(rows.FORMAT), db=meta)
+                    txn.put(keys.META_FORMAT, keys.pack_small_id(format_of_level(levels.LEVEL_1)), db=meta)
                 else:
                     _check_format(self.path, found)
             self.tables = Tables(*(self._env.open_db(name.encode()) for name in TABLE_NAMES))
@@ -345,7 +353,7 @@ def _check_format(path: Path, found: bytes | None) -> None:
     """Raises StoreCorrupt for None, OtherFormat."""
     if found is None:
         raise StoreCorrupt(f"{path}: the store does not say its format")
-    if found != keys.pack_small_id(rows.FORMAT):
+    if not levels.LOWEST <= level_of_format(int.from_bytes(found)) <= levels.HIGHEST:
         raise OtherFormat(f"{path} has format {int.from_bytes(found)}, this version reads {rows.FORMAT}")
 
 

@@ -395,7 +395,10 @@ def workflow_node(workflow: int, position: int) -> bytes:
 
 
 # meta
+# The format, u32, from which the level follows: see formats.py.
 META_FORMAT = b"format"
+# The first release that runs the level, from level 2 on: an older node names it when it refuses to start.
+META_LEVEL_RELEASE = b"level_release"
 META_STATE = b"state"
 META_SHARD_OWNERS = b"shard_owners"
 # With a job's id: cancelled, with more executions than one command could look at; what is not finished is not leased.

@@ -26,6 +26,7 @@ from raftsched.state.results import Leased, Rejected, Result, SessionOpened
 from raftsched.store import keys
 from raftsched.store.environment import Store, View
 from raftsched.v1 import cluster_pb2, cluster_pb2_grpc, execution_pb2_grpc, job_pb2_grpc, workflow_pb2_grpc
+from tests.unit.levels import raise_level
 
 START_MS = 1_800_000_000_000
 SESSION_TTL_MS = 10_000
@@ -37,6 +38,7 @@ class LocalCore:
 
     def __init__(self, path: Path) -> None:
         self.store = Store(path / "state", map_size=1 << 30)
+        raise_level(self.store)
         self.machine = Machine(self.store, node_id=1)
         self.now_ms = START_MS
         self.health: int = cluster_pb2.NODE_HEALTH_SERVING

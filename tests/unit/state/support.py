@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import RaftschedError
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.machine import Machine
@@ -16,6 +17,7 @@ from raftsched.store.environment import TABLE_NAMES, Store
 from raftsched.store.executions import Executions
 from raftsched.store.writer import Writer
 from raftsched.v1 import job_pb2
+from tests.unit.levels import raise_level
 
 START_MS = 1_800_000_000_000
 MINUTE_MS = 60_000
@@ -93,7 +95,7 @@ def create_command(
 class Node:
     """One machine with its store, and every entry that was applied to it."""
 
-    def __init__(self, directory: Path, node_id: int = 1) -> None:
+    def __init__(self, directory: Path, node_id: int = 1, level: int = levels.HIGHEST) -> None:
         self.directory = directory
         self.node_id = node_id
         self.now_ms = START_MS
@@ -101,6 +103,9 @@ class Node:
         self.next_request = 1
         self.entries: list[bytes] = []
         self.effects = Effects()
+        store = Store(directory, map_size=1 << 30)
+        raise_level(store, level)
+        store.close()
         self.open()
 
     def open(self) -> None:

@@ -1,0 +1,25 @@
+"""SetLevel: moves the cluster to the next level, at the same entry on every replica."""
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import InvalidField
+from raftsched.state.context import Context
+from raftsched.state.results import Done
+from raftsched.store import keys
+from raftsched.store.formats import format_of_level
+
+
+def apply_set_level(context: Context, command: command_pb2.SetLevel) -> Done:
+    """A level that is reached already changes nothing. Raises InvalidField, having written nothing."""
+    if command.level <= context.level:
+        return Done()
+    if command.level != context.level + 1:
+        raise InvalidField(f"must be {context.level + 1}: the level rises one at a time", field="level")
+    context.level = command.level
+    context.writer.put(context.tables.meta, keys.META_FORMAT, keys.pack_small_id(format_of_level(command.level)))
+    context.writer.put(context.tables.meta, keys.META_LEVEL_RELEASE, command.release.encode())
+    _begin_level(context)
+    return Done()
+
+
+def _begin_level(context: Context) -> None:
+    """Starts the migrations of the level just reached. Each goes on in bounded steps of later commands."""
