@@ -10,7 +10,7 @@ from typing import TypeVar
 from raftsched.api.ports import Core
 from raftsched.model.errors import DiskFull, TooManyRequests
 from raftsched.store.backup_file import backup_chunks, describe
-from raftsched.store.environment import Store
+from raftsched.store.environment import Store, level_of_copy
 
 T = TypeVar("T")
 
@@ -45,6 +45,7 @@ class Backups:
                 cluster_id=known.cluster_id,
                 node=known.node_id,
                 version=known.version,
+                level=level_of_copy(copy),
             )
             # On the loop: the file has just been written, so a piece costs well under a millisecond.
             for piece in backup_chunks(header, copy):

@@ -65,6 +65,9 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
             state_digest=known.digest,
             replicated_clock=timestamp(known.now_ms),
             version=known.version,
+            level=known.level.current,
+            highest_level=known.level.highest,
+            level_held_back_by=known.level.held_back_by,
             nodes=_nodes(known),
             shard_owners=machine.shard_owners,
             queues=queues,
@@ -80,6 +83,10 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
                 *_dead_letter_alarm(now.dead_letters, known.dead_letter_quota),
                 *_disk_alarm(known.node_id, known.full_disk),
                 *_refusal_alarm(self._core.refusal_of_work()),
+                *(
+                    cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_NODE_BEHIND, message=text)
+                    for text in known.level.alarms
+                ),
             ],
             kept=cluster_pb2.Kept(
                 skipped_ranges=beside.skipped_ranges,
@@ -200,6 +207,7 @@ def _nodes(known: ClusterView) -> list[cluster_pb2.Node]:
             connected=peer.connected,
             match_index=peer.match_index,
             role=cluster_pb2.NODE_ROLE_VOTER if peer.is_voter else cluster_pb2.NODE_ROLE_LEARNER,
+            version=release.name if (release := known.level.releases.get(peer.node_id)) else "",
         )
         for peer in known.peers
     ]

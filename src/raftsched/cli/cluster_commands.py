@@ -1,6 +1,6 @@
 """`raftsched cluster`: the state of the cluster, as each of its nodes tells it."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Any
 
@@ -23,6 +23,7 @@ _OF_ONE_NODE = {
     "first_log_index",
     "state_digest",
     "version",
+    "highest_level",
 }
 
 # One node that hangs should not keep an operator waiting.
@@ -61,6 +62,7 @@ def status(connection: Connection) -> None:
         answers = ask_nodes(first, connection.credentials())
     # Of those that answered, the one that knows most.
     best = max((one.status for one in answers if one.status), key=_knowledge, default=first)
+    best = _with_level_facts(best, answers)
     if connection.as_json:
         of_cluster = _cluster_document(best) | {"alarms": document(_alarms(best, answers))}
         print_json({"cluster": of_cluster, "nodes": [_node_document(one) for one in answers]})
@@ -91,6 +93,15 @@ def _knowledge(status: ClusterStatus) -> tuple[bool, bool, int]:
     return status.has_quorum, status.leader == status.node, status.applied_index
 
 
+def _with_level_facts(best: ClusterStatus, answers: list[NodeAnswer]) -> ClusterStatus:
+    """Adds what the nodes of the newest release know of the level, since the leader may be too old to know it."""
+    statuses = [best, *(one.status for one in answers if one.status and one.status.has_quorum)]
+    newest = max(statuses, key=lambda status: (status.level, status.highest_level, _knowledge(status)))
+    behind = (alarm for status in statuses for alarm in status.alarms if alarm.kind == AlarmKind.NODE_BEHIND)
+    alarms = tuple(dict.fromkeys([*best.alarms, *behind]))
+    return replace(best, level=newest.level, level_held_back_by=newest.level_held_back_by, alarms=alarms)
+
+
 def _alarms(best: ClusterStatus, answers: list[NodeAnswer]) -> list[Alarm]:
     """Those that are the same for all nodes, once, and those that each node has of its own."""
     own = [alarm for one in answers if one.status for alarm in one.status.alarms if alarm.kind == AlarmKind.DISK]
@@ -115,6 +126,8 @@ def _print_status(best: ClusterStatus, answers: list[NodeAnswer]) -> None:
             ("cluster", best.cluster_id),
             ("leader", f"node {best.leader}, term {best.term}" if best.leader else "none"),
             ("quorum", _quorum_text(best)),
+            ("level", best.level),
+            *(("held back", obstacle) for obstacle in best.level_held_back_by),
             ("jobs", best.jobs),
             ("executions", best.executions),
             ("dead letters", best.dead_letters),
@@ -126,7 +139,7 @@ def _print_status(best: ClusterStatus, answers: list[NodeAnswer]) -> None:
         ]
     )
     print_table(
-        ("node", "address", "role", "health", "applied", "committed", "log from", "digest", "version"),
+        ("node", "address", "role", "health", "applied", "committed", "log from", "digest", "version", "level"),
         (_node_row(one) for one in answers),
         empty="",
         title="\nnodes",
@@ -161,7 +174,7 @@ def _kept_text(kept: Kept) -> str:
 
 def _node_row(one: NodeAnswer) -> tuple[Any, ...]:
     if one.status is None:
-        return (one.id, one.address, None, one.error, None, None, None, None, None)
+        return (one.id, one.address, None, one.error, None, None, None, None, None, None)
     own = one.status
     digest = own.state_digest[:12]
     return (
@@ -174,6 +187,7 @@ def _node_row(one: NodeAnswer) -> tuple[Any, ...]:
         own.first_log_index,
         digest,
         own.version,
+        own.level if own.level == own.highest_level else f"{own.level} of {own.highest_level}",
     )
 
 

@@ -61,6 +61,11 @@ _PATH = click.Path(path_type=Path)
     metavar="DURATION",
     help="A worker that is silent for so long has lost its leases.  [default: 10s]",
 )
+@click.option(
+    "--upgrade-hold/--no-upgrade-hold",
+    default=None,
+    help="Keep the cluster at its level, so that nodes can go back to the release before; [upgrade] hold in the file.",
+)
 @click.option("--tls-certificate", type=_PATH, help="PEM file: this node's certificate.")
 @click.option("--tls-key", type=_PATH, help="PEM file: its private key.")
 @click.option("--tls-authority", type=_PATH, help="PEM file: the authority that signs every node and client.")

@@ -119,6 +119,8 @@ _PASSED_ON = (
     "log_keep_entries",
     "drain_grace_s",
     "routes",
+    "upgrade_hold",
+    "upgrade_alarm_after_ms",
     "disk_reserve_bytes",
 )
 
@@ -198,6 +200,17 @@ def _retention(key: str, value: Any, folder: Path) -> dict[str, Any]:
     return {key: settings}
 
 
+def _upgrade(key: str, value: Any, folder: Path) -> dict[str, Any]:
+    _check_table(key, value, ("hold", "alarm_after"))
+    settings = {"upgrade_hold": value.get("hold", False)}
+    if not isinstance(settings["upgrade_hold"], bool):
+        raise ValueError(f"{key}.hold is true or false, without quotes, not {value['hold']!r}")
+    if "alarm_after" in value:
+        name = f"{key}.alarm_after"
+        settings["upgrade_alarm_after_ms"] = _duration(name, value["alarm_after"], folder)[f"{name}_ms"]
+    return settings
+
+
 def _check_table(key: str, value: Any, known: Sequence[str]) -> None:
     if not isinstance(value, dict):
         raise ValueError(f"{key} is a table with {', '.join(known)}")
@@ -228,5 +241,6 @@ _KEYS: dict[str, _Reader] = {
     "peers": _peers,
     "routes": _peers,
     "tls": _tls,
+    "upgrade": _upgrade,
     "retention": _retention,
 }

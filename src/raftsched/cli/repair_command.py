@@ -70,8 +70,7 @@ def not_to_be_repaired(error: OtherFormat) -> Failure:
     return Failure(
         error.message,
         reason=error.reason,
-        advice="this is no damage, do not repair it: start the node with the version that it ran before; the "
-        "changelog says how to come to this one",
+        advice="this is no damage, do not repair it: run a release that reads these files (docs/operating/upgrade.md)",
     )
 
 

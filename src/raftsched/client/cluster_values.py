@@ -35,6 +35,8 @@ class NodeStatus:
     # Highest log entry known to be on it; only the leader knows, else 0.
     match_index: int
     role: NodeRole
+    # The release of the node; empty where the answering node does not know it.
+    version: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,6 +65,7 @@ class AlarmKind(StrEnum):
     UNSPECIFIED = "UNSPECIFIED"
     DEAD_LETTERS = "DEAD_LETTERS"  # more than the quota; none is ever dropped
     DISK = "DISK"  # that of the node that answers is nearly full
+    NODE_BEHIND = "NODE_BEHIND"  # a member keeps the level from rising, or is too old for it
     NO_NEW_WORK = "NO_NEW_WORK"  # DisksNearlyFull is what calls that add work are answered
 
 
@@ -116,3 +119,8 @@ class ClusterStatus:
     time_zone_database: str
     alarms: tuple[Alarm, ...]
     kept: Kept
+    # The level of this node's state, and the highest level that its release runs.
+    level: int = 1
+    highest_level: int = 1
+    # A sentence for each member that keeps the level from rising.
+    level_held_back_by: tuple[str, ...] = ()

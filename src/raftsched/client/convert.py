@@ -323,6 +323,9 @@ def status_value(status: cluster_pb2.GetStatusResponse) -> cluster_values.Cluste
         state_digest=status.state_digest,
         replicated_clock=optional_time(status, "replicated_clock"),
         version=status.version,
+        level=status.level or 1,
+        highest_level=status.highest_level or 1,
+        level_held_back_by=tuple(status.level_held_back_by),
         nodes=node_values(status.nodes),
         shard_owners=tuple(status.shard_owners),
         queues=tuple(
@@ -392,6 +395,7 @@ def node_values(nodes: Iterable[cluster_pb2.Node]) -> tuple[cluster_values.NodeS
             connected=node.connected,
             match_index=node.match_index,
             role=enum_value(cluster_values.NodeRole, cluster_pb2.NodeRole.Name, node.role, "NODE_ROLE_"),
+            version=node.version,
         )
         for node in nodes
     )

@@ -1,6 +1,9 @@
 """What one node knows of the cluster at one moment: the answer to "how are you?", taken as one consistent value."""
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from raftsched.model import levels
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +44,20 @@ class DiskView:
 
 
 @dataclass(frozen=True, slots=True)
+class LevelView:
+    """The level of the answering node's state, and the highest level that this node runs."""
+
+    current: int = levels.HIGHEST
+    highest: int = levels.HIGHEST
+    # By member; None: not connected to the answering node.
+    releases: Mapping[int, levels.Release | None] = field(default_factory=dict)
+    # A sentence for each member that keeps the level from rising.
+    held_back_by: tuple[str, ...] = ()
+    # A sentence for each member that stays behind.
+    alarms: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class ClusterView:
     """`peers` holds every member, the answering node included; `leader_id` is None when none is known.
 
@@ -61,6 +78,7 @@ class ClusterView:
     health: int
     cluster_id: str
     version: str
+    level: LevelView = field(default_factory=LevelView)
     is_cut_off: bool = False
     # More dead letters raise an alarm; 0: never.
     dead_letter_quota: int = 0

@@ -4,6 +4,8 @@ Replicas of two releases stay equal because both follow the level in the state, 
 replicated behaviour, the log, stored rows or messages between nodes takes effect only from its level on.
 """
 
+from dataclasses import dataclass, replace
+
 LEVEL_1 = 1
 LEVEL_2 = 2
 
@@ -13,3 +15,26 @@ RELEASE_OF_LEVEL = {LEVEL_1: "0.1.0", LEVEL_2: "0.2.0"}
 # The levels that this release runs.
 LOWEST = LEVEL_1
 HIGHEST = LEVEL_2
+
+
+@dataclass(frozen=True, slots=True)
+class Release:
+    """The program that a node runs: its name for people, and the levels that it can run."""
+
+    name: str
+    lowest: int = LOWEST
+    highest: int = HIGHEST
+    # The node's settings keep the level where it is.
+    holds: bool = False
+
+    def at_level(self, level: int) -> "Release":
+        """The levels left to a node whose state has this level, since the level never falls."""
+        return replace(self, lowest=max(self.lowest, level))
+
+    def meets(self, other: "Release") -> bool:
+        """Whether both can run some level. Only then do two nodes talk."""
+        return self.lowest <= other.highest and other.lowest <= self.highest
+
+    def __str__(self) -> str:
+        span = f"level {self.lowest}" if self.lowest == self.highest else f"levels {self.lowest} to {self.highest}"
+        return f"{self.name} ({span})"

@@ -46,6 +46,10 @@ class NodeConfig:
     retention: RetentionSettings = field(default_factory=RetentionSettings)
     # With less room on the disks of too many nodes no new work is taken; None: what suits the size of this one's.
     disk_reserve_bytes: int | None = None
+    # Keeps the cluster at its level, and with that the way back to the release before.
+    upgrade_hold: bool = False
+    # A member that cannot run the next level for so long raises an alarm.
+    upgrade_alarm_after_ms: int = 3_600_000
     tls: TlsFiles | None = None
     # Where this node reaches others' ports for nodes, if that is not where everybody does, as behind a forwarded port.
     routes: dict[int, str] = field(default_factory=dict, hash=False)

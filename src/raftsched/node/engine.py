@@ -6,7 +6,7 @@ Everything outside is injected, so that a simulator can run a whole cluster of e
 import logging
 import random
 from collections.abc import Callable, Collection
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Protocol
 
 from raftsched.dispatch.cluster_view import ClusterView, PeerView
@@ -16,11 +16,14 @@ from raftsched.dispatch.lease_pump import LeasePump
 from raftsched.dispatch.pending import OnResult, PendingTable
 from raftsched.internal.v1 import command_pb2, report_pb2
 from raftsched.model.errors import NodeDiverged, NodeDraining, NoQuorum
+from raftsched.model.levels import Release
 from raftsched.node import damage_note
 from raftsched.node.cluster_clock import ClusterClock
 from raftsched.node.config import NodeConfig
 from raftsched.node.disk_watch import DiskWatch, Measure
 from raftsched.node.divergence import DivergenceWatch
+from raftsched.node.reports import ReportSchedule
+from raftsched.node.upgrade import Upgrade
 from raftsched.node.verification import Verifications
 from raftsched.raft.background import InlineBackground
 from raftsched.raft.config import RaftConfig
@@ -38,23 +41,14 @@ logger = logging.getLogger(__name__)
 
 # A step is due at least this often; everything an engine waits for wakes it before.
 LONGEST_WAIT_S = 1.0
-# The leader judges by reports who dispatches; what the others need them for, comparing states and clocks, is in no
-# hurry.
-REPORT_TO_LEADER_EVERY_S = 0.5
-REPORT_EVERY_S = 2.0
-# A report that is due goes with the next message to that node; after so long it goes alone.
-REPORT_PATIENCE_S = 0.5
 # What fits in a report whatever workers say.
 MAX_REPORTED_CREDIT = 1 << 40
 # Longer than an election takes: after so long without a leader callers are better told than kept waiting.
 LEADERLESS_PATIENCE_S = 4.0
-# Without a leader nodes wait for each other's clocks before they elect one.
-REPORT_WITHOUT_LEADER_EVERY_S = 0.1
 # A peer that has not reported for so long does not dispatch: its shards go to the others.
 SILENT_AFTER_S = 2.0
 # Nor does one whose state is older than that: it knows late what is due, and leases for workers that hear late of it.
 BEHIND_AFTER_S = 5.0
-NOW_S = float("-inf")
 # Of a node's first request number. Even 2 ** 30 requests of each of two lives meet once in 2 ** 31 times.
 REQUEST_BITS = 62
 # An entry's operations: what one apply may take, some 10 ms.
@@ -84,6 +78,7 @@ class Outside:
     verify_share: float = 1.0
     # Tells of the node's disk; None: it is never short of room.
     measure_disk: Measure | None = None
+    release: Release = field(default=Release(VERSION))
 
 
 @dataclass(slots=True)
@@ -116,8 +111,6 @@ class Engine:
         self._watched_index = 0
         # Members that have told of themselves.
         self._peers: dict[int, _Peer] = {}
-        # When each other member is told next of this node.
-        self._report_due_s: dict[int, float] = {}
         # What this node found when it last verified its state.
         self._verified: report_pb2.Verified | None = None
         self._was_leader = False
@@ -183,6 +176,16 @@ class Engine:
             session_grace_ms=config.session_ttl_ms,
             retention=config.retention,
         )
+        self._upgrade = Upgrade(
+            replace(outside.release, holds=config.upgrade_hold),
+            machine=self.machine,
+            replica=self.replica,
+            transport=outside.transport,
+            alarm_after_s=config.upgrade_alarm_after_ms / 1000,
+        )
+        self._reports = ReportSchedule(
+            config.node_id, leader=lambda: self.replica.leader_id, send_alone=outside.transport.send_report
+        )
         self._membership: Membership | None = None
         self._follow_membership()
         self._transport.report_for = self._report_for
@@ -195,13 +198,14 @@ class Engine:
         if self._diverged:
             return LONGEST_WAIT_S
         if self.disk_watch.step(self.replica.membership.voters, self.clock.monotonic()):
-            self._report_at_once()
-        self._send_overdue_reports()
+            self._reports.report_at_once()
+        self._reports.send_overdue(self.clock.monotonic())
         waits: list[float | None] = [LONGEST_WAIT_S, self.replica.tick()]
         self._follow_membership()
         self._follow_snapshots()
         self._follow_leadership()
         now_s = self.clock.monotonic()
+        waits.append(self._upgrade.step(now_s))
         if not self._draining:
             waits.append(self._fire_pump.step())
             waits.append(self.lease_pump.step())
@@ -209,7 +213,7 @@ class Engine:
             waits.append(self._duties.step(self._live_nodes(now_s)))
         alarm_s = self._pending.step(now_s)
         waits.append(None if alarm_s is None else max(0.0, alarm_s - now_s))
-        waits.append(max(0.0, self._overdue_report_s() - now_s))
+        waits.append(max(0.0, self._reports.next_overdue_s - now_s))
         return min(wait for wait in waits if wait is not None)
 
     def submit(self, command: command_pb2.Command, ops: int, on_result: OnResult, *, timeout_s: float = 5.0) -> None:
@@ -309,8 +313,7 @@ class Engine:
         self._follow_clock()
         for gone in self._peers.keys() - peers:
             del self._peers[gone]
-        others = membership.members.keys() - {self._config.node_id}
-        self._report_due_s = {number: self._report_due_s.get(number, NOW_S) for number in sorted(others)}
+        self._reports.follow_members(membership.members)
         self._duties.review_now()
 
     def _follow_snapshots(self) -> None:
@@ -328,7 +331,7 @@ class Engine:
             self._leaderless_since_s = self.clock.monotonic()
         if leader != self._leader_seen:
             self._leader_seen = leader
-            self._report_at_once()
+            self._reports.report_at_once()
             if leader is not None:
                 logger.info("following leader", extra={"leader": leader, "term": self.replica.term})
                 self._pending.propose_all_again(self.clock.monotonic())
@@ -346,10 +349,8 @@ class Engine:
 
     def _report_for(self, node_id: int) -> bytes:
         """What is to be said to a member whenever something goes to it anyway."""
-        due_s, now_s = self._report_due_s.get(node_id), self.clock.monotonic()
-        if due_s is None or now_s < due_s:
+        if not self._reports.take_due(node_id, self.clock.monotonic()):
             return b""
-        self._report_due_s[node_id] = now_s + self._report_every_s(node_id)
         return report_pb2.NodeReport(
             applied_index=self.machine.applied_index,
             state_digest=self.machine.digest,
@@ -358,34 +359,6 @@ class Engine:
             verified=self._verified,
             little_room=self.disk_watch.little_room,
         ).SerializeToString()
-
-    def _report_every_s(self, node_id: int) -> float:
-        leader = self.replica.leader_id
-        if leader is None:
-            return REPORT_WITHOUT_LEADER_EVERY_S
-        # Between the leader and the others something leaves all the time.
-        return REPORT_TO_LEADER_EVERY_S if leader in (node_id, self._config.node_id) else REPORT_EVERY_S
-
-    def _send_overdue_reports(self) -> None:
-        now_s = self.clock.monotonic()
-        if self._overdue_report_s() > now_s:
-            return
-        patience_s = self._report_patience_s
-        for node_id, due_s in self._report_due_s.items():
-            if due_s + patience_s <= now_s and not self._transport.send_report(node_id):
-                # It cannot be reached now.
-                self._report_due_s[node_id] = now_s + self._report_every_s(node_id)
-
-    def _overdue_report_s(self) -> float:
-        """When the next report has waited long enough for other messages."""
-        return min(self._report_due_s.values(), default=float("inf")) + self._report_patience_s
-
-    @property
-    def _report_patience_s(self) -> float:
-        return REPORT_PATIENCE_S if self.replica.leader_id is not None else 0.0
-
-    def _report_at_once(self) -> None:
-        self._report_due_s = dict.fromkeys(self._report_due_s, NOW_S)
 
     def _follow_clock(self) -> None:
         self.replica.may_lead = self.clock.may_lead
@@ -405,7 +378,7 @@ class Engine:
         if verified != self._verified:
             # The others wait for it.
             self._verified = verified
-            self._report_at_once()
+            self._reports.report_at_once()
         if problem := self._verifications.problem or self.store.damage:
             self._diverge(problem)
 
@@ -473,6 +446,7 @@ class Engine:
             health=self.health,
             cluster_id=self._config.cluster_id,
             version=VERSION,
+            level=self._upgrade.view(self.clock.monotonic()),
             is_cut_off=replica.has_joined and self._is_leaderless,
             dead_letter_quota=self._config.retention.dead_letter_quota,
             full_disk=self.disk_watch.full_disk,

@@ -8,7 +8,9 @@ from pysyncobj.node import Node
 from pysyncobj.transport import Transport
 
 from raftsched.internal.v1 import peer_pb2
+from raftsched.model.levels import Release
 from raftsched.state.results import Effects
+from raftsched.version import VERSION
 
 T = TypeVar("T")
 
@@ -94,6 +96,14 @@ class PeerTransport(Transport):  # type: ignore[misc]
         self.report_for: Callable[[int], bytes] = lambda _peer: b""
         # Called with what came from a peer's `report_for`. Each arrives once or not at all.
         self.on_report: Callable[[int, bytes], None] = lambda _peer, _data: None
+        # This node's release, as its Hello names it.
+        self.release = Release(VERSION)
+        # The release of each node that is connected to this one, and of each member that was refused for its release.
+        self.peer_releases: dict[int, Release] = {}
+
+    def set_release(self, release: Release) -> None:
+        """From now on only nodes that share a level with this release are heard."""
+        self.release = release
 
     def set_peers(self, addresses: Mapping[int, str], own_index: int, index: int) -> None:
         """Who the peers are from now on, and where, this node perhaps among them.

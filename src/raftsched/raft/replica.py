@@ -18,7 +18,7 @@ from raftsched.raft.membership_changes import CAUGHT_UP_ENTRIES, MembershipChang
 from raftsched.raft.ports import Background, Clock, PeerNode, PeerTransport, StateMachine
 from raftsched.raft.progress import Mode, Progress, Refill
 from raftsched.raft.reads import ReadBarriers
-from raftsched.raft.replica_core import MEMBERSHIP, NO_OP, REGULAR
+from raftsched.raft.replica_core import LEVEL, MEMBERSHIP, NO_OP, REGULAR
 from raftsched.raft.snapshot_receiver import Incoming, SnapshotReceiver
 from raftsched.raft.snapshot_sender import SnapshotSender
 from raftsched.raft.state_commits import StateCommits
@@ -91,6 +91,17 @@ class Replica(MembershipChanges):
                 f"{len(command)} bytes; at most {self._config.command_max_bytes} are allowed", field="command"
             )
         self._queue.put(command, max(1, ops), self._clock.monotonic())
+
+    def append_level(self, command: bytes) -> bool:
+        """Appends a serialized SetLevel command, unless this node cannot be sure of its leadership and the members.
+
+        The command is never queued or forwarded: the members may be others by the time it arrived.
+        """
+        is_settled = self.commit_index >= max(self._no_op_index, self._history.index)
+        if not self.is_leader or not is_settled or self._transfer_to is not None:
+            return False
+        self._append(LEVEL, command_pb2.Entry(commands=[command]))
+        return True
 
     def read_barrier(self, done: Callable[[int | None], None]) -> None:
         """Calls `done(index)` once all that was confirmed anywhere before this call is applied here.
@@ -352,7 +363,7 @@ class Replica(MembershipChanges):
         index = self._machine.applied_index + 1
         term, command, _ = self._log.entry(index)
         kind = command[:1]
-        if kind not in (REGULAR, NO_OP, MEMBERSHIP):
+        if kind not in (REGULAR, NO_OP, MEMBERSHIP, LEVEL):
             raise ImpossibleState(f"entry {index} is of a kind that this version does not know: {kind.hex()}")
         effects = self._machine.apply_entry(index, term, b"" if kind == NO_OP else command[1:])
         self._SyncObj__raftLastApplied = index

@@ -19,6 +19,8 @@ logger = logging.getLogger(__name__)
 REGULAR = b"\x00"
 NO_OP = b"\x01"
 MEMBERSHIP = b"\x02"
+# Holds SetLevel. Release 0.1.0 stops at a kind that it does not know, whereas it would skip an unknown command.
+LEVEL = b"\x03"
 
 
 def entry_now_ms(command: bytes) -> int:

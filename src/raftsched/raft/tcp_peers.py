@@ -13,10 +13,11 @@ from dataclasses import dataclass
 from functools import partial
 
 from raftsched.internal.v1 import peer_pb2
+from raftsched.model.levels import Release
 from raftsched.raft.peer_connection import PeerConnection, PeerTls, peer_address, split_address
 from raftsched.raft.peer_introductions import FIRST_BACKOFF_S, PeerDialer, PeerDoor
+from raftsched.raft.peer_releases import mismatch, release_of, with_release
 from raftsched.raft.ports import PeerNode, PeerTransport
-from raftsched.version import VERSION
 
 logger = logging.getLogger(__name__)
 
@@ -198,6 +199,13 @@ class TcpPeers(PeerTransport):
         self._members = _Members(dict(addresses), own_index, index)
         self._follow_members()
 
+    def set_release(self, release: Release) -> None:
+        super().set_release(release)
+        for caller in list(self._callers.values()):
+            if not release_of(caller.hello).meets(release):
+                # It calls again, and is told why.
+                self._forget(caller)
+
     def _start(self) -> None:
         self._is_started = True
         self._follow_members()
@@ -260,15 +268,15 @@ class TcpPeers(PeerTransport):
     def _hello_to(self, number: int) -> peer_pb2.Hello:
         """On the dialer's thread."""
         members = self._members
-        return peer_pb2.Hello(
+        hello = peer_pb2.Hello(
             node=self._node_id,
             cluster=self._cluster_id,
             to=number,
             address=members.addresses.get(self._node_id) or self._own_address,
             membership_index=members.own_index,
-            version=VERSION,
             run=self._run,
         )
+        return with_release(hello, self.release)
 
     def _answered(self, link: _Link, connection: PeerConnection, answer: peer_pb2.PeerMessage) -> None:
         self._arriving.discard(connection)
@@ -346,7 +354,7 @@ class TcpPeers(PeerTransport):
         self._arriving.discard(connection)
         connection.let_go()
         hello = first.hello
-        refusal = self._objection(connection, first)
+        refusal = self._objection(connection, first) or self._refuse_release(hello)
         if not self._is_started or refusal is not None:
             self._refuse(connection, refusal or peer_pb2.Refusal(problem="this node stops"))
             return
@@ -359,6 +367,7 @@ class TcpPeers(PeerTransport):
             self._forget(older)
         caller = _Caller(PeerNode(hello.node), hello, connection, replaced_run, is_back)
         self._callers[hello.node] = caller
+        self.peer_releases[hello.node] = release_of(hello)
         self._selector.register(connection, selectors.EVENT_READ, partial(self._hear, caller))
         self._follow_members()
         logger.info("peer connected to this node", extra={"peer": hello.node})
@@ -375,9 +384,6 @@ class TcpPeers(PeerTransport):
             problem = "the connection did not begin with Hello"
         elif hello.cluster != self._cluster_id:
             problem = f"node {hello.node} is of cluster {hello.cluster[:_SHOWN]!r}, this one of {self._cluster_id!r}"
-        elif hello.version != VERSION:
-            other = hello.version[:_SHOWN] or "an older one"
-            problem = f"node {hello.node} runs raftsched {other}, this one {VERSION}; all have to run the same version"
         elif hello.to != self._node_id:
             problem = f"node {hello.node} wanted to reach node {hello.to}, this is {self._node_id}"
         elif hello.node == self._node_id or not self._is_welcome(hello):
@@ -393,6 +399,15 @@ class TcpPeers(PeerTransport):
         else:
             return None
         return peer_pb2.Refusal(problem=problem)
+
+    def _refuse_release(self, hello: peer_pb2.Hello) -> peer_pb2.Refusal | None:
+        """Refuses a caller that shares no level with this node, and keeps a member's release for the alarm."""
+        release = release_of(hello)
+        if release.meets(self.release):
+            return None
+        if hello.node in self._members.addresses:
+            self.peer_releases[hello.node] = release
+        return peer_pb2.Refusal(problem=mismatch(hello.node, release, self.release))
 
     def _runs_twice(self, hello: peer_pb2.Hello) -> bool:
         """Whether the caller is not the one to stay of two processes that run as the same node.
@@ -446,7 +461,7 @@ class TcpPeers(PeerTransport):
                 self._onMessageReceived(caller.node, message)
 
     def _forget(self, caller: _Caller, refusal: peer_pb2.Refusal | None = None) -> None:
-        del self._callers[caller.hello.node]
+        del self._callers[caller.hello.node], self.peer_releases[caller.hello.node]
         self._selector.unregister(caller.connection)
         if refusal is None:
             caller.connection.close()

@@ -16,7 +16,7 @@ from google.protobuf.message import DecodeError
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
-from raftsched.model.errors import ImpossibleState, InvalidField, RaftschedError, StoreCorrupt
+from raftsched.model.errors import ImpossibleState, InvalidField, OtherFormat, RaftschedError, StoreCorrupt
 from raftsched.model.retention import RetentionSettings
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import deadlines, dedup, retention
@@ -103,7 +103,7 @@ _END_FOLLOWERS: tuple[Callable[[Context, EndedExecutions, ExecutionState], None]
     graph.follow,
     overlap.follow_ends,
 )
-_FATAL = (ImpossibleState, StoreCorrupt)
+_FATAL = (ImpossibleState, OtherFormat, StoreCorrupt)
 # What a row that is not what it should be raises when it is read: by damage, or by a fault of this program.
 _UNREADABLE = (struct.error, UnicodeDecodeError, DecodeError, LookupError)
 # A fencing token is the entry's index and, in its last bits, the command's position in the entry.

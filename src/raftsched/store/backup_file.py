@@ -10,8 +10,10 @@ from collections.abc import Callable, Iterator
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from raftsched.model.errors import OtherFormat, StoreCorrupt
+from raftsched.model import levels
+from raftsched.model.errors import StoreCorrupt
 from raftsched.store import rows
+from raftsched.store.formats import check_level, format_of_level, level_of_format
 
 MAGIC = b"raftsched backup 1\n"
 CHUNK_BYTES = 256 << 10
@@ -31,12 +33,15 @@ class BackupHeader:
     now_ms: int
     jobs: int
     executions: int
+    # Names the level, see formats.py. Release 0.1.0 refuses a header with any further key.
     state_format: int
     size: int
     version: str
 
 
-def describe(state: rows.StateRow, *, size: int, cluster_id: str, node: int, version: str) -> BackupHeader:
+def describe(
+    state: rows.StateRow, *, size: int, cluster_id: str, node: int, version: str, level: int = levels.LEVEL_1
+) -> BackupHeader:
     """The header of a backup of this state, whose copy has `size` bytes."""
     return BackupHeader(
         cluster_id=cluster_id,
@@ -47,7 +52,7 @@ def describe(state: rows.StateRow, *, size: int, cluster_id: str, node: int, ver
         now_ms=state.now_ms,
         jobs=state.jobs,
         executions=state.executions,
-        state_format=rows.FORMAT,
+        state_format=format_of_level(level),
         size=size,
         version=version,
     )
@@ -97,9 +102,5 @@ def read_backup(path: Path, take: Callable[[bytes], object] = lambda _data: None
             raise StoreCorrupt(f"{path} is damaged: its checksum differs")
         if file.read(1):
             raise StoreCorrupt(f"{path} is damaged: something follows its end")
-    if header.state_format != rows.FORMAT:
-        raise OtherFormat(
-            f"{path} holds a state of format {header.state_format}, this version reads {rows.FORMAT}; "
-            f"restore it with raftsched {header.version}"
-        )
+    check_level(path, level_of_format(header.state_format), header.version)
     return header

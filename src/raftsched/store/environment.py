@@ -18,7 +18,7 @@ from raftsched.model import levels
 from raftsched.model.errors import NodeDraining, OtherFormat, StoreCorrupt
 from raftsched.store import keys, rows
 from raftsched.store.durable import sync_folder
-from raftsched.store.formats import format_of_level, level_of_format
+from raftsched.store.formats import check_level, format_of_level, level_of_format
 from raftsched.store.structure import check_end, check_structure
 
 LEAST_MAP_BYTES = 1 << 40
@@ -180,10 +180,10 @@ class Store:
         self.damage = ""
         path.mkdir(parents=True, exist_ok=True)
         self._map_size = map_size or _map_bytes(path)
-        # What an installation that did not come to its end left behind.
-        (path / STAGED_NAME).unlink(missing_ok=True)
         check_structure(path / "data.mdb")
         self._open()
+        # An installation that was cut off leaves this file behind.
+        (path / STAGED_NAME).unlink(missing_ok=True)
 
     @property
     def write(self) -> lmdb.Transaction[bytes]:
@@ -306,7 +306,7 @@ class Store:
                 if found is None and txn.get(keys.META_STATE, db=meta) is None:
                     txn.put(keys.META_FORMAT, keys.pack_small_id(format_of_level(levels.LEVEL_1)), db=meta)
                 else:
-                    _check_format(self.path, found)
+                    _check_format(self.path, txn, meta)
             self.tables = Tables(*(self._env.open_db(name.encode()) for name in TABLE_NAMES))
         except lmdb.Error as error:
             self._env.close()
@@ -349,12 +349,21 @@ def _open_environment(path: Path, map_size: int, *, is_file: bool = False) -> lm
     return environment
 
 
-def _check_format(path: Path, found: bytes | None) -> None:
-    """Raises StoreCorrupt for None, OtherFormat."""
+def _check_format(path: Path, txn: lmdb.Transaction[bytes], meta: lmdb._Database) -> None:
+    """Raises OtherFormat, and StoreCorrupt for a store that names no format."""
+    found = txn.get(keys.META_FORMAT, db=meta)
     if found is None:
         raise StoreCorrupt(f"{path}: the store does not say its format")
-    if not levels.LOWEST <= level_of_format(int.from_bytes(found)) <= levels.HIGHEST:
-        raise OtherFormat(f"{path} has format {int.from_bytes(found)}, this version reads {rows.FORMAT}")
+    release = txn.get(keys.META_LEVEL_RELEASE, b"", db=meta).decode(errors="replace")
+    check_level(path, level_of_format(int.from_bytes(found)), release)
+
+
+def level_of_copy(path: Path) -> int:
+    """The level of the state in a file that `Store.copy_to` made."""
+    with _open_environment(path, LEAST_MAP_BYTES, is_file=True) as environment:
+        meta = environment.open_db(b"meta", create=False)
+        with environment.begin() as txn:
+            return level_of_format(int.from_bytes(txn.get(keys.META_FORMAT, b"", db=meta)))
 
 
 def _check_copy(path: Path, map_size: int) -> None:
@@ -365,7 +374,7 @@ def _check_copy(path: Path, map_size: int) -> None:
     try:
         meta = environment.open_db(b"meta", create=False)
         with environment.begin() as txn:
-            _check_format(path, txn.get(keys.META_FORMAT, db=meta))
+            _check_format(path, txn, meta)
             rows.StateRow.unpack(txn.get(keys.META_STATE, b"", db=meta))
     except lmdb.Error as error:
         raise unusable(path, error) from error

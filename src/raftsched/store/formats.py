@@ -1,6 +1,7 @@
 """The format number of a stored state. Each level has its own, so a release refuses a state that is too new for it."""
 
 from raftsched.model import levels
+from raftsched.model.errors import OtherFormat
 
 # Lower numbers were never released.
 _FORMAT_OF_LEVEL_1 = 4
@@ -12,3 +13,14 @@ def format_of_level(level: int) -> int:
 
 def level_of_format(number: int) -> int:
     return number - _FORMAT_OF_LEVEL_1 + levels.LEVEL_1
+
+
+def check_level(subject: object, level: int, release: str) -> None:
+    """Raises OtherFormat unless this release runs the level. `release` names one that does."""
+    if level > levels.HIGHEST:
+        raise OtherFormat(
+            f"{subject} is at level {level}, and this release runs levels up to {levels.HIGHEST}: "
+            f"install raftsched {release} or later"
+        )
+    if level < levels.LOWEST:
+        raise OtherFormat(f"{subject} has format {format_of_level(level)}, which no release has written")

@@ -10,8 +10,6 @@ from dataclasses import dataclass, field
 
 from raftsched.model.errors import StoreCorrupt
 
-FORMAT = 4
-
 # jobs: job -> row
 #   0 state u8 | 1 last_execution u64 | 9 scheduled_for_ms u64 | 17 payload_bytes u32 | 21 profile u32
 #   25 schedule u32 (0: one-off) | 29 created_ms u64 | 37 cancelled_ms u64 | 45 name: u16 length, utf-8

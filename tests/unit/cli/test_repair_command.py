@@ -8,8 +8,8 @@ from click.testing import CliRunner
 from raftsched.cli import node_command
 from raftsched.cli.data_folder import claimed
 from raftsched.cli.main import main
+from raftsched.model import levels
 from raftsched.node import damage_note
-from raftsched.store import rows
 from raftsched.store.environment import Store
 
 
@@ -21,16 +21,14 @@ def data_dir(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_after_an_upgrade_nobody_is_told_to_give_up_what_the_old_version_wrote(
-    data_dir: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(rows, "FORMAT", rows.FORMAT + 1)
+def test_nobody_is_told_to_give_up_what_another_release_wrote(data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(levels, "HIGHEST", 0)
     monkeypatch.setattr(node_command, "_run", lambda config: Store(config.data_dir / "state"))
     monkeypatch.setattr(node_command, "configure_logging", lambda *_, **__: None)
     for command in (("repair",), ("node", "--id", "1", "--listen", "127.0.0.1:7101")):
         result = CliRunner().invoke(main, [*command, "--data", str(data_dir)])
         assert result.exit_code == 1
-        assert "start the node with the version that it ran before" in result.stderr
+        assert "run a release that reads these files" in result.stderr
         assert "raftsched repair" not in result.stderr
     assert (data_dir / "state" / "data.mdb").exists()
 

@@ -148,13 +148,13 @@ def test_a_backlog_that_a_limit_holds_back_is_left_alone_until_there_is_room(tmp
 
 def test_a_node_that_drains_does_not_count_for_dispatch_though_workers_go_on_giving_credit(tmp_path: Path) -> None:
     engine = open_engine(tmp_path)
-    engine._report_due_s[2] = float("-inf")
+    engine._reports.follow_members([1, 2])
     engine.lease_pump.open(1, 7, [QUEUE], lambda _leased: None)
     engine.lease_pump.credit(1, 10)
     assert report_pb2.NodeReport.FromString(engine._report_for(2)).worker_credit == 10
     engine.drain()
     engine.lease_pump.credit(1, 20)
-    engine._report_due_s[2] = float("-inf")
+    engine._reports.report_at_once()
     assert report_pb2.NodeReport.FromString(engine._report_for(2)).worker_credit == 0
     engine.close(commit=True)
 

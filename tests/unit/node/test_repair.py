@@ -4,13 +4,13 @@ from types import ModuleType
 
 import pytest
 
+from raftsched.model import levels
 from raftsched.model.errors import OtherFormat, StoreCorrupt
 from raftsched.node import damage_note
 from raftsched.node.repair import Findings, examine, set_aside
 from raftsched.raft import log_records
 from raftsched.raft.log import RaftLog
 from raftsched.state.machine import Machine
-from raftsched.store import rows
 from raftsched.store.environment import Store
 
 ENTRIES = 20
@@ -109,13 +109,18 @@ def test_an_empty_folder_is_left_alone(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-@pytest.mark.parametrize(("module", "name"), [(rows, "state"), (log_records, "log")])
+@pytest.mark.parametrize(
+    ("module", "constant", "name", "told"),
+    [
+        (levels, "HIGHEST", "state", "is at level 1"),
+        (log_records, "FORMAT", "log", "has format 2, this version reads 0"),
+    ],
+)
 def test_files_of_another_version_are_no_damage_and_stay(
-    module: ModuleType, name: str, data_dir: Path, monkeypatch: pytest.MonkeyPatch
+    module: ModuleType, constant: str, name: str, told: str, data_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    written = module.FORMAT
-    monkeypatch.setattr(module, "FORMAT", written + 1)
-    with pytest.raises(OtherFormat, match=f"{name}.* has format {written}, this version reads {written + 1}"):
+    monkeypatch.setattr(module, constant, 0)
+    with pytest.raises(OtherFormat, match=f"{name}.* {told}"):
         set_aside(data_dir, everything=True)
     assert (data_dir / name).exists()
     (data_dir / name / "data.mdb").write_bytes(b"damaged" * 10_000)

@@ -17,7 +17,6 @@ from raftsched.raft import peer_introductions, tcp_peers
 from raftsched.raft.peer_connection import PeerConnection, PeerTls, _names_host, peer_address
 from raftsched.raft.peer_introductions import PeerDoor
 from raftsched.raft.tcp_peers import TcpPeers
-from raftsched.version import VERSION
 from tests.unit.raft.callers import (
     call,
     free_addresses,
@@ -398,7 +397,7 @@ async def test_a_clients_certificate_does_not_make_a_node(tmp_path: Path) -> Non
     addresses = free_addresses(2)
     node = LiveNode(1, tmp_path / "data", addresses, tls=node_tls)
     await node.start()
-    hello = peer_pb2.PeerMessage(hello=peer_pb2.Hello(node=2, cluster="test", to=1, version=VERSION))
+    hello = peer_pb2.PeerMessage(hello=peer_pb2.Hello(node=2, cluster="test", to=1, version="0.1.0"))
     try:
         for tls, answer in ((client_tls, "refusal"), (node_tls, "welcome")):
             connected = socket.create_connection(peer_address(addresses[1]))

@@ -74,5 +74,5 @@ def test_a_state_of_another_format_is_refused_with_the_version_that_reads_it(cop
     other = BackupHeader(**{name: getattr(header, name) for name in header.__slots__} | {"state_format": 99})
     path = tmp_path / "other"
     path.write_bytes(b"".join(backup_chunks(other, copy)))
-    with pytest.raises(OtherFormat, match=r"format 99.*raftsched 1\.0"):
+    with pytest.raises(OtherFormat, match=r"level 96.*raftsched 1\.0"):
         read_backup(path)

@@ -40,7 +40,7 @@ def in_thread(call: object) -> threading.Thread:
 def test_a_new_store_is_empty_and_knows_its_format(store: Store) -> None:
     with store.read() as view:
         assert view.state() == rows.StateRow()
-        assert view.get(view.tables.meta, keys.META_FORMAT) == keys.pack_small_id(rows.FORMAT)
+        assert view.get(view.tables.meta, keys.META_FORMAT) == keys.pack_small_id(4)
 
 
 def test_readers_see_what_was_committed_only(store: Store) -> None:
@@ -190,7 +190,7 @@ def test_another_format_is_refused_by_its_number(tmp_path: Path) -> None:
     store.write.put(keys.META_FORMAT, keys.pack_small_id(99), db=store.tables.meta)
     store.commit()
     store.close()
-    with pytest.raises(OtherFormat, match=f"has format 99, this version reads {rows.FORMAT}"):
+    with pytest.raises(OtherFormat, match="is at level 96, and this release runs levels up to"):
         Store(tmp_path / "store", map_size=MAP_SIZE)
 
 

@@ -5,15 +5,19 @@ from raftsched.model.errors import InvalidField
 from raftsched.state.context import Context
 from raftsched.state.results import Done
 from raftsched.store import keys
-from raftsched.store.formats import format_of_level
+from raftsched.store.formats import check_level, format_of_level
 
 
 def apply_set_level(context: Context, command: command_pb2.SetLevel) -> Done:
-    """A level that is reached already changes nothing. Raises InvalidField, having written nothing."""
+    """A level that is reached already changes nothing.
+
+    Raises InvalidField, having written nothing, and OtherFormat, which stops a node that cannot run the level.
+    """
     if command.level <= context.level:
         return Done()
     if command.level != context.level + 1:
         raise InvalidField(f"must be {context.level + 1}: the level rises one at a time", field="level")
+    check_level("the cluster", command.level, command.release)
     context.level = command.level
     context.writer.put(context.tables.meta, keys.META_FORMAT, keys.pack_small_id(format_of_level(command.level)))
     context.writer.put(context.tables.meta, keys.META_LEVEL_RELEASE, command.release.encode())

@@ -1,0 +1,30 @@
+"""Writes a node's release into its Hello, and reads it from another node's."""
+
+from raftsched.internal.v1 import peer_pb2
+from raftsched.model import levels
+from raftsched.model.levels import Release
+
+_NAME_MAX_LENGTH = 100
+
+
+def with_release(hello: peer_pb2.Hello, release: Release) -> peer_pb2.Hello:
+    # Release 0.1.0 lets in only callers that say "0.1.0" here. Once the level has risen it is right to refuse them,
+    # and its log then names the release to install.
+    hello.version = levels.RELEASE_OF_LEVEL[release.lowest]
+    hello.release, hello.holds_level = release.name, release.holds
+    hello.lowest_level, hello.highest_level = release.lowest, release.highest
+    return hello
+
+
+def release_of(hello: peer_pb2.Hello) -> Release:
+    """A caller that names no levels is release 0.1.0, or else runs no level at all."""
+    if hello.highest_level:
+        return Release(hello.release[:_NAME_MAX_LENGTH], hello.lowest_level, hello.highest_level, hello.holds_level)
+    level = levels.LEVEL_1 if hello.version == levels.RELEASE_OF_LEVEL[levels.LEVEL_1] else 0
+    return Release(hello.version[:_NAME_MAX_LENGTH] or "of an unknown release", level, level)
+
+
+def mismatch(node_id: int, caller: Release, own: Release) -> str:
+    """Says why two nodes share no level, and which of them to upgrade."""
+    older = f"node {node_id}" if caller.highest < own.lowest else "this node"
+    return f"node {node_id} runs raftsched {caller}, this one {own}: upgrade {older}"
