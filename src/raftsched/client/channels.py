@@ -16,6 +16,7 @@ from typing import Any
 import grpc
 import grpc.aio
 
+from raftsched.client.compatibility import ask_any_release
 from raftsched.client.errors import (
     ClientClosed,
     DeadlineExceeded,
@@ -270,7 +271,7 @@ class ChannelPool:
         if self._closed:
             raise ClientClosed
         try:
-            return await method(node.open(self._credentials))(request, timeout=timeout_s)
+            return await ask_any_release(method(node.open(self._credentials)), request, timeout_s)
         except asyncio.CancelledError:
             task = asyncio.current_task()
             # Closing a channel cancels its calls; only a cancelled task may end in CancelledError.

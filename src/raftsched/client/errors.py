@@ -70,6 +70,12 @@ class InvalidField(RaftschedError, ValueError):
     default_reason = "INVALID_FIELD"
 
 
+class NodeTooOld(RaftschedError):
+    """The request needs a later release on the nodes; `metadata["release"]` names it."""
+
+    default_reason = "NODE_TOO_OLD"
+
+
 class NotImplementedField(RaftschedError):
     """This version of the cluster does not carry that field out."""
 
@@ -315,6 +321,7 @@ _BY_REASON: dict[str, type[RaftschedError]] = {
         NodeDraining,
         NodeDiverged,
         NotAMember,
+        NodeTooOld,
     )
 }
 

@@ -9,6 +9,7 @@ from itertools import chain
 import grpc
 
 from raftsched.client.channels import ChannelPool, Stubs, error_of, final, more_telling
+from raftsched.client.compatibility import is_unknown_field
 from raftsched.client.errors import ClientClosed, RaftschedError, from_refusal
 from raftsched.v1 import job_pb2
 
@@ -179,6 +180,9 @@ class GatheredCreates:
             if error.retryable:
                 again = more_telling(error, again, mutates=True)
                 asked.error = more_telling(error, asked.error, mutates=True)
+            elif is_unknown_field(error):
+                # A call of its own adapts the request to an older node.
+                asked.answer.set_result(None)
             else:
                 asked.answer.set_exception(final(error, asked.error, mutates=True))
         if again is not None:

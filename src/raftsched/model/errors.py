@@ -73,6 +73,13 @@ class UnknownNode(InvalidField):
     reason = "UNKNOWN_NODE"
 
 
+class NodeTooOld(RaftschedError):
+    """The request needs a level that the cluster has not reached; upgrade every node."""
+
+    code = Code.FAILED_PRECONDITION
+    reason = "NODE_TOO_OLD"
+
+
 class NotImplementedField(RaftschedError):
     """This field is part of the API but this version does not carry it out yet."""
 

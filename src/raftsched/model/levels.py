@@ -6,6 +6,8 @@ replicated behaviour, the log, stored rows or messages between nodes takes effec
 
 from dataclasses import dataclass, replace
 
+from raftsched.model.errors import NodeTooOld
+
 LEVEL_1 = 1
 LEVEL_2 = 2
 
@@ -15,6 +17,14 @@ RELEASE_OF_LEVEL = {LEVEL_1: "0.1.0", LEVEL_2: "0.2.0"}
 # The levels that this release runs.
 LOWEST = LEVEL_1
 HIGHEST = LEVEL_2
+
+
+def require(needed: int, current: int, *, field: str) -> None:
+    """Raises NodeTooOld for a request field that needs a level above the cluster's."""
+    if current < needed:
+        release = RELEASE_OF_LEVEL[needed]
+        message = f"needs level {needed}: raftsched {release} or later on every node, and no hold on the upgrade"
+        raise NodeTooOld(message, field=field, release=release)
 
 
 @dataclass(frozen=True, slots=True)

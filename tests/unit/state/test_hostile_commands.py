@@ -20,7 +20,10 @@ from tests.unit.state.support import MINUTE_MS, Node, create_command, profile
 
 STEPS = 120
 OPERATIONS = [
-    field.message_type._concrete_class for field in command_pb2.Command.DESCRIPTOR.oneofs_by_name["op"].fields
+    field.message_type._concrete_class
+    for field in command_pb2.Command.DESCRIPTOR.oneofs_by_name["op"].fields
+    # Only the leader makes this command, and a level that is too high is meant to stop a node.
+    if field.name != "set_level"
 ]
 RANGES = {
     FieldDescriptor.TYPE_INT64: (-(1 << 63), (1 << 63) - 1),

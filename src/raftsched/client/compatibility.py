@@ -1,0 +1,89 @@
+"""Lets this client talk to nodes of an earlier release.
+
+A node refuses a request with a field that it does not know, so nothing is accepted and then ignored. The client then
+asks again without the field if the call still makes sense. Otherwise the error names the release that is needed.
+"""
+
+import copy
+import time
+from collections.abc import Awaitable, Callable, Iterator
+from dataclasses import dataclass
+from typing import Any
+
+import grpc.aio
+from google.protobuf.message import Message
+
+from raftsched.client.errors import InvalidField, NodeTooOld, RaftschedError, from_rpc
+
+
+@dataclass(frozen=True, slots=True)
+class NewField:
+    """A request field that the first release lacks."""
+
+    # The first release that knows the field.
+    release: str
+    # Whether the call makes sense without the field.
+    is_droppable: bool = False
+    # Says the same in older fields of the message, before the field is dropped.
+    translate: Callable[[Any], None] | None = None
+
+
+# By the field's full name, such as "raftsched.v1.Job.name". A test keeps the table complete.
+NEW_FIELDS: dict[str, NewField] = {}
+
+
+async def ask_any_release(method: Callable[..., Awaitable[Any]], request: Any, timeout_s: float) -> Any:
+    """Calls a stub's method, and again without each field that the node does not know. Raises NodeTooOld too."""
+    deadline_s = time.monotonic() + timeout_s
+    while True:
+        try:
+            return await method(request, timeout=timeout_s)
+        except grpc.aio.AioRpcError as failure:
+            refusal = from_rpc(failure)
+            if not isinstance(request, Message) or not is_unknown_field(refusal):
+                raise
+        request = for_older_node(request, refusal)
+        timeout_s = deadline_s - time.monotonic()
+
+
+def is_unknown_field(error: RaftschedError) -> bool:
+    """Whether a node refused a request for a field that its release lacks."""
+    return isinstance(error, InvalidField) and "number" in error.metadata and "is not known" in error.message
+
+
+def for_older_node(request: Message, refusal: RaftschedError) -> Message:
+    """A copy of the request without the field that the node refused.
+
+    Raises NodeTooOld if the call needs that field, and the refusal if no release is known to have it.
+    """
+    older = copy.deepcopy(request)
+    uses = list(_new_fields(older, int(refusal.metadata["number"]), ""))
+    if not uses:
+        raise refusal
+    for holder, path, field in uses:
+        if not field.is_droppable:
+            raise NodeTooOld(
+                f"needs raftsched {field.release} or later on the nodes",
+                field=path,
+                metadata={"release": field.release},
+                code=refusal.code,
+            )
+        if field.translate is not None:
+            field.translate(holder)
+        holder.ClearField(path.rpartition(".")[2])
+    return older
+
+
+def _new_fields(message: Message, number: int, prefix: str) -> Iterator[tuple[Message, str, NewField]]:
+    """Each new field of this number that is set, at any depth: the message that holds it, its path and its entry."""
+    for field, value in message.ListFields():
+        path = prefix + field.name
+        if field.number == number and field.full_name in NEW_FIELDS:
+            yield message, path, NEW_FIELDS[field.full_name]
+        elif field.message_type is None or field.message_type.GetOptions().map_entry:
+            continue
+        elif field.is_repeated:
+            for position, item in enumerate(value):
+                yield from _new_fields(item, number, f"{path}[{position}].")
+        else:
+            yield from _new_fields(value, number, f"{path}.")
