@@ -238,7 +238,8 @@ def test_the_changelog_and_the_package_agree_on_the_version() -> None:
     version = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
     assert importlib.metadata.version("raftsched") == version
     headings = re.findall(r"^## (.+)$", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
-    assert headings[0] == "Unreleased"
+    # The newest heading may be the release in preparation.
+    assert version in headings[:2]
 
 
 @pytest.mark.parametrize("script", [".ci/run", "tests/run", "cluster/demo"])
