@@ -15,9 +15,9 @@ import grpc
 from raftsched.cli.failures import USAGE, Failure, reported
 from raftsched.cli.values import ADDRESS, DURATION
 from raftsched.client import SyncClient
+from raftsched.client.addresses import DEFAULT_NODES, split_addresses
 from raftsched.node.config import TlsFiles
 
-DEFAULT_NODES = ("127.0.0.1:7101", "127.0.0.1:7102", "127.0.0.1:7103")
 DEFAULT_TIMEOUT_MS = 10_000
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -64,6 +64,13 @@ class Connection:
             yield client
 
 
+class _NodesOption(click.Option):
+    """Splits RAFTSCHED_NODES as the SDK does."""
+
+    def value_from_envvar(self, ctx: click.Context) -> list[str] | None:
+        return split_addresses(self.resolve_envvar_value(ctx) or "") or None
+
+
 def connection_options(function: F, *, envvar: str | None = None) -> F:
     """The options themselves, for the main group and for each command.
 
@@ -85,12 +92,13 @@ def node_option(function: F, *, envvar: str | None = None) -> F:
     return click.option(
         "--node",
         "nodes",
+        cls=_NodesOption,
         type=ADDRESS,
         multiple=True,
         envvar=envvar,
         metavar="HOST:PORT",
         help="A node of the cluster; repeat for several, any that answers will do. Else RAFTSCHED_NODES, with blanks "
-        "between them, else those of raftsched dev.",
+        "or commas between them, else those of raftsched dev.",
     )(function)
 
 

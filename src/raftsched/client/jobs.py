@@ -8,6 +8,7 @@ from typing import Any, Self, TypeVar
 import grpc
 
 from raftsched.client import convert
+from raftsched.client.addresses import chosen_addresses
 from raftsched.client.backfill_calls import BackfillCalls
 from raftsched.client.calendar_calls import CalendarCalls
 from raftsched.client.channels import ChannelPool, Stubs, checked_timeout
@@ -43,6 +44,8 @@ BATCH_REPLAYS = 1_000
 class Client(BackfillCalls, CreateCalls, CalendarCalls, KeyCalls, LimitCalls, WorkflowCalls):
     """Talks to a cluster through the nodes at `addresses` ("host:port"), any of them.
 
+    The default is RAFTSCHED_NODES (separated by blanks or commas), or else the nodes of `raftsched dev`.
+
     Each call is repeated on other nodes until one answers or `timeout_s` has passed; a mutation carries the same
     request_id each time, so it is carried out once. Reads see what this client wrote before, whichever node answers;
     `linearizable=True` makes them see what anyone wrote. Every method may raise a RaftschedError.
@@ -54,13 +57,13 @@ class Client(BackfillCalls, CreateCalls, CalendarCalls, KeyCalls, LimitCalls, Wo
 
     def __init__(
         self,
-        addresses: Sequence[str],
+        addresses: Sequence[str] | None = None,
         namespace: str = "default",
         *,
         timeout_s: float = 30.0,
         credentials: grpc.ChannelCredentials | None = None,
     ) -> None:
-        self._pool = ChannelPool(addresses, credentials)
+        self._pool = ChannelPool(chosen_addresses(addresses), credentials)
         self.namespace = namespace
         self._timeout_s = checked_timeout(timeout_s)
         self._creates = GatheredCreates(self._pool, timeout_s)

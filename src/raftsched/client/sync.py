@@ -107,7 +107,7 @@ class SyncClient:
 
     def __init__(
         self,
-        addresses: Sequence[str],
+        addresses: Sequence[str] | None = None,
         namespace: str = "default",
         *,
         timeout_s: float = 30.0,

@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 
 import grpc
 
-from raftsched.client.channels import checked_addresses
+from raftsched.client.addresses import chosen_addresses
 from raftsched.client.errors import InvalidField
 from raftsched.client.fields import require
 from raftsched.client.worker.handlers import HandlerRegistry
@@ -58,6 +58,8 @@ class Worker:
             app.run()
 
     It connects to every node in `addresses` ("host:port"), and works as long as one of them is connected to a quorum.
+    The default is RAFTSCHED_NODES (separated by blanks or commas), or else the nodes of `raftsched dev`.
+
     `concurrency` bounds the handlers that run at once, `processes` those of them that run in processes (the number of
     CPUs by default); what finds none free goes back to the cluster after two seconds. `grace` is how long handlers may
     go on when the worker is told to stop; those that are cancelled then have two more seconds to clean up. No more than
@@ -69,7 +71,7 @@ class Worker:
 
     def __init__(
         self,
-        addresses: Sequence[str],
+        addresses: Sequence[str] | None = None,
         *,
         queues: Sequence[str] = ("default",),
         concurrency: int = 100,
@@ -79,7 +81,7 @@ class Worker:
         prefetch_limit: int = 4096,
         credentials: grpc.ChannelCredentials | None = None,
     ) -> None:
-        self.addresses = checked_addresses(addresses)
+        self.addresses = chosen_addresses(addresses)
         self.queues = queues
         self.concurrency = concurrency
         self.processes = processes
