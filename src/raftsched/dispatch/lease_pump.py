@@ -117,6 +117,13 @@ class LeasePump:
             self.capacity += grown
             self._note_room(stream_id, stream)
 
+    def withdraw(self, stream_id: int, total: int) -> None:
+        """Lowers the stream's credit to `total`. A Lease that is under way is still delivered."""
+        stream = self._streams.get(stream_id)
+        if stream is not None:
+            stream.credit_total = min(stream.credit_total, total)
+            self._note_room(stream_id, stream)
+
     def stop(self) -> None:
         """Leases nothing more, for draining."""
         self.capacity = 0

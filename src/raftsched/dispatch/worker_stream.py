@@ -188,7 +188,8 @@ class WorkerStream:
                 for completed in message.ack.leases:
                     self._log_executions("acknowledged", completed.token, completed.execution_ids)
         elif kind == "credit":
-            self._credit(message.credit.total)
+            change = self._withdraw if message.credit.withdraw else self._credit
+            change(message.credit.total)
         elif kind == "fail":
             command, ops = fail_command(message.fail)
             self._settle(command, ops, message.fail.sequence)
@@ -256,6 +257,10 @@ class WorkerStream:
             return
         self._held_credit = 0
         self._core.post(lambda: self._core.lease_pump.credit(self._id, total))
+
+    def _withdraw(self, total: int) -> None:
+        self._held_credit = min(self._held_credit, total)
+        self._core.post(lambda: self._core.lease_pump.withdraw(self._id, total))
 
     def _settle(self, command: command_pb2.Command, ops: int, sequence: int) -> None:
         confirm = worker_pb2.Confirm(sequence=sequence)

@@ -246,7 +246,7 @@ class ScriptedCluster:
         if kind == "hello":
             self._hello(connection, message)
         elif kind == "credit":
-            connection.credit = max(connection.credit, message.total)
+            connection.credit = (min if message.withdraw else max)(connection.credit, message.total)
             self.lease()
         elif kind == "heartbeat":
             self.held_tokens = list(message.held_tokens)

@@ -97,7 +97,7 @@ async def test_a_failure_carries_type_message_and_place_and_is_retried_unless_pe
         assert "runners.py" not in dead.errors[0]
 
 
-async def test_an_execution_without_a_handler_fails_and_says_which_there_are() -> None:
+async def test_an_execution_without_a_handler_is_snoozed_and_says_which_there_are() -> None:
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses)
 
@@ -108,6 +108,7 @@ async def test_an_execution_without_a_handler_fails_and_says_which_there_are() -
             (entry,) = cluster.add("unknown")
             await cluster.until(lambda: entry.state == "FAILED")
         assert entry.errors == ["worker has no handler 'unknown'; it has: known"]
+        assert cluster.all_messages("fail")[0].failures[0].snooze
 
 
 @pytest.mark.parametrize("mode", ["async", "thread"])

@@ -75,6 +75,19 @@ def test_credit_is_a_running_total_so_repeating_it_grants_nothing() -> None:
     assert setup.limits() == [10, 4]
 
 
+def test_withdrawn_credit_is_not_leased_until_it_is_granted_again() -> None:
+    setup = Setup()
+    setup.pump.credit(1, 10)
+    setup.pump.step()
+    setup.pump.withdraw(1, 0)
+    setup.submitted.answer(leased(4))
+    setup.pump.step()
+    assert (setup.limits(), setup.granted) == ([10], [leased(4)])
+    setup.pump.credit(1, 5)
+    setup.pump.step()
+    assert setup.limits() == [10, 1]
+
+
 def test_what_was_not_granted_stays_credit() -> None:
     setup = Setup()
     setup.pump.credit(1, 10)

@@ -44,6 +44,11 @@ class CreditLine:
     def outstanding(self) -> int:
         return self.granted - self.received
 
+    def receive(self, count: int) -> None:
+        """Counts executions that have arrived, possibly on credit that was withdrawn meanwhile."""
+        self.received += count
+        self.granted = max(self.granted, self.received)
+
 
 def spread(free: int, lines: Sequence[CreditLine], *, least: int = 1) -> list[CreditLine]:
     """Grants up to `free` more executions, so that what is outstanding becomes as even as it can.
@@ -64,7 +69,7 @@ def spread(free: int, lines: Sequence[CreditLine], *, least: int = 1) -> list[Cr
 
 
 def _level(free: int, by_need: Sequence[CreditLine]) -> int:
-    """What the lowest of these lines come to, rounded up, when `free` is poured over them."""
+    """The level that the lowest of these lines reach, rounded up, when `free` is poured over them."""
     total = free
     for count, line in enumerate(by_need, start=1):
         total += line.outstanding

@@ -9,10 +9,12 @@ from enum import Enum, auto
 from typing import Any
 
 from raftsched.client.errors import InvalidField
-from raftsched.client.failures import PlainFailure
+from raftsched.client.failures import Report, ReportedFailure, cut
 
 # As the cluster takes it for jobs; see job.proto.
 _NAME = re.compile(r"[A-Za-z0-9_.:/-]{1,200}")
+# An execution whose handler this worker lacks is offered to workers again after so long.
+_MISSING_SNOOZE_MS = 1_000
 
 
 class Mode(Enum):
@@ -35,12 +37,8 @@ class Handler:
     mode: Mode
 
 
-class HandlerMissing(PlainFailure):
-    """The worker took an execution that it has no handler for."""
-
-
 class HandlerRegistry:
-    """Handlers by name. One that is asked for and missing fails whatever it is called for."""
+    """Handlers by name. A missing handler snoozes its executions, which a cluster at level 1 leases to any worker."""
 
     def __init__(self) -> None:
         self._handlers: dict[str, Handler] = {}
@@ -77,10 +75,11 @@ class HandlerRegistry:
     def _missing(self, name: str) -> Handler:
         known = ", ".join(self.names) or "none"
 
-        def fail(_context: object, _payload: bytes) -> None:
-            raise HandlerMissing(f"worker has no handler {name!r}; it has: {known}")
+        def snooze(_context: object, _payload: bytes) -> None:
+            reason = cut(f"worker has no handler {name!r}; it has: {known}")
+            raise ReportedFailure(Report(reason, retry_after_ms=_MISSING_SNOOZE_MS, snooze=True))
 
-        return Handler(name, fail, Mode.INLINE)
+        return Handler(name, snooze, Mode.INLINE)
 
 
 def _mode(function: Callable[..., Any], *, process: bool, inline: bool) -> Mode:

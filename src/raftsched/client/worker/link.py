@@ -18,6 +18,7 @@ from raftsched.client.worker.loop_watch import LoopWatch
 from raftsched.client.worker.outbox import OutboxCounts, Route
 from raftsched.client.worker.runners import RunnerPool, Running
 from raftsched.client.worker.session import Session
+from raftsched.client.worker.stalls import StallWatch
 from raftsched.client.worker.streams import NodeStream, SessionOver
 from raftsched.v1 import worker_pb2
 
@@ -66,8 +67,14 @@ class Link:
         self._name = name
         self._queues = tuple(queues)
         self._handlers = handlers
-        at_once = min(concurrency, processes) if handlers.all_in_processes else concurrency
-        self._policy = CreditPolicy(concurrency=at_once, limit=prefetch_limit)
+        # The number of handlers at the last look, and when it last changed.
+        self._handler_count = len(handlers)
+        self._handlers_changed_s = 0.0
+        self._slots = min(concurrency, processes) if handlers.all_in_processes else concurrency
+        self._policy = CreditPolicy(concurrency=self._slots, limit=prefetch_limit)
+        self._stalls = StallWatch(
+            self.pool, slots=self._slots, withdraw_credit=self._withdraw_credit, give_back=self._give_back_unbegun
+        )
         self._calls = HandlerCalls(addresses, credentials)
         self._streams = [NodeStream(address, self, credentials) for address in addresses]
         self._turn = 0
@@ -100,8 +107,8 @@ class Link:
     async def drain(self, grace: Coroutine[Any, Any, None]) -> None:
         """Takes no more work, lets handlers run until `grace` returns, reports all results and says goodbye."""
         self._draining = True
-        if self.session is not None:
-            self.session.give_back_unbegun()
+        self._withdraw_credit()
+        self._give_back_unbegun()
         idle = asyncio.create_task(self.pool.wait_idle())
         enough = asyncio.create_task(grace)
         try:
@@ -131,6 +138,7 @@ class Link:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
         await self.pool.close()
+        self._stalls.close()
         if self._loop_watch is not None:
             self._loop_watch.close()
         await self._calls.close()
@@ -144,6 +152,7 @@ class Link:
             worker=self._name,
             session=self.session.id if self.session else 0,
             queues=self._queues,
+            handlers=self._handlers.names,
             cluster_id=self._cluster_id,
         )
 
@@ -167,6 +176,9 @@ class Link:
         self._cluster_id = welcome.cluster_id
         fields = {"session": welcome.session, "node": welcome.node, "node_address": stream.address}
         logger.info("connected to node %d, session %d", welcome.node, welcome.session, extra=fields)
+        if hello_s < self._handlers_changed_s:
+            stream.leave()
+            return
         self.session.route_gained()
         if self.session.heartbeat_due_s() <= time.monotonic():
             self._beat(self.session, stream)
@@ -183,11 +195,12 @@ class Link:
             raise SessionOver(message.session_lost.reason)
         if kind == "lease_batch":
             stream.heard()
-            stream.credit.received += len(message.lease_batch.execution_ids)
+            stream.credit.receive(len(message.lease_batch.execution_ids))
             if self._draining:
                 session.give_back(message.lease_batch.token, message.lease_batch.execution_ids)
             else:
                 session.take(message.lease_batch)
+                self._stalls.update()
         elif kind == "confirm":
             session.outbox.confirm(stream, message.confirm)
         elif kind == "renewed":
@@ -275,6 +288,7 @@ class Link:
 
     def _ask_for_work(self) -> None:
         """Grants credit for what the worker can take on: much of it at once, the rest a little later."""
+        self._stalls.update()
         streams = sum(stream.usable for stream in self._streams)
         if streams and self._credit_timer is None and self._free_credit() > 0:
             self._grant(max(1, self._target() // (_CREDIT_STEPS * streams)))
@@ -282,14 +296,36 @@ class Link:
                 self._credit_timer = asyncio.get_running_loop().call_later(_CREDIT_WAIT_S, self._grant_rest)
 
     def _target(self) -> int:
-        return self._policy.target(self.pool.finished)
+        target = self._policy.target(self.pool.finished)
+        return target if self._stalls.may_prefetch else self._slots
+
+    def _outstanding(self) -> int:
+        return sum(stream.credit.outstanding for stream in self._streams if stream.usable)
+
+    def _withdraw_credit(self) -> None:
+        """Takes all unused credit back from the nodes."""
+        for stream in self._streams:
+            if stream.usable and stream.credit.outstanding:
+                stream.credit.granted = stream.credit.received
+                credit = worker_pb2.Credit(total=stream.credit.granted, withdraw=True)
+                stream.send(worker_pb2.WorkerMessage(credit=credit))
+
+    def _give_back_unbegun(self) -> None:
+        if self.session is not None:
+            self.session.give_back_unbegun()
+
+    def _name_new_handlers(self) -> None:
+        """Connects anew when handlers were registered meanwhile: nodes learn of them through Hello."""
+        if self._handler_count != len(self._handlers):
+            self._handler_count, self._handlers_changed_s = len(self._handlers), time.monotonic()
+            for stream in self._streams:
+                stream.leave()
 
     def _free_credit(self) -> int:
         session = self.session
         if session is None or session.lapsed or self._draining or session.outbox.unconfirmed > _MOST_UNCONFIRMED:
             return 0
-        outstanding = sum(stream.credit.outstanding for stream in self._streams if stream.usable)
-        return self._target() - self.pool.unfinished - outstanding
+        return self._target() - self.pool.unfinished - self._outstanding()
 
     def _grant_rest(self) -> None:
         self._credit_timer = None
@@ -323,6 +359,10 @@ class Link:
             self._probe_slow_streams(session, now_s)
             self._drop_silent_streams(session, now_s)
             self._give_back_what_waits(session)
+            self._name_new_handlers()
+            if self._outstanding() > 2 * self._target():
+                # The credit of a burst that is over.
+                self._withdraw_credit()
             self._ask_for_work()
             # Without any stream the heartbeat stays due.
             wait_s = max(session.heartbeat_due_s() - now_s, session.patience_s / 4)
