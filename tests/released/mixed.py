@@ -1,0 +1,51 @@
+"""A cluster of real processes in which each node and worker runs a release of the test's choice."""
+
+import sys
+from pathlib import Path
+from typing import Any
+
+from tests.cluster.commands import command
+from tests.cluster.harness import Cluster
+from tests.cluster.processes import until
+
+# The interpreter with today's code.
+NEW = sys.executable
+
+
+class MixedCluster(Cluster):
+    """Releases are named by their interpreters."""
+
+    def __init__(self, folder: Path, **settings: Any) -> None:
+        super().__init__(folder, session_ttl_ms=10_000, **settings)
+
+    def install(self, number: int, python: str, *options: str) -> None:
+        """The node runs this release from its next start on."""
+        config = self.folder / f"node-{number}.toml"
+        self.nodes[number].command = [python, "-m", "raftsched.cli.main", "node", f"--config={config}", *options]
+
+    def start_all(self, python: str, *options: str) -> None:
+        for number in self.nodes:
+            self.install(number, python, *options)
+        self.start()
+
+    def replace(self, number: int, python: str, *options: str, kill: bool = False, empty: bool = False) -> None:
+        """Stops a node, starts it with this release, and waits until all nodes serve."""
+        if kill:
+            self.nodes[number].kill()
+        else:
+            assert self.nodes[number].terminate() == 0
+        if empty:
+            self.empty_data_dir(number)
+        self.install(number, python, *options)
+        self.nodes[number].start()
+        self.wait_serving()
+
+    def levels(self) -> set[int]:
+        return {status.level or 1 for status in self.statuses().values()}
+
+    def wait_level(self, level: int) -> None:
+        until(lambda: self.levels() == {level}, f"all nodes are at level {level}")
+
+    def operate(self, *arguments: object, exit_code: int | None = 0) -> str:
+        """Runs `raftsched cluster ARGUMENTS` and returns its output."""
+        return command("cluster", *arguments, nodes=self.addresses.values(), exit_code=exit_code).output

@@ -1,0 +1,76 @@
+"""The releases that left fixtures here, each installed on demand into an environment of its own."""
+
+import fcntl
+import hashlib
+import json
+import lzma
+import subprocess
+import sys
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+from typing import Any
+
+from tests.released.golden import Log
+
+HERE = Path(__file__).resolve().parent
+ROOT = HERE.parents[1]
+
+
+@dataclass(frozen=True)
+class Released:
+    """One release and its folder; README.md lists the files."""
+
+    folder: Path
+
+    def __str__(self) -> str:
+        return self.folder.name
+
+    def unpacked(self, name: str) -> bytes:
+        return lzma.decompress((self.folder / f"{name}.xz").read_bytes())
+
+    def document(self, name: str) -> Any:
+        return json.loads(self.unpacked(f"{name}.json"))
+
+    def golden_logs(self) -> Iterator[Log]:
+        return map(Log.of_line, self.unpacked("golden.jsonl").decode().splitlines())
+
+    @cached_property
+    def python(self) -> str:
+        """An interpreter with this release and the dependencies that it was tested with."""
+        (wheel,) = self.folder.glob("*.whl")
+        constraints = self.folder / "constraints.txt"
+        content = hashlib.sha256(wheel.read_bytes() + constraints.read_bytes()).hexdigest()[:8]
+        home = Path(sys.prefix) / "releases" / f"{self}-{content}"
+        home.mkdir(parents=True, exist_ok=True)
+        with (home / "lock").open("w") as lock:
+            # Test processes that run side by side install it once.
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            if not (home / "installed").exists():
+                install(home / "venv", str(wheel), constraints)
+                (home / "installed").touch()
+        return str(home / "venv" / "bin" / "python")
+
+    def run(self, *arguments: object, given: str = "") -> str:
+        """Runs this release's interpreter in the repository and returns its output."""
+        return output_of(self.python, *arguments, given=given)
+
+
+def install(venv: Path, requirement: str, constraints: Path) -> None:
+    output_of(sys.executable, "-m", "venv", "--clear", venv)
+    output_of(venv / "bin" / "pip", "install", "--use-pep517", "--constraint", constraints, requirement)
+
+
+def output_of(*command: object, given: str = "", cwd: Path = ROOT) -> str:
+    """Runs a command. Raises AssertionError with all its output if it fails."""
+    words = list(map(str, command))
+    done = subprocess.run(words, input=given, cwd=cwd, capture_output=True, text=True, timeout=1_800, check=False)
+    assert done.returncode == 0, f"{' '.join(words)}\n{done.stdout[-5_000:]}{done.stderr[-5_000:]}"
+    return done.stdout
+
+
+# The oldest first.
+RELEASES = sorted(map(Released, HERE.glob("[0-9]*")), key=lambda release: tuple(map(int, str(release).split("."))))
+# Nodes of this release run in one cluster with today's.
+PREVIOUS = RELEASES[-1]
