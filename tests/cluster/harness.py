@@ -79,7 +79,7 @@ class Cluster:
         # Every digest any node ever reported, by the index it was for.
         self._digests: dict[int, str] = {}
 
-    def _node(self, number: int) -> Process:
+    def _node(self, number: int, python: str = sys.executable) -> Process:
         own = {"node_id": number, "data_dir": str(self.data_dir(number)), "listen": self.addresses[number]}
         lines = [f"{key} = {json.dumps(value)}" for key, value in {**own, **self._settings}.items()]
         lines += ["[peers]", *(f'{peer} = "{address}"' for peer, address in self.addresses.items())]
@@ -88,7 +88,7 @@ class Cluster:
             lines += ["[routes]", *(f'{peer} = "{self._links.address(number, peer)}"' for peer in others)]
         config = self.folder / f"node-{number}.toml"
         config.write_text("\n".join(lines) + "\n")
-        command = [sys.executable, "-m", "raftsched.cli.main", "node", f"--config={config}"]
+        command = [python, "-m", "raftsched.cli.main", "node", f"--config={config}"]
         if self._namespaces is not None:
             command = [*self._namespaces.enter(number), *command]
         environment = self._machine(number).environment
@@ -117,7 +117,7 @@ class Cluster:
         assert not self.nodes[number].alive
         shutil.rmtree(self.data_dir(number))
 
-    def start_joining(self) -> int:
+    def start_joining(self, python: str = sys.executable) -> int:
         """Starts one more node, which knows those that are there, and waits to be added."""
         number = max(self.addresses) + 1
         if self._namespaces is None:
@@ -125,7 +125,7 @@ class Cluster:
         else:
             self.addresses[number] = self._namespaces.add(number)
         self.api.add(self.addresses[number])
-        self.nodes[number] = self._node(number)
+        self.nodes[number] = self._node(number, python)
         self.nodes[number].start()
         return number
 
@@ -160,9 +160,10 @@ class Cluster:
         *options: str,
         environment: Mapping[str, str] | None = None,
         addresses: Sequence[str] | None = None,
+        python: str = sys.executable,
     ) -> Process:
         """Returns once it has a session. It connects to `addresses`, all nodes' own by default."""
-        command = [sys.executable, "-m", "raftsched.cli.main", "worker", self._worker_app, f"--name={name}", *options]
+        command = [python, "-m", "raftsched.cli.main", "worker", self._worker_app, f"--name={name}", *options]
         command += [f"--node={address}" for address in addresses or self.addresses.values()]
         environment = {**(environment or {}), FOLDER_VARIABLE: str(self.runs_folder)}
         worker = Process(name, command, self.folder / "logs" / f"{name}.log", environment)

@@ -28,14 +28,12 @@ class MixedCluster(Cluster):
             self.install(number, python, *options)
         self.start()
 
-    def replace(self, number: int, python: str, *options: str, kill: bool = False, empty: bool = False) -> None:
+    def replace(self, number: int, python: str, *options: str, kill: bool = False) -> None:
         """Stops a node, starts it with this release, and waits until all nodes serve."""
         if kill:
             self.nodes[number].kill()
         else:
             assert self.nodes[number].terminate() == 0
-        if empty:
-            self.empty_data_dir(number)
         self.install(number, python, *options)
         self.nodes[number].start()
         self.wait_serving()

@@ -6,6 +6,7 @@ import json
 import lzma
 import subprocess
 import sys
+import tarfile
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cached_property
@@ -29,6 +30,14 @@ class Released:
 
     def unpacked(self, name: str) -> bytes:
         return lzma.decompress((self.folder / f"{name}.xz").read_bytes())
+
+    def extract(self, name: str, into: Path) -> Path:
+        """Unpacks an archive and returns the folder that it holds."""
+        with tarfile.open(self.folder / f"{name}.tar.xz") as archive:
+            # Python has filters from 3.11.4 on, and warns without one from 3.12 on.
+            archive.extraction_filter = getattr(tarfile, "data_filter", None)
+            archive.extractall(into)
+        return into / name
 
     def document(self, name: str) -> Any:
         return json.loads(self.unpacked(f"{name}.json"))

@@ -69,7 +69,11 @@ def text_files() -> Iterator[Path]:
     for name in sorted(TOP_LEVEL - {".gitignore"}):
         top = ROOT / name
         for path in [top] if top.is_file() else sorted(top.rglob("*")):
-            if path.is_file() and "__pycache__" not in path.parts and path.suffix not in {".png", ".pyc", ".xz", ".whl"}:
+            if (
+                path.is_file()
+                and "__pycache__" not in path.parts
+                and path.suffix not in {".png", ".pyc", ".xz", ".whl"}
+            ):
                 yield path
 
 

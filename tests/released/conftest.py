@@ -1,0 +1,24 @@
+"""Fixtures of the tests with nodes of several releases."""
+
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.conftest import pytest_runtest_makereport  # noqa: F401  shows the logs of a failed test
+from tests.released.mixed import MixedCluster
+from tests.released.releases import PREVIOUS
+
+
+@pytest.fixture
+def old() -> str:
+    """The interpreter with the previous release."""
+    return PREVIOUS.python
+
+
+@pytest.fixture
+def cluster(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[MixedCluster]:
+    """Three nodes that have not started. An indirect parameter holds further settings."""
+    with closing(MixedCluster(tmp_path / "cluster", **getattr(request, "param", {}))) as made:
+        yield made

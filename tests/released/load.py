@@ -1,0 +1,87 @@
+"""The work under way during an upgrade: jobs that recur every second, and a worker and a caller of each release."""
+
+from collections import Counter
+
+from raftsched.v1 import job_pb2
+from tests.checker import Accepted, Run, check
+from tests.cluster.ledger import recorded_job
+from tests.cluster.processes import PATIENCE, Process, now_ms, until
+from tests.released.mixed import NEW, MixedCluster
+
+# From due to started: an election, a lease that was lost with its node, and cores that other tests share.
+ALLOWANCE_MS = int(60_000 * PATIENCE)
+
+
+class Load:
+    """Begins when it is made."""
+
+    def __init__(self, cluster: MixedCluster, old: str, *, per_second: int) -> None:
+        self._cluster = cluster
+        self._keys = [f"tick {number}" for number in range(per_second)]
+        self._callers = []
+        for name, python in (("old", old), ("new", NEW)):
+            cluster.start_worker(f"worker-{name}", "--concurrency=100", python=python)
+            command = [python, "-m", "tests.released.caller", name, *cluster.addresses.values()]
+            caller = Process(f"caller-{name}", command, cluster.folder / "logs" / f"caller-{name}.log", {})
+            cluster.workers[caller.name] = caller
+            self._callers.append(caller)
+            caller.start()
+        cluster.api.create_batch(self._jobs())
+        self._created_ms = now_ms()
+        self.wait_progress()
+
+    def _jobs(self) -> list[job_pb2.Job]:
+        jobs = list(map(recorded_job, self._keys))
+        for job in jobs:
+            job.cron.expression = "* * * * * *"
+            job.catch_up, job.overlap = job_pb2.CATCH_UP_POLICY_ALL, job_pb2.OVERLAP_POLICY_ALLOW
+        return jobs
+
+    def wait_progress(self) -> None:
+        """Waits until both workers have run something more, and both callers have made more calls."""
+        files = [*self._cluster.runs_folder.iterdir(), *(caller.log_path for caller in self._callers)]
+        sizes = {file: file.stat().st_size for file in files}
+
+        def have_grown() -> bool:
+            for process in self._cluster.workers.values():
+                process.require_alive()
+            return all(file.stat().st_size > size for file, size in sizes.items())
+
+        until(have_grown, "workers and callers of both releases go on", 60)
+
+    def finish(self) -> None:
+        """Requires that no call has failed, and that no run up to now was lost, early or doubled."""
+        self.wait_progress()
+        for caller in self._callers:
+            assert caller.terminate(60) == 0, caller.tail()
+        lines = [line for caller in self._callers for line in caller.log_path.read_text().splitlines()]
+        called = {line.removeprefix("job: ") for line in lines if line.startswith("job: ")}
+        ticks = range(self._created_ms // 1_000 * 1_000 + 1_000, now_ms(), 1_000)
+
+        def is_tick(run: Run) -> bool:
+            return run.key not in called and run.scheduled_for_ms in ticks
+
+        def all_runs() -> list[Run] | None:
+            runs = self._cluster.runs()
+            done = {
+                (run.key, run.scheduled_for_ms) for run in runs if run.completed and (run.key in called or is_tick(run))
+            }
+            return runs if len(done) == len(called) + len(self._keys) * len(ticks) else None
+
+        runs = until(all_runs, "every job and tick has run", 90, every_s=1.0)
+        accepted = [Accepted(key, ticks) for key in self._keys]
+        report = check(accepted, filter(is_tick, runs), allowance_ms=ALLOWANCE_MS, read_ms=now_ms() + ALLOWANCE_MS)
+        report.require_clean()
+        print(f"{len(ticks)} s, {len(called)} jobs of callers; {report.summary()}")
+        assert not [run for run in runs if run.started_ms < run.scheduled_for_ms]
+        successes = Counter((run.key, run.scheduled_for_ms) for run in runs if run.completed)
+        assert not [occurrence for occurrence, count in successes.items() if count > 1]
+        _require_order({run.key: run for run in runs if run.completed and run.key in called})
+        self._cluster.operate("verify")
+
+
+def _require_order(successes: dict[str, Run]) -> None:
+    for key, run in successes.items():
+        assert run.attempt == (2 if key.endswith("retried") else 1)
+        if key.endswith("second"):
+            assert successes[key.replace("second", "first")].ended_ms <= run.started_ms

@@ -1,0 +1,56 @@
+"""Data folders and backups of every release open whole, and go on working at today's level."""
+
+import asyncio
+import shutil
+from pathlib import Path
+
+import pytest
+
+from raftsched.client import Client, JobState, Worker
+from raftsched.model import levels
+from tests.cluster.commands import command
+from tests.released import stored
+from tests.released.mixed import NEW, MixedCluster
+from tests.released.releases import RELEASES, Released
+
+pytestmark = [pytest.mark.cluster, pytest.mark.parametrize("release", RELEASES, ids=str)]
+
+
+# The routes of breakable links lead to today's ports, whatever addresses the recorded membership has.
+@pytest.mark.parametrize("cluster", [{"breakable_links": True}], indirect=True)
+def test_data_folders_of_killed_nodes_open_whole(release: Released, cluster: MixedCluster, tmp_path: Path) -> None:
+    folders = release.extract("data", tmp_path)
+    for number in cluster.nodes:
+        shutil.move(folders / f"node-{number}", cluster.data_dir(number))
+    cluster.start_all(NEW)
+    require_whole(release, cluster)
+
+
+def test_a_backup_is_restored_whole(release: Released, cluster: MixedCluster, tmp_path: Path) -> None:
+    backup = tmp_path / "cluster.backup"
+    backup.write_bytes(release.unpacked("cluster.backup"))
+    for number in cluster.nodes:
+        command("restore", backup, "--data", cluster.data_dir(number), "--id", number, "--cluster-id=restored")
+    cluster.start_all(NEW, "--cluster-id=restored")
+    require_whole(release, cluster)
+
+
+def require_whole(release: Released, cluster: MixedCluster) -> None:
+    cluster.wait_level(levels.HIGHEST)
+    asyncio.run(_read_and_go_on(release, list(cluster.addresses.values())))
+    cluster.wait_equal_digests()
+
+
+async def _read_and_go_on(release: Released, addresses: list[str]) -> None:
+    facts = release.document("facts")
+    async with Client(addresses) as client, asyncio.timeout(120):
+        assert stored.differences(facts["found"], await stored.read(client, facts["ids"]), "") == []
+        # The stored workflow waits for a worker of this queue.
+        app = Worker(addresses, queues=["unserved", "default"])
+        app.handler("ok")(stored.ok)
+        serving = asyncio.create_task(app.serve())
+        workflow = facts["ids"]["workflows"]["once"]
+        while {node.job.state async for node in client.workflow(workflow)} != {JobState.SUCCEEDED}:  # noqa: ASYNC110
+            await asyncio.sleep(0.05)
+        app.stop()
+        await serving

@@ -1,0 +1,69 @@
+"""Programs that were written against a release still find its messages, functions, commands and options."""
+
+import os
+import shutil
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from raftsched.client.compatibility import NEW_FIELDS
+from tests.released.releases import RELEASES, ROOT, Released, output_of
+from tests.released.surface import breaks, surface
+
+BUF = "@bufbuild/buf@1.76.0"
+
+
+@pytest.mark.parametrize("release", RELEASES, ids=str)
+def test_api_sdk_and_command_line_keep_their_surface(release: Released) -> None:
+    assert breaks(release.document("surface"), surface()) == []
+
+
+A, B = ["a", "POSITIONAL_OR_KEYWORD", ""], ["b", "POSITIONAL_OR_KEYWORD", "1"]
+
+
+@pytest.mark.parametrize(
+    ("name", "old", "new", "is_break"),
+    [
+        ("call f", [A, B], [A], True),
+        ("call f", [A, B], [B, A], True),
+        ("call f", [B], [B, A], True),
+        ("call f", [B], [[*B[:2], "2"]], True),
+        ("call f", [B], [[*B[:2], ""]], True),
+        ("call f", [A], [["a", "KEYWORD_ONLY", ""]], True),
+        ("call f", [A], [A, B], False),
+        ("call f", [A], [[*A[:2], "None"]], False),
+        ("option raftsched --x", [False, False, False, 1], None, True),
+        ("option raftsched --x", [False, False, False, 1], [False, False, True, 1], True),
+        ("bases E", ["E", "ValueError"], ["E"], True),
+    ],
+)
+def test_breaks_are_told_from_additions(name: str, old: object, new: object, is_break: bool) -> None:
+    assert bool(breaks({"part": {name: old}}, {"part": {name: new}})) == is_break
+
+
+def test_the_client_knows_the_release_of_every_new_request_field() -> None:
+    first, now = RELEASES[0].document("surface")["api"], surface()["api"]
+
+    def new_fields(message: str) -> Iterator[str]:
+        for key, field in now.items():
+            if key.startswith(f"field {message} "):
+                yield from new_fields(field[2][1:]) if key in first else [f"{message}.{field[0]}"]
+
+    # Nodes ignore unknown fields on a worker's stream.
+    requests = [method[0][1:] for key, method in first.items() if key.startswith("method ") and not method[2]]
+    assert {field for request in requests for field in new_fields(request)} == NEW_FIELDS.keys()
+
+
+def test_buf_finds_no_lint_and_no_breaking_change(tmp_path: Path) -> None:
+    if shutil.which("npm") is None and not os.environ.get("CI"):
+        pytest.skip("buf is installed with npm (Debian: apt-get install npm)")
+    home = Path(sys.prefix) / BUF.rpartition("/")[2]
+    buf = home / "node_modules" / ".bin" / "buf"
+    if not buf.exists():
+        output_of("npm", "install", "--prefix", home, BUF)
+    assert output_of(buf, "lint", ROOT / "proto") == ""
+    for release in RELEASES:
+        released = release.extract("proto", tmp_path / str(release))
+        assert output_of(buf, "breaking", ROOT / "proto", "--against", released) == ""

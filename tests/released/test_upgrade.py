@@ -1,0 +1,146 @@
+"""Nodes of the previous release and of today's code in one cluster: the way forward, the way back, and its end."""
+
+import json
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from raftsched.client import SyncClient
+from raftsched.model.levels import HIGHEST, RELEASE_OF_LEVEL
+from raftsched.version import VERSION
+from tests.cluster.ledger import recorded_job, timestamp
+from tests.cluster.processes import now_ms, until
+from tests.released.load import Load
+from tests.released.mixed import NEW, MixedCluster
+from tests.released.releases import PREVIOUS
+
+pytestmark = pytest.mark.cluster
+
+BEFORE = HIGHEST - 1
+HOLD = "--upgrade-hold"
+
+
+@pytest.mark.parametrize("leader_goes", ["first", "last"])
+def test_nodes_are_upgraded_one_by_one_under_load(cluster: MixedCluster, old: str, leader_goes: str) -> None:
+    cluster.start_all(old)
+    load = Load(cluster, old, per_second=2_000)
+    leader = cluster.leader()
+    order = sorted(cluster.nodes, key=lambda number: (number == leader) == (leader_goes == "last"))
+    for number in order:
+        assert cluster.levels() == {BEFORE}
+        cluster.replace(number, NEW)
+        load.wait_progress()
+        if number == order[0]:
+            # In the first case the killed node may be the new leader.
+            cluster.replace(order[1], old, kill=True)
+            load.wait_progress()
+        elif number == order[1] and leader_goes == "first":
+            cluster.operate("transfer", number)
+            load.wait_progress()
+    cluster.wait_level(HIGHEST)
+    load.finish()
+
+
+def test_a_hold_keeps_the_way_back_open_for_one_node_and_for_all(cluster: MixedCluster, old: str) -> None:
+    cluster.start_all(old)
+    load = Load(cluster, old, per_second=100)
+    cluster.replace(1, NEW, HOLD)
+    assert held_back_by(cluster) == [
+        "node 1 has [upgrade] hold = true",
+        *(f"node {number} runs raftsched {PREVIOUS}" for number in (2, 3)),
+    ]
+    cluster.replace(2, NEW)
+    cluster.replace(3, NEW)
+    load.wait_progress()
+    assert held_back_by(cluster) == ["node 1 has [upgrade] hold = true"]
+    cluster.replace(3, old, kill=True)
+    cluster.operate("verify")
+    cluster.replace(2, old)
+    cluster.replace(1, old)
+    assert {status.version for status in cluster.statuses().values()} == {str(PREVIOUS)}
+    load.finish()
+
+
+@pytest.mark.parametrize("cluster", [{"log_keep_entries": 16}], indirect=True)
+@pytest.mark.parametrize("joining", ["new", "old"])
+def test_an_empty_node_is_filled_by_nodes_of_the_other_release(cluster: MixedCluster, old: str, joining: str) -> None:
+    cluster.start_all(*([old] if joining == "new" else [NEW, HOLD]))
+    job = recorded_job("waits")
+    job.run_at.CopyFrom(timestamp(now_ms() + 3_600_000))
+    until(
+        lambda: cluster.api.create(job) and all(status.first_log_index > 1 for status in cluster.statuses().values()),
+        "only a snapshot can fill a node",
+    )
+    number = cluster.start_joining(NEW if joining == "new" else old)
+    cluster.operate("add", f"{number}={cluster.addresses[number]}")
+    cluster.wait_serving()
+    assert "installed snapshot" in cluster.nodes[number].log_path.read_text()
+    cluster.operate("verify")
+    assert cluster.levels() == {BEFORE}
+
+
+def test_the_old_release_is_kept_out_once_the_level_has_risen(cluster: MixedCluster, old: str) -> None:
+    cluster.start_all(NEW)
+    cluster.wait_level(HIGHEST)
+    node = cluster.nodes[3]
+    assert node.terminate() == 0
+    before = contents(cluster.data_dir(3))
+    cluster.install(3, old)
+    refused = subprocess.run(node.command, capture_output=True, text=True, timeout=60, check=False)
+    assert refused.returncode == 1
+    assert "this is no damage" in refused.stderr
+    assert contents(cluster.data_dir(3)) == before
+
+    cluster.empty_data_dir(3)
+    node.start()
+    needed = RELEASE_OF_LEVEL[HIGHEST]
+    alarm = f"node 3 runs raftsched {PREVIOUS} and is shut out at level {HIGHEST}: install {needed} or later on it"
+    until(lambda: alarm in alarms(cluster), "an alarm names the node")
+    until(lambda: f"runs raftsched {needed}" in node.tail(), "the node's log names the release")
+    assert cluster.statuses()[3].applied_index == 0
+    cluster.replace(3, NEW, kill=True)
+    cluster.wait_level(HIGHEST)
+    until(lambda: not alarms(cluster), "the alarm is over")
+
+
+def test_status_shows_releases_and_a_node_that_stays_behind(cluster: MixedCluster, old: str, tmp_path: Path) -> None:
+    with (cluster.folder / "node-1.toml").open("a") as settings:
+        settings.write('[upgrade]\nalarm_after = "1s"\n')
+    cluster.install(3, old)
+    cluster.start()
+    cluster.operate("transfer", 3)
+    told = f"node 3 runs raftsched {PREVIOUS} and keeps the cluster at level {BEFORE}"
+    until(lambda: [alarm[: len(told)] for alarm in alarms(cluster)] == [told], "an alarm names the node")
+    shown = cluster.operate("status")
+    for text in (VERSION, str(PREVIOUS), f"{BEFORE} of {HIGHEST}", "held back"):
+        assert text in shown
+    # The old command line reads the new alarm, and restores a backup that a new node made at the old level.
+    old_command = ("-m", "raftsched.cli.main")
+    assert told in PREVIOUS.run(*old_command, "--json", "cluster", "status", "--node", cluster.addresses[1])
+    backup = tmp_path / "backup"
+    PREVIOUS.run(*old_command, "cluster", "backup", backup, "--node", cluster.addresses[1])
+    PREVIOUS.run(*old_command, "restore", backup, "--data", tmp_path / "restored", "--id=1", "--cluster-id=other")
+    with SyncClient([cluster.addresses[1]]) as client:
+        assert [node.version for node in client.status().nodes] == [VERSION, VERSION, str(PREVIOUS)]
+
+
+def held_back_by(cluster: MixedCluster) -> list[str]:
+    def once_connected() -> list[str] | None:
+        obstacles = _cluster_status(cluster)["level_held_back_by"]
+        return None if "not connected" in str(obstacles) else obstacles
+
+    return until(once_connected, "all nodes are connected, and some hold the level back")
+
+
+def alarms(cluster: MixedCluster) -> list[str]:
+    return [alarm["message"] for alarm in _cluster_status(cluster)["alarms"] if alarm["kind"] == "NODE_BEHIND"]
+
+
+def _cluster_status(cluster: MixedCluster) -> dict:
+    return json.loads(cluster.operate("status", "--json", exit_code=None))["cluster"]
+
+
+def contents(folder: Path) -> dict[Path, bytes]:
+    """Every file but LMDB's tables of readers, which hold no data."""
+    return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file() and path.name != "lock.mdb"}
