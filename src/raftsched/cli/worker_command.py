@@ -1,6 +1,7 @@
 """`raftsched worker`: runs the handlers of an application, or shell commands."""
 
 import importlib
+import logging
 import os
 import sys
 from datetime import timedelta
@@ -13,8 +14,9 @@ from raftsched.cli.node_settings import LOG_FORMATS, LOG_LEVELS
 from raftsched.cli.shell_command import own_account
 from raftsched.cli.shell_handler import SHELL_HANDLER, run_shell
 from raftsched.cli.values import DURATION, WholeNumber
+from raftsched.cli.worker_logging import add_worker_logging
 from raftsched.client import Worker
-from raftsched.node.logs import configure_logging
+from raftsched.client.worker.logs import print_at_once
 
 # Commands are processes: a machine runs fewer of them at once than coroutines.
 _SHELL_CONCURRENCY = 10
@@ -79,6 +81,9 @@ def worker(
         if bool(application) == shell:
             raise Failure("give either MODULE:APP or --shell", exit_code=USAGE)
         connection = chosen_connection(nodes)
+        print_at_once()
+        # Before the import, so that the application can choose another level.
+        logging.root.setLevel(log_level.upper())
         app = _shell_worker(connection) if shell else _load(application or "")
         if connection.nodes:
             app.addresses = connection.nodes
@@ -88,7 +93,7 @@ def worker(
         app.concurrency = concurrency or app.concurrency
         app.name = name or app.name
         app.grace = app.grace if grace_ms is None else timedelta(milliseconds=grace_ms)
-        configure_logging("json" if log_format == "json" else "text", log_level.upper(), worker=app.name)
+        add_worker_logging(_if_given("log_format", log_format), _if_given("log_level", log_level), app.name)
         if log_format != "json":
             click.echo(
                 f"worker {app.name} serves {', '.join(app.queues)} with {', '.join(app.handler_names)}", err=True
@@ -98,11 +103,16 @@ def worker(
         app.run()
 
 
+def _if_given(option: str, value: str) -> str | None:
+    source = click.get_current_context().get_parameter_source(option)
+    return None if source is click.core.ParameterSource.DEFAULT else value
+
+
 def _load(application: str) -> Worker:
     module_name, colon, attribute = application.partition(":")
     if not colon or not module_name or not attribute:
         raise Failure(f"{application!r} is not MODULE:APP, such as mail:app", exit_code=USAGE)
-    # As `python -m` does it: what is in the current folder can be imported.
+    # Modules in the current folder can be imported, as with `python -m`.
     sys.path.insert(0, os.getcwd())
     try:
         module = importlib.import_module(module_name)

@@ -2,12 +2,12 @@
 
 from collections.abc import Sequence
 
-from raftsched.client.dedup import HandlerCalls
+from raftsched.client.dedup import Calls
 from raftsched.v1 import worker_pb2
 
 
 class Block:
-    """The columns of one LeaseBatch. Those that few handlers look at stay in the message."""
+    """The columns of one LeaseBatch. Columns that few handlers read stay in the message."""
 
     def __init__(self, batch: worker_pb2.LeaseBatch, *, received_ms: int) -> None:
         self.batch = batch
@@ -18,9 +18,14 @@ class Block:
         self.payloads = list(batch.payloads)
         # By the wall clock.
         self.received_ms = received_ms
-        # What its handlers ask of the cluster; None in a process of its own.
-        self.calls: HandlerCalls | None = None
+        self.calls: Calls | None = None
         self._upstreams: dict[int, Sequence[worker_pb2.UpstreamExecution]] | None = None
+
+    def require_calls(self) -> Calls:
+        """Returns the handlers' way to the cluster. Raises RuntimeError for a block that no worker holds."""
+        if self.calls is None:
+            raise RuntimeError("this execution belongs to no worker, so it cannot reach the cluster")
+        return self.calls
 
     def kind(self, index: int) -> worker_pb2.JobKind:
         return self.batch.kinds[self.kind_indexes[index] if self.kind_indexes else 0]

@@ -1,13 +1,15 @@
-"""What a handler is told about the execution it runs."""
+"""A handler's view of the execution that it runs."""
 
 import json
 import threading
 from datetime import UTC, datetime, timedelta
 from enum import StrEnum
+from functools import partial
 from typing import Any
 
 from raftsched.client.block import Block
-from raftsched.client.dedup import Dedup, HandlerCalls
+from raftsched.client.dedup import Calls, Dedup
+from raftsched.client.jobs import Client
 from raftsched.client.values import Upstream
 from raftsched.v1 import worker_pb2
 
@@ -111,8 +113,7 @@ class Context:
         execution for good, and completes the key all the same: what was done is not done again. After an
         error, or when this run is lost, the next run takes the key over: it cannot know how far this one came. A key
         that another run holds raises KeyBusy, which puts this one off. The key is kept for `keep` after its last
-        change, 7 days by default, and as long as its run goes on. In a thread: `with`. Raises RuntimeError in a handler
-        with `process=True`, which may use SyncClient.claim_key.
+        change, 7 days by default, and as long as its run goes on. Use plain `with` in a thread or a process.
         """
         return Dedup(
             self._calls,
@@ -132,15 +133,16 @@ class Context:
         )
 
     async def upstream_result(self, upstream: str | int) -> bytes:
-        """What the handler of an upstream returned, named by its node in the workflow, or by its job's id.
+        """Returns the result of an upstream, named by its node in the workflow, or by its job's id.
 
         Empty when it returned nothing. Raises KeyError for a name or id that is not among `upstreams`, NoResult when
-        the upstream did not succeed. Not in a handler with `process=True`, which may use SyncClient.get_result.
+        the upstream did not succeed.
         """
-        return await self._calls.client.get_result(self._upstream(upstream).execution_id, linearizable=True)
+        execution_id = self._upstream(upstream).execution_id
+        return await self._calls.ask(partial(Client.get_result, execution_id=execution_id, linearizable=True))
 
     def upstream_result_sync(self, upstream: str | int) -> bytes:
-        """As upstream_result, for handlers in threads."""
+        """The blocking form of upstream_result, for handlers in threads and processes."""
         return self._calls.wait(self.upstream_result(upstream))
 
     def _upstream(self, wanted: str | int) -> Upstream:
@@ -151,11 +153,8 @@ class Context:
         raise KeyError(f"{wanted!r} is no upstream of this execution; it has: {known}")
 
     @property
-    def _calls(self) -> HandlerCalls:
-        calls = self._block.calls
-        if calls is None:
-            raise RuntimeError("a handler in a process has no connection of the worker's: use SyncClient")
-        return calls
+    def _calls(self) -> Calls:
+        return self._block.require_calls()
 
     @property
     def deadline(self) -> datetime | None:
@@ -222,7 +221,7 @@ class Context:
 
 
 def log_fields(block: Block, index: int) -> dict[str, object]:
-    """What every log line about an execution carries as `extra`."""
+    """Returns the `extra` fields of every log record about an execution."""
     return {
         "execution": block.ids[index],
         "job": block.batch.job_ids[index],

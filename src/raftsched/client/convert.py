@@ -438,6 +438,6 @@ def _encode_payload(payload: Any) -> tuple[bytes, str]:
         except UnicodeEncodeError as error:
             raise InvalidField("has characters that are not Unicode", field="payload") from error
     try:
-        return json.dumps(payload, separators=(",", ":"), ensure_ascii=False).encode(), _JSON
+        return json.dumps(payload, separators=(",", ":"), ensure_ascii=False, allow_nan=False).encode(), _JSON
     except (TypeError, ValueError, RecursionError) as error:
         raise InvalidField(f"neither bytes, str nor JSON: {error}", field="payload") from error

@@ -2,10 +2,11 @@
 
 import asyncio
 import contextlib
-from collections.abc import Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from datetime import timedelta
+from functools import partial
 from types import TracebackType
-from typing import Any, Self, TypeVar
+from typing import Any, Protocol, Self, TypeVar
 
 import grpc
 
@@ -16,6 +17,8 @@ from raftsched.client.results import encode_result
 from raftsched.client.values import KeyClaim
 
 T = TypeVar("T")
+# A method of Client with its arguments. It can be pickled, so that a handler's process can send it to the worker.
+ClientCall = Callable[[Client], Coroutine[Any, Any, T]]
 
 # How long a run waits that finds another at work: that one may be about to end.
 _BUSY_DELAY = timedelta(seconds=5)
@@ -31,8 +34,18 @@ class KeyBusy(Snooze):
         super().__init__(_BUSY_DELAY, f"another run is at work on {key!r}")
 
 
+class Calls(Protocol):
+    """A handler's way to the cluster."""
+
+    async def ask(self, call: ClientCall[T]) -> T:
+        """Makes the call with the worker's client."""
+
+    def wait(self, call: Coroutine[Any, Any, T]) -> T:
+        """Blocks until a coroutine that awaits only `ask` has ended."""
+
+
 class HandlerCalls:
-    """What a worker's handlers ask of the cluster, over connections that open when first used. Made on the loop."""
+    """Makes the calls of a worker's handlers, over connections that open when first used. Made on the loop."""
 
     def __init__(self, addresses: Sequence[str], credentials: grpc.ChannelCredentials | None) -> None:
         self._addresses = addresses
@@ -40,12 +53,11 @@ class HandlerCalls:
         self._loop = asyncio.get_running_loop()
         self._client: Client | None = None
 
-    @property
-    def client(self) -> Client:
+    async def ask(self, call: ClientCall[T]) -> T:
         """To be used on the worker's event loop."""
         if self._client is None:
             self._client = Client(self._addresses, timeout_s=_TIMEOUT_S, credentials=self._credentials)
-        return self._client
+        return await call(self._client)
 
     def wait(self, call: Coroutine[Any, Any, T]) -> T:
         """From a thread: the call's result. Raises RuntimeError on the event loop, which would wait for itself."""
@@ -70,7 +82,7 @@ class Dedup:
 
     def __init__(
         self,
-        calls: HandlerCalls,
+        calls: Calls,
         *,
         key: str,
         namespace: str,
@@ -115,13 +127,15 @@ class Dedup:
         return self
 
     async def _claim(self) -> KeyClaim:
-        return await self._calls.client.claim_key(
-            self.key,
+        claim = partial(
+            Client.claim_key,
+            key=self.key,
             namespace=self._namespace,
             execution_id=self._execution_id,
             token=self._token,
             keep=self._keep,
         )
+        return await self._calls.ask(claim)
 
     async def _complete(self) -> None:
         """Also without a result that cannot be kept: whatever the block has done, it must not be done again."""
@@ -130,7 +144,9 @@ class Dedup:
             result = encode_result(self.result, "the block's result is")
         except PlainFailure as failure:
             result, refused = b"", failure
-        await self._calls.client.complete_key(self.key, namespace=self._namespace, token=self._token, result=result)
+        await self._calls.ask(
+            partial(Client.complete_key, key=self.key, namespace=self._namespace, token=self._token, result=result)
+        )
         if refused is not None:
             raise PlainFailure(f"{refused}; the key {self.key!r} is completed without it", permanent=True)
 

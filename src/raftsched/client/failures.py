@@ -1,4 +1,4 @@
-"""What is told of a handler that raised: its exception and where, in at most 4 KiB, and what that means for a retry."""
+"""Turns a handler's exception into a report: its text and traceback in at most 4 KiB, and its effect on retries."""
 
 import traceback
 from dataclasses import dataclass
@@ -8,13 +8,18 @@ from types import TracebackType
 from raftsched.client.outcomes import PermanentError, RetryAfter, Snooze, checked_delay
 
 MAX_ERROR_BYTES = 4096
-# What a worker may name; see Failure in worker.proto.
+# Limits on class names; see Failure in worker.proto.
 MAX_CLASSES = 16
 MAX_CLASS_LENGTH = 200
 RUN_TIMEOUT_CLASS = "raftsched.RunTimeout"
 # Innermost frames are told; they say most.
 _MAX_FRAMES = 8
 _MAX_CAUSES = 3
+# Python replaces a StopIteration that leaves a coroutine with a RuntimeError of this text.
+REPLACED_STOP_ITERATION = "coroutine raised StopIteration"
+# A handler's process imports the worker's script under this name.
+_SPAWNED_MAIN = "__mp_main__"
+_OWN_FOLDER = __file__.rpartition("/")[0] + "/"
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,15 +43,22 @@ class PlainFailure(Exception):
 
 
 class ReportedFailure(PlainFailure):
-    """What another process has reported."""
+    """A failure that a handler's process has reported."""
 
     def __init__(self, report: Report) -> None:
         self.report = report
         super().__init__(report.error, permanent=report.permanent)
 
 
+def as_raised(error: BaseException) -> BaseException:
+    """Returns the exception that the handler raised, where Python has replaced it."""
+    if isinstance(error.__cause__, StopIteration) and error.args == (REPLACED_STOP_ITERATION,):
+        return error.__cause__
+    return error
+
+
 def report_of(error: BaseException) -> Report:
-    """What the cluster is told of a handler that raised this: something in any case."""
+    """Returns the report for a handler that raised `error`, however broken the exception is."""
     try:
         return _report_of(error)
     except Exception as failure:  # noqa: BLE001 - of the error's own class: its `delay` or its text, say
@@ -63,7 +75,7 @@ def _report_of(error: BaseException) -> Report:
         return Report(cut(str(error)), retry_after_ms=_ms(error.delay), snooze=True)
     text = describe(error)
     if isinstance(error, RetryAfter):
-        # What made the handler wait is what happened.
+        # The cause names the real failure.
         return Report(text, classes=class_names(error.__cause__ or error), retry_after_ms=_ms(error.delay))
     permanent = isinstance(error, PermanentError) or (isinstance(error, PlainFailure) and error.permanent)
     return Report(text, permanent=permanent, classes=class_names(error))
@@ -73,7 +85,8 @@ def class_names(error: BaseException) -> tuple[str, ...]:
     """The error's class and those that it derives from: "module.Class", and "ValueError" for what is built in."""
     names = []
     for kind in type(error).__mro__[:-1][:MAX_CLASSES]:
-        name = kind.__qualname__ if kind.__module__ == "builtins" else f"{kind.__module__}.{kind.__qualname__}"
+        module = "__main__" if kind.__module__ == _SPAWNED_MAIN else kind.__module__
+        name = kind.__qualname__ if module == "builtins" else f"{module}.{kind.__qualname__}"
         names.append(name.encode(errors="replace").decode()[:MAX_CLASS_LENGTH])
     return tuple(names)
 
@@ -92,11 +105,27 @@ def describe(error: BaseException) -> str:
     current: BaseException | None = error
     while current is not None and id(current) not in seen and len(parts) <= _MAX_CAUSES:
         seen.add(id(current))
-        lines = "".join(traceback.format_exception_only(current)).rstrip()
+        lines = "".join(traceback.format_exception_only(current)).rstrip().removeprefix(f"{_SPAWNED_MAIN}.")
         frames = "".join(traceback.format_list(_frames(current.__traceback__))).rstrip()
         parts.append(f"{lines}\n{frames}" if frames else lines)
-        current = current.__cause__ or (None if current.__suppress_context__ else current.__context__)
+        current = _cause(current)
     return cut("\ncaused by: ".join(parts))
+
+
+def _cause(error: BaseException) -> BaseException | None:
+    if isinstance(error, BaseExceptionGroup):
+        # A TaskGroup's own text only counts its errors; the first of them ended the group.
+        first: BaseException = error.exceptions[0]
+        return first
+    return error.__cause__ or (None if error.__suppress_context__ else error.__context__)
+
+
+def users_traceback(error: BaseException) -> TracebackType | None:
+    """Returns the traceback from the handler's own frame on."""
+    trace = error.__traceback__
+    while trace is not None and trace.tb_frame.f_code.co_filename.startswith(_OWN_FOLDER):
+        trace = trace.tb_next
+    return trace
 
 
 def cut(text: str) -> str:
@@ -106,6 +135,5 @@ def cut(text: str) -> str:
 
 
 def _frames(trace: TracebackType | None) -> list[traceback.FrameSummary]:
-    own = __file__.rpartition("/")[0]
-    frames = [frame for frame in traceback.extract_tb(trace) if not frame.filename.startswith(own)]
+    frames = [frame for frame in traceback.extract_tb(trace) if not frame.filename.startswith(_OWN_FOLDER)]
     return frames[-_MAX_FRAMES:]

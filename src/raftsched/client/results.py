@@ -1,4 +1,4 @@
-"""What a handler returns, as the bytes that others read."""
+"""Encodes a handler's return value as the bytes that others read."""
 
 import inspect
 import json
@@ -23,7 +23,7 @@ def encode_result(result: object, what: str = "the handler returned") -> bytes:
     else:
         _refuse_unrun(result, what)
         try:
-            encoded = json.dumps(result, ensure_ascii=False).encode(errors="replace")
+            encoded = json.dumps(result, ensure_ascii=False, allow_nan=False).encode(errors="replace")
         except (TypeError, ValueError, RecursionError) as error:
             raise PlainFailure(
                 f"{what} a {type(result).__name__} that is not JSON ({error}): bytes, a str or what json.dumps takes"

@@ -18,6 +18,15 @@ def configure_logging(log_format: LogFormat, level: str, **common: object) -> No
     of several nodes can be put together. `extra` fields become keys of the event. Raises ValueError for a level that
     does not exist.
     """
+    handler = logging.StreamHandler(sys.stderr)
+    handler.setFormatter(event_formatter(log_format, **common))
+    root = logging.getLogger()
+    root.handlers[:] = [handler]
+    root.setLevel(level)
+
+
+def event_formatter(log_format: LogFormat, **common: object) -> logging.Formatter:
+    """Formats a record as one event, with its `extra` fields and `common`."""
 
     def add_common(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
         return {**event, **common}
@@ -40,13 +49,6 @@ def configure_logging(log_format: LogFormat, level: str, **common: object) -> No
             colors=colors, pad_event_to=0, exception_formatter=structlog.dev.plain_traceback
         )
         render = [console]
-    handler = logging.StreamHandler(sys.stderr)
-    handler.setFormatter(
-        structlog.stdlib.ProcessorFormatter(
-            foreign_pre_chain=shared,
-            processors=[structlog.stdlib.ProcessorFormatter.remove_processors_meta, *render],
-        )
+    return structlog.stdlib.ProcessorFormatter(
+        foreign_pre_chain=shared, processors=[structlog.stdlib.ProcessorFormatter.remove_processors_meta, *render]
     )
-    root = logging.getLogger()
-    root.handlers[:] = [handler]
-    root.setLevel(level)

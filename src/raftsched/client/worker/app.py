@@ -1,6 +1,7 @@
 """The worker: a set of named handlers, and a process that runs what the cluster has due for them."""
 
 import asyncio
+import logging
 import os
 import signal
 import socket
@@ -16,27 +17,33 @@ from raftsched.client.errors import InvalidField
 from raftsched.client.fields import require
 from raftsched.client.worker.handlers import HandlerRegistry
 from raftsched.client.worker.link import Link
+from raftsched.client.worker.logs import default_logging, name_executions_in_logs, print_at_once
+from raftsched.client.worker.orphans import reap_orphans
 from raftsched.client.worker.processes import imports_parents_main
-from raftsched.client.worker.tasks import leave_tasks_behind
+from raftsched.client.worker.tasks import leave_tasks_behind, run_despite_exits
 from raftsched.client.worker.threads import ThreadsLeftBehind
 
-F = TypeVar("F", bound=Callable[..., Any])
+logger = logging.getLogger(__name__)
+
+F = TypeVar("F", bound=Callable[[Any, Any], Any] | Callable[[Any], Any])
 
 _SIGNALS = (signal.SIGTERM, signal.SIGINT)
 # How long the process waits at its end for what coroutines have given to threads.
 _THREADS_TIMEOUT_S = 2.0
 # And for coroutines that have not ended though they were cancelled.
 _TASKS_TIMEOUT_S = 1.0
+# A stopping worker names this many of its running handlers.
+_MOST_NAMED = 5
 
 
 @dataclass(frozen=True, slots=True)
 class WorkerStats:
-    """What a worker has done since it began to serve, in executions, and what it holds now."""
+    """Counts the executions that a worker has ended since it began to serve, and those that it holds now."""
 
     # Reported to the cluster.
     succeeded: int = 0
     failed: int = 0
-    # Of those, on a quorum's disks; and refused since another lease, a timeout or a cancel was first.
+    # Reports that are on a quorum's disks, and reports refused because another lease, a timeout or a cancel was first.
     confirmed: int = 0
     stale: int = 0
     # Put off by their handlers; reported to the cluster too.
@@ -125,7 +132,7 @@ class Worker:
         )
 
     def handler(self, name: str, *, process: bool = False, inline: bool = False) -> Callable[[F], F]:
-        """Decorates the function (context, payload) that runs jobs whose handler has that name.
+        """Decorates the function (context, payload) or (context) that runs jobs whose handler has that name.
 
         * `async def`: runs on the event loop. One that never suspends costs no more than a call. It must not block:
           an attempt that holds up the loop until its lease is lost fails when it comes to this worker again.
@@ -153,6 +160,7 @@ class Worker:
     def run(self) -> None:
         """Serves until SIGTERM or SIGINT, then lets handlers end; a second signal does not wait for them.
 
+        Standard output is flushed after each line. A program that has not set up logging logs to standard error.
         Raises RuntimeError without any handler, and what `serve` does.
         """
         if not self._handlers and not imports_parents_main():
@@ -171,7 +179,9 @@ class Worker:
             finally:
                 await leave_tasks_behind(_TASKS_TIMEOUT_S)
 
-        asyncio.run(serve())
+        print_at_once()
+        with default_logging():
+            run_despite_exits(serve())
 
     async def serve(self, *, signals: bool = False) -> None:
         """Serves until `stop` is called or, with `signals`, SIGTERM or SIGINT arrives.
@@ -198,14 +208,18 @@ class Worker:
             prefetch_limit=self.prefetch_limit,
             credentials=self.credentials,
         )
+        name_executions_in_logs()
+        reaper = asyncio.create_task(reap_orphans())
         try:
             if signals:
                 for number in _SIGNALS:
                     loop.add_signal_handler(number, self.stop)
             link.start()
             await self._until_stopped(link)
+            self._log_stopping(link, signals)
             await link.drain(self._grace())
         finally:
+            reaper.cancel()
             await link.close()
             if signals:
                 for number in _SIGNALS:
@@ -236,6 +250,23 @@ class Worker:
             stopped.cancel()
         if link.failed.done():
             raise link.failed.result()
+
+    def _log_stopping(self, link: Link, signals: bool) -> None:
+        running = sorted(link.pool.running_contexts(), key=lambda context: context.started_ms)
+        if not running:
+            logger.info("stopping: no handler is running")
+            return
+        named = [f"{context.handler}, execution {context.execution_id}" for context in running[:_MOST_NAMED]]
+        if len(running) > _MOST_NAMED:
+            named.append(f"{len(running) - _MOST_NAMED} more")
+        # A warning, so that it shows at any usual level: people who see nothing press Ctrl-C again.
+        logger.warning(
+            "stopping: %s (%s), for %g s at most%s",
+            "1 handler still runs" if len(running) == 1 else f"{len(running)} handlers still run",
+            "; ".join(named),
+            self.grace.total_seconds(),
+            "; Ctrl-C or SIGTERM again ends the wait" if signals else "",
+        )
 
     async def _grace(self) -> None:
         try:

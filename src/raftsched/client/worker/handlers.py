@@ -1,5 +1,7 @@
 """The functions a worker can run, by name, and how each is called."""
 
+import contextlib
+import functools
 import inspect
 import re
 import reprlib
@@ -66,7 +68,10 @@ class HandlerRegistry:
     def add(self, name: str, function: Callable[..., Any], *, process: bool, inline: bool) -> None:
         """Raises InvalidField for a name that is taken or none, or a function that cannot run that way."""
         self.check_name(name)
-        self._handlers[name] = Handler(name, function, _mode(function, process=process, inline=inline))
+        mode = _mode(function, process=process, inline=inline)
+        if not _takes_payload(function):
+            function = functools.partial(_without_payload, function)
+        self._handlers[name] = Handler(name, function, mode)
 
     def all_for(self, names: Iterable[str]) -> list[Handler]:
         """The handlers of these names, in order."""
@@ -80,6 +85,39 @@ class HandlerRegistry:
             raise ReportedFailure(Report(reason, retry_after_ms=_MISSING_SNOOZE_MS, snooze=True))
 
         return Handler(name, snooze, Mode.INLINE)
+
+
+def _without_payload(function: Callable[..., Any], context: object, _payload: bytes) -> Any:
+    return function(context)
+
+
+def _takes_payload(function: Callable[..., Any]) -> bool:
+    """Tells (context, payload) from (context). Raises InvalidField for a function that accepts neither."""
+    if not callable(function):
+        raise InvalidField(f"a handler is a function, not {reprlib.repr(function)}", field="function")
+    try:
+        outer = inspect.signature(function, follow_wrapped=False)
+        wrapped = inspect.unwrap(function, stop=_names_arguments)
+        if inspect.ismethod(function) and wrapped is not function:
+            wrapped = functools.partial(wrapped, function.__self__)
+        inner = inspect.signature(wrapped, follow_wrapped=False)
+    except ValueError:
+        # Some functions written in C have no signature.
+        return True
+    # A decorator may supply further arguments, so the outer signature decides when the inner one does not fit.
+    for signature in (inner, outer):
+        for arguments in (("context", "payload"), ("context",)):
+            with contextlib.suppress(TypeError):
+                signature.bind(*arguments)
+                return "payload" in arguments
+    name = getattr(function, "__name__", type(function).__name__)
+    raise InvalidField(f"a handler takes (context, payload) or (context), but {name} takes {outer}", field="function")
+
+
+def _names_arguments(wrapper: Callable[..., Any]) -> bool:
+    """False for a decorator's (*args, **kwargs), which passes its arguments on to the function that it wraps."""
+    kinds = [parameter.kind for parameter in inspect.signature(wrapper, follow_wrapped=False).parameters.values()]
+    return kinds != [inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD]
 
 
 def _mode(function: Callable[..., Any], *, process: bool, inline: bool) -> Mode:

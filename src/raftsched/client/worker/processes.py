@@ -7,18 +7,15 @@ import os
 import signal
 import threading
 from collections.abc import Callable
-from dataclasses import dataclass
 from multiprocessing.connection import Connection
 from multiprocessing.process import BaseProcess
-from types import FrameType
 from typing import Any
 
-from raftsched.client.block import Block
 from raftsched.client.context import Context
-from raftsched.client.failures import PlainFailure, Report, ReportedFailure, report_of
-from raftsched.client.results import encode_result
+from raftsched.client.failures import PlainFailure, ReportedFailure
+from raftsched.client.worker.process_child import Answer, Outcome, Question, Run, serve
+from raftsched.client.worker.process_logs import Logged, logger_settings
 from raftsched.client.worker.threads import DaemonThreads
-from raftsched.v1 import worker_pb2
 
 # How often a process that runs a handler is looked at, for the case that nothing tells of its end.
 _LOOK_EVERY_S = 0.5
@@ -29,21 +26,13 @@ _spawn = multiprocessing.get_context("spawn")
 def imports_parents_main() -> bool:
     """Whether multiprocessing has started this process and now imports the main module of its parent here.
 
-    What is not under `if __name__ == "__main__"` runs once more then, and has to return for the process to begin.
+    Code outside `if __name__ == "__main__"` runs once more then, and has to return for the process to begin.
     """
     return bool(getattr(multiprocessing.current_process(), "_inheriting", False))
 
 
 class HandlerProcessEnded(PlainFailure):
     """The process that ran the handler ended."""
-
-
-@dataclass(frozen=True, slots=True)
-class _Outcome:
-    """What a child answers; no report: the handler returned."""
-
-    report: Report | None = None
-    result: bytes = b""
 
 
 class HandlerProcesses:
@@ -109,24 +98,37 @@ class _Child:
         self._killed = False
         self._process: BaseProcess | None = None
         self._connection: Connection | None = None
+        self._handlers_run: set[str] = set()
 
-    def call(self, function: Callable[..., Any], context: Context) -> _Outcome:
+    def call(self, function: Callable[..., Any], context: Context) -> Outcome:
         connection = self._start()
         block, index = context.location
+        loggers = () if context.handler in self._handlers_run else logger_settings()
+        self._handlers_run.add(context.handler)
+        batch = block.single(index).SerializeToString()
         try:
-            connection.send((function, block.single(index).SerializeToString(), block.received_ms))
-            process = self._process
-            if process is not None:
-                # A process that the handler has forked may hold the other ends of both open.
-                wait = multiprocessing.connection.wait
-                while not wait([connection, process.sentinel], _LOOK_EVERY_S) and process.is_alive():
-                    pass
-                if not connection.poll():
-                    raise EOFError
-            outcome: _Outcome = connection.recv()
+            connection.send(Run(function, batch, block.received_ms, context.started_ms, loggers))
+            while not isinstance(message := self._receive(connection), Outcome):
+                if isinstance(message, Logged):
+                    message.write()
+                else:
+                    connection.send(_answer(message, context))
         except (EOFError, OSError):
             raise HandlerProcessEnded(self._last_words()) from None
-        return outcome
+        return message
+
+    def _receive(self, connection: Connection) -> Logged | Question | Outcome:
+        """Raises EOFError when the process has ended."""
+        process = self._process
+        if process is not None:
+            # A process that the handler has forked may hold the other ends of both open.
+            wait = multiprocessing.connection.wait
+            while not wait([connection, process.sentinel], _LOOK_EVERY_S) and process.is_alive():
+                pass
+            if not connection.poll():
+                raise EOFError
+        message: Logged | Question | Outcome = connection.recv()
+        return message
 
     @property
     def alive(self) -> bool:
@@ -145,7 +147,7 @@ class _Child:
             if self._connection is None:
                 ours, theirs = _spawn.Pipe()
                 # A daemon, so that a worker that ends without closing this does not wait for it.
-                process = _spawn.Process(target=_serve, args=(theirs,), name="raftsched-handler", daemon=True)
+                process = _spawn.Process(target=serve, args=(theirs,), name="raftsched-handler", daemon=True)
                 process.start()
                 # The end of the process must be the end of the pipe.
                 theirs.close()
@@ -160,10 +162,12 @@ class _Child:
             return "the handler's process did not start"
         process.join(timeout=5)
         code = process.exitcode
-        # One that ended by itself, such as for want of memory: the next attempt must not run beside what it had begun.
+        # The next attempt must not run beside commands that a crashed process has left behind.
         _kill_group(process)
         if code is not None and code < 0:
-            return f"the handler's process was ended by {signal.Signals(-code).name}"
+            # Real-time signals have no names.
+            name = next((known.name for known in signal.Signals if known == -code), f"signal {-code}")
+            return f"the handler's process was ended by {name}"
         return f"the handler's process ended with exit code {code}"
 
 
@@ -176,54 +180,9 @@ def _kill_group(process: BaseProcess) -> None:
     process.kill()
 
 
-def _serve(connection: Connection) -> None:
-    """The child: one execution after another, until the worker is gone."""
-    # A group of its own: commands that a handler runs must not go on when it is killed.
-    os.setsid()
-    # Only to the worker: a daemon may not start processes, as pools do.
-    multiprocessing.current_process().daemon = False
-    # Who signals all processes of a service means the worker, which lets running handlers end. Not SIG_IGN: commands
-    # that a handler runs would inherit it, and could not be terminated.
-    before = {number: signal.signal(number, _go_on) for number in (signal.SIGINT, signal.SIGTERM)}
-
-    def restore() -> None:
-        for number, action in before.items():
-            signal.signal(number, action)
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, before)
-
-    # Blocked until then: a signal that comes at once must not be lost.
-    os.register_at_fork(
-        before=lambda: signal.pthread_sigmask(signal.SIG_BLOCK, before),
-        after_in_parent=lambda: signal.pthread_sigmask(signal.SIG_UNBLOCK, before),
-        after_in_child=restore,
-    )
-    threading.Thread(target=_end_with_parent, daemon=True).start()
-    while True:
-        try:
-            function, batch, received_ms = connection.recv()
-        except EOFError:
-            return
-        except Exception as error:  # noqa: BLE001 - such as the import error of the handler's module
-            connection.send(_Outcome(report_of(error)))
-            continue
-        connection.send(_outcome(function, batch, received_ms))
-
-
-def _go_on(_number: int, _frame: FrameType | None) -> None:
-    """Takes a signal for nothing."""
-
-
-def _outcome(function: Callable[..., Any], batch: bytes, received_ms: int) -> _Outcome:
-    context = Context(Block(worker_pb2.LeaseBatch.FromString(batch), received_ms=received_ms), 0, received_ms)
+def _answer(question: Question, context: Context) -> Answer:
+    calls = context.location[0].require_calls()
     try:
-        result = encode_result(function(context, context.payload))
-    except BaseException as error:  # noqa: BLE001 - whatever a handler raises is its failure
-        return _Outcome(report_of(error))
-    return _Outcome(result=result)
-
-
-def _end_with_parent() -> None:
-    parent = multiprocessing.parent_process()
-    if parent is not None:
-        multiprocessing.connection.wait([parent.sentinel])
-        os.killpg(0, signal.SIGKILL)
+        return Answer(question.number, calls.wait(calls.ask(question.call)))
+    except Exception as error:  # noqa: BLE001 - it is raised in the handler
+        return Answer(question.number, error=error)

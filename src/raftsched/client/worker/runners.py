@@ -16,10 +16,11 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from raftsched.client.context import Context, StopReason, log_fields
-from raftsched.client.failures import RUN_TIMEOUT_CLASS, PlainFailure, Report, report_of
+from raftsched.client.failures import RUN_TIMEOUT_CLASS, PlainFailure, Report, as_raised, report_of
 from raftsched.client.results import encode_result
 from raftsched.client.worker.handlers import Handler, Mode
 from raftsched.client.worker.leases import HeldBlock, Released
+from raftsched.client.worker.logs import current_execution, log_failure
 from raftsched.client.worker.processes import HandlerProcesses
 from raftsched.client.worker.threads import DaemonThreads
 
@@ -63,7 +64,7 @@ OnLoop = tuple[int, int]
 
 
 class Watcher(Protocol):
-    """Who is told of handlers that run for long."""
+    """Hears about handlers that run for long."""
 
     @property
     def started_after_s(self) -> float: ...
@@ -78,7 +79,7 @@ class _Runner:
     __slots__ = ("block", "current", "index", "mode", "noticed", "noticed_s", "reported", "stopped_s", "task")
 
     def __init__(self) -> None:
-        # What runs, and where it is held; `current` is None between two handlers, and `block` unset before the first.
+        # The execution and its place; `current` is None between two handlers, and `block` unset before the first.
         self.current: Context | None = None
         self.block: HeldBlock
         self.index = 0
@@ -109,7 +110,7 @@ class RunnerPool:
         # Executions whose turn came while no process was free, the oldest first: they have not begun either.
         self._passed_over: deque[tuple[HeldBlock, int]] = deque()
         self._runners: set[_Runner] = set()
-        # What has blocked the event loop for longer than its lease lasted, and where: it would do so again and again.
+        # Attempts that blocked the event loop until their lease ended, and where: they would do so again.
         self._blockers: dict[OnLoop, str] = {}
         # Handlers that were stopped while the event loop was blocked, until it hears of them.
         self._stopped_elsewhere: Released = []
@@ -120,6 +121,7 @@ class RunnerPool:
         self._spawn_soon = False
         self._look_timer: asyncio.TimerHandle | None = None
         self._context = contextvars.copy_context()
+        self._context.run(current_execution.set, None)
         self._idle = asyncio.Event()
         self._idle.set()
 
@@ -132,6 +134,10 @@ class RunnerPool:
     def running(self) -> int:
         """Handlers that have begun and not ended."""
         return sum(runner.current is not None for runner in self._runners)
+
+    def running_contexts(self) -> list[Context]:
+        """Returns the executions whose handlers have begun and not ended."""
+        return [runner.current for runner in self._runners if runner.current is not None]
 
     def add(self, block: HeldBlock) -> None:
         """Begins the block's executions as slots become free."""
@@ -299,7 +305,7 @@ class RunnerPool:
     async def _run(self, runner: _Runner) -> None:
         """One handler after another, until nothing waits. Per execution, this is the hot path of a worker."""
         waiting, passed_over, processes = self._waiting, self._passed_over, self._processes
-        clean, blockers = self._context, self._blockers
+        clean, blockers, set_current = self._context, self._blockers, current_execution.set
         task = asyncio.current_task()
         if task is None:
             raise RuntimeError("a runner is a task")
@@ -328,6 +334,7 @@ class RunnerPool:
             runner.index = index
             runner.mode = mode
             runner.current = context
+            set_current(context)
             error: BaseException | None = None
             result = b""
             try:
@@ -342,7 +349,8 @@ class RunnerPool:
                 if returned is not None:
                     result = encode_result(returned)
             except BaseException as raised:  # noqa: BLE001 - whatever a handler raises is its failure, SystemExit too
-                error = raised
+                error = as_raised(raised)
+            set_current(None)
             runner.current = None
             ended_ms = time_ns() // 1_000_000
             self.finished += 1
@@ -391,16 +399,7 @@ class RunnerPool:
         report = report_of(error)
         # Before the log, which may raise: filters and the error's text are the user's.
         block.outbox.failed(block, block.ids[index], context.started_ms, ended_ms, report)
-        if report.snooze:
-            logger.info("handler put its execution off: %s", report.error, extra=log_fields(block, index))
-        else:
-            logger.warning(
-                "handler failed: %s: %s",
-                type(error).__name__,
-                error,
-                exc_info=None if isinstance(error, PlainFailure) else error,
-                extra=log_fields(block, index),
-            )
+        log_failure(context, error, report)
 
     def _look(self) -> None:
         """Finds handlers that have run for long: to report them, and to end those whose time is up."""

@@ -1,11 +1,40 @@
-"""Coroutines that do not end when they are cancelled: asyncio.run would wait for them for ever."""
+"""Protects the event loop from handlers' tasks that call `sys.exit`, or that go on when they are cancelled."""
 
 import asyncio
 import logging
 import threading
+import traceback
+from collections.abc import Coroutine
 from typing import Any
 
+from raftsched.client.worker.logs import current_execution
+
 logger = logging.getLogger(__name__)
+
+
+def run_despite_exits(main: Coroutine[Any, Any, None]) -> None:
+    """Runs `main` like asyncio.run, but SystemExit or KeyboardInterrupt in a handler's task fails only that task.
+
+    asyncio stores these two in the task and also raises them from the loop. `gather` and `wait_for` make such tasks.
+    """
+    with asyncio.Runner() as runner:
+        loop = runner.get_loop()
+        task = loop.create_task(main)
+        while not task.done():
+            try:
+                loop.run_until_complete(task)
+            except (SystemExit, KeyboardInterrupt) as error:
+                if not _comes_from_handler(error):
+                    raise
+        task.result()
+
+
+def _comes_from_handler(error: BaseException) -> bool:
+    """Looks at the context of the loop's callback that raised the error."""
+    for frame, _line in traceback.walk_tb(error.__traceback__):
+        if frame.f_code is asyncio.Handle._run.__code__:
+            return frame.f_locals["self"]._context.get(current_execution) is not None
+    return False
 
 
 async def leave_tasks_behind(patience_s: float) -> None:
@@ -29,7 +58,7 @@ async def leave_tasks_behind(patience_s: float) -> None:
 
 
 def _place(task: "asyncio.Task[object]") -> str:
-    """What the task waits in: the names of its coroutines, the outermost first."""
+    """Names the coroutines that the task waits in, the outermost first."""
     names: list[str] = []
     awaited: Any = task.get_coro()
     while (code := getattr(awaited, "cr_code", None)) is not None:

@@ -14,6 +14,8 @@ from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, ParamSpec, TypeVar
 
+from raftsched.client.failures import REPLACED_STOP_ITERATION
+
 P = ParamSpec("P")
 T = TypeVar("T")
 
@@ -33,7 +35,7 @@ class DaemonThreads:
     async def run(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         """The function's result, from a thread, in the caller's context. Cancelling this does not stop the thread."""
         loop = asyncio.get_running_loop()
-        future: asyncio.Future[T] = loop.create_future()
+        future: asyncio.Future[tuple[T, BaseException | None]] = loop.create_future()
         context = contextvars.copy_context()
         if self._busy >= self._threads and self._threads < self._limit:
             # Raises when the system has no more threads.
@@ -41,7 +43,14 @@ class DaemonThreads:
             self._threads += 1
         self._busy += 1
         self._tasks.put((loop, future, lambda: context.run(function, *args, **kwargs)))
-        return await future
+        result, error = await future
+        if error is None:
+            return result
+        try:
+            raise error
+        finally:
+            # The traceback refers to this frame: a cycle would keep the handler's variables until the next collection.
+            del error, future
 
     def close(self) -> None:
         """Lets the threads end, each when it has nothing to do any more."""
@@ -64,15 +73,9 @@ class DaemonThreads:
 
     def _settle(self, future: "asyncio.Future[Any]", result: Any, error: BaseException | None) -> None:
         self._busy -= 1
-        if future.cancelled():
-            return
-        if error is None:
-            future.set_result(result)
-        elif isinstance(error, StopIteration) or not isinstance(error, Exception):
-            # A future cannot hold the one, and the others would end the event loop.
-            future.set_exception(RuntimeError(f"the handler raised {error!r}"))
-        else:
-            future.set_exception(error)
+        if not future.cancelled():
+            # Not set_exception: a future refuses StopIteration, and GeneratorExit would close the awaiting coroutines.
+            future.set_result((result, error))
 
 
 class ThreadsLeftBehind(ThreadPoolExecutor):
@@ -94,6 +97,11 @@ class ThreadsLeftBehind(ThreadPoolExecutor):
             if future.set_running_or_notify_cancel():
                 try:
                     future.set_result(fn(*args, **kwargs))
+                except StopIteration as error:
+                    # Python 3.11 cannot pass it to an asyncio future, which would then never be done.
+                    replaced = RuntimeError(REPLACED_STOP_ITERATION)
+                    replaced.__cause__ = error
+                    future.set_exception(replaced)
                 except BaseException as error:  # noqa: BLE001 - it is raised where the result is awaited
                     future.set_exception(error)
 

@@ -1,0 +1,31 @@
+"""Sets up logging for `raftsched worker` around the handlers and levels that the application has chosen."""
+
+import logging
+import sys
+
+from raftsched.client.worker.logs import all_loggers
+from raftsched.node.logs import event_formatter
+
+
+def add_worker_logging(log_format: str | None, level: str | None, worker: str) -> None:
+    """Makes sure that events reach the console, once. `log_format` and `level` are None unless the user gave them."""
+    root = logging.root
+    consoles = [handler for handler in root.handlers if getattr(handler, "stream", None) in (sys.stderr, sys.stdout)]
+    if not consoles:
+        consoles = [logging.StreamHandler(sys.stderr)]
+        root.addHandler(consoles[0])
+    for handler in consoles:
+        if log_format is not None or not _has_own_format(handler):
+            handler.setFormatter(event_formatter("json" if log_format == "json" else "text", worker=worker))
+    if level is not None:
+        root.setLevel(level.upper())
+    # By default `dictConfig` disables the loggers that exist, and raftsched is imported before the application.
+    for logger in all_loggers():
+        if logger.name.partition(".")[0] == "raftsched":
+            logger.disabled = False
+
+
+def _has_own_format(handler: logging.Handler) -> bool:
+    """A bare `logging.basicConfig()` chooses no format; any call of `logging.info` implies one."""
+    formatter = handler.formatter
+    return formatter is not None and (type(formatter), formatter._fmt) != (logging.Formatter, logging.BASIC_FORMAT)

@@ -1,0 +1,104 @@
+"""A worker's output: log records name their execution, failures show the user's frames, `print` appears at once."""
+
+import contextlib
+import io
+import logging
+import sys
+import traceback
+from collections.abc import Iterator
+from contextvars import ContextVar
+
+from raftsched.client.context import Context, log_fields
+from raftsched.client.failures import PlainFailure, Report, users_traceback
+
+# Failures are logged in the name of the module that runs handlers.
+logger = logging.getLogger("raftsched.client.worker.runners")
+
+# Set while a handler runs. Its tasks and `asyncio.to_thread` inherit the value.
+current_execution: ContextVar[Context | None] = ContextVar("raftsched_execution", default=None)
+
+
+def add_execution_fields(record: logging.LogRecord) -> bool:
+    """A logging filter that adds `execution`, `job`, `handler` and `token` to records logged by a running handler.
+
+    A record factory cannot do this: `logging` would then refuse the application's own `extra={"job": ...}`.
+    """
+    context = current_execution.get()
+    if context is not None:
+        for name, value in log_fields(*context.location).items():
+            vars(record).setdefault(name, value)
+    return True
+
+
+def all_loggers() -> list[logging.Logger]:
+    """Returns the root logger and every named logger that exists."""
+    named = list(logging.root.manager.loggerDict.values())
+    return [logging.root, *(found for found in named if isinstance(found, logging.Logger))]
+
+
+def name_executions_in_logs() -> None:
+    """Gives every existing log handler the filter `add_execution_fields`."""
+    for found in all_loggers():
+        for handler in found.handlers:
+            handler.addFilter(add_execution_fields)
+
+
+def log_failure(context: Context, error: BaseException, report: Report) -> None:
+    """Logs how a handler ended that did not return."""
+    fields = log_fields(*context.location)
+    if report.snooze:
+        logger.info("handler put its execution off: %s", report.error, extra=fields)
+    elif isinstance(error, PlainFailure) or not _is_printable(error):
+        logger.warning("handler failed: %s", report.error, extra=fields)
+    else:
+        exc_info = (type(error), error, users_traceback(error))
+        logger.warning("handler failed: %s: %s", type(error).__name__, error, exc_info=exc_info, extra=fields)
+
+
+def _is_printable(error: BaseException) -> bool:
+    """Log files drop a record whose text is not UTF-8, such as an error that quotes a Latin-1 file name."""
+    try:
+        "".join((str(error), *traceback.format_exception(error, limit=0))).encode()
+    except Exception:  # noqa: BLE001 - the error's own __str__ may raise anything
+        return False
+    return True
+
+
+class _FieldsFormatter(logging.Formatter):
+    def formatMessage(self, record: logging.LogRecord) -> str:
+        fields = (f"{name}={vars(record)[name]}" for name in ("execution", "job", "handler") if name in vars(record))
+        return " ".join((super().formatMessage(record), *fields))
+
+
+def console_handler() -> logging.Handler:
+    """Returns a log handler that writes plain lines to standard error."""
+    handler = logging.StreamHandler()
+    handler.setFormatter(_FieldsFormatter("%(asctime)s %(levelname)s %(name)s: %(message)s"))
+    handler.addFilter(add_execution_fields)
+    return handler
+
+
+@contextlib.contextmanager
+def default_logging() -> Iterator[None]:
+    """Shows INFO and above on standard error in a program that has not set up logging."""
+    root = logging.root
+    if root.handlers:
+        yield
+        return
+    last_resort, level = logging.lastResort, root.level
+    # A handler on the root logger would make a later `logging.basicConfig` do nothing.
+    logging.lastResort = console_handler()
+    if level == logging.WARNING:
+        root.setLevel(logging.INFO)
+    try:
+        yield
+    finally:
+        logging.lastResort = last_resort
+        if not root.handlers:
+            root.setLevel(level)
+
+
+def print_at_once() -> None:
+    """Flushes standard output after each line. Python holds back 8 KiB when it is a pipe or a file."""
+    if isinstance(sys.stdout, io.TextIOWrapper) and not sys.stdout.closed:
+        sys.stdout.reconfigure(line_buffering=True)

@@ -1,0 +1,210 @@
+"""The inside of a handler's process, and the messages on its pipe to the worker.
+
+The worker sends a Run. The process sends any number of Logged and Question messages, then one Outcome.
+"""
+
+import contextlib
+import contextvars
+import logging
+import multiprocessing
+import multiprocessing.connection
+import os
+import signal
+import sys
+import threading
+import traceback
+from collections.abc import Callable, Coroutine, Sequence
+from dataclasses import dataclass
+from multiprocessing.connection import Connection
+from types import FrameType
+from typing import Any, NoReturn, TypeVar, cast
+
+from raftsched.client.block import Block
+from raftsched.client.context import Context
+from raftsched.client.dedup import ClientCall
+from raftsched.client.failures import Report, report_of
+from raftsched.client.results import encode_result
+from raftsched.client.worker.logs import current_execution, print_at_once
+from raftsched.client.worker.process_logs import Forwarder, Logged, LoggerSetting
+from raftsched.v1 import worker_pb2
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class Run:
+    """An execution to run. `loggers` comes with the first run of each handler, whose module is imported then."""
+
+    function: Callable[..., Any]
+    batch: bytes
+    received_ms: int
+    started_ms: int
+    loggers: Sequence[LoggerSetting]
+
+
+@dataclass(frozen=True, slots=True)
+class Question:
+    """A call that the worker makes on the handler's behalf."""
+
+    number: int
+    call: ClientCall[Any]
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    """The result or error of the Question with that number."""
+
+    number: int
+    value: Any = None
+    error: Exception | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    """The end of a run. A handler that returned has no report."""
+
+    report: Report | None = None
+    result: bytes = b""
+
+
+class _Pipe:
+    """Shares the pipe among a handler's threads. The worker reads it only during a run, and forks must not write."""
+
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+        self._pid = os.getpid()
+        self._running = False
+        self._questions = 0
+        self._asking = threading.Lock()
+        # Reentrant, because a signal handler or a finalizer may log.
+        self._sending = threading.RLock()
+
+    @property
+    def in_fork(self) -> bool:
+        return os.getpid() != self._pid
+
+    def begin(self) -> None:
+        self._running = True
+
+    def end(self, outcome: Outcome) -> None:
+        with self._asking, self._sending:
+            self._running = False
+            self._connection.send(outcome)
+
+    def send(self, message: Logged | Question) -> bool:
+        """Returns False if the worker is not listening."""
+        if self.in_fork:
+            return False
+        with self._sending:
+            if self._running:
+                self._connection.send(message)
+            return self._running
+
+    async def ask(self, call: ClientCall[T]) -> T:
+        """Blocks until the worker has made the call. It never suspends, so `wait` needs no event loop."""
+        if self.in_fork:
+            raise RuntimeError("a context cannot reach the cluster from a process that its handler has forked")
+        with self._asking:
+            self._questions += 1
+            if not self.send(Question(self._questions, call)):
+                raise RuntimeError("a context cannot reach the cluster after its handler has ended")
+            answer: Answer = self._connection.recv()
+            # A signal handler that raises, such as an alarm's, leaves an answer unread.
+            while answer.number != self._questions:
+                answer = self._connection.recv()
+        if answer.error is not None:
+            raise answer.error
+        return cast(T, answer.value)
+
+    def wait(self, call: Coroutine[Any, Any, T]) -> T:
+        try:
+            call.send(None)
+        except StopIteration as returned:
+            return cast(T, returned.value)
+        raise RuntimeError("a call in a handler's process must not suspend")
+
+
+def serve(connection: Connection) -> None:
+    """Runs one execution after another until the worker is gone."""
+    # A process group lets the worker kill the handler together with the commands that it runs.
+    os.setsid()
+    # A daemon process may not start processes, as pools do.
+    multiprocessing.current_process().daemon = False
+    _leave_signals_to_the_worker()
+    threading.Thread(target=_end_with_parent, daemon=True).start()
+    print_at_once()
+    pipe = _Pipe(connection)
+    forwarder = Forwarder(pipe.send)
+    # Before the application is imported: its `logging.basicConfig` then opens no file a second time.
+    logging.root.addHandler(forwarder)
+    while True:
+        try:
+            message = connection.recv()
+        except EOFError:
+            return
+        except Exception as error:  # noqa: BLE001 - such as the import error of the handler's module
+            pipe.end(Outcome(report_of(error)))
+            continue
+        if isinstance(message, Run):
+            forwarder.take_over(message.loggers)
+            pipe.begin()
+            pipe.end(_outcome(message, pipe))
+
+
+def _outcome(run: Run, pipe: _Pipe) -> Outcome:
+    block = Block(worker_pb2.LeaseBatch.FromString(run.batch), received_ms=run.received_ms)
+    block.calls = pipe
+    context = Context(block, 0, run.started_ms)
+    # A copy, so that context variables do not leak into the next run.
+    variables = contextvars.copy_context()
+    variables.run(current_execution.set, context)
+    result, error = b"", None
+    try:
+        result = encode_result(variables.run(run.function, context, context.payload))
+    except BaseException as raised:  # noqa: BLE001 - whatever a handler raises is its failure
+        error = raised
+    # This process ends by SIGKILL, which flushes nothing. A closed or missing stream has nothing to flush.
+    for stream in (sys.stdout, sys.stderr):
+        with contextlib.suppress(OSError, ValueError, AttributeError):
+            stream.flush()
+    if pipe.in_fork:
+        _end_fork(error)
+    return Outcome(None if error is None else report_of(error), result)
+
+
+def _end_fork(error: BaseException | None) -> NoReturn:
+    """Ends a fork that has left the handler, as the end of a script would. Its outcome is not the execution's."""
+    code = error.code if isinstance(error, SystemExit) else error
+    if code is None or isinstance(code, int):
+        os._exit(code or 0)
+    traceback.print_exception(error)
+    os._exit(1)
+
+
+def _leave_signals_to_the_worker() -> None:
+    """A service manager may signal every process of the service; the worker then lets running handlers finish."""
+    # Not SIG_IGN: commands that a handler runs would inherit it, and could not be terminated.
+    before = {number: signal.signal(number, _go_on) for number in (signal.SIGINT, signal.SIGTERM)}
+
+    def restore() -> None:
+        for number, action in before.items():
+            signal.signal(number, action)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, before)
+
+    # The signals stay blocked until the fork has restored them, so that an early one is not lost.
+    os.register_at_fork(
+        before=lambda: signal.pthread_sigmask(signal.SIG_BLOCK, before),
+        after_in_parent=lambda: signal.pthread_sigmask(signal.SIG_UNBLOCK, before),
+        after_in_child=restore,
+    )
+
+
+def _go_on(_number: int, _frame: FrameType | None) -> None:
+    """Ignores a signal."""
+
+
+def _end_with_parent() -> None:
+    parent = multiprocessing.parent_process()
+    if parent is not None:
+        multiprocessing.connection.wait([parent.sentinel])
+        os.killpg(0, signal.SIGKILL)

@@ -1,0 +1,80 @@
+"""Carries log records from a handler's process to the worker, whose log handlers write them."""
+
+import json
+import logging
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from raftsched.client.worker.logs import add_execution_fields, all_loggers, console_handler
+
+
+@dataclass(frozen=True, slots=True)
+class LoggerSetting:
+    """A logger that is configured in the worker."""
+
+    name: str
+    level: int
+    propagates: bool
+
+
+def logger_settings() -> list[LoggerSetting]:
+    """Returns the settings that a handler's process takes over from this one."""
+    return [
+        LoggerSetting(found.name, found.level, found.propagate and found is not logging.root)
+        for found in all_loggers()
+        if found.level or found.handlers or not found.propagate or found is logging.root
+    ]
+
+
+@dataclass(frozen=True, slots=True)
+class Logged:
+    """A log record's attributes as plain values: the worker may be unable to unpickle the handler's own objects."""
+
+    attributes: dict[str, Any]
+
+    def write(self) -> None:
+        """Passes the record to this process's log handlers."""
+        record = logging.makeLogRecord(self.attributes)
+        if record.levelno > logging.root.manager.disable:
+            logging.getLogger(record.name).handle(record)
+
+
+class Forwarder(logging.Handler):
+    """Sends records to the worker. A record goes to standard error when `send` returns False."""
+
+    def __init__(self, send: Callable[[Logged], bool]) -> None:
+        super().__init__()
+        self._send = send
+        self._console = console_handler()
+        self.addFilter(add_execution_fields)
+
+    def take_over(self, settings: Sequence[LoggerSetting]) -> None:
+        """Replaces the log handlers that importing the application has created here: the worker has the same ones."""
+        for setting in settings:
+            found = logging.getLogger(setting.name)
+            found.setLevel(setting.level)
+            found.propagate = setting.propagates
+            found.handlers = [] if setting.propagates else [self]
+
+    def emit(self, record: logging.LogRecord) -> None:
+        try:
+            # The message includes the traceback, which cannot be pickled.
+            text = {"msg": self.format(record), "args": None, "exc_info": None, "exc_text": None, "stack_info": None}
+            attributes = {name: _plain(value) for name, value in (vars(record) | text).items() if name != "message"}
+            if isinstance(record.msg, dict) and not record.exc_info:
+                # Structured loggers leave rendering to the formatter.
+                attributes["msg"] = _plain(record.msg)
+            if not self._send(Logged(attributes)):
+                self._console.handle(record)
+        except Exception:  # noqa: BLE001 - logging reports its own errors and never raises them
+            self.handleError(record)
+
+
+def _plain(value: object) -> object:
+    if value is None or type(value) in (str, int, float, bool, bytes):
+        return value
+    try:
+        return json.loads(json.dumps(value, default=str))
+    except (TypeError, ValueError):
+        return str(value)
