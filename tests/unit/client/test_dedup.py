@@ -31,7 +31,7 @@ from raftsched.client.dedup import Dedup, HandlerCalls
 
 from .scripted_cluster import serving
 
-README = Path(__file__).resolve().parents[3] / "README.md"
+PAGE = Path(__file__).resolve().parents[3] / "docs" / "handlers.md"
 DEADLINE_S = 30.0
 AT_ONCE = RetryPolicy(max_attempts=5, initial_backoff=timedelta(milliseconds=1))
 
@@ -245,8 +245,8 @@ async def test_a_handler_on_the_event_loop_is_told_not_to_wait_there(node: str) 
 async def test_the_recipe_with_a_transaction_books_once_however_often_it_runs(
     node: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The example of the README, as it is printed there."""
-    (recipe,) = [block for block in re.findall(r"```python\n(.*?)```", README.read_text(), re.S) if "sqlite3" in block]
+    """The example of docs/handlers.md, as it is printed there."""
+    (recipe,) = [block for block in re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.S) if "sqlite3" in block]
     monkeypatch.chdir(tmp_path)
     with sqlite3.connect("books.db") as books:
         books.execute("CREATE TABLE done (key TEXT PRIMARY KEY)")

@@ -38,7 +38,7 @@ from raftsched.client.results import MAX_RESULT_BYTES
 from . import handlers_for_processes
 from .scripted_cluster import ScriptedCluster, serving
 
-README = Path(__file__).resolve().parents[3] / "README.md"
+PAGE = Path(__file__).resolve().parents[3] / "docs" / "workflows.md"
 DEADLINE_S = 30.0
 ONCE = RetryPolicy(max_attempts=1)
 ENDED = (JobState.SUCCEEDED, JobState.DEAD_LETTER, JobState.UPSTREAM_FAILED, JobState.CANCELLED)
@@ -126,8 +126,8 @@ async def test_results_go_down_a_workflow(node: str) -> None:
         assert execution.cause is ExecutionCause.DEPENDENCY
 
 
-async def test_the_readme_tells_what_works(node: str) -> None:
-    blocks = re.findall(r"```python\n(.*?)```", README.read_text(), re.DOTALL)
+async def test_the_workflow_of_the_docs_runs(node: str) -> None:
+    blocks = re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL)
     (create,) = [block for block in blocks if "create_workflow" in block]
     (handlers,) = [block for block in blocks if "upstream_result" in block]
     # On a queue of its own, and now rather than at two in the morning.

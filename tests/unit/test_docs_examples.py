@@ -9,7 +9,7 @@ from click.testing import CliRunner
 
 from raftsched.cli.main import main
 
-README = Path(__file__).parents[2] / "README.md"
+README = Path(__file__).parents[2] / "docs" / "schedules.md"
 BLOCKS = re.findall(r"```console\n(.*?)```", README.read_text(encoding="utf-8"), re.DOTALL)
 # Each command with the lines that follow it.
 EXAMPLES = [
