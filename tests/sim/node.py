@@ -2,6 +2,7 @@
 
 import random
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -22,6 +23,7 @@ from raftsched.dispatch.worker_hub import WorkerHub
 from raftsched.dispatch.worker_stream import WorkerSettings
 from raftsched.internal.v1 import peer_pb2
 from raftsched.model.errors import RaftschedError, StoreCorrupt
+from raftsched.model.levels import Release
 from raftsched.node.config import NodeConfig
 from raftsched.node.engine import Outside
 from raftsched.raft import log_records
@@ -72,6 +74,7 @@ class SimNode:
         self.is_corrupt = False
         self.damaged = False
         self.lives = 0
+        self.release = Release("today")
         self.fatal: Exception | None = None
         # When its disk was last replaced.
         self.emptied_us: int | None = None
@@ -163,7 +166,9 @@ class SimNode:
         self._timeline.note("starts", self.number)
         self._network_loop()
         try:
-            engine = SimEngine(self._config, self._outside(), self.disk, self._witness)
+            engine = SimEngine(
+                replace(self._config, upgrade_hold=self.release.holds), self._outside(), self.disk, self._witness
+            )
         except StoreCorrupt as error:
             if not self.damaged:
                 raise Violation(f"node {self.number} finds its files corrupt: {error}") from error
@@ -217,6 +222,7 @@ class SimNode:
             log_background=self._log_work,
             snapshot_background=self._snapshot_work,
             listener=self._core,
+            release=self.release,
         )
 
     def _worker_settings(self) -> WorkerSettings:
@@ -374,12 +380,12 @@ class SimNode:
 
     def _accept_peer(self, to: int, connection: Connection) -> bool:
         other = self._find(to)
-        if not other.is_answering:
+        if not other.is_answering or not other._peers.release.meets(self._peers.release):
             return False
         if not other._peers.welcomes(self.number, self._peers.own_index):
             self._peers.refused(to, other._peers.index)
             return False
-        other._peers.take_connection(connection, self._peers.own_index)
+        other._peers.take_connection(connection, self._peers.own_index, self._peers.release)
         self._witness.reconnected(self.number, to)
         return True
 

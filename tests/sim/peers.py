@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 
 from raftsched.internal.v1 import peer_pb2
+from raftsched.model.levels import Release
 from raftsched.raft.ports import PeerNode, PeerTransport
 from tests.sim.network import Connection, Network
 from tests.sim.timeline import MILLISECOND_US, SECOND_US
@@ -70,7 +71,7 @@ class SimPeers(PeerTransport):
             return
         for number, connection in list(self._in.items()):
             if not self.welcomes(number, self._callers[number]):
-                del self._in[number], self._callers[number]
+                del self._in[number], self._callers[number], self.peer_releases[number]
                 connection.shut(self.node_id)
         wanted = self._wanted()
         for number in sorted(self._out.keys() - wanted):
@@ -115,19 +116,20 @@ class SimPeers(PeerTransport):
         self._deliver(partial(self._down, number))
         self._try_later(number, FIRST_BACKOFF_US, FIRST_BACKOFF_US)
 
-    def take_connection(self, connection: Connection, own_index: int) -> None:
+    def take_connection(self, connection: Connection, own_index: int, release: Release) -> None:
         """A connection to this node from one that it welcomes; an older one of that node says nothing more."""
         number = connection.other(self.node_id)
         before = self._in.get(number)
         if before is not None:
             before.shut(self.node_id)
         self._in[number], self._callers[number] = connection, own_index
+        self.peer_releases[number] = release
         connection.listen(self.node_id, partial(self._arrived, number), partial(self._caller_lost, number, connection))
         self._follow_members()
 
     def _caller_lost(self, number: int, connection: Connection) -> None:
         if self._in.get(number) is connection:
-            del self._in[number], self._callers[number]
+            del self._in[number], self._callers[number], self.peer_releases[number]
             self._follow_members()
 
     def _arrived(self, number: int, data: bytes) -> None:

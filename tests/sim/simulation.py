@@ -13,6 +13,7 @@ from pathlib import Path
 from unittest import mock
 
 from raftsched.dispatch import tick_pump
+from raftsched.model import levels
 from raftsched.model.retention import RetentionSettings
 from tests.checker import Report
 from tests.sim.backlogs import small_backlogs
@@ -25,6 +26,7 @@ from tests.sim.node import ROUND_US, SimNode
 from tests.sim.settlement import StateView, is_drained, settle
 from tests.sim.specs import CHANGES_MS
 from tests.sim.timeline import SECOND_US, WALL_START_MS, Timeline, Violation
+from tests.sim.upgrades import Upgrades
 from tests.sim.witness import Witness
 from tests.sim.worker import SimWorker
 
@@ -72,9 +74,11 @@ class Settings:
     replace_margin_ms: int = 4_000
     # Whether a few rows are a backlog, and there are some.
     has_bursts: bool = False
+    # The share of `fault_s` in which nodes run mixed releases; 0: all begin with today's.
+    upgrade_share: float = 0.0
 
     @classmethod
-    def drawn(cls, seed: int, *, fault_s: float) -> "Settings":
+    def drawn(cls, seed: int, *, fault_s: float, mixed: bool = False) -> "Settings":
         """Each seed has some groups of faults and not others, so that each is met in company and alone."""
         rng = random.Random(f"settings {seed}")
         groups = [group for group in GROUPS if rng.random() < 0.55] or ["crashes"]
@@ -94,6 +98,7 @@ class Settings:
             wall_start_ms=rng.choice((WALL_START_MS, *CHANGES_MS)),
             replace_margin_ms=rng.choice((4_000, 4_000, tick_pump.REPLACE_MARGIN_MS)),
             has_bursts=rng.random() < 0.25,
+            upgrade_share=rng.uniform(0.1, 0.8) if mixed else 0.0,
         )
 
 
@@ -188,6 +193,12 @@ class Simulation:
             nodes=self.nodes,
             workers=self.workers,
             clients=[client.number for client in self.clients],
+        )
+        ready_s = settings.upgrade_share * settings.fault_s
+        self._upgrades = (
+            Upgrades(self.nodes, self.timeline, self.witness, self._rng("upgrades"), ready_s=ready_s)
+            if ready_s
+            else None
         )
         self._look_rng = self._rng("looks")
         self._looks = self._led_looks = 0
@@ -297,6 +308,8 @@ class Simulation:
         timeline.note("faults are over", 0)
         for client in self.clients:
             client.is_open = False
+        if self._upgrades:
+            self._upgrades.finish()
         self.faults.stop()
         self._until(RECOVER_US, self._is_whole, "all nodes up under one leader")
         self._until(RECOVER_US, lambda: all(client.has_ended for client in self.clients), "all calls are answered")
@@ -311,6 +324,10 @@ class Simulation:
         for node in self.nodes:
             StateView(node.live.engine.machine, node.live.engine.store, self.witness.history).check_indexes()
         engine = self.nodes[0].live.engine
+        if engine.machine.level != levels.HIGHEST:
+            raise Violation(f"the level stays at {engine.machine.level}")
+        if self._upgrades:
+            self._upgrades.compare_with_previous_release()
         timeline.note("ends", 0, engine.machine.digest.hex())
         return settle(self.ledger, engine.machine, engine.store, until_ms=until_ms)
 
@@ -353,6 +370,7 @@ def simulate(seed: int, *, fault_s: float = 240.0, settings: Settings | None = N
     except Violation as error:
         at = simulation.timeline.now_s
         again = f"python -m tests.sim --seed {seed} --minutes {simulation.settings.fault_s / 60:g}"
+        again += " --mixed" if simulation.settings.upgrade_share else ""
         raise Violation(
             f"seed {seed}, commit {commit()}, {at:.3f} s: {error}\n{simulation.timeline.shown()}\n"
             f"settings: {simulation.settings}\nagain: {again}"

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from functools import partial
 
-from tests.sim.simulation import Outcome, simulate
+from tests.sim.simulation import Outcome, Settings, simulate
 from tests.sim.timeline import Violation
 
 
@@ -30,11 +30,11 @@ class Verdict:
         )
 
 
-def judge(seed: int, *, minutes: float) -> Verdict:
+def judge(seed: int, *, minutes: float, mixed: bool) -> Verdict:
     """Runs one seed."""
     began_s = time.process_time()
     try:
-        outcome = simulate(seed, fault_s=minutes * 60)
+        outcome = simulate(seed, settings=Settings.drawn(seed, fault_s=minutes * 60, mixed=mixed))
     except Violation as error:
         return Verdict(seed, time.process_time() - began_s, violation=str(error))
     except Exception:  # noqa: BLE001  the simulator's own fault, perhaps; other seeds may go on
@@ -42,9 +42,9 @@ def judge(seed: int, *, minutes: float) -> Verdict:
     return Verdict(seed, time.process_time() - began_s, outcome)
 
 
-def verdicts(seeds: Iterable[int], minutes: float, jobs: int) -> Iterator[Verdict]:
+def verdicts(seeds: Iterable[int], minutes: float, jobs: int, *, mixed: bool) -> Iterator[Verdict]:
     """In the order in which they come."""
-    one = partial(judge, minutes=minutes)
+    one = partial(judge, minutes=minutes, mixed=mixed)
     if jobs <= 1:
         yield from map(one, seeds)
         return

@@ -93,6 +93,8 @@ class Witness:
         self._timeline = timeline
         self.nodes: Sequence[Node] = ()
         self.counts = Counts()
+        # Sees each entry once, with the machine that applied it first.
+        self.on_new_entry: Callable[[Machine, bytes], None] = lambda _machine, _entry: None
         self.archive = Archive()
         self.history = History()
         self.limits = LimitWatch()
@@ -154,6 +156,7 @@ class Witness:
                 )
             self.applied_index, self.cluster_ms = index, machine.now_ms
             self.counts.entries += 1
+            self.on_new_entry(machine, entry)
             self.history.entry_applied(machine._context)
             self._timeline.note("applied", node, (index, term, machine.digest.hex()), show=False)
         for ended in effects.leases_ended:

@@ -1,0 +1,50 @@
+"""Clusters with mixed levels keep their promises, and the simulator notices a missing gate."""
+
+from dataclasses import replace
+
+import pytest
+
+from raftsched.model import levels
+from raftsched.node.upgrade import Upgrade
+from raftsched.state import machine
+from raftsched.state.context import Context
+from raftsched.state.results import Result
+from tests.sim.faults import FaultPlan
+from tests.sim.simulation import Settings, simulate
+from tests.sim.timeline import Violation
+from tests.sim.upgrades import NEW
+
+CALM = Settings(fault_s=12.0, plan=FaultPlan(groups=()), upgrade_share=0.8)
+
+
+@pytest.mark.parametrize("seed", range(101, 104))
+def test_a_cluster_keeps_its_promises_while_it_is_upgraded_under_faults(seed: int) -> None:
+    simulate(seed, settings=replace(Settings.drawn(seed, fault_s=45.0), upgrade_share=0.4))
+
+
+def test_a_row_that_is_written_before_its_level_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    open_session = machine._APPLY["open_session"]
+
+    def with_a_new_row(context: Context, command: object) -> Result:
+        context.writer.put(context.tables.meta, b"new", b"row")
+        return open_session(context, command)
+
+    with monkeypatch.context() as gated:
+        gated.setitem(machine._APPLY_FROM_LEVEL[levels.HIGHEST], "open_session", with_a_new_row)
+        simulate(1, settings=CALM)
+    monkeypatch.setitem(machine._APPLY, "open_session", with_a_new_row)
+    with pytest.raises(Violation, match="a change is not behind its level"):
+        simulate(1, settings=CALM)
+
+
+def test_a_command_that_is_proposed_before_its_level_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(machine._APPLY_FROM_LEVEL[levels.HIGHEST], "assign_shards", machine._APPLY["assign_shards"])
+    monkeypatch.delitem(machine._APPLY, "assign_shards")
+    with pytest.raises(Violation, match="a command that is not behind its level"):
+        simulate(1, settings=CALM)
+
+
+def test_a_leader_that_does_not_wait_for_all_members_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Upgrade, "_releases", lambda _: {1: NEW})
+    with pytest.raises(Violation, match="were not ready"):
+        simulate(1, settings=replace(CALM, fault_s=200.0))
