@@ -2,12 +2,16 @@
 
 import json
 import subprocess
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from raftsched.client import SyncClient
 from raftsched.model.levels import HIGHEST, RELEASE_OF_LEVEL
+from raftsched.store import keys
+from raftsched.store.environment import Store
+from raftsched.store.formats import format_of_level
 from raftsched.version import VERSION
 from tests.cluster.ledger import recorded_job, timestamp
 from tests.cluster.processes import now_ms, until
@@ -85,12 +89,8 @@ def test_the_old_release_is_kept_out_once_the_level_has_risen(cluster: MixedClus
     cluster.wait_level(HIGHEST)
     node = cluster.nodes[3]
     assert node.terminate() == 0
-    before = contents(cluster.data_dir(3))
     cluster.install(3, old)
-    refused = subprocess.run(node.command, capture_output=True, text=True, timeout=60, check=False)
-    assert refused.returncode == 1
-    assert "this is no damage" in refused.stderr
-    assert contents(cluster.data_dir(3)) == before
+    assert "this is no damage" in refusal_to_start(cluster, 3)
 
     cluster.empty_data_dir(3)
     node.start()
@@ -102,6 +102,17 @@ def test_the_old_release_is_kept_out_once_the_level_has_risen(cluster: MixedClus
     cluster.replace(3, NEW, kill=True)
     cluster.wait_level(HIGHEST)
     until(lambda: not alarms(cluster), "the alarm is over")
+
+
+@pytest.mark.parametrize("cluster", [{"nodes": 1}], indirect=True)
+def test_a_node_refuses_the_state_of_a_later_release_and_names_it(cluster: MixedCluster) -> None:
+    cluster.start_all(NEW)
+    cluster.nodes[1].kill()
+    with closing(Store(cluster.data_dir(1) / "state")) as store:
+        store.write.put(keys.META_FORMAT, keys.pack_small_id(format_of_level(HIGHEST + 1)), db=store.tables.meta)
+        store.write.put(keys.META_LEVEL_RELEASE, b"9.0.0", db=store.tables.meta)
+        store.commit()
+    assert "install raftsched 9.0.0 or later" in refusal_to_start(cluster, 1)
 
 
 def test_status_shows_releases_and_a_node_that_stays_behind(cluster: MixedCluster, old: str, tmp_path: Path) -> None:
@@ -123,6 +134,15 @@ def test_status_shows_releases_and_a_node_that_stays_behind(cluster: MixedCluste
     PREVIOUS.run(*old_command, "restore", backup, "--data", tmp_path / "restored", "--id=1", "--cluster-id=other")
     with SyncClient([cluster.addresses[1]]) as client:
         assert [node.version for node in client.status().nodes] == [VERSION, VERSION, str(PREVIOUS)]
+
+
+def refusal_to_start(cluster: MixedCluster, number: int) -> str:
+    """The message of a node that must end at once and leave its files as they are."""
+    before = contents(cluster.data_dir(number))
+    ended = subprocess.run(cluster.nodes[number].command, capture_output=True, text=True, timeout=60, check=False)
+    assert ended.returncode == 1
+    assert contents(cluster.data_dir(number)) == before
+    return ended.stderr
 
 
 def held_back_by(cluster: MixedCluster) -> list[str]:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from itertools import count, takewhile
 from typing import cast
 
+from raftsched.api.canonical import canonical_bytes
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.grpc_types import Context
 from raftsched.api.job_lifecycle import found
@@ -182,7 +183,7 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
         profile = command_pb2.Profile()
         profile.CopyFrom(job.profile)
         profile.priority = asked.priority
-        command.profile = profile.SerializeToString(deterministic=True)
+        command.profile = canonical_bytes(profile)
         command.job_profile, command.job_schedule = job.row.profile, job.row.schedule
         command.ticks_ms = keys.pack_ids(ticks_ms)
 

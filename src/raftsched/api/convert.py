@@ -11,6 +11,7 @@ from hashlib import blake2b
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.api import validate
+from raftsched.api.canonical import canonical_bytes
 from raftsched.api.dependencies import WaitsFor, checked_upstreams
 from raftsched.api.jitter import AROUND, check_window
 from raftsched.api.job_settings import DEFAULT_NAMESPACE, JobSettings, job_settings, profile_bytes
@@ -286,7 +287,7 @@ class CommandBuilder:
         return known[0], asked_ms, first_ms
 
     def _add_schedule(self, schedule: command_pb2.Schedule) -> int:
-        serialized = schedule.SerializeToString(deterministic=True)
+        serialized = canonical_bytes(schedule)
         index = self._schedule_indexes.get(serialized)
         if index is None:
             self._create.schedules.append(new_schedule(schedule, self._now_ms, self._find_calendar))

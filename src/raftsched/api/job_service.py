@@ -8,6 +8,7 @@ from functools import partial
 from time import monotonic
 from typing import TypeVar
 
+from raftsched.api.canonical import canonical_bytes
 from raftsched.api.convert import job_difference
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.creation import THREAD_FROM_JOBS, as_one, converted, creation_command, is_plain
@@ -116,7 +117,7 @@ class JobService(JobLifecycle):
     async def ListJobs(self, request: job_pb2.ListJobsRequest, context: Context) -> job_pb2.ListJobsResponse:
         refuse_unknown_fields(request)
         limit = page_size(request.page_size)
-        scope = request.filter.SerializeToString(deterministic=True)
+        scope = canonical_bytes(request.filter)
         position = decode_token(request.page_token, Listing.JOBS, scope)
         check_job_filter(request.filter)
         await self._gate.wait_readable(request.read, context)

@@ -7,6 +7,7 @@ from typing import NamedTuple
 from google.protobuf.duration_pb2 import Duration
 
 from raftsched.api import validate
+from raftsched.api.canonical import canonical_bytes
 from raftsched.api.occurrence_settings import OccurrenceSettings, occurrence_settings, set_occurrences
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
@@ -116,7 +117,7 @@ def profile_bytes(settings: JobSettings) -> bytes:
     _set_retry(profile, job_pb2.RetryPolicy.FromString(settings.retry or b""))
     if settings.retention is not None:
         _set_retention(profile, job_pb2.Retention.FromString(settings.retention))
-    return profile.SerializeToString(deterministic=True)
+    return canonical_bytes(profile)
 
 
 def _set_jitter_mode(profile: command_pb2.Profile, mode: int) -> None:

@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from raftsched.api.canonical import canonical_bytes
 from raftsched.api.validate import check_request_id
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.rules.idempotency import FINGERPRINT_BYTES
@@ -19,7 +20,7 @@ def once(request: Any, *about: str | int) -> command_pb2.Once | None:
     asked = type(request)()
     asked.CopyFrom(request)
     asked.ClearField("request_id")
-    asks_for = (request.DESCRIPTOR.name.encode(), asked.SerializeToString(deterministic=True))
+    asks_for = (request.DESCRIPTOR.name.encode(), canonical_bytes(asked))
     return command_pb2.Once(
         about="/".join(map(str, about)),
         key=request.request_id,

@@ -1,0 +1,78 @@
+"""Encodes a message to the same bytes in every release, for fingerprints of requests and for interned rows.
+
+Protobuf promises no such thing: even its deterministic output differs between its implementations and versions. The
+encoding here is valid wire format with every choice fixed. The choices are those under which release 0.1.0 stored its
+fingerprints, so they must never change:
+
+* Fields ascend by number. Unset and unknown fields are left out.
+* Repeated numbers are packed, and varints are as short as possible.
+* A map entry always has its key and its value. Entries ascend by the key's UTF-8, a prefix after the longer keys.
+"""
+
+import struct
+from typing import Any
+
+from google.protobuf.descriptor import FieldDescriptor as Field
+from google.protobuf.message import Message
+
+# Wire types.
+_VARINT, _EIGHT_BYTES, _WITH_LENGTH = 0, 1, 2
+_VARINT_TYPES = {
+    Field.TYPE_BOOL,
+    Field.TYPE_ENUM,
+    Field.TYPE_INT32,
+    Field.TYPE_INT64,
+    Field.TYPE_UINT32,
+    Field.TYPE_UINT64,
+}
+_EIGHT_BYTE_TYPES = {Field.TYPE_DOUBLE: struct.Struct("<d"), Field.TYPE_FIXED64: struct.Struct("<Q")}
+# Sorts after every byte of UTF-8.
+_END_OF_KEY = b"\xff"
+
+
+def canonical_bytes(message: Message) -> bytes:
+    """Raises TypeError for a type of field that the API does not use."""
+    parts: list[bytes] = []
+    for field, value in sorted(message.ListFields(), key=lambda item: item[0].number):
+        number, kind = field.number, field.type
+        if not field.is_repeated:
+            parts.append(_field(number, kind, value))
+        elif kind in _VARINT_TYPES or kind in _EIGHT_BYTE_TYPES:
+            parts.append(_with_length(number, b"".join(_number(kind, item) for item in value)))
+        elif field.message_type is not None and field.message_type.GetOptions().map_entry:
+            for key in sorted(value, key=lambda key: key.encode() + _END_OF_KEY):
+                parts.append(_with_length(number, _with_length(1, key.encode()) + _with_length(2, value[key].encode())))
+        else:
+            parts += (_field(number, kind, item) for item in value)
+    return b"".join(parts)
+
+
+def _field(number: int, kind: int, value: Any) -> bytes:
+    if kind == Field.TYPE_STRING:
+        return _with_length(number, value.encode())
+    if kind == Field.TYPE_BYTES:
+        return _with_length(number, value)
+    if kind == Field.TYPE_MESSAGE:
+        return _with_length(number, canonical_bytes(value))
+    return _varint(number << 3 | (_VARINT if kind in _VARINT_TYPES else _EIGHT_BYTES)) + _number(kind, value)
+
+
+def _number(kind: int, value: Any) -> bytes:
+    if kind in _VARINT_TYPES:
+        # A negative number goes as its two's complement in 64 bits.
+        return _varint(value % (1 << 64))
+    if kind in _EIGHT_BYTE_TYPES:
+        return _EIGHT_BYTE_TYPES[kind].pack(value)
+    raise TypeError(f"fields of type {kind} have no canonical encoding")
+
+
+def _with_length(number: int, content: bytes) -> bytes:
+    return _varint(number << 3 | _WITH_LENGTH) + _varint(len(content)) + content
+
+
+def _varint(value: int) -> bytes:
+    groups = []
+    while value > 0x7F:
+        groups.append(value & 0x7F | 0x80)
+        value >>= 7
+    return bytes((*groups, value))

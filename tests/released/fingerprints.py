@@ -1,0 +1,24 @@
+"""Prints the fingerprint that the installed release gives to each request on its input: a type and hex bytes a line."""
+
+import sys
+
+from google.protobuf import descriptor_pool, message_factory
+
+import raftsched.api.server  # noqa: F401  loads every message of the API
+from raftsched.api.convert import create_jobs_command
+from raftsched.api.once import once
+
+NOW_MS = 1_800_000_000_000
+
+
+def fingerprint(line: str) -> str:
+    name, content = line.split()
+    kind = message_factory.GetMessageClass(descriptor_pool.Default().FindMessageTypeByName(name))
+    message = kind.FromString(bytes.fromhex(content))
+    if name == "raftsched.v1.Job":
+        return create_jobs_command([message], "id", NOW_MS, batch=False).create_jobs.fingerprint.hex()
+    return once(message).fingerprint.hex()
+
+
+if __name__ == "__main__":
+    print(*map(fingerprint, sys.stdin), sep="\n")

@@ -1,0 +1,85 @@
+"""A repeated request has the fingerprint that the first release stored, whichever protobuf library runs."""
+
+import random
+import sys
+
+import pytest
+from google.protobuf import descriptor_pool, json_format, message_factory
+from google.protobuf.descriptor import FieldDescriptor as Field
+from google.protobuf.message import Message
+
+from raftsched.api.canonical import canonical_bytes
+from raftsched.client.compatibility import NEW_FIELDS
+from raftsched.v1 import job_pb2
+from tests.released import fingerprints
+from tests.released.releases import RELEASES, output_of
+
+TEXTS = ["", "a", "ab", "abc", "B", "é", "\U0001f600", "\uffff", "x" * 200]
+VALUES = {
+    Field.CPPTYPE_BOOL: [False, True],
+    Field.CPPTYPE_DOUBLE: [0.0, 0.1, -2.5, float("inf")],
+    Field.CPPTYPE_ENUM: [0, 1, 2],
+    Field.CPPTYPE_INT32: [0, 127, 128, -1],
+    Field.CPPTYPE_INT64: [0, 1 << 40, -(1 << 63)],
+    Field.CPPTYPE_STRING: TEXTS,
+    Field.CPPTYPE_UINT32: [0, 300, (1 << 32) - 1],
+    Field.CPPTYPE_UINT64: [0, 1, (1 << 64) - 1],
+}
+JOBS = [
+    {"run_at": "2030-01-01T00:00:00Z", "name": "n", "labels": {"a": "1", "ab": "2"}, "priority": 7},
+    {"run_at": "2020-01-01T00:00:00Z", "retry": {"multiplier": 1.5, "jitter": 0.5, "non_retryable_errors": ["B", "A"]}},
+    {"cron": {"expression": "H 2 * * mon-fri", "time_zone": "Europe/Berlin"}, "jitter": "60s", "tenant": "é"},
+    {"cron": {"expression": "@every 90s"}, "run_timeout": "5s"},
+    {"cron": {"expression": "@daily"}, "overlap": "OVERLAP_POLICY_QUEUE"},
+    {"interval": {"every": "90s", "start": "2030-01-01T00:00:00Z", "end": "2031-01-01T00:00:00Z"}},
+    {"dependencies": {"job_ids": [1, 2]}},
+]
+
+
+def fill(message: Message, rng: random.Random) -> None:
+    """Sets about half of the fields that the first release has."""
+    for field in message.DESCRIPTOR.fields:
+        if field.full_name in NEW_FIELDS or rng.random() < 0.4:
+            continue
+        present = getattr(message, field.name)
+        if field.message_type is None:
+            values = [text.encode() for text in TEXTS] if field.type == Field.TYPE_BYTES else VALUES[field.cpp_type]
+            if field.is_repeated:
+                present.extend(rng.choices(values, k=3))
+            else:
+                setattr(message, field.name, rng.choice(values))
+        elif field.message_type.GetOptions().map_entry:
+            present.update({key: rng.choice(TEXTS) for key in rng.sample(TEXTS, 5)})
+        else:
+            for inner in [present.add(), present.add()] if field.is_repeated else [present]:
+                inner.SetInParent()
+                fill(inner, rng)
+
+
+def requests() -> list[Message]:
+    """Random requests of each method that takes a request_id."""
+    rng, made = random.Random(1), []
+    for key, method in RELEASES[0].document("surface")["api"].items():
+        if key.startswith("method "):
+            descriptor = descriptor_pool.Default().FindMessageTypeByName(method[0][1:])
+            for _ in range(20 if "request_id" in descriptor.fields_by_name else 0):
+                made.append(message_factory.GetMessageClass(descriptor)())
+                fill(made[-1], rng)
+                made[-1].request_id = "id"
+    return made
+
+
+def test_canonical_bytes_decode_to_the_same_message() -> None:
+    for request in requests():
+        assert type(request).FromString(canonical_bytes(request)) == request
+
+
+# The two implementations order the entries of a map differently.
+@pytest.mark.parametrize("implementation", ["upb", "python"])
+def test_fingerprints_are_those_of_the_first_release(implementation: str) -> None:
+    messages = [*requests(), *(json_format.ParseDict(job, job_pb2.Job(handler="h")) for job in JOBS)]
+    lines = "".join(f"{message.DESCRIPTOR.full_name} {message.SerializeToString().hex()}\n" for message in messages)
+    stored = RELEASES[0].run("-m", fingerprints.__name__, given=lines).split()
+    choice = f"PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION={implementation}"
+    assert len(stored) == len(messages) > 200
+    assert output_of("env", choice, sys.executable, "-m", fingerprints.__name__, given=lines).split() == stored

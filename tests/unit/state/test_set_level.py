@@ -1,0 +1,43 @@
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from raftsched.internal.v1.command_pb2 import SetLevel
+from raftsched.model import levels
+from raftsched.model.errors import InvalidField, OtherFormat
+from raftsched.store.environment import level_of_copy
+from tests.unit.state.support import Node
+
+
+@pytest.fixture
+def first(tmp_path: Path) -> Iterator[Node]:
+    node = Node(tmp_path / "first", level=1)
+    yield node
+    node.machine.close()
+
+
+def test_the_level_rises_one_at_a_time_and_never_falls(first: Node) -> None:
+    first.refused(InvalidField, SetLevel(level=3))
+    first.do(SetLevel(level=2, release="0.2.0"))
+    risen = first.dump()
+    first.batch(SetLevel(level=2, release="other"), SetLevel(level=1))
+    assert (first.machine.level, first.dump()) == (2, risen)
+
+
+def test_the_level_outlives_a_restart_and_travels_with_a_copy(first: Node, tmp_path: Path) -> None:
+    first.do(SetLevel(level=2, release="0.2.0"))
+    first.machine.commit()
+    first.reopen()
+    first.machine.snapshot_to(tmp_path / "copy")
+    assert first.machine.level == level_of_copy(tmp_path / "copy") == 2
+    other = Node(tmp_path / "other", level=1)
+    other.machine.install_snapshot(tmp_path / "copy")
+    assert other.machine.level == 2
+    other.machine.close()
+
+
+def test_a_node_stops_at_a_level_that_it_cannot_run(node: Node) -> None:
+    with pytest.raises(OtherFormat, match=r"install raftsched 9\.0\.0 or later"):
+        node.do(SetLevel(level=levels.HIGHEST + 1, release="9.0.0"))
+    assert node.machine.level == levels.HIGHEST
