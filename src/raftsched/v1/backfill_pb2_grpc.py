@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class BackfillServiceStub:
-    """Backfills: runs of a recurring job for scheduled times that are past.
+    """A backfill runs a recurring job for past scheduled times.
     """
 
     def __init__(self, channel):
@@ -63,18 +63,18 @@ class BackfillServiceStub:
 
 
 class BackfillServiceServicer:
-    """Backfills: runs of a recurring job for scheduled times that are past.
+    """A backfill runs a recurring job for past scheduled times.
     """
 
     def PreviewBackfill(self, request, context):
-        """How many scheduled times the range holds, and how many of them have run; changes nothing.
+        """Counts the scheduled times in the range, and how many of them have run. Changes nothing.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CreateBackfill(self, request, context):
-        """Runs what has not run, oldest first. A scheduled time runs once, however many backfills name it.
+        """Runs the scheduled times that have not run, oldest first. A time runs once, however many backfills name it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -87,14 +87,14 @@ class BackfillServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ListBackfills(self, request, context):
-        """Of one job, newest first.
+        """Lists the backfills of one job, newest first.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CancelBackfill(self, request, context):
-        """Nothing more of it fires; what has fired goes on. Repeating it is harmless.
+        """Stops the backfill from firing. Executions that have fired go on. Safe to repeat.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -137,7 +137,7 @@ def add_BackfillServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class BackfillService:
-    """Backfills: runs of a recurring job for scheduled times that are past.
+    """A backfill runs a recurring job for past scheduled times.
     """
 
     @staticmethod

@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class CalendarServiceStub:
-    """Calendars: named sets of days and windows of time that schedules leave out, or move away from.
+    """A calendar is a named set of days and time windows. Schedules leave out or move the ticks within it.
     """
 
     def __init__(self, channel):
@@ -58,7 +58,7 @@ class CalendarServiceStub:
 
 
 class CalendarServiceServicer:
-    """Calendars: named sets of days and windows of time that schedules leave out, or move away from.
+    """A calendar is a named set of days and time windows. Schedules leave out or move the ticks within it.
     """
 
     def PutCalendar(self, request, context):
@@ -75,14 +75,14 @@ class CalendarServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ListCalendars(self, request, context):
-        """In order of name.
+        """Lists calendars by name.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DeleteCalendar(self, request, context):
-        """FAILED_PRECONDITION while a job's schedule uses it.
+        """Deletes a calendar. Fails with FAILED_PRECONDITION while a job's schedule uses it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -120,7 +120,7 @@ def add_CalendarServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class CalendarService:
-    """Calendars: named sets of days and windows of time that schedules leave out, or move away from.
+    """A calendar is a named set of days and time windows. Schedules leave out or move the ticks within it.
     """
 
     @staticmethod

@@ -75,50 +75,50 @@ class ClusterServiceServicer:
     """Missing associated documentation comment in .proto file."""
 
     def GetStatus(self, request, context):
-        """What this node knows of the cluster; each node answers for itself.
+        """Returns this node's view of the cluster. Each node answers for itself.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def StartVerification(self, request, context):
-        """Has every node read its whole state and log in search of damage, beside its work. Returns once that has begun here.
+        """Makes every node search its whole state and log for damage while it works. Returns once this node has begun.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetVerification(self, request, context):
-        """How far the newest verification is on this node. Each node answers for itself, also when it serves nothing else.
+        """Returns the progress of this node's newest verification. The node answers even when it serves nothing else.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Backup(self, request, context):
-        """The whole state, as the bytes of a backup file; it holds all that was confirmed before the call.
+        """Streams the whole state as a backup file, with every change that was confirmed before the call.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def AddNode(self, request, context):
-        """Adds a node, which learns the whole state before it votes. Any node takes the call. Returns once a majority has it
-        that the node belongs to the cluster; the leader lets it vote by itself, see Node.role.
+        """Adds a node as a learner. Any node takes the call, and answers once a majority has stored the change. The leader
+        makes the learner a voter when it has the whole state; see Node.role.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def RemoveNode(self, request, context):
-        """Removes a node; one that leads hands leadership over first. A node that is no member is no error.
+        """Removes a node. A leader hands over first. Removing a node that is not a member is no error.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def TransferLeadership(self, request, context):
-        """Has another node lead.
+        """Moves leadership to another node.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class ExecutionServiceStub:
-    """Executions: what became of each occurrence of a job.
+    """An execution records the running of one occurrence of a job.
     """
 
     def __init__(self, channel):
@@ -83,7 +83,7 @@ class ExecutionServiceStub:
 
 
 class ExecutionServiceServicer:
-    """Executions: what became of each occurrence of a job.
+    """An execution records the running of one occurrence of a job.
     """
 
     def GetExecution(self, request, context):
@@ -93,45 +93,44 @@ class ExecutionServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ListExecutions(self, request, context):
-        """Executions of one job, newest first.
+        """Lists the executions of one job, newest first.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListSkippedOccurrences(self, request, context):
-        """Occurrences of one job that did not run, with the reason, oldest first.
+        """Lists the occurrences of one job that did not run, with the reason, oldest first.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListOccurrences(self, request, context):
-        """What happened to each scheduled time of one job, newest first: it ran, waits, or was skipped for a reason. A page may
-        hold fewer items than asked for, even none, and still have a next_page_token: to find an old time range in a long
-        history, executions that are newer have to be passed.
+        """Lists the scheduled times of one job, newest first. Each ran, waits, or was skipped for a reason. A page may be
+        short or empty and still have a next_page_token, because the search for an old range passes all newer executions.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CancelExecution(self, request, context):
-        """Cancels one execution. One that runs is asked to stop over its worker's stream; its run timeout ends it otherwise.
+        """Cancels one execution. A running handler is asked to stop; if it does not, its run timeout ends it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def GetResult(self, request, context):
-        """The result that a handler returned with its success; empty when it returned none. FAILED_PRECONDITION while the
-        execution has not succeeded.
+        """Returns a handler's result, which is empty if it returned none. Fails with FAILED_PRECONDITION unless the execution
+        has succeeded.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListDeadLetters(self, request, context):
-        """Executions that ran out of attempts and were not replayed, oldest first.
+        """Lists the dead letters that were neither replayed nor discarded, oldest first.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -145,8 +144,8 @@ class ExecutionServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def DiscardDeadLetters(self, request, context):
-        """Gives dead letters up: they are listed no more, cannot be replayed, and are removed as other finished executions are.
-        Repeating it changes nothing; what was replayed stays so.
+        """Discards dead letters. They are no longer listed, cannot be replayed, and expire like other finished executions. A
+        dead letter that was replayed stays replayed. Safe to repeat.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -209,7 +208,7 @@ def add_ExecutionServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class ExecutionService:
-    """Executions: what became of each occurrence of a job.
+    """An execution records the running of one occurrence of a job.
     """
 
     @staticmethod

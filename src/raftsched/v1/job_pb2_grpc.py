@@ -26,11 +26,11 @@ if _version_not_supported:
 
 
 class JobServiceStub:
-    """Jobs: what to run and when. Every node accepts every call.
+    """A job says what to run and when. Every node accepts every call.
 
-    Errors carry google.rpc.ErrorInfo (domain "raftsched", a stable reason) and, for bad input,
-    google.rpc.BadRequest naming the field. RESOURCE_EXHAUSTED with the reason OVERLOADED is over in a moment; with
-    DISKS_NEARLY_FULL, which only calls that add work get, somebody has to make room first.
+    Errors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For bad input,
+    google.rpc.BadRequest names the field. Retry RESOURCE_EXHAUSTED if its reason is OVERLOADED. The reason
+    DISKS_NEARLY_FULL, which only calls that add work get, lasts until somebody makes room.
     """
 
     def __init__(self, channel):
@@ -107,11 +107,11 @@ class JobServiceStub:
 
 
 class JobServiceServicer:
-    """Jobs: what to run and when. Every node accepts every call.
+    """A job says what to run and when. Every node accepts every call.
 
-    Errors carry google.rpc.ErrorInfo (domain "raftsched", a stable reason) and, for bad input,
-    google.rpc.BadRequest naming the field. RESOURCE_EXHAUSTED with the reason OVERLOADED is over in a moment; with
-    DISKS_NEARLY_FULL, which only calls that add work get, somebody has to make room first.
+    Errors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For bad input,
+    google.rpc.BadRequest names the field. Retry RESOURCE_EXHAUSTED if its reason is OVERLOADED. The reason
+    DISKS_NEARLY_FULL, which only calls that add work get, lasts until somebody makes room.
     """
 
     def CreateJob(self, request, context):
@@ -129,8 +129,8 @@ class JobServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def BulkCreateJobs(self, request, context):
-        """Up to 1,000 CreateJob calls in one message: each succeeds, fails and is repeated as if it had come alone. For clients
-        that have many to make at once, since a call costs more than a job.
+        """Carries up to 1,000 CreateJob calls in one message, because a call costs more than a job. Each create succeeds,
+        fails and is repeated as if it had come alone.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -158,23 +158,23 @@ class JobServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def UpdateJob(self, request, context):
-        """Changes what the mask names. A tick that is already due neither gets lost nor comes twice.
+        """Changes the fields that the mask names. A tick that is already due is neither lost nor repeated.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def PauseJob(self, request, context):
-        """Nothing fires until it is resumed; what is under way goes on. Repeating it is harmless; another note replaces the
-        one before.
+        """Stops a job from firing until it is resumed. Executions under way go on. Safe to repeat; a new note replaces the
+        old note.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ResumeJob(self, request, context):
-        """What came due meanwhile is caught up by the job's policy. Harmless for a job that is not paused, but
-        FAILED_PRECONDITION for one that will not run again.
+        """Resumes a job, whose catch-up policy then handles the missed occurrences. A job that is not paused stays as it is.
+        Fails with FAILED_PRECONDITION for a job that will not run again.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -188,7 +188,7 @@ class JobServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def RescheduleJob(self, request, context):
-        """Gives a one-off that has not fired another time.
+        """Moves a one-off that has not fired to another time.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -202,7 +202,7 @@ class JobServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def PreviewSchedule(self, request, context):
-        """When a job would run, without registering it.
+        """Returns the times at which a job would run, without registering it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -285,11 +285,11 @@ def add_JobServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class JobService:
-    """Jobs: what to run and when. Every node accepts every call.
+    """A job says what to run and when. Every node accepts every call.
 
-    Errors carry google.rpc.ErrorInfo (domain "raftsched", a stable reason) and, for bad input,
-    google.rpc.BadRequest naming the field. RESOURCE_EXHAUSTED with the reason OVERLOADED is over in a moment; with
-    DISKS_NEARLY_FULL, which only calls that add work get, somebody has to make room first.
+    Errors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For bad input,
+    google.rpc.BadRequest names the field. Retry RESOURCE_EXHAUSTED if its reason is OVERLOADED. The reason
+    DISKS_NEARLY_FULL, which only calls that add work get, lasts until somebody makes room.
     """
 
     @staticmethod

@@ -26,9 +26,9 @@ if _version_not_supported:
 
 
 class LimitServiceStub:
-    """Limits: how fast, and how much at once, executions of a queue, tenant or handler are leased. Exact for the whole
-    cluster, by the replicated clock. An execution must be within every limit that applies to it; one that must wait holds
-    up no other that need not. Each attempt counts.
+    """A limit bounds the rate and the concurrency of leases for a queue, tenant or handler. Limits are exact for the whole
+    cluster, by the replicated clock, and count each attempt. An execution must be within every limit that applies to it.
+    Executions that must wait hold up no others.
     """
 
     def __init__(self, channel):
@@ -55,28 +55,28 @@ class LimitServiceStub:
 
 
 class LimitServiceServicer:
-    """Limits: how fast, and how much at once, executions of a queue, tenant or handler are leased. Exact for the whole
-    cluster, by the replicated clock. An execution must be within every limit that applies to it; one that must wait holds
-    up no other that need not. Each attempt counts.
+    """A limit bounds the rate and the concurrency of leases for a queue, tenant or handler. Limits are exact for the whole
+    cluster, by the replicated clock, and count each attempt. An execution must be within every limit that applies to it.
+    Executions that must wait hold up no others.
     """
 
     def PutLimit(self, request, context):
-        """Creates or replaces a limit; it counts from the next lease on. Repeating it changes nothing: what is leased stays
-        leased, and what a rate has used up stays used up.
+        """Creates or replaces a limit, which counts from the next lease on. Repeating the call changes nothing: leases stay,
+        and a rate's allowance is not refilled.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListLimits(self, request, context):
-        """With what is under way now, in order of scope and name.
+        """Lists limits by scope and name, each with its current number of leases.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DeleteLimit(self, request, context):
-        """Repeating it is harmless.
+        """Deletes a limit. Safe to repeat.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -109,9 +109,9 @@ def add_LimitServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class LimitService:
-    """Limits: how fast, and how much at once, executions of a queue, tenant or handler are leased. Exact for the whole
-    cluster, by the replicated clock. An execution must be within every limit that applies to it; one that must wait holds
-    up no other that need not. Each attempt counts.
+    """A limit bounds the rate and the concurrency of leases for a queue, tenant or handler. Limits are exact for the whole
+    cluster, by the replicated clock, and count each attempt. An execution must be within every limit that applies to it.
+    Executions that must wait hold up no others.
     """
 
     @staticmethod

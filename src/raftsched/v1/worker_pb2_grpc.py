@@ -26,9 +26,9 @@ if _version_not_supported:
 
 
 class WorkerServiceStub:
-    """How workers take and finish executions. A worker process opens one stream to every node it can reach, all
-    in one session, and gives each a share of its credit. What it holds belongs to the session, not to a stream:
-    it may acknowledge through any node.
+    """Workers take and finish executions over this service; see docs/worker-protocol.md. A worker process opens one stream
+    to every node it can reach, all in one session, and gives each a share of its credit. Leases belong to the session,
+    not to a stream, so the worker may acknowledge through any node.
     """
 
     def __init__(self, channel):
@@ -45,9 +45,9 @@ class WorkerServiceStub:
 
 
 class WorkerServiceServicer:
-    """How workers take and finish executions. A worker process opens one stream to every node it can reach, all
-    in one session, and gives each a share of its credit. What it holds belongs to the session, not to a stream:
-    it may acknowledge through any node.
+    """Workers take and finish executions over this service; see docs/worker-protocol.md. A worker process opens one stream
+    to every node it can reach, all in one session, and gives each a share of its credit. Leases belong to the session,
+    not to a stream, so the worker may acknowledge through any node.
     """
 
     def Connect(self, request_iterator, context):
@@ -73,9 +73,9 @@ def add_WorkerServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class WorkerService:
-    """How workers take and finish executions. A worker process opens one stream to every node it can reach, all
-    in one session, and gives each a share of its credit. What it holds belongs to the session, not to a stream:
-    it may acknowledge through any node.
+    """Workers take and finish executions over this service; see docs/worker-protocol.md. A worker process opens one stream
+    to every node it can reach, all in one session, and gives each a share of its credit. Leases belong to the session,
+    not to a stream, so the worker may acknowledge through any node.
     """
 
     @staticmethod

@@ -60,7 +60,7 @@ class WorkflowServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def GetWorkflow(self, request, context):
-        """The nodes in the order of the request, each with its job as it is now; without one once the job has been removed.
+        """Returns the nodes in the order of creation, each with its current job. The job is unset once it has been removed.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
