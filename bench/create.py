@@ -2,7 +2,7 @@
 
     python -m bench.create [--creates 2000] [--callers 64] [--seconds 10] [--batch-jobs 500000] [--nodes 3]
 
-Every create is confirmed when a quorum has it on disk. README.md says what the numbers mean.
+Every create is confirmed when a quorum has it on disk. See docs/benchmark-methods.md.
 """
 
 import argparse

@@ -34,7 +34,7 @@ def spread(values: Numbers) -> dict[str, float]:
 
 def start_order(executions: Numbers, started_ms: Numbers) -> dict[str, Any]:
     """How far from its place each execution started. Executions get their ids when they fire, oldest first, so the
-    one with the n-th id should be the n-th to start. `ahead_of_all_ms` is by how much, at most, one started later than
+    one with the n-th id should be the n-th to start. `overtaken_by_ms` is by how much, at most, one started later than
     a younger one."""
     if not len(executions):
         return {"displacement": spread(np.empty(0)), "of": 0, "overtaken_by_ms": spread(np.empty(0))}

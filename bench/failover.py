@@ -3,7 +3,7 @@
     python -m bench.failover [--kills 50]
 
 Real nodes, real workers, kill -9. Jobs come due every few milliseconds, others are created due now, some recur every
-second. The killed node is restarted and has caught up before the next kill. README.md says what the numbers mean.
+second. The killed node is restarted and has caught up before the next kill. See docs/benchmark-methods.md.
 """
 
 import argparse

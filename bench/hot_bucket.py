@@ -3,7 +3,7 @@
     python -m bench.hot_bucket --jobs 100000 [--nodes 3] [--workers 2] [--runs 3] [--recurring] [--kill-leader] ...
 
 Real nodes, real workers, a handler that does nothing, every entry fsynced by a quorum. It ends when every completion
-has been confirmed by the quorum. README.md says what the numbers mean.
+has been confirmed by the quorum. See docs/benchmark-methods.md.
 """
 
 import argparse

@@ -5,7 +5,7 @@
 One store grows from size to size. At each, the same number of jobs comes due and is fired, leased and acknowledged by
 the real state machine, twice: a tenth of some stretches of it, as at the smallest size, and jobs scattered over all of
 it by chance. Then a real node is started on the store. 100 million jobs take some 20 GB of disk and a quarter of an
-hour. README.md says what the numbers mean.
+hour. See docs/benchmark-methods.md.
 """
 
 import argparse

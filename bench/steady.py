@@ -3,7 +3,7 @@
     python -m bench.steady --minutes 10 [--rate 10000] [--creates-per-s 200] [--nodes 3] [--workers 2]
 
 Cron jobs come due at every whole second, together at the rate given. One-offs are created beside them one by one, each
-due a second later. README.md says what the numbers mean.
+due a second later. See docs/benchmark-methods.md.
 """
 
 import argparse

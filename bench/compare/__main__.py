@@ -4,8 +4,8 @@
     python -m bench.compare all --jobs 100000 --runs 3
 
 The first time a peer is installed into a cache folder outside the repository ($RAFTSCHED_BENCH_CACHE). A round runs
-every system once, one after the other, so that what the machine does meanwhile meets all alike. README.md says what is
-measured and where each peer's settings come from.
+every system once, one after the other, so that what the machine does meanwhile meets all alike.
+docs/benchmark-methods.md says what is measured and where each peer's settings come from.
 """
 
 import argparse

@@ -1,5 +1,6 @@
-"""The peers: what to install, how they are started, and when each has recorded all completions. README.md says where
-every setting comes from.
+"""The peers: what to install, how they are started, and when each has recorded all completions.
+
+docs/benchmark-methods.md says where every setting comes from.
 """
 
 from collections.abc import Mapping

@@ -101,7 +101,7 @@ def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options
 
     The file also takes log_level, session_ttl, started_after, drain_grace, log_keep_entries, disk_reserve, and in a
     table [retention] max_age, max_executions, request_ids and dead_letter_quota, and a table [routes];
-    cluster/README.md tells what they mean. An option or its environment variable (RAFTSCHED_NODE_ID,
+    docs/operating/install.md explains them. An option or its environment variable (RAFTSCHED_NODE_ID,
     RAFTSCHED_DATA, RAFTSCHED_LISTEN, RAFTSCHED_PEERS with blanks between them, and RAFTSCHED_ with the option's
     name for the others) comes before the file.
 
@@ -127,7 +127,7 @@ def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options
             raise not_to_be_repaired(error) from error
         except (StoreCorrupt, ImpossibleState) as error:
             advice = f"have the other nodes rebuild this one: raftsched repair --data {config.data_dir}, then start it "
-            advice += "again (cluster/README.md, Repair)"
+            advice += "again (docs/operating/damage.md)"
             if isinstance(error, ImpossibleState):
                 # All nodes that meet it are alike: then their disks are not to blame, and nobody could rebuild them.
                 advice += "; but if the other nodes stop like this too, it is no damage: keep their folders as they are"

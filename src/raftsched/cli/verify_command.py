@@ -59,7 +59,7 @@ def verify(connection: Connection, wait_ms: int) -> None:
     """Search the state and the log of every node for damage, while the cluster works.
 
     Every node hashes all it holds as of one log entry and checks the checksum of every entry of its log. A node that
-    holds something else than a majority, or cannot read all it has, stops serving: see "Repair" in cluster/README.md.
+    holds something else than a majority, or cannot read all it has, stops serving: see docs/operating/damage.md.
 
     Exit code 1 when a node is damaged, did not answer or did not finish.
 
@@ -160,9 +160,9 @@ def _document(one: NodeVerdict) -> dict[str, Any]:
 
 
 _MEANINGS = {
-    "DAMAGED": "is damaged and has stopped serving: repair it from the others, see cluster/README.md",
-    "DIFFERS": "holds another state than the others and has stopped serving: repair it, see cluster/README.md",
-    _DIVERGED: "had stopped serving before: see its log, repair it from the others, see cluster/README.md",
+    "DAMAGED": "is damaged and has stopped serving: repair it from the others, see docs/operating/damage.md",
+    "DIFFERS": "holds another state than the others and has stopped serving: repair it, see docs/operating/damage.md",
+    _DIVERGED: "had stopped serving before: see its log, repair it from the others, see docs/operating/damage.md",
     "ALONE": "is whole by itself, but there is no majority that has the same: verify again when all nodes run",
     "CANCELLED": "was interrupted: verify again",
     _RESTARTED: "was restarted meanwhile: verify again",

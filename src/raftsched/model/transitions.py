@@ -1,7 +1,6 @@
 """The states of an execution and the only ways from one to another.
 
-The edges are those of the source document's state diagram, with CANCELLED and the worker's giving back of an unrun
-lease beside them. Whatever is not in `EXECUTION_TRANSITIONS` is an IllegalTransition.
+`EXECUTION_TRANSITIONS` is the whole state diagram. Any other step raises IllegalTransition.
 """
 
 from collections.abc import Iterable

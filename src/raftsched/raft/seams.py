@@ -1,4 +1,7 @@
-"""The one place that knows pysyncobj's private names: SyncObj's own state under readable names, its paths shut off."""
+"""Adapts pysyncobj's SyncObj as a base class: gives its private state readable names and shuts off its code paths.
+
+The subclasses in this package implement Raft themselves, and override more of SyncObj's private methods.
+"""
 
 from typing import Any, NoReturn
 

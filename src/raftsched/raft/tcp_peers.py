@@ -1,7 +1,7 @@
 """The way to the other nodes: over TCP, straight from core thread to core thread.
 
 What is written down on a majority goes this way twice, so each hand that it does not pass through counts: a stream of
-gRPC on the event loop cost a third more (ARCHITECTURE.md).
+gRPC on the event loop cost a third more (docs/design-decisions.md).
 """
 
 import logging

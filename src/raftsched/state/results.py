@@ -124,7 +124,7 @@ class Upstream:
 class Leased:
     """A block of executions under one fencing token, in columns. Empty when nothing was ready.
 
-    `rows` are the execution rows' immutable heads; `payloads` is empty when none has one.
+    `payloads` is empty when no execution has a payload.
     """
 
     session: int

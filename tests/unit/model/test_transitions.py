@@ -17,7 +17,7 @@ from raftsched.model.transitions import (
 )
 from raftsched.v1 import execution_pb2
 
-# The diagram of the source document, with CANCELLED, RELEASE, REVOKE and SNOOZED.
+# The whole state diagram, written out independently of the table.
 DIAGRAM = {
     ("PENDING", "LEASE"): "LEASED",
     ("LEASED", "START"): "RUNNING",
