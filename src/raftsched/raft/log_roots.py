@@ -1,82 +1,63 @@
-"""Checks that LMDB will open a log at its newest commit, which nothing but a number on two root pages decides.
+"""Makes sure that LMDB opens a log at its newest commit, which nothing but a number on two root pages decides.
 
-With that number damaged LMDB would open the commit before, and the node forget an entry or a vote that it had already
-told of. The record that each commit writes holds the number too, with a checksum.
+With that number damaged LMDB would open the commit before, and the node would forget an entry or a vote that it has
+acknowledged. The record that each commit writes holds the number too, with a checksum.
 """
 
-import struct
-from collections.abc import Callable
+import logging
 from pathlib import Path
 
 from raftsched.model.errors import OtherFormat, StoreCorrupt
 from raftsched.raft.log_records import STATE_KEY, LogState
+from raftsched.store.pages import ROOT_PAGES, UNREADABLE, Pages, Root
+from raftsched.store.structure import check_structure
 
-# Offsets in a root page of LMDB 0.9 on 64 bits: the page size, the main table's record, the transaction's number.
-_PAGE_SIZE = 40
-_MAIN_TABLE = 88
-_TRANSACTION = 144
-# In a table's record: how deep its tree is, and its root page.
-_DEPTH = 6
-_ROOT = 40
-_TABLE_BYTES = 48
-# In a page: its kind, the end of its list of rows, that list. In a row: size of the value, of the key, the key.
-_KIND = 10
-_LIST_END = 12
-_LIST = 16
-_ROW = struct.Struct("=HHHH")
-_LEAF = 2
-
-_U16 = struct.Struct("=H")
-_U32 = struct.Struct("=I")
-_U64 = struct.Struct("=Q")
-_ROOT_PAGES = 2
+logger = logging.getLogger(__name__)
 
 
 def check_roots(data: Path) -> None:
-    """Raises StoreCorrupt when LMDB would not open the newest commit."""
-    if not data.exists():
-        return
-    size = data.stat().st_size
-    with data.open("rb") as file:
-        head = file.read(_PAGE_SIZE + _U32.size)
-        page_size = _U32.unpack_from(head, _PAGE_SIZE)[0] if len(head) == _PAGE_SIZE + _U32.size else 0
+    """Completes a commit whose last write the disk refused.
 
-        def page(number: int) -> bytes:
-            if number * page_size >= size:
-                raise LookupError(number)
-            file.seek(number * page_size)
-            return file.read(page_size)
-
-        # Of each root page: its number, and that of the commit it leads to.
-        found: list[tuple[int, int]] = []
-        for slot in range(_ROOT_PAGES):
-            try:
-                root = page(slot)
-                (number,) = _U64.unpack_from(root, _TRANSACTION)
-                states = _find(root[_MAIN_TABLE : _MAIN_TABLE + _TABLE_BYTES], page, b"state")
-                found.append((number, LogState.unpack(_find(states, page, STATE_KEY)).transaction))
-            except (LookupError, struct.error, StoreCorrupt, OtherFormat):
-                # Nothing was written yet, or the pages of the commit before the last are being used again.
-                continue
-    if not found:
+    Raises StoreCorrupt when LMDB would not open the newest commit, and OSError.
+    """
+    if not data.exists() or data.stat().st_size == 0:
         return
+    with data.open("r+b", buffering=0) as file:
+        try:
+            pages = Pages(file.fileno())
+            if _complete_refused_commit(pages):
+                logger.warning("completed the last commit of %s: the disk had not taken its root page", data)
+                check_structure(data)
+            found = [(root.commit, _recorded_commit(pages, root)) for root in pages.roots()]
+        except UNREADABLE as error:
+            raise StoreCorrupt(f"{data} is damaged: {error}") from error
     _, opened = max(found)
-    newest = max(commit for _, commit in found)
-    if (opened and opened < newest) or any(number < commit for number, commit in found):
+    newest = max(recorded for _, recorded in found)
+    if 0 < opened < newest or any(number < recorded for number, recorded in found):
         raise StoreCorrupt(f"{data} is damaged: its root pages do not lead to the newest commit, {newest}")
 
 
-def _find(table: bytes, page: Callable[[int], bytes], key: bytes) -> bytes:
-    """The value of `key` in a table that is a single page. Raises LookupError."""
-    if _U16.unpack_from(table, _DEPTH)[0] != 1:
-        raise LookupError(key)
-    leaf = page(_U64.unpack_from(table, _ROOT)[0])
-    if _U16.unpack_from(leaf, _KIND)[0] != _LEAF:
-        raise LookupError(key)
-    for at in range(_LIST, _U16.unpack_from(leaf, _LIST_END)[0], 2):
-        row = _U16.unpack_from(leaf, at)[0]
-        low, high, _, key_bytes = _ROW.unpack_from(leaf, row)
-        start = row + _ROW.size
-        if leaf[start : start + key_bytes] == key:
-            return leaf[start + key_bytes : start + key_bytes + (low | high << 16)]
-    raise LookupError(key)
+def _complete_refused_commit(pages: Pages) -> bool:
+    """Returns whether there was such a commit.
+
+    When the write of a root page fails, LMDB writes it again with the new tables but the page's old numbers
+    (mdb_env_write_meta). A flipped bit can leave the same picture of a commit that was acknowledged, so the commit must
+    not be dropped. Keeping it is right in both cases, because its other pages were synced first.
+    """
+    older, newer = sorted(pages.roots(), key=lambda root: root.commit)
+    commit = _recorded_commit(pages, older)
+    if not commit == older.commit + ROOT_PAGES == newer.commit + 1:
+        return False
+    # Free pages at the end may never have been written.
+    last_free = max((max(free, default=0) for _, free in pages.free_pages(older)), default=0)
+    pages.renumber(older, last_page=max(pages.count - 1, last_free), commit=commit)
+    return True
+
+
+def _recorded_commit(pages: Pages, root: Root) -> int:
+    """The number in the record that a root leads to; 0 when it leads to none."""
+    try:
+        return LogState.unpack(pages.find(pages.find(root.main_table, b"state"), STATE_KEY)).transaction
+    except (*UNREADABLE, StoreCorrupt, OtherFormat):
+        # Nothing was written yet, or there is damage that opening the log reports if it matters.
+        return 0

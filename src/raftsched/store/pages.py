@@ -1,0 +1,97 @@
+"""Reads the parts of an LMDB file that LMDB has no call for: both root pages, and the list of free pages.
+
+The layout is that of LMDB 0.9 on 64 bits (MDB_meta, MDB_db, MDB_page and MDB_node in mdb.c).
+"""
+
+import os
+import struct
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+ROOT_PAGES = 2
+# A root page: the records of the free table and the main table, the last page in use, the commit's number.
+_ROOT = struct.Struct("=40x48s48sQQ")
+_ROOT_END = struct.Struct("=QQ")
+_PAGE_BYTES = struct.Struct("=40xI")
+# A table's record: the depth of its tree, and its top page.
+_TABLE = struct.Struct("=6xH32xQ")
+# A page's head: its number, its kind, the end of the list of rows that follows.
+_PAGE = struct.Struct("=Q2xHH2x")
+_BRANCH, _LEAF = 1, 2
+# A row's head: the value's size and flags (in a branch: the low and high bits of a page number), the key's size.
+_ROW = struct.Struct("=IHH")
+_VALUE_ON_OWN_PAGES = 1
+_NUMBER = struct.Struct("=Q")
+# The errors raised for pages that are damaged or have been used again.
+UNREADABLE = (LookupError, struct.error)
+
+
+@dataclass(frozen=True, slots=True)
+class Root:
+    """A root page. Commits write the two in turn, and LMDB opens the root with the higher `commit`."""
+
+    slot: int
+    free_table: bytes
+    main_table: bytes
+    last_page: int
+    commit: int
+
+
+class Pages:
+    """An open LMDB file, to which nothing commits meanwhile. Every call may raise UNREADABLE and OSError."""
+
+    def __init__(self, descriptor: int) -> None:
+        self._descriptor = descriptor
+        self._file_bytes = os.fstat(descriptor).st_size
+        self.page_bytes: int = _PAGE_BYTES.unpack(self._read(0, _PAGE_BYTES.size))[0]
+
+    @property
+    def count(self) -> int:
+        """The number of whole pages in the file."""
+        return self._file_bytes // self.page_bytes
+
+    def roots(self) -> list[Root]:
+        return [Root(slot, *_ROOT.unpack_from(self._page(slot))) for slot in range(ROOT_PAGES)]
+
+    def find(self, table: bytes, key: bytes) -> bytes:
+        """The value of a key in a small table, which is given by its record."""
+        return dict(self._rows(*_TABLE.unpack(table)))[key]
+
+    def free_pages(self, root: Root) -> Iterator[tuple[int, Sequence[int]]]:
+        """Yields commits, newest first, each with the pages that are free since that commit, in descending order."""
+        for key, value in self._rows(*_TABLE.unpack(root.free_table)):
+            (count,) = _NUMBER.unpack_from(value)
+            yield _NUMBER.unpack(key)[0], struct.unpack_from(f"={count}Q", value, _NUMBER.size)
+
+    def renumber(self, root: Root, *, last_page: int, commit: int) -> None:
+        """Changes a root page durably, with one write inside one sector."""
+        offset = root.slot * self.page_bytes + _ROOT.size - _ROOT_END.size
+        os.pwrite(self._descriptor, _ROOT_END.pack(last_page, commit), offset)
+        os.fsync(self._descriptor)
+
+    def _rows(self, depth: int, number: int) -> Iterator[tuple[bytes, bytes]]:
+        """Yields the keys and values below a page, last first."""
+        if depth == 0:
+            return
+        page = self._page(number)
+        own_number, kind, list_end = _PAGE.unpack_from(page)
+        if (own_number, kind) != (number, _LEAF if depth == 1 else _BRANCH):
+            raise LookupError(f"page {number} does not belong to its tree")
+        for (offset,) in reversed(list(struct.iter_unpack("=H", page[_PAGE.size : list_end]))):
+            size, flags, key_bytes = _ROW.unpack_from(page, offset)
+            value_at = offset + _ROW.size + key_bytes
+            key = page[offset + _ROW.size : value_at]
+            if kind == _BRANCH:
+                yield from self._rows(depth - 1, flags << 32 | size)
+            elif flags & _VALUE_ON_OWN_PAGES:
+                yield key, self._read(_NUMBER.unpack_from(page, value_at)[0] * self.page_bytes + _PAGE.size, size)
+            else:
+                yield key, page[value_at : value_at + size]
+
+    def _page(self, number: int) -> bytes:
+        return self._read(number * self.page_bytes, self.page_bytes)
+
+    def _read(self, offset: int, size: int) -> bytes:
+        if offset + size > self._file_bytes:
+            raise LookupError(f"the file ends before byte {offset + size}")
+        return os.pread(self._descriptor, size, offset)

@@ -1,0 +1,66 @@
+"""A disk refuses one write or sync, each in turn, and then works again: the log opens with all that it confirmed."""
+
+import ctypes
+import itertools
+import os
+import shutil
+import subprocess
+import sys
+from contextlib import closing, suppress
+from pathlib import Path
+
+import lmdb
+import pytest
+
+from raftsched.raft.log import RaftLog
+from raftsched.store.structure import check_structure
+
+ENTRIES = 8
+
+
+def command(index: int) -> bytes:
+    """Some commits lengthen the file, and some do not."""
+    return bytes([index]) * (20_000 if index % 3 == 0 else 10)
+
+
+def append(log: RaftLog) -> None:
+    log.set_term(1, 1)
+    log.append(log.last_index + 1, 1, command(log.last_index + 1))
+    log.flush()
+
+
+def write_logs(folder: Path) -> None:
+    """Runs with refusing_disk.c. Prints each log's name and how many entries it confirmed before the refusal."""
+    countdown = ctypes.c_int.in_dll(ctypes.CDLL(None), "calls_until_refusal")
+    for call in itertools.count(1):
+        countdown.value, confirmed = call, 0
+        with suppress(lmdb.Error, OSError), closing(RaftLog(folder / str(call))) as log:
+            while confirmed < ENTRIES:
+                append(log)
+                confirmed += 1
+            return
+        sys.stdout.write(f"{call} {confirmed}\n")
+
+
+@pytest.mark.skipif(sys.platform != "linux" or not shutil.which("cc"), reason="needs Linux and a C compiler")
+def test_a_log_is_whole_after_any_one_refused_write(tmp_path: Path) -> None:
+    library = tmp_path / "refusing_disk.so"
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, Path(__file__).with_name("refusing_disk.c")], check=True)
+    environment = os.environ | {"LD_PRELOAD": str(library)}
+    written = subprocess.check_output([sys.executable, __file__, tmp_path], env=environment, text=True)
+    completed = 0
+    for name, confirmed in map(str.split, written.splitlines()):
+        with closing(RaftLog(tmp_path / name)) as log:
+            assert log.last_index - int(confirmed) in (0, 1)
+            completed += log.last_index - int(confirmed)
+            for _ in range(3):
+                append(log)
+        check_structure(tmp_path / name / "data.mdb")
+        with closing(RaftLog(tmp_path / name)) as log:
+            assert all(log.entry(index).command == command(index) for index in range(1, log.last_index + 1))
+    # Each commit has one root page.
+    assert completed == ENTRIES
+
+
+if __name__ == "__main__":
+    write_logs(Path(sys.argv[1]))
