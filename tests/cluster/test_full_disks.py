@@ -4,6 +4,7 @@ import itertools
 import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 
 import grpc
@@ -18,33 +19,37 @@ from tests.cluster.processes import PATIENCE, now_ms, until
 from tests.cluster.raw_worker import RawWorker
 
 DISK_MEBIBYTES = 112
-RESERVE = "50MiB"
 QUEUE = "registered"
-# What fits for certain is registered at once. The rest one by one: what comes within a second must fit in the reserve.
+# Jobs that surely fit are registered at once, the rest one by one: a second's worth must fit in the reserve.
 BATCHES, BATCH = 4, 32
 BATCH_PAYLOAD, PAYLOAD = bytes(224 << 10), bytes(32 << 10)
 HOUR_MS = 3_600_000
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[Cluster]:
-    """Each node has a small disk of its own."""
+def disks(tmp_path: Path) -> Iterator[list[Disk]]:
     require_disks()
     disks: list[Disk] = []
     try:
         for number in (1, 2, 3):
             disks.append(Disk(tmp_path / f"disk-{number}", mebibytes=DISK_MEBIBYTES))
-        machines = {number: Machine(data_dir=disk.path / "data") for number, disk in enumerate(disks, 1)}
-        # A short log: it would fill such disks by itself.
-        cluster = Cluster(tmp_path / "cluster", machines=machines, log_keep_entries=16, disk_reserve=RESERVE)
-        try:
-            yield cluster.start()
-            cluster.wait_equal_digests()
-        finally:
-            cluster.close()
+        yield disks
     finally:
         for disk in disks:
             disk.close()
+
+
+@pytest.fixture
+def cluster(tmp_path: Path, disks: list[Disk], reserve: str) -> Iterator[Cluster]:
+    """Each node has a small disk of its own."""
+    machines = {number: Machine(data_dir=disk.path / "data") for number, disk in enumerate(disks, 1)}
+    # A short log: it would fill such disks by itself.
+    cluster = Cluster(tmp_path / "cluster", machines=machines, log_keep_entries=16, disk_reserve=reserve)
+    try:
+        yield cluster.start()
+        cluster.wait_equal_digests()
+    finally:
+        cluster.close()
 
 
 def later(payload: bytes) -> job_pb2.Job:
@@ -74,6 +79,7 @@ def alarms(cluster: Cluster) -> list[set[int]]:
     return [{alarm.kind for alarm in status.alarms} for status in cluster.statuses().values()]
 
 
+@pytest.mark.parametrize("reserve", ["50MiB"])
 def test_full_disks_refuse_new_jobs_until_old_ones_are_deleted(cluster: Cluster) -> None:
     registered = job_pb2.Job(handler="raw", queue=QUEUE, run_at=timestamp(now_ms()))
     registered_id = cluster.api.create(registered).job.id
@@ -101,5 +107,45 @@ def test_full_disks_refuse_new_jobs_until_old_ones_are_deleted(cluster: Cluster)
     with ThreadPoolExecutor(8) as threads:
         list(threads.map(lambda job: delete(cluster, job), old))
     until(lambda: not refusal_by(cluster, 1, one_more()), "there is room again")
+    for node in cluster.nodes.values():
+        node.require_alive()
+
+
+@pytest.mark.parametrize("reserve", ["16MiB"])
+def test_nodes_that_stopped_on_full_disks_reopen_without_their_ballast_once_jobs_are_deleted(
+    cluster: Cluster, disks: list[Disk]
+) -> None:
+    old = [job for _ in range(BATCHES) for job in cluster.api.create_batch([later(BATCH_PAYLOAD)] * BATCH)]
+    small = cluster.api.create_batch([later(b"")] * 100)
+    cluster.wait_equal_digests()
+    ballasts = {number: cluster.data_dir(number) / "ballast" for number in cluster.nodes}
+    for number in cluster.nodes:
+        # A linearizable read waits until the jobs are in that node's file.
+        cluster.node(number).jobs.GetJob(
+            job_pb2.GetJobRequest(id=small[-1], read={"linearizable": True}), timeout=10 * PATIENCE
+        )
+    for disk in disks:
+        disk.fill()
+
+    def grow() -> list[int]:
+        """Changes are taken even when new work is refused. Returns the nodes that have stopped."""
+        request = job_pb2.UpdateJobRequest(job=job_pb2.Job(id=small.pop(), payload=BATCH_PAYLOAD))
+        request.update_mask.paths.append("payload")
+        with suppress(grpc.RpcError):
+            cluster.node(1).jobs.UpdateJob(request, timeout=PATIENCE)
+        return [number for number, node in cluster.nodes.items() if not node.alive]
+
+    for number in until(grow, "a node has stopped", every_s=0.3):
+        assert f"rm {ballasts[number]}" in cluster.nodes[number].tail()
+    for number, node in cluster.nodes.items():
+        node.kill()
+        ballasts[number].unlink()
+    cluster.start()
+    until(lambda: all(cluster_pb2.ALARM_KIND_NO_NEW_WORK in kinds for kinds in alarms(cluster)), "work is refused")
+
+    with ThreadPoolExecutor(8) as threads:
+        list(threads.map(lambda job: delete(cluster, job), old))
+    until(lambda: not refusal_by(cluster, 1, one_more()), "there is room again")
+    until(lambda: all(ballast.exists() for ballast in ballasts.values()), "the ballast is back")
     for node in cluster.nodes.values():
         node.require_alive()

@@ -61,7 +61,9 @@ def dev(folder: Path, count: str, base_port: int, application: str | None, shell
             cluster = LocalCluster(folder.resolve(), range(base_port, base_port + int(count)), "dev")
         except OSError as error:
             raise Failure(
-                f"{error.filename}: {error.strerror}", exit_code=USAGE, advice="choose another folder with --data"
+                f"{error.filename or folder}: {error.strerror}",
+                exit_code=USAGE,
+                advice="choose another folder with --data",
             ) from error
         stop = threading.Event()
 

@@ -135,7 +135,9 @@ def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options
         except RaftschedError as error:
             raise Failure(error.message, reason=error.reason, field=error.field) from error
         except OSError as error:
-            raise Failure(str(error)) from error
+            from raftsched.node import disk_relief
+
+            raise Failure(str(error), advice=disk_relief.advice(config.data_dir)) from error
 
 
 def _run(config: NodeConfig) -> None:

@@ -1,19 +1,22 @@
 """How much room a node's disk has to have for the cluster to take new work, and what counts as room."""
 
-# What is kept free: for the log, which may grow by 256 MiB, and for what is registered already to run and be deleted.
+# The reserve is for the log, which may grow by 256 MiB, and lets registered jobs run and be deleted.
 _LEAST_RESERVE = 256 << 20
 _MOST_RESERVE = 2 << 30
-# Of its disk a node should have a tenth free, and of a large one so much.
+# A node should have a tenth of its disk free, or this much of a large disk.
 _ENOUGH = 10 << 30
+_MOST_BALLAST = 128 << 20
+# Every commit frees some pages that the next ones need again.
+_LEAST_RELEASE = 256 << 10
 
 
 def default_reserve(total: int) -> int:
-    """Of a disk of so many bytes: a twentieth, within bounds, and of a tiny one no more than a quarter."""
+    """A twentieth of the disk, within bounds, and no more than a quarter of a tiny disk."""
     return min(max(total // 20, _LEAST_RESERVE), _MOST_RESERVE, total // 4)
 
 
 def room(free: int, reusable: int) -> int:
-    """`free` on the disk, `reusable` in the state's file, which never shrinks: there is what was deleted.
+    """`free` is on the disk, `reusable` in the node's own files: the space of deleted rows, and the ballast.
 
     The log and large payloads can use little of that, so a quarter of the room at least has to be on the disk.
     """
@@ -28,3 +31,16 @@ def is_short(room: int, reserve: int, *, was_short: bool) -> bool:
 def is_nearly_short(room: int, total: int, reserve: int) -> bool:
     """Whether it is time to tell somebody, long before the reserve is touched."""
     return room < max(min(_ENOUGH, total // 10), 2 * reserve)
+
+
+def to_release(free: int, reusable: int, reserve: int) -> int:
+    """The bytes that the state's file should give back, so that the disk has half of the room or most of a reserve."""
+    lacking = min((free + reusable) // 2, reserve * 3 // 4) - free
+    return lacking if lacking >= _LEAST_RELEASE else 0
+
+
+def ballast(free: int, reusable: int, reserve: int) -> int:
+    """The size of the ballast for a node that has none; 0 while the disk is far from full or cannot spare it."""
+    size = min(reserve // 4, _MOST_BALLAST)
+    can_spare = not is_short(room(free - size, reusable + size), reserve, was_short=True)
+    return size if can_spare and free <= 4 * max(reserve, _LEAST_RESERVE) else 0

@@ -7,7 +7,6 @@ refused when no majority would be left if all disks that are short of room fille
 import logging
 import shutil
 from collections.abc import Callable, Collection
-from contextlib import suppress
 from pathlib import Path
 from typing import Protocol
 
@@ -16,17 +15,20 @@ import lmdb
 from raftsched.dispatch.cluster_view import DiskView
 from raftsched.model import disk_room
 from raftsched.model.errors import DisksNearlyFull, RaftschedError
+from raftsched.node.disk_relief import DiskRelief
 from raftsched.store.environment import Store
 
 logger = logging.getLogger(__name__)
 
 MEASURE_EVERY_S = 1.0
-# Who has told nothing for so long may have ended, and does not count as one that has room.
+# The pause between steps while space goes back to the disk.
+RELEASE_EVERY_S = 0.1
+# A node that has been silent for so long may have ended, and does not count as having room.
 SILENT_AFTER_S = 10.0
 
 
 class Usage(Protocol):
-    """As shutil.disk_usage has it, in bytes."""
+    """The result of shutil.disk_usage, in bytes."""
 
     @property
     def total(self) -> int: ...
@@ -43,8 +45,16 @@ class DiskWatch:
     """Runs on the core thread; any thread may ask for `refusal`. `reserve` None: what suits the disk."""
 
     def __init__(
-        self, *, node_id: int, store: Store, reserve: int | None, measure: Measure | None, now_s: float
+        self,
+        *,
+        node_id: int,
+        store: Store,
+        reserve: int | None,
+        measure: Measure | None,
+        now_s: float,
+        relief: DiskRelief | None = None,
     ) -> None:
+        self._relief = relief
         self._node_id = node_id
         self._store = store
         self._reserve = reserve
@@ -55,13 +65,13 @@ class DiskWatch:
         self.little_room: int | None = None
         # The same, from long before that on.
         self.full_disk: DiskView | None = None
-        # Of the others: when each was heard last, and its room if that was little.
+        # For each other node: when it was last heard, and its room if that was little.
         self._others: dict[int, tuple[float, int | None]] = {}
         # While that is a reason to refuse: nodes that are short of room, with what each has, and those that are silent.
         self._refused_for: tuple[list[tuple[int, int]], list[int]] | None = None
 
     def reported(self, node_id: int, little_room: int | None, now_s: float) -> None:
-        """What another node has told of its disk."""
+        """Takes note of another node's report on its disk."""
         self._others[node_id] = now_s, little_room
 
     def step(self, voters: Collection[int], now_s: float) -> bool:
@@ -71,14 +81,12 @@ class DiskWatch:
             return False
         self._due_s = now_s + MEASURE_EVERY_S
         was_short = self.little_room is not None
-        # What cannot be asked now says nothing new. If that is worse, others come across it, who can say what it is.
-        with suppress(OSError, lmdb.Error, RaftschedError):
-            self._look(self._measure)
+        self._look(self._measure, now_s)
         self._judge(voters, now_s)
         return was_short != (self.little_room is not None)
 
     def refusal(self) -> DisksNearlyFull | None:
-        """What to answer to who brings new work; None: it is welcome."""
+        """The error with which new work is refused; None: it is welcome."""
         if (reason := self._refused_for) is None:
             return None
         short, silent = reason
@@ -95,13 +103,20 @@ class DiskWatch:
             room_bytes=",".join(str(room) for _, room in short),
         )
 
-    def _look(self, measure: Measure) -> None:
-        usage = measure(self._store.path)
+    def _look(self, measure: Measure, now_s: float) -> None:
+        try:
+            usage, reusable = measure(self._store.path), self._store.reusable_bytes()
+            ballast = self._relief.ballast_bytes if self._relief else 0
+        except (OSError, lmdb.Error, RaftschedError):
+            # The last measurement stands. A lasting fault also meets the writer, which reports it.
+            return
         reserve = disk_room.default_reserve(usage.total) if self._reserve is None else self._reserve
-        room = disk_room.room(usage.free, self._store.reusable_bytes())
+        room = disk_room.room(usage.free, reusable + ballast)
         is_short = disk_room.is_short(room, reserve, was_short=self.little_room is not None)
         self.little_room = room if is_short else None
         self.full_disk = DiskView(room, reserve) if disk_room.is_nearly_short(room, usage.total, reserve) else None
+        if self._relief and self._relief.step(free=usage.free, reusable=reusable, reserve=reserve, now_s=now_s):
+            self._due_s = now_s + RELEASE_EVERY_S
 
     def _judge(self, voters: Collection[int], now_s: float) -> None:
         short: list[tuple[int, int]] = []

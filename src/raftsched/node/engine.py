@@ -20,6 +20,7 @@ from raftsched.model.levels import Release
 from raftsched.node import damage_note
 from raftsched.node.cluster_clock import ClusterClock
 from raftsched.node.config import NodeConfig
+from raftsched.node.disk_relief import DiskRelief
 from raftsched.node.disk_watch import DiskWatch, Measure
 from raftsched.node.divergence import DivergenceWatch
 from raftsched.node.reports import ReportSchedule
@@ -144,6 +145,7 @@ class Engine:
             store=self.store,
             reserve=config.disk_reserve_bytes,
             measure=outside.measure_disk,
+            relief=DiskRelief(self.store, self.machine.commit),
             now_s=self.clock.monotonic(),
         )
         self._verifications = Verifications(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import logging
 import os
 import shutil
 import threading
@@ -15,11 +16,14 @@ from typing import Protocol
 import lmdb
 
 from raftsched.model import levels
-from raftsched.model.errors import NodeDraining, OtherFormat, StoreCorrupt
-from raftsched.store import keys, rows
+from raftsched.model.errors import ImpossibleState, NodeDraining, OtherFormat, StoreCorrupt
+from raftsched.store import disk_space, keys, rows
 from raftsched.store.durable import sync_folder
 from raftsched.store.formats import check_level, format_of_level, level_of_format
+from raftsched.store.row_copy import copy_rows
 from raftsched.store.structure import check_end, check_structure
+
+logger = logging.getLogger(__name__)
 
 LEAST_MAP_BYTES = 1 << 40
 # A process has 128 TiB of addresses, and a copy is opened beside the store that it replaces.
@@ -176,6 +180,8 @@ class Store:
         self._readers = 0
         self._replacing = False
         self._closed = False
+        # LMDB refuses a compacting copy of a file with a leaked page, and only after reading all of it.
+        self._has_leak = False
         # What a reader has found to be damaged; whoever owns the store must stop.
         self.damage = ""
         path.mkdir(parents=True, exist_ok=True)
@@ -231,10 +237,26 @@ class Store:
                 self._gate.notify_all()
 
     def reusable_bytes(self) -> int:
-        """What holds nothing any more in the file, which does not grow before most of it is used again. Any thread."""
+        """The disk space that the file's free pages take. Any thread."""
         with self.read() as view:
             used, page = view.used_bytes, self._env.stat()["psize"]
-            return max(0, (self._env.info()["last_pgno"] + 1) * page - used)
+            length = (self._env.info()["last_pgno"] + 1) * page
+            return max(0, min(length, disk_space.allocated_bytes(self.path / "data.mdb")) - used)
+
+    def release_free_pages(self, wanted_bytes: int, *, within_s: float) -> int:
+        """Gives space of free pages back to the disk, and returns how much. On the writing thread, after a commit.
+
+        Raises OSError and StoreCorrupt.
+        """
+        if self._write is not None:
+            raise ImpossibleState("an open write transaction may be using pages that are listed as free")
+        # LMDB's own rule (mdb_find_oldest) spares the pages of every reader and of the commit before the last.
+        # The table of readers has the columns process, thread and commit.
+        columns = (line.split()[-1] for line in self._env.readers().splitlines())
+        oldest = min([self._env.info()["last_txnid"], *(int(commit) for commit in columns if commit.isdigit())])
+        return disk_space.release_free_pages(
+            self.path / "data.mdb", freed_before=oldest, wanted_bytes=wanted_bytes, within_s=within_s
+        )
 
     def hold(self) -> HeldView:
         """A view of the newest commit for another thread. Raises NodeDraining when the store is closed."""
@@ -257,8 +279,27 @@ class Store:
 
     def _copy(self, view: View, path: Path) -> None:
         with path.open("xb") as file:
-            self._env.copyfd(file.fileno(), compact=True, txn=view.txn)
-            os.fsync(file.fileno())
+            if not self._has_leak:
+                try:
+                    self._env.copyfd(file.fileno(), compact=True, txn=view.txn)
+                except lmdb.IncompatibleError:
+                    logger.warning("%s has pages that are neither used nor free: copying it row by row", self.path)
+                    self._has_leak = True
+                    file.truncate(0)
+                else:
+                    os.fsync(file.fileno())
+                    return
+        with lmdb.Environment(
+            str(path),
+            # Pages are at least as full in the copy; the rest is for those that its commits leave free.
+            map_size=2 * view.used_bytes + (1 << 30),
+            subdir=False,
+            lock=False,
+            sync=False,
+            max_dbs=len(TABLE_NAMES),
+            lib_version=LMDB_MAJOR,
+        ) as target:
+            copy_rows({name: view.cursor(getattr(view.tables, name)) for name in TABLE_NAMES}, target)
 
     def install(self, path: Path) -> None:
         """Replaces everything by a file that `copy_to` made; the file is used up. On the writing thread only.
@@ -297,6 +338,7 @@ class Store:
         self._env.close()
 
     def _open(self) -> None:
+        self._has_leak = False
         self._env = _open_environment(self.path, self._map_size)
         try:
             # First: what another version wrote is left as it is.

@@ -29,3 +29,22 @@ def test_it_takes_more_room_to_go_on_than_to_stop() -> None:
     assert disk_room.is_short(124, 100, was_short=True)
     assert not disk_room.is_short(125, 100, was_short=True)
     assert not disk_room.is_short(0, 0, was_short=False)
+
+
+@pytest.mark.parametrize("free", [0, MIB, 20 * MIB, 60 * MIB])
+@pytest.mark.parametrize("room", [125 * MIB, 200 * MIB, 100 * GIB])
+def test_enough_deleted_rows_end_the_shortage_and_bring_the_ballast_back(free: int, room: int) -> None:
+    reserve = 100 * MIB
+    free += disk_room.to_release(free, room - free, reserve)
+    assert free < reserve
+    assert not disk_room.is_short(disk_room.room(free, room - free), reserve, was_short=True)
+    assert disk_room.ballast(free, room - free, reserve) == 25 * MIB
+
+
+def test_a_disk_with_plenty_of_room_is_left_alone() -> None:
+    assert disk_room.to_release(free=GIB, reusable=100 * GIB, reserve=100 * MIB) == 0
+    assert disk_room.ballast(free=2 * GIB, reusable=0, reserve=100 * MIB) == 0
+
+
+def test_a_ballast_that_was_removed_stays_away_while_room_is_short() -> None:
+    assert disk_room.ballast(free=110 * MIB, reusable=0, reserve=100 * MIB) == 0
