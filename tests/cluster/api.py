@@ -55,6 +55,7 @@ class Node:
         # Without its own pool of subchannels a test would see the backoff of a node that another test killed.
         options = [
             ("grpc.use_local_subchannel_pool", 1),
+            ("grpc.enable_http_proxy", 0),
             ("grpc.max_reconnect_backoff_ms", 500),
             ("grpc.initial_reconnect_backoff_ms", 100),
             ("grpc.max_receive_message_length", 64 << 20),

@@ -4,6 +4,8 @@ They may stand before the command (`raftsched --json job list`) or after it.
 """
 
 import functools
+import logging
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -14,7 +16,7 @@ import grpc
 
 from raftsched.cli.failures import USAGE, Failure, reported
 from raftsched.cli.values import ADDRESS, DURATION
-from raftsched.client import SyncClient
+from raftsched.client import SyncClient, channels
 from raftsched.client.addresses import DEFAULT_NODES, split_addresses
 from raftsched.node.config import TlsFiles
 
@@ -54,6 +56,7 @@ class Connection:
         """A client for the time of a command; its errors end the command with a message and an exit code."""
         with (
             reported(as_json=self.as_json, nodes=self.addresses),
+            _warnings_shown(as_json=self.as_json),
             SyncClient(
                 self.addresses,
                 namespace or "default",
@@ -62,6 +65,17 @@ class Connection:
             ) as client,
         ):
             yield client
+
+
+@contextmanager
+def _warnings_shown(*, as_json: bool) -> Iterator[None]:
+    """Prints the client's warning that no node answers. With --json, standard error holds one document and no more."""
+    handler = logging.NullHandler() if as_json else logging.StreamHandler(sys.stderr)
+    channels.logger.addHandler(handler)
+    try:
+        yield
+    finally:
+        channels.logger.removeHandler(handler)
 
 
 class _NodesOption(click.Option):

@@ -126,7 +126,7 @@ def failure_of(error: errors.RaftschedError, nodes: Sequence[str] = ()) -> Failu
     if isinstance(error, errors.JobNotFound) and job:
         message = message.replace("There is no such job.", f"There is no job {job}.")
     if error.reason == "UNAVAILABLE":
-        message = f"no node answers at {', '.join(nodes)} ({message})"
+        message = f"no node answers at {', '.join(nodes)} ({error.metadata.get('cause', message)})"
     advice = _ADVICE.get(error.reason, "")
     if error.request_id and _takes_request_id():
         # Without it the command is another one each time, and would run a job twice.

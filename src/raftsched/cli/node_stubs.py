@@ -6,25 +6,16 @@ from typing import Any, TypeVar, cast
 
 import grpc
 
-from raftsched.client.channels import CHANNEL_OPTIONS, more_telling
+from raftsched.client.channels import more_telling
 from raftsched.client.errors import RaftschedError, Unavailable, from_rpc
+from raftsched.client.network import CHANNEL_OPTIONS
 from raftsched.v1.cluster_pb2_grpc import ClusterServiceStub
-
-_OPTIONS = (
-    *(option for option in CHANNEL_OPTIONS if option[0] != "grpc.min_reconnect_backoff_ms"),
-    # How long a connection may take to come about. Each call here is the first of its channel and is not repeated, and
-    # operators may be far away, with several ways there and back before TLS is agreed on.
-    ("grpc.min_reconnect_backoff_ms", 3_000),
-    # A node whose machine is gone should be noticed, also in the midst of a long stream.
-    ("grpc.keepalive_time_ms", 10_000),
-    ("grpc.keepalive_timeout_ms", 5_000),
-)
 
 T = TypeVar("T")
 
 
 def first_answer(addresses: Sequence[str], ask: Callable[[str], T]) -> T:
-    """What `ask` returns for the first of these (at least one) for which it does not raise a RaftschedError.
+    """Calls `ask` with each address (at least one) until it raises no RaftschedError, and returns its answer.
 
     Raises the error that tells most: what a node could not do says more than that another has no quorum, and that more
     than that one is down.
@@ -47,9 +38,9 @@ def first_answer(addresses: Sequence[str], ask: Callable[[str], T]) -> T:
 def cluster_stub(address: str, credentials: grpc.ChannelCredentials | None) -> Iterator[Any]:
     """A ClusterServiceStub. Failed calls inside raise the client's errors."""
     if credentials is None:
-        channel = grpc.insecure_channel(address, options=_OPTIONS)
+        channel = grpc.insecure_channel(address, options=CHANNEL_OPTIONS)
     else:
-        channel = grpc.secure_channel(address, credentials, options=_OPTIONS)
+        channel = grpc.secure_channel(address, credentials, options=CHANNEL_OPTIONS)
     with channel:
         try:
             yield ClusterServiceStub(channel)

@@ -1,11 +1,12 @@
 """One channel to each given node, and unary calls over them that outlive any single node.
 
 Every node accepts every call, so a call goes round-robin over the nodes that answered last time and moves on to the
-next when one does not. Which node leads is never of interest here.
+next when one does not. The client never needs to know the leader.
 """
 
 import asyncio
 import contextlib
+import logging
 import os
 import random
 import time
@@ -29,6 +30,7 @@ from raftsched.client.errors import (
     Unavailable,
     from_rpc,
 )
+from raftsched.client.network import CHANNEL_OPTIONS, explained, no_node_answers, was_never_sent
 from raftsched.v1.backfill_pb2_grpc import BackfillServiceStub
 from raftsched.v1.calendar_pb2_grpc import CalendarServiceStub
 from raftsched.v1.cluster_pb2_grpc import ClusterServiceStub
@@ -38,27 +40,14 @@ from raftsched.v1.job_pb2_grpc import JobServiceStub
 from raftsched.v1.limit_pb2_grpc import LimitServiceStub
 from raftsched.v1.workflow_pb2_grpc import WorkflowServiceStub
 
-# A page of jobs with payloads is larger than gRPC's default of 4 MiB.
-MAX_MESSAGE_BYTES = 64 * 1024 * 1024
-
-CHANNEL_OPTIONS: tuple[tuple[str, Any], ...] = (
-    ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
-    ("grpc.max_send_message_length", MAX_MESSAGE_BYTES),
-    # A node that restarts should be used again within seconds, not after gRPC's two minutes.
-    ("grpc.initial_reconnect_backoff_ms", 100),
-    ("grpc.min_reconnect_backoff_ms", 100),
-    ("grpc.max_reconnect_backoff_ms", 2000),
-    # Retries are made here, over several nodes.
-    ("grpc.enable_retries", 0),
-    # Clients of one process must not share each other's reconnect backoff.
-    ("grpc.use_local_subchannel_pool", 1),
-)
+logger = logging.getLogger(__name__)
 
 _FIRST_BACKOFF_S = 0.05
 _LONGEST_BACKOFF_S = 1.0
 # One attempt's share of a call's time, doubled by each attempt that got no answer: a node that hangs must not use up
 # the whole time, and a cluster that is only slow must not be asked faster than it can answer.
 _FIRST_ATTEMPT_S = 3.0
+_LAST_ATTEMPT_S = 1.0
 # How long a node that just failed is asked only when all the others have failed too: doubled for one that goes on
 # not answering at all, and which is then given little time to prove that it is back.
 _SIT_OUT_S = 1.0
@@ -66,11 +55,13 @@ _LONGEST_SIT_OUT_S = 30.0
 _PROBE_S = 0.5
 # More silences than that change nothing; many calls at once soon make thousands, and 2.0**1024 is no number.
 _MOST_SILENCES = 10
-# Of several nodes' errors: whether the request may have been carried out comes before why it was not, and that before a
-# node that does not answer. Any other counts 1.
+# A connection that has answered no call for so long is replaced when a call on it times out.
+_SUSPECT_AFTER_S = 1.0
+# A call that gets no connection says so in the log after this time. It keeps trying, since the nodes may be restarting.
+_WARN_AFTER_S = 1.0
+# Ranks the errors of several nodes. A request that may have been carried out matters most, and a node that does not
+# answer least. Any other reason counts 1.
 _TELLS = {"UNAVAILABLE": 0, "NO_QUORUM": 2, "OUTCOME_UNKNOWN": 3}
-# How gRPC's own errors begin where a request was never sent.
-_NO_CONNECTION = ("failed to connect", "errors resolving", "DNS resolution failed")
 
 
 # All that are alive, and those that were when this process was forked. With one of them gRPC's thread is missing here,
@@ -87,7 +78,7 @@ def refuse_after_fork() -> None:
 
 
 def more_telling(newest: RaftschedError, before: RaftschedError | None, *, mutates: bool = False) -> RaftschedError:
-    """Of the errors of two attempts, the one that tells a caller more. `mutates`: the request changes something."""
+    """The more informative of two attempts' errors. `mutates`: the request changes something."""
     if before is None or _tells(newest, mutates) >= _tells(before, mutates):
         return newest
     return before
@@ -102,20 +93,20 @@ def _tells(error: RaftschedError, mutates: bool) -> int:
 
 def _may_have_arrived(error: RaftschedError) -> bool:
     """Whether the connection broke after there was one: the node may have died between the deed and its answer."""
-    return error.reason == Unavailable.default_reason and not error.message.startswith(_NO_CONNECTION)
+    return error.reason == Unavailable.default_reason and not was_never_sent(error)
 
 
 def error_of(failure: grpc.aio.AioRpcError | RaftschedError, *, mutates: bool) -> RaftschedError:
-    """What one attempt came to."""
-    error = failure if isinstance(failure, RaftschedError) else from_rpc(failure)
+    """The typed error of one attempt."""
+    error = failure if isinstance(failure, RaftschedError) else explained(from_rpc(failure))
     if mutates and _may_have_arrived(error):
         return OutcomeUnknown(f"{OutcomeUnknown.__doc__} {error.message}", code=error.code)
     return error
 
 
 def final(error: RaftschedError, before: RaftschedError | None, *, mutates: bool) -> RaftschedError:
-    """What to tell of a request whose newest attempt was refused for good. Full disks refuse what has not been carried
-    out yet: the attempt before may still be."""
+    """The error to raise when the newest attempt was refused for good. A refusal for full disks proves nothing about
+    an earlier attempt, which may still be carried out."""
     if before is None or not isinstance(error, DisksNearlyFull):
         return error
     if _tells(before, mutates) < _TELLS[OutcomeUnknown.default_reason]:
@@ -123,16 +114,13 @@ def final(error: RaftschedError, before: RaftschedError | None, *, mutates: bool
     return OutcomeUnknown(f"{before.message} {error.message}", code=before.code)
 
 
-def open_channel(
-    address: str, credentials: grpc.ChannelCredentials | None, *options: tuple[str, Any]
-) -> grpc.aio.Channel:
+def open_channel(address: str, credentials: grpc.ChannelCredentials | None) -> grpc.aio.Channel:
     """A channel to one node; encrypted when there are credentials. Raises ForkedWhileOpen."""
     refuse_after_fork()
-    options = (*CHANNEL_OPTIONS, *options)
     if credentials is None:
-        channel = grpc.aio.insecure_channel(address, options=options)
+        channel = grpc.aio.insecure_channel(address, options=CHANNEL_OPTIONS)
     else:
-        channel = grpc.aio.secure_channel(address, credentials, options=options)
+        channel = grpc.aio.secure_channel(address, credentials, options=CHANNEL_OPTIONS)
     _channels.add(channel)
     return channel
 
@@ -154,20 +142,46 @@ class Stubs:
         self.backfills: Any = BackfillServiceStub(channel)
 
 
+class _Connection:
+    """A channel, and the evidence on whether it still leads to a node."""
+
+    __slots__ = ("answered_s", "calls", "stubs", "unanswered_since_s")
+
+    def __init__(self, channel: grpc.aio.Channel) -> None:
+        self.stubs = Stubs(channel)
+        # Calls under way.
+        self.calls = 0
+        self.answered_s = time.monotonic()
+        # The start of the first call that timed out since the last answer.
+        self.unanswered_since_s: float | None = None
+
+    def answered(self) -> None:
+        self.answered_s = time.monotonic()
+        self.unanswered_since_s = None
+
+    def is_silent_since(self, since_s: float) -> bool:
+        """False while it still connects: gRPC has a timeout of its own for that."""
+        return self.answered_s <= since_s and self.stubs.channel.get_state() is grpc.ChannelConnectivity.READY
+
+
 class _Node:
-    __slots__ = ("address", "silences", "sits_out_until_s", "stubs")
+    __slots__ = ("address", "connection", "silences", "sits_out_until_s")
 
     def __init__(self, address: str) -> None:
         self.address = address
-        self.stubs: Stubs | None = None
+        self.connection: _Connection | None = None
         self.sits_out_until_s = 0.0
         # Attempts in a row that it did not answer, up to _MOST_SILENCES.
         self.silences = 0
 
-    def open(self, credentials: grpc.ChannelCredentials | None) -> Stubs:
-        if self.stubs is None:
-            self.stubs = Stubs(open_channel(self.address, credentials))
-        return self.stubs
+    def open(self, credentials: grpc.ChannelCredentials | None) -> _Connection:
+        if self.connection is None:
+            self.connection = _Connection(open_channel(self.address, credentials))
+        return self.connection
+
+    def failed(self, *, silent: bool) -> None:
+        self.silences = min(self.silences + 1, _MOST_SILENCES) if silent else 0
+        self.sits_out_until_s = time.monotonic() + min(_SIT_OUT_S * 2**self.silences, _LONGEST_SIT_OUT_S)
 
 
 class ChannelPool:
@@ -180,6 +194,12 @@ class ChannelPool:
         self._next = random.randrange(len(self._nodes))
         self._loop: asyncio.AbstractEventLoop | None = None
         self._closed = False
+        # Connections that were replaced; each is closed after its last call.
+        self._replaced: set[_Connection] = set()
+        # The duration of recent slow answers. It lengthens attempts on a slow line.
+        self._answer_s = 0.0
+        # Whether the log tells of the present outage.
+        self._has_warned = False
 
     @property
     def addresses(self) -> tuple[str, ...]:
@@ -194,11 +214,12 @@ class ChannelPool:
         loop = asyncio.get_running_loop()
         if loop is self._loop:
             return
-        if self._loop is not None and self._loop.is_running() and any(node.stubs for node in self._nodes):
+        if self._loop is not None and self._loop.is_running() and any(node.connection for node in self._nodes):
             raise OtherEventLoop
         self._loop = loop
         for node in self._nodes:
-            node.stubs = None
+            node.connection = None
+        self._replaced.clear()
 
     async def call(
         self,
@@ -214,12 +235,13 @@ class ChannelPool:
 
         A mutation must carry a request_id, since it is repeated whenever its outcome is unknown. With an `address`,
         only that node is asked. Raises the error of the attempt that tells most, `before` being that of earlier ones.
-        What `method` calls may raise a RaftschedError itself, which counts as the node's. `mutates` is for a request
+        A RaftschedError that `method` raises by itself counts as the node's. `mutates` is for a request
         without a request_id of its own that holds some.
         """
         self.enter_loop()
-        deadline_s = time.monotonic() + timeout_s
-        attempt_s = _FIRST_ATTEMPT_S
+        began_s = time.monotonic()
+        deadline_s = began_s + timeout_s
+        attempt_s = max(_FIRST_ATTEMPT_S, 2 * self._answer_s)
         backoff_s = _FIRST_BACKOFF_S
         attempts = 0
         mutates = mutates or bool(getattr(request, "request_id", ""))
@@ -227,8 +249,9 @@ class ChannelPool:
         while True:
             node = self._pick() if address is None else self._named(address)
             asked_s = time.monotonic()
-            # One that was silent gets little time, unless it is the only hope.
-            patience_s = _PROBE_S if node.silences and node.sits_out_until_s <= asked_s else attempt_s
+            # A node that was silent gets little time, unless it is the only hope.
+            is_probe = node.silences and node.sits_out_until_s <= asked_s
+            patience_s = max(_PROBE_S, 2 * self._answer_s) if is_probe else attempt_s
             within_s = max(min(deadline_s - asked_s, patience_s), 0.001)
             try:
                 answer = await self._attempt(node, method, request, within_s)
@@ -238,23 +261,27 @@ class ChannelPool:
                     raise final(error, telling, mutates=mutates) from None
                 telling = more_telling(error, telling, mutates=mutates)
                 silent = error.code is grpc.StatusCode.DEADLINE_EXCEEDED
-                if silent and patience_s == attempt_s:
-                    attempt_s *= 2
-                node.silences = min(node.silences + 1, _MOST_SILENCES) if silent else 0
+                if silent and not is_probe:
+                    attempt_s = _longer(attempt_s, deadline_s - time.monotonic())
+                node.failed(silent=silent)
             else:
-                node.silences = 0
-                node.sits_out_until_s = 0.0
+                self._answered(node, time.monotonic() - asked_s)
                 return answer
             attempts += 1
             now_s = time.monotonic()
-            node.sits_out_until_s = now_s + min(_SIT_OUT_S * 2**node.silences, _LONGEST_SIT_OUT_S)
             wait_s = 0.0
             # The other nodes are asked at once; only when all have failed is there a reason to wait.
             if address is not None or attempts % len(self._nodes) == 0:
                 wait_s = backoff_s * random.uniform(0.5, 1.0)
                 backoff_s = min(backoff_s * 2, _LONGEST_BACKOFF_S)
             if now_s + wait_s >= deadline_s:
-                raise telling
+                asked = self.addresses if address is None else (address,)
+                raise no_node_answers(asked, telling) if was_never_sent(telling) else telling
+            if wait_s and address is None and not self._has_warned and was_never_sent(telling):
+                if now_s < began_s + _WARN_AFTER_S:
+                    wait_s = min(wait_s, began_s + _WARN_AFTER_S - now_s)
+                else:
+                    self._warn(deadline_s - now_s)
             await asyncio.sleep(wait_s)
 
     async def close(self) -> None:
@@ -263,21 +290,68 @@ class ChannelPool:
             self.enter_loop()
         self._closed = True
         for node in self._nodes:
-            stubs, node.stubs = node.stubs, None
-            if stubs is not None:
-                await stubs.channel.close(None)
+            self._replace(node)
+        while self._replaced:
+            await self._replaced.pop().stubs.channel.close(None)
+
+    def _answered(self, node: _Node, took_s: float) -> None:
+        node.silences = 0
+        node.sits_out_until_s = 0.0
+        self._answer_s = max(took_s, self._answer_s / 2)
+        self._has_warned = False
+
+    def _warn(self, left_s: float) -> None:
+        self._has_warned = True
+        logger.warning("no node answers at %s; trying for another %.0f s", ", ".join(self.addresses), left_s)
 
     async def _attempt(self, node: _Node, method: Callable[[Stubs], Any], request: Any, timeout_s: float) -> Any:
         if self._closed:
             raise ClientClosed
+        connection = node.open(self._credentials)
+        connection.calls += 1
+        asked_s = time.monotonic()
         try:
-            return await ask_any_release(method(node.open(self._credentials)), request, timeout_s)
+            answer = await ask_any_release(method(connection.stubs), request, timeout_s)
+        except grpc.aio.AioRpcError as failure:
+            if failure.code() is not grpc.StatusCode.DEADLINE_EXCEEDED:
+                connection.answered()
+            elif connection is node.connection:
+                self._timed_out(connection, asked_s)
+            raise
         except asyncio.CancelledError:
             task = asyncio.current_task()
             # Closing a channel cancels its calls; only a cancelled task may end in CancelledError.
             if self._closed and (task is None or not task.cancelling()):
                 raise ClientClosed from None
             raise
+        else:
+            connection.answered()
+            return answer
+        finally:
+            connection.calls -= 1
+            await self._close_unused()
+
+    def _timed_out(self, connection: _Connection, asked_s: float) -> None:
+        """Replaces a silent connection. Idle ones go with it: a firewall that forgot one has forgotten them all."""
+        if not connection.is_silent_since(asked_s):
+            return
+        if connection.unanswered_since_s is None:
+            connection.unanswered_since_s = asked_s
+        since_s = connection.unanswered_since_s
+        if time.monotonic() - since_s >= _SUSPECT_AFTER_S:
+            for node in self._nodes:
+                if node.connection is not None and node.connection.is_silent_since(since_s):
+                    self._replace(node)
+
+    def _replace(self, node: _Node) -> None:
+        if node.connection is not None:
+            self._replaced.add(node.connection)
+            node.connection = None
+
+    async def _close_unused(self) -> None:
+        for connection in [connection for connection in self._replaced if not connection.calls]:
+            self._replaced.discard(connection)
+            await connection.stubs.channel.close(None)
 
     def _pick(self) -> _Node:
         """The next node in turn that has not just failed; if all have, the one that failed first."""
@@ -295,6 +369,12 @@ class ChannelPool:
             if node.address == address:
                 return node
         raise ValueError(f"{address} is not one of {', '.join(self.addresses)}")
+
+
+def _longer(attempt_s: float, left_s: float) -> float:
+    """The time for the attempt after a silent one: twice as much, or nearly all that is left if only a shorter attempt
+    could follow. On a slow line one long attempt gets through where two short ones fail."""
+    return 2 * attempt_s if left_s >= 4 * attempt_s else max(2 * attempt_s, left_s - _LAST_ATTEMPT_S)
 
 
 def checked_addresses(addresses: Sequence[str]) -> tuple[str, ...]:

@@ -31,7 +31,7 @@ class JobsNode(
 ):
     """A node; what `script` holds is used up first, one item a call, before it answers well."""
 
-    def __init__(self) -> None:
+    def __init__(self, address: str = "127.0.0.1:0") -> None:
         self.requests: list[Any] = []
         # Awaited for each call; they may abort it.
         self.script: deque[Callable[[grpc.aio.ServicerContext[Any, Any]], Any]] = deque()
@@ -40,7 +40,7 @@ class JobsNode(
         self.refusals: dict[str, job_pb2.CreateError] = {}
         self.index = 0
         self.node = 1
-        self.address = ""
+        self.address = address
         self._server: grpc.aio.Server | None = None
 
     async def __aenter__(self) -> Self:
@@ -48,7 +48,7 @@ class JobsNode(
         job_pb2_grpc.add_JobServiceServicer_to_server(self, self._server)
         execution_pb2_grpc.add_ExecutionServiceServicer_to_server(self, self._server)
         cluster_pb2_grpc.add_ClusterServiceServicer_to_server(self, self._server)
-        self.address = f"127.0.0.1:{self._server.add_insecure_port('127.0.0.1:0')}"
+        self.address = f"127.0.0.1:{self._server.add_insecure_port(self.address)}"
         await self._server.start()
         return self
 

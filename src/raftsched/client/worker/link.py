@@ -32,6 +32,9 @@ _CREDIT_WAIT_S = 0.02
 # Work that has waited here for a handler slot or a process for so long is given back for others: handlers have become
 # slower since it was asked for, or more of it than expected needs a process, and its run timeout counts.
 _LONGEST_WAIT_S = 2.0
+# Heartbeats in a row without any answer before all streams are opened anew. A count, unlike a time, does not blame
+# the nodes for a pause of this process.
+_MOST_UNANSWERED = 4
 _SHORTEST_SLEEP_S = 0.005
 _CLEANUP_TIMEOUT_S = 2.0
 _CONFIRM_TIMEOUT_S = 10.0
@@ -79,6 +82,7 @@ class Link:
         self._streams = [NodeStream(address, self, credentials) for address in addresses]
         self._turn = 0
         self._heartbeat_turn = 0
+        self._unanswered = 0
         self._draining = False
         # Goodbye has been said.
         self._left = False
@@ -172,6 +176,7 @@ class Link:
         elif welcome.session != self.session.id:
             raise SessionOver("the node welcomed another one")
         stream.session = self.session
+        self._unanswered = 0
         # From now on: a node of another cluster among the addresses would end the session for all.
         self._cluster_id = welcome.cluster_id
         fields = {"session": welcome.session, "node": welcome.node, "node_address": stream.address}
@@ -193,6 +198,8 @@ class Link:
         if kind == "session_lost":
             self._lose_session(session)
             raise SessionOver(message.session_lost.reason)
+        if not message.confirm.retry:
+            self._unanswered = 0
         if kind == "lease_batch":
             stream.heard()
             stream.credit.receive(len(message.lease_batch.execution_ids))
@@ -202,6 +209,8 @@ class Link:
                 session.take(message.lease_batch)
                 self._stalls.update()
         elif kind == "confirm":
+            if not message.confirm.retry:
+                stream.confirmed()
             session.outbox.confirm(stream, message.confirm)
         elif kind == "renewed":
             self._heard(stream, session)
@@ -323,7 +332,9 @@ class Link:
 
     def _free_credit(self) -> int:
         session = self.session
-        if session is None or session.lapsed or self._draining or session.outbox.unconfirmed > _MOST_UNCONFIRMED:
+        if session is None or session.lapsed or self._draining:
+            return 0
+        if session.outbox.is_backed_up or session.outbox.unconfirmed > _MOST_UNCONFIRMED:
             return 0
         return self._target() - self.pool.unfinished - self._outstanding()
 
@@ -373,7 +384,14 @@ class Link:
     def _send_heartbeat(self, session: Session) -> None:
         """On each stream in turn, so that each proves now and then that it is alive; first on those that are."""
         streams = [stream for stream in self._streams if stream.usable]
-        if streams:
+        if self._unanswered >= _MOST_UNANSWERED and time.monotonic() >= session.in_danger_at_s:
+            # Pings do not show this: a load balancer answers them for a node that hangs.
+            logger.warning("no node answers heartbeats: connecting anew")
+            self._unanswered = 0
+            for stream in streams:
+                stream.abort()
+        elif streams:
+            self._unanswered += 1
             answering = [stream for stream in streams if stream.unanswered_since_s is None] or streams
             self._heartbeat_turn += 1
             self._beat(session, answering[self._heartbeat_turn % len(answering)])

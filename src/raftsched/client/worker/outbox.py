@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import time
+from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import islice
@@ -10,6 +11,7 @@ from typing import Protocol
 
 from raftsched.client.failures import Report
 from raftsched.client.worker.leases import HeldBlock
+from raftsched.client.worker.send_window import SendWindow
 from raftsched.v1 import worker_pb2
 
 logger = logging.getLogger(__name__)
@@ -17,9 +19,10 @@ logger = logging.getLogger(__name__)
 # A message costs some 150 µs, whatever is in it; an execution in it some 50 ns.
 _FLUSH_AFTER_S = 0.002
 _FLUSH_AT = 1_024
-# Results go through the log: a message with many would hold up everything behind it.
-_FLUSH_AT_BYTES = 1 << 20
-# Each may carry 4 KiB of error.
+# Bytes of results and error texts. A heartbeat cannot overtake a message that is being sent, and a proxy may end a
+# stream after 1 MiB.
+_FLUSH_AT_BYTES = 32 * 1024
+_LARGEST_WINDOW_BYTES = 1 << 20
 _FLUSH_FAILURES_AT = 256
 # A node says `retry` when the quorum did not answer it for 5 s: only one that is gone is silent for longer.
 _CONFIRM_TIMEOUT_S = 6.0
@@ -41,11 +44,13 @@ ChooseRoute = Callable[[Route | None], Route | None]
 
 @dataclass(slots=True)
 class _Sent:
-    """An Ack or Fail that is not confirmed. Without a route, it waits for one."""
+    """An Ack or Fail that is not confirmed. `route` is the stream that it was last sent on."""
 
     message: worker_pb2.WorkerMessage
     blocks: list[tuple[HeldBlock, int]]
     executions: int
+    # Counts results and error texts only. The credit bounds the rest.
+    size_bytes: int
     route: Route | None = None
     sent_s: float = 0.0
     overdue_at_s: float = 0.0
@@ -74,6 +79,7 @@ class Outbox:
         settled: Callable[[HeldBlock, int], None],
         on_flush: Callable[[], None],
         counts: OutboxCounts,
+        heartbeat_interval_s: float = 2.5,
     ) -> None:
         self.counts = counts
         # Results that were not sent yet, and those that were sent and not confirmed.
@@ -84,17 +90,27 @@ class Outbox:
         self._on_flush = on_flush
         self._dirty: list[HeldBlock] = []
         self._result_bytes = 0
+        self._error_bytes = 0
         self._failures: list[tuple[HeldBlock, worker_pb2.Failure]] = []
         self._sent: dict[int, _Sent] = {}
+        # Messages that wait for a stream, or for room in the window.
+        self._waiting: deque[_Sent] = deque()
+        self._waiting_bytes = 0
+        self._window = SendWindow(largest_bytes=_LARGEST_WINDOW_BYTES, heartbeat_interval_s=heartbeat_interval_s)
         self._sequence = 0
         self._timer: asyncio.TimerHandle | None = None
         self._confirmed: asyncio.Future[None] | None = None
         self._closed = False
 
+    @property
+    def is_backed_up(self) -> bool:
+        """Whether results come faster than the line takes them."""
+        return self._waiting_bytes > self._window.size_bytes
+
     async def wait_confirmed(self) -> None:
         """Sends what has gathered, and returns when everything is confirmed."""
         self.flush()
-        while self._sent:
+        while self.unconfirmed:
             self._confirmed = asyncio.get_running_loop().create_future()
             await self._confirmed
 
@@ -110,10 +126,10 @@ class Outbox:
         if result or block.done_results:
             self._add_result(block, result)
         self.pending += 1
-        if self._timer is None:
-            self._start_timer()
-        elif self.pending >= _FLUSH_AT or self._result_bytes >= _FLUSH_AT_BYTES:
+        if self.pending >= _FLUSH_AT or self._result_bytes >= _FLUSH_AT_BYTES:
             self.flush()
+        elif self._timer is None:
+            self._start_timer()
 
     def failed(self, block: HeldBlock, execution_id: int, started_ms: int, ended_ms: int, report: Report) -> None:
         """The handler failed, or has put the execution off."""
@@ -130,10 +146,11 @@ class Outbox:
             snooze=report.snooze,
         )
         self._failures.append((block, failure))
+        self._error_bytes += len(report.error)
         self.pending += 1
         if self._timer is None:
             self._start_timer()
-        elif len(self._failures) >= _FLUSH_FAILURES_AT:
+        elif len(self._failures) >= _FLUSH_FAILURES_AT or self._error_bytes >= _FLUSH_AT_BYTES:
             self.flush()
 
     def flush(self) -> None:
@@ -147,16 +164,16 @@ class Outbox:
             self._send_new(self._take_completed())
         if self._failures:
             self._send_new(self._take_failures())
-        self.pending = self._result_bytes = 0
+        self.pending = self._result_bytes = self._error_bytes = 0
         self._on_flush()
 
     def confirm(self, route: Route, confirm: worker_pb2.Confirm) -> None:
-        """Takes a node's answer. One to a message that was sent again since is of no use: its repeat gets one too."""
+        """Takes a node's answer. If the message was sent again meanwhile, only the answer to the repeat counts."""
         sent = self._sent.get(confirm.sequence)
-        if sent is None:
+        if sent is None or sent.route is not route:
             return
         if confirm.retry:
-            self._retry_later(confirm.sequence, route)
+            self._retry_later(confirm.sequence)
             return
         del self._sent[confirm.sequence]
         self.unconfirmed -= sent.executions
@@ -171,16 +188,20 @@ class Outbox:
             )
         for block, count in sent.blocks:
             self._settled(block, count)
-        if self._confirmed is not None and not self._sent and not self._confirmed.done():
+        self._window.answered(sent.size_bytes, time.monotonic() - sent.sent_s)
+        if self._waiting:
+            self._send_waiting()
+            self._on_flush()
+        if self._confirmed is not None and not self.unconfirmed and not self._confirmed.done():
             self._confirmed.set_result(None)
 
     def route_lost(self, route: Route) -> None:
         """Sends again, another way, what was sent on a stream that ended."""
-        self._repeat([sequence for sequence, sent in self._sent.items() if sent.route is route], avoid=route)
+        self._repeat([sequence for sequence, sent in self._sent.items() if sent.route is route])
 
     def route_gained(self) -> None:
         """Sends what had no stream to go by."""
-        self._repeat([sequence for sequence, sent in self._sent.items() if sent.route is None], avoid=None)
+        self._send_waiting()
 
     def waits_on(self, route: Route, since_s: float) -> bool:
         """Whether something that was sent on that stream before then is not confirmed."""
@@ -190,9 +211,9 @@ class Outbox:
         """Sends again, another way, what was not confirmed in time."""
         now_s = time.monotonic()
         for sequence, sent in list(self._sent.items()):
-            if sent.route is not None and now_s >= sent.overdue_at_s:
+            if now_s >= sent.overdue_at_s:
                 sent.timeout_s = min(sent.timeout_s * 2, _LONGEST_CONFIRM_TIMEOUT_S)
-                self._repeat([sequence], avoid=sent.route)
+                self._repeat([sequence])
 
     def close(self) -> int:
         """Forgets everything: the session is over. Returns how many results were not confirmed."""
@@ -203,7 +224,8 @@ class Outbox:
         self._dirty.clear()
         self._failures.clear()
         self._sent.clear()
-        self.pending = self.unconfirmed = 0
+        self._waiting.clear()
+        self._waiting_bytes = self.pending = self.unconfirmed = 0
         if self._confirmed is not None and not self._confirmed.done():
             self._confirmed.set_result(None)
         return forgotten
@@ -238,7 +260,7 @@ class Outbox:
             executions += count
         self._dirty.clear()
         self.counts.succeeded += executions
-        return _Sent(message, blocks, executions)
+        return _Sent(message, blocks, executions, self._result_bytes)
 
     def _take_failures(self) -> _Sent:
         message = worker_pb2.WorkerMessage()
@@ -248,51 +270,62 @@ class Outbox:
         snoozed = sum(failure.snooze for failure in message.fail.failures)
         self.counts.snoozed += snoozed
         self.counts.failed += len(blocks) - snoozed
-        return _Sent(message, blocks, len(blocks))
+        return _Sent(message, blocks, len(blocks), self._error_bytes)
 
     def _send_new(self, sent: _Sent) -> None:
         self.unconfirmed += sent.executions
+        if not sent.size_bytes and self._send(sent):
+            return
+        self._waiting_bytes += sent.size_bytes
         if not self._joins_waiting(sent):
-            self._send(sent, avoid=None)
+            self._waiting.append(sent)
+        self._send_waiting()
 
     def _joins_waiting(self, new: _Sent) -> bool:
-        """Whether it became a part of a message that waits for a stream: an outage would leave thousands of small ones,
-        and a node ends the stream that brings them all at once."""
+        """Whether it became a part of a waiting message. An outage would leave thousands of small ones, and a node ends
+        the stream that brings them all at once."""
         kind = new.message.WhichOneof("message")
-        # What was made last: an Ack and a Fail at most.
-        for waiting in islice(reversed(self._sent.values()), 2):
-            if waiting.route is None and waiting.message.WhichOneof("message") == kind:
-                if waiting.executions >= _FLUSH_AT or waiting.message.ByteSize() >= _FLUSH_AT_BYTES:
+        # The last flush made an Ack and a Fail at most.
+        for waiting in islice(reversed(self._waiting), 2):
+            if waiting.message.WhichOneof("message") == kind:
+                if waiting.executions >= _FLUSH_AT or waiting.size_bytes + new.size_bytes > _FLUSH_AT_BYTES:
                     return False
                 waiting.message.MergeFrom(new.message)
                 waiting.blocks += new.blocks
                 waiting.executions += new.executions
+                waiting.size_bytes += new.size_bytes
                 return True
         return False
 
-    def _send(self, sent: _Sent, *, avoid: Route | None) -> None:
-        """Every sending has a number of its own, so that numbers ascend on each stream."""
+    def _send_waiting(self) -> None:
+        while self._waiting and self._window.room_bytes and self._send(self._waiting[0]):
+            self._waiting_bytes -= self._waiting.popleft().size_bytes
+
+    def _send(self, sent: _Sent) -> bool:
+        """False without a stream. Every sending has a number of its own, so that numbers ascend on each stream."""
+        route = self._choose_route(sent.route)
+        if route is None:
+            return False
         self._sequence += 1
         kind = sent.message.WhichOneof("message")
         (sent.message.ack if kind == "ack" else sent.message.fail).sequence = self._sequence
         self._sent[self._sequence] = sent
-        sent.route = self._choose_route(avoid)
+        self._window.sent(sent.size_bytes)
+        sent.route = route
         sent.sent_s = time.monotonic()
         sent.overdue_at_s = sent.sent_s + sent.timeout_s
-        if sent.route is not None:
-            sent.route.send(sent.message)
+        route.send(sent.message)
+        return True
 
-    def _repeat(self, sequences: list[int], *, avoid: Route | None) -> None:
-        for sequence in sequences:
+    def _repeat(self, sequences: list[int]) -> None:
+        for sequence in reversed(sequences):
             sent = self._sent.pop(sequence, None)
             if sent is not None:
-                self._send(sent, avoid=avoid)
+                self._window.lost(sent.size_bytes)
+                self._waiting.appendleft(sent)
+                self._waiting_bytes += sent.size_bytes
+        self._send_waiting()
 
-    def _retry_later(self, sequence: int, route: Route) -> None:
+    def _retry_later(self, sequence: int) -> None:
         """The node has no quorum to ask: elsewhere there may be one, but not at once."""
-
-        def again() -> None:
-            if not self._closed:
-                self._repeat([sequence], avoid=route)
-
-        asyncio.get_running_loop().call_later(_RETRY_AFTER_S, again)
+        asyncio.get_running_loop().call_later(_RETRY_AFTER_S, self._repeat, [sequence])

@@ -20,6 +20,8 @@ _MARGIN_SHARE = 0.1
 _LONGEST_MARGIN_S = 1.0
 # A heartbeat that is not answered within this share of the interval is repeated through another node.
 _PATIENCE_SHARE = 1 / 3
+# After this share of its time without a renewal, a session can just be saved over new connections.
+_DANGER_SHARE = 0.6
 # Handlers that began within this share a message. Their results carry the exact times.
 _STARTED_TOGETHER_MS = 50
 # Leases of which executions were cancelled before they arrived: they may still come, on another stream.
@@ -72,12 +74,23 @@ class Session:
         # heartbeat that is answered there proves that it arrived.
         self._released: list[tuple[Route | None, int, worker_pb2.WorkerMessage]] = []
         self._book = LeaseBook()
-        self.outbox = Outbox(choose_route=choose_route, settled=self._book.settle, on_flush=on_flush, counts=counts)
+        self.outbox = Outbox(
+            choose_route=choose_route,
+            settled=self._book.settle,
+            on_flush=on_flush,
+            counts=counts,
+            heartbeat_interval_s=self.heartbeat_interval_s,
+        )
 
     @property
     def stop_at_s(self) -> float:
         """When handlers have to stop unless the session is renewed before."""
         return self.renewed_s + self._ttl_s - min(self._ttl_s * _MARGIN_SHARE, _LONGEST_MARGIN_S)
+
+    @property
+    def in_danger_at_s(self) -> float:
+        """When to give up on streams that answer nothing."""
+        return self.renewed_s + self._ttl_s * _DANGER_SHARE
 
     def heartbeat_due_s(self) -> float:
         """When to send the next heartbeat."""

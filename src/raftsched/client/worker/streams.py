@@ -13,6 +13,7 @@ import grpc.aio
 
 from raftsched.client.channels import open_channel
 from raftsched.client.errors import InvalidField, RaftschedError, from_rpc
+from raftsched.client.network import explained, no_node_answers, was_never_sent
 from raftsched.client.worker.credit import CreditLine
 from raftsched.client.worker.session import Session
 from raftsched.v1 import worker_pb2
@@ -22,16 +23,18 @@ logger = logging.getLogger(__name__)
 _METHOD = "/raftsched.v1.WorkerService/Connect"
 # Missing in the type stubs, hence by name.
 _END_OF_STREAM = vars(grpc.aio)["EOF"]
-# A machine that vanished is noticed by these pings; a node allows one every 5 s.
-_KEEPALIVE = (("grpc.keepalive_time_ms", 10_000), ("grpc.keepalive_timeout_ms", 5_000))
-_CONNECT_TIMEOUT_S = 5.0
 _WELCOME_TIMEOUT_S = 5.0
+# A node has 10 s for its last answers on a stream that the worker has left.
+_LEAVE_TIMEOUT_S = 12.0
 _FIRST_BACKOFF_S = 0.1
 _LONGEST_BACKOFF_S = 2.0
 # A stream that lasted for less was of no use: a node that is going away welcomes and dismisses at once.
 _USEFUL_S = 2.0
-# What a node of another cluster than the session's gives as its reason.
+# The reason with which a node of another cluster refuses the session.
 _WRONG_CLUSTER = "WRONG_CLUSTER"
+_CONNECTING = (grpc.ChannelConnectivity.IDLE, grpc.ChannelConnectivity.CONNECTING)
+# The messages that a heartbeat overtakes. Release is not among them: the heartbeat's answer proves its arrival.
+_OVERTAKEN = frozenset({"ack", "fail", "goodbye"})
 
 
 class StreamOwner(Protocol):
@@ -78,9 +81,9 @@ class NodeStream:
         self._excused = False
         self._owner = owner
         self._credentials = credentials
-        self._channel: grpc.aio.Channel | None = None
         self._call: Any = None
-        self._queue: deque[bytes] = deque()
+        # Each message with its kind.
+        self._queue: deque[tuple[str, bytes]] = deque()
         self._wake = asyncio.Event()
         self._welcomed = False
         self._leaving = False
@@ -107,13 +110,21 @@ class NodeStream:
 
     def send(self, message: worker_pb2.WorkerMessage) -> None:
         """Queues the message; it may be changed afterwards."""
-        self._queue.append(message.SerializeToString())
+        kind = message.WhichOneof("message") or ""
+        self._queue.append((kind, message.SerializeToString()))
+        if kind == "heartbeat":
+            self._queue = deque(sorted(self._queue, key=lambda entry: entry[0] in _OVERTAKEN))
         self._wake.set()
 
     def heard(self) -> None:
         """The node has given a sign of life."""
         self.unanswered_since_s = None
         self._excused = False
+
+    def confirmed(self) -> None:
+        """Results got through. If a proxy cuts this stream short, the next one is opened without a long pause."""
+        if not self._leaving:
+            self._backoff_s = _FIRST_BACKOFF_S
 
     def excuse(self) -> None:
         """Forgets a heartbeat that has had no answer: once, so that a node that hangs is found out by the next."""
@@ -137,26 +148,26 @@ class NodeStream:
 
     async def run(self) -> None:
         """Keeps the stream connected until cancelled."""
-        try:
-            while True:
-                await self._serve_and_log()
-                await asyncio.sleep(self._backoff_s * random.uniform(0.5, 1.0))
-                self._backoff_s = min(self._backoff_s * 2, _LONGEST_BACKOFF_S)
-        finally:
-            if self._channel is not None:
-                await self._channel.close(None)
+        while True:
+            # Each stream gets a new connection: the last may be forgotten by a firewall, or lead to a node that hangs.
+            async with open_channel(self.address, self._credentials) as channel:
+                await self._serve_and_log(channel)
+            await asyncio.sleep(self._backoff_s * random.uniform(0.5, 1.0))
+            self._backoff_s = min(self._backoff_s * 2, _LONGEST_BACKOFF_S)
 
-    async def _serve_and_log(self) -> None:
+    async def _serve_and_log(self, channel: grpc.aio.Channel) -> None:
         fields: dict[str, object] = {"node_address": self.address}
         try:
-            await self._serve()
+            await self._serve(channel)
             logger.info("the node at %s ended the stream", self.address, extra=fields)
         except SessionOver as over:
             logger.warning("%s says that the session is over: %s", self.address, over, extra=fields)
         except TimeoutError:
-            self._tell("no answer from %s; if it runs, is TLS right here?", self.address, extra=fields)
+            self._tell("%s took the connection, but did not answer in time", self.address, extra=fields)
         except grpc.aio.AioRpcError as failure:
-            error = from_rpc(failure)
+            error = explained(from_rpc(failure))
+            if was_never_sent(error):
+                error = no_node_answers([self.address], error)
             self._tell("stream to %s: %s", self.address, error, extra={**fields, "reason": error.reason})
             if isinstance(error, InvalidField) and not self._was_welcomed:
                 self._owner.refused(self, error)
@@ -174,18 +185,21 @@ class NodeStream:
         logger.log(logging.DEBUG if self._told else logging.WARNING, message, *arguments, extra=extra)
         self._told = True
 
-    async def _serve(self) -> None:
+    async def _serve(self, channel: grpc.aio.Channel) -> None:
         self._was_welcomed = False
-        if self._channel is None:
-            self._channel = open_channel(self.address, self._credentials, *_KEEPALIVE)
-        async with asyncio.timeout(_CONNECT_TIMEOUT_S):
-            await self._channel.channel_ready()
-        connect: Any = self._channel.stream_stream(
+        # A stream that still connects must not keep the others from opening the session.
+        while (state := channel.get_state(try_to_connect=True)) in _CONNECTING:
+            await channel.wait_for_state_change(state)
+        connect: Any = channel.stream_stream(
             _METHOD, request_serializer=None, response_deserializer=worker_pb2.ServerMessage.FromString
         )
         self._call = call = connect()
         writer: asyncio.Task[None] | None = None
         try:
+            if state is not grpc.ChannelConnectivity.READY:
+                # The read raises the cause.
+                async with asyncio.timeout(_WELCOME_TIMEOUT_S):
+                    await call.read()
             await self._shake_hands(call)
             writer = asyncio.create_task(self._write(call))
             while (message := await call.read()) is not _END_OF_STREAM:
@@ -236,9 +250,12 @@ class NodeStream:
                 await self._wake.wait()
                 self._wake.clear()
                 while self._queue:
-                    await call.write(self._queue.popleft())
+                    _, data = self._queue.popleft()
+                    await call.write(data)
                 if self._leaving:
                     await call.done_writing()
+                    await asyncio.sleep(_LEAVE_TIMEOUT_S)
+                    call.cancel()
                     return
 
     def _close(self) -> None:

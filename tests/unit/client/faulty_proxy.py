@@ -1,0 +1,72 @@
+"""A TCP proxy on loopback with the faults of real networks."""
+
+import asyncio
+import contextlib
+import math
+from typing import Self
+
+CHUNK_BYTES = 8 * 1024
+
+
+class FaultyProxy:
+    """Forwards connections to `target` while its `async with` lasts."""
+
+    def __init__(self, target: str, *, cut_after_bytes: float = math.inf, connect_s: float = 0.0) -> None:
+        """A connection is reset once `cut_after_bytes` have gone to the target, and takes `connect_s` to come about."""
+        self.address = ""
+        self.connections = 0
+        self.open_connections = 0
+        self._port = int(target.rpartition(":")[2])
+        self._cut_after_bytes = cut_after_bytes
+        self._connect_s = connect_s
+        self._forgotten = 0
+        self._tasks: list[asyncio.Task[None]] = []
+
+    async def __aenter__(self) -> Self:
+        self._server = await asyncio.start_server(self._accept, "127.0.0.1", 0)
+        self.address = f"127.0.0.1:{self._server.sockets[0].getsockname()[1]}"
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self._server.close()
+        self.cut()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    def forget(self) -> None:
+        """The present connections swallow all data from now on. New ones work."""
+        self._forgotten = self.connections
+
+    def cut(self) -> None:
+        """Resets the present connections."""
+        for task in self._tasks:
+            task.cancel()
+
+    def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        def ended(_task: object) -> None:
+            self.open_connections -= 1
+            writer.transport.abort()
+
+        self.connections += 1
+        self.open_connections += 1
+        self._tasks.append(asyncio.create_task(self._carry(self.connections, reader, writer)))
+        self._tasks[-1].add_done_callback(ended)
+
+    async def _carry(self, number: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await asyncio.sleep(self._connect_s)
+        far_reader, far_writer = await asyncio.open_connection("127.0.0.1", self._port)
+        answers = asyncio.create_task(self._pump(number, far_reader, writer, math.inf))
+        self._tasks.append(answers)
+        try:
+            await self._pump(number, reader, far_writer, self._cut_after_bytes)
+        finally:
+            answers.cancel()
+            far_writer.transport.abort()
+
+    async def _pump(self, number: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, room: float) -> None:
+        with contextlib.suppress(ConnectionError):
+            while (data := await reader.read(CHUNK_BYTES)) and (room := room - len(data)) >= 0:
+                if number > self._forgotten:
+                    writer.write(data)
+                    await writer.drain()
+        if number > self._forgotten:
+            writer.close()

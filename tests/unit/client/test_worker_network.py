@@ -1,0 +1,80 @@
+"""A worker keeps working through firewalls and proxies."""
+
+import pytest
+
+from raftsched.client import Context, Worker
+from raftsched.client.worker import session
+
+from .faulty_proxy import FaultyProxy
+from .scripted_cluster import ScriptedCluster, serving
+
+
+def worker_at(address: str, runs: list[int]) -> Worker:
+    worker = Worker([address], concurrency=1_000)
+
+    @worker.handler("returns")
+    async def returns(context: Context, _payload: bytes) -> bytes:
+        runs.append(context.execution_id)
+        return bytes(4_000)
+
+    @worker.handler("fails")
+    async def fails(context: Context, _payload: bytes) -> None:
+        runs.append(context.execution_id)
+        raise ValueError("x" * 4_000)
+
+    return worker
+
+
+@pytest.mark.parametrize(("handler", "state"), [("returns", "SUCCEEDED"), ("fails", "FAILED")])
+async def test_results_pass_a_proxy_that_ends_streams_early(handler: str, state: str) -> None:
+    runs: list[int] = []
+    async with ScriptedCluster() as cluster, FaultyProxy(cluster.addresses[0], cut_after_bytes=1 << 18) as proxy:
+        entries = cluster.add(handler, 200)
+        async with serving(worker_at(proxy.address, runs)):
+            await cluster.until(lambda: cluster.states(entries) == {state})
+        assert proxy.connections > 1
+        assert sorted(runs) == [entry.id for entry in entries]
+
+
+@pytest.mark.parametrize("fault", ["forgotten connection", "hanging node"])
+async def test_a_worker_replaces_its_only_stream_when_it_is_silent(monkeypatch: pytest.MonkeyPatch, fault: str) -> None:
+    monkeypatch.setattr(session, "_DANGER_SHARE", 0.01)
+    async with (
+        ScriptedCluster() as cluster,
+        FaultyProxy(cluster.addresses[0]) as proxy,
+        serving(worker_at(proxy.address, [])),
+    ):
+        await cluster.until(lambda: cluster.all_messages("credit"))
+        if fault == "forgotten connection":
+            proxy.forget()
+        else:
+            cluster.renewing = False
+        await cluster.until(lambda: proxy.connections > 1)
+        cluster.renewing = True
+        (entry,) = cluster.add("returns")
+        await cluster.until(lambda: entry.state == "SUCCEEDED")
+        assert cluster.sessions == {1}
+
+
+async def test_heartbeats_go_on_while_results_wait_for_the_line() -> None:
+    runs: list[int] = []
+    async with ScriptedCluster() as cluster, serving(worker_at(cluster.addresses[0], runs)):
+        (node,) = cluster.nodes
+        await cluster.until(lambda: node.messages("credit"))
+        node.without_quorum = True
+        entries = cluster.add("returns", 500)
+        await cluster.until(lambda: len(runs) == 500)
+        beats = len(node.messages("heartbeat"))
+        await cluster.until(lambda: len(node.messages("heartbeat")) > beats + 1)
+        sent = {number for ack in node.messages("ack") for lease in ack.leases for number in lease.execution_ids}
+        assert 0 < len(sent) < 20
+        node.without_quorum = False
+        await cluster.until(lambda: cluster.states(entries) == {"SUCCEEDED"})
+
+
+async def test_a_worker_says_that_its_connection_is_refused(caplog: pytest.LogCaptureFixture) -> None:
+    async with ScriptedCluster() as cluster:
+        await cluster.nodes[0].stop()
+        async with serving(worker_at(cluster.addresses[0], [])):
+            await cluster.until(lambda: "no node answers" in caplog.text)
+        assert "refused" in caplog.text
