@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.context import Context
 from raftsched.state.memory.catalog import Schedule
-from raftsched.store import keys, rows
+from raftsched.store import keys, meta_rows, rows
 from raftsched.store.backfill_rows import backfill_key
 from raftsched.v1 import calendar_pb2, execution_pb2
 from tests.sim.calendars import NEVER_MS, CalendarBook, Table
@@ -94,11 +94,11 @@ class History:
 
     # --- ticks --------------------------------------------------------------------------------------------------------
 
-    def table_begun(self, context: Context, schedule: Schedule, rules: rows.TickTableRow) -> None:
+    def table_begun(self, context: Context, schedule: Schedule, rules: meta_rows.TickTableRow) -> None:
         """The schedule had not been in use."""
         self._table(schedule, context.now_ms, rules)
 
-    def table_replaced(self, schedule: Schedule, after_ms: int, rules: rows.TickTableRow) -> None:
+    def table_replaced(self, schedule: Schedule, after_ms: int, rules: meta_rows.TickTableRow) -> None:
         """Ticks later than `after_ms` have become others, and jobs may wait for those of before."""
         table = self._table(schedule, after_ms, rules)
         if table is not None:
@@ -136,7 +136,7 @@ class History:
         all_contents = self.calendars.all_of(spec.calendar_names)
         return {at_ms for contents in all_contents for at_ms in spec.ticks(first_ms, end_ms, contents)}
 
-    def _table(self, schedule: Schedule, after_ms: int, rules: rows.TickTableRow) -> Table | None:
+    def _table(self, schedule: Schedule, after_ms: int, rules: meta_rows.TickTableRow) -> Table | None:
         spec = decoded(schedule.message.SerializeToString(), 0)
         if not spec.calendars:
             return None

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import Context
 from raftsched.state.memory.limits import key_slot, slots_of
-from raftsched.store import rows
+from raftsched.store import limit_rows, rows
 from tests.sim.timeline import Violation
 
 _HELD = (ExecutionState.LEASED, ExecutionState.RUNNING)
@@ -55,7 +55,7 @@ class LimitWatch:
         if profile.concurrency_key and self.leased[key_slot(profile.concurrency_key)] > most:
             raise Violation(f"more than {most} are leased under a concurrency key: {execution}")
 
-    def _take(self, slot: int, limit: rows.LimitRow, now_ms: int) -> None:
+    def _take(self, slot: int, limit: limit_rows.LimitRow, now_ms: int) -> None:
         bucket = self._buckets.get(slot)
         full = limit.burst * 1_000_000
         if bucket is None or (bucket.rate, bucket.burst) != (limit.rate, limit.burst):

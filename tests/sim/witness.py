@@ -14,7 +14,7 @@ from raftsched.state.machine import Machine
 from raftsched.state.memory.catalog import Schedule
 from raftsched.state.results import Effects
 from raftsched.store import execution_columns as columns
-from raftsched.store import keys, rows
+from raftsched.store import keys, meta_rows, rows
 from raftsched.store.environment import Store
 from raftsched.store.execution_columns import Segment
 from raftsched.store.writer import Writer
@@ -423,12 +423,12 @@ def _watch_ticks(machine: SimMachine, witness: Witness) -> None:
     ticks, history = machine._context.ticks, witness.history
     replace, replace_after = ticks.replace, ticks.replace_after
 
-    def watched_replace(schedule: Schedule, ticks_ms: list[int], rules: rows.TickTableRow | None = None) -> None:
+    def watched_replace(schedule: Schedule, ticks_ms: list[int], rules: meta_rows.TickTableRow | None = None) -> None:
         if machine.applied_index >= witness.applied_index:
-            history.table_begun(machine._context, schedule, rules or rows.TickTableRow())
+            history.table_begun(machine._context, schedule, rules or meta_rows.TickTableRow())
         replace(schedule, ticks_ms, rules)
 
-    def watched_after(schedule: Schedule, after_ms: int, ticks_ms: list[int], rules: rows.TickTableRow) -> None:
+    def watched_after(schedule: Schedule, after_ms: int, ticks_ms: list[int], rules: meta_rows.TickTableRow) -> None:
         if machine.applied_index >= witness.applied_index:
             history.table_replaced(schedule, after_ms, rules)
         replace_after(schedule, after_ms, ticks_ms, rules)

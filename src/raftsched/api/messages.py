@@ -11,7 +11,7 @@ from raftsched.state.queries.executions import DeadLetterRecord, ExecutionRecord
 from raftsched.state.queries.jobs import JobRecord
 from raftsched.state.queries.occurrences import OccurrenceRecord
 from raftsched.state.queries.workflows import NodeRecord
-from raftsched.store import keys, rows
+from raftsched.store import attempt_rows, keys, rows
 from raftsched.v1 import execution_pb2, job_pb2, workflow_pb2
 
 _WAITS_TO_RUN_AGAIN = (ExecutionState.FAILED, ExecutionState.SNOOZED)
@@ -120,7 +120,7 @@ def execution_message(record: ExecutionRecord) -> execution_pb2.Execution:
     )
 
 
-def attempt_message(row: rows.AttemptRow) -> execution_pb2.Attempt:
+def attempt_message(row: attempt_rows.AttemptRow) -> execution_pb2.Attempt:
     return execution_pb2.Attempt(
         number=row.number,
         worker=row.worker,

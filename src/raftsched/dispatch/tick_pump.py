@@ -12,7 +12,7 @@ from raftsched.model.schedule import TickBatch, more_ticks
 from raftsched.model.zones import TZDATA, ZoneData
 from raftsched.state.commands.calendars import cron_schedule, tick_rules
 from raftsched.state.results import Result
-from raftsched.store import rows
+from raftsched.store import meta_rows
 
 logger = logging.getLogger(__name__)
 
@@ -43,7 +43,7 @@ class ScheduleNeed(Protocol):
     @property
     def last_tick_ms(self) -> int: ...
     @property
-    def rules(self) -> rows.TickTableRow: ...
+    def rules(self) -> meta_rows.TickTableRow: ...
     @property
     def early_ms(self) -> int: ...
 
@@ -116,7 +116,7 @@ class TickPump:
             return
         schedule, version = cron_schedule(need.schedule, self._machine.find_calendar)
         rules = tick_rules(schedule, version, self._zones)
-        before = rows.TickTableRow(need.rules.is_final, rules.calendars_version, rules.time_zone_database)
+        before = meta_rows.TickTableRow(need.rules.is_final, rules.calendars_version, rules.time_zone_database)
         after_ms = need.last_tick_ms
         is_outdated = before != need.rules
         if is_outdated:

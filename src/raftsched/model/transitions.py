@@ -38,7 +38,7 @@ class Event(IntEnum):
     # The backoff, or the time it was put off for, is over.
     RETRY_DUE = auto()
     # Attempts are exhausted, the failure was permanent, or it is too late for another attempt.
-    GIVE_UP = auto()
+    BURY = auto()
     # The worker's session ended, or the lease never reached it.
     LEASE_LOST = auto()
     # The worker hands it back unrun.
@@ -65,8 +65,8 @@ EXECUTION_TRANSITIONS: dict[tuple[ExecutionState, Event], ExecutionState] = {
     (ExecutionState.FAILED, Event.RETRY_DUE): ExecutionState.PENDING,
     (ExecutionState.SNOOZED, Event.RETRY_DUE): ExecutionState.PENDING,
     (ExecutionState.SNOOZED, Event.CANCEL): ExecutionState.CANCELLED,
-    (ExecutionState.PENDING, Event.GIVE_UP): ExecutionState.DEAD_LETTER,
-    (ExecutionState.FAILED, Event.GIVE_UP): ExecutionState.DEAD_LETTER,
+    (ExecutionState.PENDING, Event.BURY): ExecutionState.DEAD_LETTER,
+    (ExecutionState.FAILED, Event.BURY): ExecutionState.DEAD_LETTER,
     (ExecutionState.FAILED, Event.CANCEL): ExecutionState.CANCELLED,
 }
 
@@ -79,8 +79,8 @@ TERMINAL: frozenset[ExecutionState] = frozenset(
 BEGAN_AND_SUCCEEDED = (Event.START, Event.SUCCEED)
 BEGAN_AND_FAILED = (Event.START, Event.FAIL)
 BEGAN_AND_SNOOZED = (Event.START, Event.SNOOZE)
-FAILED_FOR_GOOD = (Event.FAIL, Event.GIVE_UP)
-BEGAN_AND_FAILED_FOR_GOOD = (Event.START, Event.FAIL, Event.GIVE_UP)
+FAILED_FOR_GOOD = (Event.FAIL, Event.BURY)
+BEGAN_AND_FAILED_FOR_GOOD = (Event.START, Event.FAIL, Event.BURY)
 
 
 def next_state(state: ExecutionState, event: Event) -> ExecutionState:

@@ -15,7 +15,7 @@ from raftsched.state.memory.ready import ReadyLanes
 from raftsched.state.memory.refusals import Refusals
 from raftsched.state.memory.ticks import TickTables
 from raftsched.state.results import Effects
-from raftsched.store import keys, rows
+from raftsched.store import keys, meta_rows, rows
 from raftsched.store.environment import Store, level_of
 from raftsched.store.executions import Executions
 from raftsched.store.writer import Writer
@@ -34,7 +34,7 @@ class Context:
         self.level = level_of(self.writer)
         self.executions = Executions(self.writer)
         value = self.writer.get(self.tables.meta, keys.META_STATE)
-        self.state = rows.StateRow.unpack(value) if value is not None else rows.StateRow()
+        self.state = meta_rows.StateRow.unpack(value) if value is not None else meta_rows.StateRow()
         self.catalog = Catalog(self.writer, self.state)
         self.ready = ReadyLanes(self.writer, self.catalog)
         self.limits = Limits(self.writer, self.catalog)
@@ -47,10 +47,10 @@ class Context:
         # Keys of jobs whose unfinished executions are kept track of for a while, see unfinished.py.
         self.tracked = self._load_jobs(keys.META_TRACKED)
         owners = self.writer.get(self.tables.meta, keys.META_SHARD_OWNERS)
-        self.shard_owners: tuple[int, ...] = rows.SHARD_OWNERS.unpack(owners) if owners else (0,) * keys.SHARDS
+        self.shard_owners: tuple[int, ...] = meta_rows.SHARD_OWNERS.unpack(owners) if owners else (0,) * keys.SHARDS
         membership = self.writer.get(self.tables.meta, keys.META_MEMBERSHIP)
         # The index of the last entry that held a membership, and what it held: internal.v1.Membership, serialized.
-        self.membership = rows.unpack_membership(membership) if membership is not None else (0, b"")
+        self.membership = meta_rows.unpack_membership(membership) if membership is not None else (0, b"")
         # The fencing token of a lease that the command being applied grants, see Machine.apply_entry.
         self.token = 0
         # Of the entry that is being applied.
@@ -111,7 +111,7 @@ def check_time_column(column: bytes, field: str, count: int) -> None:
     """As check_column, and every number must be a time."""
     check_column(column, field, count=count)
     # All times have their two leading bytes zero.
-    if column[0::8].count(0) != count or column[1::8].count(0) != count:
+    if any(column[at :: keys.ID_BYTES].count(0) != count for at in (0, 1)):
         raise InvalidField("holds a number that is not a time", field=field)
 
 

@@ -48,7 +48,7 @@ from raftsched.state.memory.refusals import is_refusal
 from raftsched.state.memory.ticks import ScheduleNeed
 from raftsched.state.results import CancelNeedsWorker, Effects, Rejected, Repeated, Result
 from raftsched.state.rules import due, due_lanes, graph, once, overlap
-from raftsched.store import keys, rows
+from raftsched.store import keys, meta_rows, rows
 from raftsched.store.environment import DAMAGE, Store, View
 
 _Apply = Callable[[Context, Any], Result]
@@ -129,7 +129,7 @@ class Machine:
     # The open ones. Other threads may look one up, but not walk through them.
     sessions: Mapping[int, rows.SessionRow]
     # How many jobs, executions, dead letters… there are.
-    counters: rows.StateRow
+    counters: meta_rows.StateRow
     # The index of the last entry that held a membership, and what it held; (0, b"") when there was none.
     membership: tuple[int, bytes]
 

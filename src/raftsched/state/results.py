@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from raftsched.model.errors import RaftschedError
-from raftsched.store.rows import LimitRow
+from raftsched.store.limit_rows import LimitRow
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from raftsched.model import levels
 from raftsched.model.errors import StoreCorrupt
-from raftsched.store import rows
+from raftsched.store import meta_rows
 from raftsched.store.formats import check_level, format_of_level, level_of_format
 
 MAGIC = b"raftsched backup 1\n"
@@ -40,7 +40,7 @@ class BackupHeader:
 
 
 def describe(
-    state: rows.StateRow, *, size: int, cluster_id: str, node: int, version: str, level: int = levels.LEVEL_1
+    state: meta_rows.StateRow, *, size: int, cluster_id: str, node: int, version: str, level: int = levels.LEVEL_1
 ) -> BackupHeader:
     """The header of a backup of this state, whose copy has `size` bytes."""
     return BackupHeader(

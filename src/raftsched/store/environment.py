@@ -17,7 +17,7 @@ import lmdb
 
 from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState, NodeDraining, OtherFormat, StoreCorrupt
-from raftsched.store import disk_space, keys, rows
+from raftsched.store import disk_space, keys, meta_rows
 from raftsched.store.durable import sync_folder
 from raftsched.store.formats import check_level, format_of_level, level_of_format
 from raftsched.store.row_copy import copy_rows
@@ -131,10 +131,10 @@ class View:
         found = [self.txn.stat(getattr(self.tables, name)) for name in TABLE_NAMES]
         return sum(one["psize"] * (one["branch_pages"] + one["leaf_pages"] + one["overflow_pages"]) for one in found)
 
-    def state(self) -> rows.StateRow:
+    def state(self) -> meta_rows.StateRow:
         """How far this view is: applied index and term, clock, digest, counters."""
         value = self.txn.get(keys.META_STATE, db=self.tables.meta)
-        return rows.StateRow.unpack(value) if value is not None else rows.StateRow()
+        return meta_rows.StateRow.unpack(value) if value is not None else meta_rows.StateRow()
 
 
 class HeldView:
@@ -264,7 +264,7 @@ class Store:
         view = stack.enter_context(self.read())
         return HeldView(view, stack.close, lambda: self._replacing or self._closed)
 
-    def copy_to(self, path: Path) -> rows.StateRow:
+    def copy_to(self, path: Path) -> meta_rows.StateRow:
         """Writes a compact copy of the newest commit to a new file, synced, and says how far it is. Any thread.
 
         Raises OSError, also beforehand: while it copies no page of the store is used again, so that a disk without room
@@ -417,7 +417,7 @@ def _check_copy(path: Path, map_size: int) -> None:
         meta = environment.open_db(b"meta", create=False)
         with environment.begin() as txn:
             _check_format(path, txn, meta)
-            rows.StateRow.unpack(txn.get(keys.META_STATE, b"", db=meta))
+            meta_rows.StateRow.unpack(txn.get(keys.META_STATE, b"", db=meta))
     except lmdb.Error as error:
         raise unusable(path, error) from error
     finally:

@@ -12,6 +12,9 @@ SHARDS = 32
 # Jobs whose ids have the same quotient by this are neighbours.
 NEIGHBOURS = 64
 ID_BYTES = 8
+SMALL_ID_BYTES = 4
+# Keys of limits and of interned texts: one byte for the scope or kind, then the text.
+KIND, AFTER_KIND = 0, slice(1, None)
 # Times are milliseconds since the epoch, from 0 and below this (the year 10889): their first two bytes are zero.
 MAX_MS = 1 << 48
 MAX_ID = (1 << 64) - 1
@@ -124,6 +127,7 @@ def due_ms_of(key: bytes) -> int:
 QUEUE_BYTES = 4
 # Queue and priority.
 LEVEL_BYTES = 5
+LANE_PRIORITY = 4
 # Queue, priority and tenant.
 SHARE_BYTES = 9
 LANE_BYTES = 21
@@ -151,7 +155,7 @@ def lane_limited(key: bytes) -> tuple[int, int, int]:
     return handler, concurrency_key, concurrency_limit
 
 
-# limits: (raftsched.v1.LimitScope u8, name utf-8) -> rows.LimitRow
+# limits: (raftsched.v1.LimitScope u8, name utf-8) -> limit_rows.LimitRow
 def limit(scope: int, name: str) -> bytes:
     return bytes((scope,)) + name.encode()
 
@@ -167,7 +171,7 @@ def unpack_pair(key: bytes) -> tuple[int, int]:
     return first, second
 
 
-# attempts: (execution u64, token u64) -> rows.AttemptRow; tokens ascend with the leases.
+# attempts: (execution u64, token u64) -> attempt_rows.AttemptRow; tokens ascend with the leases.
 def attempt(execution: bytes, token: int) -> bytes:
     return execution + _ID.pack(token)
 
@@ -229,6 +233,9 @@ def unpack_tick(key: bytes) -> tuple[int, int]:
 
 
 # starved: (schedule u32, job u64) -> empty
+STARVED_JOB = slice(4, 12)
+
+
 def starved(schedule: int, job: int) -> bytes:
     return _STARVED.pack(schedule, job)
 
@@ -382,6 +389,7 @@ def edges_of(upstream: bytes) -> bytes:
 NO_JOB = bytes(ID_BYTES)
 LAST_ID = _ID.pack(MAX_ID)
 NO_INSTANCE = bytes(ID_BYTES)
+WAIT_INSTANCE = slice(8, 16)
 
 
 def graph_work(number: int) -> bytes:
@@ -431,7 +439,7 @@ META_BACKFILLS = b"backfills"
 
 
 def meta_tick_table(schedule: int) -> bytes:
-    """-> rows.TickTableRow"""
+    """-> meta_rows.TickTableRow"""
     return b"tick_table" + _SMALL_ID.pack(schedule)
 
 
@@ -449,7 +457,7 @@ def meta_stamping(schedule: int) -> bytes:
 
 
 def meta_turn(prefix: bytes) -> bytes:
-    """What was served last of the lanes that begin with this prefix, see rows.py."""
+    """What was served last of the lanes that begin with this prefix, see limit_rows.py."""
     return b"turn" + prefix
 
 

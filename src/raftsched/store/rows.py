@@ -1,14 +1,12 @@
-"""What the rows hold: fixed heads with documented offsets, then tails of varying length. Big-endian throughout.
+"""Layouts of stored rows, and the functions that change the rows of jobs and executions.
 
-The offsets are chosen so that a stage of an execution's life replaces one contiguous piece of a row: a batch is
-then a slice and a concatenation per item, with the replaced piece packed once for all.
+A row is a fixed head, then a tail of varying length; numbers are big-endian. Fields that change together lie side by
+side, so a batch replaces one named slice of each row. Other layouts are in the `*_rows.py` files beside this one.
 """
 
 import struct
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-
-from raftsched.model.errors import StoreCorrupt
 
 # jobs: job -> row
 #   0 state u8 | 1 last_execution u64 | 9 scheduled_for_ms u64 | 17 payload_bytes u32 | 21 profile u32
@@ -23,8 +21,19 @@ JOB_SCHEDULED_FOR = slice(9, 17)
 JOB_PAYLOAD_BYTES = slice(18, 21)
 JOB_PROFILE = slice(21, 25)
 JOB_SCHEDULE = slice(25, 29)
+JOB_CREATED_MS = slice(29, 37)
 JOB_CANCELLED_MS = slice(37, 45)
 JOB_NAME_BYTES = slice(45, 47)
+# Runs of fields, for batches and the etag. An execution's row repeats JOB_EXECUTION_HEAD after the job's key.
+JOB_EXECUTION_HEAD = slice(JOB_LAST_EXECUTION.start, JOB_PROFILE.stop)
+JOB_PAYLOAD_AND_PROFILE = slice(JOB_SCHEDULED_FOR.stop, JOB_PROFILE.stop)
+JOB_PAYLOAD_TO_SCHEDULE = slice(JOB_SCHEDULED_FOR.stop, JOB_SCHEDULE.stop)
+JOB_PROFILE_AND_SCHEDULE = slice(JOB_PROFILE.start, JOB_SCHEDULE.stop)
+JOB_AFTER_LAST_EXECUTION = slice(JOB_LAST_EXECUTION.stop, None)
+JOB_AFTER_SCHEDULED_FOR = slice(JOB_SCHEDULED_FOR.stop, None)
+JOB_NAME_AND_LABELS = slice(JOB_NAME_BYTES.start, None)
+# JOB_SCHEDULE, JOB_PAYLOAD_BYTES and JOB_NAME_BYTES of a job without one.
+NO_SCHEDULE, NO_PAYLOAD, NO_NAME = bytes(4), bytes(3), bytes(2)
 
 # A due row waits for its time.
 JOB_WAITING = 1
@@ -51,6 +60,7 @@ JOB_COMPLETED = 6
 DUE_FIRST = b"\x01"
 DUE_TICK = b"\x02"
 DUE_RETRY = b"\x03"
+DUE_KIND = slice(0, 1)
 DUE_COUNT = 1
 
 # execution_columns: (execution >> 6) -> those of the chunk that are kept as columns, see execution_columns.py
@@ -68,6 +78,7 @@ DUE_COUNT = 1
 EXECUTION = struct.Struct(">QQQIIQHHHQQQBQQ")
 EXECUTION_BYTES = EXECUTION.size
 EXECUTION_JOB = slice(0, 8)
+EXECUTION_PREVIOUS = slice(8, 16)
 EXECUTION_SCHEDULED_FOR = slice(16, 24)
 EXECUTION_CAUSE = 24
 # Its payload stands in execution_payloads, and is not its job's.
@@ -77,31 +88,30 @@ CANCEL_REQUESTED = 0x80
 _CAUSE = 0x3F
 EXECUTION_PAYLOAD_BYTES = slice(25, 28)
 EXECUTION_PROFILE = slice(28, 32)
+EXECUTION_FIRED_MS = slice(32, 40)
+EXECUTION_FAILURES = slice(40, 42)
+EXECUTION_LOST_LEASES = slice(42, 44)
+EXECUTION_ATTEMPT = slice(44, 46)
+# Session and token: the key of the lease block.
 EXECUTION_LEASE = slice(46, 62)
 EXECUTION_TOKEN = slice(54, 62)
+EXECUTION_LEASED_MS = slice(62, 70)
 EXECUTION_STATUS = 70
+EXECUTION_STARTED_MS = slice(71, 79)
+EXECUTION_ENDED_MS = slice(79, 87)
+EXECUTION_CHANGED_MS = slice(87, 95)
+EXECUTION_REPLAYED_AS = slice(95, 103)
+EXECUTION_FIRST_BEGAN_MS = slice(103, 111)
+EXECUTION_ERROR = slice(111, None)
 EXECUTION_EXTRA = struct.Struct(">QQQ")
 
-# attempts: (execution, token) -> number u16, outcome u8 (raftsched.v1.AttemptOutcome), leased_ms u64, started_ms u64,
-#   ended_ms u64, then worker and error's class, each: u16 length, utf-8; then error utf-8
-ATTEMPT = struct.Struct(">HBQQQ")
 
 # leases: (session, token) -> leased_ms u64, n u16, m u16, n × run_timeout_ms u64 (each with a deadline row),
 #   m × (profile u32, how many of the executions have it u32), execution ids u64
 LEASE_HEAD = struct.Struct(">QHH")
 
-# limits: concurrency u32 | rate u64 (executions in 1,000 s) | burst u32 | weight u32
-#   | level u64 (what the bucket held at_ms, in millionths of an execution) | at_ms u64 | interned id of the name u32
-LIMIT = struct.Struct(">IQIIQQI")
 
-# meta: turns, see keys.meta_turn
-#   of a queue: executions leased since one of a lower priority was u8, the last byte of the level served then u8
-#   of a level: tenant served last u32, executions of its turn that it has had u32 (0: its turn is over)
-#   of a tenant at a level: the rest of the lane served last, 12 bytes; while it has one lane only, nothing is written
-QUEUE_TURN = struct.Struct(">BB")
-LEVEL_TURN = struct.Struct(">4sI")
-
-# sessions: session -> open u8, expiry_ms u64, ttl_ms u64, opened_ms u64, ended_ms u64,
+# sessions: session -> open u8, expiry_ms u64, ttl_ms u64, opened_ms u64, ended_ms u64, heartbeat u64,
 #   then worker and queues, each: u16 length, utf-8
 SESSION = struct.Struct(">BQQQQQ")
 
@@ -114,6 +124,7 @@ WORKFLOW = struct.Struct(">II")
 SKIPPED = struct.Struct(">BQQ")
 
 # meta: META_RECLAIM, META_RECLAIM_ASIDE: phase u8 (state/commands/retention.py), then the key of its table to go on at
+RECLAIM_PHASE, RECLAIM_KEY = 0, slice(1, None)
 # META_RETENTION: least age in ms u64 (0: none), whether a number of executions is asked for u8
 RETENTION = struct.Struct(">QB")
 
@@ -148,91 +159,18 @@ SCHEDULE = struct.Struct(">Q")
 # calendars: version u64 (the index of the entry that put it), then a serialized raftsched.v1.Calendar
 CALENDAR = struct.Struct(">Q")
 
-# meta: of a tick table: final u8, version of the newest calendar u64, then the tz database's release, utf-8
-_TICK_TABLE = struct.Struct(">BQ")
 
 # idempotency: -> fingerprint 16 bytes, first job u64, number of jobs u32 (their ids are consecutive), created_ms u64
 #   and for a trigger -> fingerprint 16 bytes, execution u64 (0: none was started), scheduled_for_ms u64, skipped u8
 TRIGGERED = struct.Struct(">16sQQB")
 IDEMPOTENCY = struct.Struct(">16sQIQ")
 
-# meta
-_STATE = struct.Struct(">QQQ16sQ12Q")
-SHARD_OWNERS = struct.Struct(">32I")
-# membership: index of its entry u64, serialized internal.v1.Membership
-_MEMBERSHIP = struct.Struct(">Q")
 
-_TEXT = struct.Struct(">H")
+TEXT_LENGTH = struct.Struct(">H")
 
 
-def pack_membership(index: int, content: bytes) -> bytes:
-    return _MEMBERSHIP.pack(index) + content
-
-
-def unpack_membership(value: bytes) -> tuple[int, bytes]:
-    """Raises StoreCorrupt when it is too short."""
-    if len(value) <= _MEMBERSHIP.size:
-        raise StoreCorrupt("the store's membership row is cut short")
-    return _MEMBERSHIP.unpack_from(value)[0], value[_MEMBERSHIP.size :]
-
-
-# replayed_as of a dead letter that was given up: no execution has that id.
+# replayed_as of a dead letter that was discarded: no execution has that id.
 DISCARDED = (1 << 64) - 1
-
-
-@dataclass(slots=True)
-class StateRow:
-    """The meta row that says how far the store is, written in the same transaction as what it speaks of."""
-
-    applied_index: int = 0
-    applied_term: int = 0
-    now_ms: int = 0
-    digest: bytes = bytes(16)
-    # No session ends, and no run times out, before this.
-    session_floor_ms: int = 0
-    # The newest id given of each kind; for jobs, executions and sessions also how many there ever were.
-    jobs: int = 0
-    executions: int = 0
-    sessions: int = 0
-    profiles: int = 0
-    schedules: int = 0
-    namespaces: int = 0
-    queues: int = 0
-    tenants: int = 0
-    # How many there are now.
-    dead_letters: int = 0
-    leased: int = 0
-    jobs_cancelled: int = 0
-    # Commands that could not be understood.
-    unintelligible: int = 0
-
-    def pack(self) -> bytes:
-        return _STATE.pack(
-            self.applied_index,
-            self.applied_term,
-            self.now_ms,
-            self.digest,
-            self.session_floor_ms,
-            self.jobs,
-            self.executions,
-            self.sessions,
-            self.profiles,
-            self.schedules,
-            self.namespaces,
-            self.queues,
-            self.tenants,
-            self.dead_letters,
-            self.leased,
-            self.jobs_cancelled,
-            self.unintelligible,
-        )
-
-    @classmethod
-    def unpack(cls, value: bytes) -> "StateRow":
-        """Raises StoreCorrupt when the length is wrong."""
-        if len(value) != _STATE.size:
-            raise StoreCorrupt("the store's state row has a wrong length")
-        return cls(*_STATE.unpack(value))
 
 
 @dataclass(frozen=True, slots=True)
@@ -270,7 +208,7 @@ class JobRow:
             size = value[at]
             label = value[at + 1 : at + 1 + size].decode()
             at += 1 + size
-            (size,) = _TEXT.unpack_from(value, at)
+            (size,) = TEXT_LENGTH.unpack_from(value, at)
             labels[label] = value[at + 2 : at + 2 + size].decode()
             at += 2 + size
         return cls(
@@ -292,7 +230,7 @@ def pack_job_tail(name: str, labels: Iterable[tuple[str, str]]) -> bytes:
     parts = [name.encode()]
     for label, value in sorted(labels):
         encoded = label.encode()
-        parts += (bytes((len(encoded),)), encoded, _packed_text(value))
+        parts += (bytes((len(encoded),)), encoded, pack_text(value))
     return b"".join(parts)
 
 
@@ -332,46 +270,101 @@ class ExecutionRow:
         extra: tuple[int | str, ...] = ()
         if len(value) > EXECUTION_BYTES:
             extra = EXECUTION_EXTRA.unpack_from(value, EXECUTION_BYTES)
-            extra += (value[EXECUTION_BYTES + EXECUTION_EXTRA.size :].decode(errors="replace"),)
+            extra += (value[EXECUTION_ERROR].decode(errors="replace"),)
         job, previous, scheduled_for_ms, payload, *rest = EXECUTION.unpack_from(value)
         flags, payload_bytes = payload >> 24, payload & 0xFFFFFF
         return cls(job, previous, scheduled_for_ms, flags & _CAUSE, payload_bytes, *rest, *extra, flags=flags & ~_CAUSE)
 
 
-def cause_of(execution: bytes) -> int:
-    """Of an execution's row: a value of raftsched.v1.ExecutionCause, 0 for its schedule."""
-    return execution[EXECUTION_CAUSE] & _CAUSE
+def cause_of(execution_row: bytes) -> int:
+    """A value of raftsched.v1.ExecutionCause; 0 stands for the schedule."""
+    return execution_row[EXECUTION_CAUSE] & _CAUSE
 
 
-@dataclass(frozen=True, slots=True)
-class AttemptRow:
-    """How one attempt of an execution ended, decoded."""
+def number_at(row: bytes, part: slice) -> int:
+    """The number in a field of a row; 0 when the row ends before the field."""
+    return int.from_bytes(row[part])
 
-    number: int
-    outcome: int
-    leased_ms: int
-    # By the worker's clock; 0 where it did not say.
-    started_ms: int
-    ended_ms: int
-    worker: str
-    error_class: str
-    error: str
 
-    @classmethod
-    def unpack(cls, value: bytes) -> "AttemptRow":
-        texts = []
-        at = ATTEMPT.size
-        for _ in range(2):
-            (size,) = _TEXT.unpack_from(value, at)
-            texts.append(value[at + 2 : at + 2 + size].decode())
-            at += 2 + size
-        number, outcome, leased_ms, started_ms, ended_ms = ATTEMPT.unpack_from(value)
-        worker, error_class = texts
-        return cls(number, outcome, leased_ms, started_ms, ended_ms, worker, error_class, value[at:].decode())
+def changed_job(
+    job_row: bytes,
+    *,
+    state: int | None = None,
+    last_execution: bytes | None = None,
+    scheduled_for_ms: int | None = None,
+    payload_bytes: int | None = None,
+    profile: bytes | None = None,
+    schedule: bytes | None = None,
+    cancelled_ms: int | None = None,
+) -> bytes:
+    """The job's row with the given fields replaced. Fields that refer to another row take its key."""
+    row = bytearray(job_row)
+    if state is not None:
+        row[JOB_STATE] = state
+    if last_execution is not None:
+        row[JOB_LAST_EXECUTION] = last_execution
+    if scheduled_for_ms is not None:
+        _put(row, JOB_SCHEDULED_FOR, scheduled_for_ms)
+    if payload_bytes is not None:
+        _put(row, JOB_PAYLOAD_BYTES, payload_bytes)
+    if profile is not None:
+        row[JOB_PROFILE] = profile
+    if schedule is not None:
+        row[JOB_SCHEDULE] = schedule
+    if cancelled_ms is not None:
+        _put(row, JOB_CANCELLED_MS, cancelled_ms)
+    return bytes(row)
 
-    def pack(self) -> bytes:
-        head = ATTEMPT.pack(self.number, self.outcome, self.leased_ms, self.started_ms, self.ended_ms)
-        return head + _packed_text(self.worker) + _packed_text(self.error_class) + self.error.encode()
+
+def relabelled_job(job_row: bytes, name: str, labels: Iterable[tuple[str, str]]) -> bytes:
+    """The job's row with another name and other labels."""
+    return job_row[: JOB_NAME_BYTES.start] + TEXT_LENGTH.pack(len(name.encode())) + pack_job_tail(name, labels)
+
+
+def changed_execution(
+    execution_row: bytes,
+    *,
+    status: bytes | None = None,
+    add_flags: int = 0,
+    payload_bytes: int | None = None,
+    failures: int | None = None,
+    lost_leases: int | None = None,
+    started_ms: int | None = None,
+    ended_ms: int | None = None,
+    changed_ms: int | None = None,
+    replayed_as: int | None = None,
+    first_began_ms: int | None = None,
+    error: str | None = None,
+) -> bytes:
+    """The execution's row with the given fields replaced.
+
+    The last four fields are the tail. Setting one adds the tail to a row that lacks it; `changed_ms=0` alone does not.
+    """
+    row = bytearray(execution_row)
+    if changed_ms or (replayed_as, first_began_ms, error) != (None, None, None):
+        row = row.ljust(EXECUTION_ERROR.start, b"\0")
+    row[EXECUTION_CAUSE] |= add_flags
+    if status is not None:
+        (row[EXECUTION_STATUS],) = status
+    for part, number in (
+        (EXECUTION_PAYLOAD_BYTES, payload_bytes),
+        (EXECUTION_FAILURES, failures),
+        (EXECUTION_LOST_LEASES, lost_leases),
+        (EXECUTION_STARTED_MS, started_ms),
+        (EXECUTION_ENDED_MS, ended_ms),
+        (EXECUTION_CHANGED_MS, changed_ms),
+        (EXECUTION_REPLAYED_AS, replayed_as),
+        (EXECUTION_FIRST_BEGAN_MS, first_began_ms),
+    ):
+        if number is not None and part.start < len(row):
+            _put(row, part, number)
+    if error is not None:
+        row[EXECUTION_ERROR] = error.encode()
+    return bytes(row)
+
+
+def _put(row: bytearray, part: slice, number: int) -> None:
+    row[part] = number.to_bytes(part.stop - part.start)
 
 
 @dataclass(frozen=True, slots=True)
@@ -399,27 +392,6 @@ class LeaseRow:
 
 
 @dataclass(frozen=True, slots=True)
-class LimitRow:
-    """A limit, decoded. 0 for concurrency, rate and burst: none."""
-
-    concurrency: int
-    rate: int
-    burst: int
-    weight: int
-    level: int
-    at_ms: int
-    # Of the queue, tenant or handler.
-    id: int
-
-    @classmethod
-    def unpack(cls, value: bytes) -> "LimitRow":
-        return cls(*LIMIT.unpack(value))
-
-    def pack(self) -> bytes:
-        return LIMIT.pack(self.concurrency, self.rate, self.burst, self.weight, self.level, self.at_ms, self.id)
-
-
-@dataclass(frozen=True, slots=True)
 class SessionRow:
     """A worker's session, decoded. The row outlives the session: executions name their worker through it."""
 
@@ -440,34 +412,14 @@ class SessionRow:
         texts = []
         at = SESSION.size
         while at < len(value):
-            (size,) = _TEXT.unpack_from(value, at)
+            (size,) = TEXT_LENGTH.unpack_from(value, at)
             texts.append(value[at + 2 : at + 2 + size].decode())
             at += 2 + size
         return cls(bool(is_open), expiry_ms, ttl_ms, opened_ms, ended_ms, texts[0], tuple(texts[1:]), heartbeat)
 
     def pack(self) -> bytes:
         head = SESSION.pack(self.open, self.expiry_ms, self.ttl_ms, self.opened_ms, self.ended_ms, self.heartbeat)
-        return head + _packed_text(self.worker) + b"".join(map(_packed_text, self.queues))
-
-
-@dataclass(frozen=True, slots=True)
-class TickTableRow:
-    """What a schedule's tick table was evaluated with, decoded."""
-
-    # No tick comes after the table's last.
-    is_final: bool = False
-    # Of the schedule's newest calendar; 0 when it has none.
-    calendars_version: int = 0
-    # Empty where no zone matters.
-    time_zone_database: str = ""
-
-    @classmethod
-    def unpack(cls, value: bytes) -> "TickTableRow":
-        is_final, calendars_version = _TICK_TABLE.unpack_from(value)
-        return cls(bool(is_final), calendars_version, value[_TICK_TABLE.size :].decode())
-
-    def pack(self) -> bytes:
-        return _TICK_TABLE.pack(self.is_final, self.calendars_version) + self.time_zone_database.encode()
+        return head + pack_text(self.worker) + b"".join(map(pack_text, self.queues))
 
 
 @dataclass(frozen=True, slots=True)
@@ -486,6 +438,6 @@ class SkippedRow:
         return SKIPPED.pack(self.reason, self.count, self.last_scheduled_for_ms)
 
 
-def _packed_text(text: str) -> bytes:
+def pack_text(text: str) -> bytes:
     encoded = text.encode()
-    return _TEXT.pack(len(encoded)) + encoded
+    return TEXT_LENGTH.pack(len(encoded)) + encoded

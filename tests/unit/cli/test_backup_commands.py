@@ -13,7 +13,7 @@ from raftsched.node.identity import RESTORING
 from raftsched.store import keys
 from raftsched.store.backup_file import backup_chunks, describe
 from raftsched.store.environment import Store
-from raftsched.store.rows import StateRow
+from raftsched.store.meta_rows import StateRow
 
 
 def test_a_folder_that_is_not_there_is_named(tmp_path: Path) -> None:

@@ -17,7 +17,7 @@ from raftsched.api.errors import status_of
 from raftsched.cli.main import main
 from raftsched.model.errors import DiskFull
 from raftsched.store.backup_file import backup_chunks, describe
-from raftsched.store.rows import StateRow
+from raftsched.store.meta_rows import StateRow
 from raftsched.v1 import cluster_pb2
 from tests.unit.cli.answering_node import AnsweringNode
 

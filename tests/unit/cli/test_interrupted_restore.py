@@ -11,7 +11,7 @@ from raftsched.cli.data_folder import claimed
 from raftsched.cli.failures import Failure
 from raftsched.cli.main import main
 from raftsched.store.environment import Store
-from raftsched.store.rows import StateRow
+from raftsched.store.meta_rows import StateRow
 from tests.unit.cli.test_backup_commands import backup_of
 from tests.unit.node.interrupted_disk import Disk, Interruption
 

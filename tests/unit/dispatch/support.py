@@ -8,7 +8,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.retention import RetentionSettings
 from raftsched.state.results import Result
 from raftsched.state.rules.due_lanes import DueLanes
-from raftsched.store import rows
+from raftsched.store import meta_rows
 
 
 @dataclass
@@ -70,7 +70,7 @@ class Views:
         return self.deadline_ms
 
     outdated: list[object] = field(default_factory=list)
-    counters: rows.StateRow = field(default_factory=rows.StateRow)
+    counters: meta_rows.StateRow = field(default_factory=meta_rows.StateRow)
     calendars: dict[tuple[str, str], bytes] = field(default_factory=dict)
     jobs: int = 0
     reclaim_due: bool = False

@@ -20,7 +20,7 @@ from raftsched.model.schedule import EXTEND_TICKS
 from raftsched.model.zones import Span, ZoneData, database_version, spans_of_year
 from raftsched.state.memory.ticks import TickTables
 from raftsched.state.results import Done
-from raftsched.store import rows
+from raftsched.store import meta_rows, rows
 from raftsched.v1 import calendar_pb2, job_pb2
 from tests.unit.dispatch.support import ManualClock, Submitted, Views
 from tests.unit.state.support import START_MS, Node, create_command, minutely
@@ -41,7 +41,7 @@ class Need:
         default_factory=lambda: command_pb2.Schedule(expression="* * * * *", time_zone="UTC")
     )
     last_tick_ms: int = 960_000
-    rules: rows.TickTableRow = field(default_factory=rows.TickTableRow)
+    rules: meta_rows.TickTableRow = field(default_factory=meta_rows.TickTableRow)
     early_ms: int = 0
 
 
@@ -167,7 +167,7 @@ BERLIN = command_pb2.Schedule(expression="0 12 * * *", time_zone="Europe/Berlin"
 
 
 def test_a_table_of_another_release_gets_other_ticks_from_a_while_away() -> None:
-    old = rows.TickTableRow(time_zone_database=database_version())
+    old = meta_rows.TickTableRow(time_zone_database=database_version())
     # 1 July 1996: noon is at 10:00 UTC by summer time.
     start_ms = 836_179_200_000
     need = Need(5, schedule=BERLIN, last_tick_ms=start_ms + 90 * 86_400_000, rules=old)
@@ -182,7 +182,7 @@ def test_a_table_of_another_release_gets_other_ticks_from_a_while_away() -> None
 
 
 def test_the_more_jobs_and_schedules_there_are_the_later_the_first_tick_changes() -> None:
-    old = rows.TickTableRow(time_zone_database="2000a")
+    old = meta_rows.TickTableRow(time_zone_database="2000a")
     needs = [Need(number, schedule=BERLIN, last_tick_ms=1 << 45, rules=old) for number in range(1, 101)]
     setup = Setup(Views(outdated=list(needs), jobs=2_000_000))
     setup.pump.step()
@@ -207,7 +207,7 @@ def test_jobs_that_are_gone_do_not_put_off_new_ticks(tmp_path: Path) -> None:
 
 
 def test_what_jobs_may_have_run_early_stays_as_it_was() -> None:
-    old = rows.TickTableRow(time_zone_database="2000a")
+    old = meta_rows.TickTableRow(time_zone_database="2000a")
     need = Need(5, schedule=BERLIN, last_tick_ms=1 << 45, rules=old, early_ms=3_600_000)
     setup = Setup(Views(outdated=[need]))
     setup.pump.step()
@@ -218,7 +218,7 @@ def test_what_jobs_may_have_run_early_stays_as_it_was() -> None:
 
 
 def test_a_short_table_of_another_release_is_replaced_from_its_end() -> None:
-    old = rows.TickTableRow(time_zone_database="2000a")
+    old = meta_rows.TickTableRow(time_zone_database="2000a")
     need = Need(5, schedule=BERLIN, last_tick_ms=1_000, rules=old)
     setup = Setup(Views(needs=[need], outdated=[need]))
     setup.pump.step()
@@ -231,7 +231,7 @@ def test_a_table_older_than_a_calendar_of_its_schedule_gets_other_ticks() -> Non
     schedule = command_pb2.Schedule(expression="0 12 * * *", time_zone="UTC")
     schedule.calendars.add(namespace="default", calendar="closed", rule=1)
     row = rows.CALENDAR.pack(7) + calendar.SerializeToString()
-    need = Need(5, schedule=schedule, last_tick_ms=400 * 86_400_000, rules=rows.TickTableRow(calendars_version=3))
+    need = Need(5, schedule=schedule, last_tick_ms=400 * 86_400_000, rules=meta_rows.TickTableRow(calendars_version=3))
     setup = Setup(Views(outdated=[need], calendars={("default", "closed"): row}))
     setup.pump.step()
     replace = setup.submitted.commands[0].replace_ticks

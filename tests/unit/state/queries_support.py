@@ -6,7 +6,7 @@ from pathlib import Path
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.transitions import ExecutionState
-from raftsched.store import keys, rows
+from raftsched.store import keys, meta_rows, rows
 from raftsched.store.environment import Store
 from raftsched.store.executions import Executions
 from raftsched.store.writer import Writer
@@ -123,7 +123,7 @@ class Rows:
             value += rows.EXECUTION_EXTRA.pack(changed_ms, 0, 0) + error.encode()
         Executions(Writer(self.store)).put(keys.pack_id(self.executions), value)
         self.store.write.put(
-            keys.META_STATE, rows.StateRow(executions=self.executions).pack(), db=self.store.tables.meta
+            keys.META_STATE, meta_rows.StateRow(executions=self.executions).pack(), db=self.store.tables.meta
         )
         self.store.commit()
         return self.executions

@@ -12,7 +12,7 @@ from raftsched.state.machine import Machine
 from raftsched.state.memory.limits import slots_of
 from raftsched.state.results import Effects, JobsCreated, Leased, Reclaimed, Rejected, Result, SessionOpened, Settled
 from raftsched.state.rules import due
-from raftsched.store import keys, rows
+from raftsched.store import keys, limit_rows, rows
 from raftsched.store.environment import TABLE_NAMES, Store
 from raftsched.store.executions import Executions
 from raftsched.store.writer import Writer
@@ -385,7 +385,7 @@ class Node:
                     leased[slot] = leased.get(slot, 0) + 1
         assert context.limits._leased == leased
         for _, value in self.table("limits"):
-            limit = rows.LimitRow.unpack(value)
+            limit = limit_rows.LimitRow.unpack(value)
             assert 0 <= limit.level <= limit.burst * 1_000_000
 
     def _check_sessions(self) -> None:

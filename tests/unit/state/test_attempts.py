@@ -2,7 +2,7 @@
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.queries.executions import attempts_of, get_execution
-from raftsched.store import keys, rows
+from raftsched.store import attempt_rows, keys
 from raftsched.v1 import execution_pb2
 from tests.unit.state.support import START_MS, Node
 
@@ -14,7 +14,7 @@ TIMED_OUT = execution_pb2.ATTEMPT_OUTCOME_TIMED_OUT
 UNDER_WAY = execution_pb2.ATTEMPT_OUTCOME_UNSPECIFIED
 
 
-def attempts(node: Node, execution: int = 1) -> list[rows.AttemptRow]:
+def attempts(node: Node, execution: int = 1) -> list[attempt_rows.AttemptRow]:
     node.machine.commit()
     with node.store.read() as view:
         record = get_execution(view, execution)
@@ -24,9 +24,9 @@ def attempts(node: Node, execution: int = 1) -> list[rows.AttemptRow]:
 
 def test_an_execution_that_succeeds_at_once_has_one_attempt_and_costs_no_row(node: Node) -> None:
     leased = node.run(node.open_session(worker="w-1"))
-    assert attempts(node) == [rows.AttemptRow(1, UNDER_WAY, START_MS, 0, 0, "w-1", "", "")]
+    assert attempts(node) == [attempt_rows.AttemptRow(1, UNDER_WAY, START_MS, 0, 0, "w-1", "", "")]
     node.ack(leased.token, [1])
-    assert attempts(node) == [rows.AttemptRow(1, SUCCEEDED, START_MS, 5, 6, "w-1", "", "")]
+    assert attempts(node) == [attempt_rows.AttemptRow(1, SUCCEEDED, START_MS, 5, 6, "w-1", "", "")]
     assert node.table("attempts") == []
 
 

@@ -10,7 +10,7 @@ import pytest
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.limits import CATCH_UP_MAX, DAY_MS
 from raftsched.state.memory.catalog import Schedule
-from raftsched.store import keys, rows
+from raftsched.store import keys, meta_rows
 from raftsched.v1 import job_pb2
 from tests.unit.state.support import MINUTE_MS, Node, create_command, minutely
 from tests.unit.state.test_update import update
@@ -98,7 +98,9 @@ def test_schedules_of_another_release_are_found_at_the_same_cost_however_many_th
     calls = []
     for first, last in ((1, 50), (51, 500)):
         for number in range(first, last + 1):
-            rules.write(Schedule(Number(number), command_pb2.Schedule(), 0, 0), rows.TickTableRow(False, 0, "2026a"))
+            rules.write(
+                Schedule(Number(number), command_pb2.Schedule(), 0, 0), meta_rows.TickTableRow(False, 0, "2026a")
+            )
         calls.append(calls_of(lambda: rules.outdated("2026b", 8)))
     assert calls[0] == calls[1], calls
 

@@ -11,7 +11,7 @@ from raftsched.model.limits import BURST_MAX, CONCURRENCY_MAX
 from raftsched.state.commands import put_limit
 from raftsched.state.results import Done, Leased, LimitStored
 from raftsched.state.rules import unfinished
-from raftsched.store import keys, rows
+from raftsched.store import keys, limit_rows
 from raftsched.v1 import job_pb2, limit_pb2
 from tests.unit.state.support import QUEUE, Node, cancel_command, profile
 
@@ -461,7 +461,7 @@ def test_there_are_only_so_many_limits(node: Node, monkeypatch: pytest.MonkeyPat
     put(node, OF_TENANT, "a", concurrency=1)
     node.refused(InvalidField, command_pb2.PutLimit(scope=OF_HANDLER, name="a", concurrency=1))
     put(node, OF_QUEUE, "a", concurrency=2)
-    assert [rows.LimitRow.unpack(value).concurrency for _, value in node.table("limits")] == [2, 1]
+    assert [limit_rows.LimitRow.unpack(value).concurrency for _, value in node.table("limits")] == [2, 1]
 
 
 def test_a_node_that_leases_nothing_of_a_queue_remembers_no_more_of_its_rates_than_others(node: Node) -> None:

@@ -4,7 +4,7 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import StoreCorrupt
-from raftsched.store import keys, rows
+from raftsched.store import keys, meta_rows
 from tests.unit.state.support import Node
 
 FIRST, SECOND = b"\x0a\x04\x08\x01\x18\x01", b"\x0a\x04\x08\x02\x18\x01"
@@ -51,9 +51,9 @@ def test_nodes_that_were_told_of_different_members_have_different_digests(node: 
 
 
 def test_a_row_that_is_cut_short_is_damage(node: Node) -> None:
-    assert rows.unpack_membership(rows.pack_membership(7, FIRST)) == (7, FIRST)
+    assert meta_rows.unpack_membership(meta_rows.pack_membership(7, FIRST)) == (7, FIRST)
     with pytest.raises(StoreCorrupt, match="membership"):
-        rows.unpack_membership(bytes(8))
+        meta_rows.unpack_membership(bytes(8))
     change(node, FIRST)
     node.store.write.put(keys.META_MEMBERSHIP, b"short", db=node.store.tables.meta)
     node.machine.commit()

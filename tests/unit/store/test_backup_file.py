@@ -4,10 +4,10 @@ from pathlib import Path
 import pytest
 
 from raftsched.model.errors import OtherFormat, StoreCorrupt
-from raftsched.store import rows
+from raftsched.store import meta_rows
 from raftsched.store.backup_file import CHECKSUM_BYTES, CHUNK_BYTES, BackupHeader, backup_chunks, describe, read_backup
 
-STATE = rows.StateRow(applied_index=7, applied_term=2, now_ms=123, digest=b"d" * 16, jobs=5, executions=9)
+STATE = meta_rows.StateRow(applied_index=7, applied_term=2, now_ms=123, digest=b"d" * 16, jobs=5, executions=9)
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ import lmdb
 import pytest
 
 from raftsched.model.errors import NodeDraining, OtherFormat, StoreCorrupt
-from raftsched.store import keys, rows
+from raftsched.store import keys, meta_rows
 from raftsched.store.environment import LEAST_MAP_BYTES, MOST_MAP_BYTES, Store, unusable
 
 MAP_SIZE = 1 << 28
@@ -23,7 +23,7 @@ def store(tmp_path: Path) -> Iterator[Store]:
 
 def put(store: Store, key: bytes, value: bytes = b"v", index: int = 1) -> None:
     store.write.put(key, value, db=store.tables.jobs)
-    store.write.put(keys.META_STATE, rows.StateRow(applied_index=index).pack(), db=store.tables.meta)
+    store.write.put(keys.META_STATE, meta_rows.StateRow(applied_index=index).pack(), db=store.tables.meta)
 
 
 def jobs(store: Store) -> list[bytes]:
@@ -39,7 +39,7 @@ def in_thread(call: object) -> threading.Thread:
 
 def test_a_new_store_is_empty_and_knows_its_format(store: Store) -> None:
     with store.read() as view:
-        assert view.state() == rows.StateRow()
+        assert view.state() == meta_rows.StateRow()
         assert view.get(view.tables.meta, keys.META_FORMAT) == keys.pack_small_id(4)
 
 

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftsched.model.errors import StoreCorrupt
-from raftsched.store import keys, rows
+from raftsched.store import keys, limit_rows, meta_rows, rows
 
 U16 = st.integers(0, (1 << 16) - 1)
 U32 = st.integers(0, (1 << 32) - 1)
@@ -69,8 +69,8 @@ def test_a_lease_row_reads_back(
 def test_a_limit_row_reads_back(
     concurrency: int, rate: int, burst: int, weight: int, level: int, at_ms: int, number: int
 ) -> None:
-    row = rows.LimitRow(concurrency, rate, burst, weight, level, at_ms, number)
-    assert rows.LimitRow.unpack(row.pack()) == row
+    row = limit_rows.LimitRow(concurrency, rate, burst, weight, level, at_ms, number)
+    assert limit_rows.LimitRow.unpack(row.pack()) == row
 
 
 @given(st.booleans(), U64, st.text(max_size=200), st.lists(st.text(max_size=63), max_size=64))
@@ -86,12 +86,12 @@ def test_a_skipped_row_reads_back(reason: int, count: int, last_ms: int) -> None
 
 
 def test_the_state_row_reads_back() -> None:
-    state = rows.StateRow(1, 2, 3, b"d" * 16, *range(5, 18))
-    assert rows.StateRow.unpack(state.pack()) == state
+    state = meta_rows.StateRow(1, 2, 3, b"d" * 16, *range(5, 18))
+    assert meta_rows.StateRow.unpack(state.pack()) == state
     assert len(set(astuple(state))) == 17
 
 
-@pytest.mark.parametrize("value", [b"", b"short", rows.StateRow().pack() + b"\x00"])
+@pytest.mark.parametrize("value", [b"", b"short", meta_rows.StateRow().pack() + b"\x00"])
 def test_a_state_row_of_another_length_is_damage(value: bytes) -> None:
     with pytest.raises(StoreCorrupt):
-        rows.StateRow.unpack(value)
+        meta_rows.StateRow.unpack(value)

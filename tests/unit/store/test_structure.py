@@ -7,7 +7,7 @@ import lmdb
 import pytest
 
 from raftsched.model.errors import StoreCorrupt
-from raftsched.store import rows, structure
+from raftsched.store import meta_rows, structure
 from raftsched.store.content import content_hash
 from raftsched.store.environment import TABLE_NAMES, Store
 from raftsched.store.structure import check_structure
@@ -21,7 +21,7 @@ def filled(path: Path) -> Path:
     """A store with every kind of page: branches, leaves, values of several pages, free pages."""
     store = Store(path)
     writer = Writer(store)
-    state = rows.StateRow()
+    state = meta_rows.StateRow()
     for turn in range(8):
         for number in range(ROWS):
             if number % 8 <= turn:

@@ -217,7 +217,7 @@ def _check_job(
     last_ms: int,
 ) -> None:
     """`profile`, that of the executions, is the job's but for the priority."""
-    if row[rows.JOB_STATE] in _NOT_IN or row[rows.JOB_SCHEDULE] == bytes(4):
+    if row[rows.JOB_STATE] in _NOT_IN or row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
         raise JobStateForbids("only a recurring job that is not cancelled has a past to fill", job=str(command.job))
     if row[rows.JOB_PROFILE] != keys.pack_small_id(command.job_profile) or row[rows.JOB_SCHEDULE] != keys.pack_small_id(
         command.job_schedule
@@ -256,7 +256,7 @@ def _named(command: command_pb2.CreateBackfill) -> bytes:
 def _fingerprint(command: command_pb2.CreateBackfill, priority: int) -> bytes:
     """Of what a caller asks for: what the range holds may be another thing by the time it is repeated."""
     asked = (command.start_ms, command.end_ms, command.interval_ms)
-    return keys.digest_key((keys.pack_ids(asked), keys.pack_small_id(priority)))[:16]
+    return keys.digest_key((keys.pack_ids(asked), keys.pack_small_id(priority)))[: idempotency.FINGERPRINT_BYTES]
 
 
 def _next_number(context: Context) -> int:

@@ -54,7 +54,7 @@ def apply_cancel_job(context: Context, command: command_pb2.CancelJob) -> JobCan
     _stop_waiting(context, command.job, row, job)
     # The job goes with that one.
     newest = gaps.newest_left(context, number, row[rows.JOB_LAST_EXECUTION])
-    value = bytes((rows.JOB_CANCELLED,)) + newest + row[9:37] + keys.pack_id(context.now_ms) + row[45:]
+    value = rows.changed_job(row, state=rows.JOB_CANCELLED, last_execution=newest, cancelled_ms=context.now_ms)
     context.writer.put(context.tables.jobs, number, value)
     context.state.jobs_cancelled += 1
     if newest == keys.NO_EXECUTION:
@@ -86,15 +86,9 @@ def _cancel_execution(context: Context, execution: bytes, row: bytes) -> None:
 
 def end_as_cancelled(context: Context, execution: bytes, row: bytes) -> None:
     """Writes an execution that waits nowhere any more as CANCELLED."""
-    value = cancelled_row(row)
+    value = rows.changed_execution(row, status=CANCEL[row[rows.EXECUTION_STATUS]], changed_ms=0)
     context.executions.put(execution, value)
     endings.one_ended(context, execution, value, ExecutionState.CANCELLED)
-
-
-def cancelled_row(row: bytes) -> bytes:
-    """An execution's row with the status CANCELLED."""
-    cancelled = row[: rows.EXECUTION_STATUS] + CANCEL[row[rows.EXECUTION_STATUS]] + row[71:87]
-    return cancelled + bytes(8) + row[95:] if len(row) > rows.EXECUTION_BYTES else cancelled
 
 
 def _stop_waiting(context: Context, number: int, row: bytes, job: rows.JobRow) -> None:

@@ -46,9 +46,7 @@ def apply_cancel_execution(
 
 
 def _ask_to_stop(context: Context, number: bytes, row: bytes) -> None:
-    flags = row[rows.EXECUTION_CAUSE]
-    if not flags & rows.CANCEL_REQUESTED:
-        value = row[: rows.EXECUTION_CAUSE] + bytes((flags | rows.CANCEL_REQUESTED,)) + row[rows.EXECUTION_CAUSE + 1 :]
-        context.executions.put(number, value)
+    if not row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
+        context.executions.put(number, rows.changed_execution(row, add_flags=rows.CANCEL_REQUESTED))
     session, token = keys.unpack_pair(row[rows.EXECUTION_LEASE])
     context.effects.leases_ended.append(LeaseEnded(session, token, [keys.unpack_id(number)], _REASON))

@@ -17,7 +17,7 @@ from raftsched.state.memory.catalog import Profile, Schedule
 from raftsched.state.results import JobsCreated, KeyConflict
 from raftsched.state.rules import dependents, due, idempotency, workflows
 from raftsched.state.rules.lifecycle import IS_TERMINAL
-from raftsched.store import keys, rows
+from raftsched.store import keys, meta_rows, rows
 from raftsched.v1 import job_pb2
 
 # Room above the latest time for jitter, so that no due time is out of range.
@@ -192,9 +192,9 @@ def check_schedule(context: Context, number: int, new: command_pb2.NewSchedule) 
         raise InvalidField("is out of range", field=f"{field}.every_ms")
 
 
-def tick_table(rules: command_pb2.TickRules, *, is_final: bool = False) -> rows.TickTableRow:
+def tick_table(rules: command_pb2.TickRules, *, is_final: bool = False) -> meta_rows.TickTableRow:
     """As the store keeps it."""
-    return rows.TickTableRow(is_final, rules.calendars_version, rules.time_zone_database)
+    return meta_rows.TickTableRow(is_final, rules.calendars_version, rules.time_zone_database)
 
 
 def check_ticks(ticks_ms: Sequence[int], field: str, *, after_ms: int) -> None:

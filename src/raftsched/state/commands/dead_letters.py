@@ -39,7 +39,7 @@ def apply_discard_dead_letters(context: Context, command: command_pb2.DiscardDea
     for number in dict.fromkeys(asked):
         old = rows.ExecutionRow.unpack(found[number])
         if not old.replayed_as:
-            _settle(context, number, found[number], old, keys.LAST_ID)
+            _settle(context, number, found[number], old, rows.DISCARDED)
     return Done()
 
 
@@ -92,13 +92,13 @@ def _start(context: Context, number: bytes, row: bytes, old: rows.ExecutionRow, 
     )
     new_key, jobs[job_key] = started.execution, started.job
     assert new_key is not None, "what ignores the overlap policy starts"
-    _settle(context, number, row, old, new_key)
+    _settle(context, number, row, old, keys.unpack_id(new_key))
     return keys.unpack_id(new_key)
 
 
-def _settle(context: Context, number: bytes, row: bytes, old: rows.ExecutionRow, replayed_as: bytes) -> None:
+def _settle(context: Context, number: bytes, row: bytes, old: rows.ExecutionRow, replayed_as: int) -> None:
     """It waits no longer."""
-    context.executions.put(number, row[:95] + replayed_as + row[103:])
+    context.executions.put(number, rows.changed_execution(row, replayed_as=replayed_as))
     namespace = context.catalog.profile(row[rows.EXECUTION_PROFILE]).namespace
     entry = keys.dead_letter(namespace, old.changed_ms, keys.unpack_id(number))
     context.writer.delete(context.tables.dead_letters, entry)

@@ -72,7 +72,7 @@ def _remove_some(context: Context, rest: bytes, limit: int) -> bool:
             context.writer.delete(context.tables.extras, keys.extra_gap(job, execution))
         else:
             gone[execution] = _ended(context, execution, row)
-            before = row[8:16]
+            before = row[rows.EXECUTION_PREVIOUS]
         execution = before
     if gone:
         numbers = sorted(gone)

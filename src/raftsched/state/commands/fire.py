@@ -32,19 +32,18 @@ _WAITING = bytes((rows.JOB_WAITING,))
 _FIRED = bytes((rows.JOB_FIRED,))
 _STARVED = bytes((rows.JOB_STARVED,))
 _PENDING = status(ExecutionState.PENDING)
-# The pieces of a job's row that firing keeps or copies: see the layouts in rows.py.
-_LAST_AND_TICK_AND_KIND = slice(1, 25)
-_LAST_AT = 1
-_LAST = slice(1, 9)
+# Local names spare the loops below an attribute look-up for each row.
+_STATE = rows.JOB_STATE
+_LAST = rows.JOB_LAST_EXECUTION
+_TICK = rows.JOB_SCHEDULED_FOR
+_AFTER_LAST = rows.JOB_AFTER_LAST_EXECUTION
+_AFTER_TICK = rows.JOB_AFTER_SCHEDULED_FOR
+_EXECUTION_HEAD = rows.JOB_EXECUTION_HEAD
+_PAYLOAD_AND_PROFILE = rows.JOB_PAYLOAD_AND_PROFILE
+_PROFILE_AND_SCHEDULE = rows.JOB_PROFILE_AND_SCHEDULE
 _STATUS = rows.EXECUTION_STATUS
-_TICK = slice(9, 17)
-_AFTER_LAST = slice(9, None)
-_AFTER_TICK = slice(17, None)
-_PAYLOAD_AND_PROFILE = slice(17, 25)
-_PROFILE_AND_SCHEDULE = slice(21, 29)
 
 _DUE_MS = keys.DUE_MS
-_ONE_OFF = bytes(4)
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,7 +131,7 @@ def apply_fire(context: Context, command: command_pb2.Fire) -> Fired:
         return Fired(0, more)
     batch = _Batch(
         next_execution=context.state.executions + 1,
-        new_state=keys.pack_id(context.now_ms) + bytes(rows.EXECUTION_STATUS - 40) + _PENDING,
+        new_state=keys.pack_id(context.now_ms) + bytes(rows.EXECUTION_STATUS - rows.EXECUTION_FIRED_MS.stop) + _PENDING,
     )
     if taken.jobs:
         _fire_jobs(context, taken, batch)
@@ -167,7 +166,7 @@ def _fire_singly(context: Context, jobs: Sequence[tuple[bytes, bytes, bytes]]) -
     fired = fire_singly.fire_jobs(context, [key for _, key, _ in jobs], Budget(context.writer))
     left = sorted(jobs[fired:])
     for schedule, same in grouped([row[rows.JOB_SCHEDULE] for _, _, row in left], left):
-        kind = rows.DUE_TICK if schedule != _ONE_OFF else rows.DUE_FIRST
+        kind = rows.DUE_TICK if schedule != rows.NO_SCHEDULE else rows.DUE_FIRST
         times_ms = [keys.due_ms_of(place) for place, _, _ in same]
         due.put_jobs(context, [keys.unpack_id(key) for _, key, _ in same], times_ms, kind)
     return len(left)
@@ -175,7 +174,7 @@ def _fire_singly(context: Context, jobs: Sequence[tuple[bytes, bytes, bytes]]) -
 
 def _fire_jobs(context: Context, taken: Taken, batch: _Batch) -> None:
     job_rows = context.writer.get_all(context.tables.jobs, taken.jobs)
-    if {row[0] for row in job_rows} != {rows.JOB_WAITING}:
+    if {row[_STATE] for row in job_rows} != {rows.JOB_WAITING}:
         raise ImpossibleState("a job is in the due index though it does not wait")
     found = _Jobs(taken.places, taken.jobs, job_rows)
     one_offs: list[tuple[bytes, Sequence[int]]] = []
@@ -189,8 +188,8 @@ def _fire_jobs(context: Context, taken: Taken, batch: _Batch) -> None:
             one_offs.clear()
 
     for label, same in grouped([row[_PROFILE_AND_SCHEDULE] for row in job_rows], range(len(found))):
-        profile = context.catalog.profile(label[:4])
-        if profile.fires_in_batches and label[4:] == _ONE_OFF:
+        profile, schedule = context.catalog.profile(label[: keys.SMALL_ID_BYTES]), label[keys.SMALL_ID_BYTES :]
+        if profile.fires_in_batches and schedule == rows.NO_SCHEDULE:
             if any_has_run and profile.skips_overlap:
                 same = _never_run(found, same, batch)
             if same:
@@ -200,7 +199,7 @@ def _fire_jobs(context: Context, taken: Taken, batch: _Batch) -> None:
         fire_one_offs()
         jobs = found.some(same)
         if profile.fires_in_batches:
-            _fire_recurring(context, profile, context.catalog.schedule(label[4:]), jobs, batch)
+            _fire_recurring(context, profile, context.catalog.schedule(schedule), jobs, batch)
         else:
             batch.add_singly(jobs)
     fire_one_offs()
@@ -230,7 +229,7 @@ def _dealt_out(by_lane: Sequence[tuple[bytes, Sequence[int]]]) -> tuple[list[tup
 
 def _fire_one_offs(lanes: Sequence[tuple[bytes, int]], jobs: _Jobs, batch: _Batch) -> None:
     """`lanes`: as in _Batch.add."""
-    numbers = batch.add(lanes, jobs.keys, [row[_LAST_AND_TICK_AND_KIND] for row in jobs.rows])
+    numbers = batch.add(lanes, jobs.keys, [row[_EXECUTION_HEAD] for row in jobs.rows])
     batch.job_keys += jobs.keys
     batch.job_values += _stamped(jobs.rows, _FIRED, numbers)
 
@@ -348,7 +347,7 @@ def _stamped(job_rows: Sequence[bytes], state: bytes, numbers: Sequence[bytes], 
     column = b"".join(numbers)
     joined[::width] = state * count
     for at in range(keys.ID_BYTES):
-        joined[_LAST_AT + at :: width] = column[at :: keys.ID_BYTES]
+        joined[_LAST.start + at :: width] = column[at :: keys.ID_BYTES]
     for at, byte in enumerate(tick, _TICK.start):
         joined[at::width] = bytes((byte,)) * count
     return keys.split(joined, width)
@@ -380,7 +379,7 @@ def _retry(context: Context, numbers: Sequence[bytes]) -> None:
         after = RETRY.get(row[rows.EXECUTION_STATUS])
         if after is None:
             raise ImpossibleState("an execution waits for its backoff though it has not failed")
-        values.append(row[: rows.EXECUTION_STATUS] + after + row[71:87] + bytes(8) + row[95:])
+        values.append(rows.changed_execution(row, status=after, changed_ms=0))
         lane = context.catalog.profile(row[rows.EXECUTION_PROFILE]).lane
         lanes.setdefault(lane, []).append(keys.unpack_id(number))
     context.executions.put_many(numbers, values)

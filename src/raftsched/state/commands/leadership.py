@@ -5,7 +5,7 @@ from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import Context
 from raftsched.state.results import Done
-from raftsched.store import keys, rows
+from raftsched.store import keys, meta_rows
 
 
 def apply_leader_started(context: Context, command: command_pb2.LeaderStarted) -> Done:
@@ -20,7 +20,7 @@ def apply_leader_started(context: Context, command: command_pb2.LeaderStarted) -
 def apply_membership(context: Context, content: bytes) -> None:
     """Raft acts on it; here it is kept, so that it outlives the log and travels with snapshots."""
     context.membership = context.index, content
-    context.writer.put(context.tables.meta, keys.META_MEMBERSHIP, rows.pack_membership(context.index, content))
+    context.writer.put(context.tables.meta, keys.META_MEMBERSHIP, meta_rows.pack_membership(context.index, content))
 
 
 def apply_assign_shards(context: Context, command: command_pb2.AssignShards) -> Done:
@@ -30,6 +30,6 @@ def apply_assign_shards(context: Context, command: command_pb2.AssignShards) -> 
     owners = tuple(command.owners)
     if owners != context.shard_owners:
         context.shard_owners = owners
-        context.writer.put(context.tables.meta, keys.META_SHARD_OWNERS, rows.SHARD_OWNERS.pack(*owners))
+        context.writer.put(context.tables.meta, keys.META_SHARD_OWNERS, meta_rows.SHARD_OWNERS.pack(*owners))
         context.effects.shards_changed = True
     return Done()

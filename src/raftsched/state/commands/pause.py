@@ -13,11 +13,6 @@ from raftsched.state.rules.lifecycle import IS_TERMINAL
 from raftsched.store import keys, rows
 from raftsched.store.graph_rows import Work, WorkKind
 
-_PAUSED = bytes((rows.JOB_PAUSED,))
-_HELD = bytes((rows.JOB_HELD,))
-_BLOCKED = bytes((rows.JOB_BLOCKED,))
-_WAITING = bytes((rows.JOB_WAITING,))
-_STARVED = bytes((rows.JOB_STARVED,))
 _PAUSABLE = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_BLOCKED)
 _OVER = (rows.JOB_CANCELLED, rows.JOB_COMPLETED)
 
@@ -61,10 +56,10 @@ def apply_resume_job(context: Context, command: command_pb2.ResumeJob) -> JobCha
     _note_resumption(context, key, row)
     starved = keys.starved(keys.unpack_small_id(row[rows.JOB_SCHEDULE]), command.job)
     if context.writer.get(context.tables.starved, starved) is not None:
-        context.writer.put(context.tables.jobs, key, _STARVED + row[1:])
+        context.writer.put(context.tables.jobs, key, rows.changed_job(row, state=rows.JOB_STARVED))
         schedules.look_at_starved(context, context.catalog.schedule(row[rows.JOB_SCHEDULE]))
     else:
-        row = _WAITING + row[1:]
+        row = rows.changed_job(row, state=rows.JOB_WAITING)
         context.writer.put(context.tables.jobs, key, row)
         due_place.put(context, key, row)
     context.writer.delete(context.tables.extras, keys.extra(key, keys.EXTRA_FAILURES_IN_A_ROW))
@@ -75,7 +70,7 @@ def apply_resume_job(context: Context, command: command_pb2.ResumeJob) -> JobCha
 
 def _let_go(context: Context, key: bytes, row: bytes) -> None:
     """Of a job that waits for others: what their ends meanwhile let run starts with this entry, or soon after."""
-    context.writer.put(context.tables.jobs, key, _BLOCKED + row[1:])
+    context.writer.put(context.tables.jobs, key, rows.changed_job(row, state=rows.JOB_BLOCKED))
     for kind in (keys.EXTRA_PAUSE, keys.EXTRA_FAILURES_IN_A_ROW):
         context.writer.delete(context.tables.extras, keys.extra(key, kind))
     overlap.start_waiting(context, key)
@@ -129,8 +124,8 @@ def _pause(context: Context, job: bytes, row: bytes, note: str) -> None:
     if waits:
         due_place.remove(context, job, row)
     remember_tick(context, job, row, waits=waits)
-    paused = _HELD if row[rows.JOB_STATE] in (rows.JOB_BLOCKED, rows.JOB_UPSTREAM_FAILED) else _PAUSED
-    context.writer.put(context.tables.jobs, job, paused + row[1:])
+    paused = rows.JOB_HELD if row[rows.JOB_STATE] in (rows.JOB_BLOCKED, rows.JOB_UPSTREAM_FAILED) else rows.JOB_PAUSED
+    context.writer.put(context.tables.jobs, job, rows.changed_job(row, state=paused))
     pause = rows.PAUSE.pack(context.now_ms, 0) + note.encode()
     context.writer.put(context.tables.extras, keys.extra(job, keys.EXTRA_PAUSE), pause)
 
@@ -144,7 +139,7 @@ def _note_again(context: Context, job: bytes, note: str) -> None:
 
 def remember_tick(context: Context, job: bytes, row: bytes, *, waits: bool) -> None:
     """Notes the number of the tick that a cron job waits for, by which those that pass meanwhile are counted."""
-    if row[rows.JOB_SCHEDULE] == bytes(4):
+    if row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
         return
     schedule = context.catalog.schedule(row[rows.JOB_SCHEDULE])
     if schedule.every_ms:

@@ -8,7 +8,7 @@ from raftsched.model.errors import InvalidField
 from raftsched.state.context import Context
 from raftsched.state.memory.limits import EXECUTION, handler_slot, level_at, queue_slot, tenant_slot
 from raftsched.state.results import Done, LimitStored
-from raftsched.store import keys, rows
+from raftsched.store import keys, limit_rows
 from raftsched.v1 import limit_pb2
 
 # What the names of each scope are interned as, and where a limit of it is kept.
@@ -29,8 +29,8 @@ def apply_put_limit(context: Context, command: command_pb2.PutLimit) -> LimitSto
     kind, slot_of = _SCOPES[command.scope]
     number = context.catalog.intern(kind, command.name)
     slot = slot_of(number)
-    old = rows.LimitRow.unpack(value) if value is not None else None
-    row = rows.LimitRow(
+    old = limit_rows.LimitRow.unpack(value) if value is not None else None
+    row = limit_rows.LimitRow(
         concurrency=command.concurrency,
         rate=command.rate,
         burst=(command.burst or max(1, command.rate // 1000)) if command.rate else 0,
@@ -55,7 +55,7 @@ def apply_delete_limit(context: Context, command: command_pb2.DeleteLimit) -> Do
     value = context.writer.get(context.tables.limits, keys.limit(command.scope, command.name))
     if value is not None:
         _, slot_of = _SCOPES[command.scope]
-        slot = slot_of(rows.LimitRow.unpack(value).id)
+        slot = slot_of(limit_rows.LimitRow.unpack(value).id)
         context.limits.delete(slot)
         context.ready.limits_eased((slot,))
     return Done()
@@ -86,5 +86,5 @@ def _check_name(scope: int, name: str) -> None:
         raise InvalidField("is empty or too long", field="limit.name")
 
 
-def _same(old: rows.LimitRow, new: rows.LimitRow) -> bool:
+def _same(old: limit_rows.LimitRow, new: limit_rows.LimitRow) -> bool:
     return (old.concurrency, old.rate, old.burst, old.weight) == (new.concurrency, new.rate, new.burst, new.weight)

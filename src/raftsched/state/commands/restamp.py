@@ -19,8 +19,6 @@ from raftsched.state.rules import due, due_place
 from raftsched.state.rules.ticks_had import last_had_ms
 from raftsched.store import keys, rows
 
-_STARVED = bytes((rows.JOB_STARVED,))
-
 
 @dataclass(slots=True)
 class _Moves:
@@ -134,7 +132,7 @@ def _restamp(context: Context, timetable: Timetable, key: bytes, row: bytes, aft
     if not is_paused:
         moves.waited.append((key, row))
     if next_ms is not None:
-        row = row[:9] + keys.pack_id(next_ms) + row[17:]
+        row = rows.changed_job(row, scheduled_for_ms=next_ms)
         context.writer.put(context.tables.jobs, key, row)
         if is_paused:
             _renumber(context, timetable, key, next_ms)
@@ -143,7 +141,7 @@ def _restamp(context: Context, timetable: Timetable, key: bytes, row: bytes, aft
             moves.jobs.append(job)
             moves.due_ms.append(context.catalog.profile(row[rows.JOB_PROFILE]).due_ms(job, next_ms))
         return
-    row = (row[:1] if is_paused else _STARVED) + row[1:9] + keys.pack_id(had_ms) + row[17:]
+    row = rows.changed_job(row, state=rows.JOB_PAUSED if is_paused else rows.JOB_STARVED, scheduled_for_ms=had_ms)
     context.writer.put(context.tables.jobs, key, row)
     context.writer.put(context.tables.starved, row[rows.JOB_SCHEDULE] + key, b"")
 

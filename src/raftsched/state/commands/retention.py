@@ -30,7 +30,6 @@ MAX_ROWS = 5_000
 # The part of them that is for what a pass comes to after the executions, as long as it is at these.
 _ASIDE = 10
 _DEAD_LETTER = int(ExecutionState.DEAD_LETTER)
-_ONE_OFF = bytes(4)
 # Of jobs that wait for others; some of these run for each tick.
 _WAITS = (rows.JOB_BLOCKED, rows.JOB_HELD, rows.JOB_UPSTREAM_FAILED)
 # Dead letters in a row that one look passes.
@@ -126,7 +125,7 @@ def is_due(context: Context, settings: RetentionSettings, now_ms: int) -> bool:
 
 def _position(context: Context, row: bytes, first: _Phase) -> tuple[_Phase, bytes]:
     value = context.writer.get(context.tables.meta, row)
-    return (_Phase(value[0]), value[1:]) if value is not None else (first, b"")
+    return (_Phase(value[rows.RECLAIM_PHASE]), value[rows.RECLAIM_KEY]) if value is not None else (first, b"")
 
 
 def _go_on_at(context: Context, row: bytes, phase: _Phase, key: bytes) -> None:
@@ -228,7 +227,7 @@ def _look_at_executions(context: Context, rules: _Rules, start: bytes, limit: in
 def _is_finished(row: bytes) -> bool:
     """Terminal, and no dead letter that waits to be replayed."""
     status = row[rows.EXECUTION_STATUS]
-    return status in IS_TERMINAL and (status != _DEAD_LETTER or row[95:103].strip(b"\0") != b"")
+    return status in IS_TERMINAL and (status != _DEAD_LETTER or rows.number_at(row, rows.EXECUTION_REPLAYED_AS) != 0)
 
 
 def _is_past(context: Context, rules: _Rules, oldest_kept: OldestKept, number: bytes, row: bytes, job: bytes) -> bool:
@@ -251,7 +250,7 @@ def _end_ms(context: Context, row: bytes) -> int:
     return max(fired_ms, leased_ms, min(ended_ms, context.now_ms))
 
 
-_FIRED, _LEASED, _ENDED = slice(32, 40), slice(62, 70), slice(79, 87)
+_FIRED, _LEASED, _ENDED = rows.EXECUTION_FIRED_MS, rows.EXECUTION_LEASED_MS, rows.EXECUTION_ENDED_MS
 
 
 def _is_closed(job: bytes) -> bool:
@@ -265,10 +264,10 @@ def _must_wait(context: Context, number: bytes, row: bytes, job: bytes, gaps: Ga
     Those of a job that goes on pass dead letters. A job that runs once, or is closed, goes with its newest one, and is
     to be there as long as any other is, such as a dead letter.
     """
-    runs_again = job[rows.JOB_SCHEDULE] != _ONE_OFF or job[rows.JOB_STATE] in _WAITS
+    runs_again = job[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE or job[rows.JOB_STATE] in _WAITS
     may_pass = runs_again and not _is_closed(job)
     passed = keys.extra(row[rows.EXECUTION_JOB], keys.EXTRA_PASSED)
-    before = row[8:16]
+    before = row[rows.EXECUTION_PREVIOUS]
     for count in range(_PASS_AT_MOST):
         if before == keys.NO_EXECUTION or before in gaps:
             return False
@@ -277,7 +276,7 @@ def _must_wait(context: Context, number: bytes, row: bytes, job: bytes, gaps: Ga
             return not may_pass and gaps.is_any_left(row[rows.EXECUTION_JOB], before)
         if not may_pass or found[rows.EXECUTION_STATUS] != _DEAD_LETTER:
             return True
-        before = found[8:16]
+        before = found[rows.EXECUTION_PREVIOUS]
         if not count:
             # Only now, since hardly any execution comes after a dead letter.
             before = _passed_until(context, passed, number) or before

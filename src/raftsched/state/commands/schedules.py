@@ -20,6 +20,7 @@ from raftsched.store import keys, rows
 STAMP_AT_ONCE = 1_000
 
 _WAITING = bytes((rows.JOB_WAITING,))
+_PAUSED = bytes((rows.JOB_PAUSED,))
 _ALL_SHARDS = range(keys.SHARDS)
 
 
@@ -74,7 +75,7 @@ def _stamp(context: Context, schedule: Schedule, limit: int) -> int:
     found = []
     if cursor.set_range(keys.starved(schedule.id, from_job)):
         found = [key for key in islice(cursor.iternext(values=False), limit + 1) if key.startswith(prefix)]
-    rest = found.pop()[4:] if len(found) > limit else None
+    rest = found.pop()[keys.STARVED_JOB] if len(found) > limit else None
     if found:
         _stamp_jobs(context, schedule, found)
     # After that, which asks for the starved jobs of a schedule that has ended to be looked at: they have been.
@@ -88,10 +89,10 @@ def _stamp(context: Context, schedule: Schedule, limit: int) -> int:
 def _stamp_jobs(context: Context, schedule: Schedule, starved: list[bytes]) -> None:
     writer, tables = context.writer, context.tables
     timetable = context.ticks.timetable(schedule)
-    found = writer.get_all(tables.jobs, [key[4:] for key in starved])
+    found = writer.get_all(tables.jobs, [key[keys.STARVED_JOB] for key in starved])
     job_keys, job_values, gone = [], [], []
     due_jobs, due_ms = [], []
-    for tick, jobs in grouped([row[9:17] for row in found], list(zip(starved, found, strict=True))):
+    for tick, jobs in grouped([row[rows.JOB_SCHEDULED_FOR] for row in found], list(zip(starved, found, strict=True))):
         next_ms = timetable.after(keys.unpack_id(tick))
         if next_ms is None:
             if timetable.has_ended():
@@ -99,14 +100,15 @@ def _stamp_jobs(context: Context, schedule: Schedule, starved: list[bytes]) -> N
             continue
         following = keys.pack_id(next_ms)
         for key, row in jobs:
-            job = keys.unpack_id(key[4:])
+            job = keys.unpack_id(key[keys.STARVED_JOB])
             profile = context.catalog.profile(row[rows.JOB_PROFILE])
             is_paused = row[rows.JOB_STATE] == rows.JOB_PAUSED
             if not is_paused:
                 due_jobs.append(job)
                 due_ms.append(profile.due_ms(job, next_ms))
-            job_values.append((row[:1] if is_paused else _WAITING) + row[1:9] + following + row[17:])
-            job_keys.append(key[4:])
+            state = _PAUSED if is_paused else _WAITING
+            job_values.append(state + row[rows.JOB_LAST_EXECUTION] + following + row[rows.JOB_AFTER_SCHEDULED_FOR])
+            job_keys.append(key[keys.STARVED_JOB])
             gone.append(key)
     if gone:
         writer.delete_many(tables.starved, gone)
@@ -120,7 +122,7 @@ def _complete(context: Context, jobs: Sequence[tuple[bytes, bytes]]) -> None:
     if over:
         context.writer.delete_many(context.tables.starved, [key for key, _ in over])
     for key, row in over:
-        completion.complete(context, key[4:], row)
+        completion.complete(context, key[keys.STARVED_JOB], row)
 
 
 def _trim(context: Context, schedule: Schedule) -> None:

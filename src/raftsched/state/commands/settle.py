@@ -70,14 +70,14 @@ def apply_started(context: Context, command: command_pb2.Started) -> Settled:
     """Raises InvalidField, having written nothing."""
     _check_blocks(command.blocks)
     check_time(command.started_ms, "started_ms")
-    started = keys.pack_id(command.started_ms)
+    times = keys.pack_ids((command.started_ms, 0))
 
     def start(status: int, held: Sequence[Segment]) -> bool:
         after = START.get(status)
         if after is None:
             return status in _STARTED_BEFORE
         # Of what is leased no time is known yet.
-        context.executions.put_segments([one.with_status(after, started + bytes(8)) for one in held])
+        context.executions.put_segments([one.with_status(after, times) for one in held])
         return True
 
     stale: list[int] = []

@@ -58,7 +58,7 @@ def apply_trigger_job(context: Context, command: command_pb2.TriggerJob) -> Trig
 
 def _fingerprint(command: command_pb2.TriggerJob) -> bytes:
     flags = bytes((command.HasField("payload"), command.ignore_overlap, command.refuse_overlap))
-    return keys.digest_key((flags, command.payload))[:16]
+    return keys.digest_key((flags, command.payload))[: idempotency.FINGERPRINT_BYTES]
 
 
 def _free_time_ms(context: Context, job_key: bytes, job: bytes) -> int:
@@ -66,7 +66,7 @@ def _free_time_ms(context: Context, job_key: bytes, job: bytes) -> int:
     last = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_LAST_TRIGGER))
     time_ms = context.now_ms if last is None else max(context.now_ms, keys.unpack_id(last) + 1)
     tick_ms = keys.unpack_id(job[rows.JOB_SCHEDULED_FOR])
-    if job[rows.JOB_SCHEDULE] == bytes(4):
+    if job[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
         return time_ms + (time_ms == tick_ms)
     # Ticks of a cron schedule are whole seconds.
     every_ms = context.catalog.schedule(job[rows.JOB_SCHEDULE]).every_ms

@@ -18,10 +18,6 @@ FIRE_AT_ONCE = 200
 # Executions under way that keep the payload they were fired with.
 KEEP_PAYLOADS = 100
 
-_WAITING = bytes((rows.JOB_WAITING,))
-_STARVED = bytes((rows.JOB_STARVED,))
-_PAUSED = bytes((rows.JOB_PAUSED,))
-_ONE_OFF = bytes(4)
 _NEVER_AGAIN = (rows.JOB_CANCELLED,)
 _NO_SCHEDULE = (rows.JOB_FIRED, rows.JOB_BLOCKED, rows.JOB_HELD, rows.JOB_UPSTREAM_FAILED)
 
@@ -45,7 +41,7 @@ def apply_update_job(context: Context, command: command_pb2.UpdateJob) -> JobCha
     profile = context.catalog.intern_profile(settings.profiles[0], message)
     was_completed = row[rows.JOB_STATE] == rows.JOB_COMPLETED
     # A time that moves is another thing: a job that runs once, and has not yet, just waits for the other one.
-    if changes_schedule and (settings.schedules or row[rows.JOB_SCHEDULE] != _ONE_OFF):
+    if changes_schedule and (settings.schedules or row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE):
         row = _fire_what_is_due(context, key, row)
     settled_ms = settled_until_ms(context, key, row) if changes_schedule else 0
     if changes_schedule:
@@ -74,11 +70,11 @@ def apply_reschedule_job(context: Context, command: command_pb2.RescheduleJob) -
     if not 0 <= command.due_ms < create.MAX_DUE_MS:
         raise InvalidField("is out of range", field="run_at")
     key, row = job_lookup.find(context, command.job)
-    if row[rows.JOB_SCHEDULE] != _ONE_OFF or row[rows.JOB_STATE] not in (rows.JOB_WAITING, rows.JOB_PAUSED):
+    if row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE or row[rows.JOB_STATE] not in (rows.JOB_WAITING, rows.JOB_PAUSED):
         raise JobStateForbids("only a job that runs once, and has not yet, can be rescheduled", job=str(command.job))
     if row[rows.JOB_STATE] == rows.JOB_WAITING:
         due_place.remove(context, key, row)
-    row = row[:9] + keys.pack_id(command.due_ms) + row[17:]
+    row = rows.changed_job(row, scheduled_for_ms=command.due_ms)
     context.writer.put(context.tables.jobs, key, row)
     if row[rows.JOB_STATE] == rows.JOB_WAITING:
         due_place.put(context, key, row)
@@ -99,7 +95,7 @@ def _check(context: Context, command: command_pb2.UpdateJob, key: bytes, row: by
         raise JobStateForbids("the job is cancelled", job=str(command.job))
     if command.changes_schedule and state in _NO_SCHEDULE:
         raise JobStateForbids("the job has no schedule that could be changed", job=str(command.job))
-    is_once = row[rows.JOB_SCHEDULE] == _ONE_OFF
+    is_once = row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE
     if command.changes_schedule and is_once == bool(settings.schedules) and _has_dependents(context, key):
         raise JobStateForbids(
             f"others depend on the job as {'one that runs once' if is_once else 'a recurring one'}; delete these first,"
@@ -141,14 +137,14 @@ def _take_name(context: Context, key: bytes, row: bytes, namespace: str) -> None
 
 
 def _payload(context: Context, key: bytes, row: bytes) -> bytes:
-    if row[rows.JOB_PAYLOAD_BYTES] == bytes(3):
+    if row[rows.JOB_PAYLOAD_BYTES] == rows.NO_PAYLOAD:
         return b""
     return context.writer.get_all(context.tables.payloads, [key])[0]
 
 
 def _every_ms(context: Context, row: bytes) -> int:
     schedule = row[rows.JOB_SCHEDULE]
-    return context.catalog.schedule(schedule).every_ms if schedule != _ONE_OFF else 0
+    return context.catalog.schedule(schedule).every_ms if schedule != rows.NO_SCHEDULE else 0
 
 
 def _with_its_payload(context: Context, key: bytes, row: bytes) -> list[bytes]:
@@ -188,7 +184,7 @@ def _record_passed(context: Context, key: bytes, row: bytes) -> None:
     is_paused = row[rows.JOB_STATE] == rows.JOB_PAUSED
     reason = execution_pb2.SKIP_REASON_PAUSED if is_paused else execution_pb2.SKIP_REASON_UPDATED
     first_ms = keys.unpack_id(row[rows.JOB_SCHEDULED_FOR])
-    if row[rows.JOB_SCHEDULE] == _ONE_OFF:
+    if row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
         return
     timetable = context.ticks.timetable(context.catalog.schedule(row[rows.JOB_SCHEDULE]))
     number = catch_up.number_beside_table(context, timetable, key, first_ms)
@@ -199,15 +195,15 @@ def _record_passed(context: Context, key: bytes, row: bytes) -> None:
 def _change_payload(context: Context, key: bytes, row: bytes, payload: bytes) -> bytes:
     if payload:
         context.writer.put(context.tables.payloads, key, payload)
-    elif row[rows.JOB_PAYLOAD_BYTES] != bytes(3):
+    elif row[rows.JOB_PAYLOAD_BYTES] != rows.NO_PAYLOAD:
         context.writer.delete(context.tables.payloads, key)
-    return row[:17] + len(payload).to_bytes(4, "big") + row[21:]
+    return rows.changed_job(row, payload_bytes=len(payload))
 
 
 def _change_profile(context: Context, key: bytes, row: bytes, profile: Profile, *, is_rescheduled: bool) -> bytes:
     """Unless the schedule changes too, the due row goes where the jitter has it."""
     before = context.catalog.profile(row[rows.JOB_PROFILE])
-    changed = row[:21] + keys.pack_small_id(profile.id) + row[25:]
+    changed = rows.changed_job(row, profile=keys.pack_small_id(profile.id))
     if changed == row:
         return row
     is_paced = context.writer.get(context.tables.extras, keys.extra(key, keys.EXTRA_PACED)) is not None
@@ -220,7 +216,7 @@ def _change_profile(context: Context, key: bytes, row: bytes, profile: Profile, 
     context.writer.put(context.tables.jobs, key, changed)
     if moves:
         due_place.put(context, key, changed)
-    if not is_rescheduled and row[rows.JOB_SCHEDULE] != _ONE_OFF and row[rows.JOB_STATE] != rows.JOB_COMPLETED:
+    if not is_rescheduled and row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE and row[rows.JOB_STATE] != rows.JOB_COMPLETED:
         context.ticks.note_early(context.catalog.schedule(row[rows.JOB_SCHEDULE]), profile.early_ms)
     overlap.policy_changed(context, key, row, changed)
     # What fires on time goes in a batch, which does not look whether ticks are kept; nor does a job that is through.
@@ -228,7 +224,7 @@ def _change_profile(context: Context, key: bytes, row: bytes, profile: Profile, 
         row[rows.JOB_STATE] == rows.JOB_WAITING
         and catch_up.is_missed(keys.unpack_id(row[rows.JOB_SCHEDULED_FOR]), context.now_ms)
     )
-    if not is_rescheduled and row[rows.JOB_SCHEDULE] != _ONE_OFF and is_behind:
+    if not is_rescheduled and row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE and is_behind:
         # It may now have to catch up with what it would have passed over, in a pause also with what is still to come.
         catch_up.keep_ticks(context, key, changed)
     return changed
@@ -249,8 +245,7 @@ def _change_tail(context: Context, command: command_pb2.UpdateJob, key: bytes, r
         if new.name:
             context.writer.put(names, keys.job_name(namespace, new.name), key)
     name = new.name if command.changes_name else old
-    tail = rows.pack_job_tail(name, new.labels.items()) if name or new.labels else b""
-    return row[:45] + len(name.encode()).to_bytes(2, "big") + tail
+    return rows.relabelled_job(row, name, new.labels.items())
 
 
 def _change_schedule(
@@ -259,7 +254,7 @@ def _change_schedule(
     """Has the job, whose ticks are settled up to `after_ms`, wait for the first one later of its new schedule."""
     is_paused = row[rows.JOB_STATE] == rows.JOB_PAUSED
     due_ms = max(settings.jobs[0].due_ms, context.now_ms) if not settings.schedules else settings.jobs[0].due_ms
-    new_schedule, state = _ONE_OFF, _WAITING
+    new_schedule, state = rows.NO_SCHEDULE, rows.JOB_WAITING
     (pending,) = create.intern_schedules(context, settings, create.columns(settings)) if settings.schedules else (None,)
     if pending is not None:
         new_schedule = keys.pack_small_id(pending.schedule.id)
@@ -268,27 +263,29 @@ def _change_schedule(
                 due_ms = next_interval_tick(pending.schedule.every_ms, due_ms, after_ms)
             if pending.schedule.end_ms and due_ms >= pending.schedule.end_ms:
                 # It has come too late for any tick: the job is completed as one whose ticks have run out.
-                due_ms, state = after_ms, _STARVED
+                due_ms, state = after_ms, rows.JOB_STARVED
         else:
             first_ms = context.ticks.timetable(pending.schedule).after(after_ms)
-            due_ms, state = (first_ms, _WAITING) if first_ms is not None else (after_ms, _STARVED)
+            due_ms, state = (first_ms, rows.JOB_WAITING) if first_ms is not None else (after_ms, rows.JOB_STARVED)
         context.ticks.note_early(pending.schedule, profile.early_ms)
-    changed = (_PAUSED if is_paused else state) + row[1:9] + keys.pack_id(due_ms) + row[17:25] + new_schedule + row[29:]
+    changed = rows.changed_job(
+        row, state=rows.JOB_PAUSED if is_paused else state, scheduled_for_ms=due_ms, schedule=new_schedule
+    )
     context.writer.put(context.tables.jobs, key, changed)
-    if state == _STARVED:
+    if state == rows.JOB_STARVED:
         context.writer.put(context.tables.starved, new_schedule + key, b"")
         schedules.look_at_starved(context, context.catalog.schedule(new_schedule))
     elif not is_paused:
         due_place.put(context, key, changed)
     if is_paused:
-        pause.remember_tick(context, key, changed, waits=state == _WAITING)
+        pause.remember_tick(context, key, changed, waits=state == rows.JOB_WAITING)
 
 
 def _leave_schedule(context: Context, key: bytes, row: bytes) -> None:
     """Takes the job from wherever it waits for the next tick of its old schedule."""
     if row[rows.JOB_STATE] == rows.JOB_WAITING:
         due_place.remove(context, key, row)
-    if row[rows.JOB_SCHEDULE] == _ONE_OFF:
+    if row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
         return
     schedule = context.catalog.schedule(row[rows.JOB_SCHEDULE])
     context.writer.delete(context.tables.starved, keys.starved(schedule.id, keys.unpack_id(key)))

@@ -9,7 +9,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ImpossibleState, InvalidField
 from raftsched.model.jitter import job_jitter_ms
 from raftsched.model.limits import OVERLAP_QUEUE_DEFAULT
-from raftsched.store import keys, rows
+from raftsched.store import keys, meta_rows, rows
 from raftsched.store.writer import Writer
 from raftsched.v1 import job_pb2
 
@@ -122,7 +122,7 @@ def decode_profile(profile_id: int, value: bytes) -> Profile:
 class Catalog:
     """Interns on the core thread; `cached_profile` may be called from any."""
 
-    def __init__(self, writer: Writer, state: rows.StateRow) -> None:
+    def __init__(self, writer: Writer, state: meta_rows.StateRow) -> None:
         self._writer = writer
         self._tables = writer.tables
         self._state = state

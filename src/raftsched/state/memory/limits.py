@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from raftsched.state.memory.catalog import Catalog, Profile
-from raftsched.store import keys, rows
+from raftsched.store import keys, limit_rows, rows
 from raftsched.store.writer import Writer
 from raftsched.v1 import limit_pb2
 
@@ -47,7 +47,7 @@ def slots_of(profile: Profile) -> tuple[int, ...]:
     return (*slots, _KEY | profile.concurrency_key) if profile.concurrency_key else slots
 
 
-def level_at(row: rows.LimitRow, now_ms: int) -> int:
+def level_at(row: limit_rows.LimitRow, now_ms: int) -> int:
     """What a limit's bucket holds."""
     return min(row.burst * EXECUTION, row.level + row.rate * (now_ms - row.at_ms))
 
@@ -59,11 +59,11 @@ class Limits:
         self._writer = writer
         self._table = writer.tables.limits
         # By slot: key and row.
-        self._limits: dict[int, tuple[bytes, rows.LimitRow]] = {}
+        self._limits: dict[int, tuple[bytes, limit_rows.LimitRow]] = {}
         self._leased: dict[int, int] = {}
         for key, value in writer.cursor(self._table):
-            row = rows.LimitRow.unpack(value)
-            self._limits[key[0] << 32 | row.id] = (key, row)
+            row = limit_rows.LimitRow.unpack(value)
+            self._limits[key[keys.KIND] << 32 | row.id] = (key, row)
         for _, value in writer.cursor(writer.tables.leases):
             for number, count in rows.LeaseRow.unpack(value).profiles:
                 self._count(catalog.profile(keys.pack_small_id(number)), count)
@@ -71,11 +71,11 @@ class Limits:
     def __len__(self) -> int:
         return len(self._limits)
 
-    def find(self, slot: int) -> rows.LimitRow | None:
+    def find(self, slot: int) -> limit_rows.LimitRow | None:
         found = self._limits.get(slot)
         return found[1] if found is not None else None
 
-    def put(self, slot: int, key: bytes, row: rows.LimitRow) -> None:
+    def put(self, slot: int, key: bytes, row: limit_rows.LimitRow) -> None:
         self._limits[slot] = (key, row)
         self._writer.put(self._table, key, row.pack())
 

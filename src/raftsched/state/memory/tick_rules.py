@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from itertools import islice
 
 from raftsched.state.memory.catalog import Catalog, Schedule
-from raftsched.store import keys, rows
+from raftsched.store import keys, meta_rows, rows
 from raftsched.store.writer import Writer
 
 
@@ -29,11 +29,11 @@ class TableRules:
         # Whose calendars are newer than their table.
         self._behind_calendars: dict[int, None] = {}
 
-    def of(self, schedule: int) -> rows.TickTableRow:
+    def of(self, schedule: int) -> meta_rows.TickTableRow:
         value = self._writer.get(self._tables.meta, keys.meta_tick_table(schedule))
-        return rows.TickTableRow.unpack(value) if value is not None else rows.TickTableRow()
+        return meta_rows.TickTableRow.unpack(value) if value is not None else meta_rows.TickTableRow()
 
-    def write(self, schedule: Schedule, row: rows.TickTableRow) -> None:
+    def write(self, schedule: Schedule, row: meta_rows.TickTableRow) -> None:
         """For a schedule in use."""
         self._writer.put(self._tables.meta, keys.meta_tick_table(schedule.id), row.pack())
         self._note(schedule, row)
@@ -82,7 +82,7 @@ class TableRules:
         """Of the newest of the schedule's calendars."""
         return newest(self._writer.get(self._tables.calendars, key) for key in calendar_keys(schedule))
 
-    def _note(self, schedule: Schedule, row: rows.TickTableRow) -> None:
+    def _note(self, schedule: Schedule, row: meta_rows.TickTableRow) -> None:
         self._forget_database(schedule.id)
         self._database[schedule.id] = row.time_zone_database
         self._by_database.setdefault(row.time_zone_database, {})[schedule.id] = None

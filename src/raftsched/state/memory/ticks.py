@@ -19,7 +19,7 @@ from raftsched.model.limits import SECOND_MS
 from raftsched.model.schedule import latest_interval_tick
 from raftsched.state.memory.catalog import Catalog, Schedule
 from raftsched.state.memory.tick_rules import TableRules
-from raftsched.store import keys, rows
+from raftsched.store import keys, meta_rows, rows
 from raftsched.store.writer import Writer
 
 # A table is extended when it ends sooner than this from now, or has a single tick left.
@@ -35,7 +35,7 @@ class ScheduleNeed:
     schedule_id: int
     schedule: command_pb2.Schedule
     last_tick_ms: int
-    rules: rows.TickTableRow
+    rules: meta_rows.TickTableRow
     # How long before their ticks jobs may be due.
     early_ms: int
 
@@ -100,12 +100,12 @@ class TickTables:
             self._writer.put(self._tables.meta, keys.meta_early(schedule.id), keys.pack_id(early_ms))
             self._plan(schedule)
 
-    def replace(self, schedule: Schedule, ticks_ms: list[int], rules: rows.TickTableRow | None = None) -> None:
+    def replace(self, schedule: Schedule, ticks_ms: list[int], rules: meta_rows.TickTableRow | None = None) -> None:
         """A new table of a schedule in use; the old one, if any, is no longer needed by any job."""
         old = self._keys_before(schedule.id, keys.MAX_MS)
         if old:
             self._writer.delete_neighbours(self._tables.ticks, old)
-        self.rules.write(schedule, rules or rows.TickTableRow())
+        self.rules.write(schedule, rules or meta_rows.TickTableRow())
         self._put(schedule, ticks_ms, 1)
 
     def append(self, schedule: Schedule, ticks_ms: list[int], *, omitted: int = 0, is_final: bool = False) -> None:
@@ -114,7 +114,9 @@ class TickTables:
             self.rules.write(schedule, dataclasses.replace(self.rules.of(schedule.id), is_final=True))
         self._put(schedule, ticks_ms, self.last_number(schedule.id) + omitted + 1)
 
-    def replace_after(self, schedule: Schedule, after_ms: int, ticks_ms: list[int], rules: rows.TickTableRow) -> None:
+    def replace_after(
+        self, schedule: Schedule, after_ms: int, ticks_ms: list[int], rules: meta_rows.TickTableRow
+    ) -> None:
         """What the table holds after that time gives way to other ticks after it, ascending."""
         cursor = self._writer.cursor(self._tables.ticks)
         old: list[bytes] = []

@@ -18,7 +18,7 @@ from typing import Generic, Protocol, TypeVar
 
 from raftsched.state.memory.lanes import Lanes
 from raftsched.state.memory.limits import Limits, handler_slot, key_slot, queue_slot, tenant_slot
-from raftsched.store import keys, rows
+from raftsched.store import keys, limit_rows
 
 PRIORITY_TURN = 10
 
@@ -113,7 +113,7 @@ def take_in_order(lanes: Sequence[bytes], limit: int, next_run: NextRun) -> Sele
         limit -= pick.extend(next_run, limit)
         selection.picks.append(pick)
         tenant = lane[keys.LEVEL_BYTES : keys.SHARE_BYTES]
-        selection.turns[lane[: keys.LEVEL_BYTES]] = rows.LEVEL_TURN.pack(tenant, 0)
+        selection.turns[lane[: keys.LEVEL_BYTES]] = limit_rows.LEVEL_TURN.pack(tenant, 0)
     return selection
 
 
@@ -238,7 +238,7 @@ class _LevelShare:
         last = self._round.last
         if got and last is not None:
             tenant = last.share[keys.LEVEL_BYTES :]
-            self._selector.turns[self.level] = rows.LEVEL_TURN.pack(tenant, self._round.used)
+            self._selector.turns[self.level] = limit_rows.LEVEL_TURN.pack(tenant, self._round.used)
         return got
 
 
@@ -301,31 +301,31 @@ class Selector:
         """Gives the lower priorities what is due to them of `limit` executions, in turn."""
         since, last = self._queue_turn(queue)
         lifted = (since + limit) // PRIORITY_TURN
-        lower = [level for level in levels[1:] if level.level[-1] > last]
-        lower += [level for level in levels[1:] if level.level[-1] <= last]
+        lower = [level for level in levels[1:] if level.level[keys.LANE_PRIORITY] > last]
+        lower += [level for level in levels[1:] if level.level[keys.LANE_PRIORITY] <= last]
         self.lifting = True
         turns = _Round(iter(lower))
         taken = turns.deal(lifted) if lifted else 0
         self.lifting = False
         if turns.last is not None:
-            self.turns[queue] = rows.QUEUE_TURN.pack(since, turns.last.level[-1])
+            self.turns[queue] = limit_rows.QUEUE_TURN.pack(since, turns.last.level[keys.LANE_PRIORITY])
         return taken
 
     def _note_lifted(self, queue: bytes, taken: int) -> None:
         since, last = self._queue_turn(queue)
         lifted = sum(pick.lifted for lane, pick in self.picks.items() if lane.startswith(queue))
         since = min(max(since + taken - PRIORITY_TURN * lifted, 0), PRIORITY_TURN - 1)
-        self.turns[queue] = rows.QUEUE_TURN.pack(since, last)
+        self.turns[queue] = limit_rows.QUEUE_TURN.pack(since, last)
 
     def _queue_turn(self, queue: bytes) -> tuple[int, int]:
         value = self.turns.get(queue) or self._read_turn(queue)
-        since, last = rows.QUEUE_TURN.unpack(value) if value is not None else (0, 0)
+        since, last = limit_rows.QUEUE_TURN.unpack(value) if value is not None else (0, 0)
         return since, last
 
     def _level(self, level: bytes) -> _LevelShare | None:
         """None when limits hold all of it back."""
         value = self._read_turn(level)
-        last, used = rows.LEVEL_TURN.unpack(value) if value is not None else (b"", 0)
+        last, used = limit_rows.LEVEL_TURN.unpack(value) if value is not None else (b"", 0)
         tenants = self._tenants(level, last, used)
         first = next(tenants, None)
         if first is None:

@@ -12,9 +12,6 @@ from raftsched.store.backfill_rows import BackfillRow, backfill_key, id_of, of_j
 from raftsched.store.environment import View
 from raftsched.store.executions import ExecutionReader
 
-_FIRED_MS = slice(32, 40)
-_PREVIOUS = slice(8, 16)
-
 
 @dataclass(frozen=True, slots=True)
 class BackfillRecord:
@@ -62,9 +59,9 @@ def times_that_ran(view: View, job: JobRecord, start_ms: int, limit: int) -> tup
         row = ExecutionReader(view).get(execution)
         if row is None or row[rows.EXECUTION_JOB] != key:
             return ran, fired_ms + _early_by(job)
-        fired_ms = keys.unpack_id(row[_FIRED_MS])
+        fired_ms = keys.unpack_id(row[rows.EXECUTION_FIRED_MS])
         ran.add(keys.unpack_id(row[rows.EXECUTION_SCHEDULED_FOR]))
-        execution = row[_PREVIOUS]
+        execution = row[rows.EXECUTION_PREVIOUS]
     return ran, 0
 
 

@@ -79,7 +79,7 @@ def queue_names(view: View, limit: int) -> list[str]:
         for key in islice(cursor.iternext(values=False), limit):
             if not key.startswith(prefix):
                 break
-            names.append(key[1:].decode())
+            names.append(key[keys.AFTER_KIND].decode())
     return names
 
 

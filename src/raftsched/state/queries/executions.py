@@ -7,7 +7,7 @@ from raftsched.model.errors import ExecutionNotFound, NoResult, StoreCorrupt
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.jobs import PAGE_MAX_BYTES, Page, get_profile, interned_id
 from raftsched.state.rules import gaps
-from raftsched.store import keys, rows
+from raftsched.store import attempt_rows, keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions import ExecutionReader
 from raftsched.v1 import execution_pb2
@@ -61,7 +61,7 @@ def get_execution(view: View, execution: int) -> ExecutionRecord | None:
     return execution_record(view, execution, value, {}) if value is not None else None
 
 
-def attempts_of(view: View, record: ExecutionRecord) -> list[rows.AttemptRow]:
+def attempts_of(view: View, record: ExecutionRecord) -> list[attempt_rows.AttemptRow]:
     """The newest attempts of an execution, oldest first; the one that is under way or has succeeded is the last."""
     number, row = keys.pack_id(record.id), record.row
     found = []
@@ -70,10 +70,10 @@ def attempts_of(view: View, record: ExecutionRecord) -> list[rows.AttemptRow]:
         for key, value in cursor.iternext():
             if not key.startswith(number):
                 break
-            found.append(rows.AttemptRow.unpack(value))
+            found.append(attempt_rows.AttemptRow.unpack(value))
     outcome = _NEWEST_OUTCOME.get(row.status)
     if outcome is not None:
-        newest = rows.AttemptRow(
+        newest = attempt_rows.AttemptRow(
             row.attempt, outcome, row.leased_ms, row.started_ms, row.ended_ms, record.worker, error_class="", error=""
         )
         found.append(newest)

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from raftsched.state.memory.catalog import decode_profile
 from raftsched.state.memory.limits import slots_of
 from raftsched.state.queries.jobs import Page
-from raftsched.store import keys, rows
+from raftsched.store import keys, limit_rows, rows
 from raftsched.store.environment import View
 from raftsched.v1 import limit_pb2
 
@@ -23,7 +23,7 @@ class LimitRecord:
 
     scope: int
     name: str
-    row: rows.LimitRow
+    row: limit_rows.LimitRow
     leased: int
 
 
@@ -32,7 +32,7 @@ def get_limit(view: View, scope: int, name: str) -> LimitRecord | None:
     value = view.get(view.tables.limits, keys.limit(scope, name))
     if value is None:
         return None
-    row = rows.LimitRow.unpack(value)
+    row = limit_rows.LimitRow.unpack(value)
     return LimitRecord(scope, name, row, _leased(view).get(scope << 32 | row.id, 0))
 
 
@@ -45,8 +45,12 @@ def list_limits(view: View, *, after: tuple[int, int] | None, limit: int) -> Pag
         if len(items) == limit:
             last = items[-1]
             return Page(items, (last.scope, last.row.id), len(items), size_bytes)
-        row = rows.LimitRow.unpack(value)
-        items.append(LimitRecord(key[0], key[1:].decode(), row, leased.get(key[0] << 32 | row.id, 0)))
+        row = limit_rows.LimitRow.unpack(value)
+        items.append(
+            LimitRecord(
+                key[keys.KIND], key[keys.AFTER_KIND].decode(), row, leased.get(key[keys.KIND] << 32 | row.id, 0)
+            )
+        )
         size_bytes += len(key) + len(value)
     return Page(items, None, len(items), size_bytes)
 

@@ -29,8 +29,6 @@ _LOOKED_BACK = 100
 # All others stand in the index of what was started beside the schedule.
 _OF_SCHEDULE = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE)
 _SCHEDULED_FOR = rows.EXECUTION_SCHEDULED_FOR
-_PREVIOUS = slice(8, 16)
-_ATTEMPT = slice(44, 46)
 # At the same time an execution says more than the queue, and that more than a skip.
 _EXECUTION, _QUEUED, _SKIPPED = range(3)
 
@@ -141,7 +139,7 @@ class _Walk:
             # A caller may name any as the position.
             if value[rows.EXECUTION_JOB] != self._job:
                 return
-            previous = keys.unpack_id(value[_PREVIOUS])
+            previous = keys.unpack_id(value[rows.EXECUTION_PREVIOUS])
             if rows.cause_of(value) not in _OF_SCHEDULE or keys.unpack_id(value[_SCHEDULED_FOR]) >= self._before_ms:
                 self._skip_link(previous)
             else:
@@ -246,4 +244,5 @@ def _what_happened(view: View, time_ms: int, found: list[_Found], workers: dict[
 
 
 def _never_started(value: bytes) -> bool:
-    return value[rows.EXECUTION_STATUS] == ExecutionState.CANCELLED and value[_ATTEMPT] == bytes(2)
+    is_cancelled = value[rows.EXECUTION_STATUS] == ExecutionState.CANCELLED
+    return is_cancelled and not any(value[rows.EXECUTION_ATTEMPT])

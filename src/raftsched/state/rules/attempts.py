@@ -4,7 +4,7 @@ A success is not written here: the execution's own row tells of its newest attem
 """
 
 from raftsched.state.context import Context
-from raftsched.store import keys, rows
+from raftsched.store import attempt_rows, keys, rows
 
 # Kept for each execution, the newest ones.
 MAX_ATTEMPTS = 10
@@ -28,10 +28,10 @@ def record(
     `outcome` is a value of raftsched.v1.AttemptOutcome. What was recorded for the same lease before is replaced.
     """
     session, token = keys.unpack_pair(row[rows.EXECUTION_LEASE])
-    attempt = rows.AttemptRow(
-        number=int.from_bytes(row[44:46], "big"),
+    attempt = attempt_rows.AttemptRow(
+        number=rows.number_at(row, rows.EXECUTION_ATTEMPT),
         outcome=outcome,
-        leased_ms=keys.unpack_id(row[62:70]),
+        leased_ms=keys.unpack_id(row[rows.EXECUTION_LEASED_MS]),
         started_ms=started_ms,
         ended_ms=ended_ms,
         worker=_worker(context, session),

@@ -14,8 +14,6 @@ from raftsched.v1 import backfill_pb2, execution_pb2, job_pb2
 SEARCH_AT_ONCE = 1_000
 # A backfill that has to wait looks no more often than this whether it may go on.
 WAIT_MS = 1_000
-_PREVIOUS = slice(8, 16)
-_FIRED_MS = slice(32, 40)
 _FIRED_ALL = int(backfill_pb2.BACKFILL_STATE_DONE)
 _CANCELLED = int(backfill_pb2.BACKFILL_STATE_CANCELLED)
 
@@ -48,9 +46,9 @@ def _search(context: Context, number: int, row: BackfillRow, job_key: bytes) -> 
             passed += pass_over_until(context, number, searched_ms + early_ms)
             execution = 0
             break
-        searched_ms = keys.unpack_id(found[_FIRED_MS])
+        searched_ms = keys.unpack_id(found[rows.EXECUTION_FIRED_MS])
         ran.add(keys.unpack_id(found[rows.EXECUTION_SCHEDULED_FOR]))
-        execution = keys.unpack_id(found[_PREVIOUS]) if searched_ms + JITTER_MAX_MS >= row.start_ms else 0
+        execution = keys.unpack_id(found[rows.EXECUTION_PREVIOUS]) if searched_ms + JITTER_MAX_MS >= row.start_ms else 0
         if not execution:
             break
     # Reading them is as much work as writing.

@@ -121,7 +121,7 @@ def _was_paused(context: Context, profile: Profile, job_key: bytes, tick_ms: int
     pause = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_PAUSE))
     if pause is None:
         return False
-    paused_ms, resumed_ms = keys.unpack_pair(pause[:16])
+    paused_ms, resumed_ms = keys.unpack_pair(pause[: rows.PAUSE.size])
     return paused_ms <= profile.due_ms(keys.unpack_id(job_key), tick_ms) <= resumed_ms
 
 

@@ -4,13 +4,11 @@ from raftsched.state.context import Context
 from raftsched.state.rules import catch_up
 from raftsched.store import rows
 
-_COMPLETED = bytes((rows.JOB_COMPLETED,))
-
 
 def complete(context: Context, job_key: bytes, job: bytes) -> bytes:
     """For a recurring job that stands in neither due nor starved; its row as it is then written."""
     context.ticks.use(context.catalog.schedule(job[rows.JOB_SCHEDULE]), -1)
     catch_up.caught_up(context, job_key, job)
-    job = _COMPLETED + job[1:]
+    job = rows.changed_job(job, state=rows.JOB_COMPLETED)
     context.writer.put(context.tables.jobs, job_key, job)
     return job

@@ -190,7 +190,7 @@ def _find(context: Context, outside: dict[int, list[bytes]]) -> _Upstreams:
 
 def _mark(context: Context, key: bytes, row: bytes) -> bytes:
     """Whether a job that nobody depended on so far runs once or by ticks."""
-    if row[rows.JOB_SCHEDULE] != bytes(4):
+    if row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
         return EDGES_RECURRING
     if context.catalog.profile(row[rows.JOB_PROFILE]).depends:
         value = context.writer.get(context.tables.waits, key)

@@ -92,14 +92,15 @@ def remove_named(context: Context, named: Iterable[bytes]) -> dict[bytes, bytes]
         if row is None:
             at += 1
             continue
-        first, kind, place = keys.unpack_id(row[0][keys.DUE_JOB]), row[1][:1], row[0][: keys.DUE_JOB.start]
-        following = first + _count(row[1])
+        due_key, value = row
+        first, kind, place = keys.unpack_id(due_key[keys.DUE_JOB]), value[rows.DUE_KIND], due_key[: keys.DUE_JOB.start]
+        following = first + _count(value)
         # Between its first and its last key the index has no others.
         end = bisect_left(wanted, place + keys.pack_id(following), lo=at) if following > first + 1 else at + 1
         asked = wanted[at:end]
         found.update(dict.fromkeys(asked, kind))
-        context.writer.delete(context.tables.due, row[0])
-        due_ms = keys.due_ms_of(row[0])
+        context.writer.delete(context.tables.due, due_key)
+        due_ms = keys.due_ms_of(due_key)
         for key in asked:
             job = keys.unpack_id(key[keys.DUE_JOB])
             _put_run(context, first, job, due_ms, kind)
@@ -215,7 +216,7 @@ def _cut(context: Context, row: DueRow, surplus: int) -> DueRow:
     """The row without its last ones, which are due as before."""
     key, value = row
     first, count = keys.unpack_id(key[keys.DUE_JOB]), value[rows.DUE_COUNT] - surplus
-    kind, due_ms = value[:1], keys.due_ms_of(key)
+    kind, due_ms = value[rows.DUE_KIND], keys.due_ms_of(key)
     _put_run(context, first + count, first + count + surplus, due_ms, kind)
     return _row(first, count, due_ms, kind)
 

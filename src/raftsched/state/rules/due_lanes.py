@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 from raftsched.state.context import Context
 from raftsched.state.rules import due
-from raftsched.store import keys
+from raftsched.store import keys, rows
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,7 +24,7 @@ def look(context: Context, start: bytes, until_ms: int, limit: int) -> DueLanes:
         # A job that is deleted may have left behind what waits for another attempt.
         known = {job for job, _ in jobs}
         found = [key for key in found if key[keys.DUE_JOB] in known]
-    profiles = [row[21:25] for _, row in jobs]
+    profiles = [row[rows.JOB_PROFILE] for _, row in jobs]
     lane_of = {profile: context.catalog.profile(profile).lane for profile in set(profiles)}
     if len(lane_of) == 1:
         return DueLanes(found, list(lane_of.values()) * len(found), following)

@@ -7,6 +7,8 @@ from raftsched.state.context import Context
 from raftsched.state.rules import due
 from raftsched.store import keys, rows
 
+_NAMED_IN_ERROR = 10
+
 
 def key_of(context: Context, job: bytes, row: bytes) -> bytes:
     """Of a job (its key and row) that waits: at its scheduled time and jitter, unless catch-up has moved it."""
@@ -20,7 +22,7 @@ def key_of(context: Context, job: bytes, row: bytes) -> bytes:
 
 def put(context: Context, job: bytes, row: bytes) -> None:
     """For a job that is to wait for the time in its row."""
-    kind = rows.DUE_TICK if row[rows.JOB_SCHEDULE] != bytes(4) else rows.DUE_FIRST
+    kind = rows.DUE_TICK if row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE else rows.DUE_FIRST
     due.put(context, key_of(context, job, row), kind)
 
 
@@ -33,7 +35,7 @@ def remove_many(context: Context, jobs: Sequence[tuple[bytes, bytes]]) -> None:
     """For jobs (keys and rows) that wait. Raises ImpossibleState when one is not in the index."""
     removed = due.remove_named(context, [key_of(context, job, row) for job, row in jobs])
     if len(removed) != len(jobs):
-        named = ", ".join(str(keys.unpack_id(job)) for job, _ in jobs[:10])
+        named = ", ".join(str(keys.unpack_id(job)) for job, _ in jobs[:_NAMED_IN_ERROR])
         raise ImpossibleState(f"jobs wait but are not in the due index, of these: {named}")
     for job, _ in jobs:
         context.writer.delete(context.tables.extras, keys.extra(job, keys.EXTRA_PACED))

@@ -9,7 +9,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import Context
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.rules import attempts, due, endings
-from raftsched.state.rules.lifecycle import FAIL, GIVE_UP, GIVE_UP_WAITING, LOSE, SNOOZE
+from raftsched.state.rules.lifecycle import BURY, FAIL, LOSE, SNOOZE
 from raftsched.state.rules.revoke import end_as_revoked
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2
@@ -17,9 +17,6 @@ from raftsched.v1 import execution_pb2
 _STATUS = rows.EXECUTION_STATUS
 _AFTER_FAILURE = {int(ExecutionState.FAILED), int(ExecutionState.DEAD_LETTER), int(ExecutionState.PENDING)}
 _SNOOZED = int(ExecutionState.SNOOZED)
-_FAILURES = slice(40, 42)
-_LEASED_MS = slice(62, 70)
-_FIRST_BEGAN = slice(103, 111)
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,13 +51,12 @@ def fail(context: Context, number: bytes, row: bytes, failure: Failure) -> None:
         return
     profile = context.catalog.profile(row[rows.EXECUTION_PROFILE])
     settings = profile.message
-    failures = int.from_bytes(row[_FAILURES], "big") + 1
+    failures = rows.number_at(row, rows.EXECUTION_FAILURES) + 1
     timed_out = RUN_TIMEOUT_CLASS in failure.classes
     outcome = execution_pb2.ATTEMPT_OUTCOME_TIMED_OUT if timed_out else execution_pb2.ATTEMPT_OUTCOME_FAILED
     _record(context, number, row, outcome, failure)
-    first_began = _first_began(row)
-    times = keys.pack_id(failure.started_ms) + keys.pack_id(failure.ended_ms)
-    head = row[:40] + failures.to_bytes(2, "big") + row[42:_STATUS]
+    first_began_ms = _first_began_ms(row)
+    row = rows.changed_execution(row, failures=failures, started_ms=failure.started_ms, ended_ms=failure.ended_ms)
     execution = keys.unpack_id(number)
     retry_ms = context.now_ms + (
         failure.retry_after_ms
@@ -79,12 +75,12 @@ def fail(context: Context, number: bytes, row: bytes, failure: Failure) -> None:
         or failures >= settings.max_attempts
         or (settings.non_retryable_errors and not is_retryable(failure.classes, settings.non_retryable_errors))
     )
-    is_late = not is_last and _is_too_late(profile, first_began, retry_ms)
+    is_late = not is_last and _is_too_late(profile, first_began_ms, retry_ms)
     if is_last or is_late:
         error = _too_late(profile, failure.error) if is_late else failure.error
-        _bury(context, number, head + GIVE_UP[row[_STATUS]] + times, profile.namespace, first_began, error)
+        _bury(context, number, row, profile.namespace, first_began_ms, error)
         return
-    _wait(context, number, head + FAIL[row[_STATUS]] + times, retry_ms, first_began, failure.error)
+    _wait(context, number, row, FAIL[row[_STATUS]], retry_ms, first_began_ms, failure.error)
 
 
 def snooze(context: Context, number: bytes, row: bytes, failure: Failure) -> None:
@@ -98,15 +94,13 @@ def snooze(context: Context, number: bytes, row: bytes, failure: Failure) -> Non
     profile = context.catalog.profile(row[rows.EXECUTION_PROFILE])
     _record(context, number, row, execution_pb2.ATTEMPT_OUTCOME_SNOOZED, failure)
     # As long as none has failed or was lost, the first attempt is still to come.
-    first_began = row[_FIRST_BEGAN] or bytes(8)
+    first_began_ms = rows.number_at(row, rows.EXECUTION_FIRST_BEGAN_MS)
     retry_ms = context.now_ms + failure.retry_after_ms
-    times = keys.pack_id(failure.started_ms) + keys.pack_id(failure.ended_ms)
-    if _is_too_late(profile, first_began, retry_ms):
-        value = row[:_STATUS] + GIVE_UP[row[_STATUS]] + times
-        _bury(context, number, value, profile.namespace, first_began, _too_late(profile, _error_of(row)))
+    row = rows.changed_execution(row, started_ms=failure.started_ms, ended_ms=failure.ended_ms)
+    if _is_too_late(profile, first_began_ms, retry_ms):
+        _bury(context, number, row, profile.namespace, first_began_ms, _too_late(profile, _error_of(row)))
         return
-    value = row[:_STATUS] + SNOOZE[row[_STATUS]] + times
-    _wait(context, number, value, retry_ms, first_began, _error_of(row))
+    _wait(context, number, row, SNOOZE[row[_STATUS]], retry_ms, first_began_ms, _error_of(row))
 
 
 def lose(context: Context, executions: Sequence[bytes], found: Sequence[bytes]) -> None:
@@ -118,28 +112,25 @@ def lose(context: Context, executions: Sequence[bytes], found: Sequence[bytes]) 
     written, values = [], []
     for number, row in zip(executions, found, strict=True):
         profile = context.catalog.profile(row[rows.EXECUTION_PROFILE])
-        lost = int.from_bytes(row[42:44], "big") + 1
-        head = row[:42] + lost.to_bytes(2, "big") + row[44:_STATUS]
+        lost = rows.number_at(row, rows.EXECUTION_LOST_LEASES) + 1
+        counted = rows.changed_execution(row, lost_leases=lost)
         attempts.record(
             context,
             number,
             row,
             execution_pb2.ATTEMPT_OUTCOME_LEASE_LOST,
-            started_ms=keys.unpack_id(row[71:79]),
+            started_ms=keys.unpack_id(row[rows.EXECUTION_STARTED_MS]),
             ended_ms=context.now_ms,
         )
         if row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
-            end_as_revoked(context, number, head + row[_STATUS:], keys.pack_id(context.now_ms))
+            end_as_revoked(context, number, counted, context.now_ms)
             continue
         if lost >= MAX_LOST_LEASES:
             error = f"lost its lease {lost} times: its workers stopped, or were cut off, while they held it"
-            value = head + GIVE_UP[row[_STATUS]] + row[71 : rows.EXECUTION_BYTES]
-            _bury(context, number, value, profile.namespace, _first_began(row), error)
+            _bury(context, number, counted, profile.namespace, _first_began_ms(row), error)
             continue
-        value = head + LOSE[row[_STATUS]] + row[71:]
-        if profile.message.max_elapsed_ms:
-            # One that was put off before has the fields for it, but no such time yet.
-            value = value[: rows.EXECUTION_BYTES] + (row[87:103] or bytes(16)) + _first_began(row) + row[111:]
+        first_began_ms = _first_began_ms(row) if profile.message.max_elapsed_ms else None
+        value = rows.changed_execution(counted, status=LOSE[row[_STATUS]], first_began_ms=first_began_ms)
         written.append(number)
         values.append(value)
         lanes.setdefault(profile.lane, []).append(keys.unpack_id(number))
@@ -153,21 +144,20 @@ def without_late(context: Context, numbers: Sequence[bytes], found: Sequence[byt
     kept_numbers, kept = [], []
     for number, row in zip(numbers, found, strict=True):
         profile = context.catalog.profile(row[rows.EXECUTION_PROFILE])
-        first_began = row[_FIRST_BEGAN] or bytes(8)
-        if not _is_too_late(profile, first_began, context.now_ms):
+        first_began_ms = rows.number_at(row, rows.EXECUTION_FIRST_BEGAN_MS)
+        if not _is_too_late(profile, first_began_ms, context.now_ms):
             kept_numbers.append(number)
             kept.append(row)
             continue
-        value = row[:_STATUS] + GIVE_UP_WAITING[row[_STATUS]] + row[71 : rows.EXECUTION_BYTES]
-        _bury(context, number, value, profile.namespace, first_began, _too_late(profile, _error_of(row)))
+        _bury(context, number, row, profile.namespace, first_began_ms, _too_late(profile, _error_of(row)))
     return kept_numbers, kept
 
 
 def _end_as_asked(context: Context, number: bytes, row: bytes, failure: Failure) -> None:
     """An execution that a caller wanted cancelled has ended without success: it is not tried again."""
     _record(context, number, row, execution_pb2.ATTEMPT_OUTCOME_FAILED, failure)
-    started, ended = keys.pack_id(failure.started_ms), keys.pack_id(failure.ended_ms)
-    end_as_revoked(context, number, row[:71] + started + row[79:], ended, error=failure.error)
+    row = rows.changed_execution(row, started_ms=failure.started_ms)
+    end_as_revoked(context, number, row, failure.ended_ms, error=failure.error)
 
 
 def _record(context: Context, number: bytes, row: bytes, outcome: int, failure: Failure) -> None:
@@ -183,21 +173,21 @@ def _record(context: Context, number: bytes, row: bytes, outcome: int, failure: 
     )
 
 
-def _first_began(row: bytes) -> bytes:
-    """When the first attempt was leased, of an execution whose present one is over; as a row holds it."""
-    known = row[_FIRST_BEGAN]
-    return known if known.strip(b"\0") else row[_LEASED_MS]
+def _first_began_ms(row: bytes) -> int:
+    """The lease time of the first attempt, for an execution whose present attempt is over."""
+    known_ms = rows.number_at(row, rows.EXECUTION_FIRST_BEGAN_MS)
+    return known_ms or rows.number_at(row, rows.EXECUTION_LEASED_MS)
 
 
 def _error_of(row: bytes) -> str:
     """The error that a row keeps of an earlier attempt."""
-    return row[rows.EXECUTION_BYTES + rows.EXECUTION_EXTRA.size :].decode(errors="replace")
+    return row[rows.EXECUTION_ERROR].decode(errors="replace")
 
 
-def _is_too_late(profile: Profile, first_began: bytes, begins_ms: int) -> bool:
+def _is_too_late(profile: Profile, first_began_ms: int, begins_ms: int) -> bool:
     """Whether the job's policy has no attempt begin then."""
-    limit_ms, first_ms = profile.message.max_elapsed_ms, keys.unpack_id(first_began)
-    return limit_ms > 0 and first_ms > 0 and begins_ms > first_ms + limit_ms
+    limit_ms = profile.message.max_elapsed_ms
+    return limit_ms > 0 and first_began_ms > 0 and begins_ms > first_began_ms + limit_ms
 
 
 def _too_late(profile: Profile, error: str) -> str:
@@ -206,17 +196,22 @@ def _too_late(profile: Profile, error: str) -> str:
     return text.encode()[:ERROR_MAX_BYTES].decode(errors="ignore")
 
 
-def _wait(context: Context, number: bytes, fixed: bytes, retry_ms: int, first_began: bytes, error: str) -> None:
+def _wait(
+    context: Context, number: bytes, row: bytes, status: bytes, retry_ms: int, first_began_ms: int, error: str
+) -> None:
     """Writes a row that waits for `retry_ms`, and its entry in the due index."""
-    extra = keys.pack_id(retry_ms) + bytes(8) + first_began + error.encode()
-    context.executions.put(number, fixed + extra)
-    key = keys.due(keys.unpack_id(fixed[rows.EXECUTION_JOB]), retry_ms, keys.unpack_id(number))
+    row = rows.changed_execution(row, status=status, changed_ms=retry_ms, first_began_ms=first_began_ms, error=error)
+    context.executions.put(number, row)
+    key = keys.due(keys.unpack_id(row[rows.EXECUTION_JOB]), retry_ms, keys.unpack_id(number))
     due.put(context, key, rows.DUE_RETRY)
 
 
-def _bury(context: Context, number: bytes, fixed: bytes, namespace: int, first_began: bytes, error: str) -> None:
+def _bury(context: Context, number: bytes, row: bytes, namespace: int, first_began_ms: int, error: str) -> None:
     """Writes a row that says DEAD_LETTER, and its entry in the dead letters."""
-    row = fixed + keys.pack_id(context.now_ms) + bytes(8) + first_began + error.encode()
+    status = BURY[row[_STATUS]]
+    row = rows.changed_execution(
+        row, status=status, changed_ms=context.now_ms, first_began_ms=first_began_ms, error=error
+    )
     context.executions.put(number, row)
     entry = keys.dead_letter(namespace, context.now_ms, keys.unpack_id(number))
     context.writer.put(context.tables.dead_letters, entry, b"")

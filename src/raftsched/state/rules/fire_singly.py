@@ -12,9 +12,6 @@ from raftsched.state.rules.spawn import spawn
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2, worker_pb2
 
-_WAITING = bytes((rows.JOB_WAITING,))
-_FIRED = bytes((rows.JOB_FIRED,))
-_STARVED = bytes((rows.JOB_STARVED,))
 # An occurrence of the schedule, in an execution's row.
 _OF_SCHEDULE = 0
 
@@ -39,7 +36,7 @@ def fire_jobs(context: Context, job_keys: Iterable[bytes], budget: Budget) -> in
         job = context.writer.get_all(context.tables.jobs, [job_key])[0]
         profile = context.catalog.profile(job[rows.JOB_PROFILE])
         label = job[rows.JOB_SCHEDULE]
-        if label == bytes(4):
+        if label == rows.NO_SCHEDULE:
             _fire_one_off(context, profile, job_key, job)
             continue
         if label not in timetables:
@@ -50,7 +47,7 @@ def fire_jobs(context: Context, job_keys: Iterable[bytes], budget: Budget) -> in
 
 def _fire_one_off(context: Context, profile: Profile, job_key: bytes, job: bytes) -> None:
     scheduled_for_ms = keys.unpack_id(job[rows.JOB_SCHEDULED_FOR])
-    job = _FIRED + job[1:]
+    job = rows.changed_job(job, state=rows.JOB_FIRED)
     if not start_deadline.is_over(context, profile, scheduled_for_ms, _OF_SCHEDULE):
         # As in a batch: what runs beside it, such as a trigger, is no reason for its only time to be skipped.
         overlap.start(context, job_key, job, scheduled_for_ms, _OF_SCHEDULE, ignore_overlap=True)
@@ -89,7 +86,7 @@ def _fire_tick(context: Context, profile: Profile, timetable: Timetable, job_key
     if plan.fire_ms is not None:
         job, last_ms = _start(context, profile, timetable, job_key, job, plan.fire_ms, plan.latest_ms)
         if _runs_are_through(context, profile, job_key):
-            completion.complete(context, job_key, job[:9] + keys.pack_id(plan.fire_ms) + job[17:])
+            completion.complete(context, job_key, rows.changed_job(job, scheduled_for_ms=plan.fire_ms))
             return
     _wait(context, profile, timetable, job_key, job, last_ms, jitter_ms)
 
@@ -150,7 +147,7 @@ def _wait(
     if is_behind and interval_ms and catch_up.is_missed(last_ms + jitter_ms, now_ms):
         paced = keys.extra(job_key, keys.EXTRA_PACED)
         context.writer.put(context.tables.extras, paced, keys.pack_id(now_ms + interval_ms))
-    job = _WAITING + job[1:9] + keys.pack_id(next_ms) + job[17:]
+    job = rows.changed_job(job, state=rows.JOB_WAITING, scheduled_for_ms=next_ms)
     context.writer.put(context.tables.jobs, job_key, job)
     due_place.put(context, job_key, job)
     if catch_up.is_missed(due_ms, now_ms):
@@ -160,7 +157,8 @@ def _wait(
 
 
 def _starve(context: Context, job_key: bytes, job: bytes, last_ms: int) -> None:
-    context.writer.put(context.tables.jobs, job_key, _STARVED + job[1:9] + keys.pack_id(last_ms) + job[17:])
+    job = rows.changed_job(job, state=rows.JOB_STARVED, scheduled_for_ms=last_ms)
+    context.writer.put(context.tables.jobs, job_key, job)
     context.writer.put(context.tables.starved, job[rows.JOB_SCHEDULE] + job_key, b"")
 
 

@@ -5,7 +5,7 @@ newest that is left when it is written. It may go later, and may then have such 
 """
 
 from raftsched.state.context import Context
-from raftsched.store import keys
+from raftsched.store import keys, rows
 from raftsched.store.environment import Reader
 
 # Rows of one gap that one look follows. Where there are more, as dead letters were replayed from the newest to the
@@ -48,7 +48,7 @@ class Gaps:
 
     def remove(self, execution: bytes, row: bytes) -> None:
         """This execution goes too."""
-        job, before = row[: keys.ID_BYTES], row[8:16]
+        job, before = row[rows.EXECUTION_JOB], row[rows.EXECUTION_PREVIOUS]
         left = before
         if before in self._gone:
             self._open.pop(before, None)

@@ -206,9 +206,9 @@ def _instances(context: Context, waiting: _Waiting, limit: int | None = None, af
     following = waiting.key + keys.pack_id(after_ms + 1)
     while (limit is None or len(found) < limit) and cursor.set_range(following):
         key = cursor.key()
-        if not key.startswith(waiting.key) or key[8:16] == keys.LAST_ID:
+        if not key.startswith(waiting.key) or key[keys.WAIT_INSTANCE] == keys.LAST_ID:
             break
-        found.append(keys.unpack_id(key[8:16]))
+        found.append(keys.unpack_id(key[keys.WAIT_INSTANCE]))
         following = waiting.key + keys.pack_id(found[-1] + 1)
     return found
 
@@ -231,7 +231,7 @@ def _decide(context: Context, waiting: _Waiting, instance_ms: int, state: Instan
         if state.state != InstanceState.UNMET:
             state.state = InstanceState.UNMET
             _save(context, waiting, instance_ms, state)
-            _give_up(context, waiting, instance_ms, state)
+            _mark_unmet(context, waiting, instance_ms, state)
         return
     if state.state == InstanceState.UNMET:
         state.state, state.revived = InstanceState.OPEN, True
@@ -246,7 +246,7 @@ def _start(context: Context, waiting: _Waiting, instance_ms: int, state: Instanc
     row, scheduled_for_ms = waiting.row, instance_ms
     if not waiting.wait.recurring:
         scheduled_for_ms = context.now_ms
-        row = bytes((rows.JOB_FIRED,)) + row[1:9] + keys.pack_id(scheduled_for_ms) + row[17:]
+        row = rows.changed_job(row, state=rows.JOB_FIRED, scheduled_for_ms=scheduled_for_ms)
     cause = execution_pb2.EXECUTION_CAUSE_DEPENDENCY
     started = overlap.start(context, waiting.key, row, scheduled_for_ms, cause)
     waiting.row = started.job
@@ -267,7 +267,7 @@ def _note_start(context: Context, waiting: _Waiting, instance_ms: int, state: In
         _close_if_complete(context, waiting, instance_ms, state)
 
 
-def _give_up(context: Context, waiting: _Waiting, instance_ms: int, state: Instance) -> None:
+def _mark_unmet(context: Context, waiting: _Waiting, instance_ms: int, state: Instance) -> None:
     """The rule cannot be met: says so, to the jobs that wait for this one too."""
     if waiting.wait.recurring:
         _record_skipped(context, waiting, instance_ms)
@@ -277,7 +277,7 @@ def _give_up(context: Context, waiting: _Waiting, instance_ms: int, state: Insta
 
 
 def _revive(context: Context, waiting: _Waiting, instance_ms: int) -> None:
-    """An upstream has succeeded after all: takes back what _give_up said."""
+    """An upstream has succeeded after all: takes back what _mark_unmet said."""
     if waiting.wait.recurring:
         key = waiting.key + keys.pack_id(instance_ms)
         value = context.writer.get(context.tables.skipped, key)
@@ -299,7 +299,7 @@ def _save(context: Context, waiting: _Waiting, instance_ms: int, state: Instance
 
 
 def _set_job_state(context: Context, waiting: _Waiting, state: int) -> None:
-    waiting.row = bytes((state,)) + waiting.row[1:]
+    waiting.row = rows.changed_job(waiting.row, state=state)
     context.writer.put(context.tables.jobs, waiting.key, waiting.row)
 
 

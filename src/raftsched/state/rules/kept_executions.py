@@ -7,7 +7,7 @@ in bounded steps, and what was found stands with the job: until then up to a fou
 import struct
 
 from raftsched.state.context import Context
-from raftsched.store import keys
+from raftsched.store import keys, rows
 
 _ROW = struct.Struct(">QQQII")
 
@@ -80,7 +80,7 @@ class OldestKept:
 
     def _before(self, execution: int) -> int:
         row = self._context.executions.get(keys.pack_id(execution))
-        return keys.unpack_id(row[8:16]) if row is not None else 0
+        return keys.unpack_id(row[rows.EXECUTION_PREVIOUS]) if row is not None else 0
 
     def _put(self, key: bytes, *row: int) -> None:
         self._context.writer.put(self._context.tables.extras, key, _ROW.pack(*row))

@@ -42,9 +42,8 @@ START = _steps((Event.START,))
 SUCCEED = _steps(BEGAN_AND_SUCCEEDED, (Event.SUCCEED,))
 FAIL = _steps(BEGAN_AND_FAILED, (Event.FAIL,))
 SNOOZE = _steps(BEGAN_AND_SNOOZED, (Event.SNOOZE,))
-GIVE_UP = _steps(BEGAN_AND_FAILED_FOR_GOOD, FAILED_FOR_GOOD)
-# Of what waits in the ready queue.
-GIVE_UP_WAITING = _steps((Event.GIVE_UP,))
+# An execution becomes a dead letter after its last attempt, or while it waits in the ready queue.
+BURY = _steps(BEGAN_AND_FAILED_FOR_GOOD, FAILED_FOR_GOOD, (Event.BURY,))
 RETRY = _steps((Event.RETRY_DUE,))
 LOSE = _steps((Event.LEASE_LOST,))
 RELEASE = _steps((Event.RELEASE,))

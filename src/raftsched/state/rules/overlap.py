@@ -231,7 +231,6 @@ def _spawn(
 def give_payload(context: Context, execution: bytes, payload: bytes) -> None:
     """For an execution that has its job's: from now on it has this one, whatever becomes of the job's."""
     row = context.executions.get_all([execution])[0]
-    cause = bytes((row[rows.EXECUTION_CAUSE] | rows.OWN_PAYLOAD,))
-    value = row[: rows.EXECUTION_CAUSE] + cause + len(payload).to_bytes(3, "big") + row[28:]
+    value = rows.changed_execution(row, add_flags=rows.OWN_PAYLOAD, payload_bytes=len(payload))
     context.executions.put(execution, value)
     context.writer.put(context.tables.execution_payloads, execution, payload)

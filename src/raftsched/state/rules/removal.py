@@ -11,7 +11,6 @@ from raftsched.store import keys, rows
 
 # Backfills that go with their job; each is some hundred rows at most, and hardly any job has had more.
 BACKFILLS_AT_ONCE = 20
-_NO_NAME = bytes(2)
 # Kinds of extras that a job has few of: an EXTRA_BESIDE goes with its execution, an EXTRA_GAP with the way back.
 _OF_EXECUTIONS = (keys.EXTRA_BESIDE, keys.EXTRA_GAP)
 _EXTRAS = tuple(bytes((kind,)) for kind in range(1, keys.EXTRA_LAST + 1) if kind not in _OF_EXECUTIONS)
@@ -53,7 +52,7 @@ def remove_closed_jobs(context: Context, jobs: Mapping[bytes, bytes]) -> None:
                 context.writer.put(context.tables.deadlines, rest, keys.NO_EXECUTION)
     for number in numbers:
         row = jobs[number]
-        if row[rows.JOB_NAME_BYTES] != _NO_NAME:
+        if row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
             _free_name(context, number, row)
         if row[rows.JOB_STATE] == rows.JOB_CANCELLED:
             context.state.jobs_cancelled -= 1

@@ -19,7 +19,7 @@ def revoke(context: Context, execution: bytes, row: bytes, reason: int) -> None:
     """
     status = row[_STATUS]
     number = keys.unpack_id(execution)
-    ended = row[79:87]
+    ended_ms = None
     if status == ExecutionState.PENDING:
         context.ready.remove(context.catalog.profile(row[rows.EXECUTION_PROFILE]).lane, number)
     elif status in RETRY:
@@ -30,21 +30,18 @@ def revoke(context: Context, execution: bytes, row: bytes, reason: int) -> None:
         lease_blocks.remove(context, row[rows.EXECUTION_LEASE], execution)
         session, token = keys.unpack_pair(row[rows.EXECUTION_LEASE])
         context.effects.leases_ended.append(LeaseEnded(session, token, [number], reason))
-        ended = keys.pack_id(context.now_ms) if status == ExecutionState.RUNNING else ended
-    end_as_revoked(context, execution, row, ended)
+        ended_ms = context.now_ms if status == ExecutionState.RUNNING else None
+    end_as_revoked(context, execution, row, ended_ms)
 
 
 def end_as_revoked(
-    context: Context, execution: bytes, row: bytes, ended: bytes | None = None, *, error: str = ""
+    context: Context, execution: bytes, row: bytes, ended_ms: int | None = None, *, error: str = ""
 ) -> None:
-    """Writes an execution that waits nowhere any more as CANCELLED; `ended` is its ended_ms, packed.
+    """Writes an execution that waits nowhere any more as CANCELLED.
 
-    `error` takes the place of that of an earlier attempt.
+    `ended_ms` and `error`, if given, replace those of an earlier attempt.
     """
-    value = row[:_STATUS] + REVOKE[row[_STATUS]] + row[71:79] + (row[79:87] if ended is None else ended)
-    if error:
-        value += bytes(8) + (row[95:111] or bytes(16)) + error.encode()
-    elif len(row) > rows.EXECUTION_BYTES:
-        value += bytes(8) + row[95:]
+    status = REVOKE[row[_STATUS]]
+    value = rows.changed_execution(row, status=status, ended_ms=ended_ms, changed_ms=0, error=error or None)
     context.executions.put(execution, value)
     endings.one_ended(context, execution, value, ExecutionState.CANCELLED)

@@ -41,7 +41,7 @@ def record_one(
     context: Context, job_key: bytes, job: bytes, reason: int, scheduled_for_ms: int, *, is_tick: bool
 ) -> None:
     """Records one occurrence; `job` is the job's row. `is_tick`: the time is one of its schedule."""
-    if is_tick and job[rows.JOB_SCHEDULE] != bytes(4):
+    if is_tick and job[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
         timetable = context.ticks.timetable(context.catalog.schedule(job[rows.JOB_SCHEDULE]))
         record(context, timetable, job_key, reason, scheduled_for_ms, scheduled_for_ms, 1)
         return
@@ -68,7 +68,9 @@ def record_passed(
     after its tick an occurrence of the job is due; less than 0: before it.
     """
     pause = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_PAUSE))
-    paused_ms, resumed_ms = (time_ms - jitter_ms for time_ms in keys.unpack_pair(pause[:16])) if pause else (0, 0)
+    paused_ms, resumed_ms = (
+        (time_ms - jitter_ms for time_ms in keys.unpack_pair(pause[: rows.PAUSE.size])) if pause else (0, 0)
+    )
     # Where another reason begins: the first tick that is not before the pause, the first one after it.
     for until_ms, reason in (
         (paused_ms - 1, execution_pb2.SKIP_REASON_CATCH_UP),

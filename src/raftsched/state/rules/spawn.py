@@ -30,9 +30,9 @@ def spawn(
         + keys.pack_id(context.now_ms)
     )
     unleased = bytes(rows.EXECUTION_STATUS - len(head))
-    rest = bytes(rows.EXECUTION_BYTES - rows.EXECUTION_STATUS - 1)
+    rest = bytes(rows.EXECUTION_BYTES - rows.EXECUTION_STARTED_MS.start)
     context.executions.put(key, head + unleased + _PENDING + rest)
-    job = job[:1] + key + job[9:]
+    job = rows.changed_job(job, last_execution=key)
     context.writer.put(context.tables.jobs, job_key, job)
     context.ready.add({context.catalog.profile(profile).lane: [number]})
     return key, job

@@ -16,9 +16,6 @@ from raftsched.store.execution_columns import Segment, tally
 from raftsched.v1 import execution_pb2, worker_pb2
 
 _CAUSES = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE, execution_pb2.EXECUTION_CAUSE_TRIGGER)
-_ATTEMPT = slice(44, 46)
-_NO_ATTEMPT = bytes(2)
-_SCHEDULED_FOR = slice(16, 24)
 
 
 def is_over(context: Context, settings: Profile, scheduled_for_ms: int, cause: int) -> bool:
@@ -40,7 +37,7 @@ def watch_again(context: Context, given_back: Sequence[Segment]) -> None:
     if any(context.catalog.profile(key).start_deadline_ms for key in tally(given_back)):
         for execution, row in [item for one in given_back for item in one.items()]:
             settings = context.catalog.profile(row[rows.EXECUTION_PROFILE])
-            watch(context, settings, execution, keys.unpack_id(row[_SCHEDULED_FOR]), rows.cause_of(row))
+            watch(context, settings, execution, keys.unpack_id(row[rows.EXECUTION_SCHEDULED_FOR]), rows.cause_of(row))
 
 
 def watch_waiting(
@@ -101,12 +98,13 @@ def _end_waiting(context: Context, job_key: bytes, place: int) -> None:
 
 def _has_expired(context: Context, row: bytes) -> bool:
     settings = context.catalog.profile(row[rows.EXECUTION_PROFILE])
-    scheduled_for_ms = keys.unpack_id(row[_SCHEDULED_FOR])
-    return row[_ATTEMPT] == _NO_ATTEMPT and is_over(context, settings, scheduled_for_ms, rows.cause_of(row))
+    scheduled_for_ms = keys.unpack_id(row[rows.EXECUTION_SCHEDULED_FOR])
+    has_begun = any(row[rows.EXECUTION_ATTEMPT])
+    return not has_begun and is_over(context, settings, scheduled_for_ms, rows.cause_of(row))
 
 
 def _record_execution(context: Context, row: bytes) -> None:
     job_key = row[rows.EXECUTION_JOB]
     job = context.writer.get(context.tables.jobs, job_key)
     if job is not None:
-        record(context, job_key, job, keys.unpack_id(row[_SCHEDULED_FOR]), rows.cause_of(row))
+        record(context, job_key, job, keys.unpack_id(row[rows.EXECUTION_SCHEDULED_FOR]), rows.cause_of(row))

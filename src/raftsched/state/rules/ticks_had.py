@@ -12,14 +12,13 @@ _NOT_OF_SCHEDULE = (
     execution_pb2.EXECUTION_CAUSE_BACKFILL,
     execution_pb2.EXECUTION_CAUSE_REPLAY,
 )
-_ONE_OFF = bytes(4)
 
 
 def settled_until_ms(context: Context, job: bytes, row: bytes) -> int:
     """Now, or a later tick that the job (its key and row) has had already. What was due has been fired."""
     now_ms = context.now_ms
     scheduled_for_ms = keys.unpack_id(row[rows.JOB_SCHEDULED_FOR])
-    if row[rows.JOB_SCHEDULE] == _ONE_OFF or scheduled_for_ms <= now_ms:
+    if row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE or scheduled_for_ms <= now_ms:
         return now_ms
     schedule = context.catalog.schedule(row[rows.JOB_SCHEDULE])
     is_starved = context.writer.get(context.tables.starved, keys.starved(schedule.id, keys.unpack_id(job))) is not None
@@ -46,7 +45,7 @@ def last_had_ms(context: Context, job: bytes, row: bytes) -> int:
         if rows.cause_of(found) not in _NOT_OF_SCHEDULE:
             had_ms = max(had_ms, keys.unpack_id(found[rows.EXECUTION_SCHEDULED_FOR]))
             break
-        execution = found[8:16]
+        execution = found[rows.EXECUTION_PREVIOUS]
     cursor = context.writer.cursor(context.tables.skipped)
     found_later = cursor.set_range(job + keys.pack_id(keys.MAX_ID))
     if (cursor.prev() if found_later else cursor.last()) and cursor.key()[: keys.ID_BYTES] == job:

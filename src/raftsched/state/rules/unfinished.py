@@ -51,7 +51,7 @@ def _search(context: Context, newest: bytes, limit: int) -> tuple[list[Execution
             return found, False
         if row[rows.EXECUTION_STATUS] not in IS_TERMINAL:
             found.append((execution, row))
-        execution = row[8:16]
+        execution = row[rows.EXECUTION_PREVIOUS]
     return found, execution != keys.NO_EXECUTION
 
 

@@ -1,0 +1,41 @@
+"""The row that records how one attempt of an execution ended."""
+
+import struct
+from dataclasses import dataclass
+
+from raftsched.store.rows import TEXT_LENGTH, pack_text
+
+# attempts: (execution, token) -> number u16, outcome u8 (raftsched.v1.AttemptOutcome), leased_ms u64, started_ms u64,
+#   ended_ms u64, then worker and error's class, each: u16 length, utf-8; then error utf-8
+ATTEMPT = struct.Struct(">HBQQQ")
+
+
+@dataclass(frozen=True, slots=True)
+class AttemptRow:
+    """How one attempt of an execution ended, decoded."""
+
+    number: int
+    outcome: int
+    leased_ms: int
+    # By the worker's clock; 0 where it did not say.
+    started_ms: int
+    ended_ms: int
+    worker: str
+    error_class: str
+    error: str
+
+    @classmethod
+    def unpack(cls, value: bytes) -> "AttemptRow":
+        texts = []
+        at = ATTEMPT.size
+        for _ in range(2):
+            (size,) = TEXT_LENGTH.unpack_from(value, at)
+            texts.append(value[at + 2 : at + 2 + size].decode())
+            at += 2 + size
+        number, outcome, leased_ms, started_ms, ended_ms = ATTEMPT.unpack_from(value)
+        worker, error_class = texts
+        return cls(number, outcome, leased_ms, started_ms, ended_ms, worker, error_class, value[at:].decode())
+
+    def pack(self) -> bytes:
+        head = ATTEMPT.pack(self.number, self.outcome, self.leased_ms, self.started_ms, self.ended_ms)
+        return head + pack_text(self.worker) + pack_text(self.error_class) + self.error.encode()
