@@ -172,8 +172,8 @@ def unpack_pair(key: bytes) -> tuple[int, int]:
 
 
 # attempts: (execution u64, token u64) -> attempt_rows.AttemptRow; tokens ascend with the leases.
-def attempt(execution: bytes, token: int) -> bytes:
-    return execution + _ID.pack(token)
+def attempt(execution_key: bytes, token: int) -> bytes:
+    return execution_key + _ID.pack(token)
 
 
 # dedup: digest of namespace and key -> dedup_rows.DedupRow, and (expiry_ms u64, that digest) -> empty.
@@ -303,29 +303,28 @@ EXTRA_UNSEARCHED = 14
 EXTRA_LAST = 14
 
 
-def extra(job: bytes, kind: int) -> bytes:
-    """`job` is a job's key."""
-    return job + bytes((kind,))
+def extra(job_key: bytes, kind: int) -> bytes:
+    return job_key + bytes((kind,))
 
 
-def extra_waiting(job: bytes, place: int) -> bytes:
+def extra_waiting(job_key: bytes, place: int) -> bytes:
     """An occurrence in the job's overlap queue; the lowest place is the first."""
-    return extra(job, EXTRA_WAITING) + pack_id(place)
+    return extra(job_key, EXTRA_WAITING) + pack_id(place)
 
 
-def extra_beside(job: bytes, scheduled_for_ms: int, execution: bytes) -> bytes:
+def extra_beside(job_key: bytes, scheduled_for_ms: int, execution_key: bytes) -> bytes:
     """An execution that was started beside the schedule, hence is out of order among those of its job."""
-    return extra(job, EXTRA_BESIDE) + pack_id(scheduled_for_ms) + execution
+    return extra(job_key, EXTRA_BESIDE) + pack_id(scheduled_for_ms) + execution_key
 
 
-def extra_gap(job: bytes, execution: bytes) -> bytes:
+def extra_gap(job_key: bytes, execution_key: bytes) -> bytes:
     """An execution that is not kept any more, whereas older ones are."""
-    return extra(job, EXTRA_GAP) + execution
+    return extra(job_key, EXTRA_GAP) + execution_key
 
 
 # unfinished: (job u64, execution u64) -> empty. For jobs whose overlap policy asks for it, and those of META_TRACKED.
-def unfinished(job: bytes, execution: bytes) -> bytes:
-    return job + execution
+def unfinished(job_key: bytes, execution_key: bytes) -> bytes:
+    return job_key + execution_key
 
 
 # Texts that may be longer than a key are found by their hash.
@@ -357,9 +356,9 @@ def idempotency(namespace: str, key: str) -> bytes:
     return digest_key((namespace.encode(), key.encode()))
 
 
-def trigger(job: bytes, key: str) -> bytes:
+def trigger(job_key: bytes, key: str) -> bytes:
     """idempotency: -> rows.TRIGGERED. Three parts, hence none of the keys that `idempotency` makes."""
-    return digest_key((b"trigger", job, key.encode()))
+    return digest_key((b"trigger", job_key, key.encode()))
 
 
 # Few distinct ones come again and again.

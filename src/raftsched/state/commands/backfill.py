@@ -38,13 +38,13 @@ def apply_create_backfill(context: Context, command: command_pb2.CreateBackfill)
     """
     ticks_ms = _check(command)
     profile = _decoded(command.profile)
-    key, row = job_lookup.find(context, command.job)
+    job_key, job_row = job_lookup.find(context, command.job)
     before = find_repeated(context.writer, command, profile.priority)
     if before:
         return BackfillChanged(before)
-    _check_job(context, command, key, row, profile, ticks_ms[-1])
+    _check_job(context, command, job_key, job_row, profile, ticks_ms[-1])
     number = _next_number(context)
-    row_of = BackfillRow(
+    backfill = BackfillRow(
         job=command.job,
         state=_RUNNING,
         start_ms=command.start_ms,
@@ -57,15 +57,15 @@ def apply_create_backfill(context: Context, command: command_pb2.CreateBackfill)
         passed_over=0,
         created_ms=context.now_ms,
         next_ms=context.now_ms,
-        search=keys.unpack_id(row[rows.JOB_LAST_EXECUTION]),
+        search=keys.unpack_id(job_row[rows.JOB_LAST_EXECUTION]),
         searched_ms=context.now_ms,
     )
     _write_ticks(context, number, ticks_ms)
-    context.writer.put(context.tables.backfills, of_job(key, number), b"")
-    context.writer.put(context.tables.deadlines, keys.deadline(keys.BACKFILL, row_of.next_ms, number), b"")
-    waiting = {occurrence.scheduled_for_ms for occurrence in overlap_queue.of_job(context, key, keys.MAX_ID)}
-    row_of = replace(row_of, passed_over=pass_over(context, number, waiting))
-    context.writer.put(context.tables.backfills, backfill_key(number), row_of.pack())
+    context.writer.put(context.tables.backfills, of_job(job_key, number), b"")
+    context.writer.put(context.tables.deadlines, keys.deadline(keys.BACKFILL, backfill.next_ms, number), b"")
+    waiting = {occurrence.scheduled_for_ms for occurrence in overlap_queue.of_job(context, job_key, keys.MAX_ID)}
+    backfill = replace(backfill, passed_over=pass_over(context, number, waiting))
+    context.writer.put(context.tables.backfills, backfill_key(number), backfill.pack())
     if command.key:
         idempotency.put(context, _named(command), _fingerprint(command, profile.priority) + keys.pack_id(number))
     return BackfillChanged(number)
@@ -105,14 +105,14 @@ def end(context: Context, number: int, row: BackfillRow, state: int) -> None:
     context.writer.put(context.tables.backfills, backfill_key(number), ended.pack())
 
 
-def forget_some(context: Context, job: bytes, limit: int) -> int:
+def forget_some(context: Context, job_key: bytes, limit: int) -> int:
     """Removes up to `limit` backfills of a job that is deleted; how many."""
     writer, table = context.writer, context.tables.backfills
     cursor = writer.cursor(table)
     found: list[bytes] = []
-    if cursor.set_range(of_job(job)):
+    if cursor.set_range(of_job(job_key)):
         for key in cursor.iternext(values=False):
-            if not key.startswith(of_job(job)[: -keys.ID_BYTES]) or len(found) == limit:
+            if not key.startswith(of_job(job_key)[: -keys.ID_BYTES]) or len(found) == limit:
                 break
             found.append(key)
     for key in found:
@@ -178,12 +178,12 @@ def pass_over_until(context: Context, number: int, until_ms: int) -> int:
     return gone
 
 
-def undecided_from_ms(context: Context, row: bytes) -> int:
+def undecided_from_ms(context: Context, job_row: bytes) -> int:
     """The schedule itself has yet to decide what becomes of a job's ticks from this time on."""
-    scheduled_for_ms = keys.unpack_id(row[rows.JOB_SCHEDULED_FOR])
-    if row[rows.JOB_STATE] in (rows.JOB_WAITING, rows.JOB_PAUSED):
+    scheduled_for_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
+    if job_row[rows.JOB_STATE] in (rows.JOB_WAITING, rows.JOB_PAUSED):
         return scheduled_for_ms
-    return scheduled_for_ms + 1 if row[rows.JOB_STATE] == rows.JOB_STARVED else context.now_ms + 1
+    return scheduled_for_ms + 1 if job_row[rows.JOB_STATE] == rows.JOB_STARVED else context.now_ms + 1
 
 
 def _check(command: command_pb2.CreateBackfill) -> tuple[int, ...]:
@@ -211,38 +211,40 @@ def _decoded(serialized: bytes) -> command_pb2.Profile:
 def _check_job(
     context: Context,
     command: command_pb2.CreateBackfill,
-    key: bytes,
-    row: bytes,
+    job_key: bytes,
+    job_row: bytes,
     profile: command_pb2.Profile,
     last_ms: int,
 ) -> None:
     """`profile`, that of the executions, is the job's but for the priority."""
-    if row[rows.JOB_STATE] in _NOT_IN or row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
+    if job_row[rows.JOB_STATE] in _NOT_IN or job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
         raise JobStateForbids("only a recurring job that is not cancelled has a past to fill", job=str(command.job))
-    if row[rows.JOB_PROFILE] != keys.pack_small_id(command.job_profile) or row[rows.JOB_SCHEDULE] != keys.pack_small_id(
-        command.job_schedule
-    ):
+    if job_row[rows.JOB_PROFILE] != keys.pack_small_id(command.job_profile) or job_row[
+        rows.JOB_SCHEDULE
+    ] != keys.pack_small_id(command.job_schedule):
         raise EtagMismatch(job=str(command.job))
-    running = _running(context, key)
+    running = _running(context, job_key)
     if running:
         raise JobStateForbids(
             f"backfill {running} of the job is not done; there is one at a time", job=str(command.job)
         )
-    if last_ms >= undecided_from_ms(context, row):
+    if last_ms >= undecided_from_ms(context, job_row):
         raise InvalidField("reaches into what the job's schedule has yet to run", field="end")
     expected = command_pb2.Profile()
-    expected.CopyFrom(context.catalog.profile(row[rows.JOB_PROFILE]).message)
+    expected.CopyFrom(context.catalog.profile(job_row[rows.JOB_PROFILE]).message)
     expected.priority = profile.priority
     if profile != expected or profile.priority > limits.PRIORITY_MAX:
         raise InvalidField("is not the job's with another priority", field="profile")
     context.catalog.check_room([command.profile])
 
 
-def _running(context: Context, job: bytes) -> int:
+def _running(context: Context, job_key: bytes) -> int:
     """The backfill of the job that is not done, 0 for none: no other than the newest can be that."""
     cursor = context.writer.cursor(context.tables.backfills)
-    found = cursor.set_range(of_job(job, keys.MAX_ID))
-    if not (cursor.prev() if found else cursor.last()) or not cursor.key().startswith(of_job(job)[: -keys.ID_BYTES]):
+    found = cursor.set_range(of_job(job_key, keys.MAX_ID))
+    if not (cursor.prev() if found else cursor.last()) or not cursor.key().startswith(
+        of_job(job_key)[: -keys.ID_BYTES]
+    ):
         return 0
     number = id_of(cursor.key())
     (value,) = context.writer.get_all(context.tables.backfills, [backfill_key(number)])

@@ -27,90 +27,90 @@ def apply_cancel_job(context: Context, command: command_pb2.CancelJob) -> JobCan
     dropped: set[tuple[bytes, int]] = set()
     for block in command.dropped:
         check_column(block.executions, "dropped")
-        dropped.update((execution, block.token) for execution in keys.split_ids(block.executions))
-    number = keys.pack_id(command.job)
-    row = context.writer.get(context.tables.jobs, number)
-    if row is None:
+        dropped.update((execution_key, block.token) for execution_key in keys.split_ids(block.executions))
+    job_key = keys.pack_id(command.job)
+    job_row = context.writer.get(context.tables.jobs, job_key)
+    if job_row is None:
         raise JobNotFound(job=str(command.job))
-    job = rows.JobRow.unpack(row)
+    job = rows.JobRow.unpack(job_row)
     if job.state == rows.JOB_CANCELLED:
         return JobCancelled(command.job)
-    under_way, has_older = unfinished.under_way(context, number, row)
+    under_way, has_older = unfinished.under_way(context, job_key, job_row)
     if job.state in (rows.JOB_FIRED, rows.JOB_COMPLETED) and not under_way:
         raise JobFinished(job=str(command.job))
-    for execution, found in under_way:
-        if found[rows.EXECUTION_STATUS] == ExecutionState.RUNNING:
-            raise JobRunning(job=str(command.job), execution=str(keys.unpack_id(execution)))
-    for execution, found in under_way:
-        session, token = keys.unpack_pair(found[rows.EXECUTION_LEASE])
-        if found[rows.EXECUTION_STATUS] == ExecutionState.LEASED and (execution, token) not in dropped:
-            return CancelNeedsWorker(command.job, keys.unpack_id(execution), token, session)
+    for execution_key, execution_row in under_way:
+        if execution_row[rows.EXECUTION_STATUS] == ExecutionState.RUNNING:
+            raise JobRunning(job=str(command.job), execution=str(keys.unpack_id(execution_key)))
+    for execution_key, execution_row in under_way:
+        session, token = keys.unpack_pair(execution_row[rows.EXECUTION_LEASE])
+        if execution_row[rows.EXECUTION_STATUS] == ExecutionState.LEASED and (execution_key, token) not in dropped:
+            return CancelNeedsWorker(command.job, keys.unpack_id(execution_key), token, session)
     # First of all, or the end of the one before would start the next.
-    overlap.drop_waiting(context, number, row, execution_pb2.SKIP_REASON_CANCELLED)
-    for execution, found in under_way:
-        _cancel_execution(context, execution, found)
+    overlap.drop_waiting(context, job_key, job_row, execution_pb2.SKIP_REASON_CANCELLED)
+    for execution_key, execution_row in under_way:
+        _cancel_execution(context, execution_key, execution_row)
     if has_older:
-        cancel_when_leased(context, number)
-    _stop_waiting(context, command.job, row, job)
+        cancel_when_leased(context, job_key)
+    _stop_waiting(context, command.job, job_row, job)
     # The job goes with that one.
-    newest = gaps.newest_left(context, number, row[rows.JOB_LAST_EXECUTION])
-    value = rows.changed_job(row, state=rows.JOB_CANCELLED, last_execution=newest, cancelled_ms=context.now_ms)
-    context.writer.put(context.tables.jobs, number, value)
+    newest = gaps.newest_left(context, job_key, job_row[rows.JOB_LAST_EXECUTION])
+    value = rows.changed_job(job_row, state=rows.JOB_CANCELLED, last_execution=newest, cancelled_ms=context.now_ms)
+    context.writer.put(context.tables.jobs, job_key, value)
     context.state.jobs_cancelled += 1
     if newest == keys.NO_EXECUTION:
         context.writer.put(context.tables.deadlines, keys.deadline(keys.CANCELLED, context.now_ms, command.job), b"")
-    graph.cancelled(context, number, row[rows.JOB_LAST_EXECUTION])
+    graph.cancelled(context, job_key, job_row[rows.JOB_LAST_EXECUTION])
     return JobCancelled(command.job)
 
 
-def cancel_when_leased(context: Context, job: bytes) -> None:
+def cancel_when_leased(context: Context, job_key: bytes) -> None:
     """Whatever of the job is still to be leased is cancelled then, until removal.forget_cancelling."""
-    context.writer.put(context.tables.meta, keys.META_CANCELLING + job, b"")
-    context.cancelling.add(job)
+    context.writer.put(context.tables.meta, keys.META_CANCELLING + job_key, b"")
+    context.cancelling.add(job_key)
 
 
-def _cancel_execution(context: Context, execution: bytes, row: bytes) -> None:
+def _cancel_execution(context: Context, execution_key: bytes, execution_row: bytes) -> None:
     """Takes it from wherever it waits."""
-    status = row[rows.EXECUTION_STATUS]
-    number = keys.unpack_id(execution)
+    status = execution_row[rows.EXECUTION_STATUS]
+    number = keys.unpack_id(execution_key)
     if status == ExecutionState.PENDING:
-        context.ready.remove(context.catalog.profile(row[rows.EXECUTION_PROFILE]).lane, number)
+        context.ready.remove(context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).lane, number)
     elif status in (ExecutionState.FAILED, ExecutionState.SNOOZED):
-        decoded = rows.ExecutionRow.unpack(row)
+        decoded = rows.ExecutionRow.unpack(execution_row)
         if not due.remove(context, keys.due(decoded.job, decoded.changed_ms, number)):
             raise ImpossibleState(f"execution {number} waits to run again but has no due row")
     else:
-        lease_blocks.remove(context, row[rows.EXECUTION_LEASE], execution)
-    end_as_cancelled(context, execution, row)
+        lease_blocks.remove(context, execution_row[rows.EXECUTION_LEASE], execution_key)
+    end_as_cancelled(context, execution_key, execution_row)
 
 
-def end_as_cancelled(context: Context, execution: bytes, row: bytes) -> None:
+def end_as_cancelled(context: Context, execution_key: bytes, execution_row: bytes) -> None:
     """Writes an execution that waits nowhere any more as CANCELLED."""
-    value = rows.changed_execution(row, status=CANCEL[row[rows.EXECUTION_STATUS]], changed_ms=0)
-    context.executions.put(execution, value)
-    endings.one_ended(context, execution, value, ExecutionState.CANCELLED)
+    value = rows.changed_execution(execution_row, status=CANCEL[execution_row[rows.EXECUTION_STATUS]], changed_ms=0)
+    context.executions.put(execution_key, value)
+    endings.one_ended(context, execution_key, value, ExecutionState.CANCELLED)
 
 
-def _stop_waiting(context: Context, number: int, row: bytes, job: rows.JobRow) -> None:
+def _stop_waiting(context: Context, number: int, job_row: bytes, job: rows.JobRow) -> None:
     """Removes the job from due or starved; occurrences that have passed are recorded as skipped."""
-    key = keys.pack_id(number)
+    job_key = keys.pack_id(number)
     tick_number, is_starved = None, False
     if job.schedule and job.state != rows.JOB_COMPLETED:
-        schedule = context.catalog.schedule(row[rows.JOB_SCHEDULE])
+        schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
         context.ticks.use(schedule, -1)
         # Also while it is paused, where it has such a row.
         is_starved = context.writer.delete(context.tables.starved, keys.starved(job.schedule, number))
         timetable = context.ticks.timetable(schedule)
-        tick_number = catch_up.number_beside_table(context, timetable, key, job.scheduled_for_ms)
-        catch_up.caught_up(context, key, row)
+        tick_number = catch_up.number_beside_table(context, timetable, job_key, job.scheduled_for_ms)
+        catch_up.caught_up(context, job_key, job_row)
     reason = execution_pb2.SKIP_REASON_CANCELLED
     if job.state == rows.JOB_WAITING:
-        due_place.remove(context, key, row)
+        due_place.remove(context, job_key, job_row)
     elif job.state == rows.JOB_PAUSED and not is_starved:
         reason = execution_pb2.SKIP_REASON_PAUSED
     else:
         return
-    jitter_ms = context.catalog.profile(row[rows.JOB_PROFILE]).jitter_of(number)
+    jitter_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).jitter_of(number)
     if job.scheduled_for_ms + jitter_ms > context.now_ms:
         return
     last_ms, count = job.scheduled_for_ms, 1
@@ -119,4 +119,4 @@ def _stop_waiting(context: Context, number: int, row: bytes, job: rows.JobRow) -
         context.writer.put(context.tables.skipped, keys.skipped(number, last_ms), skip.pack())
         return
     last_ms, _, missed = timetable.latest(job.scheduled_for_ms, context.now_ms - jitter_ms, number=tick_number)
-    skipped.record(context, timetable, key, reason, job.scheduled_for_ms, last_ms, 1 + missed)
+    skipped.record(context, timetable, job_key, reason, job.scheduled_for_ms, last_ms, 1 + missed)

@@ -23,30 +23,30 @@ def apply_cancel_execution(
     One that has begun goes on until its worker reports its end, its run timeout is over or its lease is lost; then it
     is CANCELLED, unless it has succeeded. Repeating the command tells its worker again.
     """
-    number = keys.pack_id(command.execution)
-    row = context.executions.get(number)
-    if row is None:
+    execution_key = keys.pack_id(command.execution)
+    execution_row = context.executions.get(execution_key)
+    if execution_row is None:
         raise ExecutionNotFound(execution=str(command.execution))
-    status = row[_STATUS]
+    status = execution_row[_STATUS]
     if status == ExecutionState.CANCELLED:
         return ExecutionCancelled(command.execution)
     if status in IS_TERMINAL:
         raise ExecutionFinished(execution=str(command.execution), state=ExecutionState(status).name)
-    session, token = keys.unpack_pair(row[rows.EXECUTION_LEASE])
+    session, token = keys.unpack_pair(execution_row[rows.EXECUTION_LEASE])
     if status == ExecutionState.RUNNING or (status == ExecutionState.LEASED and token == command.begun_token):
-        _ask_to_stop(context, number, row)
+        _ask_to_stop(context, execution_key, execution_row)
     elif status != ExecutionState.LEASED:
-        revoke(context, number, row, _REASON)
+        revoke(context, execution_key, execution_row, _REASON)
     elif token == command.dropped_token:
-        lease_blocks.remove(context, row[rows.EXECUTION_LEASE], number)
-        end_as_revoked(context, number, row)
+        lease_blocks.remove(context, execution_row[rows.EXECUTION_LEASE], execution_key)
+        end_as_revoked(context, execution_key, execution_row)
     else:
-        return CancelNeedsWorker(keys.unpack_id(row[rows.EXECUTION_JOB]), command.execution, token, session)
+        return CancelNeedsWorker(keys.unpack_id(execution_row[rows.EXECUTION_JOB]), command.execution, token, session)
     return ExecutionCancelled(command.execution)
 
 
-def _ask_to_stop(context: Context, number: bytes, row: bytes) -> None:
-    if not row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
-        context.executions.put(number, rows.changed_execution(row, add_flags=rows.CANCEL_REQUESTED))
-    session, token = keys.unpack_pair(row[rows.EXECUTION_LEASE])
-    context.effects.leases_ended.append(LeaseEnded(session, token, [keys.unpack_id(number)], _REASON))
+def _ask_to_stop(context: Context, execution_key: bytes, execution_row: bytes) -> None:
+    if not execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
+        context.executions.put(execution_key, rows.changed_execution(execution_row, add_flags=rows.CANCEL_REQUESTED))
+    session, token = keys.unpack_pair(execution_row[rows.EXECUTION_LEASE])
+    context.effects.leases_ended.append(LeaseEnded(session, token, [keys.unpack_id(execution_key)], _REASON))

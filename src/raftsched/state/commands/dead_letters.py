@@ -17,29 +17,33 @@ def apply_replay_dead_letters(context: Context, command: command_pb2.ReplayDeadL
     """Raises InvalidField, ExecutionNotFound, NotDeadLetter or IllegalTransition, having written nothing."""
     asked = _asked(command.executions)
     found = dict(context.executions.get_many(asked))
-    jobs = dict(context.writer.get_many(context.tables.jobs, [row[rows.EXECUTION_JOB] for row in found.values()]))
-    for place, number in enumerate(asked):
-        _check(place, number, found, jobs)
+    job_rows = dict(
+        context.writer.get_many(
+            context.tables.jobs, [execution_row[rows.EXECUTION_JOB] for execution_row in found.values()]
+        )
+    )
+    for place, execution_key in enumerate(asked):
+        _check(place, execution_key, found, job_rows)
     successors: dict[bytes, int] = {}
-    for number in dict.fromkeys(asked):
-        old = rows.ExecutionRow.unpack(found[number])
+    for execution_key in dict.fromkeys(asked):
+        old = rows.ExecutionRow.unpack(found[execution_key])
         if old.replayed_as:
-            successors[number] = old.replayed_as
+            successors[execution_key] = old.replayed_as
             continue
-        successors[number] = _start(context, number, found[number], old, jobs)
-    return Replayed([successors[number] for number in asked])
+        successors[execution_key] = _start(context, execution_key, found[execution_key], old, job_rows)
+    return Replayed([successors[execution_key] for execution_key in asked])
 
 
 def apply_discard_dead_letters(context: Context, command: command_pb2.DiscardDeadLetters) -> Done:
     """Raises InvalidField, ExecutionNotFound or NotDeadLetter, having written nothing."""
     asked = _asked(command.executions)
     found = dict(context.executions.get_many(asked))
-    for place, number in enumerate(asked):
-        _check_is_dead(place, number, found)
-    for number in dict.fromkeys(asked):
-        old = rows.ExecutionRow.unpack(found[number])
+    for place, execution_key in enumerate(asked):
+        _check_is_dead(place, execution_key, found)
+    for execution_key in dict.fromkeys(asked):
+        old = rows.ExecutionRow.unpack(found[execution_key])
         if not old.replayed_as:
-            _settle(context, number, found[number], old, rows.DISCARDED)
+            _settle(context, execution_key, found[execution_key], old, rows.DISCARDED)
     return Done()
 
 
@@ -51,55 +55,63 @@ def _asked(executions: bytes) -> list[bytes]:
     return asked
 
 
-def _check_is_dead(place: int, number: bytes, found: dict[bytes, bytes]) -> None:
-    field, execution = f"execution_ids[{place}]", str(keys.unpack_id(number))
-    row = found.get(number)
-    if row is None:
+def _check_is_dead(place: int, execution_key: bytes, found: dict[bytes, bytes]) -> None:
+    field, execution = f"execution_ids[{place}]", str(keys.unpack_id(execution_key))
+    execution_row = found.get(execution_key)
+    if execution_row is None:
         raise ExecutionNotFound(field=field, execution=execution)
-    if row[rows.EXECUTION_STATUS] != ExecutionState.DEAD_LETTER:
+    if execution_row[rows.EXECUTION_STATUS] != ExecutionState.DEAD_LETTER:
         raise NotDeadLetter(field=field, execution=execution)
 
 
-def _check(place: int, number: bytes, found: dict[bytes, bytes], jobs: dict[bytes, bytes]) -> None:
-    _check_is_dead(place, number, found)
-    field, execution, row = f"execution_ids[{place}]", str(keys.unpack_id(number)), found[number]
-    replayed_as = rows.ExecutionRow.unpack(row).replayed_as
+def _check(place: int, execution_key: bytes, found: dict[bytes, bytes], job_rows: dict[bytes, bytes]) -> None:
+    _check_is_dead(place, execution_key, found)
+    field, execution, execution_row = (
+        f"execution_ids[{place}]",
+        str(keys.unpack_id(execution_key)),
+        found[execution_key],
+    )
+    replayed_as = rows.ExecutionRow.unpack(execution_row).replayed_as
     if replayed_as == rows.DISCARDED:
         raise IllegalTransition("this dead letter was discarded", field=field, execution=execution)
     if replayed_as:
         return
-    job = jobs.get(row[rows.EXECUTION_JOB])
+    job_row = job_rows.get(execution_row[rows.EXECUTION_JOB])
     # One that is gone is being deleted.
-    if job is None or job[rows.JOB_STATE] == rows.JOB_CANCELLED:
+    if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         raise IllegalTransition("the job of this execution is cancelled or deleted", field=field, execution=execution)
 
 
-def _start(context: Context, number: bytes, row: bytes, old: rows.ExecutionRow, jobs: dict[bytes, bytes]) -> int:
+def _start(
+    context: Context, execution_key: bytes, execution_row: bytes, old: rows.ExecutionRow, job_rows: dict[bytes, bytes]
+) -> int:
     """The new execution, the newest of its job."""
     writer, tables = context.writer, context.tables
-    job_key, profile = row[rows.EXECUTION_JOB], row[rows.EXECUTION_PROFILE]
+    job_key, profile = execution_row[rows.EXECUTION_JOB], execution_row[rows.EXECUTION_PROFILE]
     cause = execution_pb2.EXECUTION_CAUSE_REPLAY
-    has_own = row[rows.EXECUTION_CAUSE] & rows.OWN_PAYLOAD
+    has_own = execution_row[rows.EXECUTION_CAUSE] & rows.OWN_PAYLOAD
     started = overlap.start(
         context,
         job_key,
-        jobs[job_key],
+        job_rows[job_key],
         old.scheduled_for_ms,
         cause,
         profile=profile,
-        payload=writer.get(tables.execution_payloads, number) if has_own else None,
+        payload=writer.get(tables.execution_payloads, execution_key) if has_own else None,
         ignore_overlap=True,
     )
-    new_key, jobs[job_key] = started.execution, started.job
+    new_key, job_rows[job_key] = started.execution_key, started.job_row
     assert new_key is not None, "what ignores the overlap policy starts"
-    _settle(context, number, row, old, keys.unpack_id(new_key))
+    _settle(context, execution_key, execution_row, old, keys.unpack_id(new_key))
     return keys.unpack_id(new_key)
 
 
-def _settle(context: Context, number: bytes, row: bytes, old: rows.ExecutionRow, replayed_as: int) -> None:
+def _settle(
+    context: Context, execution_key: bytes, execution_row: bytes, old: rows.ExecutionRow, replayed_as: int
+) -> None:
     """It waits no longer."""
-    context.executions.put(number, rows.changed_execution(row, replayed_as=replayed_as))
-    namespace = context.catalog.profile(row[rows.EXECUTION_PROFILE]).namespace
-    entry = keys.dead_letter(namespace, old.changed_ms, keys.unpack_id(number))
+    context.executions.put(execution_key, rows.changed_execution(execution_row, replayed_as=replayed_as))
+    namespace = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).namespace
+    entry = keys.dead_letter(namespace, old.changed_ms, keys.unpack_id(execution_key))
     context.writer.delete(context.tables.dead_letters, entry)
     context.state.dead_letters -= 1

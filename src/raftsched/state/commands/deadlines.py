@@ -78,22 +78,22 @@ def _end_run(context: Context, key: bytes) -> None:
     if block is None or value is None:
         return
     timeout_ms = keys.unpack_id(value)
-    numbers = keys.split_ids(block.executions)
-    found = context.executions.get_all(numbers)
+    execution_keys = keys.split_ids(block.executions)
+    execution_rows = context.executions.get_all(execution_keys)
     over = [
-        (number, row)
-        for number, row in zip(numbers, found, strict=True)
-        if context.catalog.profile(row[rows.EXECUTION_PROFILE]).run_timeout_ms == timeout_ms
+        (execution_key, execution_row)
+        for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True)
+        if context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).run_timeout_ms == timeout_ms
     ]
     if not over:
         return
-    lease_blocks.remove(context, lease, b"".join([number for number, _ in over]))
+    lease_blocks.remove(context, lease, b"".join([execution_key for execution_key, _ in over]))
     error = f"run timeout of {timeout_ms} ms exceeded"
-    for number, row in over:
-        started_ms = rows.ExecutionRow.unpack(row).started_ms
+    for execution_key, execution_row in over:
+        started_ms = rows.ExecutionRow.unpack(execution_row).started_ms
         failure = failures.Failure(started_ms, time_ms, error, classes=(RUN_TIMEOUT_CLASS,))
-        failures.fail(context, number, row, failure)
-    executions = [keys.unpack_id(number) for number, _ in over]
+        failures.fail(context, execution_key, execution_row, failure)
+    executions = [keys.unpack_id(execution_key) for execution_key, _ in over]
     context.effects.leases_ended.append(LeaseEnded(session, token, executions, worker_pb2.CANCEL_REASON_RUN_TIMEOUT))
 
 

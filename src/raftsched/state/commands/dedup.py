@@ -107,7 +107,7 @@ def _is_under_way(context: Context, claim: DedupRow) -> bool:
 
 def _is_held(context: Context, execution: int, token: int) -> bool:
     """Whether the execution is leased, or runs, under this token."""
-    row = context.executions.get(keys.pack_id(execution))
-    if row is None or row[rows.EXECUTION_STATUS] not in _HELD:
+    execution_row = context.executions.get(keys.pack_id(execution))
+    if execution_row is None or execution_row[rows.EXECUTION_STATUS] not in _HELD:
         return False
-    return row[rows.EXECUTION_TOKEN] == keys.pack_id(token)
+    return execution_row[rows.EXECUTION_TOKEN] == keys.pack_id(token)

@@ -23,29 +23,29 @@ _HELD = (ExecutionState.LEASED, ExecutionState.RUNNING)
 
 def apply_delete_job(context: Context, command: command_pb2.DeleteJob) -> JobChanged:
     """Raises JobNotFound or JobStateForbids, having written nothing. Nothing if it is deleted already."""
-    key = keys.pack_id(command.job)
-    row = context.writer.get(context.tables.jobs, key)
-    if row is None:
+    job_key = keys.pack_id(command.job)
+    job_row = context.writer.get(context.tables.jobs, job_key)
+    if job_row is None:
         if not 0 < command.job <= context.state.jobs:
             raise JobNotFound(job=str(command.job))
         return JobChanged(command.job)
-    under_way, _ = unfinished.under_way(context, key, row)
-    for execution, value in under_way:
-        if value[_STATUS] in _HELD:
+    under_way, _ = unfinished.under_way(context, job_key, job_row)
+    for execution_key, execution_row in under_way:
+        if execution_row[_STATUS] in _HELD:
             raise JobStateForbids(
                 "an execution of the job is leased or running",
                 job=str(command.job),
-                execution=str(keys.unpack_id(execution)),
+                execution=str(keys.unpack_id(execution_key)),
             )
-    if row[rows.JOB_STATE] != rows.JOB_CANCELLED and (under_way or not _is_over(row)):
+    if job_row[rows.JOB_STATE] != rows.JOB_CANCELLED and (under_way or not _is_over(job_row)):
         apply_cancel_job(context, command_pb2.CancelJob(job=command.job))
-        row = context.writer.get_all(context.tables.jobs, [key])[0]
-    removal.remove_closed_job(context, key, row)
+        job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
+    removal.remove_closed_job(context, job_key, job_row)
     rest = keys.deadline(keys.DELETION, context.now_ms, command.job)
-    context.writer.put(context.tables.deadlines, rest, row[rows.JOB_LAST_EXECUTION])
+    context.writer.put(context.tables.deadlines, rest, job_row[rows.JOB_LAST_EXECUTION])
     if not _remove_some(context, rest, AT_ONCE):
         # What may wait behind those must not begin before it is removed: its payload is gone.
-        cancel_when_leased(context, key)
+        cancel_when_leased(context, job_key)
     return JobChanged(command.job)
 
 
@@ -59,62 +59,62 @@ def _remove_some(context: Context, rest: bytes, limit: int) -> bool:
 
     The row `rest` of deadlines goes with the last.
     """
-    job = keys.pack_id(keys.unpack_deadline(rest)[2])
+    job_key = keys.pack_id(keys.unpack_deadline(rest)[2])
     newest = context.writer.get_all(context.tables.deadlines, [rest])[0]
     gone: dict[bytes, bytes] = {}
-    execution = newest
+    execution_key = newest
     for _ in range(limit):
-        if execution == keys.NO_EXECUTION:
+        if execution_key == keys.NO_EXECUTION:
             break
-        row = context.executions.get(execution)
-        if row is None:
-            before = gaps.beyond(context.writer, job, execution)
-            context.writer.delete(context.tables.extras, keys.extra_gap(job, execution))
+        execution_row = context.executions.get(execution_key)
+        if execution_row is None:
+            before = gaps.beyond(context.writer, job_key, execution_key)
+            context.writer.delete(context.tables.extras, keys.extra_gap(job_key, execution_key))
         else:
-            gone[execution] = _ended(context, execution, row)
-            before = row[rows.EXECUTION_PREVIOUS]
-        execution = before
+            gone[execution_key] = _ended(context, execution_key, execution_row)
+            before = execution_row[rows.EXECUTION_PREVIOUS]
+        execution_key = before
     if gone:
-        numbers = sorted(gone)
-        removal.remove_executions(context, numbers, [gone[number] for number in numbers])
+        execution_keys = sorted(gone)
+        removal.remove_executions(context, execution_keys, [gone[key] for key in execution_keys])
         # Neighbours share rows, but each was read by itself.
         context.writer.written_rows += len(gone)
-    is_last = execution == keys.NO_EXECUTION and _remove_skipped(context, job) < STEP
-    if is_last and backfill.forget_some(context, job, removal.BACKFILLS_AT_ONCE) < removal.BACKFILLS_AT_ONCE:
+    is_last = execution_key == keys.NO_EXECUTION and _remove_skipped(context, job_key) < STEP
+    if is_last and backfill.forget_some(context, job_key, removal.BACKFILLS_AT_ONCE) < removal.BACKFILLS_AT_ONCE:
         context.writer.delete(context.tables.deadlines, rest)
-        removal.forget_cancelling(context, job)
+        removal.forget_cancelling(context, job_key)
         return True
-    if execution != newest:
-        context.writer.put(context.tables.deadlines, rest, execution)
+    if execution_key != newest:
+        context.writer.put(context.tables.deadlines, rest, execution_key)
     return False
 
 
-def _is_over(row: bytes) -> bool:
-    return row[rows.JOB_STATE] in (rows.JOB_FIRED, rows.JOB_COMPLETED)
+def _is_over(job_row: bytes) -> bool:
+    return job_row[rows.JOB_STATE] in (rows.JOB_FIRED, rows.JOB_COMPLETED)
 
 
-def _ended(context: Context, execution: bytes, row: bytes) -> bytes:
+def _ended(context: Context, execution_key: bytes, execution_row: bytes) -> bytes:
     """Its row, once it stands in no index any more."""
-    if row[_STATUS] not in IS_TERMINAL:
+    if execution_row[_STATUS] not in IS_TERMINAL:
         # Behind more executions than were looked at.
-        revoke(context, execution, row, worker_pb2.CANCEL_REASON_REQUESTED)
-        return context.executions.get_all([execution])[0]
-    decoded = rows.ExecutionRow.unpack(row)
+        revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)
+        return context.executions.get_all([execution_key])[0]
+    decoded = rows.ExecutionRow.unpack(execution_row)
     if decoded.status == ExecutionState.DEAD_LETTER and not decoded.replayed_as:
-        namespace = context.catalog.profile(row[rows.EXECUTION_PROFILE]).namespace
-        entry = keys.dead_letter(namespace, decoded.changed_ms, keys.unpack_id(execution))
+        namespace = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).namespace
+        entry = keys.dead_letter(namespace, decoded.changed_ms, keys.unpack_id(execution_key))
         context.writer.delete(context.tables.dead_letters, entry)
         context.state.dead_letters -= 1
-    return row
+    return execution_row
 
 
-def _remove_skipped(context: Context, job: bytes) -> int:
+def _remove_skipped(context: Context, job_key: bytes) -> int:
     """How many there were."""
     cursor = context.writer.cursor(context.tables.skipped)
     found: list[bytes] = []
-    if cursor.set_range(job):
+    if cursor.set_range(job_key):
         for key in cursor.iternext(values=False):
-            if not key.startswith(job) or len(found) == STEP:
+            if not key.startswith(job_key) or len(found) == STEP:
                 break
             found.append(key)
     if found:

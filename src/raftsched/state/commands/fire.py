@@ -1,6 +1,8 @@
 """Fire: what is due becomes PENDING, and each recurring job is moved to its next tick in the same step.
 
-Oldest first, or what the command names, see dispatch/fire_ahead.py.
+Jobs fire oldest first, unless the command names them (dispatch/fire_ahead.py). This file fires whole batches; jobs
+whose policies need more go to rules/fire_singly.py. Both paths must agree on the tick that runs after a delay, on the
+ticks recorded as skipped, and on the tick that the job waits for next.
 """
 
 from collections.abc import Iterable, Sequence
@@ -89,11 +91,11 @@ class _Batch:
     # Jobs that are fired one by one, once all this is written: where each waited, its key and its row.
     singly: list[tuple[bytes, bytes, bytes]] = field(default_factory=list)
 
-    def add(self, lanes: Iterable[tuple[bytes, int]], jobs: Sequence[bytes], heads: Sequence[bytes]) -> list[bytes]:
+    def add(self, lanes: Iterable[tuple[bytes, int]], job_keys: Sequence[bytes], heads: Sequence[bytes]) -> list[bytes]:
         """A new execution of each of these jobs becomes ready, in lanes that so many of them in turn belong to; their
         keys. `heads`: the second and third pieces of their rows."""
         first = self.next_execution
-        self.executions.append(segment(first, b"".join(jobs), heads, self.new_state))
+        self.executions.append(segment(first, b"".join(job_keys), heads, self.new_state))
         for lane, count in lanes:
             if self.runs and self.runs[-1][0] == lane:
                 _, run_first, run_count = self.runs[-1]
@@ -101,7 +103,7 @@ class _Batch:
             else:
                 self.runs.append((lane, self.next_execution, count))
             self.next_execution += count
-        return keys.pack_id_range(first, len(jobs))
+        return keys.pack_id_range(first, len(job_keys))
 
     def add_singly(self, jobs: _Jobs) -> None:
         self.singly += zip(jobs.places, jobs.keys, jobs.rows, strict=True)
@@ -138,7 +140,7 @@ def apply_fire(context: Context, command: command_pb2.Fire) -> Fired:
     _write(context, batch)
     # What follows may start executions of its own, whose numbers come after the batch's.
     if taken.retries:
-        _retry(context, taken.retries)
+        make_retries_ready(context, taken.retries)
     left = _fire_singly(context, batch.singly) if batch.singly else 0
     if (batch.due_jobs or batch.singly) and not more:
         due_ms = due.next_due_ms(context, shards)
@@ -163,18 +165,18 @@ def _take_ahead(context: Context, column: bytes) -> Taken:
 def _fire_singly(context: Context, jobs: Sequence[tuple[bytes, bytes, bytes]]) -> int:
     """Fires jobs one by one as far as one command may; the others are due as before, and this is how many."""
     jobs = sorted(jobs, key=lambda job: job[0][_DUE_MS])
-    fired = fire_singly.fire_jobs(context, [key for _, key, _ in jobs], Budget(context.writer))
+    fired = fire_singly.fire_jobs(context, [job_key for _, job_key, _ in jobs], Budget(context.writer))
     left = sorted(jobs[fired:])
-    for schedule, same in grouped([row[rows.JOB_SCHEDULE] for _, _, row in left], left):
+    for schedule, same in grouped([job_row[rows.JOB_SCHEDULE] for _, _, job_row in left], left):
         kind = rows.DUE_TICK if schedule != rows.NO_SCHEDULE else rows.DUE_FIRST
         times_ms = [keys.due_ms_of(place) for place, _, _ in same]
-        due.put_jobs(context, [keys.unpack_id(key) for _, key, _ in same], times_ms, kind)
+        due.put_jobs(context, [keys.unpack_id(job_key) for _, job_key, _ in same], times_ms, kind)
     return len(left)
 
 
 def _fire_jobs(context: Context, taken: Taken, batch: _Batch) -> None:
     job_rows = context.writer.get_all(context.tables.jobs, taken.jobs)
-    if {row[_STATE] for row in job_rows} != {rows.JOB_WAITING}:
+    if {job_row[_STATE] for job_row in job_rows} != {rows.JOB_WAITING}:
         raise ImpossibleState("a job is in the due index though it does not wait")
     found = _Jobs(taken.places, taken.jobs, job_rows)
     one_offs: list[tuple[bytes, Sequence[int]]] = []
@@ -183,11 +185,11 @@ def _fire_jobs(context: Context, taken: Taken, batch: _Batch) -> None:
 
     def fire_one_offs() -> None:
         if one_offs:
-            lanes, chosen = _dealt_out(one_offs)
+            lanes, chosen = _in_lease_order(one_offs)
             _fire_one_offs(lanes, found.some(chosen), batch)
             one_offs.clear()
 
-    for label, same in grouped([row[_PROFILE_AND_SCHEDULE] for row in job_rows], range(len(found))):
+    for label, same in grouped([job_row[_PROFILE_AND_SCHEDULE] for job_row in job_rows], range(len(found))):
         profile, schedule = context.catalog.profile(label[: keys.SMALL_ID_BYTES]), label[keys.SMALL_ID_BYTES :]
         if profile.fires_in_batches and schedule == rows.NO_SCHEDULE:
             if any_has_run and profile.skips_overlap:
@@ -215,9 +217,11 @@ def _never_run(found: _Jobs, one_offs: Sequence[int], batch: _Batch) -> Sequence
     return [at for at in one_offs if found.rows[at][_LAST] == keys.NO_EXECUTION]
 
 
-def _dealt_out(by_lane: Sequence[tuple[bytes, Sequence[int]]]) -> tuple[list[tuple[bytes, int]], Sequence[int]]:
-    """How many of which lane follow each other, and all the jobs, given by lane, in this order: the one in which leases
-    will deal them out. What is leased together then has neighbouring ids, and costs little more than one."""
+def _in_lease_order(by_lane: Sequence[tuple[bytes, Sequence[int]]]) -> tuple[list[tuple[bytes, int]], Sequence[int]]:
+    """Orders new executions the way leases will hand them out. Returns (lane, count) pairs and the jobs' positions.
+
+    Executions that are leased together then have neighbouring ids, and cost little more than one.
+    """
     if len(by_lane) == 1:
         lane, jobs = by_lane[0]
         return [(lane, len(jobs))], jobs
@@ -229,15 +233,15 @@ def _dealt_out(by_lane: Sequence[tuple[bytes, Sequence[int]]]) -> tuple[list[tup
 
 def _fire_one_offs(lanes: Sequence[tuple[bytes, int]], jobs: _Jobs, batch: _Batch) -> None:
     """`lanes`: as in _Batch.add."""
-    numbers = batch.add(lanes, jobs.keys, [row[_EXECUTION_HEAD] for row in jobs.rows])
+    execution_keys = batch.add(lanes, jobs.keys, [job_row[_EXECUTION_HEAD] for job_row in jobs.rows])
     batch.job_keys += jobs.keys
-    batch.job_values += _stamped(jobs.rows, _FIRED, numbers)
+    batch.job_values += _stamped(jobs.rows, _FIRED, execution_keys)
 
 
 def _fire_recurring(context: Context, profile: Profile, schedule: Schedule, jobs: _Jobs, batch: _Batch) -> None:
     timetable = context.ticks.timetable(schedule)
     busy = _busy_executions(context, jobs) if profile.skips_overlap else frozenset()
-    for label, same_tick in jobs.by([row[_TICK] for row in jobs.rows]):
+    for label, same_tick in jobs.by([job_row[_TICK] for job_row in jobs.rows]):
         tick_ms = keys.unpack_id(label)
         for step, same_step in _steps(context, profile, timetable, tick_ms, same_tick):
             if step is None:
@@ -245,10 +249,10 @@ def _fire_recurring(context: Context, profile: Profile, schedule: Schedule, jobs
                 continue
             if step.passed:
                 last_ms, count = step.passed_last_ms, step.passed
-                for key in same_step.keys:
-                    jitter_ms = profile.jitter_of(keys.unpack_id(key))
-                    skipped.record_passed(context, timetable, key, tick_ms, last_ms, count, jitter_ms=jitter_ms)
-            is_busy = [row[_LAST] in busy for row in same_step.rows] if busy else []
+                for job_key in same_step.keys:
+                    jitter_ms = profile.jitter_of(keys.unpack_id(job_key))
+                    skipped.record_passed(context, timetable, job_key, tick_ms, last_ms, count, jitter_ms=jitter_ms)
+            is_busy = [job_row[_LAST] in busy for job_row in same_step.rows] if busy else []
             if any(is_busy):
                 _skip(context, timetable, step, same_step.some([at for at, held in enumerate(is_busy) if held]), batch)
                 free = same_step.some([at for at, held in enumerate(is_busy) if not held])
@@ -300,33 +304,33 @@ def _catch_up(timetable: Timetable, tick_ms: int, until_ms: int) -> _Step | None
 
 def _busy_executions(context: Context, jobs: _Jobs) -> frozenset[bytes]:
     """The newest executions of jobs that have one unfinished: the newest itself, where no more is kept track of."""
-    newest = [row[_LAST] for row in jobs.rows if row[_LAST] != keys.NO_EXECUTION]
+    newest = [job_row[_LAST] for job_row in jobs.rows if job_row[_LAST] != keys.NO_EXECUTION]
     found = context.executions.get_many(newest)
-    busy = {key for key, row in found if row[_STATUS] not in IS_TERMINAL}
+    busy = {execution_key for execution_key, execution_row in found if execution_row[_STATUS] not in IS_TERMINAL}
     if context.tracked:
         pairs = zip(jobs.keys, jobs.rows, strict=True)
-        busy.update([row[_LAST] for key, row in pairs if key in context.tracked])
+        busy.update([job_row[_LAST] for job_key, job_row in pairs if job_key in context.tracked])
     return frozenset(busy)
 
 
 def _advance(profile: Profile, step: _Step, jobs: _Jobs, batch: _Batch) -> None:
     """Fires the jobs and lets each wait for its next tick."""
     tick = keys.pack_id(step.fire_ms)
-    heads = [row[_LAST] + tick + row[_PAYLOAD_AND_PROFILE] for row in jobs.rows]
-    numbers = batch.add(((profile.lane, len(jobs)),), jobs.keys, heads)
+    heads = [job_row[_LAST] + tick + job_row[_PAYLOAD_AND_PROFILE] for job_row in jobs.rows]
+    execution_keys = batch.add(((profile.lane, len(jobs)),), jobs.keys, heads)
     state, following = _stamp(step)
     batch.job_keys += jobs.keys
-    batch.job_values += _stamped(jobs.rows, state, numbers, following)
+    batch.job_values += _stamped(jobs.rows, state, execution_keys, following)
 
 
 def _skip(context: Context, timetable: Timetable, step: _Step, jobs: _Jobs, batch: _Batch) -> None:
     """Passes the occurrence over, since the one before it is not finished."""
     reason = execution_pb2.SKIP_REASON_OVERLAP
-    for key in jobs.keys:
-        skipped.record(context, timetable, key, reason, step.fire_ms, step.fire_ms, 1)
+    for job_key in jobs.keys:
+        skipped.record(context, timetable, job_key, reason, step.fire_ms, step.fire_ms, 1)
     state, following = _stamp(step)
     batch.job_keys += jobs.keys
-    batch.job_values += [state + row[_LAST] + following + row[_AFTER_TICK] for row in jobs.rows]
+    batch.job_values += [state + job_row[_LAST] + following + job_row[_AFTER_TICK] for job_row in jobs.rows]
 
 
 def _stamp(step: _Step) -> tuple[bytes, bytes]:
@@ -336,15 +340,20 @@ def _stamp(step: _Step) -> tuple[bytes, bytes]:
     return _WAITING, keys.pack_id(step.next_ms)
 
 
-def _stamped(job_rows: Sequence[bytes], state: bytes, numbers: Sequence[bytes], tick: bytes = b"") -> list[bytes]:
+def _stamped(
+    job_rows: Sequence[bytes], state: bytes, execution_keys: Sequence[bytes], tick: bytes = b""
+) -> list[bytes]:
     """The rows in another state, each with its newest execution and, if given, the tick that all wait for."""
     joined = bytearray(b"".join(job_rows))
     width, count = rows.JOB.size, len(job_rows)
     if len(joined) != width * count:
         # Some have names or labels.
         after = _AFTER_TICK if tick else _AFTER_LAST
-        return [state + number + tick + row[after] for number, row in zip(numbers, job_rows, strict=True)]
-    column = b"".join(numbers)
+        return [
+            state + execution_key + tick + job_row[after]
+            for execution_key, job_row in zip(execution_keys, job_rows, strict=True)
+        ]
+    column = b"".join(execution_keys)
     joined[::width] = state * count
     for at in range(keys.ID_BYTES):
         joined[_LAST.start + at :: width] = column[at :: keys.ID_BYTES]
@@ -357,7 +366,7 @@ def _wait(profile: Profile, schedule: Schedule, tick_ms: int, step: _Step, jobs:
     """Puts the jobs, which waited for `tick_ms`, where their next tick, or more ticks, will find them."""
     if step.next_ms is None:
         schedule_key = keys.pack_small_id(schedule.id)
-        batch.starved_keys += [schedule_key + key for key in jobs.keys]
+        batch.starved_keys += [schedule_key + job_key for job_key in jobs.keys]
         return
     numbers = keys.unpack_ids(b"".join(jobs.keys))
     batch.due_jobs += numbers
@@ -370,19 +379,19 @@ def _wait(profile: Profile, schedule: Schedule, tick_ms: int, step: _Step, jobs:
         batch.due_ms += [step.next_ms] * len(numbers)
 
 
-def _retry(context: Context, numbers: Sequence[bytes]) -> None:
+def make_retries_ready(context: Context, execution_keys: Sequence[bytes]) -> None:
     """The backoff of these executions is over: they are ready again."""
-    found = context.executions.get_all(numbers)
+    execution_rows = context.executions.get_all(execution_keys)
     values = []
     lanes: dict[bytes, list[int]] = {}
-    for number, row in zip(numbers, found, strict=True):
-        after = RETRY.get(row[rows.EXECUTION_STATUS])
+    for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
+        after = RETRY.get(execution_row[rows.EXECUTION_STATUS])
         if after is None:
             raise ImpossibleState("an execution waits for its backoff though it has not failed")
-        values.append(rows.changed_execution(row, status=after, changed_ms=0))
-        lane = context.catalog.profile(row[rows.EXECUTION_PROFILE]).lane
-        lanes.setdefault(lane, []).append(keys.unpack_id(number))
-    context.executions.put_many(numbers, values)
+        values.append(rows.changed_execution(execution_row, status=after, changed_ms=0))
+        lane = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).lane
+        lanes.setdefault(lane, []).append(keys.unpack_id(execution_key))
+    context.executions.put_many(execution_keys, values)
     context.ready.add(lanes)
 
 

@@ -109,26 +109,26 @@ def _within(limit: int, sizes: Sequence[int]) -> int:
 
 
 def _checked(context: Context, taken: Sequence[Segment], check: Check) -> list[Segment]:
-    numbers, found = columns.numbers(taken), columns.rows_of(taken)
-    kept, _ = check(context, numbers, found)
+    execution_keys, execution_rows = columns.numbers(taken), columns.rows_of(taken)
+    kept, _ = check(context, execution_keys, execution_rows)
     return (
         list(taken)
-        if len(kept) == len(numbers)
+        if len(kept) == len(execution_keys)
         else context.executions.segments(columns.runs(keys.unpack_ids(b"".join(kept))))
     )
 
 
 def _without_cancelled(
-    context: Context, numbers: Sequence[bytes], found: Sequence[bytes]
+    context: Context, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]
 ) -> tuple[list[bytes], list[bytes]]:
     """Cancels the executions of jobs that were cancelled; returns the others."""
     kept: list[tuple[bytes, bytes]] = []
-    for number, row in zip(numbers, found, strict=True):
-        if row[rows.EXECUTION_JOB] in context.cancelling:
-            end_as_cancelled(context, number, row)
+    for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
+        if execution_row[rows.EXECUTION_JOB] in context.cancelling:
+            end_as_cancelled(context, execution_key, execution_row)
         else:
-            kept.append((number, row))
-    return [number for number, _ in kept], [row for _, row in kept]
+            kept.append((execution_key, execution_row))
+    return [execution_key for execution_key, _ in kept], [execution_row for _, execution_row in kept]
 
 
 def _write(context: Context, session: int, taken: Sequence[Segment]) -> None:
@@ -167,11 +167,13 @@ def _told(context: Context, session: int, taken: Sequence[Segment]) -> Leased:
 def _payloads(context: Context, taken: Sequence[Segment]) -> list[bytes]:
     job_keys = keys.split_ids(columns.jobs(taken))
     by_job = dict(context.writer.get_many(context.tables.payloads, job_keys))
-    payloads = [by_job.get(job, b"") for job in job_keys]
+    payloads = [by_job.get(job_key, b"") for job_key in job_keys]
     own = [at for at, cause in enumerate(columns.causes(taken)) if cause & rows.OWN_PAYLOAD]
     if own:
-        numbers = columns.numbers(taken)
-        by_execution = dict(context.writer.get_many(context.tables.execution_payloads, [numbers[at] for at in own]))
+        execution_keys = columns.numbers(taken)
+        by_execution = dict(
+            context.writer.get_many(context.tables.execution_payloads, [execution_keys[at] for at in own])
+        )
         for at in own:
-            payloads[at] = by_execution[numbers[at]]
+            payloads[at] = by_execution[execution_keys[at]]
     return payloads

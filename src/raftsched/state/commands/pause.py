@@ -24,20 +24,20 @@ def apply_pause_job(context: Context, command: command_pb2.PauseJob) -> JobChang
     """
     if len(command.note) > PAUSE_NOTE_MAX_LENGTH:
         raise InvalidField(f"is longer than {PAUSE_NOTE_MAX_LENGTH} characters", field="note")
-    key, row = job_lookup.find(context, command.job)
-    if row[rows.JOB_STATE] in rows.PAUSED_STATES:
+    job_key, job_row = job_lookup.find(context, command.job)
+    if job_row[rows.JOB_STATE] in rows.PAUSED_STATES:
         if command.note:
-            _note_again(context, key, command.note)
+            _note_again(context, job_key, command.note)
         return JobChanged(command.job)
-    if row[rows.JOB_STATE] not in _PAUSABLE and not _has_queue(context, key, row):
+    if job_row[rows.JOB_STATE] not in _PAUSABLE and not _has_queue(context, job_key, job_row):
         raise JobStateForbids("no occurrence of the job is to come that could be paused", job=str(command.job))
-    _pause(context, key, row, command.note)
+    _pause(context, job_key, job_row, command.note)
     return JobChanged(command.job)
 
 
-def _has_queue(context: Context, key: bytes, row: bytes) -> bool:
+def _has_queue(context: Context, job_key: bytes, job_row: bytes) -> bool:
     """Whether occurrences wait for their turn though what they follow is gone."""
-    return row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED and bool(overlap_queue.of_job(context, key, 1))
+    return job_row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED and bool(overlap_queue.of_job(context, job_key, 1))
 
 
 def apply_resume_job(context: Context, command: command_pb2.ResumeJob) -> JobChanged:
@@ -45,43 +45,43 @@ def apply_resume_job(context: Context, command: command_pb2.ResumeJob) -> JobCha
 
     Fire decides what of the missed occurrences runs.
     """
-    key, row = job_lookup.find(context, command.job)
-    if row[rows.JOB_STATE] not in rows.PAUSED_STATES:
-        if _is_over(context, row):
+    job_key, job_row = job_lookup.find(context, command.job)
+    if job_row[rows.JOB_STATE] not in rows.PAUSED_STATES:
+        if _is_over(context, job_row):
             raise JobStateForbids("the job will not run again, so it cannot go on", job=str(command.job))
         return JobChanged(command.job)
-    if row[rows.JOB_STATE] == rows.JOB_HELD:
-        _let_go(context, key, row)
+    if job_row[rows.JOB_STATE] == rows.JOB_HELD:
+        _let_go(context, job_key, job_row)
         return JobChanged(command.job)
-    _note_resumption(context, key, row)
-    starved = keys.starved(keys.unpack_small_id(row[rows.JOB_SCHEDULE]), command.job)
+    _note_resumption(context, job_key, job_row)
+    starved = keys.starved(keys.unpack_small_id(job_row[rows.JOB_SCHEDULE]), command.job)
     if context.writer.get(context.tables.starved, starved) is not None:
-        context.writer.put(context.tables.jobs, key, rows.changed_job(row, state=rows.JOB_STARVED))
-        schedules.look_at_starved(context, context.catalog.schedule(row[rows.JOB_SCHEDULE]))
+        context.writer.put(context.tables.jobs, job_key, rows.changed_job(job_row, state=rows.JOB_STARVED))
+        schedules.look_at_starved(context, context.catalog.schedule(job_row[rows.JOB_SCHEDULE]))
     else:
-        row = rows.changed_job(row, state=rows.JOB_WAITING)
-        context.writer.put(context.tables.jobs, key, row)
-        due_place.put(context, key, row)
-    context.writer.delete(context.tables.extras, keys.extra(key, keys.EXTRA_FAILURES_IN_A_ROW))
+        job_row = rows.changed_job(job_row, state=rows.JOB_WAITING)
+        context.writer.put(context.tables.jobs, job_key, job_row)
+        due_place.put(context, job_key, job_row)
+    context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_FAILURES_IN_A_ROW))
     # What waited in the overlap queue while nothing was to start.
-    overlap.start_waiting(context, key)
+    overlap.start_waiting(context, job_key)
     return JobChanged(command.job)
 
 
-def _let_go(context: Context, key: bytes, row: bytes) -> None:
+def _let_go(context: Context, job_key: bytes, job_row: bytes) -> None:
     """Of a job that waits for others: what their ends meanwhile let run starts with this entry, or soon after."""
-    context.writer.put(context.tables.jobs, key, rows.changed_job(row, state=rows.JOB_BLOCKED))
+    context.writer.put(context.tables.jobs, job_key, rows.changed_job(job_row, state=rows.JOB_BLOCKED))
     for kind in (keys.EXTRA_PAUSE, keys.EXTRA_FAILURES_IN_A_ROW):
-        context.writer.delete(context.tables.extras, keys.extra(key, kind))
-    overlap.start_waiting(context, key)
-    context.graph.add(Work(WorkKind.JUDGE, keys.unpack_id(key)))
+        context.writer.delete(context.tables.extras, keys.extra(job_key, kind))
+    overlap.start_waiting(context, job_key)
+    context.graph.add(Work(WorkKind.JUDGE, keys.unpack_id(job_key)))
 
 
-def _is_over(context: Context, row: bytes) -> bool:
-    if row[rows.JOB_STATE] != rows.JOB_FIRED:
-        return row[rows.JOB_STATE] in _OVER
-    execution = context.executions.get(row[rows.JOB_LAST_EXECUTION])
-    return execution is None or execution[rows.EXECUTION_STATUS] in IS_TERMINAL
+def _is_over(context: Context, job_row: bytes) -> bool:
+    if job_row[rows.JOB_STATE] != rows.JOB_FIRED:
+        return job_row[rows.JOB_STATE] in _OVER
+    execution_row = context.executions.get(job_row[rows.JOB_LAST_EXECUTION])
+    return execution_row is None or execution_row[rows.EXECUTION_STATUS] in IS_TERMINAL
 
 
 def follow_failures(context: Context, ended: EndedExecutions, status: ExecutionState) -> None:
@@ -91,76 +91,78 @@ def follow_failures(context: Context, ended: EndedExecutions, status: ExecutionS
     asking = {profile for profile in ended.profiles if context.catalog.profile(profile).message.pause_after_failures}
     if not asking:
         return
-    for _, row in ended.items:
-        if row[rows.EXECUTION_PROFILE] in asking:
-            _count(context, row[rows.EXECUTION_JOB], status)
+    for _, execution_row in ended.items:
+        if execution_row[rows.EXECUTION_PROFILE] in asking:
+            _count(context, execution_row[rows.EXECUTION_JOB], status)
 
 
-def _count(context: Context, job: bytes, status: ExecutionState) -> None:
-    counted = keys.extra(job, keys.EXTRA_FAILURES_IN_A_ROW)
+def _count(context: Context, job_key: bytes, status: ExecutionState) -> None:
+    counted = keys.extra(job_key, keys.EXTRA_FAILURES_IN_A_ROW)
     if status == ExecutionState.SUCCEEDED:
         context.writer.delete(context.tables.extras, counted)
         return
-    row = context.writer.get(context.tables.jobs, job)
-    if row is None:
+    job_row = context.writer.get(context.tables.jobs, job_key)
+    if job_row is None:
         # It is deleted, and this ran behind a long history.
         return
     before = context.writer.get(context.tables.extras, counted)
     failures = 1 + (keys.unpack_small_id(before) if before is not None else 0)
     context.writer.put(context.tables.extras, counted, keys.pack_small_id(failures))
     # The job's own settings count, not those that the execution was fired with.
-    allowed = context.catalog.profile(row[rows.JOB_PROFILE]).message.pause_after_failures
+    allowed = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.pause_after_failures
     if not allowed or failures < allowed:
         return
-    if row[rows.JOB_STATE] not in _PAUSABLE and not _has_queue(context, job, row):
+    if job_row[rows.JOB_STATE] not in _PAUSABLE and not _has_queue(context, job_key, job_row):
         return
-    if row[rows.JOB_STATE] != rows.JOB_WAITING or due_place.is_there(context, job, row):
-        _pause(context, job, row, f"{failures} executions in a row became dead letters")
+    if job_row[rows.JOB_STATE] != rows.JOB_WAITING or due_place.is_there(context, job_key, job_row):
+        _pause(context, job_key, job_row, f"{failures} executions in a row became dead letters")
 
 
-def _pause(context: Context, job: bytes, row: bytes, note: str) -> None:
+def _pause(context: Context, job_key: bytes, job_row: bytes, note: str) -> None:
     # A job in starved stays there, so that it is given its next tick; only then is it known what it waits for.
-    waits = row[rows.JOB_STATE] == rows.JOB_WAITING
+    waits = job_row[rows.JOB_STATE] == rows.JOB_WAITING
     if waits:
-        due_place.remove(context, job, row)
-    remember_tick(context, job, row, waits=waits)
-    paused = rows.JOB_HELD if row[rows.JOB_STATE] in (rows.JOB_BLOCKED, rows.JOB_UPSTREAM_FAILED) else rows.JOB_PAUSED
-    context.writer.put(context.tables.jobs, job, rows.changed_job(row, state=paused))
+        due_place.remove(context, job_key, job_row)
+    remember_tick(context, job_key, job_row, waits=waits)
+    paused = (
+        rows.JOB_HELD if job_row[rows.JOB_STATE] in (rows.JOB_BLOCKED, rows.JOB_UPSTREAM_FAILED) else rows.JOB_PAUSED
+    )
+    context.writer.put(context.tables.jobs, job_key, rows.changed_job(job_row, state=paused))
     pause = rows.PAUSE.pack(context.now_ms, 0) + note.encode()
-    context.writer.put(context.tables.extras, keys.extra(job, keys.EXTRA_PAUSE), pause)
+    context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_PAUSE), pause)
 
 
-def _note_again(context: Context, job: bytes, note: str) -> None:
-    key = keys.extra(job, keys.EXTRA_PAUSE)
+def _note_again(context: Context, job_key: bytes, note: str) -> None:
+    key = keys.extra(job_key, keys.EXTRA_PAUSE)
     before = context.writer.get(context.tables.extras, key)
     if before is not None:
         context.writer.put(context.tables.extras, key, before[: rows.PAUSE.size] + note.encode())
 
 
-def remember_tick(context: Context, job: bytes, row: bytes, *, waits: bool) -> None:
+def remember_tick(context: Context, job_key: bytes, job_row: bytes, *, waits: bool) -> None:
     """Notes the number of the tick that a cron job waits for, by which those that pass meanwhile are counted."""
-    if row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
+    if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
         return
-    schedule = context.catalog.schedule(row[rows.JOB_SCHEDULE])
+    schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
     if schedule.every_ms:
         return
-    catch_up.keep_ticks(context, job, row)
-    timetable, tick_ms = context.ticks.timetable(schedule), keys.unpack_id(row[rows.JOB_SCHEDULED_FOR])
+    catch_up.keep_ticks(context, job_key, job_row)
+    timetable, tick_ms = context.ticks.timetable(schedule), keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
     # Who has starved may still have to be given the table's last tick.
     next_ms = tick_ms if waits else timetable.after(tick_ms)
     number = timetable.number(next_ms) if next_ms is not None else context.ticks.last_number(schedule.id) + 1
     if number is not None:
-        extra = keys.extra(job, keys.EXTRA_TICK_NUMBER)
+        extra = keys.extra(job_key, keys.EXTRA_TICK_NUMBER)
         context.writer.put(context.tables.extras, extra, keys.pack_id(number))
 
 
-def _note_resumption(context: Context, job: bytes, row: bytes) -> None:
+def _note_resumption(context: Context, job_key: bytes, job_row: bytes) -> None:
     """Leaves behind when it was paused, for as long as a missed occurrence is to be judged by that."""
-    extra = keys.extra(job, keys.EXTRA_PAUSE)
-    early_ms = context.catalog.profile(row[rows.JOB_PROFILE]).early_by(keys.unpack_id(job))
-    if keys.unpack_id(row[rows.JOB_SCHEDULED_FOR]) > context.now_ms + early_ms:
+    extra = keys.extra(job_key, keys.EXTRA_PAUSE)
+    early_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).early_by(keys.unpack_id(job_key))
+    if keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]) > context.now_ms + early_ms:
         context.writer.delete(context.tables.extras, extra)
-        catch_up.caught_up(context, job, row)
+        catch_up.caught_up(context, job_key, job_row)
         return
     paused_ms = rows.PAUSE.unpack_from(context.writer.get_all(context.tables.extras, [extra])[0])[0]
     context.writer.put(context.tables.extras, extra, rows.PAUSE.pack(paused_ms, context.now_ms))

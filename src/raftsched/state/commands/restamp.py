@@ -73,22 +73,22 @@ def restamp_some(context: Context, limit: int) -> None:
     cursor = writer.cursor(tables.jobs)
     found = list(islice(cursor.iternext(), limit + 1)) if cursor.set_range(place) else []
     following = found.pop()[0] if len(found) > limit else None
-    changed = _changed(context, [row[rows.JOB_SCHEDULE] for _, row in found])
+    changed = _changed(context, [job_row[rows.JOB_SCHEDULE] for _, job_row in found])
     if following is None and _forget_changes(context, limit):
         writer.delete(tables.meta, keys.META_RESTAMPING)
     else:
         writer.put(tables.meta, keys.META_RESTAMPING, following or keys.LAST_ID)
     timetables: dict[bytes, Timetable] = {}
     moves = _Moves()
-    for key, row in found:
-        schedule = row[rows.JOB_SCHEDULE]
+    for job_key, job_row in found:
+        schedule = job_row[rows.JOB_SCHEDULE]
         after_ms = changed.get(schedule)
-        if after_ms is None or row[rows.JOB_STATE] not in (rows.JOB_WAITING, rows.JOB_PAUSED):
+        if after_ms is None or job_row[rows.JOB_STATE] not in (rows.JOB_WAITING, rows.JOB_PAUSED):
             continue
-        if keys.unpack_id(row[rows.JOB_SCHEDULED_FOR]) > after_ms:
+        if keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]) > after_ms:
             if schedule not in timetables:
                 timetables[schedule] = context.ticks.timetable(context.catalog.schedule(schedule))
-            _restamp(context, timetables[schedule], key, row, after_ms, moves)
+            _restamp(context, timetables[schedule], job_key, job_row, after_ms, moves)
     due_place.remove_many(context, moves.waited)
     due.put_jobs(context, moves.jobs, moves.due_ms, rows.DUE_TICK)
 
@@ -115,39 +115,43 @@ def _forget_changes(context: Context, limit: int) -> bool:
     return len(found) < limit
 
 
-def _restamp(context: Context, timetable: Timetable, key: bytes, row: bytes, after_ms: int, moves: _Moves) -> None:
+def _restamp(
+    context: Context, timetable: Timetable, job_key: bytes, job_row: bytes, after_ms: int, moves: _Moves
+) -> None:
     """The job waits for the first tick that it has not had."""
-    waits_for_ms = keys.unpack_id(row[rows.JOB_SCHEDULED_FOR])
+    waits_for_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
     if timetable.after(after_ms) == waits_for_ms:
         return
-    is_paused = row[rows.JOB_STATE] == rows.JOB_PAUSED
-    if is_paused and context.writer.get(context.tables.starved, row[rows.JOB_SCHEDULE] + key) is not None:
+    is_paused = job_row[rows.JOB_STATE] == rows.JOB_PAUSED
+    if is_paused and context.writer.get(context.tables.starved, job_row[rows.JOB_SCHEDULE] + job_key) is not None:
         # It has had that tick, and is given its next one with all that have starved.
         return
     # Not beyond what it waits for: a trigger that was skipped may be later.
-    had_ms = max(after_ms, min(last_had_ms(context, key, row), waits_for_ms - 1))
+    had_ms = max(after_ms, min(last_had_ms(context, job_key, job_row), waits_for_ms - 1))
     next_ms = timetable.after(had_ms)
     if next_ms == waits_for_ms:
         return
     if not is_paused:
-        moves.waited.append((key, row))
+        moves.waited.append((job_key, job_row))
     if next_ms is not None:
-        row = rows.changed_job(row, scheduled_for_ms=next_ms)
-        context.writer.put(context.tables.jobs, key, row)
+        job_row = rows.changed_job(job_row, scheduled_for_ms=next_ms)
+        context.writer.put(context.tables.jobs, job_key, job_row)
         if is_paused:
-            _renumber(context, timetable, key, next_ms)
+            _renumber(context, timetable, job_key, next_ms)
         else:
-            job = keys.unpack_id(key)
+            job = keys.unpack_id(job_key)
             moves.jobs.append(job)
-            moves.due_ms.append(context.catalog.profile(row[rows.JOB_PROFILE]).due_ms(job, next_ms))
+            moves.due_ms.append(context.catalog.profile(job_row[rows.JOB_PROFILE]).due_ms(job, next_ms))
         return
-    row = rows.changed_job(row, state=rows.JOB_PAUSED if is_paused else rows.JOB_STARVED, scheduled_for_ms=had_ms)
-    context.writer.put(context.tables.jobs, key, row)
-    context.writer.put(context.tables.starved, row[rows.JOB_SCHEDULE] + key, b"")
+    job_row = rows.changed_job(
+        job_row, state=rows.JOB_PAUSED if is_paused else rows.JOB_STARVED, scheduled_for_ms=had_ms
+    )
+    context.writer.put(context.tables.jobs, job_key, job_row)
+    context.writer.put(context.tables.starved, job_row[rows.JOB_SCHEDULE] + job_key, b"")
 
 
-def _renumber(context: Context, timetable: Timetable, key: bytes, tick_ms: int) -> None:
+def _renumber(context: Context, timetable: Timetable, job_key: bytes, tick_ms: int) -> None:
     """A paused job knows the number of the tick that it waits for."""
-    extra, number = keys.extra(key, keys.EXTRA_TICK_NUMBER), timetable.number(tick_ms)
+    extra, number = keys.extra(job_key, keys.EXTRA_TICK_NUMBER), timetable.number(tick_ms)
     if number is not None and context.writer.get(context.tables.extras, extra) is not None:
         context.writer.put(context.tables.extras, extra, keys.pack_id(number))

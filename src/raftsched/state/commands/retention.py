@@ -123,13 +123,13 @@ def is_due(context: Context, settings: RetentionSettings, now_ms: int) -> bool:
     return bool(age_ms and cursor.first() and _is_old_session(cursor.value(), now_ms - age_ms))
 
 
-def _position(context: Context, row: bytes, first: _Phase) -> tuple[_Phase, bytes]:
-    value = context.writer.get(context.tables.meta, row)
+def _position(context: Context, meta_key: bytes, first: _Phase) -> tuple[_Phase, bytes]:
+    value = context.writer.get(context.tables.meta, meta_key)
     return (_Phase(value[rows.RECLAIM_PHASE]), value[rows.RECLAIM_KEY]) if value is not None else (first, b"")
 
 
-def _go_on_at(context: Context, row: bytes, phase: _Phase, key: bytes) -> None:
-    context.writer.put(context.tables.meta, row, bytes((phase,)) + key)
+def _go_on_at(context: Context, meta_key: bytes, phase: _Phase, key: bytes) -> None:
+    context.writer.put(context.tables.meta, meta_key, bytes((phase,)) + key)
 
 
 def _remove_aside(context: Context, rules: _Rules, limit: int) -> int:
@@ -182,113 +182,123 @@ def _walk_executions(context: Context, rules: _Rules, start: bytes, limit: int) 
 
 def _look_at_executions(context: Context, rules: _Rules, start: bytes, limit: int, horizon_ms: int) -> _Step:
     """Ids ascend with the time they were fired, so the walk ends at the first that is too young."""
-    numbers: list[bytes] = []
-    found: list[bytes] = []
+    execution_keys: list[bytes] = []
+    execution_rows: list[bytes] = []
     following = None
-    for number, row in context.executions.walk(start):
-        if keys.unpack_id(row[_FIRED]) > horizon_ms:
+    for execution_key, execution_row in context.executions.walk(start):
+        if keys.unpack_id(execution_row[_FIRED]) > horizon_ms:
             break
-        if len(numbers) == limit:
-            following = number
+        if len(execution_keys) == limit:
+            following = execution_key
             break
-        numbers.append(number)
-        found.append(row)
-    jobs = dict(context.writer.get_many(context.tables.jobs, {row[rows.EXECUTION_JOB]: None for row in found}))
+        execution_keys.append(execution_key)
+        execution_rows.append(execution_row)
+    jobs = dict(
+        context.writer.get_many(
+            context.tables.jobs, {execution_row[rows.EXECUTION_JOB]: None for execution_row in execution_rows}
+        )
+    )
     oldest_kept = OldestKept(context, 2 * limit)
     gone: dict[bytes, bytes] = {}
     gaps = Gaps(context)
-    for number, row in zip(numbers, found, strict=True):
-        job = jobs.get(row[rows.EXECUTION_JOB])
-        if job is None:
+    for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
+        job_row = jobs.get(execution_row[rows.EXECUTION_JOB])
+        if job_row is None:
             # Its deletion goes through its history, and removes this as well.
             continue
-        if not _is_finished(row) or not _is_past(context, rules, oldest_kept, number, row, job):
+        if not _is_finished(execution_row) or not _is_past(
+            context, rules, oldest_kept, execution_key, execution_row, job_row
+        ):
             if oldest_kept.is_spent:
                 # How many are kept of this job is found out with the next command.
-                following = number
+                following = execution_key
                 break
             continue
-        if not _must_wait(context, number, row, job, gaps):
-            gone[number] = row
-            gaps.remove(number, row)
+        if not _must_wait(context, execution_key, execution_row, job_row, gaps):
+            gone[execution_key] = execution_row
+            gaps.remove(execution_key, execution_row)
     if gone:
         gaps.write()
         remove_executions(context, list(gone), list(gone.values()))
         over = {}
-        for number, row in gone.items():
-            key = row[rows.EXECUTION_JOB]
-            job = jobs[key]
-            if _is_closed(job) and job[rows.JOB_LAST_EXECUTION] == number:
-                over[key] = job
+        for execution_key, execution_row in gone.items():
+            job_key = execution_row[rows.EXECUTION_JOB]
+            job_row = jobs[job_key]
+            if _is_closed(job_row) and job_row[rows.JOB_LAST_EXECUTION] == execution_key:
+                over[job_key] = job_row
         remove_closed_jobs(context, over)
-    return _Step(max(1, len(numbers)), len(gone), following, numbers[-1] if numbers else b"")
+    return _Step(max(1, len(execution_keys)), len(gone), following, execution_keys[-1] if execution_keys else b"")
 
 
-def _is_finished(row: bytes) -> bool:
+def _is_finished(execution_row: bytes) -> bool:
     """Terminal, and no dead letter that waits to be replayed."""
-    status = row[rows.EXECUTION_STATUS]
-    return status in IS_TERMINAL and (status != _DEAD_LETTER or rows.number_at(row, rows.EXECUTION_REPLAYED_AS) != 0)
+    status = execution_row[rows.EXECUTION_STATUS]
+    return status in IS_TERMINAL and (
+        status != _DEAD_LETTER or rows.number_at(execution_row, rows.EXECUTION_REPLAYED_AS) != 0
+    )
 
 
-def _is_past(context: Context, rules: _Rules, oldest_kept: OldestKept, number: bytes, row: bytes, job: bytes) -> bool:
+def _is_past(
+    context: Context, rules: _Rules, oldest_kept: OldestKept, execution_key: bytes, execution_row: bytes, job_row: bytes
+) -> bool:
     """Whether it is past its job's age, or not among the newest that are kept by number."""
     # What the job says now, not what it said when this execution was fired.
-    settings = context.catalog.profile(job[rows.JOB_PROFILE]).message
+    settings = context.catalog.profile(job_row[rows.JOB_PROFILE]).message
     age_ms = settings.retention_age_ms or rules.age_ms
-    if age_ms and _end_ms(context, row) + age_ms <= context.now_ms:
+    if age_ms and _end_ms(context, execution_row) + age_ms <= context.now_ms:
         return True
     keep = settings.retention_executions or rules.executions
     if not keep:
         return False
-    newest = keys.unpack_id(job[rows.JOB_LAST_EXECUTION])
-    return keys.unpack_id(number) < oldest_kept.of(row[rows.EXECUTION_JOB], newest, keep)
+    newest = keys.unpack_id(job_row[rows.JOB_LAST_EXECUTION])
+    return keys.unpack_id(execution_key) < oldest_kept.of(execution_row[rows.EXECUTION_JOB], newest, keep)
 
 
-def _end_ms(context: Context, row: bytes) -> int:
+def _end_ms(context: Context, execution_row: bytes) -> int:
     """When it ended: as its worker says, but by no clock that is ahead, nor before it was leased or fired."""
-    fired_ms, leased_ms, ended_ms = (keys.unpack_id(row[piece]) for piece in (_FIRED, _LEASED, _ENDED))
+    fired_ms, leased_ms, ended_ms = (keys.unpack_id(execution_row[piece]) for piece in (_FIRED, _LEASED, _ENDED))
     return max(fired_ms, leased_ms, min(ended_ms, context.now_ms))
 
 
 _FIRED, _LEASED, _ENDED = rows.EXECUTION_FIRED_MS, rows.EXECUTION_LEASED_MS, rows.EXECUTION_ENDED_MS
 
 
-def _is_closed(job: bytes) -> bool:
+def _is_closed(job_row: bytes) -> bool:
     """Whether nothing more comes of the job: it goes with its last execution."""
-    return job[rows.JOB_STATE] in (rows.JOB_FIRED, rows.JOB_CANCELLED)
+    return job_row[rows.JOB_STATE] in (rows.JOB_FIRED, rows.JOB_CANCELLED)
 
 
-def _must_wait(context: Context, number: bytes, row: bytes, job: bytes, gaps: Gaps) -> bool:
+def _must_wait(context: Context, execution_key: bytes, execution_row: bytes, job_row: bytes, gaps: Gaps) -> bool:
     """Of a job the oldest execution goes first, so that behind a gap there is nothing under way.
 
     Those of a job that goes on pass dead letters. A job that runs once, or is closed, goes with its newest one, and is
     to be there as long as any other is, such as a dead letter.
     """
-    runs_again = job[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE or job[rows.JOB_STATE] in _WAITS
-    may_pass = runs_again and not _is_closed(job)
-    passed = keys.extra(row[rows.EXECUTION_JOB], keys.EXTRA_PASSED)
-    before = row[rows.EXECUTION_PREVIOUS]
+    runs_again = job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE or job_row[rows.JOB_STATE] in _WAITS
+    may_pass = runs_again and not _is_closed(job_row)
+    passed = keys.extra(execution_row[rows.EXECUTION_JOB], keys.EXTRA_PASSED)
+    before = execution_row[rows.EXECUTION_PREVIOUS]
     for count in range(_PASS_AT_MOST):
         if before == keys.NO_EXECUTION or before in gaps:
             return False
-        found = context.executions.get(before)
-        if found is None:
-            return not may_pass and gaps.is_any_left(row[rows.EXECUTION_JOB], before)
-        if not may_pass or found[rows.EXECUTION_STATUS] != _DEAD_LETTER:
+        earlier_row = context.executions.get(before)
+        if earlier_row is None:
+            return not may_pass and gaps.is_any_left(execution_row[rows.EXECUTION_JOB], before)
+        if not may_pass or earlier_row[rows.EXECUTION_STATUS] != _DEAD_LETTER:
             return True
-        before = found[rows.EXECUTION_PREVIOUS]
+        before = earlier_row[rows.EXECUTION_PREVIOUS]
         if not count:
             # Only now, since hardly any execution comes after a dead letter.
-            before = _passed_until(context, passed, number) or before
+            before = _passed_until(context, passed, execution_key) or before
     # What lies behind so many is found out with the next pass.
-    context.writer.put(context.tables.extras, passed, number + before)
+    context.writer.put(context.tables.extras, passed, execution_key + before)
     return True
 
 
-def _passed_until(context: Context, passed: bytes, number: bytes) -> bytes:
+def _passed_until(context: Context, passed: bytes, execution_key: bytes) -> bytes:
     """Where the pass before this one ended its search behind this execution; b"" if it did not make one."""
     value = context.writer.get(context.tables.extras, passed)
-    return value[keys.ID_BYTES :] if value is not None and value.startswith(number) else b""
+    return value[keys.ID_BYTES :] if value is not None and value.startswith(execution_key) else b""
 
 
 # --- skipped ranges and sessions ---
@@ -304,10 +314,10 @@ def _walk_skipped(context: Context, rules: _Rules, start: bytes, limit: int) -> 
             if looked_at == limit:
                 return _finish(context, looked_at, gone, key)
             looked_at += 1
-            job = key[: keys.ID_BYTES]
-            if job not in since:
-                since[job] = _skips_since_ms(context, rules, job)
-            since_ms = since[job]
+            job_key = key[: keys.ID_BYTES]
+            if job_key not in since:
+                since[job_key] = _skips_since_ms(context, rules, job_key)
+            since_ms = since[job_key]
             if since_ms is None or rows.SkippedRow.unpack(value).last_scheduled_for_ms < since_ms:
                 gone.append(key)
     return _finish(context, looked_at, gone, None)
@@ -319,19 +329,19 @@ def _finish(context: Context, looked_at: int, gone: Sequence[bytes], following: 
     return _Step(max(1, looked_at), len(gone), following)
 
 
-def _skips_since_ms(context: Context, rules: _Rules, job: bytes) -> int | None:
+def _skips_since_ms(context: Context, rules: _Rules, job_key: bytes) -> int | None:
     """Skipped ranges of the job that end before this go; None when it is gone, and all go.
 
     Where executions are kept by number, ranges are kept as far back as these reach.
     """
-    row = context.writer.get(context.tables.jobs, job)
-    if row is None:
+    job_row = context.writer.get(context.tables.jobs, job_key)
+    if job_row is None:
         return None
-    settings = context.catalog.profile(row[rows.JOB_PROFILE]).message
+    settings = context.catalog.profile(job_row[rows.JOB_PROFILE]).message
     age_ms = settings.retention_age_ms or rules.age_ms
     since_ms = context.now_ms - age_ms + 1 if age_ms else 0
     if settings.retention_executions or rules.executions:
-        oldest = context.executions.get(keys.pack_id(oldest_kept(context, job)))
+        oldest = context.executions.get(keys.pack_id(oldest_kept(context, job_key)))
         if oldest is not None:
             since_ms = max(since_ms, keys.unpack_id(oldest[rows.EXECUTION_SCHEDULED_FOR]))
     return since_ms
@@ -372,10 +382,10 @@ def _walk_jobs(context: Context, rules: _Rules, start: bytes, limit: int) -> _St
         _, time_ms, number, _ = keys.unpack_deadline(key)
         cancelled_ms[keys.pack_id(number)] = time_ms
     gone = {}
-    for job, row in context.writer.get_many(context.tables.jobs, cancelled_ms):
-        own_ms = context.catalog.profile(row[rows.JOB_PROFILE]).message.retention_age_ms or rules.age_ms
-        if own_ms and cancelled_ms[job] + own_ms <= context.now_ms:
-            gone[job] = row
+    for job_key, job_row in context.writer.get_many(context.tables.jobs, cancelled_ms):
+        own_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.retention_age_ms or rules.age_ms
+        if own_ms and cancelled_ms[job_key] + own_ms <= context.now_ms:
+            gone[job_key] = job_row
     if gone:
         remove_closed_jobs(context, gone)
     return _Step(max(1, len(found)), len(gone), following)

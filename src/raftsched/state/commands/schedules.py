@@ -92,22 +92,26 @@ def _stamp_jobs(context: Context, schedule: Schedule, starved: list[bytes]) -> N
     found = writer.get_all(tables.jobs, [key[keys.STARVED_JOB] for key in starved])
     job_keys, job_values, gone = [], [], []
     due_jobs, due_ms = [], []
-    for tick, jobs in grouped([row[rows.JOB_SCHEDULED_FOR] for row in found], list(zip(starved, found, strict=True))):
+    for tick, jobs in grouped(
+        [job_row[rows.JOB_SCHEDULED_FOR] for job_row in found], list(zip(starved, found, strict=True))
+    ):
         next_ms = timetable.after(keys.unpack_id(tick))
         if next_ms is None:
             if timetable.has_ended():
                 _complete(context, jobs)
             continue
         following = keys.pack_id(next_ms)
-        for key, row in jobs:
+        for key, job_row in jobs:
             job = keys.unpack_id(key[keys.STARVED_JOB])
-            profile = context.catalog.profile(row[rows.JOB_PROFILE])
-            is_paused = row[rows.JOB_STATE] == rows.JOB_PAUSED
+            profile = context.catalog.profile(job_row[rows.JOB_PROFILE])
+            is_paused = job_row[rows.JOB_STATE] == rows.JOB_PAUSED
             if not is_paused:
                 due_jobs.append(job)
                 due_ms.append(profile.due_ms(job, next_ms))
             state = _PAUSED if is_paused else _WAITING
-            job_values.append(state + row[rows.JOB_LAST_EXECUTION] + following + row[rows.JOB_AFTER_SCHEDULED_FOR])
+            job_values.append(
+                state + job_row[rows.JOB_LAST_EXECUTION] + following + job_row[rows.JOB_AFTER_SCHEDULED_FOR]
+            )
             job_keys.append(key[keys.STARVED_JOB])
             gone.append(key)
     if gone:
@@ -118,11 +122,11 @@ def _stamp_jobs(context: Context, schedule: Schedule, starved: list[bytes]) -> N
 
 def _complete(context: Context, jobs: Sequence[tuple[bytes, bytes]]) -> None:
     """Ends jobs that no tick comes for any more; those that are paused once they are resumed."""
-    over = [(key, row) for key, row in jobs if row[rows.JOB_STATE] == rows.JOB_STARVED]
+    over = [(key, job_row) for key, job_row in jobs if job_row[rows.JOB_STATE] == rows.JOB_STARVED]
     if over:
         context.writer.delete_many(context.tables.starved, [key for key, _ in over])
-    for key, row in over:
-        completion.complete(context, key[keys.STARVED_JOB], row)
+    for key, job_row in over:
+        completion.complete(context, key[keys.STARVED_JOB], job_row)
 
 
 def _trim(context: Context, schedule: Schedule) -> None:

@@ -112,11 +112,11 @@ def apply_release(context: Context, command: command_pb2.Release) -> Settled:
 def _without_unwanted(context: Context, held: Sequence[Segment]) -> list[Segment]:
     """Ends those that a caller wanted cancelled; the others."""
     kept = []
-    for number, row in zip(columns.numbers(held), columns.rows_of(held), strict=True):
-        if row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
-            end_as_revoked(context, number, row)
+    for execution_key, execution_row in zip(columns.numbers(held), columns.rows_of(held), strict=True):
+        if execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
+            end_as_revoked(context, execution_key, execution_row)
         else:
-            kept.append(number)
+            kept.append(execution_key)
     return context.executions.segments(columns.runs(keys.unpack_ids(b"".join(kept))))
 
 
@@ -132,17 +132,17 @@ def apply_fail(context: Context, command: command_pb2.Fail) -> Settled:
     # By lease block, so that each is rewritten once.
     accepted: dict[bytes, dict[bytes, command_pb2.FailedExecution]] = {}
     stale: list[int] = []
-    for number, failure in zip(asked, command.failures, strict=True):
-        row = found.get(number)
-        if row is None or row[rows.EXECUTION_TOKEN] != keys.pack_id(failure.token):
+    for execution_key, failure in zip(asked, command.failures, strict=True):
+        execution_row = found.get(execution_key)
+        if execution_row is None or execution_row[rows.EXECUTION_TOKEN] != keys.pack_id(failure.token):
             stale.append(failure.execution)
-        elif row[_STATUS] in FAIL:
-            accepted.setdefault(row[rows.EXECUTION_LEASE], {}).setdefault(number, failure)
-        elif not failures.failed_already(row):
+        elif execution_row[_STATUS] in FAIL:
+            accepted.setdefault(execution_row[rows.EXECUTION_LEASE], {}).setdefault(execution_key, failure)
+        elif not failures.failed_already(execution_row):
             stale.append(failure.execution)
     for lease, of_block in accepted.items():
         lease_blocks.remove(context, lease, b"".join(of_block))
-        for number, failure in of_block.items():
+        for execution_key, failure in of_block.items():
             ended = failures.Failure(
                 failure.started_ms,
                 failure.ended_ms,
@@ -152,7 +152,7 @@ def apply_fail(context: Context, command: command_pb2.Fail) -> Settled:
                 retry_after_ms=failure.retry_after_ms,
             )
             end = failures.snooze if failure.snooze else failures.fail
-            end(context, number, found[number], ended)
+            end(context, execution_key, found[execution_key], ended)
     return Settled(stale)
 
 
@@ -198,8 +198,8 @@ def _check_results(results: Sequence[bytes], field: str, count: int) -> None:
         )
 
 
-def _keep_results(context: Context, numbers: Sequence[bytes], results: Sequence[bytes]) -> None:
-    kept = [(number, result) for number, result in zip(numbers, results, strict=True) if result]
+def _keep_results(context: Context, execution_keys: Sequence[bytes], results: Sequence[bytes]) -> None:
+    kept = [(execution_key, result) for execution_key, result in zip(execution_keys, results, strict=True) if result]
     if kept:
         context.writer.put_many(context.tables.results, [key for key, _ in kept], [value for _, value in kept])
 

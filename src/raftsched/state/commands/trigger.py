@@ -23,7 +23,7 @@ def apply_trigger_job(context: Context, command: command_pb2.TriggerJob) -> Trig
         raise InvalidField(f"is larger than {PAYLOAD_MAX_BYTES} bytes", field="payload")
     if len(command.key) > REQUEST_ID_MAX_LENGTH:
         raise InvalidField("is too long", field="request_id")
-    job_key, job = job_lookup.find(context, command.job)
+    job_key, job_row = job_lookup.find(context, command.job)
     remembered = keys.trigger(job_key, command.key)
     known = context.writer.get(context.tables.idempotency, remembered) if command.key else None
     fingerprint = _fingerprint(command)
@@ -32,15 +32,15 @@ def apply_trigger_job(context: Context, command: command_pb2.TriggerJob) -> Trig
         if before != fingerprint:
             raise IdempotencyConflict(field="request_id", job=str(command.job), execution=str(execution))
         return Triggered(execution, scheduled_for_ms, skipped=bool(skipped))
-    if job[rows.JOB_STATE] in _NOT_IN:
+    if job_row[rows.JOB_STATE] in _NOT_IN:
         raise JobStateForbids("a job that is cancelled or waits for others cannot be triggered", job=str(command.job))
-    if command.refuse_overlap and not command.ignore_overlap and overlap.is_refused(context, job_key, job):
+    if command.refuse_overlap and not command.ignore_overlap and overlap.is_refused(context, job_key, job_row):
         raise OverlapRefused(job=str(command.job))
-    scheduled_for_ms = _free_time_ms(context, job_key, job)
+    scheduled_for_ms = _free_time_ms(context, job_key, job_row)
     started = overlap.start(
         context,
         job_key,
-        job,
+        job_row,
         scheduled_for_ms,
         execution_pb2.EXECUTION_CAUSE_TRIGGER,
         payload=command.payload if command.HasField("payload") else None,
@@ -49,7 +49,7 @@ def apply_trigger_job(context: Context, command: command_pb2.TriggerJob) -> Trig
     context.writer.put(
         context.tables.extras, keys.extra(job_key, keys.EXTRA_LAST_TRIGGER), keys.pack_id(scheduled_for_ms)
     )
-    execution = keys.unpack_id(started.execution) if started.execution is not None else 0
+    execution = keys.unpack_id(started.execution_key) if started.execution_key is not None else 0
     if command.key:
         row = rows.TRIGGERED.pack(fingerprint, execution, scheduled_for_ms, started.skipped)
         idempotency.put(context, remembered, row)
@@ -61,14 +61,14 @@ def _fingerprint(command: command_pb2.TriggerJob) -> bytes:
     return keys.digest_key((flags, command.payload))[: idempotency.FINGERPRINT_BYTES]
 
 
-def _free_time_ms(context: Context, job_key: bytes, job: bytes) -> int:
+def _free_time_ms(context: Context, job_key: bytes, job_row: bytes) -> int:
     """Now, or as soon after as the job has no other occurrence: handlers tell occurrences apart by their time."""
     last = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_LAST_TRIGGER))
     time_ms = context.now_ms if last is None else max(context.now_ms, keys.unpack_id(last) + 1)
-    tick_ms = keys.unpack_id(job[rows.JOB_SCHEDULED_FOR])
-    if job[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
+    tick_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
+    if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
         return time_ms + (time_ms == tick_ms)
     # Ticks of a cron schedule are whole seconds.
-    every_ms = context.catalog.schedule(job[rows.JOB_SCHEDULE]).every_ms
+    every_ms = context.catalog.schedule(job_row[rows.JOB_SCHEDULE]).every_ms
     is_tick = (time_ms - tick_ms) % every_ms == 0 if every_ms else time_ms % _SECOND_MS == 0
     return time_ms + is_tick

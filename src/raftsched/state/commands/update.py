@@ -25,43 +25,43 @@ _NO_SCHEDULE = (rows.JOB_FIRED, rows.JOB_BLOCKED, rows.JOB_HELD, rows.JOB_UPSTRE
 def apply_update_job(context: Context, command: command_pb2.UpdateJob) -> JobChanged:
     """Raises InvalidField, JobNotFound, EtagMismatch, JobStateForbids or NameTaken, having written nothing."""
     settings = command.settings
-    key, row = job_lookup.find(context, command.job)
-    if etag_of(row, _payload(context, key, row), _every_ms(context, row)) != command.etag:
+    job_key, job_row = job_lookup.find(context, command.job)
+    if etag_of(job_row, _payload(context, job_key, job_row), _every_ms(context, job_row)) != command.etag:
         raise EtagMismatch(field="etag", job=str(command.job))
     if not command.HasField("settings"):
         return JobChanged(command.job)
-    message = _check(context, command, key, row)
-    if command.changes_payload and len(_with_its_payload(context, key, row)) > KEEP_PAYLOADS:
+    message = _check(context, command, job_key, job_row)
+    if command.changes_payload and len(_with_its_payload(context, job_key, job_row)) > KEEP_PAYLOADS:
         raise JobStateForbids(
             f"more than {KEEP_PAYLOADS} executions under way need the payload that they were fired with",
             job=str(command.job),
         )
     new = settings.jobs[0]
-    changes_schedule = command.changes_schedule and not _is_same_cron(context, settings, row)
+    changes_schedule = command.changes_schedule and not _is_same_cron(context, settings, job_row)
     profile = context.catalog.intern_profile(settings.profiles[0], message)
-    was_completed = row[rows.JOB_STATE] == rows.JOB_COMPLETED
+    was_completed = job_row[rows.JOB_STATE] == rows.JOB_COMPLETED
     # A time that moves is another thing: a job that runs once, and has not yet, just waits for the other one.
-    if changes_schedule and (settings.schedules or row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE):
-        row = _fire_what_is_due(context, key, row)
-    settled_ms = settled_until_ms(context, key, row) if changes_schedule else 0
+    if changes_schedule and (settings.schedules or job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE):
+        job_row = _fire_what_is_due(context, job_key, job_row)
+    settled_ms = settled_until_ms(context, job_key, job_row) if changes_schedule else 0
     if changes_schedule:
-        _leave_schedule(context, key, row)
+        _leave_schedule(context, job_key, job_row)
     # What has just fired came due before the change.
-    for execution in _with_its_payload(context, key, row) if command.changes_payload else ():
-        overlap.give_payload(context, execution, _payload(context, key, row))
+    for execution_key in _with_its_payload(context, job_key, job_row) if command.changes_payload else ():
+        overlap.give_payload(context, execution_key, _payload(context, job_key, job_row))
     if command.changes_payload:
-        row = _change_payload(context, key, row, new.payload)
-    row = _change_profile(context, key, row, profile, is_rescheduled=changes_schedule)
-    row = _change_tail(context, command, key, row, profile)
-    context.writer.put(context.tables.jobs, key, row)
+        job_row = _change_payload(context, job_key, job_row, new.payload)
+    job_row = _change_profile(context, job_key, job_row, profile, is_rescheduled=changes_schedule)
+    job_row = _change_tail(context, command, job_key, job_row, profile)
+    context.writer.put(context.tables.jobs, job_key, job_row)
     if changes_schedule:
-        _change_schedule(context, settings, key, row, profile, after_ms=settled_ms)
-        since = keys.extra(key, keys.EXTRA_SCHEDULED_SINCE)
+        _change_schedule(context, settings, job_key, job_row, profile, after_ms=settled_ms)
+        since = keys.extra(job_key, keys.EXTRA_SCHEDULED_SINCE)
         context.writer.put(context.tables.extras, since, keys.pack_id(settled_ms))
     if was_completed and changes_schedule:
         # It begins anew.
-        context.writer.delete(context.tables.extras, keys.extra(key, keys.EXTRA_RUNS))
-        _take_name(context, key, row, profile.message.namespace)
+        context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_RUNS))
+        _take_name(context, job_key, job_row, profile.message.namespace)
     return JobChanged(command.job)
 
 
@@ -69,19 +69,22 @@ def apply_reschedule_job(context: Context, command: command_pb2.RescheduleJob) -
     """Raises InvalidField, JobNotFound or JobStateForbids, having written nothing."""
     if not 0 <= command.due_ms < create.MAX_DUE_MS:
         raise InvalidField("is out of range", field="run_at")
-    key, row = job_lookup.find(context, command.job)
-    if row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE or row[rows.JOB_STATE] not in (rows.JOB_WAITING, rows.JOB_PAUSED):
+    job_key, job_row = job_lookup.find(context, command.job)
+    if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE or job_row[rows.JOB_STATE] not in (
+        rows.JOB_WAITING,
+        rows.JOB_PAUSED,
+    ):
         raise JobStateForbids("only a job that runs once, and has not yet, can be rescheduled", job=str(command.job))
-    if row[rows.JOB_STATE] == rows.JOB_WAITING:
-        due_place.remove(context, key, row)
-    row = rows.changed_job(row, scheduled_for_ms=command.due_ms)
-    context.writer.put(context.tables.jobs, key, row)
-    if row[rows.JOB_STATE] == rows.JOB_WAITING:
-        due_place.put(context, key, row)
+    if job_row[rows.JOB_STATE] == rows.JOB_WAITING:
+        due_place.remove(context, job_key, job_row)
+    job_row = rows.changed_job(job_row, scheduled_for_ms=command.due_ms)
+    context.writer.put(context.tables.jobs, job_key, job_row)
+    if job_row[rows.JOB_STATE] == rows.JOB_WAITING:
+        due_place.put(context, job_key, job_row)
     return JobChanged(command.job)
 
 
-def _check(context: Context, command: command_pb2.UpdateJob, key: bytes, row: bytes) -> command_pb2.Profile:
+def _check(context: Context, command: command_pb2.UpdateJob, job_key: bytes, job_row: bytes) -> command_pb2.Profile:
     """The profile that the job is to have."""
     settings = command.settings
     if len(settings.jobs) != 1 or len(settings.profiles) != 1 or len(settings.schedules) > 1:
@@ -90,143 +93,157 @@ def _check(context: Context, command: command_pb2.UpdateJob, key: bytes, row: by
     for number, new in enumerate(settings.schedules):
         create.check_schedule(context, number, new)
     create.check_jobs(context, create.columns(settings), settings, [message])
-    state = row[rows.JOB_STATE]
+    state = job_row[rows.JOB_STATE]
     if state in _NEVER_AGAIN:
         raise JobStateForbids("the job is cancelled", job=str(command.job))
     if command.changes_schedule and state in _NO_SCHEDULE:
         raise JobStateForbids("the job has no schedule that could be changed", job=str(command.job))
-    is_once = row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE
-    if command.changes_schedule and is_once == bool(settings.schedules) and _has_dependents(context, key):
+    is_once = job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE
+    if command.changes_schedule and is_once == bool(settings.schedules) and _has_dependents(context, job_key):
         raise JobStateForbids(
             f"others depend on the job as {'one that runs once' if is_once else 'a recurring one'}; delete these first,"
             " or create another job",
             job=str(command.job),
         )
-    before = context.catalog.profile(row[rows.JOB_PROFILE]).message
+    before = context.catalog.profile(job_row[rows.JOB_PROFILE]).message
     for name in ("namespace", "dependency_rule"):
         if getattr(before, name) != getattr(message, name):
             raise InvalidField("cannot be changed", field=name)
     if command.changes_schedule and state == rows.JOB_COMPLETED and not command.changes_name:
-        _check_name_is_free(context, row, before.namespace)
+        _check_name_is_free(context, job_row, before.namespace)
     return message
 
 
-def _has_dependents(context: Context, key: bytes) -> bool:
-    return context.writer.get(context.tables.edges, keys.edges_of(key)) is not None
+def _has_dependents(context: Context, job_key: bytes) -> bool:
+    return context.writer.get(context.tables.edges, keys.edges_of(job_key)) is not None
 
 
-def _is_same_cron(context: Context, settings: command_pb2.CreateJobs, row: bytes) -> bool:
+def _is_same_cron(context: Context, settings: command_pb2.CreateJobs, job_row: bytes) -> bool:
     """The job then goes on to wait for what it waits for, be it between a tick and its jitter."""
-    if not settings.schedules or row[rows.JOB_STATE] == rows.JOB_COMPLETED:
+    if not settings.schedules or job_row[rows.JOB_STATE] == rows.JOB_COMPLETED:
         return False
     known = context.writer.get(context.tables.schedule_ids, keys.content(settings.schedules[0].schedule))
-    return known == row[rows.JOB_SCHEDULE] and not _every_ms(context, row)
+    return known == job_row[rows.JOB_SCHEDULE] and not _every_ms(context, job_row)
 
 
-def _check_name_is_free(context: Context, row: bytes, namespace: str) -> None:
+def _check_name_is_free(context: Context, job_row: bytes, namespace: str) -> None:
     """A job that was through, and is to run again, may have lost its name to another that has it still."""
-    name = rows.JobRow.unpack(row).name
+    name = rows.JobRow.unpack(job_row).name
     if name and create.name_holder(context, keys.job_name(namespace, name)):
         raise NameTaken(field="jobs[0].name")
 
 
-def _take_name(context: Context, key: bytes, row: bytes, namespace: str) -> None:
-    name = rows.JobRow.unpack(row).name
+def _take_name(context: Context, job_key: bytes, job_row: bytes, namespace: str) -> None:
+    name = rows.JobRow.unpack(job_row).name
     if name:
-        context.writer.put(context.tables.names, keys.job_name(namespace, name), key)
+        context.writer.put(context.tables.names, keys.job_name(namespace, name), job_key)
 
 
-def _payload(context: Context, key: bytes, row: bytes) -> bytes:
-    if row[rows.JOB_PAYLOAD_BYTES] == rows.NO_PAYLOAD:
+def _payload(context: Context, job_key: bytes, job_row: bytes) -> bytes:
+    if job_row[rows.JOB_PAYLOAD_BYTES] == rows.NO_PAYLOAD:
         return b""
-    return context.writer.get_all(context.tables.payloads, [key])[0]
+    return context.writer.get_all(context.tables.payloads, [job_key])[0]
 
 
-def _every_ms(context: Context, row: bytes) -> int:
-    schedule = row[rows.JOB_SCHEDULE]
+def _every_ms(context: Context, job_row: bytes) -> int:
+    schedule = job_row[rows.JOB_SCHEDULE]
     return context.catalog.schedule(schedule).every_ms if schedule != rows.NO_SCHEDULE else 0
 
 
-def _with_its_payload(context: Context, key: bytes, row: bytes) -> list[bytes]:
+def _with_its_payload(context: Context, job_key: bytes, job_row: bytes) -> list[bytes]:
     """The executions of a job that are not finished and have its payload, newest first."""
-    found, _ = unfinished.under_way(context, key, row)
-    return [execution for execution, value in found if not value[rows.EXECUTION_CAUSE] & rows.OWN_PAYLOAD]
+    found, _ = unfinished.under_way(context, job_key, job_row)
+    return [
+        execution_key
+        for execution_key, execution_row in found
+        if not execution_row[rows.EXECUTION_CAUSE] & rows.OWN_PAYLOAD
+    ]
 
 
-def _fire_what_is_due(context: Context, key: bytes, row: bytes) -> bytes:
+def _fire_what_is_due(context: Context, job_key: bytes, job_row: bytes) -> bytes:
     """Fires the ticks that have come or are due, also those that their jitter or catch-up still delays; the job's row.
 
     Of a paused job nothing fires: those that have passed are recorded as skipped.
     """
     for _ in range(FIRE_AT_ONCE):
-        if row[rows.JOB_STATE] != rows.JOB_WAITING or not _is_due(context, key, row):
+        if job_row[rows.JOB_STATE] != rows.JOB_WAITING or not _is_due(context, job_key, job_row):
             break
-        due_place.remove(context, key, row)
-        fire_singly.fire_job(context, key)
-        row = context.writer.get_all(context.tables.jobs, [key])[0]
-    starved = keys.starved(keys.unpack_small_id(row[rows.JOB_SCHEDULE]), keys.unpack_id(key))
+        due_place.remove(context, job_key, job_row)
+        fire_singly.fire_job(context, job_key)
+        job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
+    starved = keys.starved(keys.unpack_small_id(job_row[rows.JOB_SCHEDULE]), keys.unpack_id(job_key))
     is_starved = context.writer.get(context.tables.starved, starved) is not None
-    if row[rows.JOB_STATE] in (rows.JOB_WAITING, rows.JOB_PAUSED) and not is_starved and _has_come(context, row):
-        _record_passed(context, key, row)
-    return row
+    if (
+        job_row[rows.JOB_STATE] in (rows.JOB_WAITING, rows.JOB_PAUSED)
+        and not is_starved
+        and _has_come(context, job_row)
+    ):
+        _record_passed(context, job_key, job_row)
+    return job_row
 
 
-def _is_due(context: Context, key: bytes, row: bytes) -> bool:
-    early_ms = context.catalog.profile(row[rows.JOB_PROFILE]).early_by(keys.unpack_id(key))
-    return keys.unpack_id(row[rows.JOB_SCHEDULED_FOR]) <= context.now_ms + early_ms
+def _is_due(context: Context, job_key: bytes, job_row: bytes) -> bool:
+    early_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).early_by(keys.unpack_id(job_key))
+    return keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]) <= context.now_ms + early_ms
 
 
-def _has_come(context: Context, row: bytes) -> bool:
-    return keys.unpack_id(row[rows.JOB_SCHEDULED_FOR]) <= context.now_ms
+def _has_come(context: Context, job_row: bytes) -> bool:
+    return keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]) <= context.now_ms
 
 
-def _record_passed(context: Context, key: bytes, row: bytes) -> None:
-    is_paused = row[rows.JOB_STATE] == rows.JOB_PAUSED
+def _record_passed(context: Context, job_key: bytes, job_row: bytes) -> None:
+    is_paused = job_row[rows.JOB_STATE] == rows.JOB_PAUSED
     reason = execution_pb2.SKIP_REASON_PAUSED if is_paused else execution_pb2.SKIP_REASON_UPDATED
-    first_ms = keys.unpack_id(row[rows.JOB_SCHEDULED_FOR])
-    if row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
+    first_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
+    if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
         return
-    timetable = context.ticks.timetable(context.catalog.schedule(row[rows.JOB_SCHEDULE]))
-    number = catch_up.number_beside_table(context, timetable, key, first_ms)
+    timetable = context.ticks.timetable(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]))
+    number = catch_up.number_beside_table(context, timetable, job_key, first_ms)
     last_ms, _, missed = timetable.latest(first_ms, context.now_ms, number=number)
-    skipped.record(context, timetable, key, reason, first_ms, last_ms, missed + 1)
+    skipped.record(context, timetable, job_key, reason, first_ms, last_ms, missed + 1)
 
 
-def _change_payload(context: Context, key: bytes, row: bytes, payload: bytes) -> bytes:
+def _change_payload(context: Context, job_key: bytes, job_row: bytes, payload: bytes) -> bytes:
     if payload:
-        context.writer.put(context.tables.payloads, key, payload)
-    elif row[rows.JOB_PAYLOAD_BYTES] != rows.NO_PAYLOAD:
-        context.writer.delete(context.tables.payloads, key)
-    return rows.changed_job(row, payload_bytes=len(payload))
+        context.writer.put(context.tables.payloads, job_key, payload)
+    elif job_row[rows.JOB_PAYLOAD_BYTES] != rows.NO_PAYLOAD:
+        context.writer.delete(context.tables.payloads, job_key)
+    return rows.changed_job(job_row, payload_bytes=len(payload))
 
 
-def _change_profile(context: Context, key: bytes, row: bytes, profile: Profile, *, is_rescheduled: bool) -> bytes:
+def _change_profile(
+    context: Context, job_key: bytes, job_row: bytes, profile: Profile, *, is_rescheduled: bool
+) -> bytes:
     """Unless the schedule changes too, the due row goes where the jitter has it."""
-    before = context.catalog.profile(row[rows.JOB_PROFILE])
-    changed = rows.changed_job(row, profile=keys.pack_small_id(profile.id))
-    if changed == row:
-        return row
-    is_paced = context.writer.get(context.tables.extras, keys.extra(key, keys.EXTRA_PACED)) is not None
+    before = context.catalog.profile(job_row[rows.JOB_PROFILE])
+    changed = rows.changed_job(job_row, profile=keys.pack_small_id(profile.id))
+    if changed == job_row:
+        return job_row
+    is_paced = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_PACED)) is not None
     # Where catch-up has put it, it stays, as long as the job is one that is caught up with at a pace.
     paces = profile.message.catch_up == job_pb2.CATCH_UP_POLICY_ALL and profile.message.catch_up_interval_ms > 0
     is_misplaced = not paces if is_paced else _jitter(before) != _jitter(profile)
-    moves = not is_rescheduled and row[rows.JOB_STATE] == rows.JOB_WAITING and is_misplaced
+    moves = not is_rescheduled and job_row[rows.JOB_STATE] == rows.JOB_WAITING and is_misplaced
     if moves:
-        due_place.remove(context, key, row)
-    context.writer.put(context.tables.jobs, key, changed)
+        due_place.remove(context, job_key, job_row)
+    context.writer.put(context.tables.jobs, job_key, changed)
     if moves:
-        due_place.put(context, key, changed)
-    if not is_rescheduled and row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE and row[rows.JOB_STATE] != rows.JOB_COMPLETED:
-        context.ticks.note_early(context.catalog.schedule(row[rows.JOB_SCHEDULE]), profile.early_ms)
-    overlap.policy_changed(context, key, row, changed)
+        due_place.put(context, job_key, changed)
+    if (
+        not is_rescheduled
+        and job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE
+        and job_row[rows.JOB_STATE] != rows.JOB_COMPLETED
+    ):
+        context.ticks.note_early(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]), profile.early_ms)
+    overlap.policy_changed(context, job_key, job_row, changed)
     # What fires on time goes in a batch, which does not look whether ticks are kept; nor does a job that is through.
-    is_behind = row[rows.JOB_STATE] == rows.JOB_PAUSED or (
-        row[rows.JOB_STATE] == rows.JOB_WAITING
-        and catch_up.is_missed(keys.unpack_id(row[rows.JOB_SCHEDULED_FOR]), context.now_ms)
+    is_behind = job_row[rows.JOB_STATE] == rows.JOB_PAUSED or (
+        job_row[rows.JOB_STATE] == rows.JOB_WAITING
+        and catch_up.is_missed(keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]), context.now_ms)
     )
-    if not is_rescheduled and row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE and is_behind:
+    if not is_rescheduled and job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE and is_behind:
         # It may now have to catch up with what it would have passed over, in a pause also with what is still to come.
-        catch_up.keep_ticks(context, key, changed)
+        catch_up.keep_ticks(context, job_key, changed)
     return changed
 
 
@@ -234,25 +251,33 @@ def _jitter(profile: Profile) -> tuple[int, int]:
     return profile.early_ms, profile.jitter_ms
 
 
-def _change_tail(context: Context, command: command_pb2.UpdateJob, key: bytes, row: bytes, profile: Profile) -> bytes:
+def _change_tail(
+    context: Context, command: command_pb2.UpdateJob, job_key: bytes, job_row: bytes, profile: Profile
+) -> bytes:
     """Name and labels."""
-    old = rows.JobRow.unpack(row).name
+    old = rows.JobRow.unpack(job_row).name
     new = command.settings.jobs[0]
     if command.changes_name:
         namespace, names = profile.message.namespace, context.tables.names
-        if old and context.writer.get(names, keys.job_name(namespace, old)) == key:
+        if old and context.writer.get(names, keys.job_name(namespace, old)) == job_key:
             context.writer.delete(names, keys.job_name(namespace, old))
         if new.name:
-            context.writer.put(names, keys.job_name(namespace, new.name), key)
+            context.writer.put(names, keys.job_name(namespace, new.name), job_key)
     name = new.name if command.changes_name else old
-    return rows.relabelled_job(row, name, new.labels.items())
+    return rows.relabelled_job(job_row, name, new.labels.items())
 
 
 def _change_schedule(
-    context: Context, settings: command_pb2.CreateJobs, key: bytes, row: bytes, profile: Profile, *, after_ms: int
+    context: Context,
+    settings: command_pb2.CreateJobs,
+    job_key: bytes,
+    job_row: bytes,
+    profile: Profile,
+    *,
+    after_ms: int,
 ) -> None:
     """Has the job, whose ticks are settled up to `after_ms`, wait for the first one later of its new schedule."""
-    is_paused = row[rows.JOB_STATE] == rows.JOB_PAUSED
+    is_paused = job_row[rows.JOB_STATE] == rows.JOB_PAUSED
     due_ms = max(settings.jobs[0].due_ms, context.now_ms) if not settings.schedules else settings.jobs[0].due_ms
     new_schedule, state = rows.NO_SCHEDULE, rows.JOB_WAITING
     (pending,) = create.intern_schedules(context, settings, create.columns(settings)) if settings.schedules else (None,)
@@ -269,26 +294,26 @@ def _change_schedule(
             due_ms, state = (first_ms, rows.JOB_WAITING) if first_ms is not None else (after_ms, rows.JOB_STARVED)
         context.ticks.note_early(pending.schedule, profile.early_ms)
     changed = rows.changed_job(
-        row, state=rows.JOB_PAUSED if is_paused else state, scheduled_for_ms=due_ms, schedule=new_schedule
+        job_row, state=rows.JOB_PAUSED if is_paused else state, scheduled_for_ms=due_ms, schedule=new_schedule
     )
-    context.writer.put(context.tables.jobs, key, changed)
+    context.writer.put(context.tables.jobs, job_key, changed)
     if state == rows.JOB_STARVED:
-        context.writer.put(context.tables.starved, new_schedule + key, b"")
+        context.writer.put(context.tables.starved, new_schedule + job_key, b"")
         schedules.look_at_starved(context, context.catalog.schedule(new_schedule))
     elif not is_paused:
-        due_place.put(context, key, changed)
+        due_place.put(context, job_key, changed)
     if is_paused:
-        pause.remember_tick(context, key, changed, waits=state == rows.JOB_WAITING)
+        pause.remember_tick(context, job_key, changed, waits=state == rows.JOB_WAITING)
 
 
-def _leave_schedule(context: Context, key: bytes, row: bytes) -> None:
+def _leave_schedule(context: Context, job_key: bytes, job_row: bytes) -> None:
     """Takes the job from wherever it waits for the next tick of its old schedule."""
-    if row[rows.JOB_STATE] == rows.JOB_WAITING:
-        due_place.remove(context, key, row)
-    if row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
+    if job_row[rows.JOB_STATE] == rows.JOB_WAITING:
+        due_place.remove(context, job_key, job_row)
+    if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
         return
-    schedule = context.catalog.schedule(row[rows.JOB_SCHEDULE])
-    context.writer.delete(context.tables.starved, keys.starved(schedule.id, keys.unpack_id(key)))
-    catch_up.caught_up(context, key, row)
-    if row[rows.JOB_STATE] != rows.JOB_COMPLETED:
+    schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
+    context.writer.delete(context.tables.starved, keys.starved(schedule.id, keys.unpack_id(job_key)))
+    catch_up.caught_up(context, job_key, job_row)
+    if job_row[rows.JOB_STATE] != rows.JOB_COMPLETED:
         context.ticks.use(schedule, -1)

@@ -14,9 +14,9 @@ class EndedExecutions:
         self._segments = segments
 
     @classmethod
-    def one(cls, execution: bytes, row: bytes) -> "EndedExecutions":
+    def one(cls, execution_key: bytes, execution_row: bytes) -> "EndedExecutions":
         """By its key and row."""
-        return cls([of_row(keys.unpack_id(execution), row)])
+        return cls([of_row(keys.unpack_id(execution_key), execution_row)])
 
     @cached_property
     def profiles(self) -> frozenset[bytes]:

@@ -27,11 +27,11 @@ def get_backfill(view: View, backfill: int) -> BackfillRecord | None:
 
 def list_backfills(view: View, job: int, *, before: int | None, limit: int) -> Page[BackfillRecord, int]:
     """Backfills of a job below the id `before` (None: all), newest first."""
-    key = keys.pack_id(job)
-    prefix = of_job(key)[: -keys.ID_BYTES]
+    job_key = keys.pack_id(job)
+    prefix = of_job(job_key)[: -keys.ID_BYTES]
     items: list[BackfillRecord] = []
     cursor = view.cursor(view.tables.backfills)
-    found = cursor.set_range(of_job(key, keys.MAX_ID if before is None else before))
+    found = cursor.set_range(of_job(job_key, keys.MAX_ID if before is None else before))
     found = cursor.prev() if found else cursor.last()
     while found and cursor.key().startswith(prefix):
         if len(items) == limit:
@@ -50,18 +50,18 @@ def times_that_ran(view: View, job: JobRecord, start_ms: int, limit: int) -> tup
 
     And the time up to which all count as run, since what was fired for it is not kept any more; 0: all is kept.
     """
-    execution, key = keys.pack_id(job.row.last_execution), keys.pack_id(job.id)
-    ran = set(queued_ms(view, key))
+    execution_key, job_key = keys.pack_id(job.row.last_execution), keys.pack_id(job.id)
+    ran = set(queued_ms(view, job_key))
     fired_ms = keys.MAX_MS
     for _ in range(limit):
-        if execution == keys.NO_EXECUTION or fired_ms + JITTER_MAX_MS < start_ms:
+        if execution_key == keys.NO_EXECUTION or fired_ms + JITTER_MAX_MS < start_ms:
             break
-        row = ExecutionReader(view).get(execution)
-        if row is None or row[rows.EXECUTION_JOB] != key:
+        execution_row = ExecutionReader(view).get(execution_key)
+        if execution_row is None or execution_row[rows.EXECUTION_JOB] != job_key:
             return ran, fired_ms + _early_by(job)
-        fired_ms = keys.unpack_id(row[rows.EXECUTION_FIRED_MS])
-        ran.add(keys.unpack_id(row[rows.EXECUTION_SCHEDULED_FOR]))
-        execution = row[rows.EXECUTION_PREVIOUS]
+        fired_ms = keys.unpack_id(execution_row[rows.EXECUTION_FIRED_MS])
+        ran.add(keys.unpack_id(execution_row[rows.EXECUTION_SCHEDULED_FOR]))
+        execution_key = execution_row[rows.EXECUTION_PREVIOUS]
     return ran, 0
 
 

@@ -57,18 +57,18 @@ class DeadLetterPosition:
 
 def get_execution(view: View, execution: int) -> ExecutionRecord | None:
     """The execution with this id."""
-    value = ExecutionReader(view).get(keys.pack_id(execution))
-    return execution_record(view, execution, value, {}) if value is not None else None
+    execution_row = ExecutionReader(view).get(keys.pack_id(execution))
+    return execution_record(view, execution, execution_row, {}) if execution_row is not None else None
 
 
 def attempts_of(view: View, record: ExecutionRecord) -> list[attempt_rows.AttemptRow]:
     """The newest attempts of an execution, oldest first; the one that is under way or has succeeded is the last."""
-    number, row = keys.pack_id(record.id), record.row
+    execution_key, row = keys.pack_id(record.id), record.row
     found = []
     cursor = view.cursor(view.tables.attempts)
-    if cursor.set_range(number):
+    if cursor.set_range(execution_key):
         for key, value in cursor.iternext():
-            if not key.startswith(number):
+            if not key.startswith(execution_key):
                 break
             found.append(attempt_rows.AttemptRow.unpack(value))
     outcome = _NEWEST_OUTCOME.get(row.status)
@@ -82,10 +82,10 @@ def attempts_of(view: View, record: ExecutionRecord) -> list[attempt_rows.Attemp
 
 def get_result(view: View, execution: int) -> bytes:
     """What the handler of this execution returned. Raises ExecutionNotFound or NoResult."""
-    value = ExecutionReader(view).get(keys.pack_id(execution))
-    if value is None:
+    execution_row = ExecutionReader(view).get(keys.pack_id(execution))
+    if execution_row is None:
         raise ExecutionNotFound(field="execution_id", execution_id=str(execution))
-    status = ExecutionState(value[rows.EXECUTION_STATUS])
+    status = ExecutionState(execution_row[rows.EXECUTION_STATUS])
     if status is not ExecutionState.SUCCEEDED:
         raise NoResult(
             f"The execution is {status.name}; only one that has succeeded has a result.",
@@ -105,21 +105,21 @@ def list_executions(
     items: list[ExecutionRecord] = []
     workers: dict[int, str] = {}
     size_bytes = 0
-    key = keys.pack_id(job)
+    job_key = keys.pack_id(job)
     execution = newest
     while execution:
         if len(items) == limit:
             return Page(items, execution, len(items), size_bytes)
-        value = ExecutionReader(view).get(keys.pack_id(execution))
-        if value is None:
-            execution = keys.unpack_id(gaps.beyond(view, key, keys.pack_id(execution)))
+        execution_row = ExecutionReader(view).get(keys.pack_id(execution))
+        if execution_row is None:
+            execution = keys.unpack_id(gaps.beyond(view, job_key, keys.pack_id(execution)))
             continue
-        if value[rows.EXECUTION_JOB] != key:
+        if execution_row[rows.EXECUTION_JOB] != job_key:
             break
-        if items and size_bytes + len(value) > max_bytes:
+        if items and size_bytes + len(execution_row) > max_bytes:
             return Page(items, execution, len(items), size_bytes)
-        items.append(execution_record(view, execution, value, workers))
-        size_bytes += len(value)
+        items.append(execution_record(view, execution, execution_row, workers))
+        size_bytes += len(execution_row)
         execution = items[-1].row.previous
     return Page(items, None, len(items), size_bytes)
 
@@ -176,9 +176,9 @@ def list_dead_letters(
     return Page(items, None, len(items), size_bytes)
 
 
-def execution_record(view: View, execution: int, value: bytes, workers: dict[int, str]) -> ExecutionRecord:
+def execution_record(view: View, execution: int, execution_row: bytes, workers: dict[int, str]) -> ExecutionRecord:
     """From its row. `workers` remembers the names of workers by session."""
-    row = rows.ExecutionRow.unpack(value)
+    row = rows.ExecutionRow.unpack(execution_row)
     if row.session and row.session not in workers:
         session = view.get(view.tables.sessions, keys.pack_id(row.session))
         # Sessions are trimmed some time after they end; executions may be kept for longer.
@@ -187,12 +187,12 @@ def execution_record(view: View, execution: int, value: bytes, workers: dict[int
 
 
 def _dead_letter(view: View, dead_ms: int, execution: int, workers: dict[int, str]) -> tuple[DeadLetterRecord, int]:
-    value = ExecutionReader(view).get(keys.pack_id(execution))
-    if value is None:
+    execution_row = ExecutionReader(view).get(keys.pack_id(execution))
+    if execution_row is None:
         raise StoreCorrupt(f"execution {execution} is a dead letter and missing")
-    record = execution_record(view, execution, value, workers)
-    job = view.get(view.tables.jobs, value[rows.EXECUTION_JOB])
+    record = execution_record(view, execution, execution_row, workers)
+    job_row = view.get(view.tables.jobs, execution_row[rows.EXECUTION_JOB])
     # A job that is deleted goes before its dead letters.
-    name = rows.JobRow.unpack(job).name if job is not None else ""
-    profile = get_profile(view, value[rows.EXECUTION_PROFILE])
-    return DeadLetterRecord(record, dead_ms, profile, name), len(value)
+    name = rows.JobRow.unpack(job_row).name if job_row is not None else ""
+    profile = get_profile(view, execution_row[rows.EXECUTION_PROFILE])
+    return DeadLetterRecord(record, dead_ms, profile, name), len(execution_row)

@@ -84,14 +84,14 @@ class JobFilter:
 
 def get_job(view: View, job: int) -> JobRecord | None:
     """The job with this id."""
-    value = view.get(view.tables.jobs, keys.pack_id(job))
-    return _record(view, job, value) if value is not None else None
+    job_row = view.get(view.tables.jobs, keys.pack_id(job))
+    return _record(view, job, job_row) if job_row is not None else None
 
 
 def find_job_by_name(view: View, namespace: str, name: str) -> JobRecord | None:
     """The newest job that took this name, whatever became of it."""
-    key = view.get(view.tables.names, keys.job_name(namespace, name))
-    return get_job(view, keys.unpack_id(key)) if key is not None else None
+    job_key = view.get(view.tables.names, keys.job_name(namespace, name))
+    return get_job(view, keys.unpack_id(job_key)) if job_key is not None else None
 
 
 def list_jobs(
@@ -115,12 +115,12 @@ def list_jobs(
     cursor = view.cursor(view.tables.jobs)
     if after_id >= keys.MAX_ID or not cursor.set_range(keys.pack_id(after_id + 1)):
         return Page(items, None, 0, 0)
-    for key, value in cursor.iternext():
+    for job_key, job_row in cursor.iternext():
         if len(items) == limit or examined == max_examined:
             return Page(items, last_id, examined, size_bytes)
-        job = keys.unpack_id(key)
-        if profiles.matches(value[rows.JOB_PROFILE]) and _matches(view, value, wanted):
-            record = _record(view, job, value)
+        job = keys.unpack_id(job_key)
+        if profiles.matches(job_row[rows.JOB_PROFILE]) and _matches(view, job_row, wanted):
+            record = _record(view, job, job_row)
             if items and size_bytes + record.size_bytes > max_bytes:
                 return Page(items, last_id, examined, size_bytes)
             items.append(record)
@@ -130,9 +130,9 @@ def list_jobs(
     return Page(items, None, examined, size_bytes)
 
 
-def derived_state(view: View, row: bytes) -> int:
+def derived_state(view: View, job_row: bytes) -> int:
     """A value of raftsched.v1.JobState: once a one-off has fired, its last execution says what became of it."""
-    stored = row[rows.JOB_STATE]
+    stored = job_row[rows.JOB_STATE]
     if stored == rows.JOB_CANCELLED:
         return job_pb2.JOB_STATE_CANCELLED
     if stored == rows.JOB_COMPLETED:
@@ -145,10 +145,10 @@ def derived_state(view: View, row: bytes) -> int:
         return job_pb2.JOB_STATE_UPSTREAM_FAILED
     if stored != rows.JOB_FIRED:
         return job_pb2.JOB_STATE_SCHEDULED
-    execution = ExecutionReader(view).get(row[rows.JOB_LAST_EXECUTION])
-    if execution is None:
-        raise StoreCorrupt(f"execution {keys.unpack_id(row[rows.JOB_LAST_EXECUTION])} of a job is missing")
-    status = ExecutionState(execution[rows.EXECUTION_STATUS])
+    execution_row = ExecutionReader(view).get(job_row[rows.JOB_LAST_EXECUTION])
+    if execution_row is None:
+        raise StoreCorrupt(f"execution {keys.unpack_id(job_row[rows.JOB_LAST_EXECUTION])} of a job is missing")
+    status = ExecutionState(execution_row[rows.EXECUTION_STATUS])
     return _STATE_OF_FIRED.get(status, job_pb2.JOB_STATE_ACTIVE)
 
 
@@ -157,17 +157,17 @@ def get_profile(view: View, profile: bytes) -> command_pb2.Profile:
     return _decoded_profile(_profile_row(view, profile)[rows.PROFILE.size :])
 
 
-def _matches(view: View, row: bytes, wanted: JobFilter) -> bool:
-    if wanted.state and derived_state(view, row) != wanted.state:
+def _matches(view: View, job_row: bytes, wanted: JobFilter) -> bool:
+    if wanted.state and derived_state(view, job_row) != wanted.state:
         return False
     if wanted.labels:
-        labels = rows.JobRow.unpack(row).labels
+        labels = rows.JobRow.unpack(job_row).labels
         return all(labels.get(key) == value for key, value in wanted.labels.items())
     return True
 
 
-def _record(view: View, job: int, value: bytes) -> JobRecord:
-    row = rows.JobRow.unpack(value)
+def _record(view: View, job: int, job_row: bytes) -> JobRecord:
+    row = rows.JobRow.unpack(job_row)
     payload = view.get(view.tables.payloads, keys.pack_id(job)) if row.payload_bytes else b""
     schedule = None
     if row.schedule:
@@ -177,7 +177,7 @@ def _record(view: View, job: int, value: bytes) -> JobRecord:
         schedule = _decoded_schedule(stored[rows.SCHEDULE.size :])
     if payload is None:
         raise StoreCorrupt(f"the payload of job {job} is missing")
-    profile = get_profile(view, value[rows.JOB_PROFILE])
+    profile = get_profile(view, job_row[rows.JOB_PROFILE])
     paused_ms, note = _pause(view, job) if row.state in rows.PAUSED_STATES else (0, "")
     wait = _wait(view, job) if profile.dependency_rule else None
     workflow = view.get(view.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_WORKFLOW))
@@ -185,7 +185,7 @@ def _record(view: View, job: int, value: bytes) -> JobRecord:
     return JobRecord(
         job,
         row,
-        derived_state(view, value),
+        derived_state(view, job_row),
         profile,
         schedule,
         payload,
@@ -193,8 +193,8 @@ def _record(view: View, job: int, value: bytes) -> JobRecord:
         note,
         wait,
         keys.unpack_id(workflow) if workflow is not None else 0,
-        etag=etag_of(value, payload, schedule.every_ms if schedule is not None else 0),
-        size_bytes=len(value) + len(payload) + shared_bytes + (len(wait.upstreams) if wait is not None else 0),
+        etag=etag_of(job_row, payload, schedule.every_ms if schedule is not None else 0),
+        size_bytes=len(job_row) + len(payload) + shared_bytes + (len(wait.upstreams) if wait is not None else 0),
     )
 
 

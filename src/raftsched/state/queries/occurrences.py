@@ -93,9 +93,9 @@ _Found = tuple[int, int, bytes]
 class _Walk:
     """Goes back in time through all that is known of a job's occurrences."""
 
-    def __init__(self, view: View, job: bytes, start_ms: int, position: OccurrencePosition) -> None:
+    def __init__(self, view: View, job_key: bytes, start_ms: int, position: OccurrencePosition) -> None:
         self._view = view
-        self._job = job
+        self._job_key = job_key
         self._start_ms = start_ms
         self._before_ms = position.before_ms
         # The newest link of the chain that is not settled: from there the next page goes on.
@@ -131,23 +131,26 @@ class _Walk:
         execution = self.chain_from
         time_ms = self._before_ms
         while execution:
-            value = ExecutionReader(self._view).get(keys.pack_id(execution))
+            execution_row = ExecutionReader(self._view).get(keys.pack_id(execution))
             self.examined += 1
-            if value is None:
-                execution = keys.unpack_id(gaps.beyond(self._view, self._job, keys.pack_id(execution)))
+            if execution_row is None:
+                execution = keys.unpack_id(gaps.beyond(self._view, self._job_key, keys.pack_id(execution)))
                 continue
             # A caller may name any as the position.
-            if value[rows.EXECUTION_JOB] != self._job:
+            if execution_row[rows.EXECUTION_JOB] != self._job_key:
                 return
-            previous = keys.unpack_id(value[rows.EXECUTION_PREVIOUS])
-            if rows.cause_of(value) not in _OF_SCHEDULE or keys.unpack_id(value[_SCHEDULED_FOR]) >= self._before_ms:
+            previous = keys.unpack_id(execution_row[rows.EXECUTION_PREVIOUS])
+            if (
+                rows.cause_of(execution_row) not in _OF_SCHEDULE
+                or keys.unpack_id(execution_row[_SCHEDULED_FOR]) >= self._before_ms
+            ):
                 self._skip_link(previous)
             else:
-                time_ms = keys.unpack_id(value[_SCHEDULED_FOR])
+                time_ms = keys.unpack_id(execution_row[_SCHEDULED_FOR])
                 if time_ms < self._start_ms:
                     return
                 self._links.append((time_ms, previous))
-                yield time_ms, _EXECUTION, execution, value
+                yield time_ms, _EXECUTION, execution, execution_row
             if self.examined >= MAX_EXAMINED:
                 self.stopped, self.reached_ms = True, time_ms
                 return
@@ -161,7 +164,7 @@ class _Walk:
             self.chain_from = previous
 
     def _beside(self) -> Iterator[tuple[int, int, int, bytes]]:
-        prefix = keys.extra(self._job, keys.EXTRA_BESIDE)
+        prefix = keys.extra(self._job_key, keys.EXTRA_BESIDE)
         cursor = self._view.cursor(self._view.tables.extras)
         found = cursor.set_range(prefix + keys.pack_id(self._before_ms))
         found = cursor.prev() if found else cursor.last()
@@ -169,16 +172,16 @@ class _Walk:
             time_ms, execution = keys.unpack_pair(cursor.key()[len(prefix) :])
             if time_ms < self._start_ms:
                 return
-            value = ExecutionReader(self._view).get(keys.pack_id(execution))
-            if value is not None:
-                yield time_ms, _EXECUTION, execution, value
+            execution_row = ExecutionReader(self._view).get(keys.pack_id(execution))
+            if execution_row is not None:
+                yield time_ms, _EXECUTION, execution, execution_row
             found = cursor.prev()
 
     def _skips(self) -> Iterator[tuple[int, int, int, bytes]]:
         cursor = self._view.cursor(self._view.tables.skipped)
-        found = cursor.set_range(self._job + keys.pack_id(self._before_ms))
+        found = cursor.set_range(self._job_key + keys.pack_id(self._before_ms))
         found = cursor.prev() if found else cursor.last()
-        while found and cursor.key().startswith(self._job):
+        while found and cursor.key().startswith(self._job_key):
             time_ms = keys.unpack_id(cursor.key()[keys.ID_BYTES :])
             if (
                 time_ms < self._start_ms
@@ -189,18 +192,18 @@ class _Walk:
             found = cursor.prev()
 
     def _queue(self) -> Iterator[tuple[int, int, int, bytes]]:
-        for time_ms in sorted(queued_ms(self._view, self._job), reverse=True):
+        for time_ms in sorted(queued_ms(self._view, self._job_key), reverse=True):
             if self._start_ms <= time_ms < self._before_ms:
                 yield time_ms, _QUEUED, 0, b""
 
 
-def skipped_until_ms(view: View, job: bytes, time_ms: int) -> int | None:
+def skipped_until_ms(view: View, job_key: bytes, time_ms: int) -> int | None:
     """The last time of the skipped range that begins before `time_ms` and tells of that too; None when none does."""
     cursor = view.cursor(view.tables.skipped)
-    found = cursor.set_range(job + keys.pack_id(time_ms))
+    found = cursor.set_range(job_key + keys.pack_id(time_ms))
     found = cursor.prev() if found else cursor.last()
     for _ in range(_LOOKED_BACK):
-        if not found or not cursor.key().startswith(job):
+        if not found or not cursor.key().startswith(job_key):
             break
         row = rows.SkippedRow.unpack(cursor.value())
         if row.last_scheduled_for_ms >= time_ms:
@@ -212,9 +215,9 @@ def skipped_until_ms(view: View, job: bytes, time_ms: int) -> int | None:
     return None
 
 
-def queued_ms(view: View, job: bytes) -> list[int]:
+def queued_ms(view: View, job_key: bytes) -> list[int]:
     """The scheduled times of what waits in a job's overlap queue."""
-    prefix = keys.extra(job, keys.EXTRA_WAITING)
+    prefix = keys.extra(job_key, keys.EXTRA_WAITING)
     cursor = view.cursor(view.tables.extras)
     waiting = []
     if cursor.set_range(prefix):
@@ -243,6 +246,6 @@ def _what_happened(view: View, time_ms: int, found: list[_Found], workers: dict[
     return OccurrenceRecord(time_ms, skips[0].last_scheduled_for_ms, skips[0].count, skipped=skips[0].reason)
 
 
-def _never_started(value: bytes) -> bool:
-    is_cancelled = value[rows.EXECUTION_STATUS] == ExecutionState.CANCELLED
-    return is_cancelled and not any(value[rows.EXECUTION_ATTEMPT])
+def _never_started(execution_row: bytes) -> bool:
+    is_cancelled = execution_row[rows.EXECUTION_STATUS] == ExecutionState.CANCELLED
+    return is_cancelled and not any(execution_row[rows.EXECUTION_ATTEMPT])

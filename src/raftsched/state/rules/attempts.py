@@ -14,8 +14,8 @@ ERROR_MAX_BYTES = 1_024
 
 def record(
     context: Context,
-    number: bytes,
-    row: bytes,
+    execution_key: bytes,
+    execution_row: bytes,
     outcome: int,
     *,
     started_ms: int,
@@ -23,33 +23,33 @@ def record(
     error: str = "",
     error_class: str = "",
 ) -> None:
-    """Keeps how the attempt of a leased or running execution ended, `row` being its row until then.
+    """Keeps how the attempt of a leased or running execution ended, `execution_row` being its row until then.
 
     `outcome` is a value of raftsched.v1.AttemptOutcome. What was recorded for the same lease before is replaced.
     """
-    session, token = keys.unpack_pair(row[rows.EXECUTION_LEASE])
+    session, token = keys.unpack_pair(execution_row[rows.EXECUTION_LEASE])
     attempt = attempt_rows.AttemptRow(
-        number=rows.number_at(row, rows.EXECUTION_ATTEMPT),
+        number=rows.number_at(execution_row, rows.EXECUTION_ATTEMPT),
         outcome=outcome,
-        leased_ms=keys.unpack_id(row[rows.EXECUTION_LEASED_MS]),
+        leased_ms=keys.unpack_id(execution_row[rows.EXECUTION_LEASED_MS]),
         started_ms=started_ms,
         ended_ms=ended_ms,
         worker=_worker(context, session),
         error_class=error_class,
         error=error.encode()[:ERROR_MAX_BYTES].decode(errors="ignore"),
     )
-    context.writer.put(context.tables.attempts, keys.attempt(number, token), attempt.pack())
-    for key in _kept(context, number)[:-MAX_ATTEMPTS]:
+    context.writer.put(context.tables.attempts, keys.attempt(execution_key, token), attempt.pack())
+    for key in _kept(context, execution_key)[:-MAX_ATTEMPTS]:
         context.writer.delete(context.tables.attempts, key)
 
 
-def _kept(context: Context, number: bytes) -> list[bytes]:
+def _kept(context: Context, execution_key: bytes) -> list[bytes]:
     """Keys of the execution's attempts, oldest first."""
     found = []
     cursor = context.writer.cursor(context.tables.attempts)
-    if cursor.set_range(number):
+    if cursor.set_range(execution_key):
         for key in cursor.iternext(values=False):
-            if not key.startswith(number):
+            if not key.startswith(execution_key):
                 break
             found.append(key)
     return found

@@ -22,49 +22,53 @@ def step(context: Context, deadline: bytes) -> None:
     """One step of the backfill whose row in deadlines this is."""
     number = keys.unpack_deadline(deadline)[2]
     (value,) = context.writer.get_all(context.tables.backfills, [backfill_key(number)])
-    row = BackfillRow.unpack(value)
-    job_key = keys.pack_id(row.job)
-    job = context.writer.get(context.tables.jobs, job_key)
-    if job is None or job[rows.JOB_STATE] == rows.JOB_CANCELLED:
-        end(context, number, row, _CANCELLED)
-    elif row.search:
-        _search(context, number, row, job_key)
+    backfill = BackfillRow.unpack(value)
+    job_key = keys.pack_id(backfill.job)
+    job_row = context.writer.get(context.tables.jobs, job_key)
+    if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
+        end(context, number, backfill, _CANCELLED)
+    elif backfill.search:
+        _search(context, number, backfill, job_key)
     else:
-        _fire(context, number, row, job_key, job)
+        _fire(context, number, backfill, job_key, job_row)
 
 
-def _search(context: Context, number: int, row: BackfillRow, job_key: bytes) -> None:
+def _search(context: Context, number: int, backfill: BackfillRow, job_key: bytes) -> None:
     """Passes over the times that have an execution: none of those fired before the first of these times, but for what
     the job's jitter had it run early."""
     ran: set[int] = set()
-    execution, searched_ms, passed = row.search, row.searched_ms, 0
+    execution, searched_ms, passed = backfill.search, backfill.searched_ms, 0
     for _ in range(SEARCH_AT_ONCE):
-        found = context.executions.get(keys.pack_id(execution))
-        if found is None or found[rows.EXECUTION_JOB] != job_key:
+        execution_row = context.executions.get(keys.pack_id(execution))
+        if execution_row is None or execution_row[rows.EXECUTION_JOB] != job_key:
             # What ran before is not kept any more, so nobody can tell: all that was due until then counts as run.
-            early_ms = context.catalog.profile(keys.pack_small_id(row.profile)).early_by(row.job)
+            early_ms = context.catalog.profile(keys.pack_small_id(backfill.profile)).early_by(backfill.job)
             passed += pass_over_until(context, number, searched_ms + early_ms)
             execution = 0
             break
-        searched_ms = keys.unpack_id(found[rows.EXECUTION_FIRED_MS])
-        ran.add(keys.unpack_id(found[rows.EXECUTION_SCHEDULED_FOR]))
-        execution = keys.unpack_id(found[rows.EXECUTION_PREVIOUS]) if searched_ms + JITTER_MAX_MS >= row.start_ms else 0
+        searched_ms = keys.unpack_id(execution_row[rows.EXECUTION_FIRED_MS])
+        ran.add(keys.unpack_id(execution_row[rows.EXECUTION_SCHEDULED_FOR]))
+        execution = (
+            keys.unpack_id(execution_row[rows.EXECUTION_PREVIOUS])
+            if searched_ms + JITTER_MAX_MS >= backfill.start_ms
+            else 0
+        )
         if not execution:
             break
     # Reading them is as much work as writing.
     context.writer.written_rows += len(ran)
     passed += pass_over(context, number, ran)
-    row = replace(row, search=execution, searched_ms=searched_ms, passed_over=row.passed_over + passed)
-    _plan(context, number, row, context.now_ms)
+    backfill = replace(backfill, search=execution, searched_ms=searched_ms, passed_over=backfill.passed_over + passed)
+    _plan(context, number, backfill, context.now_ms)
 
 
-def _fire(context: Context, number: int, row: BackfillRow, job_key: bytes, job: bytes) -> None:
+def _fire(context: Context, number: int, backfill: BackfillRow, job_key: bytes, job_row: bytes) -> None:
     found = chunks(context, number, 1)
     if not found:
-        end(context, number, row, _FIRED_ALL)
+        end(context, number, backfill, _FIRED_ALL)
         return
-    if _must_wait(context, job_key, job):
-        _plan(context, number, row, context.now_ms + max(row.interval_ms, WAIT_MS))
+    if _must_wait(context, job_key, job_row):
+        _plan(context, number, backfill, context.now_ms + max(backfill.interval_ms, WAIT_MS))
         return
     key, column = found[0]
     tick_ms = keys.unpack_id(column[: keys.ID_BYTES])
@@ -73,26 +77,26 @@ def _fire(context: Context, number: int, row: BackfillRow, job_key: bytes, job: 
     if rest:
         context.writer.put(context.tables.backfills, ticks_key(number, keys.unpack_id(rest[: keys.ID_BYTES])), rest)
     cause = execution_pb2.EXECUTION_CAUSE_BACKFILL
-    overlap.start(context, job_key, job, tick_ms, cause, profile=keys.pack_small_id(row.profile))
-    row = replace(row, fired=row.fired + 1)
+    overlap.start(context, job_key, job_row, tick_ms, cause, profile=keys.pack_small_id(backfill.profile))
+    backfill = replace(backfill, fired=backfill.fired + 1)
     if rest or chunks(context, number, 1):
-        _plan(context, number, row, context.now_ms + row.interval_ms)
+        _plan(context, number, backfill, context.now_ms + backfill.interval_ms)
     else:
-        end(context, number, row, _FIRED_ALL)
+        end(context, number, backfill, _FIRED_ALL)
 
 
-def _must_wait(context: Context, job_key: bytes, job: bytes) -> bool:
+def _must_wait(context: Context, job_key: bytes, job_row: bytes) -> bool:
     """While the job is paused, or its overlap policy would skip, queue or replace anything."""
-    if job[rows.JOB_STATE] == rows.JOB_PAUSED or overlap.is_refused(context, job_key, job):
+    if job_row[rows.JOB_STATE] == rows.JOB_PAUSED or overlap.is_refused(context, job_key, job_row):
         return True
-    policy = context.catalog.profile(job[rows.JOB_PROFILE]).message.overlap
+    policy = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.overlap
     if policy not in (job_pb2.OVERLAP_POLICY_QUEUE, job_pb2.OVERLAP_POLICY_REPLACE):
         return False
     return bool(unfinished.of_job(context, job_key, 1))
 
 
-def _plan(context: Context, number: int, row: BackfillRow, next_ms: int) -> None:
+def _plan(context: Context, number: int, backfill: BackfillRow, next_ms: int) -> None:
     """Writes the row, with its next step at that time."""
-    context.writer.delete(context.tables.deadlines, keys.deadline(keys.BACKFILL, row.next_ms, number))
+    context.writer.delete(context.tables.deadlines, keys.deadline(keys.BACKFILL, backfill.next_ms, number))
     context.writer.put(context.tables.deadlines, keys.deadline(keys.BACKFILL, next_ms, number), b"")
-    context.writer.put(context.tables.backfills, backfill_key(number), replace(row, next_ms=next_ms).pack())
+    context.writer.put(context.tables.backfills, backfill_key(number), replace(backfill, next_ms=next_ms).pack())

@@ -77,11 +77,11 @@ def is_missed(due_ms: int, now_ms: int) -> bool:
     return now_ms - due_ms > MISSED_AFTER_MS
 
 
-def keep_ticks(context: Context, job_key: bytes, job: bytes) -> None:
+def keep_ticks(context: Context, job_key: bytes, job_row: bytes) -> None:
     """From now on the schedule's table keeps the ticks that the job may have to catch up with, though they are over."""
-    if _kept(context.catalog.profile(job[rows.JOB_PROFILE])) == 1:
+    if _kept(context.catalog.profile(job_row[rows.JOB_PROFILE])) == 1:
         return
-    key = keys.META_KEEP_TICKS + job[rows.JOB_SCHEDULE] + job_key
+    key = keys.META_KEEP_TICKS + job_row[rows.JOB_SCHEDULE] + job_key
     if context.writer.get(context.tables.meta, key) is None:
         context.writer.put(context.tables.meta, key, b"")
 
@@ -93,9 +93,9 @@ def needs_old_ticks(context: Context, schedule: int) -> bool:
     return cursor.set_range(prefix) and cursor.key().startswith(prefix)
 
 
-def caught_up(context: Context, job_key: bytes, job: bytes) -> None:
+def caught_up(context: Context, job_key: bytes, job_row: bytes) -> None:
     """The job waits for a tick to come, or for none any more: nothing of the past is needed for it."""
-    context.writer.delete(context.tables.meta, keys.META_KEEP_TICKS + job[rows.JOB_SCHEDULE] + job_key)
+    context.writer.delete(context.tables.meta, keys.META_KEEP_TICKS + job_row[rows.JOB_SCHEDULE] + job_key)
     context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_TICK_NUMBER))
 
 

@@ -5,10 +5,10 @@ from raftsched.state.rules import catch_up
 from raftsched.store import rows
 
 
-def complete(context: Context, job_key: bytes, job: bytes) -> bytes:
+def complete(context: Context, job_key: bytes, job_row: bytes) -> bytes:
     """For a recurring job that stands in neither due nor starved; its row as it is then written."""
-    context.ticks.use(context.catalog.schedule(job[rows.JOB_SCHEDULE]), -1)
-    catch_up.caught_up(context, job_key, job)
-    job = rows.changed_job(job, state=rows.JOB_COMPLETED)
-    context.writer.put(context.tables.jobs, job_key, job)
-    return job
+    context.ticks.use(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]), -1)
+    catch_up.caught_up(context, job_key, job_row)
+    job_row = rows.changed_job(job_row, state=rows.JOB_COMPLETED)
+    context.writer.put(context.tables.jobs, job_key, job_row)
+    return job_row

@@ -90,16 +90,16 @@ def write(context: Context, plan: Plan, first: int) -> None:
     waits: list[tuple[bytes, bytes]] = []
     met = []
     positions = {position for of_job in plan.inside.values() for position in of_job}
-    jobs = keys.pack_id_range(first, 1 + max(positions.union(plan.rules)))
+    job_keys = keys.pack_id_range(first, 1 + max(positions.union(plan.rules)))
     outside = {key for of_job in plan.outside.values() for key in of_job}
-    recurring = outside & plan.upstreams.recurring | {jobs[position] for position in positions & plan.recurring}
-    once = (outside | {jobs[position] for position in positions}) - recurring
+    recurring = outside & plan.upstreams.recurring | {job_keys[position] for position in positions & plan.recurring}
+    once = (outside | {job_keys[position] for position in positions}) - recurring
     for number, rule in plan.rules.items():
-        job = jobs[number]
-        upstreams = plan.outside[number] + [jobs[position] for position in plan.inside[number]]
-        edges += [upstream + job for upstream in upstreams]
+        job_key = job_keys[number]
+        upstreams = plan.outside[number] + [job_keys[position] for position in plan.inside[number]]
+        edges += [upstream + job_key for upstream in upstreams]
         of_once = len(once.intersection(upstreams)) if recurring else len(upstreams)
-        waits.append((job, Wait(rule, number in plan.recurring, of_once, b"".join(upstreams)).pack()))
+        waits.append((job_key, Wait(rule, number in plan.recurring, of_once, b"".join(upstreams)).pack()))
         counted: Sequence[tuple[bytes, Outcome]] = ()
         if plan.upstreams.outcomes:
             counted = [(key, plan.upstreams.outcomes[key]) for key in upstreams if key in plan.upstreams.outcomes]
@@ -107,8 +107,8 @@ def write(context: Context, plan: Plan, first: int) -> None:
             counts = Instance()
             for upstream, outcome in counted:
                 counts.count(outcome.ended, 1)
-                waits.append((job + keys.NO_INSTANCE + upstream, outcome.pack()))
-            waits.append((job + keys.NO_INSTANCE, counts.pack()))
+                waits.append((job_key + keys.NO_INSTANCE + upstream, outcome.pack()))
+            waits.append((job_key + keys.NO_INSTANCE, counts.pack()))
             met.append(Work(WorkKind.JUDGE, first + number))
     waits.sort()
     writer.put_many(tables.waits, [key for key, _ in waits], [value for _, value in waits])
@@ -157,43 +157,43 @@ def _edges(
 def _find(context: Context, outside: dict[int, list[bytes]]) -> _Upstreams:
     """Looks up the jobs that exist already. Raises JobNotFound."""
     writer, tables = context.writer, context.tables
-    wanted = list(dict.fromkeys(key for of_job in outside.values() for key in of_job))
+    wanted = list(dict.fromkeys(job_key for of_job in outside.values() for job_key in of_job))
     found = dict(writer.get_many(tables.jobs, wanted))
     for number, of_job in outside.items():
-        for place, key in enumerate(of_job):
-            if key not in found:
+        for place, job_key in enumerate(of_job):
+            if job_key not in found:
                 raise JobNotFound(
-                    field=f"jobs[{number}].dependencies.job_ids[{place}]", job_id=str(keys.unpack_id(key))
+                    field=f"jobs[{number}].dependencies.job_ids[{place}]", job_id=str(keys.unpack_id(job_key))
                 )
-    marks = dict(writer.get_many(tables.edges, [keys.edges_of(key) for key in wanted]))
+    marks = dict(writer.get_many(tables.edges, [keys.edges_of(job_key) for job_key in wanted]))
     upstreams = _Upstreams()
     fired: dict[bytes, bytes] = {}
-    for key, row in found.items():
-        mark = marks.get(keys.edges_of(key)) or _mark(context, key, row)
+    for job_key, job_row in found.items():
+        mark = marks.get(keys.edges_of(job_key)) or _mark(context, job_key, job_row)
         if mark == EDGES_RECURRING:
-            upstreams.recurring.add(key)
-            if row[rows.JOB_STATE] in (rows.JOB_CANCELLED, rows.JOB_UPSTREAM_FAILED):
-                upstreams.gone.append(key)
-        elif row[rows.JOB_STATE] == rows.JOB_CANCELLED:
-            upstreams.outcomes[key] = Outcome(Ended.SKIPPED, keys.unpack_id(row[rows.JOB_LAST_EXECUTION]))
-        elif row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED:
-            upstreams.outcomes[key] = Outcome(Ended.FAILED, 0)
-        elif row[rows.JOB_STATE] == rows.JOB_FIRED:
-            fired[key] = row[rows.JOB_LAST_EXECUTION]
+            upstreams.recurring.add(job_key)
+            if job_row[rows.JOB_STATE] in (rows.JOB_CANCELLED, rows.JOB_UPSTREAM_FAILED):
+                upstreams.gone.append(job_key)
+        elif job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
+            upstreams.outcomes[job_key] = Outcome(Ended.SKIPPED, keys.unpack_id(job_row[rows.JOB_LAST_EXECUTION]))
+        elif job_row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED:
+            upstreams.outcomes[job_key] = Outcome(Ended.FAILED, 0)
+        elif job_row[rows.JOB_STATE] == rows.JOB_FIRED:
+            fired[job_key] = job_row[rows.JOB_LAST_EXECUTION]
     executions = dict(context.executions.get_many(fired.values()))
-    for key, execution in fired.items():
-        ended = _OUTCOMES.get(executions[execution][rows.EXECUTION_STATUS]) if execution in executions else None
+    for job_key, execution_key in fired.items():
+        ended = _OUTCOMES.get(executions[execution_key][rows.EXECUTION_STATUS]) if execution_key in executions else None
         if ended is not None:
-            upstreams.outcomes[key] = Outcome(ended, keys.unpack_id(execution))
+            upstreams.outcomes[job_key] = Outcome(ended, keys.unpack_id(execution_key))
     return upstreams
 
 
-def _mark(context: Context, key: bytes, row: bytes) -> bytes:
+def _mark(context: Context, job_key: bytes, job_row: bytes) -> bytes:
     """Whether a job that nobody depended on so far runs once or by ticks."""
-    if row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
+    if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
         return EDGES_RECURRING
-    if context.catalog.profile(row[rows.JOB_PROFILE]).depends:
-        value = context.writer.get(context.tables.waits, key)
+    if context.catalog.profile(job_row[rows.JOB_PROFILE]).depends:
+        value = context.writer.get(context.tables.waits, job_key)
         if value is not None and Wait.unpack(value).recurring:
             return EDGES_RECURRING
     return EDGES_ONCE

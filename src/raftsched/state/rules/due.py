@@ -179,7 +179,9 @@ def stands_for(row: DueRow) -> list[bytes]:
     if len(value) == 1:
         return [key]
     before = key[: keys.DUE_JOB.start]
-    return [before + job for job in keys.pack_id_range(keys.unpack_id(key[keys.DUE_JOB]), value[rows.DUE_COUNT])]
+    return [
+        before + job_key for job_key in keys.pack_id_range(keys.unpack_id(key[keys.DUE_JOB]), value[rows.DUE_COUNT])
+    ]
 
 
 def _put_run(context: Context, first: int, end: int, due_ms: int, kind: bytes) -> None:

@@ -22,9 +22,9 @@ def look(context: Context, start: bytes, until_ms: int, limit: int) -> DueLanes:
     jobs = context.writer.get_many(context.tables.jobs, [key[keys.DUE_JOB] for key in found])
     if len(jobs) < len(found):
         # A job that is deleted may have left behind what waits for another attempt.
-        known = {job for job, _ in jobs}
+        known = {job_key for job_key, _ in jobs}
         found = [key for key in found if key[keys.DUE_JOB] in known]
-    profiles = [row[rows.JOB_PROFILE] for _, row in jobs]
+    profiles = [job_row[rows.JOB_PROFILE] for _, job_row in jobs]
     lane_of = {profile: context.catalog.profile(profile).lane for profile in set(profiles)}
     if len(lane_of) == 1:
         return DueLanes(found, list(lane_of.values()) * len(found), following)

@@ -11,6 +11,6 @@ def ended(context: Context, executions: EndedExecutions, status: ExecutionState)
         follow(context, executions, status)
 
 
-def one_ended(context: Context, execution: bytes, row: bytes, status: ExecutionState) -> None:
+def one_ended(context: Context, execution_key: bytes, execution_row: bytes, status: ExecutionState) -> None:
     """As ended, for one, by its key and row."""
-    ended(context, EndedExecutions.one(execution, row), status)
+    ended(context, EndedExecutions.one(execution_key, execution_row), status)

@@ -7,19 +7,19 @@ from raftsched.store import keys, rows
 _BYTES = 8
 
 
-def etag_of(row: bytes, payload: bytes, every_ms: int) -> str:
+def etag_of(job_row: bytes, payload: bytes, every_ms: int) -> str:
     """Of a job's row; `every_ms` is that of its schedule, 0 when that is no interval."""
     hashed = hashlib.blake2b(digest_size=_BYTES)
-    settings = row[rows.JOB_PAYLOAD_TO_SCHEDULE], row[rows.JOB_NAME_AND_LABELS]
-    for part in (*settings, _time(row, every_ms), payload):
+    settings = job_row[rows.JOB_PAYLOAD_TO_SCHEDULE], job_row[rows.JOB_NAME_AND_LABELS]
+    for part in (*settings, _time(job_row, every_ms), payload):
         hashed.update(keys.pack_small_id(len(part)))
         hashed.update(part)
     return hashed.hexdigest()
 
 
-def _time(row: bytes, every_ms: int) -> bytes:
+def _time(job_row: bytes, every_ms: int) -> bytes:
     """What is a setting of the time in a job's row: when it runs once, or the phase of its interval."""
-    scheduled_for = row[rows.JOB_SCHEDULED_FOR]
+    scheduled_for = job_row[rows.JOB_SCHEDULED_FOR]
     if every_ms:
         return keys.pack_id(keys.unpack_id(scheduled_for) % every_ms)
-    return scheduled_for if row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE else b""
+    return scheduled_for if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE else b""

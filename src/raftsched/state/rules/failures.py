@@ -32,32 +32,34 @@ class Failure:
     retry_after_ms: int = 0
 
 
-def failed_already(row: bytes) -> bool:
+def failed_already(execution_row: bytes) -> bool:
     """Whether the attempt of the row's token has ended with a failure, or was put off."""
-    execution = rows.ExecutionRow.unpack(row)
+    execution = rows.ExecutionRow.unpack(execution_row)
     if execution.status == _SNOOZED:
         return True
     return execution.status in _AFTER_FAILURE and 0 < execution.attempt <= execution.failures
 
 
-def fail(context: Context, number: bytes, row: bytes, failure: Failure) -> None:
+def fail(context: Context, execution_key: bytes, execution_row: bytes, failure: Failure) -> None:
     """Ends the attempt of a leased or running execution whose lease block it has left.
 
     It waits for its backoff, or becomes a dead letter: when the failure is permanent or of a class that is not
     retried, was the last attempt allowed, or the next one would begin too late.
     """
-    if row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
-        _end_as_asked(context, number, row, failure)
+    if execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
+        _end_as_asked(context, execution_key, execution_row, failure)
         return
-    profile = context.catalog.profile(row[rows.EXECUTION_PROFILE])
+    profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
     settings = profile.message
-    failures = rows.number_at(row, rows.EXECUTION_FAILURES) + 1
+    failures = rows.number_at(execution_row, rows.EXECUTION_FAILURES) + 1
     timed_out = RUN_TIMEOUT_CLASS in failure.classes
     outcome = execution_pb2.ATTEMPT_OUTCOME_TIMED_OUT if timed_out else execution_pb2.ATTEMPT_OUTCOME_FAILED
-    _record(context, number, row, outcome, failure)
-    first_began_ms = _first_began_ms(row)
-    row = rows.changed_execution(row, failures=failures, started_ms=failure.started_ms, ended_ms=failure.ended_ms)
-    execution = keys.unpack_id(number)
+    _record(context, execution_key, execution_row, outcome, failure)
+    first_began_ms = _first_began_ms(execution_row)
+    execution_row = rows.changed_execution(
+        execution_row, failures=failures, started_ms=failure.started_ms, ended_ms=failure.ended_ms
+    )
+    execution = keys.unpack_id(execution_key)
     retry_ms = context.now_ms + (
         failure.retry_after_ms
         or backoff_ms(
@@ -78,93 +80,117 @@ def fail(context: Context, number: bytes, row: bytes, failure: Failure) -> None:
     is_late = not is_last and _is_too_late(profile, first_began_ms, retry_ms)
     if is_last or is_late:
         error = _too_late(profile, failure.error) if is_late else failure.error
-        _bury(context, number, row, profile.namespace, first_began_ms, error)
+        _bury(context, execution_key, execution_row, profile.namespace, first_began_ms, error)
         return
-    _wait(context, number, row, FAIL[row[_STATUS]], retry_ms, first_began_ms, failure.error)
+    _wait(context, execution_key, execution_row, FAIL[execution_row[_STATUS]], retry_ms, first_began_ms, failure.error)
 
 
-def snooze(context: Context, number: bytes, row: bytes, failure: Failure) -> None:
+def snooze(context: Context, execution_key: bytes, execution_row: bytes, failure: Failure) -> None:
     """Lets a leased or running execution, which has left its lease block, run again after `retry_after_ms`.
 
     That is no failure and uses no attempt; but after a failure a time that is too late for an attempt stays so.
     """
-    if row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
-        _end_as_asked(context, number, row, failure)
+    if execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
+        _end_as_asked(context, execution_key, execution_row, failure)
         return
-    profile = context.catalog.profile(row[rows.EXECUTION_PROFILE])
-    _record(context, number, row, execution_pb2.ATTEMPT_OUTCOME_SNOOZED, failure)
+    profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
+    _record(context, execution_key, execution_row, execution_pb2.ATTEMPT_OUTCOME_SNOOZED, failure)
     # As long as none has failed or was lost, the first attempt is still to come.
-    first_began_ms = rows.number_at(row, rows.EXECUTION_FIRST_BEGAN_MS)
+    first_began_ms = rows.number_at(execution_row, rows.EXECUTION_FIRST_BEGAN_MS)
     retry_ms = context.now_ms + failure.retry_after_ms
-    row = rows.changed_execution(row, started_ms=failure.started_ms, ended_ms=failure.ended_ms)
+    execution_row = rows.changed_execution(execution_row, started_ms=failure.started_ms, ended_ms=failure.ended_ms)
     if _is_too_late(profile, first_began_ms, retry_ms):
-        _bury(context, number, row, profile.namespace, first_began_ms, _too_late(profile, _error_of(row)))
+        _bury(
+            context,
+            execution_key,
+            execution_row,
+            profile.namespace,
+            first_began_ms,
+            _too_late(profile, _error_of(execution_row)),
+        )
         return
-    _wait(context, number, row, SNOOZE[row[_STATUS]], retry_ms, first_began_ms, _error_of(row))
+    _wait(
+        context,
+        execution_key,
+        execution_row,
+        SNOOZE[execution_row[_STATUS]],
+        retry_ms,
+        first_began_ms,
+        _error_of(execution_row),
+    )
 
 
-def lose(context: Context, executions: Sequence[bytes], found: Sequence[bytes]) -> None:
+def lose(context: Context, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]) -> None:
     """Makes leased or running executions PENDING again, their lease blocks being gone.
 
     One that has lost as many leases as are allowed may be what killed its workers: it becomes a dead letter.
     """
     lanes: dict[bytes, list[int]] = {}
     written, values = [], []
-    for number, row in zip(executions, found, strict=True):
-        profile = context.catalog.profile(row[rows.EXECUTION_PROFILE])
-        lost = rows.number_at(row, rows.EXECUTION_LOST_LEASES) + 1
-        counted = rows.changed_execution(row, lost_leases=lost)
+    for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
+        profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
+        lost = rows.number_at(execution_row, rows.EXECUTION_LOST_LEASES) + 1
+        counted = rows.changed_execution(execution_row, lost_leases=lost)
         attempts.record(
             context,
-            number,
-            row,
+            execution_key,
+            execution_row,
             execution_pb2.ATTEMPT_OUTCOME_LEASE_LOST,
-            started_ms=keys.unpack_id(row[rows.EXECUTION_STARTED_MS]),
+            started_ms=keys.unpack_id(execution_row[rows.EXECUTION_STARTED_MS]),
             ended_ms=context.now_ms,
         )
-        if row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
-            end_as_revoked(context, number, counted, context.now_ms)
+        if execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
+            end_as_revoked(context, execution_key, counted, context.now_ms)
             continue
         if lost >= MAX_LOST_LEASES:
             error = f"lost its lease {lost} times: its workers stopped, or were cut off, while they held it"
-            _bury(context, number, counted, profile.namespace, _first_began_ms(row), error)
+            _bury(context, execution_key, counted, profile.namespace, _first_began_ms(execution_row), error)
             continue
-        first_began_ms = _first_began_ms(row) if profile.message.max_elapsed_ms else None
-        value = rows.changed_execution(counted, status=LOSE[row[_STATUS]], first_began_ms=first_began_ms)
-        written.append(number)
+        first_began_ms = _first_began_ms(execution_row) if profile.message.max_elapsed_ms else None
+        value = rows.changed_execution(counted, status=LOSE[execution_row[_STATUS]], first_began_ms=first_began_ms)
+        written.append(execution_key)
         values.append(value)
-        lanes.setdefault(profile.lane, []).append(keys.unpack_id(number))
+        lanes.setdefault(profile.lane, []).append(keys.unpack_id(execution_key))
     if written:
         context.executions.put_many(written, values)
         context.ready.add(lanes)
 
 
-def without_late(context: Context, numbers: Sequence[bytes], found: Sequence[bytes]) -> tuple[list[bytes], list[bytes]]:
+def without_late(
+    context: Context, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]
+) -> tuple[list[bytes], list[bytes]]:
     """Of PENDING executions that have left the ready queue, those that may still begin; the others are dead letters."""
-    kept_numbers, kept = [], []
-    for number, row in zip(numbers, found, strict=True):
-        profile = context.catalog.profile(row[rows.EXECUTION_PROFILE])
-        first_began_ms = rows.number_at(row, rows.EXECUTION_FIRST_BEGAN_MS)
+    kept_keys, kept = [], []
+    for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
+        profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
+        first_began_ms = rows.number_at(execution_row, rows.EXECUTION_FIRST_BEGAN_MS)
         if not _is_too_late(profile, first_began_ms, context.now_ms):
-            kept_numbers.append(number)
-            kept.append(row)
+            kept_keys.append(execution_key)
+            kept.append(execution_row)
             continue
-        _bury(context, number, row, profile.namespace, first_began_ms, _too_late(profile, _error_of(row)))
-    return kept_numbers, kept
+        _bury(
+            context,
+            execution_key,
+            execution_row,
+            profile.namespace,
+            first_began_ms,
+            _too_late(profile, _error_of(execution_row)),
+        )
+    return kept_keys, kept
 
 
-def _end_as_asked(context: Context, number: bytes, row: bytes, failure: Failure) -> None:
+def _end_as_asked(context: Context, execution_key: bytes, execution_row: bytes, failure: Failure) -> None:
     """An execution that a caller wanted cancelled has ended without success: it is not tried again."""
-    _record(context, number, row, execution_pb2.ATTEMPT_OUTCOME_FAILED, failure)
-    row = rows.changed_execution(row, started_ms=failure.started_ms)
-    end_as_revoked(context, number, row, failure.ended_ms, error=failure.error)
+    _record(context, execution_key, execution_row, execution_pb2.ATTEMPT_OUTCOME_FAILED, failure)
+    execution_row = rows.changed_execution(execution_row, started_ms=failure.started_ms)
+    end_as_revoked(context, execution_key, execution_row, failure.ended_ms, error=failure.error)
 
 
-def _record(context: Context, number: bytes, row: bytes, outcome: int, failure: Failure) -> None:
+def _record(context: Context, execution_key: bytes, execution_row: bytes, outcome: int, failure: Failure) -> None:
     attempts.record(
         context,
-        number,
-        row,
+        execution_key,
+        execution_row,
         outcome,
         started_ms=failure.started_ms,
         ended_ms=failure.ended_ms,
@@ -173,15 +199,15 @@ def _record(context: Context, number: bytes, row: bytes, outcome: int, failure: 
     )
 
 
-def _first_began_ms(row: bytes) -> int:
+def _first_began_ms(execution_row: bytes) -> int:
     """The lease time of the first attempt, for an execution whose present attempt is over."""
-    known_ms = rows.number_at(row, rows.EXECUTION_FIRST_BEGAN_MS)
-    return known_ms or rows.number_at(row, rows.EXECUTION_LEASED_MS)
+    known_ms = rows.number_at(execution_row, rows.EXECUTION_FIRST_BEGAN_MS)
+    return known_ms or rows.number_at(execution_row, rows.EXECUTION_LEASED_MS)
 
 
-def _error_of(row: bytes) -> str:
+def _error_of(execution_row: bytes) -> str:
     """The error that a row keeps of an earlier attempt."""
-    return row[rows.EXECUTION_ERROR].decode(errors="replace")
+    return execution_row[rows.EXECUTION_ERROR].decode(errors="replace")
 
 
 def _is_too_late(profile: Profile, first_began_ms: int, begins_ms: int) -> bool:
@@ -197,23 +223,33 @@ def _too_late(profile: Profile, error: str) -> str:
 
 
 def _wait(
-    context: Context, number: bytes, row: bytes, status: bytes, retry_ms: int, first_began_ms: int, error: str
+    context: Context,
+    execution_key: bytes,
+    execution_row: bytes,
+    status: bytes,
+    retry_ms: int,
+    first_began_ms: int,
+    error: str,
 ) -> None:
     """Writes a row that waits for `retry_ms`, and its entry in the due index."""
-    row = rows.changed_execution(row, status=status, changed_ms=retry_ms, first_began_ms=first_began_ms, error=error)
-    context.executions.put(number, row)
-    key = keys.due(keys.unpack_id(row[rows.EXECUTION_JOB]), retry_ms, keys.unpack_id(number))
+    execution_row = rows.changed_execution(
+        execution_row, status=status, changed_ms=retry_ms, first_began_ms=first_began_ms, error=error
+    )
+    context.executions.put(execution_key, execution_row)
+    key = keys.due(keys.unpack_id(execution_row[rows.EXECUTION_JOB]), retry_ms, keys.unpack_id(execution_key))
     due.put(context, key, rows.DUE_RETRY)
 
 
-def _bury(context: Context, number: bytes, row: bytes, namespace: int, first_began_ms: int, error: str) -> None:
+def _bury(
+    context: Context, execution_key: bytes, execution_row: bytes, namespace: int, first_began_ms: int, error: str
+) -> None:
     """Writes a row that says DEAD_LETTER, and its entry in the dead letters."""
-    status = BURY[row[_STATUS]]
-    row = rows.changed_execution(
-        row, status=status, changed_ms=context.now_ms, first_began_ms=first_began_ms, error=error
+    status = BURY[execution_row[_STATUS]]
+    execution_row = rows.changed_execution(
+        execution_row, status=status, changed_ms=context.now_ms, first_began_ms=first_began_ms, error=error
     )
-    context.executions.put(number, row)
-    entry = keys.dead_letter(namespace, context.now_ms, keys.unpack_id(number))
+    context.executions.put(execution_key, execution_row)
+    entry = keys.dead_letter(namespace, context.now_ms, keys.unpack_id(execution_key))
     context.writer.put(context.tables.dead_letters, entry, b"")
     context.state.dead_letters += 1
-    endings.one_ended(context, number, row, ExecutionState.DEAD_LETTER)
+    endings.one_ended(context, execution_key, execution_row, ExecutionState.DEAD_LETTER)

@@ -33,38 +33,38 @@ def fire_jobs(context: Context, job_keys: Iterable[bytes], budget: Budget) -> in
         if fired and budget.is_spent:
             break
         fired += 1
-        job = context.writer.get_all(context.tables.jobs, [job_key])[0]
-        profile = context.catalog.profile(job[rows.JOB_PROFILE])
-        label = job[rows.JOB_SCHEDULE]
+        job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
+        profile = context.catalog.profile(job_row[rows.JOB_PROFILE])
+        label = job_row[rows.JOB_SCHEDULE]
         if label == rows.NO_SCHEDULE:
-            _fire_one_off(context, profile, job_key, job)
+            _fire_one_off(context, profile, job_key, job_row)
             continue
         if label not in timetables:
             timetables[label] = context.ticks.timetable(context.catalog.schedule(label))
-        _fire_tick(context, profile, timetables[label], job_key, job)
+        _fire_tick(context, profile, timetables[label], job_key, job_row)
     return fired
 
 
-def _fire_one_off(context: Context, profile: Profile, job_key: bytes, job: bytes) -> None:
-    scheduled_for_ms = keys.unpack_id(job[rows.JOB_SCHEDULED_FOR])
-    job = rows.changed_job(job, state=rows.JOB_FIRED)
+def _fire_one_off(context: Context, profile: Profile, job_key: bytes, job_row: bytes) -> None:
+    scheduled_for_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
+    job_row = rows.changed_job(job_row, state=rows.JOB_FIRED)
     if not start_deadline.is_over(context, profile, scheduled_for_ms, _OF_SCHEDULE):
         # As in a batch: what runs beside it, such as a trigger, is no reason for its only time to be skipped.
-        overlap.start(context, job_key, job, scheduled_for_ms, _OF_SCHEDULE, ignore_overlap=True)
+        overlap.start(context, job_key, job_row, scheduled_for_ms, _OF_SCHEDULE, ignore_overlap=True)
         return
     # What became of a one-off is told by its execution.
-    execution, job = spawn(context, job_key, job, scheduled_for_ms, _OF_SCHEDULE)
-    row = context.executions.get_all([execution])[0]
-    revoke(context, execution, row, worker_pb2.CANCEL_REASON_REQUESTED)
-    start_deadline.record(context, job_key, job, scheduled_for_ms, _OF_SCHEDULE)
+    execution_key, job_row = spawn(context, job_key, job_row, scheduled_for_ms, _OF_SCHEDULE)
+    execution_row = context.executions.get_all([execution_key])[0]
+    revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)
+    start_deadline.record(context, job_key, job_row, scheduled_for_ms, _OF_SCHEDULE)
 
 
-def _fire_tick(context: Context, profile: Profile, timetable: Timetable, job_key: bytes, job: bytes) -> None:
-    tick_ms = keys.unpack_id(job[rows.JOB_SCHEDULED_FOR])
+def _fire_tick(context: Context, profile: Profile, timetable: Timetable, job_key: bytes, job_row: bytes) -> None:
+    tick_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
     jitter_ms = profile.jitter_of(keys.unpack_id(job_key))
     context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_PACED))
     if _runs_are_through(context, profile, job_key):
-        completion.complete(context, job_key, job)
+        completion.complete(context, job_key, job_row)
         return
     until_ms = context.now_ms - jitter_ms
     plan = catch_up.plan(context, profile, timetable, job_key, tick_ms, until_ms)
@@ -80,25 +80,31 @@ def _fire_tick(context: Context, profile: Profile, timetable: Timetable, job_key
             jitter_ms=jitter_ms,
         )
     if plan.is_cut_off:
-        _wait_for_ticks(context, timetable, job_key, job, plan, tick_ms)
+        _wait_for_ticks(context, timetable, job_key, job_row, plan, tick_ms)
         return
     last_ms = plan.latest_ms
     if plan.fire_ms is not None:
-        job, last_ms = _start(context, profile, timetable, job_key, job, plan.fire_ms, plan.latest_ms)
+        job_row, last_ms = _start(context, profile, timetable, job_key, job_row, plan.fire_ms, plan.latest_ms)
         if _runs_are_through(context, profile, job_key):
-            completion.complete(context, job_key, rows.changed_job(job, scheduled_for_ms=plan.fire_ms))
+            completion.complete(context, job_key, rows.changed_job(job_row, scheduled_for_ms=plan.fire_ms))
             return
-    _wait(context, profile, timetable, job_key, job, last_ms, jitter_ms)
+    _wait(context, profile, timetable, job_key, job_row, last_ms, jitter_ms)
 
 
 def _start(
-    context: Context, profile: Profile, timetable: Timetable, job_key: bytes, job: bytes, fire_ms: int, latest_ms: int
+    context: Context,
+    profile: Profile,
+    timetable: Timetable,
+    job_key: bytes,
+    job_row: bytes,
+    fire_ms: int,
+    latest_ms: int,
 ) -> tuple[bytes, int]:
     """Starts the occurrence of a tick, if it may; the job's row, and the last tick that this settles."""
     if start_deadline.is_over(context, profile, fire_ms, _OF_SCHEDULE):
-        start_deadline.record(context, job_key, job, fire_ms, _OF_SCHEDULE)
-        return job, fire_ms
-    started = overlap.start(context, job_key, job, fire_ms, _OF_SCHEDULE)
+        start_deadline.record(context, job_key, job_row, fire_ms, _OF_SCHEDULE)
+        return job_row, fire_ms
+    started = overlap.start(context, job_key, job_row, fire_ms, _OF_SCHEDULE)
     if started.skipped and latest_ms > fire_ms and not profile.message.catch_up_interval_ms:
         # Nothing ends before the others of this moment would have their turn; at a pace, each has its own moment.
         first_ms = timetable.after(fire_ms)
@@ -106,15 +112,15 @@ def _start(
             _, _, more = timetable.latest(first_ms, latest_ms)
             reason = execution_pb2.SKIP_REASON_OVERLAP
             skipped.record(context, timetable, job_key, reason, first_ms, latest_ms, more + 1)
-            return started.job, latest_ms
+            return started.job_row, latest_ms
     if not started.skipped and profile.message.max_runs:
         key = keys.extra(job_key, keys.EXTRA_RUNS)
         context.writer.put(context.tables.extras, key, keys.pack_id(_runs(context, job_key) + 1))
-    return started.job, fire_ms
+    return started.job_row, fire_ms
 
 
 def _wait_for_ticks(
-    context: Context, timetable: Timetable, job_key: bytes, job: bytes, plan: catch_up.Plan, tick_ms: int
+    context: Context, timetable: Timetable, job_key: bytes, job_row: bytes, plan: catch_up.Plan, tick_ms: int
 ) -> None:
     """The first tick that is not settled is found again once the table goes on."""
     fire_ms = plan.fire_ms
@@ -124,7 +130,7 @@ def _wait_for_ticks(
         after_ms = tick_ms
     else:
         after_ms = fire_ms - 1
-    _starve(context, job_key, job, after_ms)
+    _starve(context, job_key, job_row, after_ms)
 
 
 def _wait(
@@ -132,14 +138,14 @@ def _wait(
     profile: Profile,
     timetable: Timetable,
     job_key: bytes,
-    job: bytes,
+    job_row: bytes,
     last_ms: int,
     jitter_ms: int,
 ) -> None:
     """Puts the job where its next tick will find it: at its time, or later where catching up is paced."""
     next_ms = timetable.after(last_ms)
     if next_ms is None:
-        _starve(context, job_key, job, last_ms)
+        _starve(context, job_key, job_row, last_ms)
         return
     now_ms, due_ms = context.now_ms, next_ms + jitter_ms
     is_behind = due_ms <= now_ms
@@ -147,19 +153,19 @@ def _wait(
     if is_behind and interval_ms and catch_up.is_missed(last_ms + jitter_ms, now_ms):
         paced = keys.extra(job_key, keys.EXTRA_PACED)
         context.writer.put(context.tables.extras, paced, keys.pack_id(now_ms + interval_ms))
-    job = rows.changed_job(job, state=rows.JOB_WAITING, scheduled_for_ms=next_ms)
-    context.writer.put(context.tables.jobs, job_key, job)
-    due_place.put(context, job_key, job)
+    job_row = rows.changed_job(job_row, state=rows.JOB_WAITING, scheduled_for_ms=next_ms)
+    context.writer.put(context.tables.jobs, job_key, job_row)
+    due_place.put(context, job_key, job_row)
     if catch_up.is_missed(due_ms, now_ms):
-        catch_up.keep_ticks(context, job_key, job)
+        catch_up.keep_ticks(context, job_key, job_row)
     else:
-        catch_up.caught_up(context, job_key, job)
+        catch_up.caught_up(context, job_key, job_row)
 
 
-def _starve(context: Context, job_key: bytes, job: bytes, last_ms: int) -> None:
-    job = rows.changed_job(job, state=rows.JOB_STARVED, scheduled_for_ms=last_ms)
-    context.writer.put(context.tables.jobs, job_key, job)
-    context.writer.put(context.tables.starved, job[rows.JOB_SCHEDULE] + job_key, b"")
+def _starve(context: Context, job_key: bytes, job_row: bytes, last_ms: int) -> None:
+    job_row = rows.changed_job(job_row, state=rows.JOB_STARVED, scheduled_for_ms=last_ms)
+    context.writer.put(context.tables.jobs, job_key, job_row)
+    context.writer.put(context.tables.starved, job_row[rows.JOB_SCHEDULE] + job_key, b"")
 
 
 def _runs(context: Context, job_key: bytes) -> int:

@@ -13,19 +13,19 @@ from raftsched.store.environment import Reader
 _HOPS = 1_000
 
 
-def beyond(reader: Reader, job: bytes, gone: bytes) -> bytes:
+def beyond(reader: Reader, job_key: bytes, gone: bytes) -> bytes:
     """The execution to go on at where `gone` is not kept any more; it may be gone too. NO_EXECUTION: history ends."""
-    return reader.get(reader.tables.extras, keys.extra_gap(job, gone)) or keys.NO_EXECUTION
+    return reader.get(reader.tables.extras, keys.extra_gap(job_key, gone)) or keys.NO_EXECUTION
 
 
-def newest_left(context: Context, job: bytes, newest: bytes) -> bytes:
+def newest_left(context: Context, job_key: bytes, newest: bytes) -> bytes:
     """The newest execution of a job that is kept, NO_EXECUTION if none is; `newest` is the one that its row names.
 
     The way there is removed: the row is to name what was found.
     """
     while newest != keys.NO_EXECUTION and context.executions.get(newest) is None:
-        gone, newest = newest, beyond(context.writer, job, newest)
-        context.writer.delete(context.tables.extras, keys.extra_gap(job, gone))
+        gone, newest = newest, beyond(context.writer, job_key, newest)
+        context.writer.delete(context.tables.extras, keys.extra_gap(job_key, gone))
     return newest
 
 
@@ -38,38 +38,38 @@ class Gaps:
         self._gone: dict[bytes, bytes] = {}
         self._open: dict[bytes, bytes] = {}
 
-    def __contains__(self, execution: bytes) -> bool:
+    def __contains__(self, execution_key: bytes) -> bool:
         """Whether this command removes it."""
-        return execution in self._gone
+        return execution_key in self._gone
 
-    def is_any_left(self, job: bytes, gone: bytes) -> bool:
+    def is_any_left(self, job_key: bytes, gone: bytes) -> bool:
         """Whether any is left of the executions of the job that are older than one that is gone already."""
-        return self._left_before(job, gone) != keys.NO_EXECUTION
+        return self._left_before(job_key, gone) != keys.NO_EXECUTION
 
-    def remove(self, execution: bytes, row: bytes) -> None:
+    def remove(self, execution_key: bytes, execution_row: bytes) -> None:
         """This execution goes too."""
-        job, before = row[rows.EXECUTION_JOB], row[rows.EXECUTION_PREVIOUS]
+        job_key, before = execution_row[rows.EXECUTION_JOB], execution_row[rows.EXECUTION_PREVIOUS]
         left = before
         if before in self._gone:
             self._open.pop(before, None)
             left = self._gone[before]
         elif before != keys.NO_EXECUTION and self._context.executions.get(before) is None:
-            left = self._left_before(job, before)
+            left = self._left_before(job_key, before)
             if left != keys.NO_EXECUTION:
-                self._context.writer.delete(self._context.tables.extras, keys.extra_gap(job, before))
-        self._gone[execution] = left
+                self._context.writer.delete(self._context.tables.extras, keys.extra_gap(job_key, before))
+        self._gone[execution_key] = left
         if left != keys.NO_EXECUTION:
-            self._open[execution] = keys.extra_gap(job, execution)
+            self._open[execution_key] = keys.extra_gap(job_key, execution_key)
 
     def write(self) -> None:
         """Once for all."""
-        for execution, key in self._open.items():
-            self._context.writer.put(self._context.tables.extras, key, self._gone[execution])
+        for execution_key, key in self._open.items():
+            self._context.writer.put(self._context.tables.extras, key, self._gone[execution_key])
 
-    def _left_before(self, job: bytes, gone: bytes) -> bytes:
+    def _left_before(self, job_key: bytes, gone: bytes) -> bytes:
         """Makes it one row that leads there, or none: what is passed by once need not be passed by again."""
         writer, tables = self._context.writer, self._context.tables
-        first = at = beyond(writer, job, gone)
+        first = at = beyond(writer, job_key, gone)
         passed: list[bytes] = []
         for _ in range(_HOPS):
             if at in self._gone:
@@ -78,12 +78,12 @@ class Gaps:
             elif at == keys.NO_EXECUTION or self._context.executions.get(at) is not None:
                 break
             else:
-                passed.append(keys.extra_gap(job, at))
-                at = beyond(writer, job, at)
+                passed.append(keys.extra_gap(job_key, at))
+                at = beyond(writer, job_key, at)
         for key in passed:
             writer.delete(tables.extras, key)
         if at == keys.NO_EXECUTION and first != keys.NO_EXECUTION:
-            writer.delete(tables.extras, keys.extra_gap(job, gone))
+            writer.delete(tables.extras, keys.extra_gap(job_key, gone))
         elif at != first:
-            writer.put(tables.extras, keys.extra_gap(job, gone), at)
+            writer.put(tables.extras, keys.extra_gap(job_key, gone), at)
         return at

@@ -34,8 +34,8 @@ def follow(context: Context, ended: EndedExecutions, status: ExecutionState) -> 
     if not context.graph.has_edges:
         return
     items = ended.items
-    jobs = list(dict.fromkeys([row[rows.EXECUTION_JOB] for _, row in items]))
-    marks = dict(context.writer.get_many(context.tables.edges, [keys.edges_of(job) for job in jobs]))
+    job_keys = list(dict.fromkeys([execution_row[rows.EXECUTION_JOB] for _, execution_row in items]))
+    marks = dict(context.writer.get_many(context.tables.edges, [keys.edges_of(job_key) for job_key in job_keys]))
     if marks:
         _note_ends(
             context, [item for item in items if keys.edges_of(item[1][rows.EXECUTION_JOB]) in marks], marks, status
@@ -49,19 +49,24 @@ def _note_ends(
 ) -> None:
     """Downstream jobs are to be told of these."""
     # What an instance started may have begun long after the tick that began the instance.
-    instances_of = [row[rows.EXECUTION_JOB] + row[rows.EXECUTION_SCHEDULED_FOR] for _, row in items]
+    instances_of = [
+        execution_row[rows.EXECUTION_JOB] + execution_row[rows.EXECUTION_SCHEDULED_FOR] for _, execution_row in items
+    ]
     known = context.writer.get_many(context.tables.waits, dict.fromkeys(instances_of))
     opens_ms = {key: Instance.unpack(value).opens_ms for key, value in known}
-    for (number, row), own in zip(items, instances_of, strict=True):
-        job, fired_ms = keys.unpack_id(row[rows.EXECUTION_JOB]), rows.ExecutionRow.unpack(row).fired_ms
-        is_new = rows.cause_of(row) != execution_pb2.EXECUTION_CAUSE_REPLAY
-        is_recurring = marks[keys.edges_of(row[rows.EXECUTION_JOB])] == EDGES_RECURRING
+    for (execution_key, execution_row), own in zip(items, instances_of, strict=True):
+        job, fired_ms = (
+            keys.unpack_id(execution_row[rows.EXECUTION_JOB]),
+            rows.ExecutionRow.unpack(execution_row).fired_ms,
+        )
+        is_new = rows.cause_of(execution_row) != execution_pb2.EXECUTION_CAUSE_REPLAY
+        is_recurring = marks[keys.edges_of(execution_row[rows.EXECUTION_JOB])] == EDGES_RECURRING
         context.graph.add(
             Work(
                 WorkKind.TELL,
                 job,
-                keys.unpack_id(row[rows.EXECUTION_SCHEDULED_FOR]) if is_recurring else 0,
-                keys.unpack_id(number),
+                keys.unpack_id(execution_row[rows.EXECUTION_SCHEDULED_FOR]) if is_recurring else 0,
+                keys.unpack_id(execution_key),
                 _OUTCOMES[status],
                 opens_ms=opens_ms.get(own, fired_ms) if is_new else 0,
             )
@@ -74,38 +79,42 @@ def _close(context: Context, executions: EndedExecutions) -> None:
     depending = {key for key in executions.profiles if profile(key).depends}
     if not depending:
         return
-    ended = [row for _, row in executions.items if row[rows.EXECUTION_PROFILE] in depending]
-    waits = dict(context.writer.get_many(context.tables.waits, [row[rows.EXECUTION_JOB] for row in ended]))
-    for row in ended:
-        job = row[rows.EXECUTION_JOB]
-        if job in waits and Wait.unpack(waits[job]).recurring:
-            instance = keys.unpack_id(row[rows.EXECUTION_SCHEDULED_FOR])
-            context.graph.add(Work(WorkKind.CLOSE, keys.unpack_id(job), instance))
+    ended = [
+        execution_row for _, execution_row in executions.items if execution_row[rows.EXECUTION_PROFILE] in depending
+    ]
+    waits = dict(
+        context.writer.get_many(context.tables.waits, [execution_row[rows.EXECUTION_JOB] for execution_row in ended])
+    )
+    for execution_row in ended:
+        job_key = execution_row[rows.EXECUTION_JOB]
+        if job_key in waits and Wait.unpack(waits[job_key]).recurring:
+            instance = keys.unpack_id(execution_row[rows.EXECUTION_SCHEDULED_FOR])
+            context.graph.add(Work(WorkKind.CLOSE, keys.unpack_id(job_key), instance))
 
 
-def cancelled(context: Context, job: bytes, newest_execution: bytes) -> None:
+def cancelled(context: Context, job_key: bytes, newest_execution: bytes) -> None:
     """The job has become CANCELLED: to those that wait for a run of it that is to come it counts as skipped."""
     if not context.graph.has_edges:
         return
-    if context.writer.get(context.tables.edges, keys.edges_of(job)) == EDGES_ONCE:
+    if context.writer.get(context.tables.edges, keys.edges_of(job_key)) == EDGES_ONCE:
         execution = keys.unpack_id(newest_execution)
-        context.graph.add(Work(WorkKind.TELL, keys.unpack_id(job), 0, execution, Ended.SKIPPED))
+        context.graph.add(Work(WorkKind.TELL, keys.unpack_id(job_key), 0, execution, Ended.SKIPPED))
     else:
-        _will_not_run_again(context, job)
+        _will_not_run_again(context, job_key)
 
 
-def removed(context: Context, job: bytes) -> None:
+def removed(context: Context, job_key: bytes) -> None:
     """The job is not there any more: what is kept of it goes, in steps."""
     if not context.graph.has_edges:
         return
     # One that is through was not cancelled.
-    _will_not_run_again(context, job)
-    context.graph.add(Work(WorkKind.FORGET, keys.unpack_id(job)))
+    _will_not_run_again(context, job_key)
+    context.graph.add(Work(WorkKind.FORGET, keys.unpack_id(job_key)))
 
 
-def _will_not_run_again(context: Context, job: bytes) -> None:
-    if context.writer.get(context.tables.edges, keys.edges_of(job)) == EDGES_RECURRING:
-        context.graph.add(Work(WorkKind.GONE, keys.unpack_id(job)))
+def _will_not_run_again(context: Context, job_key: bytes) -> None:
+    if context.writer.get(context.tables.edges, keys.edges_of(job_key)) == EDGES_RECURRING:
+        context.graph.add(Work(WorkKind.GONE, keys.unpack_id(job_key)))
 
 
 def advance(context: Context) -> None:
@@ -172,24 +181,24 @@ def _edges_after(context: Context, upstream: bytes, told: int, limit: int) -> li
 
 def _forget(context: Context, key: bytes, work: Work, limit: int) -> int:
     """Removes rows of a job that is gone; the last step removes the row of the work list."""
-    job = keys.pack_id(work.job)
+    job_key = keys.pack_id(work.job)
     writer, tables = context.writer, context.tables
-    value = writer.get(tables.waits, job)
-    gone = _with_prefix(context, tables.waits, job, limit + 2)
+    value = writer.get(tables.waits, job_key)
+    gone = _with_prefix(context, tables.waits, job_key, limit + 2)
     if value is not None and len(gone) > 1:
         # The header comes last: it says which edges lead here.
-        gone = [row for row in gone if row != job][: max(limit, 1)]
+        gone = [wait_key for wait_key in gone if wait_key != job_key][: max(limit, 1)]
         writer.delete_many(tables.waits, gone)
         return len(gone)
     if value is not None:
         upstreams = keys.split_ids(Wait.unpack(value).upstreams)
         for upstream in upstreams:
-            writer.delete(tables.edges, keys.edge(upstream, job))
+            writer.delete(tables.edges, keys.edge(upstream, job_key))
             if not _edges_after(context, upstream, 0, 1):
                 writer.delete(tables.edges, keys.edges_of(upstream))
-        writer.delete(tables.waits, job)
+        writer.delete(tables.waits, job_key)
         return len(upstreams)
-    gone = _with_prefix(context, tables.edges, job, max(limit, 1))
+    gone = _with_prefix(context, tables.edges, job_key, max(limit, 1))
     if gone:
         writer.delete_many(tables.edges, gone)
         return len(gone)

@@ -27,8 +27,8 @@ _ENDED_WELL = (ExecutionState.SUCCEEDED, ExecutionState.CANCELLED)
 class _Waiting:
     """A job that waits: its key, its row as it is now, its header."""
 
-    key: bytes
-    row: bytes
+    job_key: bytes
+    job_row: bytes
     wait: Wait
 
 
@@ -98,16 +98,16 @@ def upstream_gone(context: Context, downstream: bytes, upstream: bytes) -> int:
 def _end_if_none_recurs(context: Context, waiting: _Waiting) -> None:
     wait = waiting.wait
     is_last = wait.recurring and len(wait.gone) // keys.ID_BYTES == wait.total - wait.once
-    if is_last and waiting.row[rows.JOB_STATE] == rows.JOB_BLOCKED:
+    if is_last and waiting.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED:
         _set_job_state(context, waiting, rows.JOB_UPSTREAM_FAILED)
-        if context.writer.get(context.tables.edges, keys.edges_of(waiting.key)) is not None:
-            context.graph.add(Work(WorkKind.GONE, keys.unpack_id(waiting.key)))
+        if context.writer.get(context.tables.edges, keys.edges_of(waiting.job_key)) is not None:
+            context.graph.add(Work(WorkKind.GONE, keys.unpack_id(waiting.job_key)))
 
 
 def _count_as_skipped(context: Context, waiting: _Waiting, instance: bytes, counts: Instance, upstream: bytes) -> int:
     """How many upstreams were added to the counts of the instance: none where this one has ended, or may yet."""
     writer, table = context.writer, context.tables.waits
-    outcome = waiting.key + instance + upstream
+    outcome = waiting.job_key + instance + upstream
     if writer.get(table, outcome) is not None or _is_to_end(context, upstream, instance):
         return 0
     writer.put(table, outcome, Outcome(Ended.SKIPPED, 0).pack())
@@ -126,10 +126,10 @@ def _is_to_end(context: Context, upstream: bytes, instance: bytes) -> bool:
     )
 
 
-def judge(context: Context, job: bytes, after_ms: int, limit: int) -> tuple[int, int | None]:
+def judge(context: Context, job_key: bytes, after_ms: int, limit: int) -> tuple[int, int | None]:
     """Sees which instances can start, about as many as take `limit` steps; the steps taken, and where to go on, None at
     the end. `after_ms`: where the call before ended."""
-    waiting = _load(context, job)
+    waiting = _load(context, job_key)
     if waiting is None:
         return 1, None
     if not waiting.wait.recurring:
@@ -144,11 +144,11 @@ def judge(context: Context, job: bytes, after_ms: int, limit: int) -> tuple[int,
     return 1, None
 
 
-def left_queue(context: Context, job: bytes, instance_ms: int, execution: int) -> int:
+def left_queue(context: Context, job_key: bytes, instance_ms: int, execution: int) -> int:
     """What an instance had started, and waited in the overlap queue, is that execution now, or skipped if 0; the steps
     taken."""
-    waiting = _load(context, job)
-    value = context.writer.get(context.tables.waits, job + keys.pack_id(instance_ms))
+    waiting = _load(context, job_key)
+    value = context.writer.get(context.tables.waits, job_key + keys.pack_id(instance_ms))
     if waiting is None or value is None:
         return 1
     state = Instance.unpack(value)
@@ -156,28 +156,28 @@ def left_queue(context: Context, job: bytes, instance_ms: int, execution: int) -
     return 1
 
 
-def close(context: Context, job: bytes, instance_ms: int) -> int:
+def close(context: Context, job_key: bytes, instance_ms: int) -> int:
     """Forgets an instance of a recurring job that has run well, if all its upstreams were counted; the steps taken."""
-    waiting = _load(context, job)
+    waiting = _load(context, job_key)
     if waiting is None or not instance_ms:
         return 1
-    value = context.writer.get(context.tables.waits, job + keys.pack_id(instance_ms))
+    value = context.writer.get(context.tables.waits, job_key + keys.pack_id(instance_ms))
     if value is None:
         return 1
     return _close_if_complete(context, waiting, instance_ms, Instance.unpack(value))
 
 
-def _load(context: Context, job: bytes) -> _Waiting | None:
+def _load(context: Context, job_key: bytes) -> _Waiting | None:
     """None when it is not there any more, or is cancelled."""
-    value = context.writer.get(context.tables.waits, job)
-    row = context.writer.get(context.tables.jobs, job)
-    if value is None or row is None or row[rows.JOB_STATE] == rows.JOB_CANCELLED:
+    value = context.writer.get(context.tables.waits, job_key)
+    job_row = context.writer.get(context.tables.jobs, job_key)
+    if value is None or job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         return None
-    return _Waiting(job, row, Wait.unpack(value))
+    return _Waiting(job_key, job_row, Wait.unpack(value))
 
 
 def _counts(context: Context, waiting: _Waiting, instance: bytes) -> Instance:
-    value = context.writer.get(context.tables.waits, waiting.key + instance)
+    value = context.writer.get(context.tables.waits, waiting.job_key + instance)
     return Instance.unpack(value) if value is not None else Instance()
 
 
@@ -203,13 +203,13 @@ def _instances(context: Context, waiting: _Waiting, limit: int | None = None, af
     """The scheduled times of the instances that are kept, oldest first, later than `after_ms`."""
     found: list[int] = []
     cursor = context.writer.cursor(context.tables.waits)
-    following = waiting.key + keys.pack_id(after_ms + 1)
+    following = waiting.job_key + keys.pack_id(after_ms + 1)
     while (limit is None or len(found) < limit) and cursor.set_range(following):
         key = cursor.key()
-        if not key.startswith(waiting.key) or key[keys.WAIT_INSTANCE] == keys.LAST_ID:
+        if not key.startswith(waiting.job_key) or key[keys.WAIT_INSTANCE] == keys.LAST_ID:
             break
         found.append(keys.unpack_id(key[keys.WAIT_INSTANCE]))
-        following = waiting.key + keys.pack_id(found[-1] + 1)
+        following = waiting.job_key + keys.pack_id(found[-1] + 1)
     return found
 
 
@@ -218,7 +218,7 @@ def _decide(context: Context, waiting: _Waiting, instance_ms: int, state: Instan
     if state.state == InstanceState.FIRED:
         _close_if_complete(context, waiting, instance_ms, state)
         return
-    if state.state == InstanceState.QUEUED or waiting.row[rows.JOB_STATE] not in _WAITS:
+    if state.state == InstanceState.QUEUED or waiting.job_row[rows.JOB_STATE] not in _WAITS:
         return
     verdict = judge_rule(
         Rule(waiting.wait.rule),
@@ -243,18 +243,18 @@ def _decide(context: Context, waiting: _Waiting, instance_ms: int, state: Instan
 
 def _start(context: Context, waiting: _Waiting, instance_ms: int, state: Instance) -> None:
     """Once for an instance, since it is FIRED, or QUEUED, from then on."""
-    row, scheduled_for_ms = waiting.row, instance_ms
+    job_row, scheduled_for_ms = waiting.job_row, instance_ms
     if not waiting.wait.recurring:
         scheduled_for_ms = context.now_ms
-        row = rows.changed_job(row, state=rows.JOB_FIRED, scheduled_for_ms=scheduled_for_ms)
+        job_row = rows.changed_job(job_row, state=rows.JOB_FIRED, scheduled_for_ms=scheduled_for_ms)
     cause = execution_pb2.EXECUTION_CAUSE_DEPENDENCY
-    started = overlap.start(context, waiting.key, row, scheduled_for_ms, cause)
-    waiting.row = started.job
+    started = overlap.start(context, waiting.job_key, job_row, scheduled_for_ms, cause)
+    waiting.job_row = started.job_row
     if started.queued:
         state.state = InstanceState.QUEUED
         _save(context, waiting, instance_ms, state)
         return
-    execution = keys.unpack_id(started.execution) if started.execution is not None else 0
+    execution = keys.unpack_id(started.execution_key) if started.execution_key is not None else 0
     _note_start(context, waiting, instance_ms, state, execution)
 
 
@@ -279,7 +279,7 @@ def _mark_unmet(context: Context, waiting: _Waiting, instance_ms: int, state: In
 def _revive(context: Context, waiting: _Waiting, instance_ms: int) -> None:
     """An upstream has succeeded after all: takes back what _mark_unmet said."""
     if waiting.wait.recurring:
-        key = waiting.key + keys.pack_id(instance_ms)
+        key = waiting.job_key + keys.pack_id(instance_ms)
         value = context.writer.get(context.tables.skipped, key)
         if value is not None and rows.SkippedRow.unpack(value).reason == _REASON:
             context.writer.delete(context.tables.skipped, key)
@@ -289,23 +289,23 @@ def _revive(context: Context, waiting: _Waiting, instance_ms: int) -> None:
 
 
 def _pass_on(context: Context, waiting: _Waiting, instance_ms: int, ended: Ended, opens_ms: int) -> None:
-    if context.writer.get(context.tables.edges, keys.edges_of(waiting.key)) is not None:
-        job = keys.unpack_id(waiting.key)
+    if context.writer.get(context.tables.edges, keys.edges_of(waiting.job_key)) is not None:
+        job = keys.unpack_id(waiting.job_key)
         context.graph.add(Work(WorkKind.TELL, job, instance_ms, ended=ended, opens_ms=opens_ms))
 
 
 def _save(context: Context, waiting: _Waiting, instance_ms: int, state: Instance) -> None:
-    context.writer.put(context.tables.waits, waiting.key + keys.pack_id(instance_ms), state.pack())
+    context.writer.put(context.tables.waits, waiting.job_key + keys.pack_id(instance_ms), state.pack())
 
 
 def _set_job_state(context: Context, waiting: _Waiting, state: int) -> None:
-    waiting.row = rows.changed_job(waiting.row, state=state)
-    context.writer.put(context.tables.jobs, waiting.key, waiting.row)
+    waiting.job_row = rows.changed_job(waiting.job_row, state=state)
+    context.writer.put(context.tables.jobs, waiting.job_key, waiting.job_row)
 
 
 def _record_skipped(context: Context, waiting: _Waiting, instance_ms: int, reason: int = _REASON) -> bool:
     """Whether that was not on record yet."""
-    key = waiting.key + keys.pack_id(instance_ms)
+    key = waiting.job_key + keys.pack_id(instance_ms)
     if context.writer.get(context.tables.skipped, key) is not None:
         return False
     context.writer.put(context.tables.skipped, key, rows.SkippedRow(reason, 1, instance_ms).pack())
@@ -357,21 +357,21 @@ def _drop_oldest(context: Context, waiting: _Waiting, kept: Kept) -> None:
 
 def _skip_dropped(context: Context, waiting: _Waiting, instance_ms: int, opens_ms: int) -> None:
     """An instance that is not kept does not run: says so, to the jobs that wait for this one too."""
-    is_paused = waiting.row[rows.JOB_STATE] == rows.JOB_HELD
+    is_paused = waiting.job_row[rows.JOB_STATE] == rows.JOB_HELD
     if _record_skipped(context, waiting, instance_ms, execution_pb2.SKIP_REASON_PAUSED if is_paused else _REASON):
         _pass_on(context, waiting, instance_ms, Ended.SKIPPED, opens_ms)
 
 
 def _has_started(context: Context, waiting: _Waiting, instance_ms: int) -> bool:
     """Whether there is an execution of the job for that time."""
-    prefix = keys.extra_beside(waiting.key, instance_ms, b"")
+    prefix = keys.extra_beside(waiting.job_key, instance_ms, b"")
     cursor = context.writer.cursor(context.tables.extras)
     return bool(cursor.set_range(prefix)) and cursor.key().startswith(prefix)
 
 
 def _is_finished(context: Context, execution: int) -> bool:
-    row = context.executions.get(keys.pack_id(execution))
-    return row is None or row[rows.EXECUTION_STATUS] in (*_ENDED_WELL, ExecutionState.DEAD_LETTER)
+    execution_row = context.executions.get(keys.pack_id(execution))
+    return execution_row is None or execution_row[rows.EXECUTION_STATUS] in (*_ENDED_WELL, ExecutionState.DEAD_LETTER)
 
 
 def _close_if_complete(context: Context, waiting: _Waiting, instance_ms: int, state: Instance) -> int:
@@ -381,8 +381,8 @@ def _close_if_complete(context: Context, waiting: _Waiting, instance_ms: int, st
         return 1
     if state.ended + wait.once < wait.total or _counts(context, waiting, keys.NO_INSTANCE).ended < wait.once:
         return 1
-    row = context.executions.get(keys.pack_id(state.execution))
-    if row is not None and not _has_ended_well(context, row):
+    execution_row = context.executions.get(keys.pack_id(state.execution))
+    if execution_row is not None and not _has_ended_well(context, execution_row):
         return 1
     kept = _kept(context, waiting)
     kept.count -= 1
@@ -390,9 +390,9 @@ def _close_if_complete(context: Context, waiting: _Waiting, instance_ms: int, st
     return _remove(context, waiting, instance_ms)
 
 
-def _has_ended_well(context: Context, row: bytes) -> bool:
+def _has_ended_well(context: Context, execution_row: bytes) -> bool:
     """By the execution itself, or the replay of it that came last."""
-    execution = rows.ExecutionRow.unpack(row)
+    execution = rows.ExecutionRow.unpack(execution_row)
     while execution.replayed_as:
         found = context.executions.get(keys.pack_id(execution.replayed_as))
         if found is None:
@@ -403,7 +403,7 @@ def _has_ended_well(context: Context, row: bytes) -> bool:
 
 def _remove(context: Context, waiting: _Waiting, instance_ms: int) -> int:
     """Removes an instance's rows; how many."""
-    prefix = waiting.key + keys.pack_id(instance_ms)
+    prefix = waiting.job_key + keys.pack_id(instance_ms)
     gone: list[bytes] = []
     cursor = context.writer.cursor(context.tables.waits)
     if cursor.set_range(prefix):
@@ -416,9 +416,9 @@ def _remove(context: Context, waiting: _Waiting, instance_ms: int) -> int:
 
 
 def _kept(context: Context, waiting: _Waiting) -> Kept:
-    value = context.writer.get(context.tables.waits, waiting.key + keys.LAST_ID)
+    value = context.writer.get(context.tables.waits, waiting.job_key + keys.LAST_ID)
     return Kept.unpack(value) if value is not None else Kept()
 
 
 def _save_kept(context: Context, waiting: _Waiting, kept: Kept) -> None:
-    context.writer.put(context.tables.waits, waiting.key + keys.LAST_ID, kept.pack())
+    context.writer.put(context.tables.waits, waiting.job_key + keys.LAST_ID, kept.pack())

@@ -7,8 +7,8 @@ from raftsched.store import keys
 
 def find(context: Context, job: int) -> tuple[bytes, bytes]:
     """Key and row of a job. Raises JobNotFound."""
-    key = keys.pack_id(job)
-    row = context.writer.get(context.tables.jobs, key)
-    if row is None:
+    job_key = keys.pack_id(job)
+    job_row = context.writer.get(context.tables.jobs, job_key)
+    if job_row is None:
         raise JobNotFound(f"There is no job {job}.", job=str(job))
-    return key, row
+    return job_key, job_row

@@ -12,9 +12,9 @@ from raftsched.store import keys, rows
 _ROW = struct.Struct(">QQQII")
 
 
-def oldest_kept(context: Context, job: bytes) -> int:
+def oldest_kept(context: Context, job_key: bytes) -> int:
     """What was found last for the job; 0: all are kept, or nobody has looked yet."""
-    value = context.writer.get(context.tables.extras, keys.extra(job, keys.EXTRA_RETENTION))
+    value = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_RETENTION))
     return keys.unpack_id(value[: keys.ID_BYTES]) if value is not None else 0
 
 
@@ -32,15 +32,15 @@ class OldestKept:
         """No step is left: the search goes on with the next command."""
         return self._steps <= 0
 
-    def of(self, job: bytes, newest: int, keep: int) -> int:
+    def of(self, job_key: bytes, newest: int, keep: int) -> int:
         """The oldest execution of the job that is kept, as far as that is known, 0 for all."""
-        known = self._known.get(job)
+        known = self._known.get(job_key)
         if known is None:
-            known = self._known[job] = self._look(job, newest, keep)
+            known = self._known[job_key] = self._look(job_key, newest, keep)
         return known
 
-    def _look(self, job: bytes, newest: int, keep: int) -> int:
-        key = keys.extra(job, keys.EXTRA_RETENTION)
+    def _look(self, job_key: bytes, newest: int, keep: int) -> int:
+        key = keys.extra(job_key, keys.EXTRA_RETENTION)
         value = self._context.writer.get(self._context.tables.extras, key)
         oldest, seen, position, counted, kept = (0,) * 5
         # Without the last number, by which a change of the setting is noticed, it was written by an earlier version.
@@ -79,8 +79,8 @@ class OldestKept:
         return count
 
     def _before(self, execution: int) -> int:
-        row = self._context.executions.get(keys.pack_id(execution))
-        return keys.unpack_id(row[rows.EXECUTION_PREVIOUS]) if row is not None else 0
+        execution_row = self._context.executions.get(keys.pack_id(execution))
+        return keys.unpack_id(execution_row[rows.EXECUTION_PREVIOUS]) if execution_row is not None else 0
 
     def _put(self, key: bytes, *row: int) -> None:
         self._context.writer.put(self._context.tables.extras, key, _ROW.pack(*row))

@@ -100,4 +100,4 @@ def _without(held: bytes, gone: bytes) -> bytes:
     if at >= 0 and at % keys.ID_BYTES == 0:
         return held[:at] + held[at + len(gone) :]
     settled = set(keys.split_ids(gone))
-    return b"".join([number for number in keys.split_ids(held) if number not in settled])
+    return b"".join([execution_key for execution_key in keys.split_ids(held) if execution_key not in settled])

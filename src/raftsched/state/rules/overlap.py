@@ -30,20 +30,20 @@ _REPLACE = job_pb2.OVERLAP_POLICY_REPLACE
 
 @dataclass(frozen=True, slots=True)
 class Start:
-    """What became of an occurrence; `job` is the job's row as it is now."""
+    """The fate of an occurrence; `job_row` is the job's row as it is now."""
 
-    execution: bytes | None
+    execution_key: bytes | None
     # It waits in the job's overlap queue.
     queued: bool
     # It was recorded as skipped.
     skipped: bool
-    job: bytes
+    job_row: bytes
 
 
 def start(
     context: Context,
     job_key: bytes,
-    job: bytes,
+    job_row: bytes,
     scheduled_for_ms: int,
     cause: int,
     *,
@@ -51,33 +51,33 @@ def start(
     payload: bytes | None = None,
     ignore_overlap: bool = False,
 ) -> Start:
-    """Starts an occurrence under the job's overlap policy; `job` is the job's row as it is now.
+    """Starts an occurrence under the job's overlap policy; `job_row` is the job's row as it is now.
 
     `cause` is a value of raftsched.v1.ExecutionCause, 0 for the schedule. `profile`, the key of one, stands in for the
     job's own, with the same policy; `payload` stands in for the job's.
     """
-    settings = context.catalog.profile(job[rows.JOB_PROFILE])
+    settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
     if not ignore_overlap:
-        if is_refused(context, job_key, job):
+        if is_refused(context, job_key, job_row):
             reason = execution_pb2.SKIP_REASON_OVERLAP
-            skipped.record_one(context, job_key, job, reason, scheduled_for_ms, is_tick=not cause)
-            return Start(None, queued=False, skipped=True, job=job)
+            skipped.record_one(context, job_key, job_row, reason, scheduled_for_ms, is_tick=not cause)
+            return Start(None, queued=False, skipped=True, job_row=job_row)
         if settings.overlap == _QUEUE and _must_wait(context, job_key):
             place = overlap_queue.add(context, job_key, scheduled_for_ms, cause, profile, payload)
             start_deadline.watch_waiting(context, settings, job_key, place, scheduled_for_ms, cause)
-            return Start(None, queued=True, skipped=False, job=job)
+            return Start(None, queued=True, skipped=False, job_row=job_row)
         if settings.overlap == _REPLACE and _replace(context, job_key):
             # What followed the cancelling may have changed the job.
-            job = context.writer.get_all(context.tables.jobs, [job_key])[0]
-    execution, job = _spawn(context, settings, job_key, job, scheduled_for_ms, cause, profile, payload)
-    return Start(execution, queued=False, skipped=False, job=job)
+            job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
+    execution_key, job_row = _spawn(context, settings, job_key, job_row, scheduled_for_ms, cause, profile, payload)
+    return Start(execution_key, queued=False, skipped=False, job_row=job_row)
 
 
-def is_refused(context: Context, job_key: bytes, job: bytes) -> bool:
+def is_refused(context: Context, job_key: bytes, job_row: bytes) -> bool:
     """Whether an occurrence that came now would be skipped, since others of the job are not finished or wait."""
-    settings = context.catalog.profile(job[rows.JOB_PROFILE])
+    settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
     if settings.overlap == _SKIP:
-        return job_key in context.tracked or _is_unfinished(context, job[rows.JOB_LAST_EXECUTION])
+        return job_key in context.tracked or _is_unfinished(context, job_row[rows.JOB_LAST_EXECUTION])
     if settings.overlap == _ALLOW and settings.overlap_limit:
         return unfinished.are_so_many(context, job_key, settings.overlap_limit)
     if settings.overlap == _QUEUE:
@@ -92,36 +92,36 @@ def start_waiting(context: Context, job_key: bytes) -> None:
     """
     if unfinished.of_job(context, job_key, 1):
         return
-    job = context.writer.get(context.tables.jobs, job_key)
-    if job is None or job[rows.JOB_STATE] in (rows.JOB_PAUSED, rows.JOB_HELD, rows.JOB_CANCELLED):
+    job_row = context.writer.get(context.tables.jobs, job_key)
+    if job_row is None or job_row[rows.JOB_STATE] in (rows.JOB_PAUSED, rows.JOB_HELD, rows.JOB_CANCELLED):
         return
-    settings = context.catalog.profile(job[rows.JOB_PROFILE])
+    settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
     while first := overlap_queue.of_job(context, job_key, 1):
         (occurrence,) = first
         overlap_queue.remove(context, job_key, occurrence.place)
         if start_deadline.is_over(context, settings, occurrence.scheduled_for_ms, occurrence.cause):
-            start_deadline.record(context, job_key, job, occurrence.scheduled_for_ms, occurrence.cause)
+            start_deadline.record(context, job_key, job_row, occurrence.scheduled_for_ms, occurrence.cause)
             continue
-        execution, _ = _spawn(
+        execution_key, _ = _spawn(
             context,
             settings,
             job_key,
-            job,
+            job_row,
             occurrence.scheduled_for_ms,
             occurrence.cause,
             occurrence.profile,
             occurrence.payload,
         )
-        _tell_instance(context, job_key, occurrence, keys.unpack_id(execution))
+        _tell_instance(context, job_key, occurrence, keys.unpack_id(execution_key))
         return
 
 
-def drop_waiting(context: Context, job_key: bytes, job: bytes, reason: int) -> None:
+def drop_waiting(context: Context, job_key: bytes, job_row: bytes, reason: int) -> None:
     """Records what waits in the job's overlap queue as skipped for this reason."""
     for occurrence in overlap_queue.of_job(context, job_key):
         overlap_queue.remove(context, job_key, occurrence.place)
         is_tick = not occurrence.cause
-        skipped.record_one(context, job_key, job, reason, occurrence.scheduled_for_ms, is_tick=is_tick)
+        skipped.record_one(context, job_key, job_row, reason, occurrence.scheduled_for_ms, is_tick=is_tick)
         _tell_instance(context, job_key, occurrence, 0)
 
 
@@ -132,28 +132,31 @@ def _tell_instance(context: Context, job_key: bytes, occurrence: overlap_queue.W
         context.graph.add(Work(WorkKind.LEFT_QUEUE, job, occurrence.scheduled_for_ms, execution))
 
 
-def policy_changed(context: Context, job_key: bytes, before: bytes, job: bytes) -> None:
+def policy_changed(context: Context, job_key: bytes, before: bytes, job_row: bytes) -> None:
     """Call when a job's row, so far `before`, has come to name another profile: what is unfinished counts under the new
     policy too."""
-    settings = context.catalog.profile(job[rows.JOB_PROFILE])
+    settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
     matters = settings.tracks_unfinished or settings.overlap == _SKIP
     found, has_more = unfinished.under_way(context, job_key, before) if matters else ([], False)
     if has_more:
         unfinished.leave_unsearched(context, job_key)
-    for execution in unfinished.of_job(context, job_key):
-        unfinished.remove(context, job_key, execution)
+    for execution_key in unfinished.of_job(context, job_key):
+        unfinished.remove(context, job_key, execution_key)
     unfinished.untrack(context, job_key)
     if settings.overlap != _QUEUE:
-        drop_waiting(context, job_key, job, execution_pb2.SKIP_REASON_UPDATED)
+        drop_waiting(context, job_key, job_row, execution_pb2.SKIP_REASON_UPDATED)
     if not matters:
         return
     if settings.tracks_unfinished:
-        known = all(context.catalog.profile(row[rows.EXECUTION_PROFILE]).tracks_unfinished for _, row in found)
+        known = all(
+            context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).tracks_unfinished
+            for _, execution_row in found
+        )
     else:
-        known = all(execution == job[rows.JOB_LAST_EXECUTION] for execution, _ in found)
+        known = all(execution_key == job_row[rows.JOB_LAST_EXECUTION] for execution_key, _ in found)
         found = [] if known else found
-    for execution, _ in found:
-        unfinished.add(context, job_key, execution)
+    for execution_key, _ in found:
+        unfinished.add(context, job_key, execution_key)
     if not known:
         unfinished.track(context, job_key)
 
@@ -167,10 +170,10 @@ def follow_ends(context: Context, ended: EndedExecutions, _status: ExecutionStat
     if not tracking and not tracked:
         return
     jobs: dict[bytes, None] = {}
-    for execution, row in ended.items:
-        job_key = row[rows.EXECUTION_JOB]
-        if row[rows.EXECUTION_PROFILE] in tracking or job_key in tracked:
-            unfinished.remove(context, job_key, execution)
+    for execution_key, execution_row in ended.items:
+        job_key = execution_row[rows.EXECUTION_JOB]
+        if execution_row[rows.EXECUTION_PROFILE] in tracking or job_key in tracked:
+            unfinished.remove(context, job_key, execution_key)
             jobs[job_key] = None
     for job_key in jobs:
         if not unfinished.of_job(context, job_key, 1):
@@ -182,55 +185,55 @@ def _must_wait(context: Context, job_key: bytes) -> bool:
     return bool(unfinished.of_job(context, job_key, 1) or overlap_queue.of_job(context, job_key, 1))
 
 
-def _is_unfinished(context: Context, execution: bytes) -> bool:
-    if execution == keys.NO_EXECUTION:
+def _is_unfinished(context: Context, execution_key: bytes) -> bool:
+    if execution_key == keys.NO_EXECUTION:
         return False
-    row = context.executions.get(execution)
-    return row is not None and row[rows.EXECUTION_STATUS] not in IS_TERMINAL
+    execution_row = context.executions.get(execution_key)
+    return execution_row is not None and execution_row[rows.EXECUTION_STATUS] not in IS_TERMINAL
 
 
 def _replace(context: Context, job_key: bytes) -> bool:
     """Cancels what is unfinished of the job; whether anything was."""
-    executions = unfinished.of_job(context, job_key, REPLACE_AT_ONCE)
-    for execution in executions:
-        row = context.executions.get_all([execution])[0]
-        revoke(context, execution, row, worker_pb2.CANCEL_REASON_REPLACED)
-    return bool(executions)
+    execution_keys = unfinished.of_job(context, job_key, REPLACE_AT_ONCE)
+    for execution_key in execution_keys:
+        execution_row = context.executions.get_all([execution_key])[0]
+        revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REPLACED)
+    return bool(execution_keys)
 
 
 def _spawn(
     context: Context,
     settings: Profile,
     job_key: bytes,
-    job: bytes,
+    job_row: bytes,
     scheduled_for_ms: int,
     cause: int,
     profile: bytes | None,
     payload: bytes | None,
 ) -> tuple[bytes, bytes]:
-    before = job[rows.JOB_LAST_EXECUTION]
+    before = job_row[rows.JOB_LAST_EXECUTION]
     was_unfinished = settings.overlap == _SKIP and _is_unfinished(context, before)
-    execution, job = spawn(context, job_key, job, scheduled_for_ms, cause, profile=profile)
+    execution_key, job_row = spawn(context, job_key, job_row, scheduled_for_ms, cause, profile=profile)
     if payload is not None:
-        give_payload(context, execution, payload)
+        give_payload(context, execution_key, payload)
     if settings.tracks_unfinished or job_key in context.tracked:
-        unfinished.add(context, job_key, execution)
+        unfinished.add(context, job_key, execution_key)
         if profile is not None and not context.catalog.profile(profile).tracks_unfinished:
             unfinished.track(context, job_key)
     elif was_unfinished:
         # Two at once: from now on it is not enough to look at the newest.
         unfinished.track(context, job_key)
         unfinished.add(context, job_key, before)
-        unfinished.add(context, job_key, execution)
+        unfinished.add(context, job_key, execution_key)
     if cause not in _OF_SCHEDULE:
-        context.writer.put(context.tables.extras, keys.extra_beside(job_key, scheduled_for_ms, execution), b"")
-    start_deadline.watch(context, settings, execution, scheduled_for_ms, cause)
-    return execution, job
+        context.writer.put(context.tables.extras, keys.extra_beside(job_key, scheduled_for_ms, execution_key), b"")
+    start_deadline.watch(context, settings, execution_key, scheduled_for_ms, cause)
+    return execution_key, job_row
 
 
-def give_payload(context: Context, execution: bytes, payload: bytes) -> None:
+def give_payload(context: Context, execution_key: bytes, payload: bytes) -> None:
     """For an execution that has its job's: from now on it has this one, whatever becomes of the job's."""
-    row = context.executions.get_all([execution])[0]
-    value = rows.changed_execution(row, add_flags=rows.OWN_PAYLOAD, payload_bytes=len(payload))
-    context.executions.put(execution, value)
-    context.writer.put(context.tables.execution_payloads, execution, payload)
+    execution_row = context.executions.get_all([execution_key])[0]
+    value = rows.changed_execution(execution_row, add_flags=rows.OWN_PAYLOAD, payload_bytes=len(payload))
+    context.executions.put(execution_key, value)
+    context.writer.put(context.tables.execution_payloads, execution_key, payload)

@@ -16,23 +16,26 @@ _OF_EXECUTIONS = (keys.EXTRA_BESIDE, keys.EXTRA_GAP)
 _EXTRAS = tuple(bytes((kind,)) for kind in range(1, keys.EXTRA_LAST + 1) if kind not in _OF_EXECUTIONS)
 
 
-def remove_executions(context: Context, numbers: Sequence[bytes], found: Sequence[bytes]) -> None:
+def remove_executions(context: Context, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]) -> None:
     """Executions that have ended, in order of id, with their rows: attempts, results and payloads of their own go too.
 
     An execution that comes after one of them names it as the one before: there a history ends, or has a gap (gaps.py).
     """
-    context.executions.delete(numbers)
+    context.executions.delete(execution_keys)
     for table in (context.tables.attempts, context.tables.results, context.tables.execution_payloads):
-        _remove_prefixed(context, table, numbers)
-    for number, row in zip(numbers, found, strict=True):
-        if row[rows.EXECUTION_CAUSE]:
-            job, scheduled_for_ms = row[rows.EXECUTION_JOB], keys.unpack_id(row[rows.EXECUTION_SCHEDULED_FOR])
-            context.writer.delete(context.tables.extras, keys.extra_beside(job, scheduled_for_ms, number))
+        _remove_prefixed(context, table, execution_keys)
+    for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
+        if execution_row[rows.EXECUTION_CAUSE]:
+            job_key, scheduled_for_ms = (
+                execution_row[rows.EXECUTION_JOB],
+                keys.unpack_id(execution_row[rows.EXECUTION_SCHEDULED_FOR]),
+            )
+            context.writer.delete(context.tables.extras, keys.extra_beside(job_key, scheduled_for_ms, execution_key))
 
 
-def remove_closed_job(context: Context, job: bytes, row: bytes) -> None:
+def remove_closed_job(context: Context, job_key: bytes, job_row: bytes) -> None:
     """As remove_closed_jobs, for one."""
-    remove_closed_jobs(context, {job: row})
+    remove_closed_jobs(context, {job_key: job_row})
 
 
 def remove_closed_jobs(context: Context, jobs: Mapping[bytes, bytes]) -> None:
@@ -40,58 +43,58 @@ def remove_closed_jobs(context: Context, jobs: Mapping[bytes, bytes]) -> None:
 
     What they skipped goes later: such rows are removed when their job is not found.
     """
-    numbers = sorted(jobs)
-    _delete_runs(context, context.tables.jobs, numbers)
-    _remove_prefixed(context, context.tables.payloads, numbers)
-    _remove_prefixed(context, context.tables.extras, [number + kind for number in numbers for kind in _EXTRAS])
+    job_keys = sorted(jobs)
+    _delete_runs(context, context.tables.jobs, job_keys)
+    _remove_prefixed(context, context.tables.payloads, job_keys)
+    _remove_prefixed(context, context.tables.extras, [job_key + kind for job_key in job_keys for kind in _EXTRAS])
     if context.writer.has_rows(context.tables.backfills):
-        for number in numbers:
-            if backfill.forget_some(context, number, BACKFILLS_AT_ONCE) == BACKFILLS_AT_ONCE:
+        for job_key in job_keys:
+            if backfill.forget_some(context, job_key, BACKFILLS_AT_ONCE) == BACKFILLS_AT_ONCE:
                 # The others go as those of a deleted job do.
-                rest = keys.deadline(keys.DELETION, context.now_ms, keys.unpack_id(number))
+                rest = keys.deadline(keys.DELETION, context.now_ms, keys.unpack_id(job_key))
                 context.writer.put(context.tables.deadlines, rest, keys.NO_EXECUTION)
-    for number in numbers:
-        row = jobs[number]
-        if row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
-            _free_name(context, number, row)
-        if row[rows.JOB_STATE] == rows.JOB_CANCELLED:
+    for job_key in job_keys:
+        job_row = jobs[job_key]
+        if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
+            _free_name(context, job_key, job_row)
+        if job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
             context.state.jobs_cancelled -= 1
-            cancelled_ms = keys.unpack_id(row[rows.JOB_CANCELLED_MS])
+            cancelled_ms = keys.unpack_id(job_row[rows.JOB_CANCELLED_MS])
             context.writer.delete(
-                context.tables.deadlines, keys.deadline(keys.CANCELLED, cancelled_ms, keys.unpack_id(number))
+                context.tables.deadlines, keys.deadline(keys.CANCELLED, cancelled_ms, keys.unpack_id(job_key))
             )
-    for number in sorted(context.cancelling.intersection(numbers)):
-        forget_cancelling(context, number)
-    for number in numbers:
-        graph.removed(context, number)
+    for job_key in sorted(context.cancelling.intersection(job_keys)):
+        forget_cancelling(context, job_key)
+    for job_key in job_keys:
+        graph.removed(context, job_key)
 
 
-def forget_cancelling(context: Context, job: bytes) -> None:
+def forget_cancelling(context: Context, job_key: bytes) -> None:
     """Call when a job that was cancelled has no execution any more that could be leased."""
-    if job in context.cancelling:
-        context.writer.delete(context.tables.meta, keys.META_CANCELLING + job)
-        context.cancelling.discard(job)
+    if job_key in context.cancelling:
+        context.writer.delete(context.tables.meta, keys.META_CANCELLING + job_key)
+        context.cancelling.discard(job_key)
 
 
-def _free_name(context: Context, job: bytes, row: bytes) -> None:
-    namespace = context.catalog.profile(row[rows.JOB_PROFILE]).message.namespace
-    name = keys.job_name(namespace, rows.JobRow.unpack(row).name)
+def _free_name(context: Context, job_key: bytes, job_row: bytes) -> None:
+    namespace = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace
+    name = keys.job_name(namespace, rows.JobRow.unpack(job_row).name)
     # Another may have taken it since.
-    if context.writer.get(context.tables.names, name) == job:
+    if context.writer.get(context.tables.names, name) == job_key:
         context.writer.delete(context.tables.names, name)
 
 
-def _delete_runs(context: Context, table: lmdb._Database, numbers: Sequence[bytes]) -> None:
+def _delete_runs(context: Context, table: lmdb._Database, ascending: Sequence[bytes]) -> None:
     """Deletes rows that must exist, whose keys ascend; those that have no other between them in one go."""
     runs: list[list[bytes]] = []
     cursor = context.writer.cursor(table)
     following = b""
-    for number in numbers:
-        if number == following:
-            runs[-1].append(number)
+    for key in ascending:
+        if key == following:
+            runs[-1].append(key)
         else:
-            runs.append([number])
-            cursor.set_key(number)
+            runs.append([key])
+            cursor.set_key(key)
         following = cursor.key() if cursor.next() else b""
     for run in runs:
         context.writer.delete_neighbours(table, run)

@@ -11,37 +11,37 @@ from raftsched.store import keys, rows
 _STATUS = rows.EXECUTION_STATUS
 
 
-def revoke(context: Context, execution: bytes, row: bytes, reason: int) -> None:
+def revoke(context: Context, execution_key: bytes, execution_row: bytes, reason: int) -> None:
     """Cancels an execution that is not finished, by force.
 
     Nothing that its worker says under the old token counts any more; it is told so with `reason`, a value of
     raftsched.v1.CancelReason.
     """
-    status = row[_STATUS]
-    number = keys.unpack_id(execution)
+    status = execution_row[_STATUS]
+    execution = keys.unpack_id(execution_key)
     ended_ms = None
     if status == ExecutionState.PENDING:
-        context.ready.remove(context.catalog.profile(row[rows.EXECUTION_PROFILE]).lane, number)
+        context.ready.remove(context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).lane, execution)
     elif status in RETRY:
-        decoded = rows.ExecutionRow.unpack(row)
-        if not due.remove(context, keys.due(decoded.job, decoded.changed_ms, number)):
-            raise ImpossibleState(f"execution {number} waits for its next attempt but has no due row")
+        decoded = rows.ExecutionRow.unpack(execution_row)
+        if not due.remove(context, keys.due(decoded.job, decoded.changed_ms, execution)):
+            raise ImpossibleState(f"execution {execution} waits for its next attempt but has no due row")
     else:
-        lease_blocks.remove(context, row[rows.EXECUTION_LEASE], execution)
-        session, token = keys.unpack_pair(row[rows.EXECUTION_LEASE])
-        context.effects.leases_ended.append(LeaseEnded(session, token, [number], reason))
+        lease_blocks.remove(context, execution_row[rows.EXECUTION_LEASE], execution_key)
+        session, token = keys.unpack_pair(execution_row[rows.EXECUTION_LEASE])
+        context.effects.leases_ended.append(LeaseEnded(session, token, [execution], reason))
         ended_ms = context.now_ms if status == ExecutionState.RUNNING else None
-    end_as_revoked(context, execution, row, ended_ms)
+    end_as_revoked(context, execution_key, execution_row, ended_ms)
 
 
 def end_as_revoked(
-    context: Context, execution: bytes, row: bytes, ended_ms: int | None = None, *, error: str = ""
+    context: Context, execution_key: bytes, execution_row: bytes, ended_ms: int | None = None, *, error: str = ""
 ) -> None:
     """Writes an execution that waits nowhere any more as CANCELLED.
 
     `ended_ms` and `error`, if given, replace those of an earlier attempt.
     """
-    status = REVOKE[row[_STATUS]]
-    value = rows.changed_execution(row, status=status, ended_ms=ended_ms, changed_ms=0, error=error or None)
-    context.executions.put(execution, value)
-    endings.one_ended(context, execution, value, ExecutionState.CANCELLED)
+    status = REVOKE[execution_row[_STATUS]]
+    value = rows.changed_execution(execution_row, status=status, ended_ms=ended_ms, changed_ms=0, error=error or None)
+    context.executions.put(execution_key, value)
+    endings.one_ended(context, execution_key, value, ExecutionState.CANCELLED)

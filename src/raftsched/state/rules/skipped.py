@@ -7,17 +7,17 @@ from raftsched.v1 import execution_pb2
 
 
 def record(
-    context: Context, timetable: Timetable, job: bytes, reason: int, first_ms: int, last_ms: int, count: int
+    context: Context, timetable: Timetable, job_key: bytes, reason: int, first_ms: int, last_ms: int, count: int
 ) -> None:
     """Records `count` occurrences of a job (its key) from `first_ms` to `last_ms`.
 
     A range of the same reason that ends with the tick before `first_ms` is made longer.
     """
     table = context.tables.skipped
-    key = job + keys.pack_id(first_ms)
+    key = job_key + keys.pack_id(first_ms)
     cursor = context.writer.cursor(table)
     found = cursor.set_range(key)
-    if (cursor.prev() if found else cursor.last()) and cursor.key()[: keys.ID_BYTES] == job:
+    if (cursor.prev() if found else cursor.last()) and cursor.key()[: keys.ID_BYTES] == job_key:
         before = rows.SkippedRow.unpack(cursor.value())
         last_before_ms = before.last_scheduled_for_ms
         # A time that the table does not hold may be an earlier schedule's: what ran in between, nobody can tell.
@@ -26,23 +26,23 @@ def record(
             and timetable.holds(last_before_ms)
             and timetable.after(last_before_ms) == first_ms
         )
-        if before.reason == reason and is_next and last_before_ms > _scheduled_since_ms(context, job):
+        if before.reason == reason and is_next and last_before_ms > _scheduled_since_ms(context, job_key):
             key, count = cursor.key(), before.count + count
     context.writer.put(table, key, rows.SkippedRow(reason, count, last_ms).pack())
 
 
-def _scheduled_since_ms(context: Context, job: bytes) -> int:
+def _scheduled_since_ms(context: Context, job_key: bytes) -> int:
     """An earlier schedule's ticks, up to here, may be among those of this one; others of them ran."""
-    since = context.writer.get(context.tables.extras, keys.extra(job, keys.EXTRA_SCHEDULED_SINCE))
+    since = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_SCHEDULED_SINCE))
     return keys.unpack_id(since) if since is not None else 0
 
 
 def record_one(
-    context: Context, job_key: bytes, job: bytes, reason: int, scheduled_for_ms: int, *, is_tick: bool
+    context: Context, job_key: bytes, job_row: bytes, reason: int, scheduled_for_ms: int, *, is_tick: bool
 ) -> None:
-    """Records one occurrence; `job` is the job's row. `is_tick`: the time is one of its schedule."""
-    if is_tick and job[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
-        timetable = context.ticks.timetable(context.catalog.schedule(job[rows.JOB_SCHEDULE]))
+    """Records one occurrence; `job_row` is the job's row. `is_tick`: the time is one of its schedule."""
+    if is_tick and job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
+        timetable = context.ticks.timetable(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]))
         record(context, timetable, job_key, reason, scheduled_for_ms, scheduled_for_ms, 1)
         return
     key = job_key + keys.pack_id(scheduled_for_ms)

@@ -9,30 +9,30 @@ _PENDING = status(ExecutionState.PENDING)
 
 
 def spawn(
-    context: Context, job_key: bytes, job: bytes, scheduled_for_ms: int, cause: int, *, profile: bytes | None = None
+    context: Context, job_key: bytes, job_row: bytes, scheduled_for_ms: int, cause: int, *, profile: bytes | None = None
 ) -> tuple[bytes, bytes]:
     """A new PENDING execution, the newest of its job; its key, and the job's row as it was written.
 
-    `job` is the job's row as it is now. `cause` is a value of raftsched.v1.ExecutionCause. `profile`, the key of one,
+    `job_row` is the job's row as it is now. `cause` is a value of raftsched.v1.ExecutionCause. `profile`, the key of one,
     stands in for the job's own.
     """
     context.state.executions += 1
-    number = context.state.executions
-    key = keys.pack_id(number)
-    profile = job[rows.JOB_PROFILE] if profile is None else profile
+    execution = context.state.executions
+    execution_key = keys.pack_id(execution)
+    profile = job_row[rows.JOB_PROFILE] if profile is None else profile
     head = (
         job_key
-        + job[rows.JOB_LAST_EXECUTION]
+        + job_row[rows.JOB_LAST_EXECUTION]
         + keys.pack_id(scheduled_for_ms)
         + bytes((cause,))
-        + job[rows.JOB_PAYLOAD_BYTES]
+        + job_row[rows.JOB_PAYLOAD_BYTES]
         + profile
         + keys.pack_id(context.now_ms)
     )
     unleased = bytes(rows.EXECUTION_STATUS - len(head))
     rest = bytes(rows.EXECUTION_BYTES - rows.EXECUTION_STARTED_MS.start)
-    context.executions.put(key, head + unleased + _PENDING + rest)
-    job = rows.changed_job(job, last_execution=key)
-    context.writer.put(context.tables.jobs, job_key, job)
-    context.ready.add({context.catalog.profile(profile).lane: [number]})
-    return key, job
+    context.executions.put(execution_key, head + unleased + _PENDING + rest)
+    job_row = rows.changed_job(job_row, last_execution=execution_key)
+    context.writer.put(context.tables.jobs, job_key, job_row)
+    context.ready.add({context.catalog.profile(profile).lane: [execution]})
+    return execution_key, job_row

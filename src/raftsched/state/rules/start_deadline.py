@@ -24,20 +24,26 @@ def is_over(context: Context, settings: Profile, scheduled_for_ms: int, cause: i
     return bool(deadline_ms) and cause in _CAUSES and context.now_ms >= scheduled_for_ms + deadline_ms
 
 
-def watch(context: Context, settings: Profile, execution: bytes, scheduled_for_ms: int, cause: int) -> None:
+def watch(context: Context, settings: Profile, execution_key: bytes, scheduled_for_ms: int, cause: int) -> None:
     """Tick looks at the execution when its deadline is over."""
     if settings.start_deadline_ms and cause in _CAUSES:
         deadline_ms = scheduled_for_ms + settings.start_deadline_ms
-        key = keys.deadline(keys.START_DEADLINE, deadline_ms, keys.unpack_id(execution))
+        key = keys.deadline(keys.START_DEADLINE, deadline_ms, keys.unpack_id(execution_key))
         context.writer.put(context.tables.deadlines, key, b"")
 
 
 def watch_again(context: Context, given_back: Sequence[Segment]) -> None:
     """Of executions that a worker gave back unbegun: the deadline of some may have been over while it held them."""
     if any(context.catalog.profile(key).start_deadline_ms for key in tally(given_back)):
-        for execution, row in [item for one in given_back for item in one.items()]:
-            settings = context.catalog.profile(row[rows.EXECUTION_PROFILE])
-            watch(context, settings, execution, keys.unpack_id(row[rows.EXECUTION_SCHEDULED_FOR]), rows.cause_of(row))
+        for execution_key, execution_row in [item for one in given_back for item in one.items()]:
+            settings = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
+            watch(
+                context,
+                settings,
+                execution_key,
+                keys.unpack_id(execution_row[rows.EXECUTION_SCHEDULED_FOR]),
+                rows.cause_of(execution_row),
+            )
 
 
 def watch_waiting(
@@ -50,24 +56,24 @@ def watch_waiting(
         context.writer.put(context.tables.deadlines, key, b"")
 
 
-def record(context: Context, job_key: bytes, job: bytes, scheduled_for_ms: int, cause: int) -> None:
+def record(context: Context, job_key: bytes, job_row: bytes, scheduled_for_ms: int, cause: int) -> None:
     """Records the occurrence as skipped."""
     reason = execution_pb2.SKIP_REASON_START_DEADLINE
-    skipped.record_one(context, job_key, job, reason, scheduled_for_ms, is_tick=not cause)
+    skipped.record_one(context, job_key, job_row, reason, scheduled_for_ms, is_tick=not cause)
 
 
 def without_expired(
-    context: Context, numbers: Sequence[bytes], found: Sequence[bytes]
+    context: Context, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]
 ) -> tuple[list[bytes], list[bytes]]:
     """Of executions that have left the ready queue to be leased, those that still may start; the others are ended."""
     kept = []
-    for number, row in zip(numbers, found, strict=True):
-        if _has_expired(context, row):
-            end_as_revoked(context, number, row)
-            _record_execution(context, row)
+    for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
+        if _has_expired(context, execution_row):
+            end_as_revoked(context, execution_key, execution_row)
+            _record_execution(context, execution_row)
         else:
-            kept.append((number, row))
-    return [number for number, _ in kept], [row for _, row in kept]
+            kept.append((execution_key, execution_row))
+    return [execution_key for execution_key, _ in kept], [execution_row for _, execution_row in kept]
 
 
 def end_one(context: Context, deadline: bytes) -> None:
@@ -78,33 +84,43 @@ def end_one(context: Context, deadline: bytes) -> None:
     if place:
         _end_waiting(context, key, place)
         return
-    row = context.executions.get(key)
-    if row is not None and row[rows.EXECUTION_STATUS] == ExecutionState.PENDING and _has_expired(context, row):
-        revoke(context, key, row, worker_pb2.CANCEL_REASON_REQUESTED)
-        _record_execution(context, row)
+    execution_row = context.executions.get(key)
+    if (
+        execution_row is not None
+        and execution_row[rows.EXECUTION_STATUS] == ExecutionState.PENDING
+        and _has_expired(context, execution_row)
+    ):
+        revoke(context, key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)
+        _record_execution(context, execution_row)
 
 
 def _end_waiting(context: Context, job_key: bytes, place: int) -> None:
     occurrence = overlap_queue.find(context, job_key, place)
-    job = context.writer.get(context.tables.jobs, job_key)
-    if occurrence is None or job is None:
+    job_row = context.writer.get(context.tables.jobs, job_key)
+    if occurrence is None or job_row is None:
         return
-    settings = context.catalog.profile(job[rows.JOB_PROFILE])
+    settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
     # The place may be another occurrence's by now.
     if is_over(context, settings, occurrence.scheduled_for_ms, occurrence.cause):
         overlap_queue.remove(context, job_key, place)
-        record(context, job_key, job, occurrence.scheduled_for_ms, occurrence.cause)
+        record(context, job_key, job_row, occurrence.scheduled_for_ms, occurrence.cause)
 
 
-def _has_expired(context: Context, row: bytes) -> bool:
-    settings = context.catalog.profile(row[rows.EXECUTION_PROFILE])
-    scheduled_for_ms = keys.unpack_id(row[rows.EXECUTION_SCHEDULED_FOR])
-    has_begun = any(row[rows.EXECUTION_ATTEMPT])
-    return not has_begun and is_over(context, settings, scheduled_for_ms, rows.cause_of(row))
+def _has_expired(context: Context, execution_row: bytes) -> bool:
+    settings = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
+    scheduled_for_ms = keys.unpack_id(execution_row[rows.EXECUTION_SCHEDULED_FOR])
+    has_begun = any(execution_row[rows.EXECUTION_ATTEMPT])
+    return not has_begun and is_over(context, settings, scheduled_for_ms, rows.cause_of(execution_row))
 
 
-def _record_execution(context: Context, row: bytes) -> None:
-    job_key = row[rows.EXECUTION_JOB]
-    job = context.writer.get(context.tables.jobs, job_key)
-    if job is not None:
-        record(context, job_key, job, keys.unpack_id(row[rows.EXECUTION_SCHEDULED_FOR]), rows.cause_of(row))
+def _record_execution(context: Context, execution_row: bytes) -> None:
+    job_key = execution_row[rows.EXECUTION_JOB]
+    job_row = context.writer.get(context.tables.jobs, job_key)
+    if job_row is not None:
+        record(
+            context,
+            job_key,
+            job_row,
+            keys.unpack_id(execution_row[rows.EXECUTION_SCHEDULED_FOR]),
+            rows.cause_of(execution_row),
+        )

@@ -14,40 +14,44 @@ _NOT_OF_SCHEDULE = (
 )
 
 
-def settled_until_ms(context: Context, job: bytes, row: bytes) -> int:
+def settled_until_ms(context: Context, job_key: bytes, job_row: bytes) -> int:
     """Now, or a later tick that the job (its key and row) has had already. What was due has been fired."""
     now_ms = context.now_ms
-    scheduled_for_ms = keys.unpack_id(row[rows.JOB_SCHEDULED_FOR])
-    if row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE or scheduled_for_ms <= now_ms:
+    scheduled_for_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
+    if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE or scheduled_for_ms <= now_ms:
         return now_ms
-    schedule = context.catalog.schedule(row[rows.JOB_SCHEDULE])
-    is_starved = context.writer.get(context.tables.starved, keys.starved(schedule.id, keys.unpack_id(job))) is not None
-    if is_starved or row[rows.JOB_STATE] == rows.JOB_COMPLETED:
+    schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
+    is_starved = (
+        context.writer.get(context.tables.starved, keys.starved(schedule.id, keys.unpack_id(job_key))) is not None
+    )
+    if is_starved or job_row[rows.JOB_STATE] == rows.JOB_COMPLETED:
         return scheduled_for_ms
-    until_ms = max(now_ms, last_had_ms(context, job, row))
+    until_ms = max(now_ms, last_had_ms(context, job_key, job_row))
     # Not for an interval, whose first tick may be of any time.
     before_ms = None if schedule.every_ms else context.ticks.timetable(schedule).before(scheduled_for_ms)
     return max(until_ms, before_ms or 0)
 
 
-def last_had_ms(context: Context, job: bytes, row: bytes) -> int:
+def last_had_ms(context: Context, job_key: bytes, job_row: bytes) -> int:
     """The latest time up to which the job has had its ticks: created, given its schedule, queued, fired or skipped."""
-    since = context.writer.get(context.tables.extras, keys.extra(job, keys.EXTRA_SCHEDULED_SINCE))
-    queued = [one.scheduled_for_ms for one in overlap_queue.of_job(context, job) if one.cause not in _NOT_OF_SCHEDULE]
-    had_ms = max(rows.JobRow.unpack(row).created_ms, keys.unpack_id(since) if since is not None else 0, *queued)
-    execution = row[rows.JOB_LAST_EXECUTION]
+    since = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_SCHEDULED_SINCE))
+    queued = [
+        one.scheduled_for_ms for one in overlap_queue.of_job(context, job_key) if one.cause not in _NOT_OF_SCHEDULE
+    ]
+    had_ms = max(rows.JobRow.unpack(job_row).created_ms, keys.unpack_id(since) if since is not None else 0, *queued)
+    execution_key = job_row[rows.JOB_LAST_EXECUTION]
     for _ in range(_MAX_EXECUTIONS):
-        if execution == keys.NO_EXECUTION:
+        if execution_key == keys.NO_EXECUTION:
             break
-        found = context.executions.get(execution)
-        if found is None:
+        execution_row = context.executions.get(execution_key)
+        if execution_row is None:
             break
-        if rows.cause_of(found) not in _NOT_OF_SCHEDULE:
-            had_ms = max(had_ms, keys.unpack_id(found[rows.EXECUTION_SCHEDULED_FOR]))
+        if rows.cause_of(execution_row) not in _NOT_OF_SCHEDULE:
+            had_ms = max(had_ms, keys.unpack_id(execution_row[rows.EXECUTION_SCHEDULED_FOR]))
             break
-        execution = found[rows.EXECUTION_PREVIOUS]
+        execution_key = execution_row[rows.EXECUTION_PREVIOUS]
     cursor = context.writer.cursor(context.tables.skipped)
-    found_later = cursor.set_range(job + keys.pack_id(keys.MAX_ID))
-    if (cursor.prev() if found_later else cursor.last()) and cursor.key()[: keys.ID_BYTES] == job:
+    found_later = cursor.set_range(job_key + keys.pack_id(keys.MAX_ID))
+    if (cursor.prev() if found_later else cursor.last()) and cursor.key()[: keys.ID_BYTES] == job_key:
         had_ms = max(had_ms, rows.SkippedRow.unpack(cursor.value()).last_scheduled_for_ms)
     return had_ms

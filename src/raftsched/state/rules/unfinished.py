@@ -17,21 +17,21 @@ MAX_EXECUTIONS = 1_000
 Execution = tuple[bytes, bytes]
 
 
-def under_way(context: Context, job_key: bytes, job: bytes) -> tuple[list[Execution], bool]:
+def under_way(context: Context, job_key: bytes, job_row: bytes) -> tuple[list[Execution], bool]:
     """The executions of a job, whose row this is, that are not finished, newest first; whether there may be more.
 
     Only where any number may overlap, or might until the policy changed, the job's history has to be searched.
     """
-    settings = context.catalog.profile(job[rows.JOB_PROFILE])
+    settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
     if context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_UNSEARCHED)) is not None:
-        return _search(context, job[rows.JOB_LAST_EXECUTION], MAX_EXECUTIONS)
+        return _search(context, job_row[rows.JOB_LAST_EXECUTION], MAX_EXECUTIONS)
     if settings.tracks_unfinished or job_key in context.tracked:
         tracked = of_job(context, job_key, MAX_EXECUTIONS + 1)
         found = context.executions.get_many(tracked[:MAX_EXECUTIONS])
         return list(reversed(found)), len(tracked) > MAX_EXECUTIONS
     if settings.skips_overlap:
-        return _search(context, job[rows.JOB_LAST_EXECUTION], 1)[0], False
-    return _search(context, job[rows.JOB_LAST_EXECUTION], MAX_EXECUTIONS)
+        return _search(context, job_row[rows.JOB_LAST_EXECUTION], 1)[0], False
+    return _search(context, job_row[rows.JOB_LAST_EXECUTION], MAX_EXECUTIONS)
 
 
 def leave_unsearched(context: Context, job_key: bytes) -> None:
@@ -41,18 +41,18 @@ def leave_unsearched(context: Context, job_key: bytes) -> None:
 
 def _search(context: Context, newest: bytes, limit: int) -> tuple[list[Execution], bool]:
     found: list[Execution] = []
-    execution = newest
+    execution_key = newest
     for _ in range(limit):
-        if execution == keys.NO_EXECUTION:
+        if execution_key == keys.NO_EXECUTION:
             break
-        row = context.executions.get(execution)
-        if row is None:
+        execution_row = context.executions.get(execution_key)
+        if execution_row is None:
             # What came before is over: it is not kept any more, but for dead letters.
             return found, False
-        if row[rows.EXECUTION_STATUS] not in IS_TERMINAL:
-            found.append((execution, row))
-        execution = row[rows.EXECUTION_PREVIOUS]
-    return found, execution != keys.NO_EXECUTION
+        if execution_row[rows.EXECUTION_STATUS] not in IS_TERMINAL:
+            found.append((execution_key, execution_row))
+        execution_key = execution_row[rows.EXECUTION_PREVIOUS]
+    return found, execution_key != keys.NO_EXECUTION
 
 
 def of_job(context: Context, job_key: bytes, limit: int | None = None) -> list[bytes]:
@@ -72,13 +72,13 @@ def are_so_many(context: Context, job_key: bytes, count: int) -> bool:
     return has_so_many(context.writer, context.tables.unfinished, job_key, count)
 
 
-def add(context: Context, job_key: bytes, execution: bytes) -> None:
-    context.writer.put(context.tables.unfinished, keys.unfinished(job_key, execution), b"")
+def add(context: Context, job_key: bytes, execution_key: bytes) -> None:
+    context.writer.put(context.tables.unfinished, keys.unfinished(job_key, execution_key), b"")
 
 
-def remove(context: Context, job_key: bytes, execution: bytes) -> bool:
+def remove(context: Context, job_key: bytes, execution_key: bytes) -> bool:
     """Whether it stood there."""
-    return context.writer.delete(context.tables.unfinished, keys.unfinished(job_key, execution))
+    return context.writer.delete(context.tables.unfinished, keys.unfinished(job_key, execution_key))
 
 
 def track(context: Context, job_key: bytes) -> None:

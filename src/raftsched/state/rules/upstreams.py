@@ -23,42 +23,46 @@ def count_each(context: Context, found: Sequence[Segment]) -> list[int]:
     """How many upstreams each of these executions has, or a little more."""
     job_keys = keys.split_ids(jobs(found))
     waits = dict(context.writer.get_many(context.tables.waits, dict.fromkeys(job_keys)))
-    return [len(waits.get(job, b"")) // keys.ID_BYTES for job in job_keys]
+    return [len(waits.get(job_key, b"")) // keys.ID_BYTES for job_key in job_keys]
 
 
 def of_executions(
-    context: Context, numbers: Sequence[bytes], found: Sequence[bytes]
+    context: Context, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]
 ) -> list[tuple[int, Sequence[Upstream]]]:
     """(id, upstreams) of those executions that follow others, the upstreams in the order of the job's request."""
-    waits = dict(context.writer.get_many(context.tables.waits, {row[rows.EXECUTION_JOB]: None for row in found}))
+    waits = dict(
+        context.writer.get_many(
+            context.tables.waits, {execution_row[rows.EXECUTION_JOB]: None for execution_row in execution_rows}
+        )
+    )
     listed: list[tuple[int, Sequence[Upstream]]] = []
-    for number, row in zip(numbers, found, strict=True):
-        value = waits.get(row[rows.EXECUTION_JOB])
+    for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
+        value = waits.get(execution_row[rows.EXECUTION_JOB])
         if value is not None:
-            listed.append((keys.unpack_id(number), _upstreams(context, row, Wait.unpack(value))))
+            listed.append((keys.unpack_id(execution_key), _upstreams(context, execution_row, Wait.unpack(value))))
     return listed
 
 
-def _upstreams(context: Context, row: bytes, wait: Wait) -> list[Upstream]:
-    job = row[rows.EXECUTION_JOB]
+def _upstreams(context: Context, execution_row: bytes, wait: Wait) -> list[Upstream]:
+    job_key = execution_row[rows.EXECUTION_JOB]
     upstreams = keys.split_ids(wait.upstreams)
-    counted = [job + keys.NO_INSTANCE + upstream for upstream in upstreams]
+    counted = [job_key + keys.NO_INSTANCE + upstream for upstream in upstreams]
     if wait.recurring:
-        counted += [job + row[rows.EXECUTION_SCHEDULED_FOR] + upstream for upstream in upstreams]
+        counted += [job_key + execution_row[rows.EXECUTION_SCHEDULED_FOR] + upstream for upstream in upstreams]
     outcomes = {
         key[-keys.ID_BYTES :]: Outcome.unpack(value)
         for key, value in context.writer.get_many(context.tables.waits, counted)
     }
     with_execution = [upstream for upstream in upstreams if upstream in outcomes and outcomes[upstream].execution]
-    names = _node_names(context, job, with_execution)
+    names = _node_names(context, job_key, with_execution)
     return [
         Upstream(names.get(upstream, ""), keys.unpack_id(upstream), outcomes[upstream].execution)
         for upstream in with_execution
     ]
 
 
-def _node_names(context: Context, job: bytes, upstreams: Sequence[bytes]) -> dict[bytes, str]:
-    workflow = context.writer.get(context.tables.extras, keys.extra(job, keys.EXTRA_WORKFLOW))
+def _node_names(context: Context, job_key: bytes, upstreams: Sequence[bytes]) -> dict[bytes, str]:
+    workflow = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_WORKFLOW))
     if workflow is None:
         return {}
     first = keys.unpack_id(workflow)

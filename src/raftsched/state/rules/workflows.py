@@ -30,8 +30,8 @@ def write(context: Context, nodes: Sequence[str], first: int) -> None:
     context.graph.has_edges = True
     places = [keys.workflow_node(first, position) for position in range(len(nodes))]
     writer.put_many(tables.workflows, places, [name.encode() for name in nodes])
-    jobs = keys.pack_id_range(first, len(nodes))
-    writer.put_same(tables.extras, [keys.extra(job, keys.EXTRA_WORKFLOW) for job in jobs], workflow)
+    job_keys = keys.pack_id_range(first, len(nodes))
+    writer.put_same(tables.extras, [keys.extra(job_key, keys.EXTRA_WORKFLOW) for job_key in job_keys], workflow)
 
 
 def job_removed(context: Context, job: int) -> int | None:
