@@ -20,10 +20,10 @@ from raftsched.model import limits
 from raftsched.model.errors import BackfillNotFound, EtagMismatch, InvalidField, JobStateForbids
 from raftsched.model.schedule import ticks_after
 from raftsched.state.commands.backfill import find_repeated
-from raftsched.state.commands.calendars import cron_schedule, found_by
 from raftsched.state.queries.backfills import BackfillRecord, get_backfill, list_backfills, times_that_ran
 from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.state.results import BackfillChanged, Result
+from raftsched.state.rules.calendars import cron_schedule, found_by
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.v1 import backfill_pb2, backfill_pb2_grpc, job_pb2

@@ -29,7 +29,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import cron_input, limits
 from raftsched.model.errors import InvalidField, RaftschedError
 from raftsched.model.schedule import first_interval_tick
-from raftsched.state.commands.calendars import FindCalendar
+from raftsched.state.rules.calendars import FindCalendar
 from raftsched.store import keys
 from raftsched.v1 import job_pb2
 

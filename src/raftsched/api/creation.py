@@ -13,7 +13,7 @@ from raftsched.api.unknown_fields import refuse_unknown_fields
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
-from raftsched.state.commands.calendars import FindCalendar, found_by, or_empty
+from raftsched.state.rules.calendars import FindCalendar, found_by, or_empty
 from raftsched.state.rules.idempotency import first_asked_ms
 from raftsched.store import keys
 from raftsched.v1 import job_pb2

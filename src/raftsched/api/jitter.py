@@ -12,7 +12,7 @@ from raftsched.api.recurrence import schedule_of_cron
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.model.schedule import initial_ticks
-from raftsched.state.commands.calendars import FindCalendar, cron_schedule
+from raftsched.state.rules.calendars import FindCalendar, cron_schedule
 from raftsched.v1 import job_pb2
 
 AROUND = job_pb2.JITTER_MODE_AROUND

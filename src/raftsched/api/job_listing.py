@@ -7,7 +7,8 @@ from dataclasses import dataclass
 
 from raftsched.model.errors import UnknownName
 from raftsched.state.queries.handlers import HandlerNames
-from raftsched.state.queries.jobs import PAGE_MAX_BYTES, JobFilter, JobRecord, list_jobs
+from raftsched.state.queries.jobs import JobFilter, JobRecord, list_jobs
+from raftsched.state.queries.pages import PAGE_MAX_BYTES
 from raftsched.store.environment import Store
 
 # Rows that one page may look at, and how many of them in one go: about 2 ms.

@@ -10,7 +10,7 @@ from raftsched.api.recurrence import no_calendar, resolve_hashed
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
-from raftsched.state.commands.calendars import FindCalendar
+from raftsched.state.rules.calendars import FindCalendar
 from raftsched.v1 import job_pb2
 
 _SCHEDULES = ("run_at", "cron", "interval")

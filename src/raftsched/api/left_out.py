@@ -10,9 +10,9 @@ from itertools import groupby
 from raftsched.api.recurrence import ticks_per_day
 from raftsched.model.left_out import left_out, may_leave_out
 from raftsched.model.limits import DAY_MS
-from raftsched.state.commands.calendars import cron_schedule, found_by
 from raftsched.state.queries.jobs import JobRecord
 from raftsched.state.queries.occurrences import OccurrencePage, OccurrencePosition, OccurrenceRecord, skipped_until_ms
+from raftsched.state.rules.calendars import cron_schedule, found_by
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.v1 import execution_pb2

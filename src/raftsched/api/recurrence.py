@@ -15,7 +15,7 @@ from raftsched.model.cron_input import every_ms, is_hashed, resolved
 from raftsched.model.errors import InvalidField, RaftschedError
 from raftsched.model.recurrence import CronSchedule
 from raftsched.model.schedule import TickBatch, check_schedule, initial_ticks
-from raftsched.state.commands.calendars import FindCalendar, cron_schedule, found_by, tick_rules
+from raftsched.state.rules.calendars import FindCalendar, cron_schedule, found_by, tick_rules
 from raftsched.store.environment import Store
 from raftsched.v1 import job_pb2
 

@@ -7,7 +7,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.model.schedule import ticks_after
 from raftsched.model.zones import TICKS_END_MS
-from raftsched.state.commands.calendars import FindCalendar, cron_schedule
+from raftsched.state.rules.calendars import FindCalendar, cron_schedule
 from raftsched.v1 import job_pb2
 
 MAX_TICKS = 1_000

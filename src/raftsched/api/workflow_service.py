@@ -13,9 +13,9 @@ from raftsched.api.validate import check_id
 from raftsched.api.workflows import create_workflow_command
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import IdempotencyConflict, InvalidField, RaftschedError, WorkflowNotFound
-from raftsched.state.commands.calendars import FindCalendar
 from raftsched.state.queries.workflows import list_nodes, workflow_size
 from raftsched.state.results import JobsCreated, KeyConflict
+from raftsched.state.rules.calendars import FindCalendar
 from raftsched.store import keys
 from raftsched.v1 import workflow_pb2, workflow_pb2_grpc
 

@@ -11,7 +11,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.dag import indexed, ordered
 from raftsched.model.errors import InvalidField, RaftschedError
-from raftsched.state.commands.calendars import FindCalendar
+from raftsched.state.rules.calendars import FindCalendar
 from raftsched.v1 import job_pb2, workflow_pb2
 
 _RECURRING = ("cron", "interval")

@@ -10,8 +10,8 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.model.schedule import TickBatch, more_ticks
 from raftsched.model.zones import TZDATA, ZoneData
-from raftsched.state.commands.calendars import cron_schedule, tick_rules
 from raftsched.state.results import Result
+from raftsched.state.rules.calendars import cron_schedule, tick_rules
 from raftsched.store import meta_rows
 
 logger = logging.getLogger(__name__)

@@ -4,8 +4,9 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import CalendarChanged, CalendarInUse, CalendarNotFound, InvalidField
-from raftsched.state.commands.calendars import cron_schedule, get_calendar, list_calendars
+from raftsched.state.queries.calendars import get_calendar, list_calendars
 from raftsched.state.results import Done, JobsCreated
+from raftsched.state.rules.calendars import cron_schedule
 from raftsched.store import keys, rows
 from raftsched.v1 import calendar_pb2
 from tests.unit.state.support import Node, create_command, minutely

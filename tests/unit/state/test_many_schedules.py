@@ -14,7 +14,7 @@ from raftsched.model.instants import TickSearch
 from raftsched.model.recurrence import CronSchedule, Fold, Gap
 from raftsched.model.schedule import initial_ticks, ticks_after
 from raftsched.model.zones import TZDATA, Span, ZoneData, spans_of_year
-from raftsched.state.commands.calendars import tick_rules
+from raftsched.state.rules.calendars import tick_rules
 from raftsched.store import keys, rows
 from raftsched.v1 import job_pb2
 from tests.unit.state.support import Node, profile

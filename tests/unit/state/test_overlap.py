@@ -156,7 +156,7 @@ def test_replace_cancels_what_waits_leases_or_backs_off(node: Node, left_as: obj
 def test_skip_counts_a_trigger_that_is_not_finished(node: Node) -> None:
     job = minutely_job(node)
     started = ask(node, job)
-    assert started.execution is not None
+    assert started.execution_key is not None
     node.fire()
     assert node.skipped(job) == [(START_MS, START_MS, 1, OVERLAP)]
     node.check()
@@ -178,7 +178,7 @@ def test_skip_holds_when_an_older_one_outlives_one_that_ignored_it(node: Node) -
     session = node.open_session(ttl_ms=3_600_000)
     first = node.lease(session)
     for _ in range(3):
-        assert ask(node, job, ignore_overlap=True).execution is not None
+        assert ask(node, job, ignore_overlap=True).execution_key is not None
     node.machine.commit()
     node.reopen()
     others = node.lease(session)
@@ -214,10 +214,10 @@ def test_a_replay_that_is_not_finished_counts_under_every_policy(node: Node) -> 
 
 def test_a_backfill_obeys_the_limit_and_the_queue_of_its_job(node: Node) -> None:
     limited = minutely_job(node, overlap=ALLOW, overlap_limit=1)
-    assert ask(node, limited, BACKFILL).execution is not None
+    assert ask(node, limited, BACKFILL).execution_key is not None
     assert ask(node, limited, BACKFILL).skipped
     queueing = minutely_job(node, overlap=QUEUE)
-    assert ask(node, queueing, BACKFILL).execution is not None
+    assert ask(node, queueing, BACKFILL).execution_key is not None
     assert ask(node, queueing, BACKFILL).queued
 
 

@@ -54,7 +54,7 @@ def start(node: Node, job: int, scheduled_for_ms: int, cause: int, **settings: o
     key = keys.pack_id(job)
     row = context.writer.get_all(context.tables.jobs, [key])[0]
     started = overlap.start(context, key, row, scheduled_for_ms, cause, **settings)  # type: ignore[arg-type]
-    return keys.unpack_id(started.execution) if started.execution else 0
+    return keys.unpack_id(started.execution_key) if started.execution_key else 0
 
 
 def busy_history(node: Node) -> int:

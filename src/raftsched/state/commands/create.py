@@ -1,81 +1,28 @@
 """CreateJobs: validated whole, then written in one pass; all jobs or none."""
 
-import math
-from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
-from functools import lru_cache
-
-from google.protobuf.message import DecodeError
+from collections.abc import Sequence
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
-from raftsched.model.errors import InvalidField, NameTaken
-from raftsched.state.commands import calendars
+from raftsched.model.errors import InvalidField
 from raftsched.state.context import Context
-from raftsched.state.memory.catalog import Profile, Schedule
+from raftsched.state.memory.catalog import Profile
 from raftsched.state.results import JobsCreated, KeyConflict
-from raftsched.state.rules import dependents, due, idempotency, workflows
-from raftsched.state.rules.lifecycle import IS_TERMINAL
-from raftsched.store import keys, meta_rows, rows
-from raftsched.v1 import job_pb2
-
-# Room above the latest time for jitter, so that no due time is out of range.
-MAX_DUE_MS = keys.MAX_MS - limits.YEAR_MS
-_POLICIES = {
-    "overlap": tuple(job_pb2.OverlapPolicy.values())[1:],
-    "catch_up": tuple(job_pb2.CatchUpPolicy.values())[1:],
-}
-
-
-_Names = dict[bytes, int]
-_Profiles = Sequence[command_pb2.Profile]
-
-
-@dataclass(frozen=True, slots=True)
-class JobColumns:
-    """The fields of a command's jobs, each as a list: to read one from a message costs more than what is done to it."""
-
-    profiles: list[int]
-    schedules: list[int]
-    due_ms: list[int]
-    names: list[str]
-    payloads: list[bytes]
-    # Of the jobs that have some, by their number.
-    labels: dict[int, Mapping[str, str]]
-
-    def some(self, numbers: Sequence[int]) -> "JobColumns":
-        """Those with these numbers, the first being 0."""
-        return JobColumns(
-            profiles=[self.profiles[number] for number in numbers],
-            schedules=[self.schedules[number] for number in numbers],
-            due_ms=[self.due_ms[number] for number in numbers],
-            names=[self.names[number] for number in numbers],
-            payloads=[self.payloads[number] for number in numbers],
-            labels={at: self.labels[number] for at, number in enumerate(numbers) if number in self.labels},
-        )
-
-
-def columns(command: command_pb2.CreateJobs) -> JobColumns:
-    jobs = command.jobs
-    return JobColumns(
-        [job.profile for job in jobs],
-        [job.schedule for job in jobs],
-        [job.due_ms for job in jobs],
-        [job.name for job in jobs],
-        [job.payload for job in jobs],
-        {number: labels for number, job in enumerate(jobs) if (labels := job.labels)},
-    )
-
-
-@dataclass(slots=True)
-class _Pending:
-    """A schedule of the request, interned, with what its jobs begin with."""
-
-    schedule: Schedule
-    # The first tick of a cron schedule after now, if it is known already.
-    first_tick_ms: int | None
-    jobs: int
+from raftsched.state.rules import dependents, idempotency, workflows
+from raftsched.state.rules.job_checks import (
+    check_jobs,
+    check_profile,
+    check_schedule,
+)
+from raftsched.state.rules.new_jobs import (
+    InternedSchedule,
+    JobColumns,
+    columns,
+    intern_profiles,
+    intern_schedules,
+    write_jobs,
+)
+from raftsched.store import keys
 
 
 def apply_create_jobs(context: Context, command: command_pb2.CreateJobs) -> JobsCreated | KeyConflict:
@@ -116,252 +63,14 @@ def apply_create_jobs(context: Context, command: command_pb2.CreateJobs) -> Jobs
     return JobsCreated(range(first, first + len(command.jobs)), existed=False)
 
 
-def check_profile(number: int, data: bytes) -> command_pb2.Profile:
-    """The profile, shared with others who ask for it. Raises InvalidField."""
-    try:
-        return _valid_profile(data)
-    except InvalidField as error:
-        error.field = f"profiles[{number}]{error.field}"
-        raise
-
-
-# Few distinct ones come again and again, and to check one costs as much as to create a job.
-@lru_cache(maxsize=16_384)
-def _valid_profile(data: bytes) -> command_pb2.Profile:
-    """Raises InvalidField, its field empty or with a dot before it."""
-    try:
-        profile = command_pb2.Profile.FromString(data)
-    except DecodeError:
-        raise InvalidField("cannot be read", field="") from None
-    for name in ("namespace", "queue", "tenant", "handler"):
-        if len(getattr(profile, name).encode()) > keys.MAX_INTERNED_BYTES:
-            raise InvalidField("is too long", field=f".{name}")
-    # Interned with the namespace, and a byte between them.
-    if len(f"{profile.namespace}{profile.concurrency_key}".encode()) >= keys.MAX_INTERNED_BYTES:
-        raise InvalidField("is too long", field=".concurrency_key")
-    if profile.jitter_around and not profile.jitter_ms:
-        raise InvalidField("goes with jitter_ms, and not without", field=".jitter_around")
-    if bool(profile.concurrency_key) != bool(profile.concurrency_limit):
-        raise InvalidField("goes with concurrency_limit, and not without", field=".concurrency_key")
-    for name, low, high in (
-        ("priority", 0, limits.PRIORITY_MAX),
-        ("max_attempts", 1, limits.MAX_ATTEMPTS_MAX),
-        ("initial_backoff_ms", 0, limits.BACKOFF_MAX_MS),
-        ("max_backoff_ms", 0, limits.BACKOFF_MAX_MS),
-        ("run_timeout_ms", 0, limits.RUN_TIMEOUT_MAX_MS),
-        ("jitter_ms", 0, limits.JITTER_MAX_MS),
-        ("overlap_limit", 0, limits.OVERLAP_LIMIT_MAX),
-        ("catch_up_window_ms", 0, limits.CATCH_UP_WINDOW_MAX_MS),
-        ("catch_up_limit", 0, limits.CATCH_UP_MAX),
-        ("catch_up_interval_ms", 0, limits.CATCH_UP_INTERVAL_MAX_MS),
-        ("concurrency_limit", 0, limits.CONCURRENCY_MAX),
-        ("start_deadline_ms", 0, limits.START_DEADLINE_MAX_MS),
-        ("max_elapsed_ms", 0, limits.MAX_ELAPSED_MAX_MS),
-        ("retention_age_ms", 0, limits.RETENTION_AGE_MAX_MS),
-        ("retention_executions", 0, limits.RETENTION_EXECUTIONS_MAX),
-        ("backoff", 0, job_pb2.BACKOFF_LINEAR),
-    ):
-        if not low <= getattr(profile, name) <= high:
-            raise InvalidField(f"is not from {low} to {high}", field=f".{name}")
-    for name in ("multiplier", "backoff_jitter"):
-        if not math.isfinite(getattr(profile, name)):
-            raise InvalidField("is not a number", field=f".{name}")
-    for name, allowed in _POLICIES.items():
-        if getattr(profile, name) not in allowed:
-            raise InvalidField("is not a policy that can be carried out", field=f".{name}")
-    return profile
-
-
-def check_schedule(context: Context, number: int, new: command_pb2.NewSchedule) -> None:
-    """Raises InvalidField."""
-    field = f"schedules[{number}]"
-    try:
-        schedule = command_pb2.Schedule.FromString(new.schedule)
-    except DecodeError:
-        raise InvalidField("cannot be read", field=field) from None
-    if bool(schedule.expression) == bool(schedule.every_ms):
-        raise InvalidField("is not either an expression or an interval", field=field)
-    if not 0 <= schedule.end_ms < MAX_DUE_MS:
-        raise InvalidField("is out of range", field=f"{field}.end_ms")
-    if schedule.expression:
-        if not new.ticks_ms:
-            raise InvalidField("never fires", field=f"{field}.expression")
-        check_ticks(new.ticks_ms, f"{field}.ticks_ms", after_ms=-1)
-        calendars.check_calendars(context, schedule, field)
-    elif not limits.INTERVAL_MIN_MS <= schedule.every_ms <= limits.INTERVAL_MAX_MS:
-        raise InvalidField("is out of range", field=f"{field}.every_ms")
-
-
-def tick_table(rules: command_pb2.TickRules, *, is_final: bool = False) -> meta_rows.TickTableRow:
-    """As the store keeps it."""
-    return meta_rows.TickTableRow(is_final, rules.calendars_version, rules.time_zone_database)
-
-
-def check_ticks(ticks_ms: Sequence[int], field: str, *, after_ms: int) -> None:
-    """Raises InvalidField unless the ticks ascend, are later than `after_ms`, and are times."""
-    previous_ms = after_ms
-    for tick_ms in ticks_ms:
-        if not previous_ms < tick_ms < MAX_DUE_MS:
-            raise InvalidField("does not ascend or is out of range", field=field)
-        previous_ms = tick_ms
-
-
-def check_jobs(context: Context, jobs: JobColumns, command: command_pb2.CreateJobs, profiles: _Profiles) -> _Names:
-    """The names that are taken by this command, each with the number of its job in it.
-
-    Raises InvalidField and NameTaken.
-    """
-    context.catalog.check_room(command.profiles, [new.schedule for new in command.schedules])
-    ends_ms = [keys.MAX_MS, *map(_interval_end_ms, command.schedules)]
-    _check_each(jobs.profiles, lambda at: at < len(profiles), "is not one of the profiles", "profile")
-    _check_each(jobs.schedules, lambda at: at < len(ends_ms), "is not one of the schedules", "schedule")
-    _check_each(jobs.due_ms, lambda due_ms: 0 <= due_ms < MAX_DUE_MS, "is out of range", "due_ms")
-    if command.schedules:
-        for number, (due_ms, schedule) in enumerate(zip(jobs.due_ms, jobs.schedules, strict=True)):
-            if due_ms >= ends_ms[schedule]:
-                raise InvalidField("is not before the schedule's end", field=f"jobs[{number}].due_ms")
-    sizes = list(map(len, jobs.payloads))
-    too_large = f"is larger than {limits.PAYLOAD_MAX_BYTES} bytes"
-    _check_each(sizes, lambda size: size <= limits.PAYLOAD_MAX_BYTES, too_large, "payload")
-    for number, labels in jobs.labels.items():
-        for label, value in labels.items():
-            # Lengths in rows are one and two bytes.
-            if len(label.encode()) > 0xFF or len(value.encode()) > 0xFFFF:
-                raise InvalidField("is too long", field=f"jobs[{number}].labels")
-    if not any(jobs.names):
-        return {}
-    _check_each(list(map(len, jobs.names)), lambda size: size <= limits.NAME_MAX_LENGTH, "is too long", "name")
-    names: dict[bytes, int] = {}
-    for number, (name, profile) in enumerate(zip(jobs.names, jobs.profiles, strict=True)):
-        if name:
-            key = keys.job_name(profiles[profile].namespace, name)
-            if key in names:
-                raise NameTaken(f"Another job of this request has the name {name!r}.", field=f"jobs[{number}].name")
-            if holder := name_holder(context, key):
-                raise NameTaken(
-                    f"Job {holder} of this namespace has the name {name!r}.",
-                    field=f"jobs[{number}].name",
-                    job_id=str(holder),
-                )
-            names[key] = number
-    return names
-
-
-def _check_each(column: Sequence[int], is_right: Callable[[int], bool], problem: str, field: str) -> None:
-    """Raises InvalidField. `is_right` holds for whatever lies between two values for which it holds."""
-    if not (is_right(min(column)) and is_right(max(column))):
-        number = next(number for number, value in enumerate(column) if not is_right(value))
-        raise InvalidField(problem, field=f"jobs[{number}].{field}")
-
-
-def _interval_end_ms(new: command_pb2.NewSchedule) -> int:
-    """From then on an interval does not tick; of a cron schedule its ticks say that."""
-    schedule = command_pb2.Schedule.FromString(new.schedule)
-    return schedule.end_ms if schedule.every_ms and schedule.end_ms else keys.MAX_MS
-
-
-def name_holder(context: Context, name_key: bytes) -> int | None:
-    """The newest job of that name, if it is neither cancelled nor finished."""
-    holder = context.writer.get(context.tables.names, name_key)
-    if holder is None:
-        return None
-    job = rows.JobRow.unpack(context.writer.get_all(context.tables.jobs, [holder])[0])
-    if job.state in (rows.JOB_CANCELLED, rows.JOB_COMPLETED):
-        return None
-    if job.state == rows.JOB_FIRED:
-        last = context.executions.get_all([keys.pack_id(job.last_execution)])[0]
-        if last[rows.EXECUTION_STATUS] in IS_TERMINAL:
-            return None
-    return keys.unpack_id(holder)
-
-
-def intern_profiles(
-    context: Context, jobs: JobColumns, command: command_pb2.CreateJobs, profiles: _Profiles
-) -> dict[int, Profile]:
-    """By their numbers in the command, those that jobs have."""
-    used = sorted(set(jobs.profiles))
-    return {at: context.catalog.intern_profile(command.profiles[at], profiles[at]) for at in used}
-
-
-def intern_schedules(context: Context, command: command_pb2.CreateJobs, jobs: JobColumns) -> list[_Pending | None]:
-    """One for each schedule of the command; None where no job uses it."""
-    counts = Counter(jobs.schedules)
-    pending: list[_Pending | None] = []
-    for number, new in enumerate(command.schedules, 1):
-        count = counts[number]
-        if not count:
-            pending.append(None)
-            continue
-        schedule, _ = context.catalog.intern_schedule(new.schedule)
-        users_before = context.ticks.use(schedule, count)
-        first_tick_ms = None
-        if not schedule.every_ms:
-            if not users_before:
-                context.ticks.replace(schedule, list(new.ticks_ms), tick_table(new.rules, is_final=new.final))
-            first_tick_ms = context.ticks.timetable(schedule).after(context.now_ms)
-        pending.append(_Pending(schedule, first_tick_ms, count))
-    return pending
-
-
 def _note_early(
     context: Context,
     jobs: JobColumns,
     profiles: dict[int, Profile],
-    schedules: Sequence[_Pending | None],
+    schedules: Sequence[InternedSchedule | None],
 ) -> None:
     """Has tables reach as far ahead as jobs of theirs may be early."""
     for at, number in sorted(set(zip(jobs.profiles, jobs.schedules, strict=True))):
         pending = schedules[number - 1] if number else None
         if pending is not None:
             context.ticks.note_early(pending.schedule, profiles[at].early_ms)
-
-
-def write_jobs(
-    context: Context,
-    jobs: JobColumns,
-    profiles: dict[int, Profile],
-    schedules: list[_Pending | None],
-) -> int:
-    """Writes the rows of all jobs; the first one's id."""
-    first = context.state.jobs + 1
-    now_ms = context.now_ms
-    job_rows = []
-    # (jobs, times) of one-offs, and of those with a schedule.
-    due_first: tuple[list[int], list[int]] = [], []
-    due_tick: tuple[list[int], list[int]] = [], []
-    starved: list[bytes] = []
-    pack = rows.JOB.pack
-    fields = zip(jobs.profiles, jobs.schedules, jobs.due_ms, jobs.names, jobs.payloads, strict=True)
-    for number, (at, schedule, due_ms, name, payload) in enumerate(fields, first):
-        profile = profiles[at]
-        pending = schedules[schedule - 1] if schedule else None
-        scheduled_for_ms, state = due_ms, rows.JOB_WAITING
-        if pending is not None and not pending.schedule.every_ms:
-            if pending.first_tick_ms is None:
-                scheduled_for_ms, state = now_ms, rows.JOB_STARVED
-                starved.append(keys.starved(pending.schedule.id, number))
-            else:
-                scheduled_for_ms = pending.first_tick_ms
-        if profile.depends:
-            scheduled_for_ms, state = 0, rows.JOB_BLOCKED
-        if state == rows.JOB_WAITING:
-            numbers, times_ms = due_first if pending is None else due_tick
-            numbers.append(number)
-            times_ms.append(profile.due_ms(number, scheduled_for_ms) if profile.jitter_ms else scheduled_for_ms)
-        schedule_id = pending.schedule.id if pending is not None else 0
-        size = len(name.encode()) if name else 0
-        job_rows.append(pack(state, 0, scheduled_for_ms, len(payload), profile.id, schedule_id, now_ms, 0, size))
-    for number in sorted({*jobs.labels, *(number for number, name in enumerate(jobs.names) if name)}):
-        job_rows[number] += rows.pack_job_tail(jobs.names[number], jobs.labels.get(number, {}).items())
-    writer, tables = context.writer, context.tables
-    job_keys = keys.pack_id_range(first, len(job_rows))
-    writer.put_many(tables.jobs, job_keys, job_rows, append=True)
-    due.put_jobs(context, *due_first, rows.DUE_FIRST)
-    due.put_jobs(context, *due_tick, rows.DUE_TICK)
-    if any(jobs.payloads):
-        payload_keys = [key for key, payload in zip(job_keys, jobs.payloads, strict=True) if payload]
-        writer.put_many(tables.payloads, payload_keys, [payload for payload in jobs.payloads if payload], append=True)
-    if starved:
-        writer.put_same(tables.starved, sorted(starved), b"")
-    context.state.jobs += len(job_rows)
-    return first

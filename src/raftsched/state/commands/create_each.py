@@ -3,11 +3,12 @@
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
-from raftsched.state.commands.create import check_jobs, check_profile, columns, intern_profiles, write_jobs
 from raftsched.state.context import Context
 from raftsched.state.results import CreatedEach, JobsCreated, KeyConflict
 from raftsched.state.rules import dependents, idempotency
 from raftsched.state.rules.idempotency import Known
+from raftsched.state.rules.job_checks import check_jobs, check_profile
+from raftsched.state.rules.new_jobs import columns, intern_profiles, write_jobs
 from raftsched.store import keys
 
 

@@ -3,11 +3,10 @@
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import JobNotFound, JobStateForbids
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.commands import backfill
 from raftsched.state.commands.cancel import apply_cancel_job, cancel_when_leased
 from raftsched.state.context import Context
 from raftsched.state.results import JobChanged
-from raftsched.state.rules import gaps, removal, unfinished
+from raftsched.state.rules import backfills, gaps, removal, unfinished
 from raftsched.state.rules.lifecycle import IS_TERMINAL
 from raftsched.state.rules.revoke import revoke
 from raftsched.store import keys, rows
@@ -80,7 +79,7 @@ def _remove_some(context: Context, rest: bytes, limit: int) -> bool:
         # Neighbours share rows, but each was read by itself.
         context.writer.written_rows += len(gone)
     is_last = execution_key == keys.NO_EXECUTION and _remove_skipped(context, job_key) < STEP
-    if is_last and backfill.forget_some(context, job_key, removal.BACKFILLS_AT_ONCE) < removal.BACKFILLS_AT_ONCE:
+    if is_last and backfills.forget_some(context, job_key, removal.BACKFILLS_AT_ONCE) < removal.BACKFILLS_AT_ONCE:
         context.writer.delete(context.tables.deadlines, rest)
         removal.forget_cancelling(context, job_key)
         return True

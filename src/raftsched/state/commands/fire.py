@@ -19,7 +19,8 @@ from raftsched.state.memory.ticks import Timetable
 from raftsched.state.results import Fired
 from raftsched.state.rules import catch_up, due, fire_singly, skipped
 from raftsched.state.rules.due import Taken
-from raftsched.state.rules.lifecycle import IS_TERMINAL, RETRY, status
+from raftsched.state.rules.lifecycle import IS_TERMINAL, status
+from raftsched.state.rules.retries import make_retries_ready
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys, rows
 from raftsched.store.execution_columns import Segment, segment
@@ -377,22 +378,6 @@ def _wait(profile: Profile, schedule: Schedule, tick_ms: int, step: _Step, jobs:
         batch.due_ms += [keys.due_ms_of(place) + later_ms for place in jobs.places]
     else:
         batch.due_ms += [step.next_ms] * len(numbers)
-
-
-def make_retries_ready(context: Context, execution_keys: Sequence[bytes]) -> None:
-    """The backoff of these executions is over: they are ready again."""
-    execution_rows = context.executions.get_all(execution_keys)
-    values = []
-    lanes: dict[bytes, list[int]] = {}
-    for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
-        after = RETRY.get(execution_row[rows.EXECUTION_STATUS])
-        if after is None:
-            raise ImpossibleState("an execution waits for its backoff though it has not failed")
-        values.append(rows.changed_execution(execution_row, status=after, changed_ms=0))
-        lane = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).lane
-        lanes.setdefault(lane, []).append(keys.unpack_id(execution_key))
-    context.executions.put_many(execution_keys, values)
-    context.ready.add(lanes)
 
 
 def _write(context: Context, batch: _Batch) -> None:

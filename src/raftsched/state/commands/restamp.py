@@ -11,11 +11,12 @@ from itertools import islice, takewhile
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.commands import schedules
-from raftsched.state.commands.create import check_ticks, tick_table
 from raftsched.state.context import Context
 from raftsched.state.memory.ticks import Timetable
 from raftsched.state.results import Done
 from raftsched.state.rules import due, due_place
+from raftsched.state.rules.job_checks import check_ticks
+from raftsched.state.rules.new_jobs import tick_table
 from raftsched.state.rules.ticks_had import last_had_ms
 from raftsched.store import keys, rows
 

@@ -9,11 +9,12 @@ from itertools import islice
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
-from raftsched.state.commands.create import check_ticks, tick_table
 from raftsched.state.context import Context, grouped
 from raftsched.state.memory.catalog import Schedule
 from raftsched.state.results import Done
 from raftsched.state.rules import catch_up, completion, due
+from raftsched.state.rules.job_checks import check_ticks
+from raftsched.state.rules.new_jobs import tick_table
 from raftsched.store import keys, rows
 
 # Starved jobs stamped by the command that brings their ticks; Tick goes on with the others.

@@ -3,11 +3,21 @@
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import EtagMismatch, InvalidField, JobStateForbids, NameTaken
 from raftsched.model.schedule import next_interval_tick
-from raftsched.state.commands import create, pause, schedules
+from raftsched.state.commands import pause, schedules
 from raftsched.state.context import Context
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.results import JobChanged
-from raftsched.state.rules import catch_up, due_place, fire_singly, job_lookup, overlap, skipped, unfinished
+from raftsched.state.rules import (
+    catch_up,
+    due_place,
+    fire_singly,
+    job_checks,
+    job_lookup,
+    new_jobs,
+    overlap,
+    skipped,
+    unfinished,
+)
 from raftsched.state.rules.etag import etag_of
 from raftsched.state.rules.ticks_had import settled_until_ms
 from raftsched.store import keys, rows
@@ -67,7 +77,7 @@ def apply_update_job(context: Context, command: command_pb2.UpdateJob) -> JobCha
 
 def apply_reschedule_job(context: Context, command: command_pb2.RescheduleJob) -> JobChanged:
     """Raises InvalidField, JobNotFound or JobStateForbids, having written nothing."""
-    if not 0 <= command.due_ms < create.MAX_DUE_MS:
+    if not 0 <= command.due_ms < job_checks.MAX_DUE_MS:
         raise InvalidField("is out of range", field="run_at")
     job_key, job_row = job_lookup.find(context, command.job)
     if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE or job_row[rows.JOB_STATE] not in (
@@ -89,10 +99,10 @@ def _check(context: Context, command: command_pb2.UpdateJob, job_key: bytes, job
     settings = command.settings
     if len(settings.jobs) != 1 or len(settings.profiles) != 1 or len(settings.schedules) > 1:
         raise InvalidField("is not one job with its profile", field="settings")
-    message = create.check_profile(0, settings.profiles[0])
+    message = job_checks.check_profile(0, settings.profiles[0])
     for number, new in enumerate(settings.schedules):
-        create.check_schedule(context, number, new)
-    create.check_jobs(context, create.columns(settings), settings, [message])
+        job_checks.check_schedule(context, number, new)
+    job_checks.check_jobs(context, new_jobs.columns(settings), settings, [message])
     state = job_row[rows.JOB_STATE]
     if state in _NEVER_AGAIN:
         raise JobStateForbids("the job is cancelled", job=str(command.job))
@@ -129,7 +139,7 @@ def _is_same_cron(context: Context, settings: command_pb2.CreateJobs, job_row: b
 def _check_name_is_free(context: Context, job_row: bytes, namespace: str) -> None:
     """A job that was through, and is to run again, may have lost its name to another that has it still."""
     name = rows.JobRow.unpack(job_row).name
-    if name and create.name_holder(context, keys.job_name(namespace, name)):
+    if name and job_checks.name_holder(context, keys.job_name(namespace, name)):
         raise NameTaken(field="jobs[0].name")
 
 
@@ -280,7 +290,9 @@ def _change_schedule(
     is_paused = job_row[rows.JOB_STATE] == rows.JOB_PAUSED
     due_ms = max(settings.jobs[0].due_ms, context.now_ms) if not settings.schedules else settings.jobs[0].due_ms
     new_schedule, state = rows.NO_SCHEDULE, rows.JOB_WAITING
-    (pending,) = create.intern_schedules(context, settings, create.columns(settings)) if settings.schedules else (None,)
+    (pending,) = (
+        new_jobs.intern_schedules(context, settings, new_jobs.columns(settings)) if settings.schedules else (None,)
+    )
     if pending is not None:
         new_schedule = keys.pack_small_id(pending.schedule.id)
         if pending.schedule.every_ms:

@@ -5,8 +5,9 @@ from dataclasses import dataclass
 from raftsched.model.errors import StoreCorrupt
 from raftsched.model.jitter import job_jitter_ms
 from raftsched.model.limits import JITTER_MAX_MS
-from raftsched.state.queries.jobs import JobRecord, Page
+from raftsched.state.queries.jobs import JobRecord
 from raftsched.state.queries.occurrences import queued_ms
+from raftsched.state.queries.pages import Page
 from raftsched.store import keys, rows
 from raftsched.store.backfill_rows import BackfillRow, backfill_key, id_of, of_job
 from raftsched.store.environment import View

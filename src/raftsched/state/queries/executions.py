@@ -5,7 +5,8 @@ from dataclasses import dataclass
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ExecutionNotFound, NoResult, StoreCorrupt
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.queries.jobs import PAGE_MAX_BYTES, Page, get_profile, interned_id
+from raftsched.state.queries.jobs import get_profile, interned_id
+from raftsched.state.queries.pages import PAGE_MAX_BYTES, Page
 from raftsched.state.rules import gaps
 from raftsched.store import attempt_rows, keys, rows
 from raftsched.store.environment import View
@@ -39,7 +40,7 @@ class SkippedRecord:
 
 @dataclass(frozen=True, slots=True)
 class DeadLetterRecord:
-    """An execution that was given up, with what an operator wants to know of its job."""
+    """A dead letter, with what an operator wants to know of its job."""
 
     execution: ExecutionRecord
     dead_ms: int

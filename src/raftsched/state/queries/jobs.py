@@ -7,11 +7,11 @@ or went meanwhile. They end early when they have examined or gathered enough; `P
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Generic, TypeVar
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import StoreCorrupt, UnknownName
 from raftsched.model.transitions import ExecutionState
+from raftsched.state.queries.pages import PAGE_MAX_BYTES, Page
 from raftsched.state.rules.etag import etag_of
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
@@ -19,29 +19,11 @@ from raftsched.store.executions import ExecutionReader
 from raftsched.store.graph_rows import Wait
 from raftsched.v1 import job_pb2
 
-Item = TypeVar("Item")
-Position = TypeVar("Position")
-
-# What a page may hold: below the 4 MiB that gRPC clients accept unless told otherwise, with room for what a row
-# takes more as a message.
-PAGE_MAX_BYTES = 2 * 1024 * 1024
-
 _STATE_OF_FIRED = {
     ExecutionState.SUCCEEDED: job_pb2.JOB_STATE_SUCCEEDED,
     ExecutionState.DEAD_LETTER: job_pb2.JOB_STATE_DEAD_LETTER,
     ExecutionState.CANCELLED: job_pb2.JOB_STATE_CANCELLED,
 }
-
-
-@dataclass(frozen=True, slots=True)
-class Page(Generic[Item, Position]):
-    """`next` is where the next page begins, None after the last one. `examined` counts the rows looked at, `size_bytes`
-    what the items hold."""
-
-    items: list[Item]
-    next: Position | None
-    examined: int
-    size_bytes: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,7 +88,7 @@ def list_jobs(
     """Jobs above `after_id` that match, at most `limit` (≥ 1), out of at most `max_examined` rows (≥ 1).
 
     Raises UnknownName for a namespace or queue that no job ever had; whether a handler is known says
-    queries_handlers.py. One item is given even if it is larger than `max_bytes`.
+    handlers.py. One item is given even if it is larger than `max_bytes`.
     """
     profiles = _ProfileMatch(view, wanted)
     items: list[JobRecord] = []

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from raftsched.state.memory.catalog import decode_profile
 from raftsched.state.memory.limits import slots_of
-from raftsched.state.queries.jobs import Page
+from raftsched.state.queries.pages import Page
 from raftsched.store import keys, limit_rows, rows
 from raftsched.store.environment import View
 from raftsched.v1 import limit_pb2

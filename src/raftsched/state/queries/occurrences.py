@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, execution_record
-from raftsched.state.queries.jobs import PAGE_MAX_BYTES
+from raftsched.state.queries.pages import PAGE_MAX_BYTES
 from raftsched.state.rules import gaps
 from raftsched.store import keys, rows
 from raftsched.store.environment import View

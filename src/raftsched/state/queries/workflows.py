@@ -4,7 +4,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from raftsched.model.errors import StoreCorrupt
-from raftsched.state.queries.jobs import PAGE_MAX_BYTES, JobRecord, Page, get_job
+from raftsched.state.queries.jobs import JobRecord, get_job
+from raftsched.state.queries.pages import PAGE_MAX_BYTES, Page
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 

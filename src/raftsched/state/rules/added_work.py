@@ -23,7 +23,7 @@ def is_repeated(view: View, command: command_pb2.Command) -> bool:
     if command.HasField("replay_dead_letters"):
         found = ExecutionReader(view)
         asked = keys.split_ids(command.replay_dead_letters.executions)
-        return all((row := found.get(number)) and rows.ExecutionRow.unpack(row).replayed_as for number in asked)
+        return all(row and rows.number_at(row, rows.EXECUTION_REPLAYED_AS) for row in map(found.get, asked))
     if command.HasField("create_jobs"):
         create = command.create_jobs
         key = keys.idempotency(create.key_namespace, create.key)

@@ -3,9 +3,9 @@
 from dataclasses import replace
 
 from raftsched.model.limits import JITTER_MAX_MS
-from raftsched.state.commands.backfill import chunks, end, pass_over, pass_over_until
 from raftsched.state.context import Context
 from raftsched.state.rules import overlap, unfinished
+from raftsched.state.rules.backfills import chunks, end, pass_over, pass_over_until
 from raftsched.store import keys, rows
 from raftsched.store.backfill_rows import BackfillRow, backfill_key, ticks_key
 from raftsched.v1 import backfill_pb2, execution_pb2, job_pb2

@@ -4,9 +4,8 @@ from collections.abc import Mapping, Sequence
 
 import lmdb
 
-from raftsched.state.commands import backfill
 from raftsched.state.context import Context
-from raftsched.state.rules import graph
+from raftsched.state.rules import backfills, graph
 from raftsched.store import keys, rows
 
 # Backfills that go with their job; each is some hundred rows at most, and hardly any job has had more.
@@ -49,7 +48,7 @@ def remove_closed_jobs(context: Context, jobs: Mapping[bytes, bytes]) -> None:
     _remove_prefixed(context, context.tables.extras, [job_key + kind for job_key in job_keys for kind in _EXTRAS])
     if context.writer.has_rows(context.tables.backfills):
         for job_key in job_keys:
-            if backfill.forget_some(context, job_key, BACKFILLS_AT_ONCE) == BACKFILLS_AT_ONCE:
+            if backfills.forget_some(context, job_key, BACKFILLS_AT_ONCE) == BACKFILLS_AT_ONCE:
                 # The others go as those of a deleted job do.
                 rest = keys.deadline(keys.DELETION, context.now_ms, keys.unpack_id(job_key))
                 context.writer.put(context.tables.deadlines, rest, keys.NO_EXECUTION)

@@ -13,8 +13,7 @@ def spawn(
 ) -> tuple[bytes, bytes]:
     """A new PENDING execution, the newest of its job; its key, and the job's row as it was written.
 
-    `job_row` is the job's row as it is now. `cause` is a value of raftsched.v1.ExecutionCause. `profile`, the key of one,
-    stands in for the job's own.
+    `cause` is a value of raftsched.v1.ExecutionCause. `profile`, a profile's key, stands in for the job's own.
     """
     context.state.executions += 1
     execution = context.state.executions

@@ -1,0 +1,145 @@
+"""Writes checked jobs: interns their profiles and schedules, and adds their rows in one pass."""
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.state.context import Context
+from raftsched.state.memory.catalog import Profile, Schedule
+from raftsched.state.rules import due
+from raftsched.store import keys, meta_rows, rows
+
+Profiles = Sequence[command_pb2.Profile]
+
+
+@dataclass(frozen=True, slots=True)
+class JobColumns:
+    """The fields of a command's jobs, each as a list: to read one from a message costs more than what is done to it."""
+
+    profiles: list[int]
+    schedules: list[int]
+    due_ms: list[int]
+    names: list[str]
+    payloads: list[bytes]
+    # Of the jobs that have some, by their number.
+    labels: dict[int, Mapping[str, str]]
+
+    def some(self, numbers: Sequence[int]) -> "JobColumns":
+        """Those with these numbers, the first being 0."""
+        return JobColumns(
+            profiles=[self.profiles[number] for number in numbers],
+            schedules=[self.schedules[number] for number in numbers],
+            due_ms=[self.due_ms[number] for number in numbers],
+            names=[self.names[number] for number in numbers],
+            payloads=[self.payloads[number] for number in numbers],
+            labels={at: self.labels[number] for at, number in enumerate(numbers) if number in self.labels},
+        )
+
+
+def columns(command: command_pb2.CreateJobs) -> JobColumns:
+    jobs = command.jobs
+    return JobColumns(
+        [job.profile for job in jobs],
+        [job.schedule for job in jobs],
+        [job.due_ms for job in jobs],
+        [job.name for job in jobs],
+        [job.payload for job in jobs],
+        {number: labels for number, job in enumerate(jobs) if (labels := job.labels)},
+    )
+
+
+@dataclass(slots=True)
+class InternedSchedule:
+    """A schedule of the request, interned, with what its jobs begin with."""
+
+    schedule: Schedule
+    # The first tick of a cron schedule after now, if it is known already.
+    first_tick_ms: int | None
+    jobs: int
+
+
+def tick_table(rules: command_pb2.TickRules, *, is_final: bool = False) -> meta_rows.TickTableRow:
+    """As the store keeps it."""
+    return meta_rows.TickTableRow(is_final, rules.calendars_version, rules.time_zone_database)
+
+
+def intern_profiles(
+    context: Context, jobs: JobColumns, command: command_pb2.CreateJobs, profiles: Profiles
+) -> dict[int, Profile]:
+    """By their numbers in the command, those that jobs have."""
+    used = sorted(set(jobs.profiles))
+    return {at: context.catalog.intern_profile(command.profiles[at], profiles[at]) for at in used}
+
+
+def intern_schedules(
+    context: Context, command: command_pb2.CreateJobs, jobs: JobColumns
+) -> list[InternedSchedule | None]:
+    """One for each schedule of the command; None where no job uses it."""
+    counts = Counter(jobs.schedules)
+    pending: list[InternedSchedule | None] = []
+    for number, new in enumerate(command.schedules, 1):
+        count = counts[number]
+        if not count:
+            pending.append(None)
+            continue
+        schedule, _ = context.catalog.intern_schedule(new.schedule)
+        users_before = context.ticks.use(schedule, count)
+        first_tick_ms = None
+        if not schedule.every_ms:
+            if not users_before:
+                context.ticks.replace(schedule, list(new.ticks_ms), tick_table(new.rules, is_final=new.final))
+            first_tick_ms = context.ticks.timetable(schedule).after(context.now_ms)
+        pending.append(InternedSchedule(schedule, first_tick_ms, count))
+    return pending
+
+
+def write_jobs(
+    context: Context,
+    jobs: JobColumns,
+    profiles: dict[int, Profile],
+    schedules: list[InternedSchedule | None],
+) -> int:
+    """Writes the rows of all jobs; the first one's id."""
+    first = context.state.jobs + 1
+    now_ms = context.now_ms
+    job_rows = []
+    # (jobs, times) of one-offs, and of those with a schedule.
+    due_first: tuple[list[int], list[int]] = [], []
+    due_tick: tuple[list[int], list[int]] = [], []
+    starved: list[bytes] = []
+    pack = rows.JOB.pack
+    fields = zip(jobs.profiles, jobs.schedules, jobs.due_ms, jobs.names, jobs.payloads, strict=True)
+    for number, (at, schedule, due_ms, name, payload) in enumerate(fields, first):
+        profile = profiles[at]
+        pending = schedules[schedule - 1] if schedule else None
+        scheduled_for_ms, state = due_ms, rows.JOB_WAITING
+        if pending is not None and not pending.schedule.every_ms:
+            if pending.first_tick_ms is None:
+                scheduled_for_ms, state = now_ms, rows.JOB_STARVED
+                starved.append(keys.starved(pending.schedule.id, number))
+            else:
+                scheduled_for_ms = pending.first_tick_ms
+        if profile.depends:
+            scheduled_for_ms, state = 0, rows.JOB_BLOCKED
+        if state == rows.JOB_WAITING:
+            numbers, times_ms = due_first if pending is None else due_tick
+            numbers.append(number)
+            times_ms.append(profile.due_ms(number, scheduled_for_ms) if profile.jitter_ms else scheduled_for_ms)
+        schedule_id = pending.schedule.id if pending is not None else 0
+        size = len(name.encode()) if name else 0
+        job_rows.append(pack(state, 0, scheduled_for_ms, len(payload), profile.id, schedule_id, now_ms, 0, size))
+    for number in sorted({*jobs.labels, *(number for number, name in enumerate(jobs.names) if name)}):
+        job_rows[number] += rows.pack_job_tail(jobs.names[number], jobs.labels.get(number, {}).items())
+    writer, tables = context.writer, context.tables
+    job_keys = keys.pack_id_range(first, len(job_rows))
+    writer.put_many(tables.jobs, job_keys, job_rows, append=True)
+    due.put_jobs(context, *due_first, rows.DUE_FIRST)
+    due.put_jobs(context, *due_tick, rows.DUE_TICK)
+    if any(jobs.payloads):
+        payload_keys = [key for key, payload in zip(job_keys, jobs.payloads, strict=True) if payload]
+        writer.put_many(tables.payloads, payload_keys, [payload for payload in jobs.payloads if payload], append=True)
+    if starved:
+        writer.put_same(tables.starved, sorted(starved), b"")
+    context.state.jobs += len(job_rows)
+    return first
