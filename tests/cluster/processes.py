@@ -62,10 +62,13 @@ def free_ports(count: int) -> list[int]:
     They lie below the range from which the kernel gives ports to outgoing connections: any of those could get the
     port of a dead node before it restarts.
     """
+    # Test processes that run side by side draw from different ports.
+    processes = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
+    own = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw")) % processes
     ports: list[int] = []
     while len(ports) < count:
         port = random.randrange(
-            FIRST_EPHEMERAL_PORT - 2 * PEER_PORT_DISTANCE, FIRST_EPHEMERAL_PORT - PEER_PORT_DISTANCE
+            FIRST_EPHEMERAL_PORT - 2 * PEER_PORT_DISTANCE + own, FIRST_EPHEMERAL_PORT - PEER_PORT_DISTANCE, processes
         )
         if port not in ports and _is_free(port) and _is_free(port + PEER_PORT_DISTANCE):
             ports.append(port)

@@ -220,6 +220,8 @@ class Simulation:
             part.start()
         self._until(10 * SECOND_US, lambda: self.leader() is not None, "a first leader")
         self.faults.start()
+        if self._upgrades:
+            self._upgrades.start()
         end_us = int(self.settings.fault_s * SECOND_US)
         while self.timeline.now_us < end_us:
             self.timeline.run_until(min(end_us, self.timeline.now_us + LOOK_EVERY_US))

@@ -43,6 +43,8 @@ class Upgrades:
         for node in nodes:
             node.release = OLD
         witness.on_new_entry = self._applied
+
+    def start(self) -> None:
         self._later()
 
     def finish(self) -> None:
