@@ -16,9 +16,10 @@ class BackfillCalls(ClientPart):
     async def preview_backfill(
         self, job_id: int, start: datetime, end: datetime, *, linearizable: bool = False
     ) -> BackfillPreview:
-        """How many scheduled times a range holds, from start on and before end, and how many have run.
+        """Counts the job's scheduled times in a range, and how many of them have run. Changes nothing.
 
-        Changes nothing. Raises InvalidField for a range of more than 100,000 times, JobStateForbids, JobNotFound.
+        The range includes `start` and excludes `end`. Raises InvalidField for more than 100,000 times, JobStateForbids
+        and JobNotFound.
         """
         request = build(backfill_pb2.PreviewBackfillRequest, job_id=job_id, read=self._read(linearizable))
         set_time(request.start, start, "start")
@@ -38,10 +39,11 @@ class BackfillCalls(ClientPart):
         priority: int = 0,
         request_id: str | None = None,
     ) -> Backfill:
-        """Runs what of the range has not run, oldest first, at least `interval` (1 s when None) apart.
+        """Runs the job for the scheduled times of a past range that have not run, oldest first.
 
-        A scheduled time runs once, however many backfills name it. Raises JobStateForbids while another backfill of the
-        job is not done, and what preview_backfill raises.
+        The runs are at least `interval` apart (1 s by default), and have `priority` instead of the job's. A scheduled
+        time runs once, however many backfills name it. Raises JobStateForbids while another backfill of the job runs,
+        and the errors of `preview_backfill`.
         """
         request = build(backfill_pb2.CreateBackfillRequest, request_id=convert.request_id(request_id))
         assign(request.backfill, "job_id", job_id)
@@ -73,7 +75,7 @@ class BackfillCalls(ClientPart):
         )
 
     async def cancel_backfill(self, backfill_id: int, *, request_id: str | None = None) -> Backfill:
-        """Lets nothing more of it fire; what has fired goes on. Harmless when repeated. Raises BackfillNotFound."""
+        """Stops a backfill. Executions that have fired go on. Safe to repeat. Raises BackfillNotFound."""
         request = build(backfill_pb2.CancelBackfillRequest, id=backfill_id, request_id=convert.request_id(request_id))
         answer: backfill_pb2.CancelBackfillResponse = await self._mutate(
             lambda stubs: stubs.backfills.CancelBackfill, request

@@ -9,7 +9,7 @@ from raftsched.v1 import backfill_pb2
 
 
 class BackfillState(StrEnum):
-    """Where a backfill stands."""
+    """The state of a backfill."""
 
     UNSPECIFIED = "UNSPECIFIED"
     RUNNING = "RUNNING"
@@ -19,7 +19,7 @@ class BackfillState(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Backfill:
-    """Runs of a recurring job for scheduled times from start on, and before end."""
+    """Runs of a recurring job for past scheduled times, from `start` up to but excluding `end`."""
 
     id: int
     job_id: int
@@ -38,7 +38,7 @@ class Backfill:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BackfillPreview:
-    """What a range holds: scheduled times, and those of them that have run."""
+    """The `total` of scheduled times in a range, and the number `passed_over` because they have run."""
 
     total: int
     passed_over: int

@@ -26,7 +26,7 @@ class CalendarCalls(ClientPart):
         return calendar_value(answer.calendar)
 
     async def get_calendar(self, name: str, *, namespace: str = "", linearizable: bool = False) -> Calendar:
-        """Raises CalendarNotFound."""
+        """The calendar with that name. Raises CalendarNotFound."""
         request = build(
             calendar_pb2.GetCalendarRequest,
             namespace=namespace or self.namespace,
@@ -50,7 +50,7 @@ class CalendarCalls(ClientPart):
         )
 
     async def delete_calendar(self, name: str, *, namespace: str = "", request_id: str | None = None) -> None:
-        """Raises CalendarInUse while a job's schedule uses it, CalendarNotFound."""
+        """Deletes a calendar. Raises CalendarInUse while a job's schedule uses it, and CalendarNotFound."""
         request = build(
             calendar_pb2.DeleteCalendarRequest,
             namespace=namespace or self.namespace,

@@ -6,7 +6,7 @@ from enum import StrEnum
 
 
 class NodeHealth(StrEnum):
-    """Whether a node serves, and if not, why."""
+    """SERVING, or the reason why a node does not serve."""
 
     UNSPECIFIED = "UNSPECIFIED"
     SERVING = "SERVING"
@@ -18,7 +18,7 @@ class NodeHealth(StrEnum):
 
 
 class NodeRole(StrEnum):
-    """Whether a node counts for elections and for what is confirmed, or is still catching up."""
+    """A voter counts towards the quorum. A learner is still catching up."""
 
     UNSPECIFIED = "UNSPECIFIED"
     VOTER = "VOTER"
@@ -27,7 +27,7 @@ class NodeRole(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeStatus:
-    """A node of the cluster, as another one sees it."""
+    """A member of the cluster, as the answering node sees it."""
 
     id: int
     address: str
@@ -41,7 +41,7 @@ class NodeStatus:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QueueStatus:
-    """A queue: what is ready and who serves it."""
+    """A queue, with its numbers of ready executions and of workers."""
 
     name: str
     ready: int
@@ -60,7 +60,7 @@ class WorkerStatus:
 
 
 class AlarmKind(StrEnum):
-    """What an operator should see to."""
+    """The cause of an alarm."""
 
     UNSPECIFIED = "UNSPECIFIED"
     DEAD_LETTERS = "DEAD_LETTERS"  # more than the quota; none is ever dropped
@@ -71,7 +71,7 @@ class AlarmKind(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Alarm:
-    """Something that an operator should see to; the message is for people."""
+    """A condition that needs an operator. The message is for people."""
 
     kind: AlarmKind
     message: str
@@ -91,7 +91,7 @@ class Kept:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterStatus:
-    """What one node knows of the cluster."""
+    """One node's view of the cluster."""
 
     node: int
     # None when it knows of none.

@@ -18,7 +18,7 @@ _event_lock = threading.Lock()
 
 
 class StopReason(StrEnum):
-    """Why a worker stopped a handler. But for CANCELLED, what it still returns or raises is not reported."""
+    """The reason why a worker stopped a handler. Only after CANCELLED is the handler's outcome still reported."""
 
     # A caller has cancelled the execution. It succeeds if its handler returns all the same, and is not tried again.
     CANCELLED = "CANCELLED"
@@ -41,8 +41,8 @@ class ExecutionStopped(Exception):
 class Context:
     """One execution, as its handler sees it.
 
-    It may run more than once: `idempotency_key` is the same for every run of this occurrence, `token` grows with
-    every lease, so that a store which remembers the highest one seen can refuse a run that was overtaken.
+    An execution may run more than once. `idempotency_key` is the same for every run of the occurrence. `token` grows
+    with every lease, so a store that remembers the highest token can refuse a run that was overtaken.
     """
 
     # Defaults of the class, so that creating one, which happens for every execution, sets three attributes.
@@ -82,7 +82,7 @@ class Context:
 
     @property
     def attempt(self) -> int:
-        """From 1; grows after a failure, not after a lost lease."""
+        """The attempt's number, from 1. A failure raises it, but a lost lease does not."""
         attempts = self._block.batch.attempts
         return attempts[self._index] if attempts else 1
 
@@ -158,7 +158,7 @@ class Context:
 
     @property
     def deadline(self) -> datetime | None:
-        """When the attempt fails with a timeout, by this machine's clock; None without a run timeout."""
+        """The time at which the attempt times out, by this machine's clock; None without a run timeout."""
         timeout_ms = self._kind.run_timeout_ms
         return _EPOCH + timedelta(milliseconds=self._block.received_ms + timeout_ms) if timeout_ms else None
 

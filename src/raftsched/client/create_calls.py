@@ -131,9 +131,10 @@ class CreateCalls(ClientPart):
         return convert.job_value(answer.job, existed=answer.existed)
 
     async def next_ticks(self, spec: JobSpec, *, after: datetime | None = None, count: int = 10) -> Sequence[datetime]:
-        """When a job would run if it were registered at `after` (default: now), up to 1,000 times; registers nothing.
+        """Returns the times at which a job would run, without jitter. Registers nothing.
 
-        Without jitter. Raises what registering it would.
+        The job counts as registered at `after` (default: now). `count` may be up to 1,000. Raises the errors that
+        registering the job would raise.
         """
         with within("job"):
             job = convert.job_message(spec, self.namespace)
@@ -147,9 +148,9 @@ class CreateCalls(ClientPart):
     async def create_many(self, specs: Iterable[JobSpec], *, request_id: str | None = None) -> Sequence[int]:
         """Registers many jobs and returns their ids in the same order.
 
-        They go in batches of up to 10,000, each all or none. When one is refused, the error's `field` counts from the
-        first spec, and `created_ids` holds what the batches before it registered; repeating the whole call with the
-        same specs and request_id then registers only what is missing.
+        The jobs go in batches of up to 10,000, each all or none. If a batch is refused, the error's `field` counts from
+        the first spec, and its `created_ids` holds the jobs of earlier batches. Repeat the whole call with the same
+        specs and `request_id` to register only the missing jobs.
         """
         with ManyCreated(self, request_id) as created:
             for batch in batches(specs, self.namespace):

@@ -26,8 +26,10 @@ _TIMEOUT_S = 30.0
 
 
 class KeyBusy(Snooze):
-    """Another run has claimed the key, holds its lease and has not completed it. Left alone it puts the execution off
-    for a few seconds, without a failure."""
+    """Another run has claimed the key, still holds its lease and has not completed the key.
+
+    Unless the handler catches this error, the execution is put off for a few seconds without failing.
+    """
 
     def __init__(self, key: str) -> None:
         self.key = key

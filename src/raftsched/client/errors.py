@@ -222,7 +222,7 @@ class DeadlineExceeded(Unavailable):
 
 
 class Overloaded(Unavailable):
-    """The nodes have as much waiting as they will hold."""
+    """The nodes cannot queue any more requests; try again shortly."""
 
     default_reason = "OVERLOADED"
 
@@ -283,7 +283,7 @@ class OtherEventLoop(RaftschedError):
 
 
 class HandlersStuck(RaftschedError):
-    """All that a worker may run at once was stopped and does not end, so that it can begin nothing any more."""
+    """Stopped handlers that do not end hold all of the worker's slots, so it cannot begin any execution."""
 
     default_reason = "HANDLERS_STUCK"
 

@@ -35,7 +35,7 @@ class Report:
 
 
 class PlainFailure(Exception):
-    """A failure that is told by its message alone."""
+    """A handler's failure that is reported by its message alone, without a traceback."""
 
     def __init__(self, message: str, *, permanent: bool = False) -> None:
         self.permanent = permanent

@@ -42,17 +42,24 @@ BATCH_REPLAYS = 1_000
 
 
 class Client(BackfillCalls, CreateCalls, CalendarCalls, KeyCalls, LimitCalls, WorkflowCalls):
-    """Talks to a cluster through the nodes at `addresses` ("host:port"), any of them.
+    """The asyncio client of a cluster. Use it as an async context manager, or close it.
 
-    The default is RAFTSCHED_NODES (separated by blanks or commas), or else the nodes of `raftsched dev`.
+    Args:
+        addresses: The nodes, as "host:port"; any of them will do. The default is RAFTSCHED_NODES (separated by blanks
+            or commas), or else the nodes of `raftsched dev`.
+        namespace: The namespace of calls that name none.
+        timeout_s: A call is retried on other nodes until one answers or this time has passed.
+        credentials: TLS credentials. Without them, connections are not encrypted.
 
-    Each call is repeated on other nodes until one answers or `timeout_s` has passed; a mutation carries the same
-    request_id each time, so it is carried out once. Reads see what this client wrote before, whichever node answers;
-    `linearizable=True` makes them see what anyone wrote. Every method may raise a RaftschedError.
-    Without `credentials` connections are not encrypted.
+    Many methods share these arguments:
+        request_id: Makes a change happen once, however often it is sent. The client makes up an id for its own retries.
+            Pass your own to repeat a call safely after an error or a restart.
+        linearizable: Makes a read see every client's changes. Otherwise a read sees at least this client's changes,
+            whichever node answers.
+        page_size: The number of items that a listing fetches at a time, up to 1,000.
 
-    Use it as an async context manager, or close it. All coroutines of an event loop may share it, but not two loops
-    that run at the same time: that raises OtherEventLoop. Threads share a SyncClient.
+    Every method may raise a RaftschedError. All coroutines of an event loop may share a client. Two loops that run at
+    the same time may not: that raises OtherEventLoop. Threads share a SyncClient.
     """
 
     def __init__(
@@ -115,7 +122,7 @@ class Client(BackfillCalls, CreateCalls, CalendarCalls, KeyCalls, LimitCalls, Wo
         page_size: int = 0,
         linearizable: bool = False,
     ) -> AsyncIterator[Job]:
-        """The jobs that match all that is given, in order of id, page by page as they are consumed."""
+        """The jobs that match all given filters, in order of id. Pages are fetched as they are consumed."""
         job_filter = build(job_pb2.JobFilter, namespace=namespace or self.namespace, handler=handler, queue=queue)
         set_labels(job_filter, labels or {})
         if state is not None:
@@ -135,19 +142,19 @@ class Client(BackfillCalls, CreateCalls, CalendarCalls, KeyCalls, LimitCalls, Wo
         return convert.job_value(answer.job)
 
     async def pause(self, job_id: int, note: str = "", *, request_id: str | None = None) -> Job:
-        """Lets nothing of the job fire until it is resumed; what is under way goes on.
+        """Stops the job from firing until it is resumed. Executions under way go on.
 
-        Harmless when repeated; another note replaces the one before.
-        Raises JobStateForbids when nothing of it is to come, JobNotFound.
+        Safe to repeat; a new note replaces the old note. Raises JobStateForbids if the job will not run again, and
+        JobNotFound.
         """
         request = build(job_pb2.PauseJobRequest, id=job_id, note=note, request_id=convert.request_id(request_id))
         answer: job_pb2.PauseJobResponse = await self._mutate(lambda stubs: stubs.jobs.PauseJob, request)
         return convert.job_value(answer.job)
 
     async def resume(self, job_id: int, *, request_id: str | None = None) -> Job:
-        """Lets a paused job go on; its catch-up policy says what of the missed occurrences runs.
+        """Resumes a paused job. Its catch-up policy decides which missed occurrences run.
 
-        Harmless for one that is not paused. Raises JobStateForbids when it will not run again, JobNotFound.
+        A job that is not paused stays as it is. Raises JobStateForbids if the job will not run again, and JobNotFound.
         """
         request = build(job_pb2.ResumeJobRequest, id=job_id, request_id=convert.request_id(request_id))
         answer: job_pb2.ResumeJobResponse = await self._mutate(lambda stubs: stubs.jobs.ResumeJob, request)
@@ -178,7 +185,7 @@ class Client(BackfillCalls, CreateCalls, CalendarCalls, KeyCalls, LimitCalls, Wo
         return convert.job_value(answer.job)
 
     async def reschedule(self, job_id: int, run_at: datetime, *, request_id: str | None = None) -> Job:
-        """Gives a job that runs once, and has not yet, another time. Raises JobStateForbids, JobNotFound."""
+        """Moves a one-off that has not fired to another time. Raises JobStateForbids and JobNotFound."""
         request = build(job_pb2.RescheduleJobRequest, id=job_id, request_id=convert.request_id(request_id))
         set_time(request.run_at, run_at, "run_at")
         answer: job_pb2.RescheduleJobResponse = await self._mutate(lambda stubs: stubs.jobs.RescheduleJob, request)
@@ -193,11 +200,11 @@ class Client(BackfillCalls, CreateCalls, CalendarCalls, KeyCalls, LimitCalls, Wo
         refuse_overlap: bool = False,
         request_id: str | None = None,
     ) -> Triggered:
-        """Runs a job now, beside its schedule, with its own payload or this one (see JobSpec).
+        """Runs a job now, outside its schedule. A `payload` replaces the job's for this execution (see JobSpec).
 
-        Its overlap policy holds: what it forbids is recorded as skipped, or raises OverlapRefused (`refuse_overlap`);
-        `ignore_overlap` starts it in any case. The same request_id starts one execution, however often it is sent.
-        Raises JobStateForbids for a job that is cancelled or waits for others, JobNotFound.
+        A run that the overlap policy forbids is recorded as skipped. With `refuse_overlap` it raises OverlapRefused
+        instead, and with `ignore_overlap` it starts anyway. One `request_id` starts one execution, however often it is
+        sent. Raises JobStateForbids for a job that is cancelled or depends on others, and JobNotFound.
         """
         request = build(
             job_pb2.TriggerJobRequest,
@@ -220,9 +227,10 @@ class Client(BackfillCalls, CreateCalls, CalendarCalls, KeyCalls, LimitCalls, Wo
         return convert.execution_value(answer.execution)
 
     async def cancel_execution(self, execution_id: int, *, request_id: str | None = None) -> Execution:
-        """Cancels one execution and returns it. One that runs is asked to stop, and is CANCELLED when it has ended.
+        """Cancels one execution and returns it.
 
-        Repeating it asks again. Raises ExecutionFinished, ExecutionNotFound.
+        A running handler is asked to stop, and repeating the call asks again. The execution is CANCELLED once the
+        handler has stopped, but succeeds if the handler returns. Raises ExecutionFinished and ExecutionNotFound.
         """
         request = build(
             execution_pb2.CancelExecutionRequest, id=execution_id, request_id=convert.request_id(request_id)
@@ -265,7 +273,7 @@ class Client(BackfillCalls, CreateCalls, CalendarCalls, KeyCalls, LimitCalls, Wo
         page_size: int = 0,
         linearizable: bool = False,
     ) -> AsyncIterator[Occurrence]:
-        """What happened to each scheduled time of a job, newest first: from `start` on and before `end`."""
+        """The outcome of each scheduled time of a job, newest first, from `start` up to but excluding `end`."""
         request = build(execution_pb2.ListOccurrencesRequest, job_id=job_id, page_size=page_size)
         if start is not None:
             set_time(request.start, start, "start")
@@ -282,7 +290,7 @@ class Client(BackfillCalls, CreateCalls, CalendarCalls, KeyCalls, LimitCalls, Wo
     def dead_letters(
         self, *, namespace: str = "", page_size: int = 0, linearizable: bool = False
     ) -> AsyncIterator[DeadLetter]:
-        """The executions of a namespace that ended in the dead letters and were not replayed, oldest first."""
+        """The dead letters of a namespace that were neither replayed nor discarded, oldest first."""
         request = build(
             execution_pb2.ListDeadLettersRequest, namespace=namespace or self.namespace, page_size=page_size
         )
@@ -313,9 +321,9 @@ class Client(BackfillCalls, CreateCalls, CalendarCalls, KeyCalls, LimitCalls, Wo
         return new
 
     async def discard(self, execution_ids: Iterable[int], *, request_id: str | None = None) -> None:
-        """Gives these dead letters up: nobody can replay them any more, and retention removes them like others.
+        """Discards dead letters. They can no longer be replayed, and retention removes them in time.
 
-        They go in batches of up to 1,000. Repeating it changes nothing. Raises NotDeadLetter, ExecutionNotFound.
+        The ids go in batches of up to 1,000. Safe to repeat. Raises NotDeadLetter and ExecutionNotFound.
         """
         key = convert.request_id(request_id)
         ids = [*execution_ids]
@@ -326,7 +334,7 @@ class Client(BackfillCalls, CreateCalls, CalendarCalls, KeyCalls, LimitCalls, Wo
                 await self._mutate(lambda stubs: stubs.executions.DiscardDeadLetters, request)
 
     async def status(self, address: str | None = None, *, linearizable: bool = False) -> ClusterStatus:
-        """What a node knows of the cluster: any node, or the one at `address`, which must be one of `addresses`."""
+        """One node's view of the cluster. `address` picks one of `addresses`; by default any node answers."""
         # No min_index: a node that lags behind should say so rather than keep its operator waiting.
         request = build(cluster_pb2.GetStatusRequest, read=job_pb2.ReadOptions(linearizable=linearizable))
         answer: cluster_pb2.GetStatusResponse = await self._pool.call(
@@ -347,9 +355,9 @@ class Client(BackfillCalls, CreateCalls, CalendarCalls, KeyCalls, LimitCalls, Wo
         return convert.node_values(answer.nodes)
 
     async def remove_node(self, node_id: int) -> Sequence[NodeStatus]:
-        """Removes a node from the cluster; returns those that are left. Repeating it changes nothing.
+        """Removes a node from the cluster, and returns the remaining nodes. Safe to repeat.
 
-        Further reasons of errors: QUORUM_AT_RISK, CANNOT_LEAD (it leads, and nobody else is fit to).
+        Errors have the reasons of `add_node`, QUORUM_AT_RISK, or CANNOT_LEAD if the node leads and no other node can.
         """
         answer: cluster_pb2.RemoveNodeResponse = await self._pool.call(
             lambda stubs: stubs.cluster.RemoveNode,
@@ -359,9 +367,9 @@ class Client(BackfillCalls, CreateCalls, CalendarCalls, KeyCalls, LimitCalls, Wo
         return convert.node_values(answer.nodes)
 
     async def transfer_leadership(self, to: int | None = None) -> int:
-        """Has node `to`, or any other than the present leader, lead; returns the leader.
+        """Moves leadership to node `to`, or by default to any other node. Returns the new leader.
 
-        Reasons of errors: NODE_NOT_FOUND, CANNOT_LEAD.
+        Errors have the reasons NODE_NOT_FOUND and CANNOT_LEAD.
         """
         answer: cluster_pb2.TransferLeadershipResponse = await self._pool.call(
             lambda stubs: stubs.cluster.TransferLeadership,

@@ -15,11 +15,11 @@ class KeyCalls(ClientPart):
     async def claim_key(
         self, key: str, *, execution_id: int, token: int, namespace: str = "", keep: timedelta | None = None
     ) -> KeyClaim:
-        """Claims a key for a run of an execution; repeating it is harmless.
+        """Claims a key for one run of an execution. Safe to repeat.
 
-        Only the first run to claim it, or the next after one whose lease ended before it completed the key, is told
-        `claimed`. The key is kept for `keep` after its last change, 7 days by default. Raises LeaseOver when that run
-        was overtaken.
+        The first run to claim the key gets `claimed`. If its lease ends before it completes the key, the next run does.
+        The key is kept for `keep` after its last change, 7 days by default. Raises LeaseOver if the calling run was
+        overtaken.
         """
         request = build(
             dedup_pb2.ClaimRequest,
@@ -34,9 +34,9 @@ class KeyCalls(ClientPart):
         return convert.claim_value(answer)
 
     async def complete_key(self, key: str, *, token: int, result: bytes = b"", namespace: str = "") -> None:
-        """Says that what the key stands for is done; later claims are given `result`, up to 64 KiB.
+        """Marks a claimed key as done. Later claims get `result`, of up to 64 KiB.
 
-        Repeating it is harmless. Raises KeyNotOwned when another run has claimed the key since.
+        Safe to repeat. Raises KeyNotOwned if another run has claimed the key since.
         """
         request = build(
             dedup_pb2.CompleteRequest, namespace=namespace or self.namespace, key=key, token=token, result=result

@@ -23,9 +23,14 @@ class LimitCalls(ClientPart):
         weight: int = 0,
         request_id: str | None = None,
     ) -> Limit:
-        """Creates or replaces the limit of a queue, tenant or handler; see limit.proto for the arguments.
+        """Creates or replaces a cluster-wide limit, which counts from the next lease on. Safe to repeat.
 
-        0 for concurrency and rate: any number. It counts from the next lease on; repeating it changes nothing.
+        Args:
+            scope, name: The queue, tenant or handler to limit, across all namespaces.
+            concurrency: The most executions leased or running at once, up to 1,000,000. Default: no limit.
+            rate_per_s: The most executions leased a second on average, 0.001 to 1,000,000. Default: no limit.
+            burst: The most executions leased at once after a quiet time. Default: the rate, but at least 1.
+            weight: The number of executions in a tenant's turn, 1 to 100. Default: 1.
         """
         request = build(limit_pb2.PutLimitRequest, request_id=convert.request_id(request_id))
         request.limit.SetInParent()

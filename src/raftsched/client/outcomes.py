@@ -12,8 +12,10 @@ class PermanentError(Exception):
 
 
 class RetryAfter(Exception):
-    """Raised by a handler: this attempt has failed, and the next one is due after `delay`, whatever the job's policy
-    says. Its limits on attempts and time still hold."""
+    """A handler raises this to fail its attempt and make the next attempt due after `delay`.
+
+    The delay replaces the retry policy's backoff. The policy's limits on attempts and time still hold.
+    """
 
     def __init__(self, delay: timedelta | float, reason: str = "") -> None:
         """`delay` is a timedelta, or seconds: 0 (at once) to 30 days. Raises ValueError."""
@@ -25,7 +27,7 @@ class RetryAfter(Exception):
 
 
 class Snooze(Exception):
-    """Raised by a handler: not now. It runs again after `delay`; this is no failure and uses no attempt."""
+    """A handler raises this to run again after `delay`. Snoozing is not a failure and uses no attempt."""
 
     def __init__(self, delay: timedelta | float, reason: str = "") -> None:
         """`delay` is a timedelta, or seconds: 0 (at once) to 30 days. Raises ValueError."""

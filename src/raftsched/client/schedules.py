@@ -7,7 +7,7 @@ from enum import StrEnum
 
 
 class GapPolicy(StrEnum):
-    """What becomes of a fixed time of day that the clocks skip."""
+    """The policy for a fixed time of day that is skipped when clocks go forward."""
 
     UNSPECIFIED = "UNSPECIFIED"
     SHIFT = "SHIFT"  # it fires at the first instant after the gap
@@ -15,7 +15,7 @@ class GapPolicy(StrEnum):
 
 
 class FoldPolicy(StrEnum):
-    """What becomes of a fixed time of day that comes twice when clocks are set back."""
+    """The policy for a fixed time of day that comes twice when clocks go back."""
 
     UNSPECIFIED = "UNSPECIFIED"
     FIRST = "FIRST"
@@ -24,7 +24,7 @@ class FoldPolicy(StrEnum):
 
 
 class CalendarRule(StrEnum):
-    """What becomes of a tick within a calendar."""
+    """The rule for a tick that falls within a calendar."""
 
     UNSPECIFIED = "UNSPECIFIED"
     EXCLUDE = "EXCLUDE"  # it is left out
@@ -33,7 +33,7 @@ class CalendarRule(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class CalendarUse:
-    """A calendar of the job's namespace, and what its schedule makes of it."""
+    """The name of a calendar in the job's namespace, and the rule for ticks within it."""
 
     calendar: str
     rule: CalendarRule = CalendarRule.EXCLUDE
@@ -41,9 +41,10 @@ class CalendarUse:
 
 @dataclass(frozen=True, slots=True)
 class Calendar:
-    """Days, by the time zone of the schedule that uses them, and windows (start, end) of aware datetimes.
+    """A named set of days and time windows for schedules to avoid.
 
-    The end of a window is outside.
+    `dates` are read in each schedule's time zone. A window is a pair (start, end) of aware datetimes, and excludes its
+    end. `namespace` defaults to the client's.
     """
 
     name: str

@@ -10,7 +10,7 @@ from raftsched.client.schedules import CalendarUse, FoldPolicy, GapPolicy
 
 
 class JobState(StrEnum):
-    """Where a job stands."""
+    """The state of a job."""
 
     UNSPECIFIED = "UNSPECIFIED"
     SCHEDULED = "SCHEDULED"  # waits for its next occurrence
@@ -25,7 +25,7 @@ class JobState(StrEnum):
 
 
 class ExecutionState(StrEnum):
-    """Where an execution stands."""
+    """The state of an execution."""
 
     UNSPECIFIED = "UNSPECIFIED"
     PENDING = "PENDING"
@@ -39,7 +39,7 @@ class ExecutionState(StrEnum):
 
 
 class AttemptOutcome(StrEnum):
-    """How an attempt ended; UNSPECIFIED: it has not."""
+    """The way an attempt ended; UNSPECIFIED while it goes on."""
 
     UNSPECIFIED = "UNSPECIFIED"
     SUCCEEDED = "SUCCEEDED"
@@ -50,7 +50,7 @@ class AttemptOutcome(StrEnum):
 
 
 class Backoff(StrEnum):
-    """How the delay grows from attempt to attempt."""
+    """The growth of the delay from attempt to attempt."""
 
     UNSPECIFIED = "UNSPECIFIED"
     EXPONENTIAL = "EXPONENTIAL"
@@ -59,7 +59,7 @@ class Backoff(StrEnum):
 
 
 class ExecutionCause(StrEnum):
-    """Why an execution was started."""
+    """The event that started an execution."""
 
     UNSPECIFIED = "UNSPECIFIED"
     SCHEDULE = "SCHEDULE"
@@ -70,7 +70,7 @@ class ExecutionCause(StrEnum):
 
 
 class JitterMode(StrEnum):
-    """To which side of its scheduled time the jitter moves an occurrence."""
+    """The side of its scheduled time to which the jitter moves an occurrence."""
 
     UNSPECIFIED = "UNSPECIFIED"
     AFTER = "AFTER"
@@ -78,7 +78,7 @@ class JitterMode(StrEnum):
 
 
 class OverlapPolicy(StrEnum):
-    """What becomes of an occurrence that comes due while the previous one is not finished."""
+    """The policy for an occurrence that comes due while the job has an unfinished execution."""
 
     UNSPECIFIED = "UNSPECIFIED"
     SKIP = "SKIP"
@@ -88,7 +88,7 @@ class OverlapPolicy(StrEnum):
 
 
 class CatchUpPolicy(StrEnum):
-    """Which of several missed occurrences run."""
+    """The policy that decides which missed occurrences run."""
 
     UNSPECIFIED = "UNSPECIFIED"
     LATEST = "LATEST"
@@ -97,7 +97,7 @@ class CatchUpPolicy(StrEnum):
 
 
 class SkipReason(StrEnum):
-    """Why an occurrence did not run."""
+    """The reason why an occurrence did not run."""
 
     UNSPECIFIED = "UNSPECIFIED"
     OVERLAP = "OVERLAP"
@@ -111,7 +111,7 @@ class SkipReason(StrEnum):
 
 
 class DependencyRule(StrEnum):
-    """When a job that depends on others runs. One that was cancelled counts as skipped: no success, no failure."""
+    """The rule that lets a dependent job run. A cancelled upstream is skipped: neither success nor failure."""
 
     UNSPECIFIED = "UNSPECIFIED"
     ALL_SUCCESS = "ALL_SUCCESS"  # each has succeeded
@@ -291,7 +291,7 @@ class Attempt:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Execution:
-    """What became of one occurrence of a job."""
+    """The record of running one occurrence of a job."""
 
     id: int
     job_id: int
@@ -322,7 +322,7 @@ class Execution:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Triggered:
-    """What came of a trigger."""
+    """The outcome of a trigger."""
 
     # None when it was skipped, or waits in the job's overlap queue.
     execution_id: int | None
@@ -332,7 +332,7 @@ class Triggered:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Upstream:
-    """An execution that another one follows."""
+    """The execution of an upstream job that a dependent execution follows."""
 
     # In the workflow of both; empty outside of one.
     node: str
@@ -384,7 +384,7 @@ class SkippedOccurrence:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Occurrence:
-    """What happened to a scheduled time of a job, or to several neighbouring ones that were skipped for one reason."""
+    """The outcome of one scheduled time, or of neighbouring times that were skipped for the same reason."""
 
     scheduled_for: datetime
     # Equal to scheduled_for unless count is more than 1.
@@ -398,7 +398,7 @@ class Occurrence:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeyClaim:
-    """Whether a run owns a key; if not, whether it is completed, with the result, or still another run's."""
+    """The answer to a claim: the key is `claimed`, `completed` with a `result`, or held by another run."""
 
     claimed: bool
     completed: bool
@@ -419,7 +419,7 @@ class DeadLetter:
 
 
 class LimitScope(StrEnum):
-    """What a limit is of."""
+    """The kind of name that a limit applies to."""
 
     UNSPECIFIED = "UNSPECIFIED"
     QUEUE = "QUEUE"
@@ -429,7 +429,7 @@ class LimitScope(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Limit:
-    """How fast, and how many at once, executions of a queue, tenant or handler are leased; see limit.proto."""
+    """Bounds on the leases of a queue, tenant or handler; see Client.put_limit."""
 
     scope: LimitScope
     name: str

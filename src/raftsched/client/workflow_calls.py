@@ -46,9 +46,9 @@ class WorkflowCalls(ClientPart):
         )
 
     async def get_result(self, execution_id: int, *, linearizable: bool = False) -> bytes:
-        """What the handler of an execution returned; empty when it returned nothing.
+        """The value that an execution's handler returned, as bytes; empty if it returned nothing.
 
-        Raises ExecutionNotFound, and NoResult while it has not succeeded.
+        Raises ExecutionNotFound, and NoResult unless the execution has succeeded.
         """
         request = build(execution_pb2.GetResultRequest, execution_id=execution_id, read=self._read(linearizable))
         answer: execution_pb2.GetResultResponse = await self._call(lambda stubs: stubs.executions.GetResult, request)

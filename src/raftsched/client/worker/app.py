@@ -54,7 +54,7 @@ class WorkerStats:
 
 
 class Worker:
-    """Runs handlers for the queues it serves.
+    """Runs handlers for the queues that it serves.
 
         app = Worker(["host:7101"], queues=["default"])
 
@@ -64,16 +64,21 @@ class Worker:
         if __name__ == "__main__":
             app.run()
 
-    It connects to every node in `addresses` ("host:port"), and works as long as one of them is connected to a quorum.
-    The default is RAFTSCHED_NODES (separated by blanks or commas), or else the nodes of `raftsched dev`.
+    Args:
+        addresses: The nodes, as "host:port". The worker connects to all, and works while one of them has a quorum. The
+            default is RAFTSCHED_NODES (separated by blanks or commas), or else the nodes of `raftsched dev`.
+        queues: The queues to take executions from.
+        concurrency: The most handlers that run at once. An execution that finds no free slot or process goes back to
+            the cluster after two seconds.
+        processes: The most handlers that run in processes at once. Default: the number of CPUs.
+        name: The worker's name in the status and in attempts. Default: the host name and process id.
+        grace: The time that handlers get to finish when the worker is told to stop. Handlers that are cancelled after
+            that have two more seconds to clean up.
+        prefetch_limit: The most executions to ask for in advance. The worker asks only for as many as its handlers can
+            begin within half a second.
+        credentials: TLS credentials. Without them, connections are not encrypted.
 
-    `concurrency` bounds the handlers that run at once, `processes` those of them that run in processes (the number of
-    CPUs by default); what finds none free goes back to the cluster after two seconds. `grace` is how long handlers may
-    go on when the worker is told to stop; those that are cancelled then have two more seconds to clean up. No more than
-    `prefetch_limit` executions are asked for in advance, and only when handlers are fast enough to begin them within
-    half a second. Without `credentials` connections are not encrypted.
-
-    The attributes may be changed until it serves. Raises InvalidField, as `serve` does.
+    The attributes may be changed until the worker serves. Raises InvalidField, as `serve` does.
     """
 
     def __init__(
@@ -111,7 +116,7 @@ class Worker:
 
     @property
     def stopping(self) -> bool:
-        """Whether it has been asked to stop and has not ended yet."""
+        """True from a request to stop until the worker has ended."""
         return self._stop.is_set()
 
     @property
@@ -132,21 +137,20 @@ class Worker:
         )
 
     def handler(self, name: str, *, process: bool = False, inline: bool = False) -> Callable[[F], F]:
-        """Decorates the function (context, payload) or (context) that runs jobs whose handler has that name.
+        """Registers the decorated function as the handler `name`. It takes (context, payload) or (context).
 
-        * `async def`: runs on the event loop. One that never suspends costs no more than a call. It must not block:
-          an attempt that holds up the loop until its lease is lost fails when it comes to this worker again.
-        * a plain function: runs in a thread.
-        * a plain function with `inline=True`: is called on the event loop. Only for functions that return at once:
-          heartbeats and all other handlers wait for it.
-        * a plain function at the top level of a module with `process=True`: runs in a process of its own, which is
-          killed, with the commands that it runs, when the execution is stopped. Many of them due hold up what else is
-          due in their queue: a queue and workers of their own are better.
+        * An `async def` runs on the event loop, and costs no more than a call if it never suspends. It must not block.
+          An attempt that blocks the loop until its lease is lost fails when it comes to this worker again.
+        * A plain function runs in a thread.
+        * With `inline=True`, a plain function is called on the event loop. It must return at once, because heartbeats
+          and all other handlers wait for it.
+        * With `process=True`, a plain function at the top level of a module runs in its own process. Stopping the
+          execution kills that process and the commands that it runs. Many such executions hold up the rest of their
+          queue, so give them their own queue and workers.
 
-        It succeeds by returning. Whatever it raises is a failure, which is retried as the job says; PermanentError
-        is not retried, RetryAfter says when, and Snooze is no failure: it runs again later. See Context for what it can
-        know, and note that an execution may run more than once.
-        Raises InvalidField.
+        A handler succeeds by returning. An exception is a failure, which is retried by the job's RetryPolicy.
+        PermanentError is not retried, RetryAfter sets the delay, and Snooze runs the handler again without a failure.
+        An execution may run more than once; see Context. Raises InvalidField.
         """
         # Here too: without the parentheses the function would be taken for the name, and never be registered.
         self._handlers.check_name(name)
@@ -184,12 +188,14 @@ class Worker:
             run_despite_exits(serve())
 
     async def serve(self, *, signals: bool = False) -> None:
-        """Serves until `stop` is called or, with `signals`, SIGTERM or SIGINT arrives.
+        """Serves until `stop` is called or, with `signals`, until SIGTERM or SIGINT arrives.
 
-        Raises RaftschedError when the cluster refuses this worker, such as for the name of a queue, and HandlersStuck
-        when it can run nothing any more: only a new process can. When cancelled it ends at once, and what it held runs
-        again elsewhere. Returns at once where a process, such as a handler's, imports the main module of the worker's:
-        a script without `if __name__ == "__main__"` gets here again.
+        Cancelling this coroutine ends the worker at once, and its executions run again elsewhere. The call returns at
+        once in a child process that imports the worker's main module, such as a handler's process. That protects
+        scripts without `if __name__ == "__main__"`.
+
+        Raises RaftschedError if the cluster refuses the worker, for example for a queue's name. Raises HandlersStuck if
+        the worker can run nothing any more and needs a new process.
         """
         if imports_parents_main():
             return
@@ -228,7 +234,10 @@ class Worker:
             self._serving = False
 
     def stop(self) -> None:
-        """Asks the worker to finish what runs and end; a second time: not to wait for what runs. On its event loop."""
+        """Asks the worker to finish its running handlers and end. A second call does not wait for them.
+
+        Call this on the worker's event loop.
+        """
         if self._stop.is_set():
             self._hurry.set()
         self._stop.set()
