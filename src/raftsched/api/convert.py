@@ -10,7 +10,7 @@ from hashlib import blake2b
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from raftsched.api import validate
+from raftsched.api import delays, validate
 from raftsched.api.canonical import canonical_bytes
 from raftsched.api.dependencies import WaitsFor, checked_upstreams
 from raftsched.api.jitter import AROUND, check_window
@@ -115,7 +115,7 @@ def job_difference(stored: job_pb2.Job, requested: job_pb2.Job) -> list[str]:
     What is said in two ways, such as no queue and the queue "default", is equal. Empty when no difference can be seen
     any more: a stored job does not tell when its interval was asked to start, nor in the past of which time.
     """
-    schedule = _schedule_difference(stored, requested)
+    schedule = _schedule_difference(stored, _as_first_asked(requested, stored))
     before, after = _profile(stored), _profile(requested)
     names = [name for field, name in _PROFILE_FIELDS.items() if getattr(before, field) != getattr(after, field)]
     if schedule == ["schedule"]:
@@ -138,7 +138,7 @@ class CommandBuilder:
         self._profiles: dict[JobSettings, int] = {}
         self._profile_indexes: dict[bytes, int] = {}
         # By what was asked for, of an interval in milliseconds: index, from 1, and interval, 0 for cron.
-        self._schedules: dict[CronKey | tuple[int, int], tuple[int, int]] = {}
+        self._schedules: dict[tuple[CronKey | tuple[int, int], delays.Bounds], tuple[int, int]] = {}
         self._schedule_indexes: dict[bytes, int] = {}
         self._fingerprint = blake2b(_FINGERPRINT_VERSION, digest_size=16)
         self._payload_bytes = 0
@@ -162,19 +162,26 @@ class CommandBuilder:
             or job.HasField("pause_time")
         ):
             _refuse_fields(job)
+        bounds = delays.NO_BOUNDS
+        if job.HasField("start_delay") or job.HasField("end_delay"):
+            bounds, job = delays.bounds_of(job), delays.with_times(job, self._now_ms)
         if kind == "run_at":
             asked_ms = validate.timestamp_ms(job.run_at, "run_at")
             _refuse_far_future(asked_ms, self._now_ms, "run_at")
             schedule, due_ms = 0, max(asked_ms, self._now_ms)
+        elif kind == "delay":
+            delay_ms = delays.delay_ms(job, "delay")
+            schedule, asked_ms, due_ms = 0, delays.ORIGIN_MS + delay_ms, self._now_ms + delay_ms
         elif kind == "cron":
-            schedule, asked_ms, due_ms = self._cron(job)
+            schedule, asked_ms, due_ms = self._cron(job, bounds)
         elif kind == "interval":
-            schedule, asked_ms, due_ms = self._interval(job.interval)
+            schedule, asked_ms, due_ms = self._interval(job.interval, bounds)
         elif kind == "dependencies" or waits_for is not None:
             schedule, asked_ms, due_ms = 0, 0, 0
         else:
             raise InvalidField(
-                "unset; set run_at for one occurrence, cron or interval for a series, or dependencies", field="schedule"
+                "unset; set run_at or delay for one occurrence, cron or interval for a series, or dependencies",
+                field="schedule",
             )
         settings = job_settings(job, recurring=schedule != 0)
         if waits_for is not None:
@@ -256,20 +263,20 @@ class CommandBuilder:
         self._profiles[settings] = index
         return index
 
-    def _cron(self, job: job_pb2.Job) -> tuple[int, int, int]:
+    def _cron(self, job: job_pb2.Job, bounds: delays.Bounds) -> tuple[int, int, int]:
         """As _interval, which `@every` is another word for."""
         namespace = job.namespace or DEFAULT_NAMESPACE
-        asked = cron_key(job, namespace)
+        asked = cron_key(job, namespace), bounds
         known = self._schedules.get(asked)
         if known is None:
             schedule = schedule_of_cron(job, namespace, self._now_ms)
-            known = self._schedules[asked] = self._add_schedule(schedule), schedule.every_ms
+            known = self._schedules[asked] = self._add_schedule(schedule, bounds), schedule.every_ms
         index, every_ms = known
         if every_ms:
             return index, _UNSET_MS, first_interval_tick(every_ms, None, self._now_ms)
         return index, 0, 0
 
-    def _interval(self, interval: job_pb2.Interval) -> tuple[int, int, int]:
+    def _interval(self, interval: job_pb2.Interval, bounds: delays.Bounds) -> tuple[int, int, int]:
         """Index of the schedule, the start that was asked for, and the first occurrence."""
         every_ms = validate.duration_ms(
             interval.every, "interval.every", low_ms=limits.INTERVAL_MIN_MS, high_ms=limits.INTERVAL_MAX_MS
@@ -278,16 +285,19 @@ class CommandBuilder:
         if interval.HasField("start"):
             start_ms = asked_ms = validate.timestamp_ms(interval.start, "interval.start")
             _refuse_far_future(start_ms, self._now_ms, "interval.start")
+        if bounds.start_ms:
+            asked_ms = delays.ORIGIN_MS + bounds.start_ms
         first_ms = first_interval_tick(every_ms, start_ms, self._now_ms)
         end_ms = interval_end_ms(interval, first_ms, self._now_ms)
-        known = self._schedules.get((every_ms, end_ms))
+        asked = (every_ms, end_ms), bounds
+        known = self._schedules.get(asked)
         if known is None:
             schedule = command_pb2.Schedule(every_ms=every_ms, end_ms=end_ms)
-            known = self._schedules[every_ms, end_ms] = self._add_schedule(schedule), every_ms
+            known = self._schedules[asked] = self._add_schedule(schedule, bounds), every_ms
         return known[0], asked_ms, first_ms
 
-    def _add_schedule(self, schedule: command_pb2.Schedule) -> int:
-        serialized = canonical_bytes(schedule)
+    def _add_schedule(self, schedule: command_pb2.Schedule, bounds: delays.Bounds) -> int:
+        serialized = canonical_bytes(bounds.as_asked(schedule))
         index = self._schedule_indexes.get(serialized)
         if index is None:
             self._create.schedules.append(new_schedule(schedule, self._now_ms, self._find_calendar))
@@ -323,6 +333,12 @@ def _with_length(data: bytes) -> bytes:
 def _profile(job: job_pb2.Job) -> command_pb2.Profile:
     settings = job_settings(job, recurring=job.WhichOneof("schedule") in ("cron", "interval"))
     return command_pb2.Profile.FromString(profile_bytes(settings))
+
+
+def _as_first_asked(requested: job_pb2.Job, stored: job_pb2.Job) -> job_pb2.Job:
+    """The requested job with its delays counted from the stored job's registration."""
+    asked_ms, created_ms = delays.counted_from_ms(requested, stored), stored.create_time.ToMilliseconds()
+    return delays.with_times(requested, asked_ms if abs(asked_ms - created_ms) < limits.SECOND_MS else created_ms)
 
 
 def _schedule_difference(stored: job_pb2.Job, requested: job_pb2.Job) -> list[str]:

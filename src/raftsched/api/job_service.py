@@ -21,6 +21,7 @@ from raftsched.api.messages import job_message, timestamp
 from raftsched.api.once import once
 from raftsched.api.paging import Listing, decode_token, encode_token, page_size
 from raftsched.api.recurrence import calendars_for, leaves_out, no_calendar, uses_calendars
+from raftsched.api.repeats import describes_jobs
 from raftsched.api.schedule_preview import DEFAULT_TICKS, MAX_TICKS, coming_ticks
 from raftsched.api.unknown_fields import refuse_own_unknown_fields, refuse_unknown_fields
 from raftsched.api.unstoppable import DROP_TIMEOUT_S, Unstoppable
@@ -171,10 +172,21 @@ class JobService(JobLifecycle):
         )
         result, found_then = await self._gate.submit_and_read(command, read, context, ops=len(jobs))
         if isinstance(result, KeyConflict):
+            await self._gate.wait_readable(job_pb2.ReadOptions(), context)
+            if repeated := await asyncio.to_thread(self._repeated, jobs, result, read):
+                return repeated
             batch = isinstance(request, job_pb2.BatchCreateJobsRequest)
-            raise await self._conflict(jobs, result, context, batch=batch)
+            raise await self._conflict(jobs, result, batch=batch)
         assert isinstance(result, JobsCreated)
         return result, found_then
+
+    def _repeated(
+        self, jobs: Sequence[job_pb2.Job], conflict: KeyConflict, read: Callable[[View, Result], T]
+    ) -> tuple[JobsCreated, T] | None:
+        """The answer to a request that repeats the first one in other words; None if it asks for other jobs."""
+        created = JobsCreated(conflict.job_ids, existed=True)
+        with self._core.store.read() as view:
+            return (created, read(view, created)) if describes_jobs(view, jobs, conflict.job_ids) else None
 
     def _created_response(self, created: JobsCreated, job: JobRecord | None) -> job_pb2.CreateJobResponse:
         if job is None:
@@ -239,10 +251,9 @@ class JobService(JobLifecycle):
             return error
 
     async def _conflict(
-        self, jobs: Sequence[job_pb2.Job], conflict: KeyConflict, context: Context, *, batch: bool
+        self, jobs: Sequence[job_pb2.Job], conflict: KeyConflict, *, batch: bool
     ) -> IdempotencyConflict:
         """Says how the request differs from the one that used its key first."""
-        await self._gate.wait_readable(job_pb2.ReadOptions(), context)
         first_id = str(conflict.job_ids[0])
         if len(jobs) != len(conflict.job_ids):
             return IdempotencyConflict(

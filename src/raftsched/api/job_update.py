@@ -4,6 +4,7 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.message import Message
 
 from raftsched.api.convert import create_jobs_command
+from raftsched.api.delays import with_times
 from raftsched.api.jitter import AROUND, check_new_window
 from raftsched.api.occurrence_settings import overlap_policy
 from raftsched.api.recurrence import no_calendar, resolve_hashed
@@ -48,6 +49,7 @@ def update_command(
 
     Raises InvalidField, fields beginning with "job." or "update_mask".
     """
+    request = _with_times(request, now_ms)
     names = _checked_names(request)
     wanted = _settings_of(stored)
     for name in names:
@@ -94,6 +96,14 @@ def update_command(
         changes_payload=changes_payload,
         changes_schedule=changes_schedule,
     )
+
+
+def _with_times(request: job_pb2.UpdateJobRequest, now_ms: int) -> job_pb2.UpdateJobRequest:
+    try:
+        return job_pb2.UpdateJobRequest(job=with_times(request.job, now_ms), update_mask=request.update_mask)
+    except InvalidField as error:
+        error.field = f"job.{error.field}"
+        raise
 
 
 def _check_new_window(wanted: job_pb2.Job, now_ms: int, find_calendar: FindCalendar) -> None:

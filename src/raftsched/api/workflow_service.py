@@ -1,5 +1,6 @@
 """WorkflowService: registers workflows and shows how far their nodes are."""
 
+import asyncio
 import uuid
 from collections.abc import Callable
 
@@ -8,6 +9,7 @@ from raftsched.api.creation import COMMAND_MAX_BYTES, creation_command
 from raftsched.api.grpc_types import Context
 from raftsched.api.messages import node_message
 from raftsched.api.paging import Listing, decode_token, encode_token, page_size
+from raftsched.api.repeats import describes_workflow
 from raftsched.api.unknown_fields import refuse_unknown_fields
 from raftsched.api.validate import check_id
 from raftsched.api.workflows import create_workflow_command
@@ -17,7 +19,7 @@ from raftsched.state.queries.workflows import list_nodes, workflow_size
 from raftsched.state.results import JobsCreated, KeyConflict
 from raftsched.state.rules.calendars import FindCalendar
 from raftsched.store import keys
-from raftsched.v1 import workflow_pb2, workflow_pb2_grpc
+from raftsched.v1 import job_pb2, workflow_pb2, workflow_pb2_grpc
 
 
 class WorkflowService(workflow_pb2_grpc.WorkflowServiceServicer):
@@ -55,17 +57,25 @@ class WorkflowService(workflow_pb2_grpc.WorkflowServiceServicer):
             error.field = _of_node(error.field)
             raise
         if isinstance(result, KeyConflict):
-            raise IdempotencyConflict(
-                f"That request_id was used before for a request that differs; it created {len(result.job_ids)} jobs.",
-                field="request_id",
-                first_job_id=str(result.job_ids[0]),
-            )
+            await self._gate.wait_readable(job_pb2.ReadOptions(), context)
+            result = await asyncio.to_thread(self._repeated, request, result)
         assert isinstance(result, JobsCreated)
         return workflow_pb2.CreateWorkflowResponse(
             workflow_id=result.job_ids[0],
             job_ids=result.job_ids,
             existed=result.existed,
             index=self._gate.answered_index,
+        )
+
+    def _repeated(self, request: workflow_pb2.CreateWorkflowRequest, conflict: KeyConflict) -> JobsCreated:
+        """Raises IdempotencyConflict unless the request repeats the first one in other words."""
+        with self._core.store.read() as view:
+            if describes_workflow(view, request.nodes, conflict.job_ids):
+                return JobsCreated(conflict.job_ids, existed=True)
+        raise IdempotencyConflict(
+            f"That request_id was used before for a request that differs; it created {len(conflict.job_ids)} jobs.",
+            field="request_id",
+            first_job_id=str(conflict.job_ids[0]),
         )
 
     async def GetWorkflow(

@@ -97,13 +97,13 @@ def _check_roots(nodes: Sequence[workflow_pb2.WorkflowNode]) -> None:
             continue
         if kind is None:
             raise InvalidField(
-                "unset; the roots of a workflow have a run_at, or all the same cron or interval",
+                "unset; the roots of a workflow have a run_at or delay, or all the same cron or interval",
                 field=f"{field}.schedule",
             )
         if first is None:
             first = node.name, node.job
         elif kind in _RECURRING or first[1].WhichOneof("schedule") in _RECURRING:
-            schedule, wanted = getattr(node.job, kind), getattr(first[1], kind)
+            schedule, wanted = ((getattr(job, kind), job.start_delay, job.end_delay) for job in (node.job, first[1]))
             if first[1].WhichOneof("schedule") != kind or schedule != wanted:
                 raise InvalidField(
                     f"differs from that of the root {first[0]!r}; a tick of one schedule runs the whole workflow",

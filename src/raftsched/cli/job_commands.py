@@ -1,7 +1,7 @@
 """`raftsched job`: registers jobs, shows them and what became of them, cancels them."""
 
 import sys
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from itertools import islice
 from pathlib import Path
 from typing import Any
@@ -14,12 +14,11 @@ from raftsched.cli.execution_commands import newest_skipped, print_executions
 from raftsched.cli.failures import EXIT_CODES_HELP, failure_of
 from raftsched.cli.output import local_time, print_facts, print_json, print_table
 from raftsched.cli.schedule_options import (
-    moment,
-    relative_times,
     schedule_facts,
     schedule_fields,
     schedule_options,
     schedule_text,
+    time_or_delay,
 )
 from raftsched.cli.values import DURATION, GIVEN, PAIR, JobId, WholeNumber, any_of
 from raftsched.client import (
@@ -40,9 +39,6 @@ from raftsched.client import (
 
 # What the API takes; one byte more is read from a file or a pipe, so that the cluster refuses it by its own rule.
 _MAX_PAYLOAD_BYTES = 256 * 1024
-
-# A time in the past means now, by the cluster's clock; and it is the same at each repetition of a command.
-_NOW = datetime(1970, 1, 1, tzinfo=UTC)
 
 # Policies that the cluster carries out.
 _OVERLAPS = ("skip", "allow", "queue", "replace")
@@ -172,12 +168,6 @@ def create(
       raftsched job create shell.run --every 1h --payload '{"command": "df -h"}' --queue shell
       git rev-parse HEAD | raftsched job create builds.start --payload-file - --request-id build-42
     """
-    relative = relative_times(options)
-    if relative and request_id:
-        flag = f"--{relative[0].replace('_', '-')}"
-        raise click.UsageError(
-            f"{flag} {options[relative[0]]!r} is another time at each repetition: with --request-id, write the time out"
-        )
     spec = job_spec(handler, read_payload(payload, payload_file), options)
     with connection.client() as client:
         try:
@@ -185,10 +175,7 @@ def create(
         except Unavailable as error:
             failure = failure_of(error, connection.addresses)
             if error.request_id:
-                times = [f" --{name.replace('_', '-')} {getattr(spec, name).isoformat()}" for name in relative]
-                failure.advice = (
-                    f"repeat it with --request-id {error.request_id}{''.join(times)}: it will not be done twice"
-                )
+                failure.advice = f"repeat it with --request-id {error.request_id}: it will not be done twice"
             raise failure from error
     if connection.as_json:
         print_json(created)
@@ -397,12 +384,11 @@ def job_spec(handler: str, payload: bytes, options: dict[str, Any]) -> JobSpec:
     if len(given) > 1:
         flags = " and ".join(f"--{name.replace('_', '-')}" for name in given)
         raise click.UsageError(f"{flags} exclude each other: a job has one schedule")
-    run_at = None
-    if not given or options["run_at"] is not None:
-        run_at = _NOW if (options["run_at"] or "now") == "now" else moment(options["run_at"], tz, "--run-at")
+    when = time_or_delay(options["run_at"] or "now", tz, "--run-at") if "run_at" in given else None
     return JobSpec(
         handler,
-        run_at=run_at,
+        run_at=when if isinstance(when, datetime) else None,
+        delay=when if isinstance(when, timedelta) else None,
         **schedule_fields(options),
         depends_on=options.get("depends_on", ()),
         rule=DependencyRule((options.get("rule") or "unspecified").upper()),

@@ -79,8 +79,8 @@ def schedule_fields(options: dict[str, Any]) -> dict[str, Any]:
         "more_crons": crons[1:],
         "time_zone": tz.key if tz and crons else "",
         "every": timedelta(milliseconds=options["every"]) if options["every"] is not None else None,
-        "start": moment(options["start"], tz, "--start") if options["start"] is not None else None,
-        "end": moment(options["end"], tz, "--end") if options["end"] is not None else None,
+        "start": time_or_delay(options["start"], tz, "--start") if options["start"] is not None else None,
+        "end": time_or_delay(options["end"], tz, "--end") if options["end"] is not None else None,
         "exclude": options["exclude"],
         "gap": GapPolicy((options["gap"] or "unspecified").upper()),
         "fold": FoldPolicy((options["fold"] or "unspecified").upper()),
@@ -97,11 +97,24 @@ def moment(text: str, tz: ZoneInfo | None, flag: str) -> datetime:
         raise click.BadParameter(str(error), param_hint=f"'{flag}'") from None
 
 
-def relative_times(options: dict[str, Any]) -> list[str]:
-    """The options whose time counts from now. A --run-at that is now means the past, which is always the same."""
-    names = ("run_at", "start", "end")
-    texts = {name: (options[name] or "").strip() for name in names}
-    return [name for name, text in texts.items() if text.startswith("in ") or (text == "now" and name != "run_at")]
+def time_or_delay(text: str, tz: ZoneInfo | None, flag: str) -> datetime | timedelta:
+    """Like `parse_time_or_delay`, for an option. Raises BadParameter."""
+    try:
+        return parse_time_or_delay(text, tz)
+    except (ValueError, OverflowError) as error:
+        raise click.BadParameter(str(error), param_hint=f"'{flag}'") from None
+
+
+def parse_time_or_delay(text: str, tz: ZoneInfo | None) -> datetime | timedelta:
+    """A time that moves with the clock ("now", "in 5m") comes as a delay, which is the same in every repeat.
+
+    Raises ValueError.
+    """
+    now_ms = wall_clock_ms()
+    moment_ms = parse_moment_ms(text, tz, now_ms)
+    if moment_ms >= now_ms and parse_moment_ms(text, tz, now_ms + 1) == moment_ms + 1:
+        return timedelta(milliseconds=moment_ms - now_ms)
+    return datetime.fromtimestamp(moment_ms / 1000, UTC)
 
 
 def calendar_option(text: str) -> CalendarUse:

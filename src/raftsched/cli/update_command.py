@@ -157,6 +157,8 @@ def _given_fields(options: dict[str, Any]) -> list[str]:
     context = click.get_current_context()
     given = [name for name in options if context.get_parameter_source(name) is ParameterSource.COMMANDLINE]
     fields = [FIELD_OF_OPTION.get(name, name) for name in given]
+    if "run_at" in fields:
+        fields.append("delay")
     if "cron" in fields:
         # The option is there for all expressions.
         fields.append("more_crons")

@@ -29,7 +29,7 @@ def create(connection: Connection, file: Path, request_id: str | None) -> None:
 
     Its nodes have a name, names of others in depends_on, a rule, and a job with the fields of the SDK's JobSpec:
     durations as "5m", calendars as ["NAME:RULE"], retry and retention as objects. Those without depends_on are the
-    roots: each needs a run_at (ISO 8601, "in 1s" or "now"), or all the same cron or every.
+    roots: each runs now, at its run_at or after its delay, unless all have the same cron or every.
 
     \b
     Example of a file:

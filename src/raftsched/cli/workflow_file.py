@@ -3,12 +3,12 @@
 import dataclasses
 import json
 from collections.abc import Sequence
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 from enum import StrEnum
 from typing import Any, TypeVar
 
-from raftsched.cli.schedule_options import parse_use
-from raftsched.cli.values import parse_duration_ms, parse_moment_ms, wall_clock_ms
+from raftsched.cli.schedule_options import parse_time_or_delay, parse_use
+from raftsched.cli.values import parse_duration_ms
 from raftsched.client import (
     Backoff,
     CatchUpPolicy,
@@ -72,7 +72,10 @@ def _fields(kind: type[S], given: Any, where: str, *, without: tuple[str, ...] =
     _check_fields(given, types, where)
     if kind is JobSpec and not isinstance(given.get("handler"), str):
         raise ValueError(f"{where}.handler: must be a text")
-    return kind(**{name: _value(name, types[name], value, f"{where}.{name}") for name, value in given.items()})
+    values = {name: _value(name, types[name], value, f"{where}.{name}") for name, value in given.items()}
+    if isinstance(values.get("run_at"), timedelta) and "delay" not in values:
+        values["delay"] = values.pop("run_at")
+    return kind(**values)
 
 
 def _value(name: str, type_name: str, value: Any, where: str) -> Any:
@@ -87,10 +90,10 @@ def _value(name: str, type_name: str, value: Any, where: str) -> Any:
             return [parse_use(text) for text in _texts(value)]
         if "[str" in type_name and "Mapping" not in type_name:
             return _texts(value)
+        if name in ("run_at", "start", "end"):
+            return parse_time_or_delay(str(value), None)
         if "timedelta" in type_name:
             return timedelta(milliseconds=parse_duration_ms(str(value)))
-        if "datetime" in type_name:
-            return _moment(str(value))
     except ValueError as error:
         text = str(error)
         raise ValueError(text if text.startswith(where) else f"{where}: {text}") from None
@@ -106,12 +109,6 @@ def _texts(value: Any) -> Sequence[str]:
     if not isinstance(value, list) or not all(isinstance(text, str) for text in value):
         raise ValueError("must be a list of texts")
     return tuple(value)
-
-
-def _moment(text: str) -> datetime:
-    # A time in the past means now, by the cluster's clock; and it is the same at each repetition of a command.
-    moment_ms = 0 if text == "now" else parse_moment_ms(text, None, wall_clock_ms())
-    return datetime.fromtimestamp(moment_ms / 1000, UTC)
 
 
 def _member(kind: type[StrEnum], value: Any, where: str) -> Any:

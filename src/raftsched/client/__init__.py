@@ -43,6 +43,7 @@ from raftsched.client.errors import (
     HandlersStuck,
     IdempotencyConflict,
     InvalidField,
+    JobFailed,
     JobFinished,
     JobNotFound,
     JobRunning,
@@ -66,6 +67,7 @@ from raftsched.client.errors import (
     Unavailable,
     UnknownName,
     UnknownNode,
+    WaitTimeout,
     WorkflowNotFound,
 )
 from raftsched.client.failures import PlainFailure
@@ -146,6 +148,7 @@ __all__ = [
     "InvalidField",
     "JitterMode",
     "Job",
+    "JobFailed",
     "JobFinished",
     "JobNotFound",
     "JobRunning",
@@ -196,6 +199,7 @@ __all__ = [
     "UnknownName",
     "UnknownNode",
     "Upstream",
+    "WaitTimeout",
     "Worker",
     "WorkerStats",
     "WorkerStatus",

@@ -29,7 +29,12 @@ class NewField:
 
 
 # By the field's full name, such as "raftsched.v1.Job.name". A test keeps the table complete.
-NEW_FIELDS: dict[str, NewField] = {}
+NEW_FIELDS: dict[str, NewField] = {
+    # delays.py turns these into times, all of a request from the same instant.
+    "raftsched.v1.Job.delay": NewField("0.2.0"),
+    "raftsched.v1.Job.start_delay": NewField("0.2.0"),
+    "raftsched.v1.Job.end_delay": NewField("0.2.0"),
+}
 
 
 async def ask_any_release(method: Callable[..., Awaitable[Any]], request: Any, timeout_s: float) -> Any:

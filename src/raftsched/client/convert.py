@@ -97,9 +97,9 @@ def job_changes(changes: Mapping[str, Any]) -> tuple[job_pb2.Job, list[str]]:
     unknown = [name for name in changes if name not in _SPEC_FIELDS]
     if unknown:
         raise InvalidField(f"{unknown[0]} is not a setting of a job", field=unknown[0])
-    kind = next((name for name in ("run_at", "cron", "every") if changes.get(name) is not None), None)
+    kind = next((name for name in ("run_at", "delay", "cron", "every") if changes.get(name) is not None), None)
     of_job = job_pb2.Job.DESCRIPTOR.fields_by_name
-    of_schedule = {name for name in changes if name not in of_job or name in ("run_at", "cron")}
+    of_schedule = {name for name in changes if name not in of_job or name in ("run_at", "delay", "cron")}
     if of_schedule and kind is None:
         raise InvalidField("goes with run_at, cron or every", field=min(of_schedule))
     given = {"handler": "", **changes}
@@ -110,7 +110,7 @@ def job_changes(changes: Mapping[str, Any]) -> tuple[job_pb2.Job, list[str]]:
         job.ClearField("run_at")
     names = [name for name in changes if name not in of_schedule]
     if kind is not None:
-        names.append("interval" if kind == "every" else kind)
+        names.append({"every": "interval", "delay": "run_at"}.get(kind, kind))
     if "payload" in changes and job.content_type and "content_type" not in changes:
         names.append("content_type")
     return job, names

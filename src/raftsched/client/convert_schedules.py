@@ -1,21 +1,33 @@
 """Schedules and calendars to protobuf messages and back."""
 
 from collections.abc import Iterable, Sequence
-from datetime import date, datetime
+from datetime import date, datetime, timedelta
 
 from google.protobuf.message import Message
 
 from raftsched.client import values
 from raftsched.client.errors import InvalidField
-from raftsched.client.fields import assign, extend, member_name, require, set_duration, set_time, time_value
+from raftsched.client.fields import (
+    EPOCH,
+    as_span,
+    assign,
+    extend,
+    member_name,
+    require,
+    set_duration,
+    set_time,
+    time_value,
+)
 from raftsched.client.schedules import Calendar, CalendarRule, CalendarUse, FoldPolicy, GapPolicy
 from raftsched.v1 import calendar_pb2, job_pb2
 
 
 def set_schedule(job: job_pb2.Job, spec: values.JobSpec, *, is_needed: bool) -> None:
-    given = (spec.run_at is not None) + (spec.cron is not None) + (spec.every is not None) + bool(spec.depends_on)
-    if given != 1 and (given or is_needed):
-        raise InvalidField("exactly one of run_at, cron, every and depends_on must be given", field="schedule")
+    """With `is_needed`, a job that names no schedule runs now. Raises InvalidField."""
+    given = [name for name in ("run_at", "delay", "cron", "every") if getattr(spec, name) is not None]
+    if len(given) + bool(spec.depends_on) > 1:
+        hint = "; to put off a series, give start a timedelta" if given[0] == "delay" and given[1:] else ""
+        raise InvalidField(f"give at most one of run_at, delay, cron, every and depends_on{hint}", field="schedule")
     if spec.rule is not values.DependencyRule.UNSPECIFIED and not spec.depends_on:
         raise InvalidField("only a job with depends_on has a rule", field="rule")
     if spec.time_zone and spec.cron is None:
@@ -35,10 +47,21 @@ def set_schedule(job: job_pb2.Job, spec: values.JobSpec, *, is_needed: bool) -> 
         set_rule(job.dependencies, spec.rule)
     elif spec.every is not None:
         set_duration(job.interval.every, spec.every, "every")
-        if spec.start is not None:
-            set_time(job.interval.start, spec.start, "start")
-        if spec.end is not None:
-            set_time(job.interval.end, spec.end, "end")
+    elif spec.delay is not None and (delay := as_span(spec.delay, "delay")):
+        set_duration(job.delay, delay, "delay")
+    elif is_needed or given:
+        # A time in the past means now, and this one is the same in every repeat.
+        set_time(job.run_at, EPOCH, "run_at")
+    for bound, value in (("start", spec.start), ("end", spec.end)):
+        if value is not None:
+            _set_bound(job, bound, value)
+
+
+def _set_bound(job: job_pb2.Job, bound: str, value: datetime | timedelta) -> None:
+    if isinstance(value, timedelta):
+        set_duration(getattr(job, f"{bound}_delay"), as_span(value, bound), bound)
+    else:
+        set_time(getattr(recurrence(job), bound), value, bound)
 
 
 def _set_cron(cron: job_pb2.Cron, spec: values.JobSpec) -> None:
@@ -51,10 +74,6 @@ def _set_cron(cron: job_pb2.Cron, spec: values.JobSpec) -> None:
         assign(cron, "gap", f"GAP_POLICY_{member_name(GapPolicy, spec.gap, 'gap')}")
     if spec.fold is not FoldPolicy.UNSPECIFIED:
         assign(cron, "fold", f"FOLD_POLICY_{member_name(FoldPolicy, spec.fold, 'fold')}")
-    if spec.start is not None:
-        set_time(cron.start, spec.start, "start")
-    if spec.end is not None:
-        set_time(cron.end, spec.end, "end")
     if isinstance(spec.calendars, str) or not isinstance(spec.calendars, Iterable):
         raise InvalidField("a sequence of calendars is right", field="calendars")
     for number, given in enumerate(spec.calendars):

@@ -1,11 +1,13 @@
 """The client's calls that register jobs."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
+from functools import partial
 from types import TracebackType
 from typing import Any, Self
 
 from raftsched.client import convert
+from raftsched.client.delays import create_on_any_release, with_times
 from raftsched.client.errors import RaftschedError
 from raftsched.client.fields import build, counted_from, set_time, time_value, within
 from raftsched.client.part import ClientPart
@@ -36,11 +38,12 @@ class CreateCalls(ClientPart):
         handler: str,
         *,
         run_at: datetime | None = None,
+        delay: timedelta | float | None = None,
         cron: str | None = None,
         time_zone: str = "",
         every: timedelta | None = None,
-        start: datetime | None = None,
-        end: datetime | None = None,
+        start: datetime | timedelta | None = None,
+        end: datetime | timedelta | None = None,
         more_crons: Sequence[str] = (),
         exclude: Sequence[str] = (),
         gap: GapPolicy = GapPolicy.UNSPECIFIED,
@@ -76,6 +79,8 @@ class CreateCalls(ClientPart):
     ) -> Job:
         """Registers one job; see JobSpec for the arguments. It is on a quorum's disks when this returns.
 
+        `create("mail.send")` runs it now, and `delay=timedelta(hours=1)` an hour later.
+
         `request_id` is an idempotency key: the same key with the same job gives the same job again
         (`existed` is then true), with another job IdempotencyConflict. Raises DisksNearlyFull while somebody has to
         make room for new jobs.
@@ -83,6 +88,7 @@ class CreateCalls(ClientPart):
         spec = JobSpec(
             handler,
             run_at=run_at,
+            delay=delay,
             cron=cron,
             time_zone=time_zone,
             every=every,
@@ -127,7 +133,7 @@ class CreateCalls(ClientPart):
         with within("job"):
             job = convert.job_message(spec, self.namespace)
         request = job_pb2.CreateJobRequest(job=job, request_id=convert.request_id(request_id))
-        answer: job_pb2.CreateJobResponse = await self._create(request)
+        answer: job_pb2.CreateJobResponse = await create_on_any_release(self, self._create, request)
         return convert.job_value(answer.job, existed=answer.existed)
 
     async def next_ticks(self, spec: JobSpec, *, after: datetime | None = None, count: int = 10) -> Sequence[datetime]:
@@ -142,6 +148,7 @@ class CreateCalls(ClientPart):
         request.job.CopyFrom(job)
         if after is not None:
             set_time(request.after, after, "after")
+        request = with_times(request, after or datetime.now(UTC))
         answer: job_pb2.PreviewScheduleResponse = await self._call(lambda stubs: stubs.jobs.PreviewSchedule, request)
         return [time_value(tick) for tick in answer.ticks]
 
@@ -182,8 +189,8 @@ class ManyCreated:
         """Registers the next batch."""
         request = job_pb2.BatchCreateJobsRequest(jobs=jobs, request_id=f"{self._key}/{self._batches}")
         with counted_from(len(self.ids)):
-            answer: job_pb2.BatchCreateJobsResponse = await self._client._mutate(
-                lambda stubs: stubs.jobs.BatchCreateJobs, request
+            answer: job_pb2.BatchCreateJobsResponse = await create_on_any_release(
+                self._client, partial(self._client._mutate, lambda stubs: stubs.jobs.BatchCreateJobs), request
             )
         self._batches += 1
         self.ids.extend(answer.job_ids)

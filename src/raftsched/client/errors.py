@@ -172,6 +172,18 @@ class NoResult(RaftschedError):
     default_reason = "NO_RESULT"
 
 
+class JobFailed(NoResult):
+    """The job ended without a result; `metadata["state"]` says how."""
+
+    default_reason = "JOB_FAILED"
+
+
+class WaitTimeout(NoResult, TimeoutError):
+    """The job had no result when the time to wait was over; it goes on."""
+
+    default_reason = "WAIT_TIMEOUT"
+
+
 class WorkflowNotFound(RaftschedError):
     """There is no such workflow."""
 

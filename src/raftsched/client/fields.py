@@ -20,6 +20,7 @@ E = TypeVar("E", bound=StrEnum)
 M = TypeVar("M", bound=Message)
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_LONGEST_SPAN = timedelta(days=36_600)
 
 # Found before, by wire number: a job has eight of them.
 _members: dict[tuple[type[StrEnum], int], StrEnum] = {}
@@ -139,6 +140,21 @@ def set_duration(message: Duration, value: timedelta, field: str) -> None:
         raise InvalidField("must be a timedelta", field=field)
     message.SetInParent()
     fill(lambda: message.FromTimedelta(value), field)
+
+
+def as_span(value: float | timedelta, field: str) -> timedelta:
+    """A timedelta or a number of seconds, rounded up to milliseconds. Raises InvalidField, also if it is negative."""
+    seconds = value.total_seconds() if isinstance(value, timedelta) else value
+    if (
+        isinstance(seconds, bool)
+        or not isinstance(seconds, int | float)
+        or not 0 <= seconds <= _LONGEST_SPAN.total_seconds()
+    ):
+        raise InvalidField(
+            f"{reprlib.repr(value)} is not a timedelta or a number of seconds, from 0 to 100 years", field=field
+        )
+    span = timedelta(seconds=seconds)
+    return span + -span % timedelta(milliseconds=1)
 
 
 def time_value(message: Timestamp) -> datetime:

@@ -31,7 +31,7 @@ from raftsched.client.values import (
     SkippedOccurrence,
     Triggered,
 )
-from raftsched.client.workflow_calls import WorkflowCalls
+from raftsched.client.waiting import WaitCalls
 from raftsched.v1 import cluster_pb2, execution_pb2, job_pb2
 
 T = TypeVar("T")
@@ -41,7 +41,7 @@ M = TypeVar("M")
 BATCH_REPLAYS = 1_000
 
 
-class Client(BackfillCalls, CreateCalls, CalendarCalls, KeyCalls, LimitCalls, WorkflowCalls):
+class Client(BackfillCalls, CreateCalls, CalendarCalls, KeyCalls, LimitCalls, WaitCalls):
     """The asyncio client of a cluster. Use it as an async context manager, or close it.
 
     Args:

@@ -154,6 +154,7 @@ class SyncClient:
     create_workflow = _blocking_for_many(Client.create_workflow)
     workflow = _iterating(Client.workflow)
     get_result = _blocking(Client.get_result)
+    wait_result = _blocking(Client.wait_result)
     put_calendar = _blocking(Client.put_calendar)
     get_calendar = _blocking(Client.get_calendar)
     calendars = _iterating(Client.calendars)

@@ -152,7 +152,10 @@ class RetryPolicy:
 
 @dataclass(frozen=True, slots=True)
 class JobSpec:
-    """A job to register: a handler and exactly one schedule, `run_at`, `cron`, `every` or `depends_on`.
+    """A job to register: a handler and at most one of `run_at`, `delay`, `cron`, `every` and `depends_on`.
+
+    Without any of them the job runs once, now. `delay` is a timedelta or a number of seconds. It counts from the
+    registration by the cluster's clock, and so does a timedelta in `start` or `end`.
 
     `depends_on` holds ids of up to 500 jobs; `rule` says when their ends let this one run.
 
@@ -163,11 +166,12 @@ class JobSpec:
     handler: str
     _: KW_ONLY
     run_at: datetime | None = None
+    delay: timedelta | float | None = None
     cron: str | None = None
     time_zone: str = ""
     every: timedelta | None = None
-    start: datetime | None = None
-    end: datetime | None = None
+    start: datetime | timedelta | None = None
+    end: datetime | timedelta | None = None
     # With cron: further expressions, those whose times are left out, and what clock changes and calendars do.
     more_crons: Sequence[str] = ()
     exclude: Sequence[str] = ()

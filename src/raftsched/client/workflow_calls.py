@@ -1,8 +1,10 @@
 """The client's calls about workflows and results."""
 
 from collections.abc import AsyncIterator, Iterable
+from functools import partial
 
 from raftsched.client import convert
+from raftsched.client.delays import create_on_any_release
 from raftsched.client.fields import build, within
 from raftsched.client.part import ClientPart
 from raftsched.client.values import Node, NodeState, Workflow
@@ -28,8 +30,8 @@ class WorkflowCalls(ClientPart):
             nodes=[_node(number, node, self.namespace) for number, node in enumerate(nodes)],
             request_id=convert.request_id(request_id),
         )
-        answer: workflow_pb2.CreateWorkflowResponse = await self._mutate(
-            lambda stubs: stubs.workflows.CreateWorkflow, request
+        answer: workflow_pb2.CreateWorkflowResponse = await create_on_any_release(
+            self, partial(self._mutate, lambda stubs: stubs.workflows.CreateWorkflow), request
         )
         jobs = dict(zip((node.name for node in request.nodes), answer.job_ids, strict=True))
         return Workflow(id=answer.workflow_id, job_ids=jobs, existed=answer.existed)

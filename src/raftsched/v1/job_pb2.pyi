@@ -123,7 +123,7 @@ JOB_STATE_BLOCKED: JobState
 JOB_STATE_UPSTREAM_FAILED: JobState
 
 class Job(_message.Message):
-    __slots__ = ("id", "namespace", "name", "handler", "payload", "content_type", "queue", "priority", "tenant", "labels", "run_at", "cron", "interval", "dependencies", "jitter", "retry", "run_timeout", "start_deadline", "overlap", "catch_up", "retention", "max_runs", "overlap_limit", "catch_up_window", "catch_up_limit", "catch_up_interval", "concurrency_key", "concurrency_limit", "pause_after_failures", "state", "create_time", "next_run_time", "last_execution_id", "cancel_time", "etag", "pause_note", "pause_time", "workflow_id", "jitter_mode")
+    __slots__ = ("id", "namespace", "name", "handler", "payload", "content_type", "queue", "priority", "tenant", "labels", "run_at", "cron", "interval", "dependencies", "delay", "jitter", "retry", "run_timeout", "start_deadline", "overlap", "catch_up", "retention", "max_runs", "overlap_limit", "catch_up_window", "catch_up_limit", "catch_up_interval", "concurrency_key", "concurrency_limit", "pause_after_failures", "state", "create_time", "next_run_time", "last_execution_id", "cancel_time", "etag", "pause_note", "pause_time", "workflow_id", "jitter_mode", "start_delay", "end_delay")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -145,6 +145,7 @@ class Job(_message.Message):
     CRON_FIELD_NUMBER: _ClassVar[int]
     INTERVAL_FIELD_NUMBER: _ClassVar[int]
     DEPENDENCIES_FIELD_NUMBER: _ClassVar[int]
+    DELAY_FIELD_NUMBER: _ClassVar[int]
     JITTER_FIELD_NUMBER: _ClassVar[int]
     RETRY_FIELD_NUMBER: _ClassVar[int]
     RUN_TIMEOUT_FIELD_NUMBER: _ClassVar[int]
@@ -170,6 +171,8 @@ class Job(_message.Message):
     PAUSE_TIME_FIELD_NUMBER: _ClassVar[int]
     WORKFLOW_ID_FIELD_NUMBER: _ClassVar[int]
     JITTER_MODE_FIELD_NUMBER: _ClassVar[int]
+    START_DELAY_FIELD_NUMBER: _ClassVar[int]
+    END_DELAY_FIELD_NUMBER: _ClassVar[int]
     id: int
     namespace: str
     name: str
@@ -184,6 +187,7 @@ class Job(_message.Message):
     cron: Cron
     interval: Interval
     dependencies: Dependencies
+    delay: _duration_pb2.Duration
     jitter: _duration_pb2.Duration
     retry: RetryPolicy
     run_timeout: _duration_pb2.Duration
@@ -209,7 +213,9 @@ class Job(_message.Message):
     pause_time: _timestamp_pb2.Timestamp
     workflow_id: int
     jitter_mode: JitterMode
-    def __init__(self, id: _Optional[int] = ..., namespace: _Optional[str] = ..., name: _Optional[str] = ..., handler: _Optional[str] = ..., payload: _Optional[bytes] = ..., content_type: _Optional[str] = ..., queue: _Optional[str] = ..., priority: _Optional[int] = ..., tenant: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., run_at: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., cron: _Optional[_Union[Cron, _Mapping]] = ..., interval: _Optional[_Union[Interval, _Mapping]] = ..., dependencies: _Optional[_Union[Dependencies, _Mapping]] = ..., jitter: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., retry: _Optional[_Union[RetryPolicy, _Mapping]] = ..., run_timeout: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., start_deadline: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., overlap: _Optional[_Union[OverlapPolicy, str]] = ..., catch_up: _Optional[_Union[CatchUpPolicy, str]] = ..., retention: _Optional[_Union[Retention, _Mapping]] = ..., max_runs: _Optional[int] = ..., overlap_limit: _Optional[int] = ..., catch_up_window: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., catch_up_limit: _Optional[int] = ..., catch_up_interval: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., concurrency_key: _Optional[str] = ..., concurrency_limit: _Optional[int] = ..., pause_after_failures: _Optional[int] = ..., state: _Optional[_Union[JobState, str]] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., next_run_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., last_execution_id: _Optional[int] = ..., cancel_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., etag: _Optional[str] = ..., pause_note: _Optional[str] = ..., pause_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., workflow_id: _Optional[int] = ..., jitter_mode: _Optional[_Union[JitterMode, str]] = ...) -> None: ...
+    start_delay: _duration_pb2.Duration
+    end_delay: _duration_pb2.Duration
+    def __init__(self, id: _Optional[int] = ..., namespace: _Optional[str] = ..., name: _Optional[str] = ..., handler: _Optional[str] = ..., payload: _Optional[bytes] = ..., content_type: _Optional[str] = ..., queue: _Optional[str] = ..., priority: _Optional[int] = ..., tenant: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., run_at: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., cron: _Optional[_Union[Cron, _Mapping]] = ..., interval: _Optional[_Union[Interval, _Mapping]] = ..., dependencies: _Optional[_Union[Dependencies, _Mapping]] = ..., delay: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., jitter: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., retry: _Optional[_Union[RetryPolicy, _Mapping]] = ..., run_timeout: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., start_deadline: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., overlap: _Optional[_Union[OverlapPolicy, str]] = ..., catch_up: _Optional[_Union[CatchUpPolicy, str]] = ..., retention: _Optional[_Union[Retention, _Mapping]] = ..., max_runs: _Optional[int] = ..., overlap_limit: _Optional[int] = ..., catch_up_window: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., catch_up_limit: _Optional[int] = ..., catch_up_interval: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., concurrency_key: _Optional[str] = ..., concurrency_limit: _Optional[int] = ..., pause_after_failures: _Optional[int] = ..., state: _Optional[_Union[JobState, str]] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., next_run_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., last_execution_id: _Optional[int] = ..., cancel_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., etag: _Optional[str] = ..., pause_note: _Optional[str] = ..., pause_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., workflow_id: _Optional[int] = ..., jitter_mode: _Optional[_Union[JitterMode, str]] = ..., start_delay: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., end_delay: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class Cron(_message.Message):
     __slots__ = ("expression", "time_zone", "more_expressions", "exclude", "gap", "fold", "start", "end", "calendars")

@@ -247,7 +247,7 @@ def test_a_job_without_a_schedule_is_told_what_to_set() -> None:
         create(job_pb2.Job(handler="h"))
     assert caught.value.field == "jobs[0].schedule"
     assert caught.value.message == (
-        "unset; set run_at for one occurrence, cron or interval for a series, or dependencies"
+        "unset; set run_at or delay for one occurrence, cron or interval for a series, or dependencies"
     )
 
 

@@ -315,7 +315,6 @@ def test_an_error_for_people_says_what_to_do(cli: CommandLine) -> None:
         (("job", "create", "x", "--payload", "a", "--payload-file", "b"), "exclude each other"),
         (("job", "create", "x", "--payload-file", "/no/such/file"), "No such file"),
         (("job", "create", "x", "--request-id", ""), "must not be empty"),
-        (("job", "create", "x", "--run-at", "in 1m", "--request-id", "k"), "write the time out"),
         (("job", "create", "x", "--name", ""), "must not be empty"),
         (("job", "get", "--name", ""), "must not be empty"),
         (("job", "get"), "either the job's id or --name"),
@@ -341,7 +340,7 @@ def test_wrong_usage_ends_with_2_before_any_cluster_is_asked(arguments: tuple[st
 def test_a_create_without_an_answer_tells_how_to_repeat_it() -> None:
     code, error = CommandLine("127.0.0.1:1").failure("--timeout", "300ms", "job", "create", "x", "--run-at", "in 1m")
     assert code == 5
-    assert re.search(r"repeat it with --request-id \S+ --run-at \d{4}-\S+: it will not be done twice", error["advice"])
+    assert re.search(r"repeat it with --request-id \S+: it will not be done twice", error["advice"])
 
 
 def test_without_a_cluster_the_exit_code_is_5(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -110,17 +110,3 @@ def test_a_state_is_taken_in_any_case(state: str, monkeypatch: pytest.MonkeyPatc
     result = CliRunner().invoke(main, ["job", "list", "--state", state, "--node", "127.0.0.1:1"])
     assert result.exit_code == 5, "as far as the cluster"
     assert "no node answers" in result.stderr
-
-
-@pytest.mark.parametrize(
-    "times",
-    [
-        ("--run-at", "in 5m"),
-        ("--every", "1h", "--start", "in 5m"),
-        ("--every", "1h", "--start", "now"),
-        ("--cron", "0 9 * * *", "--end", "in 5d"),
-    ],
-)
-def test_a_time_that_counts_from_now_does_not_go_with_a_request_id(times: tuple[str, ...]) -> None:
-    said = refusal("job", "create", "x", *times, "--request-id", "K")
-    assert f"{times[-2]} '{times[-1]}' is another time at each repetition" in said

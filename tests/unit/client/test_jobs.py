@@ -89,7 +89,7 @@ async def test_times_of_any_zone_become_utc_and_payloads_keep_their_kind() -> No
 @pytest.mark.parametrize(
     ("field", "spec"),
     [
-        ("schedule", JobSpec("h")),
+        ("schedule", JobSpec("h", run_at=NOW, delay=5)),
         ("schedule", JobSpec("h", run_at=NOW, cron="* * * * *")),
         ("time_zone", JobSpec("h", run_at=NOW, time_zone="UTC")),
         ("start", JobSpec("h", run_at=NOW, start=NOW)),

@@ -1,0 +1,74 @@
+"""Sends jobs with delays to nodes of 0.1.0, which take absolute times only.
+
+The client then counts from its own clock. A repeat must carry the same times as the first request, so it reads them
+from the job that the request_id created.
+"""
+
+import copy
+from collections.abc import Awaitable, Callable, Sequence
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+from raftsched.client.convert_schedules import recurrence
+from raftsched.client.errors import IdempotencyConflict, JobNotFound, NodeTooOld
+from raftsched.client.fields import set_time, span_value, time_value
+from raftsched.client.part import ClientPart
+from raftsched.v1 import job_pb2, workflow_pb2
+
+_DELAYS = ("delay", "start_delay", "end_delay")
+# The longest time between a client's look at its clock and the job's creation, the clocks' difference included.
+_LONGEST_WAY = timedelta(minutes=1)
+
+
+async def create_on_any_release(client: ClientPart, send: Callable[[Any], Awaitable[Any]], request: Any) -> Any:
+    """The answer to a request that creates a job, a batch or a workflow."""
+    try:
+        return await send(request)
+    except NodeTooOld as refusal:
+        if refusal.field.rpartition(".")[2] not in _DELAYS:
+            raise
+    try:
+        return await send(with_times(request, datetime.now(UTC)))
+    except IdempotencyConflict as conflict:
+        then = await _first_asked(client, request, int(conflict.metadata["first_job_id"]))
+        if then is None:
+            raise
+    return await send(with_times(request, then))
+
+
+def with_times(request: Any, now: datetime) -> Any:
+    """A copy of the request with each delay turned into its time."""
+    timed = copy.deepcopy(request)
+    for job in _jobs(timed):
+        if job.HasField("delay"):
+            set_time(job.run_at, now + span_value(job.delay), "delay")
+        for bound, field in (("start", "start_delay"), ("end", "end_delay")):
+            if job.HasField(field):
+                set_time(getattr(recurrence(job), bound), now + span_value(getattr(job, field)), bound)
+                job.ClearField(field)
+    return timed
+
+
+def _jobs(request: Any) -> Sequence[job_pb2.Job]:
+    if isinstance(request, workflow_pb2.CreateWorkflowRequest):
+        return [node.job for node in request.nodes]
+    return request.jobs if isinstance(request, job_pb2.BatchCreateJobsRequest) else [request.job]
+
+
+async def _first_asked(client: ClientPart, request: Any, first_job_id: int) -> datetime | None:
+    """The time that the first request counted from; None if its jobs do not fit this request."""
+    job_id, job = next(pair for pair in enumerate(_jobs(request), first_job_id) if any(map(pair[1].HasField, _DELAYS)))
+    question = job_pb2.GetJobRequest(id=job_id, read=client._read(True))
+    try:
+        stored: job_pb2.Job = (await client._call(lambda stubs: stubs.jobs.GetJob, question)).job
+    except JobNotFound:
+        return None
+    start = stored.cron.start if stored.HasField("cron") else stored.next_run_time
+    times = {"delay": stored.run_at, "end_delay": recurrence(stored).end, "start_delay": start}
+    field = next(filter(job.HasField, times))
+    then, created = time_value(times[field]) - span_value(getattr(job, field)), time_value(stored.create_time)
+    if field == "start_delay" and stored.HasField("interval"):
+        # Only the next tick is stored. The first request's own fingerprint decides whether this guess is right.
+        every = span_value(stored.interval.every)
+        then -= max(0, round((then - created) / every)) * every
+    return then if abs(then - created) <= _LONGEST_WAY else None

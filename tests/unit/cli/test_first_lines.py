@@ -1,0 +1,59 @@
+"""The first lines that people write, against a real node: run now, run later, wait for the result."""
+
+import asyncio
+from datetime import timedelta
+
+import pytest
+
+from raftsched.client import Context, JobFailed, JobNotFound, RetryPolicy, SyncClient, WaitTimeout, Worker
+from tests.unit.cli.conftest import DEADLINE_S, CommandLine
+
+
+@pytest.mark.parametrize(
+    "flags",
+    [
+        (),
+        ("--run-at", "in 5m"),
+        ("--every", "1h", "--start", "now"),
+        ("--cron", "H 9 * * *", "--start", "now", "--end", "in 30d"),
+    ],
+)
+def test_a_repeated_command_gives_the_same_job(cli: CommandLine, flags: tuple[str, ...]) -> None:
+    command = ("job", "create", "x", "--queue", "unserved", "--request-id", f"repeat {flags}", *flags)
+    first, again = cli.document(*command), cli.document(*command)
+    assert (again["id"], again["existed"], again["run_at"]) == (first["id"], True, first["run_at"])
+
+
+async def test_waiting_ends_with_the_result_or_with_the_reason_why_there_is_none(cli: CommandLine) -> None:
+    app = Worker([cli.nodes], queues=["waited"])
+
+    @app.handler("echo")
+    async def echo(ctx: Context, payload: bytes) -> bytes:
+        if ctx.attempt == 1:
+            raise ConnectionError("not yet")
+        return payload
+
+    def wait() -> None:
+        with SyncClient([cli.nodes]) as client:
+            job = client.create("echo", queue="waited", payload="hi", retry=RetryPolicy(2, timedelta()))
+            assert client.wait_result(job, timeout=DEADLINE_S) == b"hi"
+            assert client.wait_result(job.id) == b"hi"
+            assert client.wait_result(client.trigger(job.id, payload="again"), timeout=DEADLINE_S) == b"again"
+            with pytest.raises(JobFailed, match=r"(?s)DEAD_LETTER: .*not yet") as failed:
+                client.wait_result(client.create("echo", queue="waited", retry=RetryPolicy(1)), timeout=DEADLINE_S)
+            client.discard([int(failed.value.metadata["execution_id"])])
+            later = client.create("echo", queue="waited", delay=timedelta(hours=1))
+            with pytest.raises(WaitTimeout, match=r"No result after 0\.05 s"):
+                client.wait_result(later, timeout=timedelta(milliseconds=50))
+            client.cancel(later.id)
+            with pytest.raises(JobFailed, match="CANCELLED and has not run"):
+                client.wait_result(later)
+            with pytest.raises(JobNotFound):
+                client.wait_result(1 << 40)
+
+    serving = asyncio.create_task(app.serve())
+    try:
+        await asyncio.to_thread(wait)
+    finally:
+        app.stop()
+        await serving
