@@ -1,6 +1,7 @@
 """Keeps the rules of the house, so that nobody has to remember them."""
 
 import ast
+import graphlib
 import importlib.metadata
 import importlib.util
 import re
@@ -21,6 +22,17 @@ GENERATED = (PACKAGE / "v1", PACKAGE / "internal")
 LAYERS = ("cli", "api", "node", "dispatch", "raft", "state", "store", "model")
 PURE_LAYERS = ("state", "model")
 NOT_IN_PURE_LAYERS = {"grpc", "asyncio", "threading", "time", "random"}
+
+# The other rooms of state/ that each room may import.
+STATE_ROOMS = {
+    "machine": {"commands", "rules", "context", "memory", "results"},
+    "commands": {"rules", "context", "memory", "results"},
+    "rules": {"context", "memory", "results"},
+    "context": {"memory", "results"},
+    "queries": {"memory"},
+    "memory": {"results"},
+    "results": set(),
+}
 
 TOP_LEVEL = {
     ".ci",
@@ -121,6 +133,76 @@ def test_layers_import_downwards_only() -> None:
             if reason := objection(layer, name):
                 violations.append(f"{relative(path)}:{line} imports {name}: {reason}")
     assert not violations, "\n".join(violations)
+
+
+def module_name(path: Path) -> str:
+    return ".".join(path.relative_to(ROOT / "src").with_suffix("").parts).removesuffix(".__init__")
+
+
+@pytest.fixture(scope="module")
+def import_graph() -> dict[str, set[str]]:
+    """The package's modules that each module imports, also inside functions or only for the type checker."""
+    paths = {module_name(path): path for path in own_python_files("src")}
+    return {
+        module: {name if name in paths else name.rpartition(".")[0] for name, _ in imports_of(path)} & paths.keys()
+        for module, path in paths.items()
+    }
+
+
+def test_no_modules_import_each_other_in_a_circle(import_graph: dict[str, set[str]]) -> None:
+    # CycleError names the modules of a circle.
+    assert set(graphlib.TopologicalSorter(import_graph).static_order()) == set(import_graph)
+
+
+def test_the_rooms_of_state_import_downwards_only(import_graph: dict[str, set[str]]) -> None:
+    rooms = {module: module.split(".")[2] for module in import_graph if module.startswith("raftsched.state.")}
+    assert set(rooms.values()) == set(STATE_ROOMS)
+    assert not [
+        f"{module} imports {imported}"
+        for module, room in rooms.items()
+        for imported in import_graph[module] & rooms.keys()
+        if rooms[imported] not in {room, *STATE_ROOMS[room]}
+    ]
+
+
+def test_the_client_does_not_import_the_worker(import_graph: dict[str, set[str]]) -> None:
+    sdk = {module for module in import_graph if module.startswith("raftsched.client.")}
+    worker = {module for module in sdk if module.split(".")[2] == "worker"}
+    assert worker
+    assert not [f"{module} imports {imported}" for module in sdk - worker for imported in import_graph[module] & worker]
+
+
+def is_literal_offset(node: ast.AST) -> bool:
+    """Whether the expression cuts or sizes bytes by a number. `items[1:]` and `pair[0]` pass, `row[1:]` does not."""
+
+    def numbers(*parts: ast.AST) -> list[int]:
+        constants = [one.value for part in parts for one in ast.walk(part) if isinstance(one, ast.Constant)]
+        return [value for value in constants if isinstance(value, int)]
+
+    match node:
+        case ast.Call(func=ast.Name("slice")) | ast.Call(func=ast.Name("bytes"), args=[ast.Constant()]):
+            return bool(numbers(*node.args))
+        case ast.Subscript(value=ast.Name(name) | ast.Attribute(attr=name)) if name.endswith(("row", "key", "value")):
+            return bool(numbers(node.slice))
+        case ast.Slice():
+            return any(number > 1 for number in numbers(node))
+    return False
+
+
+@pytest.mark.parametrize("code", ["found[8:16]", "job_row[1:]", "one.key[0]", "slice(0, 1)", "bytes(4)", "x[AT + 8 :]"])
+def test_a_literal_offset_is_noticed(code: str) -> None:
+    assert any(map(is_literal_offset, ast.walk(ast.parse(code))))
+
+
+def test_state_names_the_fields_of_rows_and_tells_keys_from_rows() -> None:
+    problems = []
+    for path in own_python_files("src/raftsched/state"):
+        for node in ast.walk(ast.parse(path.read_text())):
+            if is_literal_offset(node):
+                problems.append(f"{relative(path)}:{node.lineno}: name `{ast.unparse(node)}` in store/")
+            elif isinstance(node, ast.arg) and re.match(r"(job|execution|number): bytes", ast.unparse(node)):
+                problems.append(f"{relative(path)}:{node.lineno}: say job_key, job_row, execution_key or execution_row")
+    assert not problems, "\n".join(problems)
 
 
 def test_every_folder_of_the_package_is_a_known_layer() -> None:

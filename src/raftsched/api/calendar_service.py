@@ -14,8 +14,8 @@ from raftsched.model import limits
 from raftsched.model.calendars import day_number
 from raftsched.model.errors import CalendarChanged, CalendarNotFound, InvalidField
 from raftsched.state.queries.calendars import get_calendar, list_calendars
-from raftsched.state.rules.calendars import CalendarRecord
 from raftsched.state.rules.once import was_carried_out
+from raftsched.store.calendar_rows import CalendarRecord
 from raftsched.v1 import calendar_pb2, calendar_pb2_grpc, job_pb2
 
 # Others may change the calendar between the look at it and the change; so often we look again.

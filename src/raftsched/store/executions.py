@@ -16,7 +16,7 @@ import lmdb
 from raftsched.model.errors import ImpossibleState
 from raftsched.store import execution_columns as columns
 from raftsched.store import keys
-from raftsched.store.environment import Tables
+from raftsched.store.environment import Reader, Tables
 from raftsched.store.execution_columns import CHUNK_BITS, Segment
 from raftsched.store.writer import Writer
 
@@ -251,3 +251,8 @@ def _without(segments: Iterable[Segment], ranges: Sequence[Range]) -> list[Segme
         if at < one.end:
             left.append(one.part(at, one.end))
     return left
+
+
+def beyond_gap(reader: Reader, job_key: bytes, gone: bytes) -> bytes:
+    """The execution to go on at where `gone` is not kept any more; it may be gone too. NO_EXECUTION: history ends."""
+    return reader.get(reader.tables.extras, keys.extra_gap(job_key, gone)) or keys.NO_EXECUTION

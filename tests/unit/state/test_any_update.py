@@ -7,8 +7,8 @@ from hypothesis import strategies as st
 from hypothesis.stateful import invariant, precondition, rule
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.rules.etag import etag_of
 from raftsched.store import keys, rows
+from raftsched.store.etag import etag_of
 from tests.unit.state.support import MINUTE_MS, create_command
 from tests.unit.state.test_any_command import POLICIES, AnyCommand, as_profile
 

@@ -8,8 +8,8 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import IdempotencyConflict, InvalidField, JobStateForbids
 from raftsched.model.limits import DAY_MS
 from raftsched.state.results import CancelNeedsWorker, JobChanged, Repeated
-from raftsched.state.rules.etag import etag_of
 from raftsched.store import rows
+from raftsched.store.etag import etag_of
 from raftsched.v1 import calendar_pb2, limit_pb2
 from tests.unit.state.support import CANCELLED, MINUTE_MS, START_MS, Node, replayed, wrapped
 

@@ -6,8 +6,8 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import EtagMismatch, InvalidField, JobNotFound, JobStateForbids, NameTaken
 from raftsched.state.commands import update as updating
 from raftsched.state.results import JobChanged
-from raftsched.state.rules.etag import etag_of
 from raftsched.store import keys, rows
+from raftsched.store.etag import etag_of
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.unit.state.graph_support import graph_command
 from tests.unit.state.support import ALL_SHARDS, MINUTE_MS, PENDING, START_MS, Node, create_command, minutely

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.store import keys, rows
+from raftsched.store import keys, meta_rows
 from raftsched.store.content import content_hash
 from raftsched.store.disk_space import allocated_bytes
 from raftsched.store.environment import Store
@@ -31,7 +31,7 @@ def store(tmp_path: Path) -> Iterator[Store]:
 
 
 def commit(store: Store) -> None:
-    store.write.put(keys.META_STATE, rows.StateRow().pack(), db=store.tables.meta)
+    store.write.put(keys.META_STATE, meta_rows.StateRow().pack(), db=store.tables.meta)
     store.commit()
 
 

@@ -1,18 +1,26 @@
-"""What a worker holds: blocks of executions leased in one step, each under one fencing token."""
+"""A worker's leases: blocks of executions leased in one step, each under one fencing token."""
 
 import logging
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from raftsched.client.block import Block
+from raftsched.client.dedup import HandlerCalls
+from raftsched.client.failures import Report
 from raftsched.client.worker.handlers import Handler
 from raftsched.v1 import worker_pb2
 
-if TYPE_CHECKING:
-    from raftsched.client.dedup import HandlerCalls
-    from raftsched.client.worker.outbox import Outbox
-
 logger = logging.getLogger(__name__)
+
+
+class ResultSink(Protocol):
+    """Takes the results of a block's executions. The session's outbox does that."""
+
+    def succeeded(
+        self, block: "HeldBlock", execution_id: int, started_ms: int, ended_ms: int, result: bytes = b""
+    ) -> None: ...
+
+    def failed(self, block: "HeldBlock", execution_id: int, started_ms: int, ended_ms: int, report: Report) -> None: ...
 
 
 class HeldBlock(Block):
@@ -23,10 +31,10 @@ class HeldBlock(Block):
         batch: worker_pb2.LeaseBatch,
         *,
         handlers: Sequence[Handler],
-        outbox: "Outbox",
+        outbox: ResultSink,
         received_ms: int,
         received_s: float,
-        calls: "HandlerCalls | None" = None,
+        calls: HandlerCalls | None = None,
     ) -> None:
         super().__init__(batch, received_ms=received_ms)
         # handlers[i] runs what is of batch.kinds[i].

@@ -11,10 +11,8 @@ from raftsched.model.calendars import day_number
 from raftsched.model.errors import CalendarChanged, CalendarInUse, CalendarNotFound, InvalidField
 from raftsched.state.context import Context
 from raftsched.state.results import Done
-from raftsched.state.rules.calendars import (
-    unpack_calendar,
-)
 from raftsched.store import keys, rows
+from raftsched.store.calendar_rows import unpack_calendar
 from raftsched.v1 import calendar_pb2
 
 

@@ -6,10 +6,11 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.cancel import apply_cancel_job, cancel_when_leased
 from raftsched.state.context import Context
 from raftsched.state.results import JobChanged
-from raftsched.state.rules import backfills, gaps, removal, unfinished
+from raftsched.state.rules import backfills, removal, unfinished
 from raftsched.state.rules.lifecycle import IS_TERMINAL
 from raftsched.state.rules.revoke import revoke
 from raftsched.store import keys, rows
+from raftsched.store.executions import beyond_gap
 from raftsched.v1 import worker_pb2
 
 # Executions, and skipped ranges, of one job that one step removes.
@@ -67,7 +68,7 @@ def _remove_some(context: Context, rest: bytes, limit: int) -> bool:
             break
         execution_row = context.executions.get(execution_key)
         if execution_row is None:
-            before = gaps.beyond(context.writer, job_key, execution_key)
+            before = beyond_gap(context.writer, job_key, execution_key)
             context.writer.delete(context.tables.extras, keys.extra_gap(job_key, execution_key))
         else:
             gone[execution_key] = _ended(context, execution_key, execution_row)

@@ -18,9 +18,9 @@ from raftsched.state.rules import (
     skipped,
     unfinished,
 )
-from raftsched.state.rules.etag import etag_of
 from raftsched.state.rules.ticks_had import settled_until_ms
 from raftsched.store import keys, rows
+from raftsched.store.etag import etag_of
 from raftsched.v1 import execution_pb2, job_pb2
 
 # Ticks of the old schedule that fire with its change; a job has more only if it stood still, or has a large jitter.

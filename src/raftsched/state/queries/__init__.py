@@ -1,1 +1,1 @@
-"""Queries: reads of one view of the store. They change nothing."""
+"""Queries: reads of one view of the store. They change nothing, and import no command or rule."""

@@ -1,11 +1,11 @@
 """Reads of calendars: one by name, and those of a namespace."""
 
 from raftsched.state.queries.pages import Page
-from raftsched.state.rules.calendars import CalendarRecord, calendar_record
 from raftsched.store import keys
+from raftsched.store.calendar_rows import CalendarRecord, calendar_record
 from raftsched.store.environment import View
 
-# What of a list's page is looked at, at most.
+# The most bytes of calendars in one page.
 PAGE_MAX_BYTES = 1024 * 1024
 
 
@@ -15,7 +15,7 @@ def get_calendar(view: View, namespace: str, name: str) -> CalendarRecord | None
 
 
 def list_calendars(view: View, namespace: str, *, after: str, limit: int) -> Page[CalendarRecord, str]:
-    """Those of a namespace whose names come after `after`, in order of name."""
+    """The calendars of a namespace whose names come after `after`, in order of name."""
     items: list[CalendarRecord] = []
     size_bytes = 0
     prefix = keys.calendars_of(namespace)

@@ -7,10 +7,9 @@ from raftsched.model.errors import ExecutionNotFound, NoResult, StoreCorrupt
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.jobs import get_profile, interned_id
 from raftsched.state.queries.pages import PAGE_MAX_BYTES, Page
-from raftsched.state.rules import gaps
 from raftsched.store import attempt_rows, keys, rows
 from raftsched.store.environment import View
-from raftsched.store.executions import ExecutionReader
+from raftsched.store.executions import ExecutionReader, beyond_gap
 from raftsched.v1 import execution_pb2
 
 # How the newest attempt ended, or that it has not: for states in which it is not written among the attempts.
@@ -113,7 +112,7 @@ def list_executions(
             return Page(items, execution, len(items), size_bytes)
         execution_row = ExecutionReader(view).get(keys.pack_id(execution))
         if execution_row is None:
-            execution = keys.unpack_id(gaps.beyond(view, job_key, keys.pack_id(execution)))
+            execution = keys.unpack_id(beyond_gap(view, job_key, keys.pack_id(execution)))
             continue
         if execution_row[rows.EXECUTION_JOB] != job_key:
             break

@@ -12,9 +12,9 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import StoreCorrupt, UnknownName
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.pages import PAGE_MAX_BYTES, Page
-from raftsched.state.rules.etag import etag_of
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
+from raftsched.store.etag import etag_of
 from raftsched.store.executions import ExecutionReader
 from raftsched.store.graph_rows import Wait
 from raftsched.v1 import job_pb2

@@ -15,10 +15,9 @@ from dataclasses import dataclass
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, execution_record
 from raftsched.state.queries.pages import PAGE_MAX_BYTES
-from raftsched.state.rules import gaps
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
-from raftsched.store.executions import ExecutionReader
+from raftsched.store.executions import ExecutionReader, beyond_gap
 from raftsched.v1 import execution_pb2
 
 # Rows one page looks at; it may then be empty and still say where the next one begins.
@@ -134,7 +133,7 @@ class _Walk:
             execution_row = ExecutionReader(self._view).get(keys.pack_id(execution))
             self.examined += 1
             if execution_row is None:
-                execution = keys.unpack_id(gaps.beyond(self._view, self._job_key, keys.pack_id(execution)))
+                execution = keys.unpack_id(beyond_gap(self._view, self._job_key, keys.pack_id(execution)))
                 continue
             # A caller may name any as the position.
             if execution_row[rows.EXECUTION_JOB] != self._job_key:

@@ -1,7 +1,6 @@
 """Stored calendars and schedules, turned into the values that ticks are computed from."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from functools import lru_cache
 
 from google.protobuf.timestamp_pb2 import Timestamp
@@ -13,17 +12,9 @@ from raftsched.model.recurrence import CronSchedule, Fold, Gap
 from raftsched.model.zones import TZDATA, ZoneData
 from raftsched.state.context import Context
 from raftsched.store import keys, rows
+from raftsched.store.calendar_rows import calendar_record
 from raftsched.store.environment import View
-from raftsched.v1 import calendar_pb2, job_pb2
-
-
-@dataclass(frozen=True, slots=True)
-class CalendarRecord:
-    """A calendar as it is stored, with its version: the index of the entry that put it."""
-
-    version: int
-    message: calendar_pb2.Calendar
-
+from raftsched.v1 import job_pb2
 
 # (namespace, name) -> the calendar's row.
 FindCalendar = Callable[[str, str], bytes | None]
@@ -69,7 +60,7 @@ def cron_schedule(schedule: command_pb2.Schedule, find: FindCalendar) -> tuple[C
 
 
 def tick_rules(schedule: CronSchedule, calendars_version: int, zones: ZoneData = TZDATA) -> command_pb2.TickRules:
-    """What ticks of the schedule follow from when they are evaluated now."""
+    """The versions of zones and calendars that the schedule's ticks depend on if they are computed now."""
     database = "" if schedule.time_zone == "UTC" else zones.version
     return command_pb2.TickRules(time_zone_database=database, calendars_version=calendars_version)
 
@@ -79,20 +70,8 @@ def found_by(view: View) -> FindCalendar:
     return lambda namespace, name: view.get(view.tables.calendars, keys.calendar(namespace, name))
 
 
-def unpack_calendar(value: bytes | None) -> tuple[int, bytes]:
-    """Version and message of a row; (0, b"") when there is none."""
-    if value is None:
-        return 0, b""
-    return rows.CALENDAR.unpack_from(value)[0], value[rows.CALENDAR.size :]
-
-
-def calendar_record(value: bytes) -> CalendarRecord:
-    version, serialized = unpack_calendar(value)
-    return CalendarRecord(version, calendar_pb2.Calendar.FromString(serialized))
-
-
 def or_empty(find: FindCalendar) -> FindCalendar:
-    """Also those that there are not, without dates."""
+    """A look-up that treats a missing calendar as an empty one."""
     return lambda namespace, name: find(namespace, name) or rows.CALENDAR.pack(0)
 
 

@@ -238,7 +238,7 @@ def _read_range(
         read = list(islice(iterator, min(chunk, limit - total)))
         if not read:
             return found, total, None
-        inside = read if read[-1][0] < end else [row for row in read if row[0] < end]
+        inside = read if read[-1][0] < end else [(key, value) for key, value in read if key < end]
         totals = list(accumulate((_count(value) for _, value in inside), initial=total))
         # Without those after the row with which the limit is reached.
         used = min(bisect_left(totals, limit), len(inside))

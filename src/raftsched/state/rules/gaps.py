@@ -6,16 +6,11 @@ newest that is left when it is written. It may go later, and may then have such 
 
 from raftsched.state.context import Context
 from raftsched.store import keys, rows
-from raftsched.store.environment import Reader
+from raftsched.store.executions import beyond_gap
 
 # Rows of one gap that one look follows. Where there are more, as dead letters were replayed from the newest to the
 # oldest, the next look goes on.
 _HOPS = 1_000
-
-
-def beyond(reader: Reader, job_key: bytes, gone: bytes) -> bytes:
-    """The execution to go on at where `gone` is not kept any more; it may be gone too. NO_EXECUTION: history ends."""
-    return reader.get(reader.tables.extras, keys.extra_gap(job_key, gone)) or keys.NO_EXECUTION
 
 
 def newest_left(context: Context, job_key: bytes, newest: bytes) -> bytes:
@@ -24,7 +19,7 @@ def newest_left(context: Context, job_key: bytes, newest: bytes) -> bytes:
     The way there is removed: the row is to name what was found.
     """
     while newest != keys.NO_EXECUTION and context.executions.get(newest) is None:
-        gone, newest = newest, beyond(context.writer, job_key, newest)
+        gone, newest = newest, beyond_gap(context.writer, job_key, newest)
         context.writer.delete(context.tables.extras, keys.extra_gap(job_key, gone))
     return newest
 
@@ -69,7 +64,7 @@ class Gaps:
     def _left_before(self, job_key: bytes, gone: bytes) -> bytes:
         """Makes it one row that leads there, or none: what is passed by once need not be passed by again."""
         writer, tables = self._context.writer, self._context.tables
-        first = at = beyond(writer, job_key, gone)
+        first = at = beyond_gap(writer, job_key, gone)
         passed: list[bytes] = []
         for _ in range(_HOPS):
             if at in self._gone:
@@ -79,7 +74,7 @@ class Gaps:
                 break
             else:
                 passed.append(keys.extra_gap(job_key, at))
-                at = beyond(writer, job_key, at)
+                at = beyond_gap(writer, job_key, at)
         for key in passed:
             writer.delete(tables.extras, key)
         if at == keys.NO_EXECUTION and first != keys.NO_EXECUTION:

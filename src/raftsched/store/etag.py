@@ -8,7 +8,7 @@ _BYTES = 8
 
 
 def etag_of(job_row: bytes, payload: bytes, every_ms: int) -> str:
-    """Of a job's row; `every_ms` is that of its schedule, 0 when that is no interval."""
+    """The job's etag. `every_ms` is the interval of its schedule, 0 for any other kind."""
     hashed = hashlib.blake2b(digest_size=_BYTES)
     settings = job_row[rows.JOB_PAYLOAD_TO_SCHEDULE], job_row[rows.JOB_NAME_AND_LABELS]
     for part in (*settings, _time(job_row, every_ms), payload):
@@ -18,7 +18,7 @@ def etag_of(job_row: bytes, payload: bytes, every_ms: int) -> str:
 
 
 def _time(job_row: bytes, every_ms: int) -> bytes:
-    """What is a setting of the time in a job's row: when it runs once, or the phase of its interval."""
+    """The part of the scheduled time that is a setting: a one-off's time, or an interval's phase."""
     scheduled_for = job_row[rows.JOB_SCHEDULED_FOR]
     if every_ms:
         return keys.pack_id(keys.unpack_id(scheduled_for) % every_ms)
