@@ -1,4 +1,4 @@
-"""Every error this project raises on purpose, and the two tables that map them to gRPC and HTTP.
+"""Every error this project raises on purpose, each with its gRPC status code.
 
 The docstring of a class is its default message. `metadata` travels to callers as google.rpc.ErrorInfo metadata;
 `field` as a google.rpc.BadRequest field violation.
@@ -20,21 +20,6 @@ class Code(IntEnum):
     UNIMPLEMENTED = 12
     INTERNAL = 13
     UNAVAILABLE = 14
-
-
-# google.rpc.Code -> HTTP status, as in googleapis' code.proto, except that a failed precondition is a conflict here.
-HTTP_STATUS: dict[Code, int] = {
-    Code.INVALID_ARGUMENT: 400,
-    Code.DEADLINE_EXCEEDED: 504,
-    Code.NOT_FOUND: 404,
-    Code.ALREADY_EXISTS: 409,
-    Code.RESOURCE_EXHAUSTED: 429,
-    Code.FAILED_PRECONDITION: 409,
-    Code.ABORTED: 409,
-    Code.UNIMPLEMENTED: 501,
-    Code.INTERNAL: 500,
-    Code.UNAVAILABLE: 503,
-}
 
 
 class RaftschedError(Exception):

@@ -87,7 +87,6 @@ CALENDAR_DATES_MAX = 5_000
 CALENDAR_WINDOWS_MAX = 1_000
 # A schedule without a tick for a century counts as over, and its jobs would be completed.
 CALENDAR_WINDOW_MAX_MS = 50 * YEAR_MS
-CALENDAR_NAME_MAX_LENGTH = 63
 # Moving to another day is for schedules of a few times a day; what ticks more often is left out, or goes on.
 MOVED_TICKS_PER_DAY_MAX = 96
 # The longest name in the tz database has 32 characters.

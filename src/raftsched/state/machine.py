@@ -174,7 +174,6 @@ class Machine:
         context = self._context
         effects = context.effects = Effects()
         context.index = index
-        context.ready.woken = effects.ready_queues
         for position, command in enumerate(self._decode(entry)):
             # Larger than that of any earlier command, and its own: a session may get several blocks in one entry.
             context.token = index << TOKEN_POSITION_BITS | position

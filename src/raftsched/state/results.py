@@ -238,8 +238,5 @@ class Effects:
     results: list[tuple[int, Result]] = field(default_factory=list)
     leases_ended: list[LeaseEnded] = field(default_factory=list)
     sessions_ended: list[int] = field(default_factory=list)
-    shards_changed: bool = False
-    # Something became ready in these queues.
-    ready_queues: set[str] = field(default_factory=set)
     # The entry asks for the state to be verified as of its end.
     verify: bool = False

@@ -145,10 +145,6 @@ def lane_queue(key: bytes) -> int:
     return int(_SMALL_ID.unpack(key[:QUEUE_BYTES])[0])
 
 
-def lane_tenant(key: bytes) -> int:
-    return int(_SMALL_ID.unpack(key[LEVEL_BYTES:SHARE_BYTES])[0])
-
-
 def lane_limited(key: bytes) -> tuple[int, int, int]:
     """(handler, concurrency key, concurrency limit)."""
     _, _, _, handler, concurrency_key, concurrency_limit = _LANE.unpack(key[:LANE_BYTES])
@@ -238,11 +234,6 @@ STARVED_JOB = slice(4, 12)
 
 def starved(schedule: int, job: int) -> bytes:
     return _STARVED.pack(schedule, job)
-
-
-def unpack_starved(key: bytes) -> tuple[int, int]:
-    schedule, job = _STARVED.unpack(key)
-    return schedule, job
 
 
 # calendars: namespace, a zero byte, name -> rows.CALENDAR and a serialized raftsched.v1.Calendar. In order of name.

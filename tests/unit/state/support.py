@@ -1,5 +1,6 @@
 """A machine to which commands are applied one by one, and what must be true of its store after each."""
 
+import struct
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
@@ -336,7 +337,7 @@ class Node:
         assert waiting == {number for number, job in jobs.items() if job.state == rows.JOB_WAITING}
         assert retrying == {number for number, row in executions.items() if row.status in (FAILED, SNOOZED)}
         assert not [key for key in extras if key[8] == keys.EXTRA_PACED], "the others have caught up"
-        starved = {keys.unpack_starved(key)[::-1] for key, _ in self.table("starved")}
+        starved = {struct.unpack(">IQ", key)[::-1] for key, _ in self.table("starved")}
         # A paused job may stand there too, until its schedule has more ticks.
         starved -= {(number, job.schedule) for number, job in jobs.items() if job.state == rows.JOB_PAUSED}
         assert starved == {(number, job.schedule) for number, job in jobs.items() if job.state == rows.JOB_STARVED}

@@ -61,7 +61,7 @@ def test_a_look_tells_the_lanes_of_one_shard_in_order(node: Node) -> None:
     shard = keys.shard_of(first[0])
     look = node.machine.look_at_due(keys.due_from(shard, 0), START_MS + 10, 10)
     assert look.keys == [keys.due(job, START_MS) for job in first] + [keys.due(job, START_MS + 10) for job in second]
-    tenants = [keys.lane_tenant(lane) for lane in look.lanes]
+    tenants = [keys.unpack_small_id(lane[keys.LEVEL_BYTES : keys.SHARE_BYTES]) for lane in look.lanes]
     assert tenants[:3] == [tenants[0]] * 3
     assert tenants[3:] == [tenants[3]] * 2
     assert tenants[0] != tenants[3]

@@ -171,7 +171,7 @@ def test_a_paused_job_is_completed_once_it_is_resumed(node: Node) -> None:
     node.do(command_pb2.ResumeJob(job=job))
     node.tick()
     assert node.job(job).state == rows.JOB_COMPLETED
-    assert not [key for key, _ in node.table("starved") if keys.unpack_starved(key)[1] == job]
+    assert not [key for key, _ in node.table("starved") if keys.unpack_id(key[keys.STARVED_JOB]) == job]
 
 
 def between(first: int, end: int) -> command_pb2.CreateJobs:

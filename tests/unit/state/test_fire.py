@@ -108,7 +108,6 @@ def test_executions_of_one_command_are_one_run(node: Node) -> None:
     node.fire()
     assert len(node.table("ready")) == 1
     assert node.machine.ready_by_queue == {"default": 300}
-    assert node.effects.ready_queues == {"default"}
 
 
 def test_a_mixed_batch_becomes_one_run_for_each_lane(node: Node) -> None:

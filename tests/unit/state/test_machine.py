@@ -390,10 +390,11 @@ def test_shards_are_assigned_all_or_none(node: Node, owners: list[int]) -> None:
     node.refused(InvalidField, command_pb2.AssignShards(owners=owners))
 
 
-def test_assigning_shards_tells_once(node: Node) -> None:
+def test_assigning_shards_writes_once(node: Node) -> None:
     owners = [1 + shard % 2 for shard in ALL_SHARDS]
     node.do(command_pb2.AssignShards(owners=owners))
-    assert node.effects.shards_changed
+    written = node.machine.dirty_ops
+    assert written
     assert node.machine.shard_owners == tuple(owners)
     node.do(command_pb2.AssignShards(owners=owners))
-    assert not node.effects.shards_changed
+    assert node.machine.dirty_ops == written

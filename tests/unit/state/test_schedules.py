@@ -210,7 +210,7 @@ def test_ticks_that_starved_jobs_still_need_are_kept(node: Node) -> None:
     node.fire(limit=5_000)
     (key,) = [key for key, _ in node.table("starved")]
     node.do(extend(301, 302))
-    last = keys.unpack_starved(key)[1]
+    last = keys.unpack_id(key[keys.STARVED_JOB])
     assert node.job(last).scheduled_for_ms == minute(2)
     assert ticks(node)[0] <= 2
 

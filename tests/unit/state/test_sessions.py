@@ -26,7 +26,7 @@ def test_a_session_that_is_not_renewed_ends_and_its_executions_are_ready_again(n
     node.now_ms = START_MS + 10_000
     node.tick()
     assert node.effects.sessions_ended == [session]
-    assert node.effects.ready_queues == {"default"}
+    assert node.machine.ready_by_queue == {"default": 3}
     assert session not in node.machine.sessions
     rows = [node.execution(number) for number in leased.executions]
     assert [(row.status, row.lost_leases, row.failures) for row in rows] == [(PENDING, 1, 0)] * 3

@@ -31,5 +31,4 @@ def apply_assign_shards(context: Context, command: command_pb2.AssignShards) -> 
     if owners != context.shard_owners:
         context.shard_owners = owners
         context.writer.put(context.tables.meta, keys.META_SHARD_OWNERS, meta_rows.SHARD_OWNERS.pack(*owners))
-        context.effects.shards_changed = True
     return Done()

@@ -30,8 +30,6 @@ class ReadyLanes:
         self._lanes = Lanes()
         # The rows keys.meta_turn that were read or written, by prefix.
         self._turns: dict[bytes, bytes | None] = {}
-        # Queues in which something became ready; whoever reads it empties it.
-        self.woken: set[str] = set()
         self.by_queue: dict[str, int] = {}
         # By name.
         self._queues: dict[str, bytes] = {}
@@ -44,7 +42,7 @@ class ReadyLanes:
             [lane + keys.pack_id(first) for lane, first, _ in runs],
             [keys.pack_small_id(count) for _, _, count in runs],
         )
-        self.woken |= self._count([(lane, count) for lane, _, count in runs])
+        self._count([(lane, count) for lane, _, count in runs])
 
     def add(self, by_lane: dict[bytes, list[int]]) -> None:
         """Executions of any order in each lane."""
@@ -151,8 +149,8 @@ class ReadyLanes:
             turn = self._turns[prefix] = self._writer.get(self._meta, keys.meta_turn(prefix))
             return turn
 
-    def _count(self, changes: Iterable[tuple[bytes, int]]) -> set[str]:
-        """So many executions more, or fewer, are ready in these lanes. The names of their queues."""
+    def _count(self, changes: Iterable[tuple[bytes, int]]) -> None:
+        """So many executions more, or fewer, are ready in these lanes."""
         by_queue: dict[bytes, int] = {}
         for lane, count in changes:
             self._lanes.change(lane, count)
@@ -169,7 +167,6 @@ class ReadyLanes:
         if new:
             # A new dict, since other threads may be walking through this one; once, for there may be very many queues.
             self.by_queue = {**self.by_queue, **new}
-        return set(names)
 
 
 def _runs(ids: Sequence[int]) -> Iterator[Run]:

@@ -38,7 +38,9 @@ def last_had_ms(context: Context, job_key: bytes, job_row: bytes) -> int:
     queued = [
         one.scheduled_for_ms for one in overlap_queue.of_job(context, job_key) if one.cause not in _NOT_OF_SCHEDULE
     ]
-    had_ms = max(rows.JobRow.unpack(job_row).created_ms, keys.unpack_id(since) if since is not None else 0, *queued)
+    had_ms = max(
+        keys.unpack_id(job_row[rows.JOB_CREATED_MS]), keys.unpack_id(since) if since is not None else 0, *queued
+    )
     execution_key = job_row[rows.JOB_LAST_EXECUTION]
     for _ in range(_MAX_EXECUTIONS):
         if execution_key == keys.NO_EXECUTION:
