@@ -85,8 +85,7 @@ def cancel_root_of_workflow(bench: Bench) -> int:
     root = workflow(bench, tree())
     bench.measure()
     bench.do(command_pb2.CancelJob(job=root))
-    while bench.machine.next_deadline_ms() == bench.now_ms:
-        bench.pass_by()
+    bench.pass_all()
     return limits.WORKFLOW_MAX_NODES
 
 
@@ -98,8 +97,7 @@ def root_of_workflow_fails(bench: Bench) -> int:
     leased = bench.lease(session)
     bench.measure()
     bench.do(fail(leased))
-    while bench.machine.next_deadline_ms() == bench.now_ms:
-        bench.pass_by()
+    bench.pass_all()
     return limits.WORKFLOW_MAX_NODES
 
 
@@ -111,8 +109,7 @@ def first_layer_of_dense_workflow_fails(bench: Bench) -> int:
     leased = bench.lease(session)
     bench.measure()
     bench.do(fail(leased))
-    while bench.machine.next_deadline_ms() == bench.now_ms:
-        bench.pass_by()
+    bench.pass_all()
     return sum(map(len, layers()))
 
 
@@ -125,8 +122,7 @@ def workflow_of_500_ways_succeeds(bench: Bench) -> int:
     bench.fire(1)
     for _ in range(3):
         bench.do(ack([bench.lease(session)]))
-        while bench.machine.next_deadline_ms() == bench.now_ms:
-            bench.pass_by()
+        bench.pass_all()
     return 600
 
 

@@ -47,6 +47,11 @@ class Bench:
         """An entry without commands: graphs go on."""
         self._apply([])
 
+    def pass_all(self) -> None:
+        """Applies entries without commands until the graphs have no work left."""
+        while self.machine.next_deadline_ms() == self.now_ms:
+            self.pass_by()
+
     def _apply(self, commands: Sequence[bytes]) -> list[tuple[int, Result]]:
         entry = command_pb2.Entry(now_ms=self.now_ms, commands=commands).SerializeToString()
         self._index += 1

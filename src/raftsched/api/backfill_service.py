@@ -12,7 +12,7 @@ from raftsched.api.grpc_types import Context
 from raftsched.api.job_lifecycle import found
 from raftsched.api.messages import duration, timestamp
 from raftsched.api.once import once
-from raftsched.api.paging import Listing, decode_token, encode_token, page_size
+from raftsched.api.paging import Listing, Paging
 from raftsched.api.unknown_fields import refuse_unknown_fields
 from raftsched.api.validate import check_id, check_request_id, duration_ms, timestamp_ms
 from raftsched.internal.v1 import command_pb2
@@ -126,15 +126,14 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
     ) -> backfill_pb2.ListBackfillsResponse:
         refuse_unknown_fields(request)
         check_id(request.job_id, "job_id")
-        limit, scope = page_size(request.page_size), keys.pack_id(request.job_id)
-        position = decode_token(request.page_token, Listing.BACKFILLS, scope)
+        paging = Paging(request, Listing.BACKFILLS, keys.pack_id(request.job_id))
         await self._gate.wait_readable(request.read, context)
         with self._core.store.read() as view:
             found(get_job(view, request.job_id), field="job_id", job_id=str(request.job_id))
-            page = list_backfills(view, request.job_id, before=position[0] if position else None, limit=limit)
+            page = list_backfills(view, request.job_id, before=paging.position, limit=paging.limit)
             return backfill_pb2.ListBackfillsResponse(
                 backfills=map(_message, page.items),
-                next_page_token=encode_token(Listing.BACKFILLS, scope, page.next) if page.next is not None else "",
+                next_page_token=paging.token(page.next),
                 index=view.state().applied_index,
             )
 

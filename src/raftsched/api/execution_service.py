@@ -14,7 +14,7 @@ from raftsched.api.messages import (
     skipped_message,
 )
 from raftsched.api.once import once
-from raftsched.api.paging import Listing, decode_token, encode_token, page_size
+from raftsched.api.paging import Listing, Paging
 from raftsched.api.unknown_fields import refuse_unknown_fields
 from raftsched.api.unstoppable import DROP_TIMEOUT_S, Unstoppable
 from raftsched.api.validate import check_id, check_namespace, check_request_id, timestamp_ms
@@ -66,16 +66,15 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
     ) -> execution_pb2.ListExecutionsResponse:
         refuse_unknown_fields(request)
         check_id(request.job_id, "job_id")
-        limit, scope = page_size(request.page_size), keys.pack_id(request.job_id)
-        position = decode_token(request.page_token, Listing.EXECUTIONS, scope)
+        paging = Paging(request, Listing.EXECUTIONS, keys.pack_id(request.job_id))
         await self._gate.wait_readable(request.read, context)
         with self._core.store.read() as view:
             job = _job(view, request.job_id)
-            newest = position[0] if position else job.row.last_execution
-            page = list_executions(view, request.job_id, newest=newest, limit=limit)
+            newest = paging.position if paging.position is not None else job.row.last_execution
+            page = list_executions(view, request.job_id, newest=newest, limit=paging.limit)
             return execution_pb2.ListExecutionsResponse(
                 executions=map(execution_message, page.items),
-                next_page_token=encode_token(Listing.EXECUTIONS, scope, page.next) if page.next else "",
+                next_page_token=paging.token(page.next),
                 index=_index(view),
             )
 
@@ -84,15 +83,14 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
     ) -> execution_pb2.ListSkippedOccurrencesResponse:
         refuse_unknown_fields(request)
         check_id(request.job_id, "job_id")
-        limit, scope = page_size(request.page_size), keys.pack_id(request.job_id)
-        position = decode_token(request.page_token, Listing.SKIPPED, scope)
+        paging = Paging(request, Listing.SKIPPED, keys.pack_id(request.job_id))
         await self._gate.wait_readable(request.read, context)
         with self._core.store.read() as view:
             _job(view, request.job_id)
-            page = list_skipped(view, request.job_id, after_ms=position[0] if position else None, limit=limit)
+            page = list_skipped(view, request.job_id, after_ms=paging.position, limit=paging.limit)
             return execution_pb2.ListSkippedOccurrencesResponse(
                 occurrences=map(skipped_message, page.items),
-                next_page_token=encode_token(Listing.SKIPPED, scope, page.next) if page.next is not None else "",
+                next_page_token=paging.token(page.next),
                 index=_index(view),
             )
 
@@ -112,22 +110,20 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
         refuse_unknown_fields(request)
         check_id(request.job_id, "job_id")
         start_ms, end_ms = _range_ms(request)
-        limit, scope = page_size(request.page_size), keys.pack_ids((request.job_id, start_ms, end_ms))
-        position = decode_token(request.page_token, Listing.OCCURRENCES, scope)
+        paging = Paging(request, Listing.OCCURRENCES, keys.pack_ids((request.job_id, start_ms, end_ms)))
         await self._gate.wait_readable(request.read, context)
 
         def look() -> execution_pb2.ListOccurrencesResponse:
             with self._core.store.read() as view:
                 job = _job(view, request.job_id)
-                place = OccurrencePosition(*(position or (end_ms, job.row.last_execution)))
-                page = list_occurrences(view, request.job_id, start_ms=start_ms, position=place, limit=limit)
+                place = OccurrencePosition(*(paging.pair or (end_ms, job.row.last_execution)))
+                page = list_occurrences(view, request.job_id, start_ms=start_ms, position=place, limit=paging.limit)
                 if uses_excluding_calendars(job):
-                    page = with_left_out(view, job, page, place, start_ms, limit)
-                token = ""
-                if page.next is not None:
-                    token = encode_token(Listing.OCCURRENCES, scope, page.next.before_ms, page.next.execution)
+                    page = with_left_out(view, job, page, place, start_ms, paging.limit)
                 return execution_pb2.ListOccurrencesResponse(
-                    occurrences=map(occurrence_message, page.items), next_page_token=token, index=_index(view)
+                    occurrences=map(occurrence_message, page.items),
+                    next_page_token=paging.token(page.next),
+                    index=_index(view),
                 )
 
         # Ticks that calendars left out are evaluated anew: up to a second, or a few.
@@ -139,17 +135,15 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
         refuse_unknown_fields(request)
         namespace = request.namespace or DEFAULT_NAME
         check_namespace(namespace)
-        limit, scope = page_size(request.page_size), namespace.encode()
-        position = decode_token(request.page_token, Listing.DEAD_LETTERS, scope)
-        after = DeadLetterPosition(*position) if position else None
+        paging = Paging(request, Listing.DEAD_LETTERS, namespace.encode())
+        after = DeadLetterPosition(*paging.pair) if paging.pair else None
         await self._gate.wait_readable(request.read, context)
         with self._core.store.read() as view:
-            page = list_dead_letters(view, namespace, after=after, limit=limit)
-            token = ""
-            if page.next is not None:
-                token = encode_token(Listing.DEAD_LETTERS, scope, page.next.dead_ms, page.next.execution)
+            page = list_dead_letters(view, namespace, after=after, limit=paging.limit)
             return execution_pb2.ListDeadLettersResponse(
-                dead_letters=map(dead_letter_message, page.items), next_page_token=token, index=_index(view)
+                dead_letters=map(dead_letter_message, page.items),
+                next_page_token=paging.token(page.next),
+                index=_index(view),
             )
 
     async def CancelExecution(

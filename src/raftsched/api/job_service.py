@@ -19,7 +19,7 @@ from raftsched.api.job_lifecycle import JobLifecycle, found, outside_batch
 from raftsched.api.job_listing import list_page
 from raftsched.api.messages import job_message, timestamp
 from raftsched.api.once import once
-from raftsched.api.paging import Listing, decode_token, encode_token, page_size
+from raftsched.api.paging import Listing, Paging
 from raftsched.api.recurrence import calendars_for, leaves_out, no_calendar, uses_calendars
 from raftsched.api.repeats import describes_jobs
 from raftsched.api.schedule_preview import DEFAULT_TICKS, MAX_TICKS, coming_ticks
@@ -117,18 +117,16 @@ class JobService(JobLifecycle):
 
     async def ListJobs(self, request: job_pb2.ListJobsRequest, context: Context) -> job_pb2.ListJobsResponse:
         refuse_unknown_fields(request)
-        limit = page_size(request.page_size)
-        scope = canonical_bytes(request.filter)
-        position = decode_token(request.page_token, Listing.JOBS, scope)
+        paging = Paging(request, Listing.JOBS, canonical_bytes(request.filter))
         check_job_filter(request.filter)
         await self._gate.wait_readable(request.read, context)
-        after_id = position[0] if position else 0
+        after_id = paging.position or 0
         page = await list_page(
-            self._core.store, self._handlers, _job_filter(request.filter), after_id=after_id, limit=limit
+            self._core.store, self._handlers, _job_filter(request.filter), after_id=after_id, limit=paging.limit
         )
         return job_pb2.ListJobsResponse(
             jobs=map(job_message, page.items),
-            next_page_token=encode_token(Listing.JOBS, scope, page.next) if page.next is not None else "",
+            next_page_token=paging.token(page.next),
             index=page.index,
         )
 

@@ -8,7 +8,7 @@ from raftsched.api import validate
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.grpc_types import Context
 from raftsched.api.once import once
-from raftsched.api.paging import Listing, decode_token, encode_token, page_size
+from raftsched.api.paging import Listing, Paging
 from raftsched.api.unknown_fields import refuse_unknown_fields
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
@@ -48,16 +48,15 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
 
     async def ListLimits(self, request: limit_pb2.ListLimitsRequest, context: Context) -> limit_pb2.ListLimitsResponse:
         refuse_unknown_fields(request)
-        limit = page_size(request.page_size)
-        after = decode_token(request.page_token, Listing.LIMITS, b"")
+        paging = Paging(request, Listing.LIMITS)
         await self._gate.wait_readable(request.read, context)
 
         def look() -> limit_pb2.ListLimitsResponse:
             with self._gate.core.store.read() as view:
-                page = list_limits(view, after=after, limit=limit)
+                page = list_limits(view, after=paging.pair, limit=paging.limit)
                 return limit_pb2.ListLimitsResponse(
                     limits=map(_message, page.items),
-                    next_page_token=encode_token(Listing.LIMITS, b"", *page.next) if page.next is not None else "",
+                    next_page_token=paging.token(page.next),
                     index=view.state().applied_index,
                 )
 

@@ -8,6 +8,7 @@ import zlib
 from base64 import b64decode, urlsafe_b64encode
 from enum import IntEnum
 from hashlib import blake2b
+from typing import Protocol
 
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX, PAGE_TOKEN_MAX_LENGTH
@@ -33,6 +34,34 @@ class Listing(IntEnum):
     BACKFILLS = 30
 
 
+class PagedRequest(Protocol):
+    """The fields that the requests of all lists share."""
+
+    page_size: int
+    page_token: str
+
+
+class Paging:
+    """The size and start of the page that a request asks for. Raises InvalidField.
+
+    `scope` identifies the listed things (a filter, a job), in bytes that are equal for equal requests.
+    """
+
+    def __init__(self, request: PagedRequest, listing: Listing, scope: bytes = b"") -> None:
+        self._listing, self._scope = listing, scope
+        self.limit = page_size(request.page_size)
+        # A list has positions of two numbers or of one. Both forms are None on the first page.
+        self.pair = decode_token(request.page_token, listing, scope)
+        self.position = self.pair[0] if self.pair else None
+
+    def token(self, following: int | tuple[int, int] | None) -> str:
+        """The token for the page at that position; empty after the last page."""
+        if following is None:
+            return ""
+        pair = (following, 0) if isinstance(following, int) else following
+        return encode_token(self._listing, self._scope, *pair)
+
+
 def page_size(requested: int) -> int:
     """Raises InvalidField above the limit."""
     if requested > PAGE_SIZE_MAX:
@@ -41,7 +70,7 @@ def page_size(requested: int) -> int:
 
 
 def encode_token(listing: Listing, scope: bytes, position: int, second: int = 0) -> str:
-    """`scope` is what is listed (a filter, a job), in bytes that are equal for equal requests."""
+    """A token for a position in a list; see Paging for `scope`."""
     data = _TOKEN.pack(_VERSION, listing, _digest(scope), position, second)
     return urlsafe_b64encode(data + _CHECKSUM.pack(zlib.crc32(data))).rstrip(b"=").decode()
 
@@ -60,7 +89,7 @@ def decode_token(token: str, listing: Listing, scope: bytes) -> tuple[int, int] 
 
 
 def encode_text_token(listing: Listing, scope: bytes, position: str) -> str:
-    """As encode_token, for a list in order of name."""
+    """A token for a list in order of name."""
     return encode_token(listing, scope, 0) + "." + urlsafe_b64encode(position.encode()).rstrip(b"=").decode()
 
 

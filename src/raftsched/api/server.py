@@ -4,6 +4,7 @@ import logging
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 import grpc
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
@@ -154,45 +155,18 @@ class ApiServer:
 
 def _public_services(core: Core, wall_ms: Callable[[], int]) -> tuple[Service, ...]:
     gate = CoreGate(core)
-    jobs = JobService(gate, wall_ms)
-    executions = ExecutionService(gate)
-    cluster = ClusterService(gate)
-    calendars = CalendarService(gate)
-    workflows = WorkflowService(gate, wall_ms)
-    dedup = DedupService(gate)
-    limits = LimitService(gate)
-    backfills = BackfillService(gate, wall_ms)
-    return (
-        Service(
-            job_pb2.DESCRIPTOR.services_by_name["JobService"].full_name,
-            lambda server: job_pb2_grpc.add_JobServiceServicer_to_server(jobs, server),
-        ),
-        Service(
-            execution_pb2.DESCRIPTOR.services_by_name["ExecutionService"].full_name,
-            lambda server: execution_pb2_grpc.add_ExecutionServiceServicer_to_server(executions, server),
-        ),
-        Service(
-            workflow_pb2.DESCRIPTOR.services_by_name["WorkflowService"].full_name,
-            lambda server: workflow_pb2_grpc.add_WorkflowServiceServicer_to_server(workflows, server),
-        ),
-        Service(
-            calendar_pb2.DESCRIPTOR.services_by_name["CalendarService"].full_name,
-            lambda server: calendar_pb2_grpc.add_CalendarServiceServicer_to_server(calendars, server),
-        ),
-        Service(
-            cluster_pb2.DESCRIPTOR.services_by_name["ClusterService"].full_name,
-            lambda server: cluster_pb2_grpc.add_ClusterServiceServicer_to_server(cluster, server),
-        ),
-        Service(
-            dedup_pb2.DESCRIPTOR.services_by_name["DedupService"].full_name,
-            lambda server: dedup_pb2_grpc.add_DedupServiceServicer_to_server(dedup, server),
-        ),
-        Service(
-            backfill_pb2.DESCRIPTOR.services_by_name["BackfillService"].full_name,
-            lambda server: backfill_pb2_grpc.add_BackfillServiceServicer_to_server(backfills, server),
-        ),
-        Service(
-            limit_pb2.DESCRIPTOR.services_by_name["LimitService"].full_name,
-            lambda server: limit_pb2_grpc.add_LimitServiceServicer_to_server(limits, server),
-        ),
+    table = (
+        (job_pb2, job_pb2_grpc.add_JobServiceServicer_to_server, JobService(gate, wall_ms)),
+        (execution_pb2, execution_pb2_grpc.add_ExecutionServiceServicer_to_server, ExecutionService(gate)),
+        (workflow_pb2, workflow_pb2_grpc.add_WorkflowServiceServicer_to_server, WorkflowService(gate, wall_ms)),
+        (calendar_pb2, calendar_pb2_grpc.add_CalendarServiceServicer_to_server, CalendarService(gate)),
+        (cluster_pb2, cluster_pb2_grpc.add_ClusterServiceServicer_to_server, ClusterService(gate)),
+        (dedup_pb2, dedup_pb2_grpc.add_DedupServiceServicer_to_server, DedupService(gate)),
+        (backfill_pb2, backfill_pb2_grpc.add_BackfillServiceServicer_to_server, BackfillService(gate, wall_ms)),
+        (limit_pb2, limit_pb2_grpc.add_LimitServiceServicer_to_server, LimitService(gate)),
+    )
+    # Each servicer class has the name of its service.
+    return tuple(
+        Service(file.DESCRIPTOR.services_by_name[type(servicer).__name__].full_name, partial(register, servicer))
+        for file, register, servicer in table
     )

@@ -8,7 +8,7 @@ from raftsched.api.core_gate import CoreGate
 from raftsched.api.creation import COMMAND_MAX_BYTES, creation_command
 from raftsched.api.grpc_types import Context
 from raftsched.api.messages import node_message
-from raftsched.api.paging import Listing, decode_token, encode_token, page_size
+from raftsched.api.paging import Listing, Paging
 from raftsched.api.repeats import describes_workflow
 from raftsched.api.unknown_fields import refuse_unknown_fields
 from raftsched.api.validate import check_id
@@ -83,18 +83,17 @@ class WorkflowService(workflow_pb2_grpc.WorkflowServiceServicer):
     ) -> workflow_pb2.GetWorkflowResponse:
         refuse_unknown_fields(request)
         check_id(request.id)
-        limit, scope = page_size(request.page_size), keys.pack_id(request.id)
-        position = decode_token(request.page_token, Listing.WORKFLOW, scope)
+        paging = Paging(request, Listing.WORKFLOW, keys.pack_id(request.id))
         await self._gate.wait_readable(request.read, context)
         with self._core.store.read() as view:
             size = workflow_size(view, request.id)
             if size is None:
                 raise WorkflowNotFound(workflow_id=str(request.id))
-            page = list_nodes(view, request.id, size, first=position[0] if position else 0, limit=limit)
+            page = list_nodes(view, request.id, size, first=paging.position or 0, limit=paging.limit)
             return workflow_pb2.GetWorkflowResponse(
                 id=request.id,
                 nodes=map(node_message, page.items),
-                next_page_token=encode_token(Listing.WORKFLOW, scope, page.next) if page.next is not None else "",
+                next_page_token=paging.token(page.next),
                 index=view.state().applied_index,
             )
 

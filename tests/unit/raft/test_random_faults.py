@@ -29,6 +29,14 @@ class Chaos:
         # Everything some node has applied, by content: it must be there in the end.
         self.confirmed: set[bytes] = set()
 
+    def run(self, steps: int) -> None:
+        """Waits for a leader, takes so many steps, then heals the cluster and checks it."""
+        assert self.cluster.run_until(lambda: self.cluster.leader() is not None, 10)
+        self.cluster.run(0.5)
+        for _ in range(steps):
+            self.step()
+        self.finish()
+
     def step(self) -> None:
         cluster, rng = self.cluster, self.rng
         numbers = sorted(cluster.nodes)
@@ -122,11 +130,7 @@ def test_raft_keeps_its_promises_under_random_faults(tmp_path: Path, nodes: int,
         tmp_path, nodes=nodes, seed=seed, log_keep_entries=20, compact_max_entries=7, snapshot_chunk_bytes=1_000
     )
     chaos = Chaos(cluster, FAULTS[faults])
-    assert cluster.run_until(lambda: cluster.leader() is not None, 10)
-    cluster.run(0.5)
-    for _ in range(16):
-        chaos.step()
-    chaos.finish()
+    chaos.run(steps=16)
     cluster.close()
 
 

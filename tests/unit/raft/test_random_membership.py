@@ -88,10 +88,6 @@ def run(folder: Path, nodes: int, seed: int, faults: str) -> None:
         folder, nodes=nodes, seed=seed, log_keep_entries=20, compact_max_entries=7, snapshot_chunk_bytes=1_000
     )
     chaos = MembershipChaos(cluster, FAULTS[faults])
-    assert cluster.run_until(lambda: cluster.leader() is not None, 10)
-    cluster.run(0.5)
-    for _ in range(20):
-        chaos.step()
-    chaos.finish()
+    chaos.run(steps=20)
     assert any(asked.is_done for asked in chaos.asked)
     cluster.close()

@@ -1,6 +1,7 @@
 """Reads of executions: one by id, a job's history, its skipped occurrences, and the dead letters of a namespace."""
 
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ExecutionNotFound, NoResult, StoreCorrupt
@@ -47,8 +48,7 @@ class DeadLetterRecord:
     job_name: str
 
 
-@dataclass(frozen=True, slots=True)
-class DeadLetterPosition:
+class DeadLetterPosition(NamedTuple):
     """Where a page of dead letters ended."""
 
     dead_ms: int

@@ -11,6 +11,7 @@ from __future__ import annotations
 import heapq
 from collections.abc import Iterator
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, execution_record
@@ -44,8 +45,7 @@ class OccurrenceRecord:
     queued: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class OccurrencePosition:
+class OccurrencePosition(NamedTuple):
     """Where a page ended: the next has times before this one, and walks along the chain from there (0: nowhere)."""
 
     before_ms: int
