@@ -1,0 +1,21 @@
+"""raftsched, a job scheduler replicated by Raft. The SDK's classes are here too: `from raftsched import Client`.
+
+The SDK is loaded on first use, so that importing another part of the package does not import gRPC.
+"""
+
+from importlib import import_module
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from raftsched.client import *  # noqa: F403
+
+    __version__: str
+else:
+
+    def __getattr__(name: str) -> object:
+        if name == "__version__":
+            return import_module("raftsched.version").VERSION
+        # `from raftsched import model` asks here first, and must not load the SDK.
+        if name[:1].isupper() and name in (sdk := import_module("raftsched.client")).__all__:
+            return getattr(sdk, name)
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
