@@ -1,30 +1,160 @@
-"""The examples of schedules in the README answer as it says."""
+"""The programs in examples/ and the examples on the pages of the manual work as they are printed."""
 
+import ast
+import asyncio
+import datetime
+import json
 import re
 import shlex
+import subprocess
+import sys
+import tomllib
+from collections.abc import Iterator
 from pathlib import Path
 
+import click
 import pytest
 from click.testing import CliRunner
 
+import raftsched.client
+from raftsched.cli.local_cluster import LocalCluster
 from raftsched.cli.main import main
+from raftsched.cli.processes import free_ports
+from raftsched.client import Calendar, Client, SyncClient, Worker
+from raftsched.model import levels
+from tests.unit.pages import PAGES, ROOT, code_blocks, relative
 
-README = Path(__file__).parents[2] / "docs" / "schedules.md"
-BLOCKS = re.findall(r"```console\n(.*?)```", README.read_text(encoding="utf-8"), re.DOTALL)
-# Each command with the lines that follow it.
-EXAMPLES = [
-    (command, [line.rstrip() for line in answer.splitlines()])
-    for block in BLOCKS
-    for command, answer in re.findall(r"^\$ raftsched (schedule next .*)\n((?:(?!\$ ).*\n)*)", block, re.MULTILINE)
+DEADLINE_S = 90.0
+PROGRAMS = sorted((ROOT / "examples").glob("*.py"))
+README = ROOT / "README.md"
+QUICK_START = ROOT / "docs" / "quickstart.md"
+# Each command of a console block, with the lines that follow it.
+TRANSCRIPTS = [
+    found
+    for page in PAGES
+    for block in code_blocks(page, "console")
+    for found in re.findall(r"^\$ raftsched (schedule next .*)\n((?:(?!\$ ).*\n)*)", block, re.MULTILINE)
+]
+# The arguments of each call of `raftsched` in a shell block.
+COMMANDS = [
+    shlex.split(arguments, comments=True)
+    for page in PAGES
+    for block in code_blocks(page, "sh")
+    for arguments in re.findall(r"(?:^|^\.venv/bin/|\| )raftsched ([^|\n]+)", block.replace("\\\n", ""), re.MULTILINE)
 ]
 
 
-def test_there_are_examples() -> None:
-    assert len(EXAMPLES) >= 3
+@pytest.fixture(scope="module")
+def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
+    with LocalCluster(tmp_path_factory.mktemp("cluster"), free_ports(1), "examples") as cluster:
+        cluster.start_nodes()
+        cluster.wait_for(
+            lambda: (status := cluster.status(1)) and status.level == levels.HIGHEST,
+            DEADLINE_S,
+            "the start of the node",
+        )
+        yield cluster
 
 
-@pytest.mark.parametrize(("command", "answer"), EXAMPLES)
-def test_an_example_answers_as_the_readme_says(command: str, answer: list[str]) -> None:
+@pytest.fixture
+def cluster(shared_cluster: LocalCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> LocalCluster:
+    """The cluster, as a reader in an empty folder finds it."""
+    monkeypatch.setenv("RAFTSCHED_NODES", shared_cluster.addresses[1])
+    monkeypatch.chdir(tmp_path)
+    return shared_cluster
+
+
+def output_of(*arguments: str) -> list[str]:
+    command = [sys.executable, *arguments]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
+    assert done.returncode == 0, done.stderr
+    return done.stdout.splitlines()
+
+
+def parse(command: click.Command, arguments: list[str]) -> None:
+    """Raises UsageError for an unknown subcommand or option. Runs nothing, and opens no file."""
+    context = click.Context(command)
+    _, rest, _ = command.make_parser(context).parse_args(list(arguments))
+    if rest:
+        assert isinstance(command, click.Group), f"too many arguments: {rest}"
+        _, subcommand, rest = command.resolve_command(context, rest)
+        parse(subcommand, rest)
+
+
+def test_the_examples_are_found() -> None:
+    assert len(PROGRAMS) >= 7
+    assert len(TRANSCRIPTS) >= 3
+    assert len(COMMANDS) >= 50
+
+
+@pytest.mark.parametrize(("command", "answer"), TRANSCRIPTS, ids=[command for command, _ in TRANSCRIPTS])
+def test_a_command_answers_as_its_transcript_says(command: str, answer: str) -> None:
     result = CliRunner().invoke(main, shlex.split(command))
     assert result.exit_code == 0, result.output
-    assert [line.rstrip() for line in result.stdout.splitlines()] == answer
+    assert [line.rstrip() for line in result.stdout.splitlines()] == answer.splitlines()
+
+
+def test_the_commands_and_options_of_shell_blocks_exist() -> None:
+    with pytest.raises(click.UsageError):
+        parse(main, ["job", "create", "x", "--no-such-option"])
+    for arguments in COMMANDS:
+        parse(main, arguments)
+
+
+def test_settings_are_valid_toml() -> None:
+    blocks = [block for page in PAGES for block in code_blocks(page, "toml")]
+    assert blocks
+    assert all(tomllib.loads(block) for block in blocks)
+
+
+@pytest.mark.cluster
+@pytest.mark.usefixtures("cluster")
+@pytest.mark.parametrize("program", PROGRAMS, ids=relative)
+def test_a_program_prints_what_its_last_comment_says(program: Path) -> None:
+    _, promised = program.read_text().split("\n# Output:\n")
+    assert output_of(str(program)) == [line.removeprefix("# ") for line in promised.splitlines()]
+
+
+@pytest.mark.cluster
+@pytest.mark.parametrize("page", [README, QUICK_START], ids=relative)
+def test_a_first_job_runs(cluster: LocalCluster, page: Path) -> None:
+    blocks = code_blocks(page, "python")
+    Path("mail.py").write_text(blocks[0])
+    worker = cluster.start_worker(page.stem, ["mail:app"])
+    try:
+        assert output_of("-c", blocks[-1]) == ["hello, Ada"]
+    finally:
+        worker.kill()
+
+
+@pytest.mark.cluster
+@pytest.mark.usefixtures("cluster")
+def test_the_cluster_accepts_the_jobs_of_shell_blocks() -> None:
+    creates = [found for found in COMMANDS if found[:2] == ["job", "create"] and "--depends-on" not in found]
+    assert creates
+    with SyncClient() as client:
+        for number, arguments in enumerate(creates):
+            # Pages reuse the names of jobs, and no worker is to run these.
+            apart = f"shell-block-{number}"
+            client.put_calendar(Calendar("holidays", [datetime.date(2026, 12, 25)], namespace=apart))
+            without_waiting = [argument for argument in arguments if argument != "--wait"]
+            result = CliRunner().invoke(main, [*without_waiting, "--namespace", apart, "--queue", apart])
+            assert result.exit_code == 0, (arguments, result.output)
+
+
+@pytest.mark.cluster
+@pytest.mark.usefixtures("cluster")
+@pytest.mark.parametrize(
+    "page", [page for page in PAGES if page not in {README, QUICK_START} and code_blocks(page, "python")], ids=relative
+)
+async def test_the_python_blocks_of_a_page_run(page: Path) -> None:
+    """A block may use the names of the SDK and of datetime, a `client` and a worker `app` without defining them."""
+    for block in code_blocks(page, "python"):
+        code = compile(block, relative(page), "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
+        names = {**vars(raftsched.client), **vars(datetime), "__name__": "example", "json": json, "app": Worker()}
+        if "await client." in block:
+            async with Client(namespace=page.stem) as client:
+                await asyncio.wait_for(eval(code, {**names, "client": client}), DEADLINE_S)
+        else:
+            with SyncClient(namespace=page.stem) as blocking:
+                await asyncio.wait_for(asyncio.to_thread(exec, code, {**names, "client": blocking}), DEADLINE_S)

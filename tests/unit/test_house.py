@@ -282,7 +282,7 @@ def test_strict_types_hold() -> None:
     run_tool("mypy", "--strict")
 
 
-@pytest.mark.parametrize("folder", ["src", "proto", "bench", "tests", "cluster"])
+@pytest.mark.parametrize("folder", ["src", "proto", "bench", "tests", "cluster", "examples"])
 def test_files_say_their_one_reason_to_exist_and_are_short(folder: str) -> None:
     problems = []
     for path in own_python_files(folder):

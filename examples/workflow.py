@@ -1,0 +1,46 @@
+"""A workflow: two jobs fetch orders side by side, and a third adds up their results."""
+
+import asyncio
+import json
+
+from raftsched.client import Client, Context, JobSpec, Node, Worker
+
+ORDERS = {"north": [120, 80], "south": [45, 30, 25]}
+
+app = Worker(queues=["orders"])
+
+
+@app.handler("orders.fetch")
+def fetch(ctx: Context) -> list[int]:
+    return ORDERS[ctx.payload.decode()]
+
+
+@app.handler("orders.total")
+async def total(ctx: Context) -> dict[str, int]:
+    totals = {}
+    for upstream in ctx.upstreams:
+        orders = json.loads(await ctx.upstream_result(upstream.node))
+        totals[upstream.node] = sum(orders)
+    return totals
+
+
+async def main() -> None:
+    worker = asyncio.create_task(app.serve())
+    # The roots run now. With the same cron on both, the whole graph would run at every tick.
+    nodes = [
+        Node("north", JobSpec("orders.fetch", payload="north", queue="orders")),
+        Node("south", JobSpec("orders.fetch", payload="south", queue="orders")),
+        Node("total", JobSpec("orders.total", queue="orders"), depends_on=["north", "south"]),
+    ]
+    async with Client() as client:
+        workflow = await client.create_workflow(nodes)
+        print(json.loads(await client.wait_result(workflow.job_ids["total"])))
+    app.stop()
+    await worker
+
+
+if __name__ == "__main__":
+    asyncio.run(main())
+
+# Output:
+# {'north': 200, 'south': 100}

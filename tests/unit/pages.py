@@ -1,0 +1,34 @@
+"""Finds the repository's Markdown pages, and splits a page into prose and code."""
+
+import re
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+_FOLDERS = ("bench", "clients", "cluster", "docs", "examples", "proto", "src", "tests")
+_NOT_OURS = {"__pycache__", "node_modules", "raftsched.egg-info", ".venv"}
+_FENCED = re.compile(r"^ *```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
+
+# The files and folders of the project.
+PATHS = [
+    *ROOT.iterdir(),
+    *(
+        path
+        for folder in _FOLDERS
+        for path in (ROOT / folder).rglob("*")
+        if _NOT_OURS.isdisjoint(path.relative_to(ROOT).parts)
+    ),
+]
+# Benchmarks generate the pages in bench/results.
+PAGES = sorted(path for path in PATHS if path.suffix == ".md" and path.parent != ROOT / "bench" / "results")
+
+
+def relative(path: Path) -> str:
+    return str(path.relative_to(ROOT))
+
+
+def prose(page: Path) -> str:
+    return _FENCED.sub("", page.read_text(encoding="utf-8"))
+
+
+def code_blocks(page: Path, language: str) -> list[str]:
+    return [code for tag, code in _FENCED.findall(page.read_text(encoding="utf-8")) if tag == language]
