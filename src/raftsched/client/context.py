@@ -101,19 +101,21 @@ class Context:
         return f"{self.job_id}@{self._block.batch.scheduled_for_ms[self._index]}"
 
     def dedup(self, key: str = "", *, keep: timedelta | None = None) -> Dedup:
-        """Claims a key with the cluster, `idempotency_key` unless given, for the time of a block:
+        """Claims a key with the cluster for the time of a block. The default key is `idempotency_key`.
 
             async with context.dedup() as once:
                 if once.done:
                     return
                 once.result = await charge_the_card()
 
-        When the block ends without an error the key is completed, and later runs find `done` and `result`: bytes, made
-        of what the block left there as of what a handler returns. One that cannot be kept (over 64 KiB, say) fails the
-        execution for good, and completes the key all the same: what was done is not done again. After an
-        error, or when this run is lost, the next run takes the key over: it cannot know how far this one came. A key
-        that another run holds raises KeyBusy, which puts this one off. The key is kept for `keep` after its last
-        change, 7 days by default, and as long as its run goes on. Use plain `with` in a thread or a process.
+        * A block that ends without an error completes the key. Later runs find `done`, and `result` as bytes.
+        * `result` takes any value that a handler may return. A value that cannot be kept, such as one over 64 KiB,
+          fails the execution for good but still completes the key.
+        * After an error or a lost lease, the next run takes the key over. It cannot know how far this run came.
+        * A key that another run holds raises KeyBusy, which puts this run off.
+
+        The key is kept while its run goes on, and for `keep` after its last change (7 days by default). Use plain
+        `with` in a thread or a process.
         """
         return Dedup(
             self._calls,
@@ -133,10 +135,10 @@ class Context:
         )
 
     async def upstream_result(self, upstream: str | int) -> bytes:
-        """Returns the result of an upstream, named by its node in the workflow, or by its job's id.
+        """The value that an upstream's handler returned, as bytes; empty if it returned nothing.
 
-        Empty when it returned nothing. Raises KeyError for a name or id that is not among `upstreams`, NoResult when
-        the upstream did not succeed.
+        Name the upstream by its node in the workflow, or by its job's id. Raises KeyError if it is not among
+        `upstreams`, and NoResult if it did not succeed.
         """
         execution_id = self._upstream(upstream).execution_id
         return await self._calls.ask(partial(Client.get_result, execution_id=execution_id, linearizable=True))

@@ -77,13 +77,15 @@ class CreateCalls(ClientPart):
         jitter_mode: JitterMode = JitterMode.UNSPECIFIED,
         request_id: str | None = None,
     ) -> Job:
-        """Registers one job; see JobSpec for the arguments. It is on a quorum's disks when this returns.
+        """Registers one job, which is on a quorum's disks when this returns.
 
-        `create("mail.send")` runs it now, and `delay=timedelta(hours=1)` an hour later.
+        `create("mail.send")` runs the job now, and `delay=timedelta(hours=1)` an hour later. `help(JobSpec)` explains
+        every argument and its default, apart from `request_id`.
 
-        `request_id` is an idempotency key: the same key with the same job gives the same job again
-        (`existed` is then true), with another job IdempotencyConflict. Raises DisksNearlyFull while somebody has to
-        make room for new jobs.
+        `request_id` makes the call safe to repeat. The same id with the same arguments returns the same job, with
+        `existed` set. With other arguments it raises IdempotencyConflict. By default each call registers a new job.
+
+        Raises InvalidField, NameTaken, and DisksNearlyFull until somebody makes room for new jobs.
         """
         spec = JobSpec(
             handler,

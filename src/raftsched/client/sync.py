@@ -165,7 +165,7 @@ class SyncClient:
     transfer_leadership = _blocking(Client.transfer_leadership)
 
     def create_many(self, specs: Iterable[JobSpec], *, request_id: str | None = None) -> Sequence[int]:
-        """As Client.create_many. The specs are fetched here, where they may come from this very client."""
+        """Works like Client.create_many. `specs` is read in the calling thread, so it may use this client."""
         with ManyCreated(self._client, request_id) as created:
             for batch in batches(specs, self.namespace):
                 self._run(created.add(batch))

@@ -1,4 +1,4 @@
-"""What goes into and comes out of the client: plain values, with aware datetimes in UTC and timedeltas."""
+"""The plain values that the client takes and returns, with aware datetimes in UTC and timedeltas."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
@@ -6,6 +6,13 @@ from datetime import datetime, timedelta
 from enum import StrEnum
 from typing import Any
 
+from raftsched.client.policies import Backoff as Backoff
+from raftsched.client.policies import CatchUpPolicy as CatchUpPolicy
+from raftsched.client.policies import DependencyRule as DependencyRule
+from raftsched.client.policies import JitterMode as JitterMode
+from raftsched.client.policies import OverlapPolicy as OverlapPolicy
+from raftsched.client.policies import Retention as Retention
+from raftsched.client.policies import RetryPolicy as RetryPolicy
 from raftsched.client.schedules import CalendarUse, FoldPolicy, GapPolicy
 
 
@@ -49,15 +56,6 @@ class AttemptOutcome(StrEnum):
     SNOOZED = "SNOOZED"  # uses no attempt
 
 
-class Backoff(StrEnum):
-    """The growth of the delay from attempt to attempt."""
-
-    UNSPECIFIED = "UNSPECIFIED"
-    EXPONENTIAL = "EXPONENTIAL"
-    FIXED = "FIXED"
-    LINEAR = "LINEAR"
-
-
 class ExecutionCause(StrEnum):
     """The event that started an execution."""
 
@@ -67,33 +65,6 @@ class ExecutionCause(StrEnum):
     BACKFILL = "BACKFILL"
     REPLAY = "REPLAY"
     DEPENDENCY = "DEPENDENCY"
-
-
-class JitterMode(StrEnum):
-    """The side of its scheduled time to which the jitter moves an occurrence."""
-
-    UNSPECIFIED = "UNSPECIFIED"
-    AFTER = "AFTER"
-    AROUND = "AROUND"  # before or after it, by the same share each time
-
-
-class OverlapPolicy(StrEnum):
-    """The policy for an occurrence that comes due while the job has an unfinished execution."""
-
-    UNSPECIFIED = "UNSPECIFIED"
-    SKIP = "SKIP"
-    ALLOW = "ALLOW"
-    QUEUE = "QUEUE"
-    REPLACE = "REPLACE"
-
-
-class CatchUpPolicy(StrEnum):
-    """The policy that decides which missed occurrences run."""
-
-    UNSPECIFIED = "UNSPECIFIED"
-    LATEST = "LATEST"
-    ALL = "ALL"
-    NONE = "NONE"
 
 
 class SkipReason(StrEnum):
@@ -110,57 +81,68 @@ class SkipReason(StrEnum):
     UPSTREAM = "UPSTREAM"  # the dependency rule could not be met, or an upstream had no execution for that time
 
 
-class DependencyRule(StrEnum):
-    """The rule that lets a dependent job run. A cancelled upstream is skipped: neither success nor failure."""
-
-    UNSPECIFIED = "UNSPECIFIED"
-    ALL_SUCCESS = "ALL_SUCCESS"  # each has succeeded
-    ALL_DONE = "ALL_DONE"  # each has ended, however it did
-    ANY_SUCCESS = "ANY_SUCCESS"  # one has succeeded
-    NONE_FAILED = "NONE_FAILED"  # each has ended, none has failed
-
-
-@dataclass(frozen=True, slots=True)
-class Retention:
-    """Which finished executions, and skipped ranges, of a job are kept; None and 0 are the cluster's defaults."""
-
-    # From the end of an execution.
-    max_age: timedelta | None = None
-    # The newest executions; up to a fourth more may be kept.
-    max_executions: int = 0
-
-
-@dataclass(frozen=True, slots=True)
-class RetryPolicy:
-    """When an attempt that failed is tried again; see RetryPolicy in job.proto for the bounds.
-
-    No attempt begins later than `max_elapsed` after the first one. `non_retryable_errors` are classes of exceptions as
-    workers name them, "module.Class" or "ValueError": what derives from one is not retried either.
-    """
-
-    max_attempts: int = 3
-    initial_backoff: timedelta = timedelta(seconds=1)
-    # None: 1 hour, or `initial_backoff` if that is longer.
-    max_backoff: timedelta | None = None
-    multiplier: float = 2.0
-    # 1.0 is full jitter: any delay up to the computed one.
-    jitter: float = 0.0
-    backoff: Backoff = Backoff.EXPONENTIAL
-    max_elapsed: timedelta | None = None
-    non_retryable_errors: tuple[str, ...] = ()
-
-
 @dataclass(frozen=True, slots=True)
 class JobSpec:
-    """A job to register: a handler and at most one of `run_at`, `delay`, `cron`, `every` and `depends_on`.
+    """A job to register. Client.create takes the same arguments.
 
-    Without any of them the job runs once, now. `delay` is a timedelta or a number of seconds. It counts from the
-    registration by the cluster's clock, and so does a timedelta in `start` or `end`.
+    An argument that is None, 0, empty or UNSPECIFIED takes the default named below. Datetimes must be aware.
 
-    `depends_on` holds ids of up to 500 jobs; `rule` says when their ends let this one run.
+    The work:
+        handler: The name under which workers register the function to run.
+        payload: The handler's input, up to 256 KiB. Bytes go as they are, a str as UTF-8, and other values as JSON. The
+            handler always receives bytes. Default: empty.
+        content_type: The payload's media type. Default: derived from the payload.
 
-    `payload` is handed to the handler: bytes as they are, a str in UTF-8, anything else as JSON. The content type
-    follows from that unless given. Datetimes must be aware. What is None or empty takes the cluster's default.
+    The schedule, at most one of these five. Without any, the job runs once, now:
+        run_at: Runs the job once, at this time. A time in the past means now.
+        delay: Runs the job once, this long after its registration by the cluster's clock. A timedelta, or seconds.
+        cron: Runs the job at each tick of this expression: five fields, or six with seconds first.
+        every: Runs the job at this interval, 1 s to 10 years.
+        depends_on: Runs the job after the jobs with these ids, up to 500.
+
+    Details of the schedule:
+        start: No tick comes before this time, and an interval counts from it. Default: the registration.
+        end: No tick comes at or after this time. A timedelta here or in `start` counts like `delay`. Default: no end.
+        max_runs: The job is COMPLETED once this many occurrences have fired or are queued. Default: no limit.
+        time_zone: The IANA time zone of `cron`. Default: "UTC".
+        more_crons: Further cron expressions, whose ticks are added. Default: none.
+        exclude: Cron expressions whose times are left out of `cron`. Default: none.
+        calendars: Calendars that `cron` avoids, by name or as CalendarUse. Default: none.
+        gap: A fixed time that the clocks skip runs right after the gap (SHIFT, the default), or not at all (SKIP).
+        fold: A fixed time that comes twice runs the FIRST time (the default), the LAST time, or BOTH times.
+        jitter: Moves every run by the job's own fixed share of this time, up to 1 hour. Default: none.
+        jitter_mode: AFTER (the default) only delays. AROUND may also run early, and needs a jitter of at most half the
+            time between two ticks.
+        rule: The outcomes of `depends_on` that let the job run; see DependencyRule. Default: ALL_SUCCESS.
+
+    Overlapping and missed occurrences:
+        overlap: While an execution is unfinished, a new occurrence is skipped (SKIP), runs (ALLOW), waits (QUEUE) or
+            cancels it (REPLACE). Default: SKIP, but ALLOW with `depends_on`.
+        overlap_limit: The most occurrences that wait (QUEUE; default: 100) or are unfinished (ALLOW; default: any).
+        catch_up: The missed occurrences that run: LATEST (the default), ALL or NONE. NONE still runs the latest if it
+            is within the window and was not missed in a pause.
+        catch_up_window: Occurrences missed by more than this are skipped. Default: no bound, but 1 minute for NONE.
+        catch_up_limit: The most missed occurrences that ALL runs, the latest ones. Default and maximum: 10,000.
+        catch_up_interval: The time between missed occurrences under ALL, shorter than `every`. Default: none.
+        start_deadline: An occurrence that no worker has taken this long after its time is skipped. Default: none.
+
+    Failures:
+        retry: See RetryPolicy. Default: three attempts, 1 s and 2 s apart.
+        run_timeout: An attempt fails this long after it was leased. Default: none.
+        pause_after_failures: The job pauses itself after this many dead letters in a row. Default: never.
+
+    Sharing workers:
+        queue: Only workers that serve this queue run the job. Default: "default".
+        priority: 0 (the default) to 9. Higher priorities go first, but one lease in ten goes to a lower priority.
+        tenant: Tenants of equal priority take turns, and can have limits. Default: none.
+        concurrency_key, concurrency_limit: At most this many executions with this key are leased or running at once in
+            the namespace. Give both or neither. Default: no limit.
+
+    Names and history:
+        name: A name that is unique among the namespace's unfinished jobs. Default: none.
+        namespace: The scope of names, calendars and concurrency keys. Default: the client's namespace.
+        labels: Up to 32 pairs to filter listings by. Default: none.
+        retention: See Retention. Default: the cluster's setting, normally 30 days.
     """
 
     handler: str
@@ -172,7 +154,6 @@ class JobSpec:
     every: timedelta | None = None
     start: datetime | timedelta | None = None
     end: datetime | timedelta | None = None
-    # With cron: further expressions, those whose times are left out, and what clock changes and calendars do.
     more_crons: Sequence[str] = ()
     exclude: Sequence[str] = ()
     gap: GapPolicy = GapPolicy.UNSPECIFIED
@@ -196,18 +177,13 @@ class JobSpec:
     pause_after_failures: int = 0
     concurrency_key: str = ""
     concurrency_limit: int = 0
-    # How many may wait (QUEUE), or be unfinished at once (ALLOW).
     overlap_limit: int = 0
-    # Of missed occurrences: the longest delay, how many run (ALL), and how far apart (ALL), which is less than `every`.
     catch_up_window: timedelta | None = None
     catch_up_limit: int = 0
     catch_up_interval: timedelta | None = None
-    # Recurring jobs are completed once so many occurrences have fired, or wait in the overlap queue; 0: never.
     max_runs: int = 0
-    # What did not start so long after its time is skipped.
     start_deadline: timedelta | None = None
     retention: Retention | None = None
-    # AROUND only with a jitter, of at most half the time between two ticks.
     jitter_mode: JitterMode = JitterMode.UNSPECIFIED
 
 
@@ -229,7 +205,7 @@ class Job:
     run_at: datetime | None
     cron: str | None
     every: timedelta | None
-    # Of a cron schedule; else empty.
+    # The time zone of a cron schedule; else empty.
     time_zone: str
     # None for an interval: its ticks are anchored, but it is not stored to what.
     start: datetime | None
@@ -256,12 +232,12 @@ class Job:
     # Ids of the jobs that it depends on, and when their ends let it run.
     depends_on: tuple[int, ...] = ()
     rule: DependencyRule = DependencyRule.UNSPECIFIED
-    # None: it was created in none.
+    # None for a job outside a workflow.
     workflow_id: int | None = None
     # While PAUSED: why, and since when.
     pause_note: str = ""
     pause_time: datetime | None = None
-    # Of its schedule; as in JobSpec.
+    # JobSpec explains the remaining settings.
     end: datetime | None = None
     more_crons: tuple[str, ...] = ()
     exclude: tuple[str, ...] = ()
@@ -274,7 +250,7 @@ class Job:
     catch_up_interval: timedelta | None = None
     max_runs: int = 0
     start_deadline: timedelta | None = None
-    retention: Retention = Retention()
+    retention: Retention = Retention()  # noqa: RUF009 (frozen)
     jitter_mode: JitterMode = JitterMode.UNSPECIFIED
 
 
@@ -320,7 +296,7 @@ class Execution:
     cause: ExecutionCause = ExecutionCause.UNSPECIFIED
     # A caller wants it cancelled, and its worker was told.
     cancel_requested: bool = False
-    # A dead letter that was given up.
+    # A dead letter that was discarded.
     discarded: bool = False
 
 
