@@ -7,10 +7,8 @@ next when one does not. The client never needs to know the leader.
 import asyncio
 import contextlib
 import logging
-import os
 import random
 import time
-import weakref
 from collections.abc import Callable, Sequence
 from typing import Any
 
@@ -22,7 +20,6 @@ from raftsched.client.errors import (
     ClientClosed,
     DeadlineExceeded,
     DisksNearlyFull,
-    ForkedWhileOpen,
     InvalidField,
     OtherEventLoop,
     OutcomeUnknown,
@@ -30,6 +27,7 @@ from raftsched.client.errors import (
     Unavailable,
     from_rpc,
 )
+from raftsched.client.host import check_host, note_channel
 from raftsched.client.network import CHANNEL_OPTIONS, explained, no_node_answers, was_never_sent
 from raftsched.v1.backfill_pb2_grpc import BackfillServiceStub
 from raftsched.v1.calendar_pb2_grpc import CalendarServiceStub
@@ -62,19 +60,6 @@ _WARN_AFTER_S = 1.0
 # Ranks the errors of several nodes. A request that may have been carried out matters most, and a node that does not
 # answer least. Any other reason counts 1.
 _TELLS = {"UNAVAILABLE": 0, "NO_QUORUM": 2, "OUTCOME_UNKNOWN": 3}
-
-
-# All that are alive, and those that were when this process was forked. With one of them gRPC's thread is missing here,
-# and no call is ever answered, nor given up when its time is over.
-_channels: weakref.WeakSet[grpc.aio.Channel] = weakref.WeakSet()
-_forked_with: list[grpc.aio.Channel] = []
-os.register_at_fork(after_in_child=lambda: _forked_with.extend(_channels))
-
-
-def refuse_after_fork() -> None:
-    """Raises ForkedWhileOpen where no call would be answered."""
-    if _forked_with:
-        raise ForkedWhileOpen
 
 
 def more_telling(newest: RaftschedError, before: RaftschedError | None, *, mutates: bool = False) -> RaftschedError:
@@ -116,12 +101,12 @@ def final(error: RaftschedError, before: RaftschedError | None, *, mutates: bool
 
 def open_channel(address: str, credentials: grpc.ChannelCredentials | None) -> grpc.aio.Channel:
     """A channel to one node; encrypted when there are credentials. Raises ForkedWhileOpen."""
-    refuse_after_fork()
+    check_host()
     if credentials is None:
         channel = grpc.aio.insecure_channel(address, options=CHANNEL_OPTIONS)
     else:
         channel = grpc.aio.secure_channel(address, credentials, options=CHANNEL_OPTIONS)
-    _channels.add(channel)
+    note_channel(channel)
     return channel
 
 
@@ -210,7 +195,7 @@ class ChannelPool:
         each asyncio.run, others are opened. Raises OtherEventLoop, ForkedWhileOpen, ClientClosed."""
         if self._closed:
             raise ClientClosed
-        refuse_after_fork()
+        check_host()
         loop = asyncio.get_running_loop()
         if loop is self._loop:
             return

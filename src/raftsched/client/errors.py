@@ -288,6 +288,12 @@ class ForkedWhileOpen(RaftschedError):
     default_reason = "FORKED_WHILE_OPEN"
 
 
+class CannotCallHere(RaftschedError):
+    """This thread or process cannot make calls, for example while the interpreter shuts down. Nothing was sent."""
+
+    default_reason = "CANNOT_CALL_HERE"
+
+
 class OtherEventLoop(RaftschedError):
     """Another event loop that still runs uses this Client: make one for each, or share a SyncClient."""
 

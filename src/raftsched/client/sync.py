@@ -1,23 +1,23 @@
 """The blocking client, for scripts: the asyncio client's methods, run on an event loop in a thread of its own."""
 
-import asyncio
 import functools
 import inspect
 import os
+import sys
 import threading
 import types
 import weakref
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator, Sequence
-from concurrent.futures import CancelledError
 from types import TracebackType
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar, get_args
 
 import grpc
 
-from raftsched.client.channels import refuse_after_fork
 from raftsched.client.create_calls import ManyCreated, batches
 from raftsched.client.errors import ClientClosed, RaftschedError
+from raftsched.client.host import check_host
 from raftsched.client.jobs import Client
+from raftsched.client.loop_thread import LoopThread
 from raftsched.client.values import JobSpec
 
 P = ParamSpec("P")
@@ -25,9 +25,9 @@ T = TypeVar("T")
 
 
 class _PageByPage(Client):
-    """What its methods list comes in lists, one a page, since a hand-over from the loop's thread costs some 50 µs.
+    """Listings yield a whole page at a time, since a hand-over from the loop's thread costs some 50 µs.
 
-    Never more than what is asked for: the next match may be millions of jobs away, or fail to come.
+    No page is fetched in advance: the next match may be millions of jobs away, or fail to come.
     """
 
     def _pages(self, method: Any, request: Any, linearizable: bool, items: Any, value: Any) -> AsyncIterator[Any]:
@@ -49,8 +49,7 @@ def _blocking(
 def _blocking_for_many(
     method: Callable[Concatenate[Client, P], Coroutine[Any, Any, T]],
 ) -> Callable[Concatenate["SyncClient", P], T]:
-    """As _blocking, for what takes several items: they may come from this very client, so that the loop's thread would
-    wait for itself if it fetched them."""
+    """Wraps a method that takes several items. The caller's thread fetches them: they may come from this client."""
 
     @functools.wraps(method)
     def call(self: "SyncClient", /, *args: P.args, **kwargs: P.kwargs) -> T:
@@ -74,7 +73,7 @@ def _iterating(
         while (page := self._run(_next(pages))) is not None:
             yield from page
 
-    # As help() and editors tell it.
+    # help() and editors show this signature.
     signature = inspect.signature(method)
     returned = types.GenericAlias(Iterator, get_args(signature.return_annotation))
     call.__annotations__ = {**method.__annotations__, "return": returned}
@@ -92,16 +91,16 @@ _clients: "weakref.WeakSet[SyncClient]" = weakref.WeakSet()
 
 def _renew_locks() -> None:
     for client in _clients:
-        client._lock = threading.Lock()
+        client._lock = threading.RLock()
 
 
 os.register_at_fork(after_in_child=_renew_locks)
 
 
 class SyncClient:
-    """The blocking face of Client: same arguments, same answers, same errors. Safe to share between threads.
+    """The blocking face of Client: same arguments, same answers, same errors. Threads and greenlets may share it.
 
-    Use it as a context manager, or close it. One that was made before a fork works after it in both processes, unless
+    Use it as a context manager, or close it. A client made before a fork works after it in both processes, unless
     it, or any other client or worker, was connected then: calls raise ForkedWhileOpen in the new process.
     """
 
@@ -113,12 +112,13 @@ class SyncClient:
         timeout_s: float = 30.0,
         credentials: grpc.ChannelCredentials | None = None,
     ) -> None:
-        # Made here so that bad arguments raise before there is a thread; its channels open on the loop, at first use.
         self._client = _PageByPage(addresses, namespace, timeout_s=timeout_s, credentials=credentials)
-        self._lock = threading.Lock()
+        self._timeout_s = timeout_s
+        # Reentrant, because a signal handler or a finalizer may make a call in the middle of another.
+        self._lock = threading.RLock()
         _clients.add(self)
         self._closed = False
-        self._start()
+        self._thread: LoopThread | None = None
 
     create = _blocking(Client.create)
     create_spec = _blocking(Client.create_spec)
@@ -182,16 +182,15 @@ class SyncClient:
 
     def close(self) -> None:
         """Closes the connections and ends the thread; harmless when repeated."""
-        with self._lock:
-            if self._closed:
-                return
-            self._closed = True
-        if not self._thread.is_alive():
-            # After a fork: what there is to close is the other process's.
+        if sys.is_finalizing():
+            # The thread has been stopped, and the connections end with the process.
             return
-        asyncio.run_coroutine_threadsafe(self._client.close(), self._loop).result()
-        self._loop.call_soon_threadsafe(self._loop.stop)
-        self._thread.join()
+        with self._lock:
+            self._closed = True
+            thread, self._thread = self._thread, None
+        if thread is not None:
+            self._finalizer.detach()
+            thread.close(self._client.close, self._timeout_s)
 
     def __enter__(self) -> Self:
         return self
@@ -201,62 +200,23 @@ class SyncClient:
     ) -> None:
         self.close()
 
-    def _start(self) -> None:
-        self._loop = asyncio.new_event_loop()
-        # A daemon: a script that forgets to close its client must still be able to end.
-        self._thread = threading.Thread(target=_serve, args=(self._loop,), name="raftsched-client", daemon=True)
-        self._thread.start()
-        # Nothing that the thread holds refers to this object: a service that makes one for each request and forgets to
-        # close them would run out of threads and files.
-        weakref.finalize(self, _abandon, self._client, self._loop, self._thread).atexit = False
-
-    def _check_usable(self) -> None:
+    def _own_thread(self) -> LoopThread:
+        """Starts the thread at the first call: servers fork, and gevent patches, after the application is imported."""
         if self._closed:
             raise ClientClosed
-        if not self._thread.is_alive():
-            # No thread goes along with a fork.
-            refuse_after_fork()
-            self._start()
+        if self._thread is None or self._thread.is_inherited:
+            self._thread = LoopThread()
+            # A service that makes a client for each request and forgets to close it would run out of threads and files.
+            self._finalizer = weakref.finalize(self, self._thread.close, self._client.close, None)
+            self._finalizer.atexit = False
+        return self._thread
 
-    def _run(self, call: Coroutine[Any, Any, T]) -> T:
-        with self._lock:
-            try:
-                self._check_usable()
-            except RaftschedError:
-                call.close()
-                raise
-            future = asyncio.run_coroutine_threadsafe(call, self._loop)
+    def _run(self, coroutine: Coroutine[Any, Any, T]) -> T:
         try:
-            return future.result()
-        except CancelledError:
-            # Nobody but close() cancels it, such as while it waits to ask the nodes again.
-            raise ClientClosed from None
-        except BaseException:
-            # Ctrl-C while waiting, above all: the call must not go on without anyone who waits for it.
-            future.cancel()
+            check_host()
+            with self._lock:
+                call = self._own_thread().submit(coroutine)
+        except RaftschedError:
+            coroutine.close()
             raise
-
-
-def _serve(loop: asyncio.AbstractEventLoop) -> None:
-    """The thread of a client."""
-    asyncio.set_event_loop(loop)
-    try:
-        loop.run_forever()
-        left = asyncio.all_tasks(loop)
-        for task in left:
-            task.cancel()
-        loop.run_until_complete(asyncio.gather(*left, return_exceptions=True))
-        loop.run_until_complete(loop.shutdown_asyncgens())
-    finally:
-        loop.close()
-
-
-def _abandon(client: Client, loop: asyncio.AbstractEventLoop, thread: threading.Thread) -> None:
-    """Closes a client that nobody refers to any more, without waiting: this may run in any thread."""
-
-    async def end() -> None:
-        await client.close()
-        loop.stop()
-
-    if thread.is_alive():
-        asyncio.run_coroutine_threadsafe(end(), loop)
+        return call.result(self._timeout_s)

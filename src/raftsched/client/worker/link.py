@@ -262,6 +262,10 @@ class Link:
         if self.session is None or not self.session.report_started(running):
             self.pool.report_again()
 
+    def notice_sleep(self) -> None:
+        if self.session is not None:
+            self.session.notice_sleep()
+
     def all_stuck(self, handlers: str) -> None:
         if not self.failed.done():
             self.failed.set_result(
@@ -361,6 +365,7 @@ class Link:
             session = self.session
             if session is None:
                 continue
+            session.notice_sleep()
             now_s = time.monotonic()
             if now_s >= session.stop_at_s:
                 session.lapse()

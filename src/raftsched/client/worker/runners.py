@@ -71,6 +71,9 @@ class Watcher(Protocol):
 
     def report_started(self, running: Sequence[Running]) -> None: ...
 
+    def notice_sleep(self) -> None:
+        """Stops and drops everything if the leases have ended while the machine was suspended."""
+
     def all_stuck(self, handlers: str) -> None:
         """Nothing will begin any more: handlers of these names were stopped, do not end, and hold every slot."""
 
@@ -367,6 +370,7 @@ class RunnerPool:
             started_ms = ended_ms
             if not 0 <= ended_ms - slice_began_ms < _SLICE_MS:
                 if waiting:
+                    self._watcher.notice_sleep()
                     await self._breathe()
                 started_ms = slice_began_ms = time_ns() // 1_000_000
 
@@ -406,6 +410,7 @@ class RunnerPool:
         self._look_timer = None
         if self._runners:
             self._look_timer = asyncio.get_running_loop().call_later(_LOOK_EVERY_S, self._look)
+        self._watcher.notice_sleep()
         now_s = time.monotonic()
         started: list[Running] = []
         stuck: list[_Runner] = []

@@ -11,6 +11,7 @@ from raftsched.client.worker.handlers import HandlerRegistry
 from raftsched.client.worker.leases import HeldBlock, LeaseBook, release_messages
 from raftsched.client.worker.outbox import ChooseRoute, Outbox, OutboxCounts, Route
 from raftsched.client.worker.runners import RunnerPool, Running
+from raftsched.client.worker.sleep import SleepMeter
 from raftsched.v1 import worker_pb2
 
 logger = logging.getLogger(__name__)
@@ -73,6 +74,7 @@ class Session:
         # What was given back: on which stream (None: it waits for one), after which heartbeat, the message. A later
         # heartbeat that is answered there proves that it arrived.
         self._released: list[tuple[Route | None, int, worker_pb2.WorkerMessage]] = []
+        self._sleep = SleepMeter()
         self._book = LeaseBook()
         self.outbox = Outbox(
             choose_route=choose_route,
@@ -123,6 +125,18 @@ class Session:
             self.lapsed = False
             logger.info("session %d is renewed again", self.id, extra={"session": self.id})
 
+    def notice_sleep(self) -> None:
+        """Counts the time that this machine was suspended against the session, as the cluster has done."""
+        slept_s = self._sleep.slept_s()
+        if not slept_s:
+            return
+        self.renewed_s -= slept_s
+        self._heartbeat_s -= slept_s
+        self._heartbeats = {number: sent_s - slept_s for number, sent_s in self._heartbeats.items()}
+        logger.warning("this machine was suspended for %.1f s", slept_s, extra={"session": self.id})
+        if time.monotonic() >= self.stop_at_s:
+            self.lapse()
+
     def lapse(self) -> None:
         """The session may end before it is renewed: stops all handlers. Results that are ready are still reported.
 
@@ -144,6 +158,7 @@ class Session:
 
     def take(self, batch: worker_pb2.LeaseBatch) -> None:
         """Begins what was leased."""
+        self.notice_sleep()
         if self.lapsed or not batch.execution_ids:
             # Not held, so the next heartbeat gives it back.
             return

@@ -1,0 +1,91 @@
+"""Lets gRPC and an event loop run where gevent has replaced threads with greenlets. gevent is never imported here."""
+
+import asyncio
+import selectors
+import sys
+import threading
+from collections.abc import Callable
+from typing import Any
+
+_CYGRPC = "grpc._cython.cygrpc"
+
+
+def under_gevent() -> bool:
+    monkey = sys.modules.get("gevent.monkey")
+    return monkey is not None and any(map(monkey.is_module_patched, ("threading", "selectors")))
+
+
+def under_eventlet() -> bool:
+    patcher = sys.modules.get("eventlet.patcher")
+    return patcher is not None and bool(patcher.is_monkey_patched("thread"))
+
+
+def _original(module: str, name: str) -> Any:
+    return sys.modules["gevent.monkey"].get_original(module, name)
+
+
+class NativeThread:
+    """A daemon thread of the operating system, with the part of threading.Thread that gRPC uses."""
+
+    def __init__(self, target: Callable[[], None]) -> None:
+        self._target = target
+        self._running = _original("_thread", "allocate_lock")()
+
+    def start(self) -> None:
+        self._running.acquire()
+        _original("_thread", "start_new_thread")(self._run, ())
+
+    def join(self, timeout: float = -1) -> None:
+        if self._running.acquire(timeout=timeout):
+            self._running.release()
+
+    def _run(self) -> None:
+        try:
+            self._target()
+        finally:
+            self._running.release()
+
+
+class _ThreadingForGrpc:
+    """Stands in for the module `threading` inside gRPC. Only the poller of grpc.aio is treated differently."""
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(threading, name)
+
+    def Thread(self, *args: Any, **kwargs: Any) -> NativeThread | threading.Thread:
+        if getattr(kwargs.get("target"), "__name__", "") == "_poll_wrapper":
+            return NativeThread(kwargs["target"])
+        return threading.Thread(*args, **kwargs)
+
+
+def give_grpc_a_native_thread() -> None:
+    """The poller of grpc.aio blocks in C for ever. In a greenlet it would stop all others, timers included.
+
+    gRPC has no setting for this; see PollerCompletionQueue in its completion_queue.pyx.pxi.
+    """
+    names = vars(sys.modules[_CYGRPC])
+    if names.get("threading") is threading:
+        names["threading"] = _ThreadingForGrpc()
+
+
+def native_event_loop() -> asyncio.AbstractEventLoop:
+    """Returns an event loop for a NativeThread. gevent's selector would belong to the thread that creates the loop."""
+
+    class NativeSelector(selectors.PollSelector):
+        _selector_cls = _original("select", "poll")
+
+    return asyncio.SelectorEventLoop(NativeSelector())
+
+
+class GreenletEvent:
+    """An event that any thread may set. Other greenlets run while its creator waits for it."""
+
+    def __init__(self) -> None:
+        self._hub = sys.modules["gevent"].get_hub()
+        self._event = sys.modules["gevent.event"].Event()
+
+    def set(self) -> None:
+        self._hub.loop.run_callback_threadsafe(self._event.set)
+
+    def wait(self, timeout: float) -> bool:
+        return bool(self._event.wait(timeout))
