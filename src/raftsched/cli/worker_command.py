@@ -14,6 +14,7 @@ from raftsched.cli.node_settings import LOG_FORMATS, LOG_LEVELS
 from raftsched.cli.shell_command import own_account
 from raftsched.cli.shell_handler import SHELL_HANDLER, run_shell
 from raftsched.cli.values import DURATION, WholeNumber
+from raftsched.cli.worker_exit import bounded_exit
 from raftsched.cli.worker_logging import add_worker_logging
 from raftsched.client import Worker
 from raftsched.client.worker.logs import print_at_once
@@ -100,7 +101,8 @@ def worker(
             )
         if shell:
             _warn(app)
-        app.run()
+        with bounded_exit(app.grace.total_seconds()):
+            app.run()
 
 
 def _if_given(option: str, value: str) -> str | None:

@@ -56,7 +56,9 @@ class HandlerCalls:
         self._client: Client | None = None
 
     async def ask(self, call: ClientCall[T]) -> T:
-        """To be used on the worker's event loop."""
+        if asyncio.get_running_loop() is not self._loop:
+            # A handler in a thread runs an event loop of its own.
+            return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(self.ask(call), self._loop))
         if self._client is None:
             self._client = Client(self._addresses, timeout_s=_TIMEOUT_S, credentials=self._credentials)
         return await call(self._client)

@@ -29,6 +29,9 @@ def event_formatter(log_format: LogFormat, **common: object) -> logging.Formatte
     """Formats a record as one event, with its `extra` fields and `common`."""
 
     def add_common(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
+        # Another handler's formatter leaves these on the record, where they look like `extra` fields.
+        for name in ("message", "asctime"):
+            event.pop(name, None)
         return {**event, **common}
 
     shared: list[Processor] = [

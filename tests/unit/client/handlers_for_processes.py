@@ -1,5 +1,6 @@
 """Handlers that the tests run in processes: they must be found by the name of their module."""
 
+import asyncio
 import os
 import signal
 import subprocess
@@ -7,7 +8,7 @@ import time
 from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
-from raftsched.client import Context, PermanentError, Snooze
+from raftsched.client import Context, NoResult, PermanentError, Snooze
 
 
 def write_pid(context: Context, payload: bytes) -> None:
@@ -70,3 +71,35 @@ def snooze(_context: Context, _payload: bytes) -> None:
 
 def return_upstreams(context: Context, _payload: bytes) -> dict[str, object]:
     return {"of": [upstream.node for upstream in context.upstreams], "pid": os.getpid()}
+
+
+def double_upstream_once(context: Context) -> list[str]:
+    """Fails after its first attempt has completed the key."""
+    with context.dedup() as once:
+        if not once.done:
+            once.result = context.upstream_result_sync("good") * 2
+    if not once.done:
+        raise ConnectionError
+    try:
+        asyncio.run(context.upstream_result("bad"))
+    except NoResult as error:
+        return [once.result.decode(), error.reason]
+    raise AssertionError("an upstream that failed has no result")
+
+
+def fork_and_exit_there(_context: Context) -> None:
+    fork = os.fork()
+    if fork == 0:
+        raise SystemExit(5)
+    assert os.waitstatus_to_exitcode(os.waitpid(fork, 0)[1]) == 5
+
+
+class NeedsTwo(Exception):
+    """pickle would call the constructor with one argument."""
+
+    def __init__(self, part: int, whole: int) -> None:
+        super().__init__(f"{part} of {whole}")
+
+
+def raise_unpicklable(_context: Context) -> None:
+    raise NeedsTwo(1, 2)

@@ -17,18 +17,22 @@ from raftsched.client import (
     AttemptOutcome,
     Client,
     Context,
+    DependencyRule,
     Execution,
     ExecutionState,
+    JobSpec,
     KeyBusy,
     KeyClaim,
     KeyNotOwned,
     LeaseOver,
+    Node,
     RetryPolicy,
     SyncClient,
     Worker,
 )
 from raftsched.client.dedup import Dedup, HandlerCalls
 
+from . import handlers_for_processes
 from .scripted_cluster import serving
 
 PAGE = Path(__file__).resolve().parents[3] / "docs" / "handlers.md"
@@ -277,3 +281,24 @@ async def test_the_recipe_with_a_transaction_books_once_however_often_it_runs(
     assert sorted(runs) == [1, 1, 1, 2, 2, 2, 3, 3, 3, 4, 4, 4]
     with sqlite3.connect("books.db") as books:
         assert books.execute("SELECT total FROM account").fetchone() == (300,)
+
+
+@pytest.mark.parametrize("process", [True, False])
+async def test_processes_and_threads_claim_keys_and_read_upstream_results(node: str, process: bool) -> None:
+    queue = f"etl-{process}".lower()
+    worker = Worker([node], queues=[queue])
+    worker.handler("good")(lambda _context: "ab")
+    worker.handler("bad")(handlers_for_processes.fail)
+    worker.handler("last", process=process)(handlers_for_processes.double_upstream_once)
+    last = JobSpec("last", name=queue, queue=queue, retry=AT_ONCE)
+    async with Client([node]) as client, serving(worker):
+        await client.create_workflow(
+            [
+                Node("good", JobSpec("good", run_at=datetime.now(UTC), queue=queue)),
+                Node("bad", JobSpec("bad", queue=queue), depends_on=["good"]),
+                Node("last", last, depends_on=["good", "bad"], rule=DependencyRule.ALL_DONE),
+            ]
+        )
+        done = await finished(client, (await client.get_by_name(queue)).id)
+        assert [attempt.error_class for attempt in done.attempts] == ["ConnectionError", ""]
+        assert await client.get_result(done.id) == b'["abab", "NO_RESULT"]'

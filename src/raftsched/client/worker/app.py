@@ -1,10 +1,11 @@
 """The worker: a set of named handlers, and a process that runs what the cluster has due for them."""
 
 import asyncio
+import contextlib
 import logging
 import os
-import signal
 import socket
+import threading
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
@@ -20,6 +21,7 @@ from raftsched.client.worker.link import Link
 from raftsched.client.worker.logs import default_logging, name_executions_in_logs, print_at_once
 from raftsched.client.worker.orphans import reap_orphans
 from raftsched.client.worker.processes import imports_parents_main
+from raftsched.client.worker.signals import on_stop_signals
 from raftsched.client.worker.tasks import leave_tasks_behind, run_despite_exits
 from raftsched.client.worker.threads import ThreadsLeftBehind
 
@@ -27,7 +29,6 @@ logger = logging.getLogger(__name__)
 
 F = TypeVar("F", bound=Callable[[Any, Any], Any] | Callable[[Any], Any])
 
-_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 # How long the process waits at its end for what coroutines have given to threads.
 _THREADS_TIMEOUT_S = 2.0
 # And for coroutines that have not ended though they were cancelled.
@@ -104,7 +105,9 @@ class Worker:
         self.credentials = credentials
         self._handlers = HandlerRegistry()
         self._link: Link | None = None
-        self._serving = False
+        # The event loop, while the worker serves.
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._stopping = False
         # Set by the first request to stop, and by the second, which does not wait for handlers.
         self._stop = asyncio.Event()
         self._hurry = asyncio.Event()
@@ -117,7 +120,7 @@ class Worker:
     @property
     def stopping(self) -> bool:
         """True from a request to stop until the worker has ended."""
-        return self._stop.is_set()
+        return self._stopping
 
     @property
     def stats(self) -> WorkerStats:
@@ -164,6 +167,7 @@ class Worker:
     def run(self) -> None:
         """Serves until SIGTERM or SIGINT, then lets handlers end; a second signal does not wait for them.
 
+        Only the main thread gets signals: in another thread the worker serves until `stop` is called.
         Standard output is flushed after each line. A program that has not set up logging logs to standard error.
         Raises RuntimeError without any handler, and what `serve` does.
         """
@@ -179,7 +183,7 @@ class Worker:
             # With its own executor the loop would wait for a thread however long a stopped handler left it at work.
             asyncio.get_running_loop().set_default_executor(ThreadsLeftBehind(_THREADS_TIMEOUT_S))
             try:
-                await self.serve(signals=True)
+                await self.serve(signals=threading.current_thread() is threading.main_thread())
             finally:
                 await leave_tasks_behind(_TASKS_TIMEOUT_S)
 
@@ -199,11 +203,10 @@ class Worker:
         """
         if imports_parents_main():
             return
-        if self._serving:
+        if self._loop is not None:
             raise RuntimeError("this worker serves already")
         self._check_settings()
-        self._serving = True
-        loop = asyncio.get_running_loop()
+        self._loop = asyncio.get_running_loop()
         link = self._link = Link(
             self.addresses,
             name=self.name,
@@ -216,10 +219,10 @@ class Worker:
         )
         name_executions_in_logs()
         reaper = asyncio.create_task(reap_orphans())
+        taken_signals = contextlib.ExitStack()
         try:
             if signals:
-                for number in _SIGNALS:
-                    loop.add_signal_handler(number, self.stop)
+                taken_signals.enter_context(on_stop_signals(self.stop))
             link.start()
             await self._until_stopped(link)
             self._log_stopping(link, signals)
@@ -227,20 +230,21 @@ class Worker:
         finally:
             reaper.cancel()
             await link.close()
-            if signals:
-                for number in _SIGNALS:
-                    loop.remove_signal_handler(number)
+            taken_signals.close()
             self._stop, self._hurry = asyncio.Event(), asyncio.Event()
-            self._serving = False
+            self._loop, self._stopping = None, False
 
     def stop(self) -> None:
         """Asks the worker to finish its running handlers and end. A second call does not wait for them.
 
-        Call this on the worker's event loop.
+        Any thread or signal handler may call this.
         """
-        if self._stop.is_set():
-            self._hurry.set()
-        self._stop.set()
+        event = self._hurry if self._stopping else self._stop
+        self._stopping = True
+        if (loop := self._loop) is None:
+            event.set()
+        else:
+            loop.call_soon_threadsafe(event.set)
 
     def _check_settings(self) -> None:
         """Raises InvalidField."""

@@ -3,6 +3,7 @@
 import contextlib
 import io
 import logging
+import os
 import sys
 import traceback
 from collections.abc import Iterator
@@ -96,6 +97,18 @@ def default_logging() -> Iterator[None]:
         logging.lastResort = last_resort
         if not root.handlers:
             root.setLevel(level)
+
+
+def flush_output() -> None:
+    """Flushes standard output and error. A pipe whose reader has gone is replaced with /dev/null."""
+    for stream in (sys.stdout, sys.stderr):
+        # A stream that is missing, closed or on a full disk leaves no place to report that.
+        with contextlib.suppress(AttributeError, ValueError, OSError):
+            try:
+                stream.flush()
+            except BrokenPipeError:
+                with open(os.devnull, "wb") as nowhere:
+                    os.dup2(nowhere.fileno(), stream.fileno())
 
 
 def print_at_once() -> None:

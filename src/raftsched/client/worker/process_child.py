@@ -3,20 +3,17 @@
 The worker sends a Run. The process sends any number of Logged and Question messages, then one Outcome.
 """
 
-import contextlib
 import contextvars
 import logging
 import multiprocessing
 import multiprocessing.connection
 import os
 import signal
-import sys
 import threading
 import traceback
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from multiprocessing.connection import Connection
-from types import FrameType
 from typing import Any, NoReturn, TypeVar, cast
 
 from raftsched.client.block import Block
@@ -24,8 +21,9 @@ from raftsched.client.context import Context
 from raftsched.client.dedup import ClientCall
 from raftsched.client.failures import Report, report_of
 from raftsched.client.results import encode_result
-from raftsched.client.worker.logs import current_execution, print_at_once
+from raftsched.client.worker.logs import current_execution, flush_output, print_at_once
 from raftsched.client.worker.process_logs import Forwarder, Logged, LoggerSetting
+from raftsched.client.worker.signals import ignore_stop_signals
 from raftsched.v1 import worker_pb2
 
 T = TypeVar("T")
@@ -65,6 +63,8 @@ class Outcome:
 
     report: Report | None = None
     result: bytes = b""
+    # False if the handler could not be imported.
+    began: bool = True
 
 
 class _Pipe:
@@ -130,7 +130,7 @@ def serve(connection: Connection) -> None:
     os.setsid()
     # A daemon process may not start processes, as pools do.
     multiprocessing.current_process().daemon = False
-    _leave_signals_to_the_worker()
+    ignore_stop_signals()
     threading.Thread(target=_end_with_parent, daemon=True).start()
     print_at_once()
     pipe = _Pipe(connection)
@@ -143,7 +143,7 @@ def serve(connection: Connection) -> None:
         except EOFError:
             return
         except Exception as error:  # noqa: BLE001 - such as the import error of the handler's module
-            pipe.end(Outcome(report_of(error)))
+            pipe.end(Outcome(report_of(error), began=False))
             continue
         if isinstance(message, Run):
             forwarder.take_over(message.loggers)
@@ -158,49 +158,28 @@ def _outcome(run: Run, pipe: _Pipe) -> Outcome:
     # A copy, so that context variables do not leak into the next run.
     variables = contextvars.copy_context()
     variables.run(current_execution.set, context)
-    result, error = b"", None
     try:
         result = encode_result(variables.run(run.function, context, context.payload))
-    except BaseException as raised:  # noqa: BLE001 - whatever a handler raises is its failure
-        error = raised
-    # This process ends by SIGKILL, which flushes nothing. A closed or missing stream has nothing to flush.
-    for stream in (sys.stdout, sys.stderr):
-        with contextlib.suppress(OSError, ValueError, AttributeError):
-            stream.flush()
+    except BaseException as error:  # noqa: BLE001 - whatever a handler raises is its failure
+        if pipe.in_fork:
+            _end_fork(error)
+        return Outcome(report_of(error))
+    finally:
+        # This process ends by SIGKILL, which flushes nothing.
+        flush_output()
     if pipe.in_fork:
-        _end_fork(error)
-    return Outcome(None if error is None else report_of(error), result)
+        _end_fork(None)
+    return Outcome(result=result)
 
 
 def _end_fork(error: BaseException | None) -> NoReturn:
     """Ends a fork that has left the handler, as the end of a script would. Its outcome is not the execution's."""
+    flush_output()
     code = error.code if isinstance(error, SystemExit) else error
     if code is None or isinstance(code, int):
         os._exit(code or 0)
     traceback.print_exception(error)
     os._exit(1)
-
-
-def _leave_signals_to_the_worker() -> None:
-    """A service manager may signal every process of the service; the worker then lets running handlers finish."""
-    # Not SIG_IGN: commands that a handler runs would inherit it, and could not be terminated.
-    before = {number: signal.signal(number, _go_on) for number in (signal.SIGINT, signal.SIGTERM)}
-
-    def restore() -> None:
-        for number, action in before.items():
-            signal.signal(number, action)
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, before)
-
-    # The signals stay blocked until the fork has restored them, so that an early one is not lost.
-    os.register_at_fork(
-        before=lambda: signal.pthread_sigmask(signal.SIG_BLOCK, before),
-        after_in_parent=lambda: signal.pthread_sigmask(signal.SIG_UNBLOCK, before),
-        after_in_child=restore,
-    )
-
-
-def _go_on(_number: int, _frame: FrameType | None) -> None:
-    """Ignores a signal."""
 
 
 def _end_with_parent() -> None:

@@ -7,14 +7,17 @@ import os
 import signal
 import threading
 from collections.abc import Callable
+from multiprocessing import resource_tracker
 from multiprocessing.connection import Connection
 from multiprocessing.process import BaseProcess
 from typing import Any
 
 from raftsched.client.context import Context
 from raftsched.client.failures import PlainFailure, ReportedFailure
+from raftsched.client.worker.logs import flush_output
 from raftsched.client.worker.process_child import Answer, Outcome, Question, Run, serve
 from raftsched.client.worker.process_logs import Logged, logger_settings
+from raftsched.client.worker.signals import stop_signals_blocked
 from raftsched.client.worker.threads import DaemonThreads
 
 # How often a process that runs a handler is looked at, for the case that nothing tells of its end.
@@ -104,7 +107,6 @@ class _Child:
         connection = self._start()
         block, index = context.location
         loggers = () if context.handler in self._handlers_run else logger_settings()
-        self._handlers_run.add(context.handler)
         batch = block.single(index).SerializeToString()
         try:
             connection.send(Run(function, batch, block.received_ms, context.started_ms, loggers))
@@ -115,6 +117,8 @@ class _Child:
                     connection.send(_answer(message, context))
         except (EOFError, OSError):
             raise HandlerProcessEnded(self._last_words()) from None
+        if message.began:
+            self._handlers_run.add(context.handler)
         return message
 
     def _receive(self, connection: Connection) -> Logged | Question | Outcome:
@@ -148,7 +152,12 @@ class _Child:
                 ours, theirs = _spawn.Pipe()
                 # A daemon, so that a worker that ends without closing this does not wait for it.
                 process = _spawn.Process(target=serve, args=(theirs,), name="raftsched-handler", daemon=True)
-                process.start()
+                # multiprocessing flushes too, and starts no process if that fails.
+                flush_output()
+                # Starting the tracker unblocks the signals, so it comes first.
+                resource_tracker.ensure_running()
+                with stop_signals_blocked():
+                    process.start()
                 # The end of the process must be the end of the pipe.
                 theirs.close()
                 self._process, self._connection = process, ours

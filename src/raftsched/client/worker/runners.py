@@ -362,9 +362,12 @@ class RunnerPool:
                     block.outbox.succeeded(block, block.ids[index], started_ms, ended_ms, result)
                 else:
                     self._failed(runner, context, error, ended_ms)
-            if isinstance(error, GeneratorExit):
-                # It may be this coroutine that is being closed: it must not wait for anything any more.
-                return
+            if error is not None:
+                # The traceback refers to this frame: the cycle would keep the handler's variables alive.
+                closed, error = isinstance(error, GeneratorExit), None
+                if closed:
+                    # It may be this coroutine that is being closed: it must not wait for anything any more.
+                    return
             if cancelling() or copy_context() != clean:
                 return
             started_ms = ended_ms

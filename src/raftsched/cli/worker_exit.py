@@ -1,0 +1,39 @@
+"""Bounds the exit of `raftsched worker`. Python would wait for ever for a thread that a handler has left behind."""
+
+import atexit
+import contextlib
+import logging
+import os
+import threading
+from collections.abc import Iterator
+
+logger = logging.getLogger(__name__)
+
+_LEAST_PATIENCE_S = 1.0
+
+
+@contextlib.contextmanager
+def bounded_exit(patience_s: float) -> Iterator[None]:
+    """After this block, the interpreter's exit waits `patience_s` at most for threads. Exit handlers still run."""
+    exit_code = 1
+    try:
+        yield
+        exit_code = 0
+    finally:
+        joining, joined = threading.Event(), threading.Event()
+        # Both kinds of hook run newest first: one before thread pools are joined, the other after all threads.
+        threading._register_atexit(joining.set)  # type: ignore[attr-defined]
+        atexit.register(joined.set)
+        arguments = (joining, joined, max(patience_s, _LEAST_PATIENCE_S), exit_code)
+        threading.Thread(target=_watch, args=arguments, name="raftsched-exit", daemon=True).start()
+
+
+def _watch(joining: threading.Event, joined: threading.Event, patience_s: float, exit_code: int) -> None:
+    joining.wait()
+    if joined.wait(min(patience_s, threading.TIMEOUT_MAX)):
+        return
+    others = (thread.name for thread in threading.enumerate() if thread is not threading.main_thread())
+    names = ", ".join(name for name in others if not name.startswith("raftsched-"))
+    logger.warning("the worker exits without waiting longer for these threads: %s", names)
+    atexit._run_exitfuncs()
+    os._exit(exit_code)

@@ -1,0 +1,57 @@
+"""A handler takes (context, payload) or (context); anything else is refused when it is registered."""
+
+import functools
+
+import pytest
+
+from raftsched.client import InvalidField
+from raftsched.client.worker.handlers import HandlerRegistry
+
+
+def passing_on(function, *more):
+    @functools.wraps(function)
+    def wrapper(*args, **kwargs):
+        return function(*args, *more, **kwargs)
+
+    return wrapper
+
+
+def only_payload(function):
+    return functools.wraps(function)(lambda _context, payload: function(payload))
+
+
+class Service:
+    @passing_on
+    def one(self, context):
+        return context
+
+    def __call__(self, context, payload):
+        return context + payload
+
+
+@pytest.mark.parametrize(
+    ("function", "expected"),
+    [
+        (lambda context: context, "c"),
+        (lambda context, payload="": context + payload, "cp"),
+        (lambda *given: "".join(given), "cp"),
+        (functools.partial(lambda db, context: db + context, "d"), "dc"),
+        (passing_on(lambda context: context), "c"),
+        (passing_on(lambda context, payload, db: context + payload + db, "d"), "cpd"),
+        (only_payload(lambda payload: payload), "p"),
+        (Service().one, "c"),
+        (Service(), "cp"),
+        (max, "p"),
+    ],
+)
+def test_a_handler_gets_the_arguments_that_it_takes(function, expected):
+    handlers = HandlerRegistry()
+    handlers.add("h", function, process=False, inline=False)
+    assert handlers.all_for(["h"])[0].function("c", "p") == expected
+
+
+@pytest.mark.parametrize("function", [lambda: 0, lambda _a, _b, _c: 0, lambda _a, *, payload: payload, "name", None])
+def test_other_signatures_are_refused(function):
+    with pytest.raises(InvalidField) as refused:
+        HandlerRegistry().add("h", function, process=False, inline=False)
+    assert refused.value.field == "function"
