@@ -4,7 +4,7 @@ Five fields (minute, hour, day of month, month, day of week) or six, with second
 names (months and days of the week), ranges and steps. Days of the month also know `L` (the last), `15W` (the weekday
 nearest to the 15th) and `LW`; days of the week `5L` or `L5` (the month's last Friday) and `5#2` (its second). The
 nicknames @hourly, @daily (@midnight), @weekly, @monthly and @yearly (@annually) stand for what crontab(5) says.
-What else callers may write, `H` and `@every`, is replaced before (cron_input.py).
+cron_input.py replaces `H`, `@every` and the forms of other schedulers before an expression gets here.
 
 When a day field begins with `*`, a day must match both day fields, else either one: Vixie cron's rule.
 """
@@ -214,6 +214,8 @@ def parse_cron(expression: str) -> CronExpression:
         raise _invalid(
             "empty; five fields (minute hour day month weekday) such as `0 2 * * *`, or six with seconds first"
         )
+    if text.startswith("rate"):
+        raise _invalid("rate(…) is an interval, like @every 5m; it takes no time zone and no other expression")
     if text.startswith("@"):
         text = _expand_nickname(text)
     parts = text.split()
@@ -363,7 +365,7 @@ def parse_number(which: CronField, term: str, text: str) -> int:
 
 
 def _explain(which: CronField, term: str) -> InvalidField:
-    """What is wrong with a term that has no known form."""
+    """Returns the error for a term that has no known form."""
     hashed = _HASHED_TERM.fullmatch(term)
     if hashed and hashed[1] == "r":
         return invalid_term(which, term, "a random time would differ at each look; use `jitter` to spread jobs")
@@ -371,8 +373,10 @@ def _explain(which: CronField, term: str) -> InvalidField:
         return invalid_term(which, term, "right are H, H/n, H(a-b) and H(a-b)/n, and only in the schedule of a job")
     if which is _WEEKDAY and term == "l":
         return invalid_term(which, term, "say which day of the week is meant, such as 5L for the last Friday")
-    if which is not _DAY and "w" in term:
+    if which is not _DAY and (term in ("w", "lw") or _NEAREST_WEEKDAY.fullmatch(term)):
         return invalid_term(which, term, "W belongs to the day of month, such as 15W")
+    if which is _DAY and term.startswith("l-"):
+        return invalid_term(which, term, "days counted back from the last are not supported; write L or a fixed day")
     if which is not _WEEKDAY and "#" in term:
         return invalid_term(which, term, "# belongs to the day of week, such as 1#2 for the second Monday")
     return invalid_term(

@@ -1,6 +1,7 @@
 """From wall-clock times to instants: the ticks of a whole schedule, one after the other.
 
-Where clocks change, the rule is Debian cron's. A *fixed-time* expression (neither its minute nor its hour field begins
+Where clocks change, the rule follows Debian's cron, except that Debian runs a job once for each tick in a gap.
+A *fixed-time* expression (neither its minute nor its hour field begins
 with `*`) fires at the first instant after a gap, once, for all of its ticks that fell into it, and in a fold the first
 time only, unless the schedule asks for another treatment of either. Any other expression follows real elapsed time: all
 instants of a fold, none that does not exist.

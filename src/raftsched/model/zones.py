@@ -3,6 +3,7 @@
 The operating system's own database is not asked, so that what is installed with this project decides.
 """
 
+import re
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from difflib import get_close_matches
@@ -19,6 +20,7 @@ LAST_YEAR = 9_998
 # It has no day before the year 1, and a search for ticks looks back by more than a year.
 FIRST_YEAR = 4
 _PROBE_S = 86_400
+_OFFSET = re.compile(r"([+−-]) ?([0-9]{1,2})(?:[:.]?([0-9]{1,2}))?")
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
@@ -57,11 +59,24 @@ def zone(name: str) -> ZoneInfo:
 
 @lru_cache(maxsize=1_000)
 def _unknown(name: str) -> str:
-    """What is wrong with a name. To find a similar one takes milliseconds, and thousands of schedules may have it."""
-    known = {known.lower(): known for known in zone_names()}
-    close = get_close_matches(name.lower(), known, n=1, cutoff=0.7)
-    hint = f"; did you mean {known[close[0]]}?" if close else "; an IANA name such as Europe/Berlin is right"
-    return f"`{name}` is not a time zone{hint}"
+    """Returns the message for an unknown name. The search takes milliseconds, and many schedules may share a name."""
+    return f"`{name}` is not a time zone; {_advice(name.strip().lower().replace(' ', '_'))}"
+
+
+def _advice(name: str) -> str:
+    known = {known.lower(): known for known in sorted(zone_names())}
+    general = "write an IANA name such as Europe/Berlin"
+    if name in known:
+        return f"did you mean {known[name]}?"
+    if offset := _OFFSET.search(name.replace("_", " ")):
+        fixed = f"Etc/GMT{'-' if offset[1] == '+' else '+'}{int(offset[2])}"
+        if fixed in zone_names() and not int(offset[3] or 0) and name.startswith(("utc", "gmt", "(", "+", "-")):
+            return f"{general}, or {fixed} (the sign is reversed) for this offset without summer time"
+        return general
+    # Abbreviations and cities that are spelled alike lie hours apart, so only a very close match is offered.
+    cities = [other for other in known if other.endswith(f"/{name.rpartition('/')[2]}")]
+    close = cities or get_close_matches(name, [other for other in known if "/" in other], n=1, cutoff=0.88)
+    return f"did you mean {known[close[0]]}?" if close else general
 
 
 @lru_cache(maxsize=10_000)
@@ -102,7 +117,7 @@ class ZoneData(Protocol):
         ...
 
     def spans_of_year(self, name: str, year: int) -> tuple[Span, ...]:
-        """As the function of that name."""
+        """See the module's function of that name."""
         ...
 
 
@@ -115,7 +130,7 @@ class _Installed:
         return spans_of_year(name, year)
 
 
-# What the `tzdata` package carries.
+# The rules in the installed `tzdata` package.
 TZDATA: ZoneData = _Installed()
 
 

@@ -119,7 +119,8 @@ INVALID: list[tuple[dict[str, Any], str, str]] = [
     (
         {"cron": cron(time_zone="+02:00")},
         "cron.time_zone",
-        "`+02:00` is not a time zone; an IANA name such as Europe/Berlin is right",
+        "`+02:00` is not a time zone; write an IANA name such as Europe/Berlin, or Etc/GMT-2 (the sign is reversed)"
+        " for this offset without summer time",
     ),
     ({"interval": job_pb2.Interval()}, "interval.every", "0 is not within 1 s – 10 years"),
     ({"interval": job_pb2.Interval(every=seconds(0.999))}, "interval.every", "999 ms is not within 1 s – 10 years"),

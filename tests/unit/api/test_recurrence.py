@@ -117,7 +117,7 @@ def test_an_interval_may_end() -> None:
 USE = job_pb2.CalendarUse
 REFUSED: list[tuple[dict[str, Any], str, str]] = [
     ({"expression": "H(9-3) 2 * * *"}, "expression", "minute `H(9-3)`: the range ends before it begins"),
-    ({"expression": "@every soon"}, "expression", "@every is followed by a span of time"),
+    ({"expression": "@every soon"}, "expression", "is not a duration"),
     ({"expression": "@every 5m", "time_zone": "UTC"}, "time_zone", "@every stands alone"),
     ({"expression": "@every 5m", "end": at(9)}, "end", "@every stands alone"),
     ({"more_expressions": ["@every 5m"]}, "more_expressions[0]", "@every stands alone"),

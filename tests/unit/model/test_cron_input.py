@@ -3,6 +3,7 @@
 import pytest
 
 from raftsched.model.cron import parse_cron
+from raftsched.model.cron_dialects import weekday_warning
 from raftsched.model.cron_input import every_ms, is_hashed, resolved
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import DAY_MS, HOUR_MS, MINUTE_MS
@@ -81,6 +82,8 @@ def test_an_h_that_is_not_understood_is_refused_when_it_is_parsed(expression: st
         ("@every 2d1s", 2 * DAY_MS + 1_000),
         ("0 2 * * *", None),
         ("@everyday", None),
+        ("@every 1h 30 min", 90 * MINUTE_MS),
+        ("rate(1 day)", DAY_MS),
     ],
 )
 def test_every_is_a_span_of_time(expression: str, expected: int | None) -> None:
@@ -88,9 +91,53 @@ def test_every_is_a_span_of_time(expression: str, expected: int | None) -> None:
 
 
 @pytest.mark.parametrize(
-    "expression", ["@every", "@every 5", "@every 30m1h", "@every 0s", "@every -5m", "@every 4000d"]
+    "expression", ["@every", "@every 5", "rate(1 month)", "@every 0s", "@every -5m", "@every 4000d"]
 )
 def test_a_wrong_span_is_refused(expression: str) -> None:
     with pytest.raises(InvalidField) as caught:
         every_ms(expression)
     assert caught.value.field == "expression"
+
+
+@pytest.mark.parametrize(
+    ("foreign", "stored"),
+    [
+        ("0 10 * * ? *", "0 10 * * ?"),
+        ("cron(15 10 ? * 6L *)", "15 10 ? * FRIL"),
+        ("0 0 12 1/1 * ? *", "0 0 12 1/1 * ?"),
+        ("0 0 8 ? * 1,3#2,2/2 *", "0 0 8 ? * SUN,TUE#2,MON/2"),
+        ("0 0 8 ? * L *", "0 0 8 ? * SAT"),
+        ("*/10 * * * * * *", "*/10 * * * * *"),
+        ("0 9 * January Monday–Wednesday", "0 9 * Jan Mon-Wed"),
+    ],
+)
+def test_other_dialects_are_translated(foreign: str, stored: str) -> None:
+    assert resolved(foreign, "a") == resolved(stored, "a") == stored
+    parse_cron(stored)
+
+
+@pytest.mark.parametrize(
+    ("foreign", "advice"),
+    [
+        ("0 0 8 * * ? 2030", "--start and --end"),
+        ("0 8 * * * 2030-2032", "is a year"),
+        ("0 0 8 * * 2 *", "TUE if 0 is Sunday, or MON"),
+        ("0 8 ? * 0 *", "write names"),
+        ("CRON_TZ=Asia/Tokyo @daily", "--tz Asia/Tokyo"),
+        ("0 6 * * * America/New_York", "--tz America/New_York"),
+        ("at(2030-01-01T00:00:00)", "--run-at"),
+    ],
+)
+def test_a_form_without_a_sure_translation_is_refused_with_advice(foreign: str, advice: str) -> None:
+    with pytest.raises(InvalidField, match=advice):
+        resolved(foreign, "a")
+
+
+def test_weekday_numbers_without_a_year_keep_their_meaning_and_get_a_warning() -> None:
+    assert resolved("0 0 8 ? * 2-6", "a") == "0 0 8 ? * 2-6"
+    assert "write MON-FRI" in weekday_warning("0 0 8 ? * 2-6")
+    assert not any(map(weekday_warning, ("0 8 * * 2-6", "0 0 8 ? * MON#2", "0 0 8 ? * 0-4", "0 8 ? * 2-6 *")))
+
+
+def test_a_random_range_is_read_as_h() -> None:
+    assert resolved("0~30 ~ ~9 3~ *", "a") == resolved("H(0-30) H H(1-9) H(3-12) *", "a")

@@ -218,10 +218,10 @@ def test_ticks_end_with_the_calendar() -> None:
     ("zone", "message"),
     [
         ("Europe/berlin", "`Europe/berlin` is not a time zone; did you mean Europe/Berlin?"),
-        ("Mars/Olympus", "`Mars/Olympus` is not a time zone; an IANA name such as Europe/Berlin is right"),
-        ("../../etc/passwd", "`../../etc/passwd` is not a time zone; an IANA name such as Europe/Berlin is right"),
-        ("", "`` is not a time zone; an IANA name such as Europe/Berlin is right"),
-        ("x" * 1000, f"`{'x' * 64}` is not a time zone; an IANA name such as Europe/Berlin is right"),
+        ("Mars/Olympus", "`Mars/Olympus` is not a time zone; write an IANA name such as Europe/Berlin"),
+        ("../../etc/passwd", "`../../etc/passwd` is not a time zone; write an IANA name such as Europe/Berlin"),
+        ("", "`` is not a time zone; write an IANA name such as Europe/Berlin"),
+        ("x" * 1000, f"`{'x' * 64}` is not a time zone; write an IANA name such as Europe/Berlin"),
     ],
 )
 def test_an_unknown_zone_is_refused(zone: str, message: str) -> None:
