@@ -5,6 +5,7 @@ The command gets a session of its own, so that it can be killed together with ev
 
 import asyncio
 import contextlib
+import logging
 import os
 import pwd
 import signal
@@ -13,7 +14,11 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import IO, Self
 
-# What of the output is kept: its end, where the reason of a failure usually stands. An error holds 4 KiB in all.
+from raftsched.client.results import MAX_RESULT_BYTES
+
+log = logging.getLogger(__name__)
+
+# Errors and logs keep the end of the output, which usually gives the reason for a failure. An error holds 4 KiB.
 OUTPUT_TAIL_BYTES = 3_500
 # Between SIGTERM and SIGKILL when a command must stop.
 STOP_GRACE_S = 5.0
@@ -26,7 +31,8 @@ _LOOK_EVERY_S = 0.05
 _CHUNK_BYTES = 65_536
 
 _DEFAULT_SHELL = "/bin/sh"
-_DEFAULT_PATH = "/usr/local/bin:/usr/bin:/bin"
+# Debian's cron passes this PATH on from systemd.
+DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
 class UserRefused(Exception):
@@ -48,8 +54,21 @@ class CommandEnd:
     """How a command ended: its exit status, or minus the number of the signal that killed it."""
 
     status: int
-    output_tail: bytes
+    kept_output: bytes
     output_bytes: int
+
+    @property
+    def output_tail(self) -> bytes:
+        """The end of the output, short enough for an error or a log line."""
+        return self.kept_output[-OUTPUT_TAIL_BYTES:]
+
+    def result(self) -> bytes:
+        """Returns the output; if it is too long for a result, its end below a line that says so."""
+        if self.output_bytes == len(self.kept_output):
+            return self.kept_output
+        heading = f"[the end of {self.output_bytes:,} bytes of output]\n".encode()
+        # The cut may fall within a character: UTF-8's continuation bytes go too.
+        return heading + self.kept_output[len(heading) :].lstrip(bytes(range(0x80, 0xC0)))
 
     def describe(self) -> str:
         """In words, with the end of the output; up to about OUTPUT_TAIL_BYTES long."""
@@ -107,12 +126,14 @@ async def run_command(
     calling task is cancelled the command's whole process group gets SIGTERM, then after STOP_GRACE_S SIGKILL.
     Raises OSError when it cannot be started.
     """
-    variables = {"SHELL": _DEFAULT_SHELL, "PATH": _DEFAULT_PATH, "HOME": account.home}
+    variables = {"SHELL": _DEFAULT_SHELL, "PATH": DEFAULT_PATH, "HOME": account.home}
     variables.update(environment or {})
     variables.update(LOGNAME=account.name, USER=account.name)
-    await asyncio.to_thread(_require_directory, variables["HOME"], account)
+    home = variables["HOME"]
+    has_home = await asyncio.to_thread(os.path.isdir, home)
+    place = contextlib.nullcontext(home) if has_home else _empty_folder(account)
     switch = account.uid != os.geteuid()
-    with _Output() as output, _input_file(stdin) as given:
+    with place as folder, _Output() as output, _input_file(stdin) as given:
         process = await asyncio.create_subprocess_exec(
             variables["SHELL"],
             "-c",
@@ -121,7 +142,7 @@ async def run_command(
             stdout=output.write_end,
             stderr=output.write_end,
             env=variables,
-            cwd=variables["HOME"],
+            cwd=folder,
             start_new_session=True,
             user=account.uid if switch else None,
             group=account.gid if switch else None,
@@ -139,7 +160,7 @@ async def run_command(
 
 
 class _Output:
-    """A pipe that processes write to, and the last OUTPUT_TAIL_BYTES of what came through it.
+    """A pipe that processes write to, and the last MAX_RESULT_BYTES of what came through it.
 
     Not asyncio's own pipe: with that, Process.wait returns only when the last writer, maybe a daemon, has closed it.
     """
@@ -176,7 +197,7 @@ class _Output:
             self.ended.set()
         self.seen += len(chunk)
         self.tail += chunk
-        del self.tail[:-OUTPUT_TAIL_BYTES]
+        del self.tail[:-MAX_RESULT_BYTES]
 
 
 @contextlib.contextmanager
@@ -188,10 +209,18 @@ def _input_file(text: str) -> Iterator[IO[bytes]]:
         yield file
 
 
-def _require_directory(home: str, account: Account) -> None:
-    # Elsewhere a relative path in the command would mean something else.
-    if not os.path.isdir(home):
-        raise NotADirectoryError(f"the home of user {account.name}, {home}, is not a directory on this machine")
+@contextlib.contextmanager
+def _empty_folder(account: Account) -> Iterator[str]:
+    """Stands in for a missing home, as Debian's cron runs such jobs too. In /, relative paths could do harm."""
+    folder = tempfile.mkdtemp(prefix="raftsched-shell-")
+    try:
+        os.chown(folder, account.uid, -1)
+        yield folder
+    finally:
+        try:
+            os.rmdir(folder)
+        except OSError as error:
+            log.warning("the folder of a command without a home stays", extra={"folder": folder, "why": error.strerror})
 
 
 async def _stop_group(process: asyncio.subprocess.Process) -> None:

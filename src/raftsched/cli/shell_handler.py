@@ -19,7 +19,7 @@ log = logging.getLogger(__name__)
 
 @dataclass(frozen=True)
 class ShellPayload:
-    """What to run."""
+    """A command with its input, environment and user."""
 
     command: str
     stdin: str = ""
@@ -52,8 +52,8 @@ def read_payload(payload: bytes) -> ShellPayload:
     return ShellPayload(command, stdin or "", env or {}, user)
 
 
-async def run_shell(context: Context, payload: bytes) -> None:
-    """Runs the command; a non-zero exit status fails the attempt with the end of the output."""
+async def run_shell(context: Context, payload: bytes) -> bytes:
+    """Runs the command and returns its output. A non-zero exit status fails the attempt with the end of the output."""
     try:
         shell = read_payload(payload)
         account = account_for(shell.user)
@@ -77,6 +77,7 @@ async def run_shell(context: Context, payload: bytes) -> None:
     log.info("shell command ended", extra={**about, "output": end.output_tail.decode(errors="replace")})
     if end.status != 0:
         raise PlainFailure(end.describe())
+    return end.result()
 
 
 def _is_environment(value: Any) -> bool:

@@ -19,6 +19,7 @@ from raftsched.cli.shell_command import (
     own_account,
     run_command,
 )
+from raftsched.client.results import MAX_RESULT_BYTES
 
 DEADLINE_S = 20.0
 
@@ -177,10 +178,23 @@ async def test_a_worker_that_ends_leaves_no_command_behind(account: Account, tmp
             os.killpg(pid, 9)
 
 
-async def test_without_a_home_it_does_not_run(account: Account) -> None:
+async def test_without_a_home_a_command_runs_in_an_empty_folder(account: Account) -> None:
     lost = Account(account.name, account.uid, account.gid, f"{account.home}/gone")
-    with pytest.raises(NotADirectoryError, match="is not a directory on this machine"):
-        await run_command("true", account=lost)
+    end = await run_command("pwd; echo $HOME; ls -A", account=lost)
+    folder, home = end.result().decode().splitlines()
+    assert (end.status, home) == (0, lost.home)
+    assert not await asyncio.to_thread(os.path.exists, folder)
+
+
+async def test_the_path_has_the_sbin_folders(account: Account) -> None:
+    assert {b"/usr/sbin", b"/sbin"} <= set((await run_command("echo $PATH", account=account)).result().split(b":"))
+
+
+async def test_long_output_is_cut_to_fit_a_result_and_stays_text(account: Account) -> None:
+    result = (await run_command("yes €€€ | head -n 10000; echo end", account=account)).result()
+    assert MAX_RESULT_BYTES - 3 <= len(result) <= MAX_RESULT_BYTES
+    assert result.decode().startswith("[the end of 100,004 bytes of output]\n")
+    assert result.endswith(b"end\n")
 
 
 def test_no_user_and_the_own_user_are_the_own_account() -> None:
