@@ -16,7 +16,7 @@ from raftsched.cli.data_folder import locked
 from raftsched.cli.failures import EXIT_CODES_HELP, UNAVAILABLE, USAGE, Failure, reported
 from raftsched.cli.node_stubs import cluster_stub, first_answer
 from raftsched.cli.output import print_facts, print_json
-from raftsched.cli.values import WholeNumber
+from raftsched.cli.values import HomePath, WholeNumber
 from raftsched.client import NodeHealth, SyncClient
 from raftsched.model.errors import RaftschedError
 from raftsched.node import damage_note, identity
@@ -25,7 +25,7 @@ from raftsched.store.backup_file import BackupHeader, read_backup
 from raftsched.store.durable import make_folder, sync_folder
 from raftsched.v1 import cluster_pb2
 
-_PATH = click.Path(path_type=Path)
+_PATH = HomePath(path_type=Path)
 
 
 @click.command("backup", epilog=EXIT_CODES_HELP)

@@ -1,20 +1,23 @@
 """`raftsched calendar`: days and windows of time that schedules leave out, or move away from."""
 
-from datetime import UTC, date, datetime
 from itertools import islice
 from pathlib import Path
 from zoneinfo import ZoneInfo
 
 import click
 
+from raftsched.cli.calendar_file import DATE_COLUMN, DATE_ORDER, read_calendar
+from raftsched.cli.calendar_text import TextOptions
 from raftsched.cli.connection import Connection, connects
-from raftsched.cli.failures import EXIT_CODES_HELP
+from raftsched.cli.failures import EXIT_CODES_HELP, failure_of
 from raftsched.cli.output import print_facts, print_json, print_table
-from raftsched.cli.values import GIVEN, ZONE, WholeNumber, parse_moment_ms
-from raftsched.client import Calendar
+from raftsched.cli.values import GIVEN, ZONE, WholeNumber
+from raftsched.client import Calendar, JobState, SyncClient
+from raftsched.client.errors import RaftschedError
 
-# Every line that a calendar may have, with some room for comments.
-_MAX_FILE_BYTES = 1024 * 1024
+# No index leads from a calendar to its jobs, so the search for them is bounded.
+_SEARCHED_JOBS = 5_000
+_NAMED_JOBS = 5
 
 
 @click.group("calendar", epilog=EXIT_CODES_HELP)
@@ -27,8 +30,18 @@ def calendar() -> None:
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False, exists=True, allow_dash=True))
 @click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of windows without offset.")
 @click.option("--namespace", default="", help="[default: default]")
+@DATE_ORDER
+@DATE_COLUMN
 @connects
-def put(connection: Connection, name: str, file: Path, tz: ZoneInfo | None, namespace: str) -> None:
+def put(
+    connection: Connection,
+    name: str,
+    file: Path,
+    tz: ZoneInfo | None,
+    date_order: str | None,
+    date_column: str | None,
+    namespace: str,
+) -> None:
     """Create or replace the calendar NAME by what FILE holds (-: standard input). Repeating it changes nothing.
 
     A line of the file is a day, or the start and the end of a window with a slash between; # begins a comment. Days are
@@ -40,16 +53,9 @@ def put(connection: Connection, name: str, file: Path, tz: ZoneInfo | None, name
       printf '2026-12-25\\n2026-12-26  # Boxing Day\\n' | raftsched calendar put bank-holidays -
       echo 2026-12-31T18:00/2027-01-01T06:00 | raftsched calendar put freeze - --tz Europe/Berlin
     """
-    text = _read(file)
-    if not text.strip():
-        # What should have written it has failed, more often than not.
-        raise click.BadParameter(
-            f"{file} is empty, and jobs would run on all days of the calendar; if that is meant, give a comment",
-            param_hint="'FILE'",
-        )
-    dates, windows = _parsed(text, tz)
+    content = read_calendar(file, TextOptions(tz, date_order, date_column))
     with connection.client() as client:
-        stored = client.put_calendar(Calendar(name, dates, windows, namespace=namespace))
+        stored = client.put_calendar(Calendar(name, sorted(content.days), sorted(content.windows), namespace=namespace))
     if connection.as_json:
         print_json(stored)
     else:
@@ -123,52 +129,27 @@ def delete(connection: Connection, name: str, namespace: str) -> None:
       raftsched calendar delete bank-holidays
     """
     with connection.client() as client:
-        client.delete_calendar(name, namespace=namespace)
+        try:
+            client.delete_calendar(name, namespace=namespace)
+        except RaftschedError as error:
+            failure = failure_of(error, connection.addresses)
+            if error.reason == "CALENDAR_IN_USE" and (users := _jobs_using(client, name, namespace)):
+                failure.advice = f"cancel or update the jobs that use the calendar, such as {', '.join(users)}"
+            raise failure from error
     if connection.as_json:
         print_json({"name": name, "deleted": True})
     else:
         click.echo(f"calendar {name} is deleted")
 
 
-def read_calendar(file: Path, tz: ZoneInfo | None) -> tuple[list[date], list[tuple[datetime, datetime]]]:
-    """The days and windows in a file. Raises BadParameter, naming the line."""
-    return _parsed(_read(file), tz)
-
-
-def _read(file: Path) -> str:
-    try:
-        with click.open_file(str(file), encoding="utf-8", errors="replace") as opened:
-            text: str = opened.read(_MAX_FILE_BYTES + 1)
-    except OSError as error:
-        raise click.BadParameter(f"{file}: {error.strerror}", param_hint="'FILE'") from None
-    if len(text) > _MAX_FILE_BYTES:
-        raise click.BadParameter("the file is too large for a calendar", param_hint="'FILE'")
-    return text
-
-
-def _parsed(text: str, tz: ZoneInfo | None) -> tuple[list[date], list[tuple[datetime, datetime]]]:
-    dates: list[date] = []
-    windows: list[tuple[datetime, datetime]] = []
-    for number, line in enumerate(text.splitlines(), 1):
-        entry = line.partition("#")[0].strip()
-        if not entry:
-            continue
-        start, slash, end = entry.partition("/")
-        try:
-            if slash:
-                windows.append((_instant(start, tz), _instant(end, tz)))
-            else:
-                dates.append(date.fromisoformat(entry))
-        except ValueError as error:
-            raise click.BadParameter(f"line {number}: {error}", param_hint="'FILE'") from None
-    return dates, windows
-
-
 def _counted(number: int, what: str) -> str:
     return f"{number} {what}{'' if number == 1 else 's'}"
 
 
-def _instant(text: str, tz: ZoneInfo | None) -> datetime:
-    if text.strip() == "now" or text.strip().startswith("in "):
-        raise ValueError(f"{text.strip()!r} is another time whenever the file is read")
-    return datetime.fromtimestamp(parse_moment_ms(text, tz, 0) / 1000, UTC)
+def _jobs_using(client: SyncClient, name: str, namespace: str) -> list[str]:
+    users = (
+        f"job {job.id} ({job.name or job.handler})"
+        for job in islice(client.list(namespace=namespace, page_size=1_000, linearizable=True), _SEARCHED_JOBS)
+        if job.state in (JobState.SCHEDULED, JobState.PAUSED) and any(use.calendar == name for use in job.calendars)
+    )
+    return list(islice(users, _NAMED_JOBS))

@@ -204,4 +204,4 @@ def _until(moment: datetime | None, clock: datetime | None) -> str | None:
     if moment is None:
         return None
     seconds = (moment - (clock or datetime.now(UTC))).total_seconds()
-    return f"{seconds:.1f} s"
+    return f"{seconds:.1f} s" if seconds >= 0 else "overdue"

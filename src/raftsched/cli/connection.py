@@ -15,9 +15,9 @@ import click
 import grpc
 
 from raftsched.cli.failures import USAGE, Failure, reported
-from raftsched.cli.values import ADDRESS, DURATION
+from raftsched.cli.values import ADDRESS, DURATION, ListOption
 from raftsched.client import SyncClient, channels
-from raftsched.client.addresses import DEFAULT_NODES, split_addresses
+from raftsched.client.addresses import DEFAULT_NODES
 from raftsched.node.config import TlsFiles
 
 DEFAULT_TIMEOUT_MS = 10_000
@@ -78,13 +78,6 @@ def _warnings_shown(*, as_json: bool) -> Iterator[None]:
         channels.logger.removeHandler(handler)
 
 
-class _NodesOption(click.Option):
-    """Splits RAFTSCHED_NODES as the SDK does."""
-
-    def value_from_envvar(self, ctx: click.Context) -> list[str] | None:
-        return split_addresses(self.resolve_envvar_value(ctx) or "") or None
-
-
 def connection_options(function: F, *, envvar: str | None = None) -> F:
     """The options themselves, for the main group and for each command.
 
@@ -106,7 +99,7 @@ def node_option(function: F, *, envvar: str | None = None) -> F:
     return click.option(
         "--node",
         "nodes",
-        cls=_NodesOption,
+        cls=ListOption,
         type=ADDRESS,
         multiple=True,
         envvar=envvar,

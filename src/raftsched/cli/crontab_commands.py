@@ -10,33 +10,36 @@ from zoneinfo import ZoneInfo
 import click
 
 from raftsched.cli.connection import Connection, connects
-from raftsched.cli.crontab_file import Entry, Remark, parse_crontab
+from raftsched.cli.crontab_file import DIALECTS, Entry, Remark, parse_crontab
 from raftsched.cli.crontab_jobs import (
     SOURCE_LABEL,
     ImportOptions,
     PlannedJob,
     default_source,
     is_system_crontab,
+    name_notes,
     next_runs,
     plan,
 )
+from raftsched.cli.crontab_users import suspected_users
 from raftsched.cli.failures import ERROR, EXIT_CODES_HELP, USAGE, Failure, reported
-from raftsched.cli.output import local_time, print_json, print_table, shortened
-from raftsched.cli.shell_command import is_known_user
-from raftsched.cli.values import DURATION, ZONE, WholeNumber, local_zone_name, wall_clock_ms
+from raftsched.cli.output import harmless, local_time, print_json, print_table, shortened
+from raftsched.cli.shell_handler import read_payload
+from raftsched.cli.text_files import decoded, read_file
+from raftsched.cli.values import DURATION, ZONE, WholeNumber, Word, local_zone_name, wall_clock_ms
 from raftsched.client import Job, JobState, OverlapPolicy, SyncClient
 from raftsched.client.errors import JobNotFound, JobRunning, NameTaken, UnknownName
 
 # Larger than any crontab people write, small enough to read at once.
-_MAX_FILE_BYTES = 1024 * 1024
+_MAX_FILE_MIB = 1
 _SHOWN_RUNS = 3
-# Of a recurring job that may run again, and keeps its name until it cannot.
+# A recurring job in these states may run again, so it keeps its name.
 _HOLDS_ITS_NAME = (JobState.SCHEDULED, JobState.PAUSED)
 
 
 @dataclass(frozen=True)
 class Line:
-    """What became of a line, or of a job that the file no longer holds (`line` 0).
+    """The outcome for a line, or for a job that the file no longer holds (`line` 0).
 
     `outcome`: registered, unchanged, replaced, differs, would register, refused, cancelled, left.
     """
@@ -72,6 +75,11 @@ def crontab() -> None:
     "--tz", type=ZONE, metavar="ZONE", help="Where no CRON_TZ is set.  [default: this machine's, as for cron]"
 )
 @click.option(
+    "--dialect",
+    type=Word(DIALECTS),
+    help="Read CRON_TZ, backslashes and % as this cron does. Without it, lines that crons read differently get a note.",
+)
+@click.option(
     "--source", metavar="TEXT", help="Names the file in the jobs' names and labels.  [default: its full path]"
 )
 @click.option(
@@ -79,7 +87,7 @@ def crontab() -> None:
 )
 @click.option("--namespace", default="", help="[default: default]")
 @click.option("--queue", default="", help="For the jobs; a shell worker must serve it.  [default: default]")
-@click.option("--overlap", type=click.Choice(("skip", "allow")), default="skip", show_default=True)
+@click.option("--overlap", type=Word(("skip", "allow")), default="skip", show_default=True)
 @click.option("--max-attempts", type=WholeNumber(1), default=1, show_default=True, help="cron never tries again.")
 @click.option("--run-timeout", type=DURATION, metavar="DURATION", help="Kill a command after so long.  [none]")
 @click.option("--jitter", type=DURATION, metavar="DURATION", help="Delay each job by a fixed share of this.")
@@ -91,6 +99,7 @@ def import_crontab(
     system: bool | None,
     user: str | None,
     tz: ZoneInfo | None,
+    dialect: str | None,
     source: str | None,
     sync: bool,
     namespace: str,
@@ -119,9 +128,13 @@ def import_crontab(
       crontab -l | raftsched crontab import - --user "$USER" --source "$USER@$(hostname)" --sync
     """
     with reported(as_json=connection.as_json):
-        content = _read(file)
-        if sync and not content.strip():
-            # What should have written it has failed, more often than not.
+        try:
+            content = read_file(file, _MAX_FILE_MIB)
+            notes = name_notes(file, dialect)
+        except ValueError as error:
+            raise Failure(f"{file}: {error}", exit_code=USAGE) from error
+        if sync and not decoded(content).strip():
+            # An empty file usually means that the program which should have written it failed.
             raise Failure(
                 f"{file} is empty, and --sync would cancel all jobs of its source",
                 exit_code=USAGE,
@@ -133,7 +146,8 @@ def import_crontab(
         user_column = is_system_crontab(file) if system is None else system
         if user_column and user:
             raise Failure("--user is for files without a user column", exit_code=USAGE)
-        parsed = parse_crontab(content, system=user_column)
+        parsed = parse_crontab(content, system=user_column, dialect=dialect)
+        notes += parsed.notes
         if system is None and not user_column:
             _refuse_to_guess(parsed.entries)
     options = ImportOptions(
@@ -149,39 +163,28 @@ def import_crontab(
     )
     planned, not_allowed = plan(parsed, options)
     lines = [Line(one.line, "refused", one.text, reason=one.reason) for one in (*parsed.refused, *not_allowed)]
+    # A mistake that spoils many lines at once must not cancel their jobs.
+    is_spoiled = parsed.has_unreadable_setting or bool(lines and not planned)
     if dry_run:
         lines += [_line(one, "would register") for one in planned]
     else:
         with connection.client(namespace) as client:
             lines += [_register(client, one, sync=sync) for one in planned]
-            lines += _of_lines_that_went(client, {one.name for one in planned}, options, sync=sync)
+            lines += _of_lines_that_went(client, {one.name for one in planned}, options, sync=sync and not is_spoiled)
     lines.sort(key=lambda line: line.line or 1_000_000)
     if connection.as_json:
-        print_json({"source": name, "time_zone": options.time_zone, "lines": lines, "notes": parsed.notes})
+        print_json({"source": name, "time_zone": options.time_zone, "lines": lines, "notes": notes})
     else:
-        _print_lines(lines, parsed.notes, options)
+        _print_lines(lines, notes, options)
     undone = {"refused", "differs", "left"} if sync else {"refused", "differs"}
-    if any(line.outcome in undone for line in lines):
+    if any(line.outcome in undone for line in lines) or not (planned or sync):
         raise SystemExit(ERROR)
 
 
-def _read(file: Path) -> bytes:
-    try:
-        with click.open_file(str(file), "rb") as opened:
-            content: bytes = opened.read(_MAX_FILE_BYTES + 1)
-    except OSError as error:
-        raise Failure(f"{file}: {error.strerror}", exit_code=USAGE) from error
-    if len(content) > _MAX_FILE_BYTES:
-        raise Failure(f"{file} is larger than 1 MiB; is it a crontab?", exit_code=USAGE)
-    return content
-
-
 def _refuse_to_guess(entries: Sequence[Entry]) -> None:
-    first_words = {entry.command.split()[0] for entry in entries}
-    if first_words and all(is_known_user(word) for word in first_words):
-        users = ", ".join(sorted(first_words))
+    if users := suspected_users(entries):
         raise Failure(
-            f"each command begins with the name of a user ({users}): is that a user column?",
+            f"commands begin with a word that may name a user ({', '.join(users[:10])}): is that a user column?",
             exit_code=USAGE,
             advice="say --system if it is, --user-format if it is not",
         )
@@ -206,12 +209,14 @@ def _register(client: SyncClient, planned: PlannedJob, *, sync: bool) -> Line:
 
 
 def _settings(planned: PlannedJob) -> dict[str, Any]:
-    """What jobs of the same name may differ in, which is what _differences compares."""
-    return {name: getattr(planned.spec, name) for name in ("queue", "overlap", "retry", "run_timeout", "jitter")}
+    """Returns the settings in which jobs of the same name can differ; _differences compares them."""
+    return {
+        name: getattr(planned.spec, name) for name in ("payload", "queue", "overlap", "retry", "run_timeout", "jitter")
+    }
 
 
 def _compared(planned: PlannedJob, existing: Job) -> Line:
-    """What a line comes to whose job is there, if that one is left as it is."""
+    """Returns the outcome for a line whose job exists and stays unchanged."""
     differences = _differences(existing, planned)
     if not differences:
         return _line(planned, "unchanged", existing)
@@ -223,6 +228,7 @@ def _differences(existing: Job, planned: PlannedJob) -> list[str]:
     spec = planned.spec
     assert spec.retry is not None
     pairs = {
+        "command": (_command_of(existing), spec.payload["command"]),
         "queue": (existing.queue or "default", spec.queue or "default"),
         "overlap": (existing.overlap, spec.overlap),
         "max-attempts": (existing.retry.max_attempts, spec.retry.max_attempts),
@@ -230,6 +236,14 @@ def _differences(existing: Job, planned: PlannedJob) -> list[str]:
         "jitter": (existing.jitter or None, spec.jitter or None),
     }
     return [name for name, (old, new) in pairs.items() if old != new]
+
+
+def _command_of(job: Job) -> str | None:
+    """Returns None if somebody has replaced the job's payload by one that the shell handler cannot read."""
+    try:
+        return read_payload(job.payload).command
+    except ValueError:
+        return None
 
 
 def _of_lines_that_went(client: SyncClient, names: set[str], options: ImportOptions, *, sync: bool) -> list[Line]:
@@ -241,7 +255,7 @@ def _of_lines_that_went(client: SyncClient, names: set[str], options: ImportOpti
         # Nothing was ever registered in the namespace.
         found = []
     for job in [job for job in found if job.state in _HOLDS_ITS_NAME and job.name not in names]:
-        outcome, reason = "left", "no line of the file stands for it any more; --sync cancels it"
+        outcome, reason = "left", "no accepted line matches this job; --sync with a readable file cancels it"
         if sync:
             try:
                 client.cancel(job.id)
@@ -266,16 +280,18 @@ def _print_lines(lines: Sequence[Line], notes: Sequence[Remark], options: Import
 
     taken = [line for line in lines if line.outcome != "refused"]
     columns = ("line", "outcome", "job", "user", "next runs", "name", "text")
-    print_table(columns, map(row, taken), empty="no line was taken")
+    print_table(
+        columns, map(row, taken), empty="no line was taken" + ("" if lines else ": the file has no schedule line")
+    )
     click.echo(f"\ntime zone where no CRON_TZ is set: {options.time_zone}")
     for line in lines:
         if line.reason and line.outcome != "refused":
             click.echo(f"line {line.line}: {line.reason}" if line.line else f"job {line.job_id}: {line.reason}")
     for note in notes:
-        click.echo(f"line {note.line}: note: {note.reason}")
+        click.echo(harmless(f"line {note.line}: note: {note.reason}" if note.line else f"note: {note.reason}"))
     for line in lines:
         if line.outcome == "refused":
-            click.echo(f"line {line.line} refused: {line.reason}\n    {line.text}", err=True)
+            click.echo(harmless(f"line {line.line} refused: {line.reason[:500]}\n    {line.text[:200]}"), err=True)
 
 
 def _delta(milliseconds: int | None) -> timedelta | None:

@@ -2,14 +2,17 @@
 
 import hashlib
 import json
+import os
+import re
 from collections import Counter
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-from raftsched.cli.crontab_file import Crontab, Entry, Remark
+from raftsched.cli.crontab_file import Crontab, Entry, Remark, split_percent
 from raftsched.cli.shell_handler import SHELL_HANDLER
 from raftsched.client import JobSpec, OverlapPolicy, RetryPolicy
+from raftsched.model.cron_input import resolved
 from raftsched.model.errors import RaftschedError
 from raftsched.model.recurrence import CronSchedule
 from raftsched.model.schedule import check_cron, ticks_after
@@ -18,11 +21,12 @@ from raftsched.model.schedule import check_cron, ticks_after
 SOURCE_LABEL = "crontab.source"
 
 _MAX_SOURCE_LENGTH = 160
+_LEFTOVER = re.compile(r"^[.#]|~$|\.(?:dpkg-\w+|ucf-\w+|rpm(?:save|orig|new))$")
 
 
 @dataclass(frozen=True)
 class ImportOptions:
-    """What all jobs of an import have in common; `time_zone` and `user` hold where the file says none."""
+    """The settings that all jobs of an import share. `time_zone` and `user` apply where the file names none."""
 
     source: str
     namespace: str
@@ -46,9 +50,22 @@ class PlannedJob:
 
 
 def is_system_crontab(path: Path) -> bool:
-    """Whether cron would expect a user column in that file."""
-    resolved = path.resolve()
-    return resolved == Path("/etc/crontab") or resolved.parent == Path("/etc/cron.d")
+    """Tells whether cron would expect a user column in the file. A link in /etc/cron.d counts, wherever it leads."""
+    places = (Path(os.path.abspath(path)), path.resolve())
+    return any(place == Path("/etc/crontab") or place.parent == Path("/etc/cron.d") for place in places)
+
+
+def name_notes(path: Path, dialect: str | None) -> list[Remark]:
+    """Returns a note if cron may skip the file for its name. Raises ValueError if cron certainly skips it."""
+    if Path(os.path.abspath(path)).parent.name != "cron.d" or re.fullmatch(r"[A-Za-z0-9_-]+", path.name):
+        return []
+    if dialect == "debian" or _LEFTOVER.search(path.name):
+        raise ValueError("cron skips a file of this name in cron.d, so its jobs do not run; rename it to import them")
+    note = (
+        "Debian's cron skips a file in cron.d unless its name has only letters, digits, - and _; "
+        "these jobs may never have run"
+    )
+    return [] if dialect else [Remark(0, path.name, note)]
 
 
 def default_source(path: Path) -> str:
@@ -64,14 +81,15 @@ def plan(crontab: Crontab, options: ImportOptions) -> tuple[list[PlannedJob], li
     seen: Counter[str] = Counter()
     for entry in crontab.entries:
         time_zone = entry.time_zone or options.time_zone
+        user = entry.user if entry.user is not None else options.user
+        digest = _digest(entry, time_zone, user)
         try:
+            entry = replace(entry, expression=resolved(entry.expression, f"{options.source}:{digest}"))
             check_cron(entry.expression, time_zone)
         except RaftschedError as error:
             where = f"CRON_TZ {entry.time_zone}: " if error.field == "time_zone" else ""
             refused.append(Remark(entry.line, entry.text, where + error.message))
             continue
-        user = entry.user if entry.user is not None else options.user
-        digest = _digest(entry, time_zone, user)
         seen[digest] += 1
         suffix = f".{seen[digest]}" if seen[digest] > 1 else ""
         name = f"crontab:{options.source}:{digest}{suffix}"
@@ -86,7 +104,9 @@ def next_runs(job: PlannedJob, now_ms: int, count: int) -> list[datetime]:
 
 
 def _digest(entry: Entry, time_zone: str, user: str | None) -> str:
-    content = [entry.expression, time_zone, user, entry.command, entry.stdin, sorted(entry.environment.items())]
+    # One fixed reading of the command, so that a line keeps its job in every dialect and release.
+    command, stdin = split_percent(entry.written_command, "cronie")
+    content = [entry.expression, time_zone, user, command, stdin, sorted(entry.environment.items())]
     return hashlib.sha256(json.dumps(content).encode()).hexdigest()[:16]
 
 

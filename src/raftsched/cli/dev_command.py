@@ -11,7 +11,7 @@ import click
 from raftsched.cli.failures import USAGE, Failure, reported
 from raftsched.cli.local_cluster import LocalCluster, OtherPorts, PortTaken, TooSlow
 from raftsched.cli.processes import ProcessEnded
-from raftsched.cli.values import WholeNumber
+from raftsched.cli.values import HomePath, WholeNumber, Word
 
 DEFAULT_BASE_PORT = 7101
 _START_WITHIN_S = 30.0
@@ -22,13 +22,13 @@ _LOOK_EVERY_S = 0.3
 @click.option(
     "--data",
     "folder",
-    type=click.Path(path_type=Path, file_okay=False),
+    type=HomePath(path_type=Path, file_okay=False),
     default=Path("raftsched-dev"),
     show_default=True,
     help="Folder for data and logs; started again on it, with the same nodes and ports, the cluster goes on where it"
     " was.",
 )
-@click.option("--nodes", "count", type=click.Choice(("1", "3", "5")), default="3", show_default=True)
+@click.option("--nodes", "count", type=Word(("1", "3", "5")), default="3", show_default=True)
 @click.option(
     "--base-port",
     type=WholeNumber(1, 65_530),

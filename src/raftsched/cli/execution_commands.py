@@ -10,7 +10,7 @@ import click
 
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.failures import EXIT_CODES_HELP
-from raftsched.cli.output import print_facts, print_json, print_table, shortened
+from raftsched.cli.output import harmless, print_facts, print_json, print_table, shortened
 from raftsched.cli.values import WholeNumber
 from raftsched.client import Attempt, AttemptOutcome, Execution, ExecutionState, SkippedOccurrence, SyncClient
 
@@ -70,9 +70,10 @@ def result(connection: Connection, execution_id: int) -> None:
         returned = client.get_result(execution_id, linearizable=True)
     if connection.as_json:
         print_json(_Result(execution_id, returned))
+    elif sys.stdout.isatty():
+        click.echo(harmless(returned.decode(errors="backslashreplace")).removesuffix("\n"))
     else:
-        # As it is where a program reads it.
-        click.echo(returned, nl=sys.stdout.isatty())
+        click.echo(returned, nl=False)
 
 
 @execution.command("cancel", epilog=EXIT_CODES_HELP)

@@ -7,6 +7,7 @@ from typing import Any, NoReturn
 
 import click
 
+from raftsched.cli.output import harmless
 from raftsched.client import errors
 
 OK = 0
@@ -128,6 +129,11 @@ def failure_of(error: errors.RaftschedError, nodes: Sequence[str] = ()) -> Failu
     if error.reason == "UNAVAILABLE":
         message = f"no node answers at {', '.join(nodes)} ({error.metadata.get('cause', message)})"
     advice = _ADVICE.get(error.reason, "")
+    if isinstance(error, errors.JobStateForbids) and (execution := error.metadata.get("execution")):
+        advice = (
+            f"pause a recurring job so that no new run starts (raftsched job pause {job}), wait for the running "
+            f"execution or stop it (raftsched execution cancel {execution}), then try again"
+        )
     if error.request_id and _takes_request_id():
         # Without it the command is another one each time, and would run a job twice.
         advice = advice.replace("repeat the command", f"repeat it with --request-id {error.request_id}")
@@ -151,10 +157,10 @@ def report(failure: Failure, *, as_json: bool) -> NoReturn:
     if as_json:
         click.echo(json.dumps(as_document(failure)), err=True)
     else:
-        click.echo(f"error: {failure.message}", err=True)
+        click.echo(f"error: {harmless(failure.message)}", err=True)
         for label, text in (("field", failure.field), ("reason", failure.reason), ("what to do", failure.advice)):
             if text:
-                click.echo(f"  {label}: {text}", err=True)
+                click.echo(f"  {label}: {harmless(text)}", err=True)
     raise SystemExit(failure.exit_code)
 
 

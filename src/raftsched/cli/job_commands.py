@@ -17,10 +17,11 @@ from raftsched.cli.schedule_options import (
     schedule_facts,
     schedule_fields,
     schedule_options,
+    schedule_summary,
     schedule_text,
     time_or_delay,
 )
-from raftsched.cli.values import DURATION, GIVEN, PAIR, JobId, WholeNumber, any_of
+from raftsched.cli.values import DURATION, GIVEN, PAIR, JobId, WholeNumber, Word, any_of
 from raftsched.client import (
     Backoff,
     CatchUpPolicy,
@@ -63,7 +64,7 @@ def job() -> None:
     metavar="JOB",
     help="When the job with this id has ended; repeat for several.",
 )
-@click.option("--rule", type=click.Choice(_RULES), help="What their ends must be.  [default: all_success]")
+@click.option("--rule", type=Word(_RULES), help="What their ends must be.  [default: all_success]")
 @click.option("--payload", metavar="TEXT", help="Handed to the handler as it is.")
 @click.option("--payload-file", metavar="FILE", type=click.Path(path_type=Path, dir_okay=False, allow_dash=True))
 @click.option("--content-type", default="", metavar="TYPE", help="Of the payload.")
@@ -82,7 +83,7 @@ def job() -> None:
 @click.option(
     "--jitter", type=DURATION, metavar="DURATION", help="Delay by a fixed share of this, derived from its id."
 )
-@click.option("--jitter-mode", type=click.Choice(("after", "around")), help="Around: early, too.  [default: after]")
+@click.option("--jitter-mode", type=Word(("after", "around")), help="Around: early, too.  [default: after]")
 @click.option("--max-attempts", type=WholeNumber(1), help="Attempts in all before the dead letters.  [default: 3]")
 @click.option("--initial-backoff", type=DURATION, metavar="DURATION", help="Before the second attempt.  [default: 1s]")
 @click.option(
@@ -95,7 +96,7 @@ def job() -> None:
 @click.option("--backoff-jitter", type=float, help="Share of the delay that is varied, 0 to 1.  [default: 0]")
 @click.option(
     "--backoff",
-    type=click.Choice(_BACKOFFS),
+    type=Word(_BACKOFFS),
     help="How the delay grows.  [default: exponential]",
 )
 @click.option(
@@ -105,14 +106,14 @@ def job() -> None:
     "--no-retry-on", multiple=True, metavar="CLASS", help="Class of errors that are not retried; repeat for several."
 )
 @click.option("--run-timeout", type=DURATION, metavar="DURATION", help="An attempt that takes longer fails.  [none]")
-@click.option("--overlap", type=click.Choice(_OVERLAPS), help="When the previous run is not finished.  [default: skip]")
+@click.option("--overlap", type=Word(_OVERLAPS), help="When the previous run is not finished.  [default: skip]")
 @click.option(
     "--overlap-limit",
     type=WholeNumber(0),
     default=0,
     help="How many may wait (queue; 0: 100), or be unfinished (allow; 0: any number).",
 )
-@click.option("--catch-up", type=click.Choice(_CATCH_UPS), help="Which of several missed ticks run.  [default: latest]")
+@click.option("--catch-up", type=Word(_CATCH_UPS), help="Which of several missed ticks run.  [default: latest]")
 @click.option("--catch-up-window", type=DURATION, metavar="DURATION", help="Ticks missed by more do not run.  [none]")
 @click.option(
     "--catch-up-limit", type=WholeNumber(0), default=0, help="So many of them run, the latest (all; 0: 10,000)."
@@ -227,7 +228,7 @@ def list_jobs(
     print_table(
         ("id", "state", "handler", "schedule", "next run", "name", "labels"),
         (
-            (one.id, one.state, one.handler, schedule_text(one), one.next_run_time, one.name, one.labels)
+            (one.id, one.state, one.handler, schedule_summary(one), one.next_run_time, one.name, one.labels)
             for one in jobs[:limit]
         ),
         empty="no job matches",

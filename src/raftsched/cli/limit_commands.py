@@ -8,10 +8,10 @@ import click
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.failures import EXIT_CODES_HELP
 from raftsched.cli.output import print_json, print_table
-from raftsched.cli.values import GIVEN, WholeNumber
+from raftsched.cli.values import GIVEN, WholeNumber, Word
 from raftsched.client import Limit, LimitScope
 
-_SCOPE = click.Choice([scope.lower() for scope in LimitScope if scope != LimitScope.UNSPECIFIED])
+_SCOPE = Word([scope.lower() for scope in LimitScope if scope != LimitScope.UNSPECIFIED])
 _COLUMNS = ("scope", "name", "concurrency", "rate per s", "burst", "weight", "leased now")
 
 

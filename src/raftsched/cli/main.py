@@ -16,6 +16,7 @@ from raftsched.cli.demo_command import demo
 from raftsched.cli.dev_command import dev
 from raftsched.cli.execution_commands import execution
 from raftsched.cli.failures import EXIT_CODES_HELP
+from raftsched.cli.input_warnings import print_warnings
 from raftsched.cli.job_commands import job
 from raftsched.cli.lifecycle_commands import delete, pause, reschedule, resume, trigger
 from raftsched.cli.limit_commands import limit
@@ -25,13 +26,14 @@ from raftsched.cli.occurrence_commands import occurrences
 from raftsched.cli.repair_command import repair
 from raftsched.cli.schedule_commands import schedule
 from raftsched.cli.update_command import update
+from raftsched.cli.values import HomePath
 from raftsched.cli.verify_command import verify
 from raftsched.cli.worker_command import worker
 from raftsched.cli.workflow_commands import workflow
 from raftsched.node.config import TlsFiles
 from raftsched.version import VERSION
 
-_PATH = click.Path(path_type=Path)
+_PATH = HomePath(path_type=Path)
 
 
 @click.group("raftsched", epilog=EXIT_CODES_HELP, context_settings={"max_content_width": 110})
@@ -67,6 +69,7 @@ def main(
     context.obj = Connection(nodes, timeout_ms, as_json, tls)
 
 
+main.result_callback()(print_warnings)
 for command in (
     node,
     dev,

@@ -16,12 +16,12 @@ from raftsched.cli.node_settings import (
     read_settings_file,
 )
 from raftsched.cli.repair_command import not_to_be_repaired
-from raftsched.cli.values import ADDRESS, DURATION, PEER
+from raftsched.cli.values import ADDRESS, DURATION, PEER, HomePath, ListOption, Word
 from raftsched.model.errors import ImpossibleState, OtherFormat, RaftschedError, StoreCorrupt
 from raftsched.node.config import NodeConfig
 from raftsched.node.logs import configure_logging
 
-_PATH = click.Path(path_type=Path)
+_PATH = HomePath(path_type=Path)
 
 
 @click.command("node", context_settings={"auto_envvar_prefix": "RAFTSCHED"})
@@ -38,6 +38,7 @@ _PATH = click.Path(path_type=Path)
 @click.option(
     "--peer",
     "peers",
+    cls=ListOption,
     type=PEER,
     multiple=True,
     envvar="RAFTSCHED_PEERS",
@@ -69,8 +70,8 @@ _PATH = click.Path(path_type=Path)
 @click.option("--tls-certificate", type=_PATH, help="PEM file: this node's certificate.")
 @click.option("--tls-key", type=_PATH, help="PEM file: its private key.")
 @click.option("--tls-authority", type=_PATH, help="PEM file: the authority that signs every node and client.")
-@click.option("--log-format", type=click.Choice(LOG_FORMATS), help="[default: text]")
-@click.option("--log-level", type=click.Choice(LOG_LEVELS), help="[default: info]")
+@click.option("--log-format", type=Word(LOG_FORMATS), help="[default: text]")
+@click.option("--log-level", type=Word(LOG_LEVELS), help="[default: info]")
 def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options: Any) -> None:
     """Run one node of a cluster, in the foreground, until SIGTERM or Ctrl-C.
 

@@ -5,7 +5,9 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from raftsched.cli.values import parse_address, parse_duration_ms, parse_size
+from raftsched.cli.text_files import decoded, has_undecoded, read_file, with_unix_line_ends
+from raftsched.cli.values import home_path, parse_address, parse_size, usual_word
+from raftsched.model.durations import parse_duration_ms
 from raftsched.model.errors import InvalidField
 from raftsched.model.retention import RetentionSettings
 from raftsched.node.config import DEFAULT_CLUSTER_ID, NodeConfig, TlsFiles
@@ -33,11 +35,11 @@ def read_settings_file(path: Path) -> dict[str, Any]:
     Raises SettingsError naming the file and the key.
     """
     try:
-        document = tomllib.loads(path.read_text())
-    except OSError as error:
-        raise SettingsError(f"{path}: {error.strerror}") from error
-    except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
-        raise SettingsError(f"{path}: not TOML: {error}") from error
+        document = tomllib.loads(with_unix_line_ends(decoded(read_file(path, max_mib=1))))
+    except (tomllib.TOMLDecodeError, RecursionError) as error:
+        raise SettingsError(f'{path}: not TOML: {error}; write key = "text", with straight quotes') from error
+    except ValueError as error:
+        raise SettingsError(f"{path}: {error}") from error
     settings: dict[str, Any] = {}
     for key, value in document.items():
         read = _KEYS.get(key)
@@ -51,7 +53,7 @@ def read_settings_file(path: Path) -> dict[str, Any]:
 
 
 def combine(given: Mapping[str, Any], from_file: Mapping[str, Any]) -> dict[str, Any]:
-    """What was given on the command line or in the environment (not None, not empty), else the file's."""
+    """Lays the settings of the command line and the environment, unless None or empty, over those of the file."""
     return {**from_file, **{name: value for name, value in given.items() if value is not None and value != {}}}
 
 
@@ -136,12 +138,14 @@ def _integer(key: str, value: Any, _folder: Path) -> dict[str, Any]:
 def _text(key: str, value: Any, _folder: Path) -> dict[str, Any]:
     if not isinstance(value, str) or not value:
         raise ValueError(f"{key} is a string, not {value!r}")
+    if has_undecoded(value):
+        raise ValueError(f"{key} is not valid UTF-8; save the file as UTF-8")
     return {key: value}
 
 
 def _path(key: str, value: Any, folder: Path) -> dict[str, Any]:
     _text(key, value, folder)
-    return {key: folder / value}
+    return {key: _with_key(key, lambda text: home_path(text, folder), value)}
 
 
 def _address(key: str, value: Any, folder: Path) -> dict[str, Any]:
@@ -173,9 +177,10 @@ def _size(key: str, value: Any, folder: Path) -> dict[str, Any]:
 
 def _choice(*choices: str) -> _Reader:
     def read(key: str, value: Any, _folder: Path) -> dict[str, Any]:
-        if value not in choices:
+        word = usual_word(str(value))
+        if word not in choices:
             raise ValueError(f"{key} is one of {', '.join(choices)}, not {value!r}")
-        return {key: value}
+        return {key: word}
 
     return read
 

@@ -6,6 +6,8 @@ JSON keys are those of the API. Times are ISO 8601 in UTC; durations are whole m
 import base64
 import dataclasses
 import json
+import re
+import sys
 from collections.abc import Iterable, Sequence
 from datetime import UTC, date, datetime, timedelta
 from enum import Enum
@@ -13,13 +15,13 @@ from typing import Any
 
 import click
 from rich.console import Console
-from rich.table import Table
 from rich.text import Text
 
-from raftsched.cli.values import format_duration
+from raftsched.cli.tables import table_lines
+from raftsched.model.durations import format_duration
 
-# Wide enough that nothing is cut when the output goes to a file or a pipe.
-_PIPE_WIDTH = 240
+# Control characters steer a terminal, bidirectional overrides reorder its text, and surrogates cannot be printed.
+_UNSAFE = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069\ud800-\udfff]")
 
 _STATE_STYLES = {
     "SUCCEEDED": "green",
@@ -67,37 +69,46 @@ def document(value: Any) -> Any:
 
 def print_json(value: Any) -> None:
     """One document on standard output."""
-    click.echo(json.dumps(document(value), indent=2, ensure_ascii=False))
+    text = json.dumps(document(value), indent=2, ensure_ascii=False)
+    click.echo(_UNSAFE.sub(lambda found: f"\\u{ord(found[0]):04x}", text))
+
+
+def harmless(text: str) -> str:
+    """Shows the characters that would steer a terminal as escapes, such as \\x1b. Tabs and line ends stay."""
+    return _UNSAFE.sub(lambda found: ascii(found[0])[1:-1], text.replace("\r\n", "\n"))
 
 
 def console() -> Console:
-    """Standard output; never narrower than its content when that is not a terminal."""
-    made = Console(highlight=False)
-    return made if made.is_terminal else Console(highlight=False, width=_PIPE_WIDTH)
+    """Returns a console for standard output that leaves long lines whole."""
+    return Console(highlight=False, soft_wrap=True)
 
 
 def print_table(columns: Sequence[str], rows: Iterable[Sequence[Any]], *, empty: str, title: str = "") -> None:
-    """A table for people, or `empty` when there are no rows. Cells are shown as `cell` shows them."""
-    table = Table(title=title or None, title_justify="left", box=None, pad_edge=False, header_style="bold")
-    for column in columns:
-        table.add_column(column, overflow="fold")
-    for row in rows:
-        table.add_row(*(cell(value) for value in row))
-    if table.row_count:
-        console().print(table)
-    else:
+    """Prints a table for people, or `empty` if there are no rows. In a narrow terminal, times get shorter."""
+    values = list(rows)
+    if not values:
         click.echo(empty)
+        return
+    output = console()
+    lines = table_lines(columns, [[cell(value) for value in row] for row in values])
+    if output.is_terminal and any(line.cell_len > output.width for line in lines):
+        lines = table_lines(columns, [[_short_cell(value) for value in row] for row in values], output)
+    if title:
+        output.print(Text(title, style="italic"))
+    output.print(Text("\n").join(lines))
 
 
 def print_facts(facts: Iterable[tuple[str, Any]]) -> None:
-    """Name and value, one a line; those without a value are left out."""
-    table = Table(box=None, pad_edge=False, show_header=False)
-    table.add_column(style="bold", no_wrap=True)
-    table.add_column(overflow="fold")
-    for name, value in facts:
-        if value not in (None, "", (), {}):
-            table.add_row(name, cell(value))
-    console().print(table)
+    """Prints a name and its value on each line. Names without a value are left out."""
+    given = [(name, cell(value)) for name, value in facts if value not in (None, "", (), {})]
+    indent = max((len(name) for name, _ in given), default=0) + 2
+    output = console()
+    for name, value in given:
+        parts = value.wrap(output, max(output.width - indent, 20)) if output.is_terminal else value.split()
+        for number, part in enumerate(parts):
+            line = Text.assemble((("" if number else name).ljust(indent), "bold"), part)
+            line.rstrip()
+            output.print(line)
 
 
 def cell(value: Any) -> Text:
@@ -108,18 +119,29 @@ def cell(value: Any) -> Text:
         return Text("-", style="dim")
     if isinstance(value, Enum):
         return Text(str(value.value), style=_STATE_STYLES.get(str(value.value), ""))
+    return Text(harmless(_plain_text(value)).expandtabs())
+
+
+def _short_cell(value: Any) -> Text:
+    if not isinstance(value, datetime):
+        return cell(value)
+    local = value.astimezone()
+    return Text(local.strftime("%H:%M:%S" if local.date() == date.today() else "%Y-%m-%d %H:%M:%S"))
+
+
+def _plain_text(value: Any) -> str:
     if isinstance(value, datetime):
-        return Text(local_time(value))
+        return local_time(value)
     if isinstance(value, timedelta):
-        return Text(format_duration(duration_ms(value)))
+        return format_duration(duration_ms(value))
     if isinstance(value, dict):
-        return Text(", ".join(f"{key}={item}" for key, item in sorted(value.items())))
+        return ", ".join(f"{key}={item}" for key, item in sorted(value.items()))
     if isinstance(value, list | tuple):
-        return Text(", ".join(str(item) for item in value))
+        return ", ".join(str(item) for item in value)
     if isinstance(value, bytes):
         text = _text_or_none(value)
-        return Text(f"{len(value)} bytes that are not text" if text is None else text)
-    return Text(str(value))
+        return f"{len(value)} bytes that are not text" if text is None else text
+    return str(value)
 
 
 def local_time(moment: datetime) -> str:
@@ -135,9 +157,9 @@ def duration_ms(value: timedelta) -> int:
 
 
 def shortened(text: str, limit: int = 80) -> str:
-    """What of a long text fits a table cell: its beginning, on one line."""
-    line = " ".join(text[: 10 * limit].split())
-    return line if len(line) <= limit else line[: limit - 1] + "…"
+    """Puts a text on one line for a table cell. A terminal gets only its beginning; a pipe gets all of it."""
+    line = " ".join(text.split())
+    return line if len(line) <= limit or not sys.stdout.isatty() else line[: limit - 1] + "…"
 
 
 def _text_or_none(value: bytes) -> str | None:

@@ -9,6 +9,7 @@ from raftsched.cli.connection import chosen_connection
 from raftsched.cli.data_folder import locked
 from raftsched.cli.failures import Failure, reported
 from raftsched.cli.output import print_json
+from raftsched.cli.values import HomePath
 from raftsched.model.errors import OtherFormat
 from raftsched.node import identity
 
@@ -20,7 +21,7 @@ if TYPE_CHECKING:
 @click.option(
     "--data",
     "data_dir",
-    type=click.Path(path_type=Path, file_okay=False),
+    type=HomePath(path_type=Path, file_okay=False),
     envvar="RAFTSCHED_DATA",
     required=True,
     help="The node's data folder.",

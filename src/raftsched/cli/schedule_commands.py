@@ -8,11 +8,13 @@ from zoneinfo import ZoneInfo
 
 import click
 
-from raftsched.cli.calendar_commands import read_calendar
+from raftsched.cli.calendar_file import DATE_COLUMN, DATE_ORDER, read_calendar
+from raftsched.cli.calendar_text import TextOptions
 from raftsched.cli.failures import EXIT_CODES_HELP, USAGE, Failure, reported
+from raftsched.cli.moments import parse_moment_ms
 from raftsched.cli.output import print_json, print_table
-from raftsched.cli.schedule_options import EXCLUDE, FOLD, GAP, calendar_option
-from raftsched.cli.values import GIVEN, ZONE, WholeNumber, parse_moment_ms, wall_clock_ms
+from raftsched.cli.schedule_options import EXCLUDE, FOLD, GAP, calendar_option, checked_expressions
+from raftsched.cli.values import GIVEN, ZONE, WholeNumber, wall_clock_ms
 from raftsched.client import CalendarRule
 from raftsched.model.calendars import CalendarUse, calendar_of
 from raftsched.model.cron import parse_cron
@@ -40,7 +42,7 @@ def schedule() -> None:
 
 
 @schedule.command("next", epilog=EXIT_CODES_HELP)
-@click.argument("expressions", nargs=-1, required=True, metavar="EXPRESSION…")
+@click.argument("expressions", nargs=-1, required=True, callback=checked_expressions, metavar="EXPRESSION…")
 @click.option("--tz", "time_zone", type=ZONE, default="UTC", show_default=True, metavar="ZONE", help="IANA time zone.")
 @click.option("--after", type=GIVEN, default="now", metavar="LOCAL_TIME", help="ISO 8601, in --tz.  [default: now]")
 @click.option("-n", "count", type=WholeNumber(1, _MOST_TICKS), default=5, show_default=True, help="How many ticks.")
@@ -56,6 +58,8 @@ def schedule() -> None:
     metavar="FILE[:RULE]",
     help="A file as `calendar put` takes it, with exclude (the default) or next-open-day. Repeat for several.",
 )
+@DATE_ORDER
+@DATE_COLUMN
 @click.option("--name", default="", help="Of the job: what an H stands for follows from it.")
 @click.option("--json", "as_json", is_flag=True, help="Answer with one JSON document.")
 def next_ticks(
@@ -69,6 +73,8 @@ def next_ticks(
     start: str | None,
     end: str | None,
     calendars: tuple[str, ...],
+    date_order: str | None,
+    date_column: str | None,
     name: str,
     as_json: bool,
 ) -> None:
@@ -100,7 +106,7 @@ def next_ticks(
                 fold=Fold[(fold or "first").upper()],
                 start_ms=start_ms,
                 end_ms=end_ms,
-                calendars=tuple(_use(text, time_zone) for text in calendars),
+                calendars=tuple(_use(text, TextOptions(time_zone, date_order, date_column)) for text in calendars),
             )
             ticks_ms = _ticks(wanted, after_ms, count)
         except RaftschedError as error:
@@ -125,12 +131,12 @@ def _ticks(wanted: CronSchedule, after_ms: int, count: int) -> Sequence[int]:
     return ticks_after(wanted, after_ms, count=count)
 
 
-def _use(text: str, time_zone: ZoneInfo) -> CalendarUse:
+def _use(text: str, options: TextOptions) -> CalendarUse:
     use = calendar_option(text)
-    dates, windows = read_calendar(Path(use.calendar), time_zone)
+    content = read_calendar(Path(use.calendar), options)
     calendar = calendar_of(
-        [day.isoformat() for day in dates],
-        [(round(start.timestamp() * 1000), round(end.timestamp() * 1000)) for start, end in windows],
+        [day.isoformat() for day in content.days],
+        [(round(start.timestamp() * 1000), round(end.timestamp() * 1000)) for start, end in content.windows],
     )
     return CalendarUse(calendar, use.rule == CalendarRule.NEXT_OPEN_DAY)
 

@@ -7,8 +7,12 @@ from zoneinfo import ZoneInfo
 
 import click
 
-from raftsched.cli.values import DURATION, ZONE, parse_moment_ms, wall_clock_ms
+from raftsched.cli.input_warnings import warn_about_weekdays
+from raftsched.cli.moments import parse_moment_ms
+from raftsched.cli.output import duration_ms
+from raftsched.cli.values import DURATION, ZONE, Word, wall_clock_ms
 from raftsched.client import CalendarRule, CalendarUse, FoldPolicy, GapPolicy, Job
+from raftsched.model.durations import format_duration
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -16,16 +20,28 @@ GAPS = ("shift", "skip")
 FOLDS = ("first", "last", "both")
 _RULES = {"exclude": CalendarRule.EXCLUDE, "next-open-day": CalendarRule.NEXT_OPEN_DAY}
 
+
+def checked_expressions(_context: click.Context, _option: click.Parameter, texts: tuple[str, ...]) -> tuple[str, ...]:
+    """The click callback of every parameter that takes cron expressions."""
+    warn_about_weekdays(texts)
+    return texts
+
+
 EXCLUDE = click.option(
-    "--exclude", multiple=True, metavar="EXPRESSION", help="Leave out the times of this cron; repeat for several."
+    "--exclude",
+    multiple=True,
+    callback=checked_expressions,
+    metavar="EXPRESSION",
+    help="Leave out the times of this cron; repeat for several.",
 )
-GAP = click.option("--gap", type=click.Choice(GAPS), help="A fixed time that the clocks skip.  [default: shift]")
-FOLD = click.option("--fold", type=click.Choice(FOLDS), help="A fixed time that comes twice.  [default: first]")
+GAP = click.option("--gap", type=Word(GAPS), help="A fixed time that the clocks skip.  [default: shift]")
+FOLD = click.option("--fold", type=Word(FOLDS), help="A fixed time that comes twice.  [default: first]")
 
 _OPTIONS = (
     click.option(
         "--cron",
         multiple=True,
+        callback=checked_expressions,
         metavar="EXPRESSION",
         help="On every tick: five fields, or six with seconds first; repeat for several.",
     ),
@@ -63,7 +79,7 @@ def schedule_fields(options: dict[str, Any]) -> dict[str, Any]:
     """The fields of JobSpec that tell when a recurring job runs. Raises UsageError and BadParameter."""
     tz: ZoneInfo | None = options["tz"]
     crons = options["cron"]
-    is_interval = any(text.lstrip().lower().startswith("@every") for text in crons)
+    is_interval = any(text.lstrip().lower().startswith(("@every", "rate")) for text in crons)
     for name, flag in (("exclude", "--exclude"), ("gap", "--gap"), ("fold", "--fold"), ("calendars", "--calendar")):
         if options[name] and (not crons or is_interval):
             raise click.UsageError(
@@ -105,13 +121,13 @@ def time_or_delay(text: str, tz: ZoneInfo | None, flag: str) -> datetime | timed
         raise click.BadParameter(str(error), param_hint=f"'{flag}'") from None
 
 
-def parse_time_or_delay(text: str, tz: ZoneInfo | None) -> datetime | timedelta:
+def parse_time_or_delay(text: str, tz: ZoneInfo | None, zone_option: str = "--tz") -> datetime | timedelta:
     """A time that moves with the clock ("now", "in 5m") comes as a delay, which is the same in every repeat.
 
     Raises ValueError.
     """
     now_ms = wall_clock_ms()
-    moment_ms = parse_moment_ms(text, tz, now_ms)
+    moment_ms = parse_moment_ms(text, tz, now_ms, zone_option)
     if moment_ms >= now_ms and parse_moment_ms(text, tz, now_ms + 1) == moment_ms + 1:
         return timedelta(milliseconds=moment_ms - now_ms)
     return datetime.fromtimestamp(moment_ms / 1000, UTC)
@@ -140,10 +156,15 @@ def schedule_text(job: Job) -> str:
     if job.cron is not None:
         return f"{', '.join((job.cron, *job.more_crons))} ({job.time_zone or 'UTC'})"
     if job.every is not None:
-        return f"every {job.every}"
+        return f"every {format_duration(duration_ms(job.every))}"
     if job.depends_on:
         return f"after {len(job.depends_on)} job{'s' if len(job.depends_on) > 1 else ''}"
     return "once"
+
+
+def schedule_summary(job: Job) -> str:
+    """Returns a job's schedule with the names of its calendars, for a cell of a table."""
+    return ", ".join((schedule_text(job), *(f"calendar {use.calendar}" for use in job.calendars)))
 
 
 def schedule_facts(job: Job) -> list[tuple[str, Any]]:

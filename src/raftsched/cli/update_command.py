@@ -13,7 +13,7 @@ from raftsched.cli.connection import Connection, connects
 from raftsched.cli.failures import EXIT_CODES_HELP
 from raftsched.cli.job_commands import chosen_retention, chosen_retry, create, job_spec, read_payload
 from raftsched.cli.output import local_time, print_json
-from raftsched.cli.values import GIVEN, WholeNumber
+from raftsched.cli.values import GIVEN, WholeNumber, Word
 from raftsched.client import Backoff, JobSpec, Retention, RetryPolicy
 
 # What `job create` takes and cannot be changed, or means something else here.
@@ -64,7 +64,7 @@ _WITH_DEFAULTS = ("tz", "gap", "fold")
 @click.option("--etag", default="", help="Of `job get`: fail if the job has changed since.")
 @click.option(
     "--unset",
-    type=click.Choice(tuple(UNSETTABLE)),
+    type=Word(tuple(UNSETTABLE)),
     multiple=True,
     metavar="OPTION",
     help="What the option of this name says is as if it had never been given, such as start-deadline; repeat for"

@@ -1,13 +1,9 @@
-"""How people write values on the command line, as click parameter types: durations, moments, addresses, pairs.
-
-Durations and moments come out in integer milliseconds.
-"""
+"""Click parameter types for the values that people type: durations (as milliseconds), sizes, zones, addresses."""
 
 import os
 import re
 import time
 from collections.abc import Callable
-from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from enum import StrEnum
 from pathlib import Path
@@ -16,108 +12,45 @@ from zoneinfo import ZoneInfo
 
 import click
 
+from raftsched.client.addresses import split_addresses
 from raftsched.model import zones
+from raftsched.model.durations import parse_duration_ms
 from raftsched.model.errors import InvalidField
 
 T = TypeVar("T")
 
-_UNIT_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
-_UNIT_BYTES = {"KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30, "TiB": 1 << 40}
-_SIZE = re.compile(r"([0-9]+)([KMGT]iB)")
-_DURATION_PART = re.compile(r"([0-9]+(?:\.[0-9]+)?)(ms|[smhdw])")
-# No limit of the cluster is as long. Python's timedelta holds it, as its datetime does the times of these years.
-_LONGEST_MS = 3_650_000 * _UNIT_MS["d"]
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_SIZE = re.compile(r"([0-9]{1,20}(?:\.[0-9]{1,9})?)(?:b|bytes|([kmgt])(b|ib?))")
+_SYNONYMS = {"warn": "warning", "err": "error", "canceled": "cancelled"}
 _LOCALTIME = Path("/etc/localtime")
 _HOST = re.compile(r"(?:\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9]([A-Za-z0-9_.-]*[A-Za-z0-9])?)\Z")
 
 
-def parse_duration_ms(text: str) -> int:
-    """Reads "90s", "1h30m", "250ms", "1.5h", "2d", "1w". Raises ValueError with what is wrong."""
-    compact = text.strip().replace(" ", "")
-    parts = _DURATION_PART.findall(compact)
-    if not parts or "".join(number + unit for number, unit in parts) != compact:
-        hint = f"; did you mean {compact}s?" if compact.isdigit() else ""
-        raise ValueError(f"{text!r} is not a duration: write numbers with units, such as 90s, 1h30m, 250ms or 2d{hint}")
-    units = [unit for _, unit in parts]
-    if len(set(units)) != len(units):
-        raise ValueError(f"{text!r} names a unit twice")
-    total_ms = sum(Decimal(number) * _UNIT_MS[unit] for number, unit in parts)
-    if total_ms > _LONGEST_MS:
-        raise ValueError(f"{text!r} is too long for a duration; at most {format_duration(_LONGEST_MS)} are right")
-    if total_ms != int(total_ms):
-        raise ValueError(f"{text!r} is finer than a millisecond")
-    return int(total_ms)
-
-
-def format_duration(duration_ms: int) -> str:
-    """The shortest exact form that parse_duration_ms reads back: 5_400_000 -> "1h30m"."""
-    if duration_ms <= 0:
-        return f"{duration_ms}ms" if duration_ms else "0s"
-    parts = []
-    for unit in ("d", "h", "m", "s", "ms"):
-        count, duration_ms = divmod(duration_ms, _UNIT_MS[unit])
-        if count:
-            parts.append(f"{count}{unit}")
-    return "".join(parts)
-
-
 def parse_size(text: str) -> int:
-    """Reads "512MiB", "2GiB" as bytes. Raises ValueError."""
-    found = _SIZE.fullmatch(text.strip().replace(" ", ""))
+    """Reads "512MiB", "1.5 GiB" and "1GB" (1,000,000,000) as bytes. Raises ValueError."""
+    found = _SIZE.fullmatch("".join(text.lower().split()))
     if found is None:
-        raise ValueError(f"{text!r} is not a size: write a whole number with KiB, MiB, GiB or TiB, such as 512MiB")
-    return int(found[1]) * _UNIT_BYTES[found[2]]
+        raise ValueError(f"{text!r} is not a size: write a number with a unit, such as 512MiB, 2GiB or 1GB")
+    power = "kmgt".index(found[2]) + 1 if found[2] else 0
+    return int(Decimal(found[1]) * (1000 if found[3] == "b" else 1024) ** power)
 
 
 def parse_zone(name: str) -> ZoneInfo:
-    """An IANA time zone. Raises ValueError when there is none of that name."""
+    """Reads the name of an IANA time zone, in any case. Raises ValueError."""
+    spelled = name.strip().lower().replace(" ", "_")
+    if spelled == "factory":
+        raise ValueError("`Factory` is not a time zone but the mark of a machine without one; write UTC")
     try:
-        return zones.zone(name)
+        return zones.zone(next((known for known in zones.zone_names() if known.lower() == spelled), name))
     except InvalidField as error:
         raise ValueError(error.message) from None
 
 
-def parse_moment_ms(text: str, zone: ZoneInfo | None, now_ms: int) -> int:
-    """Reads "now", "in 5m" and ISO 8601; a time without offset is read in `zone`. Raises ValueError.
-
-    A local time that the zone skips or has twice is refused, since only its author knows which instant is meant.
-    """
-    compact = text.strip()
-    if compact == "now":
-        return now_ms
-    try:
-        if compact.startswith("in "):
-            moment = _EPOCH + timedelta(milliseconds=now_ms + parse_duration_ms(compact[3:]))
-        else:
-            moment = _iso_moment(text, zone)
-    except OverflowError:
-        raise ValueError(f"{text!r} is not within the years 1 to 9999 of UTC") from None
-    return int((moment - _EPOCH) / timedelta(milliseconds=1))
-
-
-def _iso_moment(text: str, zone: ZoneInfo | None) -> datetime:
-    """In UTC. Raises ValueError, and OverflowError beyond the years that there are."""
-    try:
-        moment = datetime.fromisoformat(text.strip())
-    except ValueError:
-        raise ValueError(
-            f"{text!r} is not a time: write ISO 8601 such as 2030-01-31T09:00:00Z, or 'in 5m', or 'now'"
-        ) from None
-    if moment.tzinfo is not None:
-        return moment.astimezone(UTC)
-    if zone is None:
-        raise ValueError(f"{text!r} has no UTC offset: add one (Z or +01:00), or give a time zone with --tz")
-    first, second = (moment.replace(tzinfo=zone, fold=fold).astimezone(UTC) for fold in (0, 1))
-    if first > second:
-        raise ValueError(f"{text!r} does not exist in {zone.key}: clocks go forward over it")
-    if first < second:
-        raise ValueError(f"{text!r} comes twice in {zone.key}: add the UTC offset that is meant")
-    return first
-
-
 def parse_address(text: str) -> str:
     """HOST:PORT, an IPv6 host in brackets. Raises ValueError."""
+    if re.search(r":[0-9]+[,; ]+[^,; ]", text):
+        raise ValueError(f"{text!r} holds several addresses; give each HOST:PORT by itself")
+    if "://" in text:
+        raise ValueError(f"{text!r} is a URL; write only HOST:PORT")
     host, colon, port = text.strip().rpartition(":")
     if not colon or not _HOST.match(host):
         raise ValueError(f"{text!r} is not HOST:PORT (an IPv6 address goes in brackets)")
@@ -143,14 +76,41 @@ def parse_pair(text: str) -> tuple[str, str]:
 
 
 def parse_given(text: str) -> str:
-    """Any text but none: an empty one is a variable that was not set, more often than meant. Raises ValueError."""
+    """Refuses empty text, which usually comes from a shell variable that was not set. Raises ValueError."""
     if not text:
-        raise ValueError("it must not be empty; leave the option out instead")
+        raise ValueError("the value must not be empty; leave the option out instead")
     return text
 
 
+def usual_word(text: str) -> str:
+    """Returns a keyword in lower case, with underscores, and in this project's spelling."""
+    word = text.strip().lower().replace("-", "_")
+    return _SYNONYMS.get(word, word)
+
+
+def home_path(text: str, folder: Path = Path()) -> Path:
+    """Expands ~ and $VARIABLE in a path that no shell has seen; `folder` is its base. Raises ValueError."""
+    # Release 0.1.0 took both literally, and a node must still find the data that it stored there.
+    if os.path.exists(folder / text):
+        return folder / text
+    expanded = os.path.expanduser(os.path.expandvars(text))
+    if expanded.startswith("~") or "$" in expanded:
+        raise ValueError(f"{text!r} names an unknown user or variable; write the full path")
+    return folder / expanded
+
+
+class HomePath(click.Path):
+    """A path that may begin with ~, which shells do not expand in --data=~/x, nor systemd in a variable."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        try:
+            return super().convert(home_path(os.fspath(value)), param, ctx)
+        except ValueError as error:
+            self.fail(str(error), param, ctx)
+
+
 class WholeNumber(click.IntRange):
-    """An integer within bounds; what is none is told in plain words."""
+    """An integer within bounds, which messages call a "number"."""
 
     name = "number"
 
@@ -164,9 +124,24 @@ class JobId(WholeNumber):
         return super().convert(value, param, ctx)
 
 
-def any_of(kind: type[StrEnum]) -> "click.Choice[str]":
-    """The members but for UNSPECIFIED, in lower case as commands are, or in upper case as they are shown."""
-    return click.Choice([member.lower() for member in kind if member != "UNSPECIFIED"], case_sensitive=False)
+class Word(click.Choice):  # type: ignore[type-arg]  # Choice is not generic in click 8.1.
+    """A choice of words that may be written in any case, and with hyphens or underscores."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        spellings = {choice.replace("-", "_"): choice for choice in self.choices}
+        return super().convert(spellings.get(usual_word(str(value)), value), param, ctx)
+
+
+class ListOption(click.Option):
+    """A repeatable option whose environment variable separates the values by blanks or commas."""
+
+    def value_from_envvar(self, ctx: click.Context) -> list[str] | None:
+        return split_addresses(self.resolve_envvar_value(ctx) or "") or None
+
+
+def any_of(kind: type[StrEnum]) -> Word:
+    """Offers the members of an enum in lower case, without UNSPECIFIED."""
+    return Word([member.lower() for member in kind if member != "UNSPECIFIED"])
 
 
 def _click_type(parse: Callable[[str], T], name: str) -> Callable[[Any], T]:

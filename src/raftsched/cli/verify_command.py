@@ -12,9 +12,10 @@ from raftsched.cli.connection import Connection, connects
 from raftsched.cli.failures import EXIT_CODES_HELP
 from raftsched.cli.node_stubs import cluster_stub, first_answer
 from raftsched.cli.output import print_json, print_table
-from raftsched.cli.values import DURATION, format_duration
+from raftsched.cli.values import DURATION
 from raftsched.client import NodeStatus
 from raftsched.client.errors import RaftschedError, Unavailable
+from raftsched.model.durations import format_duration
 from raftsched.v1 import cluster_pb2
 
 ASK_EVERY_S = 0.2

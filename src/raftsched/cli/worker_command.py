@@ -13,7 +13,7 @@ from raftsched.cli.failures import USAGE, Failure, reported
 from raftsched.cli.node_settings import LOG_FORMATS, LOG_LEVELS
 from raftsched.cli.shell_command import own_account
 from raftsched.cli.shell_handler import SHELL_HANDLER, run_shell
-from raftsched.cli.values import DURATION, WholeNumber
+from raftsched.cli.values import DURATION, WholeNumber, Word
 from raftsched.cli.worker_exit import bounded_exit
 from raftsched.cli.worker_logging import add_worker_logging
 from raftsched.client import Worker
@@ -43,8 +43,8 @@ _SHELL_CONCURRENCY = 10
     metavar="DURATION",
     help="How long handlers may go on when it is told to stop.  [default: the application's]",
 )
-@click.option("--log-format", type=click.Choice(LOG_FORMATS), default="text", show_default=True)
-@click.option("--log-level", type=click.Choice(LOG_LEVELS), default="info", show_default=True)
+@click.option("--log-format", type=Word(LOG_FORMATS), default="text", show_default=True)
+@click.option("--log-level", type=Word(LOG_LEVELS), default="info", show_default=True)
 def worker(
     application: str | None,
     shell: bool,

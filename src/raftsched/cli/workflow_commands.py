@@ -6,11 +6,16 @@ from pathlib import Path
 import click
 
 from raftsched.cli.connection import Connection, connects
-from raftsched.cli.failures import EXIT_CODES_HELP
+from raftsched.cli.failures import EXIT_CODES_HELP, USAGE, Failure, report
+from raftsched.cli.input_warnings import warn_about_weekdays
 from raftsched.cli.output import print_json, print_table
+from raftsched.cli.text_files import read_file
 from raftsched.cli.values import GIVEN, WholeNumber
-from raftsched.cli.workflow_file import parse_workflow
+from raftsched.cli.workflow_file import TooManyNodes, parse_workflow
 from raftsched.client import Job
+
+# A request holds 16 MiB; indentation and escapes make its JSON larger.
+_MAX_FILE_MIB = 128
 
 
 @click.group("workflow", epilog=EXIT_CODES_HELP)
@@ -40,12 +45,14 @@ def create(connection: Connection, file: Path, request_id: str | None) -> None:
       ]}
     """
     try:
-        with click.open_file(str(file), "rb") as opened:
-            nodes = parse_workflow(opened.read())
-    except OSError as error:
-        raise click.BadParameter(f"{file}: {error.strerror}", param_hint="'FILE'") from None
+        nodes = parse_workflow(read_file(file, _MAX_FILE_MIB))
+    except TooManyNodes as error:
+        report(Failure(str(error), exit_code=USAGE, reason="INVALID_FIELD", field="nodes"), as_json=connection.as_json)
     except ValueError as error:
         raise click.BadParameter(f"{file}: {error}", param_hint="'FILE'") from None
+    warn_about_weekdays(
+        {text for node in nodes for text in (node.job.cron or "", *node.job.more_crons, *node.job.exclude)}
+    )
     with connection.client() as client:
         created = client.create_workflow(nodes, request_id=request_id)
     if connection.as_json:

@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from raftsched.client import SyncClient
 from tests.unit.cli.conftest import CommandLine, until
 
 pytestmark = pytest.mark.cluster
@@ -27,6 +28,7 @@ def test_a_calendar_is_put_shown_listed_and_deleted(cli: CommandLine, tmp_path: 
     job = cli.document("job", "create", "x", "--cron", "0 9 * * *", "--calendar", "holidays:next-open-day")
     code, error = cli.failure("calendar", "delete", "holidays")
     assert (code, error["reason"]) == (4, "CALENDAR_IN_USE")
+    assert f"job {job['id']} (x)" in error["advice"]
     cli.text("job", "cancel", str(job["id"]))
     assert "is deleted" in cli.text("calendar", "delete", "holidays")
     code, error = cli.failure("calendar", "get", "holidays")
@@ -37,7 +39,7 @@ def test_a_calendar_is_put_shown_listed_and_deleted(cli: CommandLine, tmp_path: 
     ("content", "said"),
     [
         (b"2040-02-30\n", "line 1"),
-        (b"\n25.12.2040\n", "line 2"),
+        (b"\n12/25/2040\n", "line 2"),
         (b"2040-12-24T18:00/2040-12-24T22:00\n", "has no UTC offset"),
         (b"2040-12-24T18:00Z/in 5m\n", "another time whenever the file is read"),
     ],
@@ -135,3 +137,21 @@ def test_a_job_whose_schedule_has_ended_is_completed(cli: CommandLine) -> None:
     job = cli.document("job", "create", "shell.run", "--every", "1s", "--end", "in 3s", "--queue", "nobody")
     done = cli.wait_for_state(job["id"], "COMPLETED")
     assert done["next_run_time"] is None
+
+
+def test_a_foreign_expression_is_stored_in_its_translation(cli: CommandLine) -> None:
+    create = ("job", "create", "x", "--cron", "cron(0 8 ? * 2-6 *)", "--request-id", "from-aws")
+    job = cli.document(*create)
+    assert cli.document("job", "get", str(job["id"]))["cron"] == "0 8 ? * MON-FRI"
+    assert cli.document(*create)["id"] == job["id"]
+    assert cli.document("job", "update", str(job["id"]), "--cron", "0 0 9 ? * 7 *")["cron"] == "0 0 9 ? * SAT"
+    assert cli.document("job", "create", "x", "--cron", "rate(2 hours)")["every_ms"] == 7_200_000
+
+
+def test_doubtful_weekday_numbers_get_one_warning(cli: CommandLine, caplog: pytest.LogCaptureFixture) -> None:
+    assert "write MON-FRI" in cli.run("job", "create", "x", "--cron", "0 1 8 ? * 2-6").stderr
+    assert "Quartz" not in caplog.text
+    with SyncClient([cli.nodes]) as client:
+        for _ in range(2):
+            client.create("x", cron="0 2 8 ? * 2-6")
+    assert caplog.text.count("Quartz") == 1

@@ -100,7 +100,7 @@ def test_nicknames_stand_for_their_expressions(nickname: str, expression: str) -
         ("cat%", "cat", ""),
         ("cat%%", "cat", "\n"),
         (r"printf 'a\nb'%x\y", r"printf 'a\nb'", "x\\y\n"),
-        (r"echo \\%in", r"echo \\", "in\n"),
+        (r"echo \\%in", "echo \\", "in\n"),
         ("echo \\", "echo \\", ""),
     ],
 )

@@ -1,4 +1,4 @@
-"""Importing crontabs into a real cluster: once, again, changed; and the commands of Debian's files, really run."""
+"""Importing crontabs into a real cluster: once, again, changed; and the commands of the samples, really run."""
 
 import getpass
 import json
@@ -20,7 +20,7 @@ from raftsched.cli.main import main
 from raftsched.client import OverlapPolicy, SyncClient
 from raftsched.model.zones import zone
 from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine, until
-from tests.unit.cli.test_crontab_debian import FOLDER, LINES, REFUSED
+from tests.unit.cli.test_crontab_samples import FOLDER, LINES, REFUSED
 
 CRONTAB = """\
 # nightly
@@ -168,7 +168,7 @@ def test_sync_fails_when_a_job_that_runs_is_left(cli: CommandLine, tmp_path: Pat
     triggered = cli.document("job", "trigger", str(running["job_id"]))
     until((tmp_path / "runs").exists, "the command runs")
     written(tmp_path, "# nothing\n")
-    assert outcomes(imported(cli, file)) == {0: "left"}
+    assert outcomes(imported(cli, file, code=1)) == {0: "left"}
     (left,) = imported(cli, file, "--sync", code=1)["lines"]
     assert (left["outcome"], left["job_id"]) == ("left", running["job_id"])
     cli.text("execution", "cancel", str(triggered["execution_id"]))
@@ -262,10 +262,10 @@ def test_people_see_a_table_notes_and_refused_lines(tmp_path: Path) -> None:
 
 @pytest.mark.cluster
 @pytest.mark.parametrize("name", sorted(LINES))
-def test_debians_files_list_with_the_right_next_times(cli: CommandLine, name: str) -> None:
+def test_the_samples_list_with_the_right_next_times(cli: CommandLine, name: str) -> None:
     arguments = ("--system", "--tz", "America/New_York", "--queue", "idle", str(FOLDER / name))
     before = datetime.now(zone("America/New_York"))
-    document = imported(cli, *arguments, code=1 if name in REFUSED else 0)
+    document = imported(cli, *arguments, code=1 if name in REFUSED or not LINES[name] else 0)
     jobs = cli.document("job", "list", "--label", f"crontab.source={FOLDER / name}")["jobs"] if LINES[name] else []
     taken = [line for line in document["lines"] if line["outcome"] != "refused"]
     assert [job["name"] for job in jobs] == [line["name"] for line in taken]
@@ -280,40 +280,19 @@ def test_debians_files_list_with_the_right_next_times(cli: CommandLine, name: st
 
 # File -> what its commands must have called, in the order of its lines. Programs are recorded by their names.
 CALLS = {
-    "amavisd-new": ["amavisd-new-cronjob sa-sync", "amavisd-new-cronjob sa-clean"],
-    "anacron": ["invoke-rc.d anacron start"],
-    "awstats": ["update.sh", "buildstatic.sh"],
-    "certbot": ["perl -e sleep int(rand(43200))", "certbot -q renew --no-random-sleep-on-renew"],
-    # anacron is installed in the sandbox, so the daily and slower lines leave the work to it.
-    "crontab": ["run-parts --report {root}/etc/cron.hourly"],
-    "e2scrub_all": ["e2scrub_all_cron", "e2scrub_all -A -r"],
-    "logcheck": ["logcheck"],
-    "mdadm": ["date +%d", "checkarray --cron --all --idle --quiet"],
-    "munin": ["munin-cron", "munin-limits --force --contact nagios --contact old-nagios"],
-    "php": ["sessionclean"],
-    "sysstat": ["debian-sa1 1 1", "debian-sa1 60 2"],
-    "tiger": ["tigercron -q"],
+    # night-shift is installed in the sandbox, so the second line does nothing.
+    "bakery": ["oven --check {root}/etc/bakery/ovens", "knead -s -w", "flour order 25"],
+    "ferry": ["timetable north", "timetable next boat"],
+    "museum": ["humidity -q", "date +%d", "humidity --calibrate"],
 }
 PROGRAMS = (
-    "/etc/init.d/anacron",
-    "/sbin/e2scrub_all",
-    "/usr/bin/certbot",
+    "/sbin/knead",
     "/usr/bin/date",
-    "/usr/bin/munin-cron",
-    "/usr/bin/perl",
-    "/usr/bin/run-parts",
-    "/usr/lib/php/sessionclean",
-    "/usr/lib/sysstat/debian-sa1",
-    "/usr/lib/x86_64-linux-gnu/e2fsprogs/e2scrub_all_cron",
-    "/usr/sbin/amavisd-new-cronjob",
-    "/usr/sbin/anacron",
-    "/usr/sbin/invoke-rc.d",
-    "/usr/sbin/logcheck",
-    "/usr/sbin/tigercron",
-    "/usr/share/awstats/tools/buildstatic.sh",
-    "/usr/share/awstats/tools/update.sh",
-    "/usr/share/mdadm/checkarray",
-    "/usr/share/munin/munin-limits",
+    "/usr/bin/humidity",
+    "/usr/bin/oven",
+    "/usr/lib/bakery/flour",
+    "/usr/sbin/night-shift",
+    "/usr/sbin/timetable",
 )
 SYSTEM_FOLDERS = re.compile(r"(?<![\w/])/(?=(?:usr|etc|sbin|bin|run|var)/)")
 
@@ -330,14 +309,14 @@ def sandbox(tmp_path: Path) -> Path:
         )
         path.chmod(0o755)
     (root / "etc/default").mkdir(parents=True)
-    (root / "etc/default/tiger").write_text("NICETIGER=5\n")
+    (root / "etc/default/ferry").write_text("PIER=north\n")
     return root
 
 
 @pytest.mark.cluster
 @pytest.mark.parametrize("name", sorted(name for name, lines in LINES.items() if lines))
-def test_the_commands_of_debians_files_run(cli: CommandLine, sandbox: Path, name: str) -> None:
-    old_page = sandbox / "var/cache/munin/www/old.html"
+def test_the_commands_of_the_samples_run(cli: CommandLine, sandbox: Path, name: str) -> None:
+    old_page = sandbox / "var/cache/museum/old.html"
     old_page.parent.mkdir(parents=True)
     old_page.touch()
     os.utime(old_page, (0, 0))
@@ -349,7 +328,7 @@ def test_the_commands_of_debians_files_run(cli: CommandLine, sandbox: Path, name
         cli.wait_for_state(created["id"], "SUCCEEDED")
     calls = (sandbox / "calls").read_text().splitlines()
     assert calls == [call.format(root=sandbox) for call in CALLS[name]]
-    assert old_page.exists() == (name != "munin")
+    assert old_page.exists() == (name != "museum")
 
 
 def inside(root: Path, payload: dict[str, Any]) -> dict[str, Any]:
@@ -361,3 +340,28 @@ def inside(root: Path, payload: dict[str, Any]) -> dict[str, Any]:
     environment["PATH"] = f"{own}:{root}/usr/bin:/usr/bin:/bin"
     command = SYSTEM_FOLDERS.sub(f"{root}/", payload["command"])
     return payload | {"command": command, "env": environment, "user": None}
+
+
+@pytest.mark.cluster
+def test_sync_cancels_nothing_when_a_setting_spoils_the_file(cli: CommandLine, tmp_path: Path) -> None:
+    (job,) = imported(cli, written(tmp_path, 'A="b"\n0 1 * * * a\n'))["lines"]
+    document = imported(cli, written(tmp_path, 'A="b\n0 1 * * * a\n'), "--sync", code=1)
+    assert outcomes(document) == {1: "refused", 2: "refused", 0: "left"}
+    assert cli.document("job", "get", str(job["job_id"]))["state"] == "SCHEDULED"
+
+
+@pytest.mark.cluster
+def test_a_line_keeps_its_job_when_its_backslashes_are_read_differently(cli: CommandLine, tmp_path: Path) -> None:
+    file = written(tmp_path, "0 1 * * * echo 'a\\\\b'\n")
+    (job,) = imported(cli, file, "--dialect", "cronie")["lines"]
+    assert outcomes(imported(cli, file, code=1)) == {1: "differs"}
+    assert outcomes(imported(cli, file, "--sync")) == {1: "replaced"}
+    assert json.loads(cli.document("job", "get", str(job["job_id"]))["payload"])["command"] == "echo 'a\\b'"
+
+
+@pytest.mark.cluster
+def test_the_output_of_a_command_is_its_result(cli: CommandLine) -> None:
+    payload = '{"command": "echo copied 0 files"}'.encode("utf-8-sig")
+    created = cli.document("job", "create", "shell.run", "--queue", SHELL_QUEUE, "--payload-file", "-", given=payload)
+    job = cli.wait_for_state(created["id"], "SUCCEEDED")
+    assert cli.text("execution", "result", str(job["last_execution_id"])) == "copied 0 files\n"

@@ -36,3 +36,9 @@ def test_who_is_to_repeat_a_command_is_given_the_id_without_which_it_would_be_do
         assert failure_of(error).advice.startswith("repeat it with --request-id k1: it will not be done twice")
     with click.Context(pause):
         assert failure_of(error).advice.startswith("repeat the command: it will not be done twice")
+
+
+def test_the_refusal_to_delete_a_busy_job_says_how_to_stop_it() -> None:
+    advice = failure_of(errors.JobStateForbids("busy", metadata={"job": "7", "execution": "9"})).advice
+    assert "job pause 7" in advice
+    assert "execution cancel 9" in advice

@@ -231,3 +231,18 @@ def test_every_option_has_the_variable_of_its_name(tmp_path: Path, started: list
     result = run(environment=environment)
     assert result.exit_code == 0, result.output
     assert started[0].session_ttl_ms == 20_000
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "latin-1"])
+def test_settings_are_read_as_people_write_them(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, encoding: str) -> None:
+    monkeypatch.setenv("HOME", "/home/ada")
+    file = tmp_path / "node.toml"
+    file.write_bytes('# Büro\r\ndata_dir = "~/data"\r\nlog_level = "WARN"\r\ndisk_reserve = "1GB"\r\n'.encode(encoding))
+    assert read_settings_file(file) == {
+        "data_dir": Path("/home/ada/data"),
+        "log_level": "warning",
+        "disk_reserve_bytes": 10**9,
+    }
+    # A node that already has its data in a folder named ~ keeps them.
+    (tmp_path / "~/data").mkdir(parents=True)
+    assert read_settings_file(file)["data_dir"] == tmp_path / "~/data"

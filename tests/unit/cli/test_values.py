@@ -9,6 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftsched.cli import values
+from raftsched.cli.moments import parse_moment_ms
+from raftsched.model.durations import format_duration, parse_duration_ms
 
 NOW_MS = 1_900_000_000_000
 
@@ -26,40 +28,64 @@ NOW_MS = 1_900_000_000_000
         ("2.3s", 2_300),
         ("0.001s", 1),
         ("0s", 0),
+        *((text, 300_000) for text in ("5 min", "5 Minutes", "5M", "5mins.", "300 sec", "PT5M", "0:05:00")),
+        *((text, 5_400_000) for text in ("1,5 h", "1 hour and 30 minutes", "an hour, 30 min")),
     ],
 )
 def test_a_duration_is_numbers_with_units(text: str, duration_ms: int) -> None:
-    assert values.parse_duration_ms(text) == duration_ms
+    assert parse_duration_ms(text) == duration_ms
 
 
-@pytest.mark.parametrize("text", ["", "90", "s", "-5s", "1h1h", "5 parsecs", "1e3s", "NaN", "inf", "0.0001s", "٣s"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "",
+        "90",
+        "s",
+        "-5s",
+        "1h1h",
+        "5 parsecs",
+        "1e3s",
+        "NaN",
+        "inf",
+        "0.0001s",
+        "٣s",
+        "1 month",
+        "P1M",
+        "1:30",
+        "1,500s",
+        "1 30m",
+        "1h30",
+    ],
+)
 def test_anything_else_is_not_a_duration(text: str) -> None:
     with pytest.raises(ValueError, match=r"duration|twice|finer"):
-        values.parse_duration_ms(text)
+        parse_duration_ms(text)
 
 
 def test_a_duration_fits_into_those_of_python() -> None:
-    assert timedelta(milliseconds=values.parse_duration_ms("3650000d")) == timedelta(days=3_650_000)
+    assert timedelta(milliseconds=parse_duration_ms("3650000d")) == timedelta(days=3_650_000)
     for text in ("3650000d1ms", "999999999999d", "9" * 400 + "w"):
-        with pytest.raises(ValueError, match="at most 3650000d are right"):
-            values.parse_duration_ms(text)
+        with pytest.raises(ValueError, match="the limit is 3650000d"):
+            parse_duration_ms(text)
 
 
-def test_a_size_is_a_whole_number_with_a_binary_unit() -> None:
+def test_a_size_is_a_number_with_a_unit() -> None:
     assert [values.parse_size(text) for text in ("0MiB", "512 MiB", "2GiB")] == [0, 512 << 20, 2 << 30]
-    for text in ("", "5", "5MB", "-1GiB", "1.5GiB", "5%"):
+    assert [values.parse_size(text) for text in ("1GB", "1.5 gib", "2Gi")] == [10**9, 3 << 29, 2 << 30]
+    for text in ("", "5", "5M", "-1GiB", "1,500MB", "5%"):
         with pytest.raises(ValueError, match="is not a size"):
             values.parse_size(text)
 
 
 def test_a_bare_number_is_answered_with_a_guess() -> None:
     with pytest.raises(ValueError, match="did you mean 90s"):
-        values.parse_duration_ms("90")
+        parse_duration_ms("90")
 
 
 @given(st.integers(min_value=0, max_value=10**12))
 def test_a_written_duration_reads_back(duration_ms: int) -> None:
-    assert values.parse_duration_ms(values.format_duration(duration_ms)) == duration_ms
+    assert parse_duration_ms(format_duration(duration_ms)) == duration_ms
 
 
 def iso_ms(text: str) -> int:
@@ -70,7 +96,25 @@ def iso_ms(text: str) -> int:
     ("text", "zone", "expected_ms"),
     [
         ("now", None, NOW_MS),
-        ("in 5m", None, NOW_MS + 300_000),
+        *((text, None, NOW_MS + 300_000) for text in ("in 5m", "In 5 minutes", "5min", "+5m", "5 min from now")),
+        ("2h ago", None, NOW_MS - 7_200_000),
+        *(
+            (text, "Europe/Berlin", iso_ms("2030-01-31T20:30Z"))
+            for text in (
+                "2030-01-31 21.30",
+                "31.1.2030, 21:30",
+                "Jan 31st, 2030 at 9:30 PM",
+                "2030/01/31 21h30",
+                "20300131T2130",
+                "2030-W05-4T21:30",
+                "Thu, 31 Jan 2030 20:30:00 GMT",
+                "2030-01-31 15:30 America/New_York",
+                "2030-01-31 15:30:00.000000000 -0500",
+            )
+        ),
+        ("2030-01-31 12am", "utc", iso_ms("2030-01-31T00:00Z")),
+        ("tomorrow 9am", "UTC", iso_ms("2030-03-18T09:00Z")),
+        ("noon tomorrow", "Asia/Tokyo", iso_ms("2030-03-19T03:00Z")),
         ("2030-01-31T09:00:00Z", None, iso_ms("2030-01-31T09:00:00+00:00")),
         ("2030-01-31T09:00:00.250+05:30", None, iso_ms("2030-01-31T03:30:00.250+00:00")),
         ("2030-01-31 09:00", "Europe/Berlin", iso_ms("2030-01-31T08:00:00+00:00")),
@@ -79,7 +123,7 @@ def iso_ms(text: str) -> int:
 )
 def test_a_moment_is_now_or_relative_or_iso(text: str, zone: str | None, expected_ms: int) -> None:
     parsed_zone = values.parse_zone(zone) if zone else None
-    assert values.parse_moment_ms(text, parsed_zone, NOW_MS) == expected_ms
+    assert parse_moment_ms(text, parsed_zone, NOW_MS) == expected_ms
 
 
 @pytest.mark.parametrize(
@@ -88,7 +132,12 @@ def test_a_moment_is_now_or_relative_or_iso(text: str, zone: str | None, expecte
         ("2030-01-31T09:00", None, "no UTC offset"),
         ("2026-03-29T02:30", "Europe/Berlin", "does not exist in Europe/Berlin"),
         ("2026-10-25T02:30", "Europe/Berlin", "comes twice in Europe/Berlin"),
-        ("tomorrow", None, "is not a time"),
+        ("tomorrow", None, "no UTC offset"),
+        ("01/02/2030 09:00", "UTC", "YYYY-MM-DD"),
+        *(
+            (f"2030-01-31{rest}", "UTC", "is not a time")
+            for rest in (" 09,30", " 09.5", " 09:30.5", "+01:00", " 13pm", " 09:00 CST")
+        ),
         ("in a while", None, "is not a duration"),
         ("2030-13-01T00:00Z", None, "is not a time"),
         ("in 999999999999d", None, "is too long for a duration"),
@@ -100,10 +149,10 @@ def test_a_moment_is_now_or_relative_or_iso(text: str, zone: str | None, expecte
 def test_a_moment_that_could_mean_several_or_none_is_refused(text: str, zone: str | None, reason: str) -> None:
     parsed_zone = values.parse_zone(zone) if zone else None
     with pytest.raises(ValueError, match=reason):
-        values.parse_moment_ms(text, parsed_zone, NOW_MS)
+        parse_moment_ms(text, parsed_zone, NOW_MS)
 
 
-@pytest.mark.parametrize("name", ["Mars/Olympus", "", "../etc/passwd", "/etc/localtime"])
+@pytest.mark.parametrize("name", ["Mars/Olympus", "Factory", "", "../etc/passwd", "/etc/localtime"])
 def test_an_unknown_zone_is_refused(name: str) -> None:
     with pytest.raises(ValueError, match="is not a time zone"):
         values.parse_zone(name)
@@ -140,3 +189,22 @@ def test_a_peer_is_number_and_address(text: str) -> None:
     assert values.parse_peer("2=host:1") == (2, "host:1")
     with pytest.raises(ValueError, match=r"ID=HOST:PORT|HOST:PORT"):
         values.parse_peer(text)
+
+
+@pytest.mark.parametrize(
+    ("name", "advice"),
+    [
+        ("UTC+1", "Etc/GMT-1 "),
+        ("GMT-05:00", "Etc/GMT.5 "),
+        ("+05:30", "Berlin$"),
+        ("PST", "Berlin$"),
+        ("New York", "mean America/New_York"),
+    ],
+)
+def test_the_advice_for_an_unknown_zone_is_never_another_time(name: str, advice: str) -> None:
+    with pytest.raises(ValueError, match=advice):
+        values.parse_zone(name)
+
+
+def test_a_keyword_may_have_capitals_and_hyphens() -> None:
+    assert values.Word(["dead_letter"]).convert("Dead-Letter", None, None) == "dead_letter"

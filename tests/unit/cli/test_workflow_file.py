@@ -136,3 +136,23 @@ def test_a_root_may_run_now() -> None:
 def test_what_is_wrong_is_said_with_its_place(text: str, message: str) -> None:
     with pytest.raises(ValueError, match=re.escape(message)):
         parse_workflow(text)
+
+
+def test_a_local_time_is_read_in_the_jobs_zone() -> None:
+    job = {"handler": "h", "run_at": "2030-01-31T09:00:00"}
+    (root,) = parse({"name": "a", "job": job | {"time_zone": "Europe/Berlin"}})
+    assert (root.job.run_at.isoformat(), root.job.time_zone) == ("2030-01-31T08:00:00+00:00", "")
+    with pytest.raises(ValueError, match='a time zone with "time_zone"'):
+        parse({"name": "a", "job": job})
+
+
+def test_a_file_is_refused_at_the_first_node_beyond_the_limit() -> None:
+    with pytest.raises(ValueError, match="at most 10,000 nodes"):
+        parse_workflow('{"nodes": [' + '{"name": "a", "job": {"handler": "h"}},' * 10_001 + "never read")
+
+
+def test_deep_brackets_and_repeated_keys_are_refused() -> None:
+    with pytest.raises(ValueError, match="not JSON that can be a workflow"):
+        parse_workflow("[" * 200_000)
+    with pytest.raises(ValueError, match="'depends_on' has two values"):
+        parse_workflow('{"nodes": [{"depends_on": ["a"], "depends_on": ["b"]}]}')

@@ -1,4 +1,4 @@
-"""Crontab files as Debian packages ship them: each is read whole, and its jobs run when cron would run them."""
+"""System crontabs in the forms that packages use: each is read whole, and its jobs run when cron would run them."""
 
 import json
 from datetime import UTC, datetime, timedelta
@@ -16,62 +16,34 @@ from raftsched.model.recurrence import CronSchedule
 from raftsched.model.schedule import ticks_after
 from raftsched.model.zones import zone
 
-FOLDER = Path(__file__).parent / "data" / "debian"
+FOLDER = Path(__file__).parent / "data" / "crontabs"
 
 # File -> (line, schedule, user, beginning of the command) of each line that is not a comment.
 LINES = {
-    "amavisd-new": [
-        (5, "18 */3 * * *", "amavis", "test -e /usr/sbin/amavisd-new-cronjob"),
-        (6, "24 1 * * *", "amavis", "test -e /usr/sbin/amavisd-new-cronjob"),
+    "bakery": [
+        (5, "11 * * * *", "root", "cd / && oven"),
+        (6, "40 4 * * 7", "root", "test -x /usr/sbin/night-shift || {"),
+        (7, "35 3 * * 0", "root", "test -e /run/bakery/closed || BATCH=2"),
+        (8, "48 5 1 * *", "baker", "command -v flour > /dev/null"),
     ],
-    "anacron": [(6, "30 7-23 * * *", "root", "[ -x /etc/init.d/anacron ] && if")],
-    "awstats": [
-        (3, "*/10 * * * *", "www-data", "[ -x /usr/share/awstats/tools/update.sh ]"),
-        (6, "10 03 * * *", "www-data", "[ -x /usr/share/awstats/tools/buildstatic.sh ]"),
+    "ferry": [
+        (6, "07,37 * * * *", "ferry-ops", '[ -r "$SETTINGS" ]'),
+        (7, "3-53/10 6-22 * * *", "www-data", "if [ ! -d"),
     ],
-    "certbot": [(17, "0 */12 * * *", "root", "test -x /usr/bin/certbot -a \\! -d /run/systemd/system")],
-    "crontab": [
-        (18, "17 * * * *", "root", "cd / && run-parts --report /etc/cron.hourly"),
-        (19, "25 6 * * *", "root", "test -x /usr/sbin/anacron || {"),
-        (20, "47 6 * * 7", "root", "test -x /usr/sbin/anacron || {"),
-        (21, "52 6 1 * *", "root", "test -x /usr/sbin/anacron || {"),
+    "museum": [
+        (2, "12 */6 * * *", "curator", "test \\! -e"),
+        (3, "44 02 * * 1", "root", "[ $(date +%d) -lt 8 ]"),
+        (4, "*/20 * * * *", "www-data", "pages=$({ cat"),
     ],
-    "e2scrub_all": [
-        (1, "30 3 * * 0", "root", "test -e /run/systemd/system || SERVICE_MODE=1"),
-        (2, "10 3 * * *", "root", "test -e /run/systemd/system || SERVICE_MODE=1"),
-    ],
-    "logcheck": [(7, "2 * * * *", "logcheck", "if [ -x /usr/sbin/logcheck ]")],
-    "mdadm": [(12, "57 0 * * 0", "root", "if [ -x /usr/share/mdadm/checkarray ] && [ $(date +%d) -le 7 ]")],
-    "munin": [
-        (7, "*/5 * * * *", "munin", "if [ -x /usr/bin/munin-cron ]"),
-        (8, "14 10 * * *", "munin", "if [ -x /usr/share/munin/munin-limits ]"),
-        (11, "27 03 * * *", "munin", "htmldir=$({ cat /etc/munin/munin.conf"),
-        (12, "32 03 * * *", "www-data", "cgitmpdir=$({ cat /etc/munin/munin.conf"),
-    ],
-    "php": [(14, "09,39 * * * *", "root", "[ -x /usr/lib/php/sessionclean ]")],
-    "rsnapshot": [],
-    "sysstat": [
-        (6, "5-55/10 * * * *", "root", "command -v debian-sa1 > /dev/null && debian-sa1 1 1"),
-        (9, "59 23 * * *", "root", "command -v debian-sa1 > /dev/null && debian-sa1 60 2"),
-    ],
-    "tiger": [(9, "0 * * * *", "root", "test -x /usr/sbin/tigercron && {")],
+    "switched-off": [],
 }
-# File -> (line, reason) of what cannot be taken.
-REFUSED = {"logcheck": [(6, "@reboot")]}
-ENVIRONMENT = {
-    "anacron": {"SHELL", "PATH"},
-    "awstats": {"MAILTO"},
-    "certbot": {"SHELL", "PATH"},
-    "crontab": {"SHELL", "PATH"},
-    "logcheck": {"PATH", "MAILTO"},
-    "munin": {"MAILTO"},
-    "sysstat": {"PATH"},
-    "tiger": {"DEFAULT", "NICETIGER"},
-}
+# File -> (line, reason) of each refused line.
+REFUSED = {"ferry": [(5, "@reboot")]}
+ENVIRONMENT = {"bakery": {"SHELL", "PATH"}, "ferry": {"MAILTO", "SETTINGS", "NICENESS"}}
 
 
 def test_every_file_is_expected() -> None:
-    assert sorted(path.name for path in FOLDER.iterdir() if path.name != "README.md") == sorted(LINES)
+    assert sorted(path.name for path in FOLDER.iterdir()) == sorted(LINES)
 
 
 @pytest.mark.parametrize("name", sorted(LINES))
@@ -122,4 +94,4 @@ def test_a_dry_run_lists_names_and_next_times_and_names_refused_lines(name: str)
     assert [line["line"] for line in refused] == [line for line, _ in REFUSED.get(name, [])]
     for line, (_, reason) in zip(refused, REFUSED.get(name, []), strict=True):
         assert reason in line["reason"]
-    assert exit_code == (1 if refused else 0)
+    assert exit_code == (1 if refused or not taken else 0)

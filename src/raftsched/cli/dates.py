@@ -1,0 +1,151 @@
+"""Finds and reads dates, with or without a time of day, as people and spreadsheets write them.
+
+Only the forms listed here are read. General date parsers guess the order of day and month, and fill in missing parts;
+datetime.fromisoformat reads 09.30 as 0.3 seconds past nine.
+"""
+
+import re
+from dataclasses import dataclass
+from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
+
+from raftsched.model import zones
+
+DATE_ORDERS = ("dmy", "mdy")
+
+_MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
+MONTH = (
+    r"(?:jan(?:uary)?|feb(?:ruary)?|mar(?:ch)?|apr(?:il)?|may|june?|july?|aug(?:ust)?|sep(?:t|tember)?"
+    r"|oct(?:ober)?|nov(?:ember)?|dec(?:ember)?)"
+)
+_DAY = r"\d\d?(?:st|nd|rd|th|\.)?"
+STAMP = re.compile(
+    rf"""
+    (?<![a-z0-9])
+    (?:(?:mon|tues?|wed(?:nes)?|thu(?:rs?)?|fri|sat(?:ur)?|sun)(?:day)?\.?,?[ ])?
+    (?P<date>
+        (?P<year_first>\d{{4}}(?:-\d\d?-|/\d\d?/|\.[ ]?\d\d?\.[ ]?|年\d\d?月)\d\d?日?)
+      | (?P<iso>[12]\d{{3}}[01]\d[0-3]\d|\d{{4}}-?W\d\d(?:-?\d)?)
+      | (?P<year_last>\d\d?(?:-\d\d?-|/\d\d?/|\.[ ]?\d\d?\.[ ]?)\d{{4}})
+      | (?:{_DAY}[-/ ]?(?:of[ ])?{MONTH}\.?|{MONTH}\.?[-/ ]{_DAY}),?[-/ ]\d{{4}}
+      | \d{{4}}[-/ ]{MONTH}[-/ ]\d\d?
+    )
+    (?:
+        (?:T|_|,?[ ](?:at[ ])?)
+        (?P<time>
+            \d\d?(?:[:.]\d\d){{0,2}}[ ]?(?P<half>[ap])\.?m\b\.?
+          | \d\d?[:.h]\d\d(?:[:.]\d\d(?:[.,]\d{{1,12}})?)?
+          | (?:\d{{6}}(?:[.,]\d{{1,12}})?|\d{{4}}|\d\d)(?=$|[Z+/]|-\d\d:?\d\d\b)
+        )
+        (?:[ ]?(?P<zone>
+            (?:UTC|GMT)?[+-](?:\d\d:?\d\d|\d\d?)(?![-.]?\d)|Z|UTC|GMT
+          | (?:Africa|America|Antarctica|Asia|Atlantic|Australia|Europe|Indian|Pacific|Etc|US)(?:/[a-z][\w+-]*)+
+        ))?
+    )?
+    (?![a-z0-9])
+    """,
+    re.VERBOSE | re.IGNORECASE | re.ASCII,
+)
+_TIME_PARTS = re.compile(r"(\d\d?)(?:[:.hH]?(\d\d)(?:[:.]?(\d\d)(?:[.,](\d+))?)?)?")
+_OFFSET_PARTS = re.compile(r"([+-])(\d\d?):?(\d\d)?")
+_DASHES = str.maketrans(dict.fromkeys("‐‑‒–—−", "-") | dict.fromkeys("\u200b\u200e\u200f\ufeff", ""))
+
+
+class UnknownDateOrder(ValueError):
+    """A date such as 01/02/2030 does not say whether its day or its month comes first."""
+
+
+@dataclass(frozen=True)
+class Stamp:
+    """A date as it was written. `moment` is naive unless the text names an offset or a zone."""
+
+    text: str
+    moment: datetime
+    has_time: bool
+
+    def instant(self, zone: tzinfo | None, zone_option: str = "--tz") -> datetime:
+        """Returns the time in UTC; `zone` applies if the text names none. Raises ValueError.
+
+        A local time that the zone skips or repeats is refused, since only its author knows which instant is meant.
+        """
+        zone = self.moment.tzinfo or zone
+        if zone is None:
+            raise ValueError(
+                f"{self.text!r} has no UTC offset: add one (Z or +01:00), or give a time zone with {zone_option}"
+            )
+        try:
+            first, second = (self.moment.replace(tzinfo=zone, fold=fold).astimezone(UTC) for fold in (0, 1))
+        except OverflowError:
+            raise ValueError(f"{self.text!r} is not within the years 1 to 9999 of UTC") from None
+        if first > second:
+            raise ValueError(f"{self.text!r} does not exist in {zone}: the clocks skip that time")
+        if first < second:
+            raise ValueError(f"{self.text!r} comes twice in {zone}: add the UTC offset that you mean")
+        return first
+
+
+def plain(text: str) -> str:
+    """Replaces a word processor's blanks and dashes by the single spaces and hyphens that STAMP expects."""
+    return " ".join(text.translate(_DASHES).split())
+
+
+def read_stamp(found: re.Match[str], order: str | None = None) -> Stamp:
+    """Reads a match of STAMP. `order` is one of DATE_ORDERS, for dates that end with the year. Raises ValueError."""
+    if found["year_last"] and order is None and "." not in found["date"]:
+        raise UnknownDateOrder(
+            f"dates such as {found['date']!r} begin with the day in some countries and with the month in others: "
+            "write YYYY-MM-DD"
+        )
+    try:
+        moment = datetime.combine(_date(found, order), time(), _zone(found["zone"])) + _since_midnight(found)
+    except (ValueError, OverflowError) as error:
+        kind = "time" if found["time"] else "date (YYYY-MM-DD)"
+        raise ValueError(f"{found[0][:60]!r} is not a {kind}: {error}") from None
+    return Stamp(found[0], moment, bool(found["time"]))
+
+
+def _date(found: re.Match[str], order: str | None) -> date:
+    text = found["date"].lower()
+    if found["iso"]:
+        return date.fromisoformat(text.upper())
+    numbers = [int(number) for number in re.findall(r"\d+", text)]
+    if found["year_first"]:
+        year, month, day = numbers
+    elif found["year_last"] and order == "mdy":
+        month, day, year = numbers
+    elif found["year_last"]:
+        day, month, year = numbers
+    else:
+        day, year = sorted(numbers)
+        month = next(number for number, name in enumerate(_MONTHS, start=1) if name in text)
+    return date(year, month, day)
+
+
+def _since_midnight(found: re.Match[str]) -> timedelta:
+    parts = _TIME_PARTS.match(found["time"] or "")
+    if parts is None:
+        return timedelta()
+    hour, minute, second = (int(part or 0) for part in parts.groups()[:3])
+    if found["half"]:
+        if not 1 <= hour <= 12:
+            raise ValueError("the hour before am or pm must be 1 to 12")
+        hour = hour % 12 + (12 if found["half"].lower() == "p" else 0)
+    elapsed = timedelta(hours=hour, minutes=minute, seconds=second, microseconds=int(f"{parts[4] or '':0<6.6}"))
+    if minute > 59 or second > 59 or elapsed > timedelta(days=1):
+        raise ValueError("the time of day must be 00:00 to 24:00")
+    return elapsed
+
+
+def _zone(text: str | None) -> tzinfo | None:
+    if text is None:
+        return None
+    if "/" in text:
+        if text not in zones.zone_names():
+            raise ValueError("the time zone is unknown")
+        return zones.zone(text)
+    parts = _OFFSET_PARTS.search(text)
+    if parts is None:
+        return UTC
+    hours, minutes = int(parts[2]), int(parts[3] or 0)
+    if hours > 14 or minutes > 59:
+        raise ValueError(f"no place has the UTC offset {text}; a window needs a date at both ends, START/END")
+    return timezone(timedelta(hours=hours, minutes=minutes) * (-1 if parts[1] == "-" else 1))

@@ -1,0 +1,67 @@
+"""Reads the files that people give to commands, whichever editor or system saved them."""
+
+import codecs
+import re
+from pathlib import Path
+
+import click
+
+# UTF-32 comes first: its little-endian mark begins with that of UTF-16.
+_MARKS = (
+    (codecs.BOM_UTF32_LE, "utf-32"),
+    (codecs.BOM_UTF32_BE, "utf-32"),
+    (codecs.BOM_UTF16_LE, "utf-16"),
+    (codecs.BOM_UTF16_BE, "utf-16"),
+)
+_UNDECODED = re.compile("[\udc80-\udcff]")
+# Joined files have a byte order mark at the start of each part. DOS ends a file with Ctrl-Z.
+_STRAY_MARKS = re.compile(r"^\ufeff+|\x1a\s*\Z", re.MULTILINE)
+
+
+def read_file(file: Path, max_mib: int) -> bytes:
+    """Returns the content of a file, or of standard input for "-". Raises ValueError with the cause."""
+    try:
+        with click.open_file(str(file), "rb") as opened:
+            content: bytes = opened.read((max_mib << 20) + 1)
+    except OSError as error:
+        raise ValueError(error.strerror) from error
+    if len(content) > max_mib << 20:
+        raise ValueError(f"the file is larger than {max_mib} MiB, the limit for this kind of file")
+    return content
+
+
+def decoded(content: bytes) -> str:
+    """Decodes UTF-8, UTF-16 or UTF-32, and drops byte order marks.
+
+    Other bytes become lone surrogates. A legacy encoding cannot be told for sure, so readers ignore such bytes in
+    comments and refuse them where they matter; see `has_undecoded`.
+    """
+    try:
+        text = content.decode(_encoding(content))
+    except UnicodeDecodeError:
+        text = content.decode(errors="surrogateescape")
+    return _STRAY_MARKS.sub("", text)
+
+
+def has_undecoded(text: str) -> bool:
+    """Tells whether a part of the result of `decoded` holds bytes that were not UTF-8."""
+    return _UNDECODED.search(text) is not None
+
+
+def without_undecoded(text: str) -> str:
+    """Reads the bytes that were not UTF-8 as Windows-1252, which includes the letters of Latin-1."""
+    return _UNDECODED.sub(lambda found: found[0].encode(errors="surrogateescape").decode("cp1252", "replace"), text)
+
+
+def with_unix_line_ends(text: str) -> str:
+    """Replaces the line ends of Windows and of old Macs."""
+    return re.sub(r"\r\r?\n|\r", "\n", text)
+
+
+def _encoding(content: bytes) -> str:
+    for mark, encoding in _MARKS:
+        if content.startswith(mark):
+            return encoding
+    # Without a mark, the zero bytes beside the first ASCII characters give the encoding away.
+    zeros = "".join("x" if byte else "0" for byte in content[:4])
+    return {"x0x0": "utf-16-le", "0x0x": "utf-16-be", "x000": "utf-32-le", "000x": "utf-32-be"}.get(zeros, "utf-8")
