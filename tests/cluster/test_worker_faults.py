@@ -92,18 +92,15 @@ def test_a_worker_that_is_told_to_stop_finishes_what_it_runs(cluster: Cluster) -
     assert ledger.completed() == COUNT
 
 
-def test_a_handler_that_no_worker_has_fails_by_its_name_and_the_worker_goes_on(cluster: Cluster) -> None:
+def test_a_job_whose_handler_no_worker_has_says_so_and_the_worker_goes_on(cluster: Cluster) -> None:
     cluster.start_worker("worker-1")
     job = job_pb2.Job(handler="nobody.has-this", run_at=timestamp(now_ms()))
     job.retry.max_attempts = 1
     job_id = cluster.api.create(job).job.id
-
-    def dead() -> list[execution_pb2.Execution]:
-        executions = cluster.api.executions(job_id)
-        return [one for one in executions if one.state == execution_pb2.EXECUTION_STATE_DEAD_LETTER]
-
-    (execution,) = until(dead, "it is among the dead letters")
-    assert "nobody.has-this" in execution.error
+    (execution,) = until(
+        lambda: [one for one in cluster.api.executions(job_id) if one.wait_reason], "it says why it waits"
+    )
+    assert "nobody.has-this" in execution.wait_reason
     ledger = Ledger(cluster)
     ledger.batch({f"after-{index}": now_ms() + 200 for index in range(10)})
-    finish(ledger)
+    until(ledger.one_offs_done, "the others have run")

@@ -111,6 +111,9 @@ class Ledger:
     replays: dict[int, int] = field(default_factory=dict)
     # The highest index that any answer to a change was given at.
     answered_index: int = 0
+    # Executions that kill their workers, and (execution, token) of leases that a worker had no handler for.
+    poisoned: set[int] = field(default_factory=set)
+    refused: set[tuple[int, int]] = field(default_factory=set)
     # Executions whose handlers began, newest last, and with which payload.
     begun: list[int] = field(default_factory=list)
     payloads: dict[int, str] = field(default_factory=dict)

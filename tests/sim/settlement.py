@@ -299,8 +299,8 @@ def _check_confirmed(
         if row is None or row.status != ExecutionState.SUCCEEDED or row.token != done.token:
             raise Violation(f"the completion of execution {done.execution} was confirmed and is not there: {row}")
     removed = {run.execution for run in ledger.runs if run.key in deleted}
-    for execution, _ in ledger.failures:
-        if execution in removed:
+    for execution, token in ledger.failures:
+        if execution in removed or (execution, token) in ledger.refused:
             continue
         row = executions.get(execution)
         # Of one that was to be cancelled it is no matter how it ended, unless it succeeded.

@@ -23,6 +23,7 @@ from tests.sim.ledger import Ledger
 from tests.sim.loop import SimLoop
 from tests.sim.network import Network
 from tests.sim.node import ROUND_US, SimNode
+from tests.sim.service_worker import FIRST_WORKER, ServiceWorker
 from tests.sim.settlement import StateView, is_drained, settle
 from tests.sim.specs import CHANGES_MS
 from tests.sim.timeline import SECOND_US, WALL_START_MS, Timeline, Violation
@@ -31,8 +32,7 @@ from tests.sim.witness import Witness
 from tests.sim.worker import SimWorker
 
 ROOT = Path(__file__).resolve().parents[2]
-# Numbers of the parties on the network: nodes from 1, workers and clients from these.
-FIRST_WORKER = 101
+# Numbers of the parties on the network: nodes from 1, then workers, then clients from this one.
 FIRST_CLIENT = 201
 # How often logs and one node's indexes are compared.
 LOOK_EVERY_US = 10 * SECOND_US
@@ -76,6 +76,8 @@ class Settings:
     has_bursts: bool = False
     # The share of `fault_s` in which nodes run mixed releases; 0: all begin with today's.
     upgrade_share: float = 0.0
+    # Whether workers differ in their handlers, and a few executions kill them.
+    has_services: bool = False
 
     @classmethod
     def drawn(cls, seed: int, *, fault_s: float, mixed: bool = False) -> "Settings":
@@ -99,6 +101,7 @@ class Settings:
             replace_margin_ms=rng.choice((4_000, 4_000, tick_pump.REPLACE_MARGIN_MS)),
             has_bursts=rng.random() < 0.25,
             upgrade_share=rng.uniform(0.1, 0.8) if mixed else 0.0,
+            has_services=seed % 5 == 0,
         )
 
 
@@ -155,7 +158,7 @@ class Simulation:
         ]
         self.witness.nodes = self.nodes
         self.workers = [
-            SimWorker(
+            (ServiceWorker if settings.has_services else SimWorker)(
                 FIRST_WORKER + at,
                 nodes=self._reached_by(at),
                 timeline=self.timeline,
@@ -257,6 +260,7 @@ class Simulation:
             f"{len(self.ledger.jobs)} jobs, {counts.entries} entries, {counts.elections} elections, "
             f"{counts.snapshots} snapshots, removed {self.witness.archive.summary()}, "
             f"ticks replaced {self.witness.history.replaced}, early {self.witness.due_times.early}, "
+            f"culprits {self.witness.crews.culprits}, "
             f"ahead {counts.ahead}, calls {self.ledger.calls}, faults {self.faults.begun}"
         )
 

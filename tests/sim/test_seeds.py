@@ -38,6 +38,14 @@ def test_some_run_before_their_scheduled_times() -> None:
     assert _count("early", simulate(1, settings=settings)) > 0
 
 
+@pytest.mark.parametrize("upgrade_share", [0.0, 0.8], ids=["level 2", "from level 1"])
+def test_workers_get_their_own_handlers_and_poison_jobs_die_alone(upgrade_share: float) -> None:
+    settings = Settings(fault_s=15.0, plan=FaultPlan(groups=()), session_ttl_ms=2_000, has_services=True)
+    outcome = simulate(1, settings=replace(settings, upgrade_share=upgrade_share))
+    assert "missing handlers" in outcome.summary
+    assert 1 <= _count("culprits", outcome) <= 2
+
+
 def _count(what: str, outcome: Outcome) -> int:
     found = re.search(rf"\b{what} (\d+),", outcome.summary)
     assert found is not None

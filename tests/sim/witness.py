@@ -20,6 +20,7 @@ from raftsched.store.execution_columns import Segment
 from raftsched.store.writer import Writer
 from tests.sim import keybook
 from tests.sim.archive import Archive
+from tests.sim.crew_watch import CrewWatch
 from tests.sim.disk import Disk
 from tests.sim.due_times import DueTimes
 from tests.sim.history import History
@@ -98,6 +99,7 @@ class Witness:
         self.archive = Archive()
         self.history = History()
         self.limits = LimitWatch()
+        self.crews = CrewWatch()
         self.due_times = DueTimes()
         # The replicated clock, as far as any node has applied it.
         self.cluster_ms = 0
@@ -298,6 +300,7 @@ class Witness:
                 self.archive.began(row.job, execution)
                 self.history.fired(machine._context, execution, row)
                 continue
+            self.crews.changed(machine._context, execution, old, value)
             if status in _OVER:
                 self.history.ended_ms.setdefault(execution, now_ms)
             if status != old[rows.EXECUTION_STATUS] and (old[rows.EXECUTION_STATUS], status) not in _ALLOWED:

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import Counter
+from collections.abc import Iterator, Sequence
 from contextlib import aclosing
 from functools import partial
 from heapq import nlargest
@@ -18,12 +19,15 @@ from raftsched.dispatch.cluster_view import ClusterView, DiskView
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import BackupNotRead, RaftschedError
 from raftsched.model.zones import database_version
+from raftsched.state.machine import Machine
 from raftsched.state.queries.cluster import WorkerRecord, counts, kept, list_workers, oldest_due_ms, queue_names
 from raftsched.state.results import VerificationStarted
 from raftsched.v1 import cluster_pb2, cluster_pb2_grpc, job_pb2
 
 # Queues in an answer: by mistake each job may have one of its own, and an answer has to be received.
 MOST_QUEUES = 1_000
+# Likewise the names of handlers, which each of ten thousand workers may have hundreds of.
+MOST_HANDLER_BYTES = 2 << 20
 # How long the receiver of a backup may read nothing: a slow disk or line takes a piece of it in less.
 BACKUP_UNREAD_S = 60.0
 
@@ -71,7 +75,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
             nodes=_nodes(known),
             shard_owners=machine.shard_owners,
             queues=queues,
-            workers=map(_worker, workers),
+            workers=_workers(workers, machine),
             jobs=now.jobs,
             executions=now.executions,
             dead_letters=now.dead_letters,
@@ -220,6 +224,16 @@ def _queues(used: list[str], ready: dict[str, int], workers: list[WorkerRecord])
     backlogs = nlargest(MOST_QUEUES, filter(ready.get, ready), key=ready.__getitem__)
     shown = islice(dict.fromkeys(chain(backlogs, served, used)), MOST_QUEUES)
     return [cluster_pb2.Queue(name=name, ready=ready.get(name, 0), workers=served[name]) for name in sorted(shown)]
+
+
+def _workers(workers: Sequence[WorkerRecord], machine: Machine) -> Iterator[cluster_pb2.Worker]:
+    room = MOST_HANDLER_BYTES
+    for worker in workers:
+        message, handlers = _worker(worker), machine.handlers_of(worker.session)
+        if room > 0 and not handlers.all_but:
+            message.handlers.extend(sorted(handlers.names))
+            room -= message.ByteSize()
+        yield message
 
 
 def _worker(worker: WorkerRecord) -> cluster_pb2.Worker:

@@ -33,6 +33,7 @@ from raftsched.state.queries.executions import (
 )
 from raftsched.state.queries.jobs import DEFAULT_NAME, JobRecord, get_job
 from raftsched.state.queries.occurrences import OccurrencePosition, list_occurrences
+from raftsched.state.queries.waiting import execution_wait_reason
 from raftsched.state.results import CancelNeedsWorker, Replayed
 from raftsched.store import keys
 from raftsched.store.environment import View
@@ -57,7 +58,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
             record = get_execution(view, request.id)
             if record is None:
                 raise ExecutionNotFound(execution_id=str(request.id))
-            execution = execution_message(record)
+            execution = self._explained(view, record)
             execution.attempts.extend(map(attempt_message, attempts_of(view, record)))
             return execution_pb2.GetExecutionResponse(execution=execution, index=_index(view))
 
@@ -73,10 +74,15 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
             newest = paging.position if paging.position is not None else job.row.last_execution
             page = list_executions(view, request.job_id, newest=newest, limit=paging.limit)
             return execution_pb2.ListExecutionsResponse(
-                executions=map(execution_message, page.items),
                 next_page_token=paging.token(page.next),
+                executions=[self._explained(view, record) for record in page.items],
                 index=_index(view),
             )
+
+    def _explained(self, view: View, record: ExecutionRecord) -> execution_pb2.Execution:
+        execution = execution_message(record)
+        execution.wait_reason = execution_wait_reason(view, self._core.machine.crews_of, record.row)
+        return execution
 
     async def ListSkippedOccurrences(
         self, request: execution_pb2.ListSkippedOccurrencesRequest, context: Context

@@ -37,6 +37,7 @@ from raftsched.model.errors import (
 from raftsched.model.limits import BATCH_MAX_JOBS, BULK_MAX_REQUESTS
 from raftsched.state.queries.handlers import HandlerNames
 from raftsched.state.queries.jobs import DEFAULT_NAME, JobFilter, JobRecord, find_job_by_name, get_job
+from raftsched.state.queries.waiting import job_wait_reason
 from raftsched.state.results import CancelNeedsWorker, CreatedEach, JobsCreated, KeyConflict, Rejected, Result
 from raftsched.store import keys
 from raftsched.store.environment import View
@@ -113,7 +114,10 @@ class JobService(JobLifecycle):
             check_namespace(request.name.namespace or DEFAULT_NAME, "name.namespace")
         await self._gate.wait_readable(request.read, context)
         with self._core.store.read() as view:
-            return job_pb2.GetJobResponse(job=job_message(_look_up(view, request)), index=view.state().applied_index)
+            record = _look_up(view, request)
+            job = job_message(record)
+            job.wait_reason = job_wait_reason(view, self._core.machine.crews_of, record)
+            return job_pb2.GetJobResponse(job=job, index=view.state().applied_index)
 
     async def ListJobs(self, request: job_pb2.ListJobsRequest, context: Context) -> job_pb2.ListJobsResponse:
         refuse_unknown_fields(request)

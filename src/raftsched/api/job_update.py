@@ -25,6 +25,7 @@ _OUTPUT_ONLY = (
     "cancel_time",
     "etag",
     "pause_note",
+    "wait_reason",
     "pause_time",
     "workflow_id",
 )

@@ -170,6 +170,13 @@ def check_hello(hello: worker_pb2.Hello) -> None:
             check_queue(queue, f"hello.queues[{number}]")
         if len(set(hello.queues)) != len(hello.queues):
             raise InvalidField("a queue is named twice", field="hello.queues")
+        if len(hello.handlers) > limits.SESSION_HANDLERS_MAX:
+            raise InvalidField(
+                f"{len(hello.handlers):,} handlers; up to {limits.SESSION_HANDLERS_MAX:,} are right",
+                field="hello.handlers",
+            )
+        for number, handler in enumerate(hello.handlers):
+            check_handler(handler, f"hello.handlers[{number}]")
     except InvalidField as error:
         raise ProtocolViolation(error.message, field=error.field) from None
 

@@ -102,6 +102,7 @@ def _facts(found: Execution) -> list[tuple[str, Any]]:
         ("id", found.id),
         ("job", found.job_id),
         ("state", found.state),
+        ("waits", found.wait_reason),
         ("cancel requested", "yes" if found.cancel_requested else None),
         ("cause", found.cause),
         ("scheduled for", found.scheduled_for),
@@ -146,7 +147,7 @@ def print_executions(executions: list[Execution]) -> None:
                 one.end_time - one.start_time if one.start_time and one.end_time else None,
                 one.worker,
                 # Of an attempt before the one that did it.
-                None if one.state == ExecutionState.SUCCEEDED else shortened(one.error),
+                None if one.state == ExecutionState.SUCCEEDED else shortened(one.wait_reason or one.error),
             )
             for one in executions
         ),

@@ -368,6 +368,7 @@ def _facts(job: Job) -> list[tuple[str, Any]]:
         ("concurrency key", job.concurrency_key),
         ("concurrency limit", job.concurrency_limit or None),
         ("paused", job.pause_time),
+        ("waits", job.wait_reason),
         ("pause note", job.pause_note),
         ("registered", job.create_time),
         ("cancelled", job.cancel_time),

@@ -57,6 +57,8 @@ class WorkerStatus:
     queues: tuple[str, ...]
     leased: int
     expire_time: datetime | None
+    # Empty: it names none, as workers of 0.1.0, or the cluster is at level 1.
+    handlers: tuple[str, ...] = ()
 
 
 class AlarmKind(StrEnum):

@@ -30,6 +30,7 @@ class NewField:
 
 # By the field's full name, such as "raftsched.v1.Job.name". A test keeps the table complete.
 NEW_FIELDS: dict[str, NewField] = {
+    "raftsched.v1.Job.wait_reason": NewField("0.2.0", is_droppable=True),
     # delays.py turns these into times, all of a request from the same instant.
     "raftsched.v1.Job.delay": NewField("0.2.0"),
     "raftsched.v1.Job.start_delay": NewField("0.2.0"),

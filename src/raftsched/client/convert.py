@@ -183,6 +183,7 @@ def job_value(job: job_pb2.Job, *, existed: bool = False) -> values.Job:
         rule=_rule(job.dependencies.rule),
         workflow_id=job.workflow_id or None,
         pause_note=job.pause_note,
+        wait_reason=job.wait_reason,
         pause_time=optional_time(job, "pause_time"),
         overlap_limit=job.overlap_limit,
         catch_up_window=span_value(job.catch_up_window) if job.HasField("catch_up_window") else None,
@@ -236,6 +237,7 @@ def execution_value(execution: execution_pb2.Execution) -> values.Execution:
         replayed_as=execution.replayed_as or None,
         cause=enum_value(values.ExecutionCause, execution_pb2.ExecutionCause.Name, execution.cause, "EXECUTION_CAUSE_"),
         cancel_requested=execution.cancel_requested,
+        wait_reason=execution.wait_reason,
         discarded=execution.discarded,
         attempts=tuple(map(_attempt, execution.attempts)),
     )
@@ -338,6 +340,7 @@ def status_value(status: cluster_pb2.GetStatusResponse) -> cluster_values.Cluste
                 name=worker.name,
                 queues=tuple(worker.queues),
                 leased=worker.leased,
+                handlers=tuple(worker.handlers),
                 expire_time=optional_time(worker, "expire_time"),
             )
             for worker in status.workers

@@ -237,6 +237,8 @@ class Job:
     # While PAUSED: why, and since when.
     pause_note: str = ""
     pause_time: datetime | None = None
+    # In the answers of get and get_by_name: the wait_reason of its newest occurrence that is due.
+    wait_reason: str = field(default="", compare=False)
     # JobSpec explains the remaining settings.
     end: datetime | None = None
     more_crons: tuple[str, ...] = ()
@@ -298,6 +300,8 @@ class Execution:
     cancel_requested: bool = False
     # A dead letter that was discarded.
     discarded: bool = False
+    # The reason why it stays PENDING, such as "no worker serves the queue mail"; empty while it waits for its turn.
+    wait_reason: str = field(default="", compare=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -111,12 +111,15 @@ class FirePump:
         return self._next_due_ms
 
     def _backlog_is_low(self) -> bool:
-        """Whether any served queue could use more. Neither a queue that nobody serves nor what a limit holds back must
-        hold up the others."""
+        """Whether any workers could use more. A backlog that they cannot lease must not hold up their work."""
         served = self._served_queues()
         if not served:
             return sum(self._machine.ready_by_queue.values()) < READY_ENOUGH
-        return any(self._machine.leasable(queue) < self._enough(queue) for queue in served)
+        return any(
+            self._machine.leasable(queue, handlers) < self._enough(queue)
+            for queue in served
+            for handlers in self._machine.crews_of(queue)
+        )
 
     def _enough(self, queue: str) -> int:
         return READY_ENOUGH_SHARED if self._machine.is_shared(queue) else READY_ENOUGH

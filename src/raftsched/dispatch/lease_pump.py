@@ -1,11 +1,13 @@
 """Turns the credits of this node's worker streams into Lease commands. Runs on the core thread."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 
 from raftsched.dispatch.ports import Clock, MachineViews, Submit
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
+from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.results import Leased, Result
 from raftsched.store.keys import pack_ids
 
@@ -21,13 +23,15 @@ EMPTY_WAIT_S = 0.005
 # to the longest.
 REFILL_WAIT_S = 0.025
 REFILL_WAIT_MAX_S = 0.4
-# What another node's command made ready is for that node's workers first: if all asked, all but one of these Leases
+# A node's own workers get first pick of what its command made ready: if all asked, all but one of these Leases
 # would be entries of the log for nothing.
 OTHERS_FIRST_S = 0.02
 # Unless there is enough for everybody.
 ENOUGH_FOR_ALL = LEASE_LIMIT
 # Streams that may ask for something of a queue in one step; the others' turn comes with the next.
 STREAMS_AT_ONCE = 200
+# How often the handlers of all streams are compared with the state, which other nodes' commands change too.
+REVIEW_EVERY_S = 1.0
 
 # Called on the core thread with what a stream was granted.
 OnLeased = Callable[[Leased], None]
@@ -38,12 +42,17 @@ class _Stream:
     session: int
     queues: tuple[str, ...]
     on_leased: OnLeased
+    # The handlers of its Hello, until the state has them; and whether NameHandlers is under way.
+    unnamed: frozenset[str]
+    is_naming: bool = False
+    # One for each of its queues; none while it waits for its handlers to be named, or is closed.
+    crews: list["_Crew"] = field(default_factory=list)
     credit_total: int = 0
     # Sent, or asked for and not answered yet.
     promised: int = 0
     # Asked for; 0: no Lease is under way.
     asked: int = 0
-    # Which of its queues the next Lease takes from first.
+    # The queue that the next Lease takes from first.
     first_queue: int = 0
     # By queue, when a rate was to let the next one through when it was asked.
     refills_ms: dict[str, int | None] = field(default_factory=dict)
@@ -57,14 +66,21 @@ class _Stream:
 
 
 @dataclass(slots=True)
-class _Queue:
-    """What is known of a queue without asking the streams that serve it, of which there may be ten thousand."""
+class _Crew:
+    """The streams that serve one queue with the same handlers. There may be ten thousand, so few are looked at."""
 
+    queue: str
+    handlers: HandlerSet
     streams: int = 0
-    # Those that have room and no Lease under way; who had the last one comes last.
+    # Streams that have room and no Lease under way; the last one served comes last.
     with_room: dict[int, _Stream] = field(default_factory=dict)
     # By all Leases under way. Each counts for every queue that it names.
     asked: int = 0
+    # While something is leasable: from when on this node asks for it.
+    ask_from_s: float | None = None
+    # While only a rate's next one can be leased: when it is asked for again, and after how long.
+    refill_not_before_s: float = 0.0
+    refill_wait_s: float = 0.0
 
 
 class LeasePump:
@@ -75,37 +91,31 @@ class LeasePump:
         self._submit = submit
         self._clock = clock
         self._streams: dict[int, _Stream] = {}
-        # Those that a stream serves.
-        self._queues: dict[str, _Queue] = {}
+        # By queue and handlers. The last crew served comes last, so that crews under one limit take turns.
+        self._crews: dict[str, dict[HandlerSet, _Crew]] = {}
         # Executions this node's workers can hold: its weight when shards are shared out.
         self.capacity = 0
-        # Of queues in which only a rate's next one can be leased: when they are asked for again, and after how long.
-        self._refill_not_before_s: dict[str, float] = {}
-        self._refill_waits_s: dict[str, float] = {}
-        # Of queues that have something to lease: from when on this node asks for it.
-        self._ask_from_s: dict[str, float] = {}
+        self._reviewed_s = clock.monotonic()
+        self._reviewed_level = machine.level
 
-    def open(self, stream_id: int, session: int, queues: Sequence[str], on_leased: OnLeased) -> None:
-        """Adds a stream, without credit yet."""
-        self._streams[stream_id] = _Stream(session, tuple(queues), on_leased)
-        for queue in queues:
-            self._queues.setdefault(queue, _Queue()).streams += 1
+    def open(
+        self,
+        stream_id: int,
+        session: int,
+        queues: Sequence[str],
+        on_leased: OnLeased,
+        handlers: frozenset[str] = frozenset(),
+    ) -> None:
+        """Adds a stream, without credit yet. `handlers` are those of its Hello."""
+        stream = self._streams[stream_id] = _Stream(session, tuple(queues), on_leased, handlers)
+        self._place(stream_id, stream)
 
     def close(self, stream_id: int) -> None:
-        """Forgets a stream. What is still granted to it is given back when it arrives."""
+        """Forgets a stream. A lease that is still granted to it is given back when it arrives."""
         stream = self._streams.pop(stream_id, None)
-        if stream is None:
-            return
-        self.capacity -= stream.capacity
-        self._note_asked(stream, 0)
-        for name in stream.queues:
-            queue = self._queues[name]
-            queue.with_room.pop(stream_id, None)
-            queue.streams -= 1
-        for name in {name for name in stream.queues if not self._queues[name].streams}:
-            del self._queues[name]
-            for by_queue in (self._refill_not_before_s, self._refill_waits_s, self._ask_from_s):
-                by_queue.pop(name, None)
+        if stream is not None:
+            self.capacity -= stream.capacity
+            self._leave_crews(stream_id, stream)
 
     def credit(self, stream_id: int, total: int) -> None:
         """The stream may have been sent `total` executions since it began."""
@@ -135,74 +145,144 @@ class LeasePump:
         """An entry has been applied. `own`: what it made ready may be the doing of this node's commands."""
         now_s = self._clock.monotonic()
         ready = self._machine.ready_by_queue
-        for queue in self._queues:
-            leasable = self._machine.leasable(queue) if ready.get(queue) else 0
-            if not leasable:
-                self._ask_from_s.pop(queue, None)
-            elif queue not in self._ask_from_s:
-                is_first = own or leasable >= ENOUGH_FOR_ALL
-                self._ask_from_s[queue] = now_s if is_first else now_s + OTHERS_FIRST_S
+        for queue, crews in self._crews.items():
+            for crew in crews.values():
+                leasable = self._machine.leasable(queue, crew.handlers) if ready.get(queue) else 0
+                if not leasable:
+                    crew.ask_from_s = None
+                elif crew.ask_from_s is None:
+                    is_first = own or leasable >= ENOUGH_FOR_ALL
+                    crew.ask_from_s = now_s if is_first else now_s + OTHERS_FIRST_S
 
     def step(self) -> float | None:
         """Proposes Leases for what is ready and not asked for yet. Returns as FirePump.step."""
+        self._review()
         ready = self._machine.ready_by_queue
         waits_s: list[float] = []
-        for name, queue in self._queues.items():
-            # Each worker may have a queue of its own: most of them are passed over.
-            wait_s = self._queue_wait_s(name) if ready.get(name) and queue.with_room else None
-            if wait_s == 0:
-                wait_s = self._ask(name, queue)
-            if wait_s is not None:
-                waits_s.append(wait_s)
+        # Each worker may have a queue of its own: most of them are passed over.
+        for queue in [queue for queue in self._crews if ready.get(queue)]:
+            crews = list(self._crews[queue].values())
+            # Crews may have handlers in common: one execution is not asked for by all of them.
+            unclaimed = ready[queue] - sum(map(self._claimed, crews))
+            for crew in crews:
+                if crew.with_room and unclaimed > 0:
+                    unclaimed += self._claimed(crew)
+                    self._ask(crew, waits_s)
+                    unclaimed -= self._claimed(crew)
         return min(waits_s, default=None)
 
-    def _ask(self, name: str, queue: _Queue) -> float | None:
-        """Proposes Leases for what is ready in a queue. Returns as `step`."""
+    def _review(self) -> None:
         now_s = self._clock.monotonic()
-        # What a rate lets through again is not known to be leasable before it is asked for.
-        leasable = max(self._machine.leasable(name), 1)
-        waits_s: list[float] = []
-        streams = [*islice(queue.with_room.items(), STREAMS_AT_ONCE)]
-        # Who has the most room first; of a few that are ready the others need not ask too.
+        if now_s - self._reviewed_s >= REVIEW_EVERY_S or self._reviewed_level != self._machine.level:
+            self._reviewed_s, self._reviewed_level = now_s, self._machine.level
+            for stream_id, stream in self._streams.items():
+                self._place(stream_id, stream)
+
+    def _place(self, stream_id: int, stream: _Stream) -> None:
+        """Puts an open stream into the crews of its session's handlers, once the state has those of its Hello."""
+        handlers = self._machine.handlers_of(stream.session)
+        if stream.unnamed and self._machine.level >= levels.LEVEL_2:
+            if handlers.all_but or not handlers.has_all(stream.unnamed):
+                self._leave_crews(stream_id, stream)
+                self._name_handlers(stream_id, stream)
+                return
+            stream.unnamed = frozenset()
+        if stream.crews and stream.crews[0].handlers == handlers:
+            return
+        self._leave_crews(stream_id, stream)
+        for queue in stream.queues:
+            crew = self._crews.setdefault(queue, {}).setdefault(handlers, _Crew(queue, handlers))
+            crew.streams += 1
+            crew.asked += stream.asked
+            stream.crews.append(crew)
+        self._note_room(stream_id, stream)
+
+    def _leave_crews(self, stream_id: int, stream: _Stream) -> None:
+        for crew in stream.crews:
+            crew.with_room.pop(stream_id, None)
+            crew.streams -= 1
+            crew.asked -= stream.asked
+            if not crew.streams:
+                del self._crews[crew.queue][crew.handlers]
+            if not self._crews[crew.queue]:
+                del self._crews[crew.queue]
+        stream.crews = []
+
+    def _name_handlers(self, stream_id: int, stream: _Stream) -> None:
+        def on_result(_result: Result) -> None:
+            if self._streams.get(stream_id) is stream:
+                self._place(stream_id, stream)
+            # Only now: after a failure it is the next review that proposes again.
+            stream.is_naming = False
+
+        if not stream.is_naming:
+            stream.is_naming = True
+            named = command_pb2.NameHandlers(session=stream.session, handlers=sorted(stream.unnamed))
+            self._submit(command_pb2.Command(name_handlers=named), 1, on_result)
+
+    def _claimed(self, crew: _Crew) -> int:
+        """How many executions the crew's Leases under way are likely to get."""
+        return min(crew.asked, self._machine.leasable(crew.queue, crew.handlers)) if crew.asked else 0
+
+    def _ask(self, crew: _Crew, waits_s: list[float]) -> None:
+        """Proposes Leases for what a crew can run. Adds to `waits_s` when to look again."""
+        machine, now_s = self._machine, self._clock.monotonic()
+        suspects = machine.suspects_for(crew.queue, crew.handlers)
+        leasable = machine.leasable(crew.queue, crew.handlers) + suspects
+        if leasable:
+            wait_s = (crew.ask_from_s or 0.0) - now_s
+        elif (refill_ms := machine.refill_ms(crew.queue, crew.handlers)) is not None:
+            # A rate's next execution is not known to be leasable before it is asked for.
+            wait_s, leasable = self._refill_wait_s(crew, refill_ms), 1
+        else:
+            return
+        if wait_s > 0:
+            waits_s.append(wait_s)
+            return
+        candidates = self._admitted(crew, waits_s) if machine.has_suspects() else crew.with_room.items()
+        streams, asked = [*islice(candidates, STREAMS_AT_ONCE)], crew.asked
+        # The most room first; for a few executions the other streams need not ask too.
         for stream_id, stream in sorted(streams, key=lambda item: -item[1].free):
-            if queue.asked >= leasable:
-                return None
+            if crew.asked >= leasable:
+                return
             if stream.not_before_s > now_s:
                 waits_s.append(stream.not_before_s - now_s)
             else:
                 self._lease(stream_id, stream, min(stream.free, LEASE_LIMIT))
-        has_more = len(waits_s) < len(streams) == STREAMS_AT_ONCE and queue.asked < leasable
-        return 0.0 if has_more else min(waits_s, default=None)
+        if len(streams) == STREAMS_AT_ONCE and asked < crew.asked < leasable:
+            waits_s.append(0.0)
+
+    def _admitted(self, crew: _Crew, waits_s: list[float]) -> Iterator[tuple[int, _Stream]]:
+        """The streams with room whose sessions get something now, by the rules for suspects."""
+        for stream_id, stream in crew.with_room.items():
+            from_ms = self._machine.leasable_from_ms(stream.session, crew.queue)
+            if from_ms and (wait_s := self._refill_wait_s(crew, from_ms)) > 0:
+                waits_s.append(wait_s)
+            elif from_ms is not None:
+                yield stream_id, stream
+
+    def _refill_wait_s(self, crew: _Crew, refill_ms: int) -> float:
+        refill_s = (refill_ms - max(self._clock.wall_ms(), self._machine.now_ms)) / 1000
+        return max(refill_s, crew.refill_not_before_s - self._clock.monotonic())
 
     def _note_asked(self, stream: _Stream, limit: int) -> None:
         """The Lease under way of a stream asks for so many; 0: there is none."""
-        if limit != stream.asked:
-            for name in stream.queues:
-                self._queues[name].asked += limit - stream.asked
-            stream.asked = limit
+        for crew in stream.crews:
+            crew.asked += limit - stream.asked
+        stream.asked = limit
 
     def _note_room(self, stream_id: int, stream: _Stream) -> None:
-        """After each change of what a stream may ask for."""
+        """Call after each change of what a stream may ask for."""
         has_room = stream.free > 0 and not stream.asked
-        for name in stream.queues:
+        for crew in stream.crews:
             if has_room:
-                self._queues[name].with_room[stream_id] = stream
+                crew.with_room[stream_id] = stream
             else:
-                self._queues[name].with_room.pop(stream_id, None)
-
-    def _queue_wait_s(self, queue: str) -> float | None:
-        """How long until something of a queue may be leased; None: not before something is applied."""
-        if self._machine.leasable(queue):
-            return max(0.0, self._ask_from_s.get(queue, 0.0) - self._clock.monotonic())
-        refill_ms = self._machine.refill_ms(queue)
-        if refill_ms is None:
-            return None
-        refill_s = (refill_ms - max(self._clock.wall_ms(), self._machine.now_ms)) / 1000
-        return max(0.0, refill_s, self._refill_not_before_s.get(queue, 0.0) - self._clock.monotonic())
+                crew.with_room.pop(stream_id, None)
 
     def _lease(self, stream_id: int, stream: _Stream, limit: int) -> None:
         self._note_asked(stream, limit)
-        stream.refills_ms = {queue: self._machine.refill_ms(queue) for queue in stream.queues}
+        stream.refills_ms = {crew.queue: self._machine.refill_ms(crew.queue, crew.handlers) for crew in stream.crews}
         stream.promised += limit
         self._note_room(stream_id, stream)
         # In turn, or a queue with an endless backlog would leave nothing to those after it.
@@ -218,10 +298,12 @@ class LeasePump:
             stream.promised -= limit - granted
             is_open = self._streams.get(stream_id) is stream
             if is_open:
+                self._place(stream_id, stream)
                 self._note_room(stream_id, stream)
             if isinstance(result, Leased) and granted:
-                for queue in stream.queues:
-                    self._refill_waits_s.pop(queue, None)
+                for crew in stream.crews:
+                    crew.refill_wait_s = 0.0
+                    self._crews[crew.queue][crew.handlers] = self._crews[crew.queue].pop(crew.handlers)
                 if is_open:
                     stream.on_leased(result)
                 else:
@@ -234,17 +316,16 @@ class LeasePump:
     def _came_back_empty(self, stream: _Stream) -> None:
         now_s = self._clock.monotonic()
         stream.not_before_s = now_s + EMPTY_WAIT_S
-        for queue in stream.queues:
-            if self._machine.leasable(queue):
+        for crew in stream.crews:
+            if self._machine.leasable(crew.queue, crew.handlers):
                 continue
-            asked_ms, refill_ms = stream.refills_ms.get(queue), self._machine.refill_ms(queue)
+            asked_ms, refill_ms = stream.refills_ms.get(crew.queue), self._machine.refill_ms(crew.queue, crew.handlers)
             if refill_ms is not None and asked_ms in (None, refill_ms):
                 # Nobody was quicker. It is the replicated clock that counts, and this node's is ahead of it.
-                self._refill_not_before_s[queue] = now_s + (refill_ms - self._machine.now_ms) / 1000
+                crew.refill_not_before_s = now_s + (refill_ms - self._machine.now_ms) / 1000
                 continue
-            wait_s = min(2 * self._refill_waits_s.get(queue, REFILL_WAIT_S / 2), REFILL_WAIT_MAX_S)
-            self._refill_waits_s[queue] = wait_s
-            self._refill_not_before_s[queue] = now_s + wait_s
+            crew.refill_wait_s = min(2 * crew.refill_wait_s or REFILL_WAIT_S, REFILL_WAIT_MAX_S)
+            crew.refill_not_before_s = now_s + crew.refill_wait_s
 
     def give_back(self, leased: Leased) -> None:
         """Releases a block that reached nobody. If this is lost, the next heartbeat's list of leases does it."""

@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.results import Result
 from raftsched.state.rules.due_lanes import DueLanes
 
@@ -31,13 +32,22 @@ class MachineViews(Protocol):
     def has_full_lane(self) -> bool:
         """Whether very many are ready in some lane."""
 
-    def leasable(self, queue: str) -> int:
-        """Executions that are ready and that no limit is known to hold back."""
+    def crews_of(self, queue: str) -> Sequence[HandlerSet]: ...
+
+    def handlers_of(self, session: int) -> HandlerSet: ...
+
+    def leasable(self, queue: str, handlers: HandlerSet) -> int: ...
+
+    def has_suspects(self) -> bool: ...
+
+    def suspects_for(self, queue: str, handlers: HandlerSet) -> int: ...
+
+    def leasable_from_ms(self, session: int, queue: str) -> int | None: ...
 
     def is_shared(self, queue: str) -> bool:
         """Whether it ever had jobs of more than one priority or tenant."""
 
-    def refill_ms(self, queue: str) -> int | None:
+    def refill_ms(self, queue: str, handlers: HandlerSet) -> int | None:
         """When a rate that holds executions of the queue back lets the next one through; None: none does."""
 
     def next_deadline_ms(self) -> int | None: ...

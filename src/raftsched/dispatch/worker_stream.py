@@ -134,8 +134,8 @@ class WorkerStream:
         else:
             self.session = await self._open_session(hello)
         self._hub.add(self)
-        session, queues = self.session, tuple(hello.queues)
-        self._core.post(lambda: self._core.lease_pump.open(self._id, session, queues, self._on_leased))
+        session, queues, handlers = self.session, tuple(hello.queues), frozenset(hello.handlers)
+        self._core.post(lambda: self._core.lease_pump.open(self._id, session, queues, self._on_leased, handlers))
         settings = self._settings
         welcome = worker_pb2.Welcome(
             session=session,

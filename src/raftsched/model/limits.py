@@ -92,7 +92,7 @@ MOVED_TICKS_PER_DAY_MAX = 96
 # The longest name in the tz database has 32 characters.
 TIME_ZONE_MAX_LENGTH = 64
 
-# Each lost lease may have been a crash of its worker: past this number the execution itself is the suspect.
+# Leases that an execution may lose for any reason. From level 2 on, suspicion.py finds one that crashes workers sooner.
 MAX_LOST_LEASES = 20
 # An error message is for people; a stack trace fits, a core dump does not.
 ERROR_MAX_BYTES = 4 * 1024
@@ -133,6 +133,7 @@ PAGE_TOKEN_MAX_LENGTH = 1_024
 REPLAY_MAX_EXECUTIONS = 1_000
 
 SESSION_QUEUES_MAX = 64
+SESSION_HANDLERS_MAX = 10_000
 NODE_ID_MAX = 65_535
 
 # More than anybody's workers, and few enough to hold all limits in memory.

@@ -5,7 +5,7 @@ Everything outside is injected, so that a simulator can run a whole cluster of e
 
 import logging
 import random
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from typing import Protocol
 
@@ -117,8 +117,6 @@ class Engine:
         self._was_leader = False
         self._leader_seen: int | None = None
         self._leaderless_since_s = self.clock.monotonic()
-        # How many sessions there had ever been, and how many were open, when these queues were served.
-        self._served: tuple[tuple[int, int], frozenset[str]] = ((-1, 0), frozenset())
         config.data_dir.mkdir(parents=True, exist_ok=True)
         damage_note.refuse_if_there(config.data_dir)
         self.store = self._store_type(config.data_dir / "state")
@@ -168,7 +166,7 @@ class Engine:
             machine=self.machine,
             submit=self.submit,
             clock=self.clock,
-            served_queues=self._served_queues,
+            served_queues=self.machine.served_queues,
         )
         self._duties = LeaderDuties(
             node_id=config.node_id,
@@ -337,15 +335,6 @@ class Engine:
             if leader is not None:
                 logger.info("following leader", extra={"leader": leader, "term": self.replica.term})
                 self._pending.propose_all_again(self.clock.monotonic())
-
-    def _served_queues(self) -> Collection[str]:
-        known, queues = self._served
-        sessions = self.machine.sessions
-        # One that is over never opens again: where both numbers are the same, the sessions are.
-        if known != (now := (self.machine.counters.sessions, len(sessions))):
-            queues = frozenset(name for session in sessions.values() for name in session.queues)
-            self._served = (now, queues)
-        return queues
 
     # --- what nodes tell each other -------------------------------------------------------------------------------
 

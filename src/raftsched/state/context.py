@@ -6,13 +6,16 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import TypeVar
 
 from raftsched.model.errors import InvalidField
+from raftsched.model.suspicion import is_suspect
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.memory.catalog import Catalog
+from raftsched.state.memory.crews import Crews
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.memory.graph_inbox import GraphWork
 from raftsched.state.memory.limits import Limits
 from raftsched.state.memory.ready import ReadyLanes
 from raftsched.state.memory.refusals import Refusals
+from raftsched.state.memory.suspects import Suspects
 from raftsched.state.memory.ticks import TickTables
 from raftsched.state.results import Effects
 from raftsched.store import keys, meta_rows, rows
@@ -36,12 +39,14 @@ class Context:
         value = self.writer.get(self.tables.meta, keys.META_STATE)
         self.state = meta_rows.StateRow.unpack(value) if value is not None else meta_rows.StateRow()
         self.catalog = Catalog(self.writer, self.state)
-        self.ready = ReadyLanes(self.writer, self.catalog)
+        self.sessions = self._load_sessions()
+        self.crews = Crews(self.writer, self.sessions)
+        self.ready = ReadyLanes(self.writer, self.catalog, self.crews)
+        self.suspects = Suspects(self.writer, self.catalog, self.crews, self.sessions, self.executions)
         self.limits = Limits(self.writer, self.catalog)
         self.ticks = TickTables(self.writer, self.catalog)
         self.graph = GraphWork(self.writer)
         self.refusals = Refusals(self.writer)
-        self.sessions = self._load_sessions()
         # Keys of jobs that were cancelled while more executions than one command looks at might be unfinished.
         self.cancelling = self._load_jobs(keys.META_CANCELLING)
         # Keys of jobs whose unfinished executions are kept track of for a while, see unfinished.py.
@@ -61,6 +66,16 @@ class Context:
         self.is_own = False
         # Told of executions that have ended, see endings.py.
         self.end_followers: Sequence[Callable[[Context, EndedExecutions, ExecutionState], None]] = ()
+
+    def ready_for(self, suspicion: int) -> ReadyLanes:
+        """The ready queue in which PENDING executions of that suspicion wait."""
+        return self.suspects.ready(suspicion) if is_suspect(suspicion) else self.ready
+
+    def limits_eased(self, slots: Sequence[int]) -> None:
+        """The limits at these slots may let something through that they held back."""
+        if slots:
+            self.ready.limits_eased(slots)
+            self.suspects.limits_eased(slots)
 
     def _load_jobs(self, prefix: bytes) -> set[bytes]:
         """The jobs' keys that follow this prefix in meta."""

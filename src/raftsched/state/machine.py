@@ -8,7 +8,8 @@ stop, since its state can no longer be trusted.
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Mapping, Sequence
+from collections import ChainMap
+from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +18,7 @@ from google.protobuf.message import DecodeError
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState, InvalidField, OtherFormat, RaftschedError, StoreCorrupt
+from raftsched.model.handler_sets import ANY_HANDLER, HandlerSet
 from raftsched.model.retention import RetentionSettings
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import deadlines, dedup, retention
@@ -30,7 +32,8 @@ from raftsched.state.commands.dead_letters import apply_discard_dead_letters, ap
 from raftsched.state.commands.delete import apply_delete_job
 from raftsched.state.commands.fire import apply_fire
 from raftsched.state.commands.leadership import apply_assign_shards, apply_leader_started, apply_membership
-from raftsched.state.commands.lease import apply_lease
+from raftsched.state.commands.lease import apply_lease, leasable_from_ms
+from raftsched.state.commands.name_handlers import apply_name_handlers
 from raftsched.state.commands.pause import apply_pause_job, apply_resume_job, follow_failures
 from raftsched.state.commands.put_limit import apply_delete_limit, apply_put_limit
 from raftsched.state.commands.restamp import apply_replace_ticks
@@ -95,7 +98,9 @@ _APPLY: dict[str, _Apply] = {
 }
 # Commands that are new at a level, or have another function from that level on.
 _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
-    levels.LEVEL_2: {},
+    levels.LEVEL_2: {
+        "name_handlers": apply_name_handlers,
+    },
 }
 # Told of executions that have ended, in this order.
 _END_FOLLOWERS: tuple[Callable[[Context, EndedExecutions, ExecutionState], None], ...] = (
@@ -157,7 +162,10 @@ class Machine:
         context = self._context
         context.end_followers = _END_FOLLOWERS
         self.level = context.level
-        self.ready_by_queue = context.ready.by_queue
+        ready = context.ready.by_queue
+        context.suspects.trim()
+        with_suspects = {queue: count + ready.get(queue, 0) for queue, count in context.suspects.by_queue().items()}
+        self.ready_by_queue = ChainMap(with_suspects, ready) if with_suspects else ready
         self.shard_owners = context.shard_owners
         self.sessions = context.sessions
         self.membership = context.membership
@@ -312,17 +320,41 @@ class Machine:
         """Whether in some lane so much is ready that others should not wait until all of it that is due is."""
         return self._context.ready.has_full_lane
 
-    def leasable(self, queue: str) -> int:
-        """Executions of a queue that are ready and that no limit is known to hold back."""
-        return self._context.ready.leasable(queue)
+    def served_queues(self) -> Collection[str]:
+        """The queues that some open session serves."""
+        return self._context.crews.queues
+
+    def crews_of(self, queue: str) -> Sequence[HandlerSet]:
+        """The different sets of handlers with which open sessions serve a queue. Any thread."""
+        return self._context.crews.serving(queue)
+
+    def handlers_of(self, session: int) -> HandlerSet:
+        """The handlers whose executions a session is leased. Any thread."""
+        return self._context.crews.handlers_of(session)
+
+    def leasable(self, queue: str, handlers: HandlerSet = ANY_HANDLER) -> int:
+        """Ready executions of these handlers that no limit is known to hold back, without suspects."""
+        return self._context.ready.leasable(queue, handlers)
+
+    def has_suspects(self) -> bool:
+        """Whether executions that may kill their workers are ready or leased; sessions of a crew then differ."""
+        return bool(self._context.suspects)
+
+    def suspects_for(self, queue: str, handlers: HandlerSet) -> int:
+        """Ready suspects that workers with these handlers may ask for."""
+        return self._context.suspects.wanted_by(queue, handlers)
+
+    def leasable_from_ms(self, session: int, queue: str) -> int | None:
+        """When to ask for a queue's executions for one session; None: not before something is applied."""
+        return leasable_from_ms(self._context, session, queue)
 
     def is_shared(self, queue: str) -> bool:
         """Whether a queue in which something became ready ever had jobs of more than one priority or tenant."""
         return self._context.ready.is_shared(queue)
 
-    def refill_ms(self, queue: str) -> int | None:
+    def refill_ms(self, queue: str, handlers: HandlerSet = ANY_HANDLER) -> int | None:
         """When a rate that holds executions of the queue back lets the next one through; None: none does."""
-        return self._context.ready.refill_ms(queue)
+        return self._context.ready.refill_ms(queue, handlers)
 
     def next_deadline_ms(self) -> int | None:
         """When Tick has something to do: a session's expiry or a run timeout (not before the floor), starved jobs."""

@@ -85,6 +85,9 @@ class Tables:
     dedup: lmdb._Database
     meta: lmdb._Database
     # Tables of later levels follow here, since digests count a table by its position. They are empty at level 1.
+    session_handlers: lmdb._Database
+    crew_turns: lmdb._Database
+    suspects: lmdb._Database
 
 
 TABLE_NAMES = tuple(field.name for field in fields(Tables))

@@ -33,6 +33,7 @@ _PROFILE = slice(12, 16)
 _SCHEDULED_AND_PROFILE = struct.Struct(">Q4xI")
 # In a state.
 _FAILURES = slice(8, 10)
+_SUSPICION_AT = 10
 _FAILURES_AND_LOST_LEASES = slice(8, 12)
 ATTEMPT_AT = 12
 LEASE = slice(14, 30)
@@ -133,6 +134,10 @@ class Segment:
     @property
     def failures(self) -> int:
         return int.from_bytes(self.state[_FAILURES], "big")
+
+    @property
+    def suspicion(self) -> int:
+        return self.state[_SUSPICION_AT]
 
     def scheduled_and_profiles(self) -> tuple[list[int], list[int]]:
         """scheduled_for_ms and the profile of each."""

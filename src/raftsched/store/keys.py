@@ -131,7 +131,10 @@ LANE_PRIORITY = 4
 # Queue, priority and tenant.
 SHARE_BYTES = 9
 LANE_BYTES = 21
-RUN_FIRST = slice(21, 29)
+LANE_HANDLER = slice(9, 13)
+RUN_FIRST = slice(-ID_BYTES, None)
+# suspects: as ready, after the suspicion u8. crew_turns: (prefix of a lane, digest of handlers) -> as meta_turn.
+SUSPECT_SUSPICION = 0
 
 
 def lane(
@@ -398,6 +401,8 @@ META_FORMAT = b"format"
 # The first release that runs the level, from level 2 on: an older node names it when it refuses to start.
 META_LEVEL_RELEASE = b"level_release"
 META_STATE = b"state"
+# When the newest leader started u64, from level 2 on.
+META_LEADER_STARTED = b"leader_started"
 META_SHARD_OWNERS = b"shard_owners"
 # With a job's id: cancelled, with more executions than one command could look at; what is not finished is not leased.
 META_CANCELLING = b"cancelling"

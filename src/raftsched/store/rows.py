@@ -68,14 +68,14 @@ DUE_COUNT = 1
 #   0 job u64 | 8 previous execution of the job u64 | 16 scheduled_for_ms u64
 #   24 cause u8 (raftsched.v1.ExecutionCause, 0: its schedule; with OWN_PAYLOAD, CANCEL_REQUESTED)
 #   25 payload_bytes u24 | 28 profile u32
-#   32 fired_ms u64 | 40 failures u16 | 42 lost_leases u16
+#   32 fired_ms u64 | 40 failures u16 | 42 suspicion u8 (model/suspicion.py; 0 at level 1) | 43 lost_leases u8
 #   44 attempt u16 (the newest begun, 0: none) | 46 session u64 | 54 token u64 | 62 leased_ms u64 | 70 status u8
 #   71 started_ms u64 | 79 ended_ms u64
 # and only once it has failed or was replayed:
 #   87 changed_ms u64 (in FAILED, SNOOZED: when the next attempt is due; in DEAD_LETTER: when it became one)
 #   95 replayed_as u64, or DISCARDED | 103 first_began_ms u64 (lease of the first attempt that failed or was lost)
 #   111 error utf-8
-EXECUTION = struct.Struct(">QQQIIQHHHQQQBQQ")
+EXECUTION = struct.Struct(">QQQIIQHBBHQQQBQQ")
 EXECUTION_BYTES = EXECUTION.size
 EXECUTION_JOB = slice(0, 8)
 EXECUTION_PREVIOUS = slice(8, 16)
@@ -90,7 +90,8 @@ EXECUTION_PAYLOAD_BYTES = slice(25, 28)
 EXECUTION_PROFILE = slice(28, 32)
 EXECUTION_FIRED_MS = slice(32, 40)
 EXECUTION_FAILURES = slice(40, 42)
-EXECUTION_LOST_LEASES = slice(42, 44)
+EXECUTION_SUSPICION = 42
+EXECUTION_LOST_LEASES = slice(43, 44)
 EXECUTION_ATTEMPT = slice(44, 46)
 # Session and token: the key of the lease block.
 EXECUTION_LEASE = slice(46, 62)
@@ -246,6 +247,7 @@ class ExecutionRow:
     profile: int
     fired_ms: int
     failures: int
+    suspicion: int
     lost_leases: int
     attempt: int
     session: int
@@ -327,7 +329,9 @@ def changed_execution(
     status: bytes | None = None,
     add_flags: int = 0,
     payload_bytes: int | None = None,
+    profile: int | None = None,
     failures: int | None = None,
+    suspicion: int | None = None,
     lost_leases: int | None = None,
     started_ms: int | None = None,
     ended_ms: int | None = None,
@@ -346,8 +350,11 @@ def changed_execution(
     row[EXECUTION_CAUSE] |= add_flags
     if status is not None:
         (row[EXECUTION_STATUS],) = status
+    if suspicion is not None:
+        row[EXECUTION_SUSPICION] = suspicion
     for part, number in (
         (EXECUTION_PAYLOAD_BYTES, payload_bytes),
+        (EXECUTION_PROFILE, profile),
         (EXECUTION_FAILURES, failures),
         (EXECUTION_LOST_LEASES, lost_leases),
         (EXECUTION_STARTED_MS, started_ms),
@@ -405,6 +412,11 @@ class SessionRow:
     queues: tuple[str, ...]
     # The highest sequence of a heartbeat so far.
     heartbeat: int = 0
+
+    @property
+    def renewed_ms(self) -> int:
+        """When the worker was last heard."""
+        return self.expiry_ms - self.ttl_ms
 
     @classmethod
     def unpack(cls, value: bytes) -> "SessionRow":

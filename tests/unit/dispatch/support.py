@@ -5,6 +5,8 @@ from dataclasses import dataclass, field
 
 from raftsched.dispatch.ports import OnResult
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
+from raftsched.model.handler_sets import ANY_HANDLER, HandlerSet
 from raftsched.model.retention import RetentionSettings
 from raftsched.state.results import Result
 from raftsched.state.rules.due_lanes import DueLanes
@@ -34,6 +36,7 @@ class Views:
 
     applied_index: int = 1
     now_ms: int = 0
+    level: int = levels.HIGHEST
     ready_by_queue: dict[str, int] = field(default_factory=dict)
     shard_owners: tuple[int, ...] = (1,) * 32
     due_ms: int | None = None
@@ -44,7 +47,19 @@ class Views:
     leasable_by_queue: dict[str, int] | None = None
     refill_by_queue: dict[str, int] = field(default_factory=dict)
 
-    def leasable(self, queue: str) -> int:
+    def crews_of(self, _queue: str) -> Sequence[HandlerSet]:
+        return (ANY_HANDLER,)
+
+    def handlers_of(self, _session: int) -> HandlerSet:
+        return ANY_HANDLER
+
+    def has_suspects(self) -> bool:
+        return False
+
+    def suspects_for(self, _queue: str, _handlers: HandlerSet) -> int:
+        return 0
+
+    def leasable(self, queue: str, _handlers: HandlerSet) -> int:
         counts = self.ready_by_queue if self.leasable_by_queue is None else self.leasable_by_queue
         return counts.get(queue, 0)
 
@@ -54,7 +69,7 @@ class Views:
     def is_shared(self, queue: str) -> bool:
         return queue in self.shared
 
-    def refill_ms(self, queue: str) -> int | None:
+    def refill_ms(self, queue: str, _handlers: HandlerSet) -> int | None:
         return self.refill_by_queue.get(queue)
 
     def next_due_ms(self, shards: Sequence[int]) -> int | None:

@@ -49,12 +49,13 @@ class Pumped:
         # The next command is lost.
         self.lose_next = False
         node.do(command_pb2.AssignShards(owners=[node.node_id] * keys.SHARDS))
+        node.open_session()
         self.pump = FirePump(
             node_id=node.node_id,
             machine=node.machine,
             submit=self._submit,
             clock=self.clock,
-            served_queues=lambda: (QUEUE,),
+            served_queues=node.machine.served_queues,
         )
 
     def _submit(self, command: command_pb2.Command, ops: int, on_result: OnResult, *, timeout_s: float = 5.0) -> None:

@@ -107,6 +107,7 @@ class Rows:
             payload_bytes=0,
             fired_ms=CREATED_MS,
             failures=0,
+            suspicion=0,
             lost_leases=0,
             attempt=1,
             session=session,

@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import RaftschedError
+from raftsched.model.suspicion import is_suspect
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.machine import Machine
 from raftsched.state.memory.limits import slots_of
@@ -345,11 +346,14 @@ class Node:
     def _check_ready(self, executions: dict[int, rows.ExecutionRow]) -> None:
         ready: list[int] = []
         counts: dict[str, int] = {}
-        for key, value in self.table("ready"):
+        ordinary = [(0, key, value) for key, value in self.table("ready")]
+        for suspicion, key, value in ordinary + [(key[0], key[1:], value) for key, value in self.table("suspects")]:
             first, count = keys.unpack_id(key[keys.RUN_FIRST]), keys.unpack_small_id(value)
             assert count > 0
             for execution in range(first, first + count):
                 settings = self.machine.profile(executions[execution].profile)
+                own = executions[execution].suspicion
+                assert suspicion == (own if is_suspect(own) else 0)
                 assert key[4] == 255 - settings.priority
                 counts[settings.queue] = counts.get(settings.queue, 0) + 1
                 ready.append(execution)
@@ -374,7 +378,11 @@ class Node:
         assert sorted(held) == [number for number, row in executions.items() if row.status in (LEASED, RUNNING)]
         assert self.machine.counters.leased == len(held)
         deadlines = {keys.unpack_deadline(key) for key, _ in self.table("deadlines")}
-        assert timeouts <= deadlines
+        watched = {(session, token) for kind, _, session, token in deadlines if kind == keys.RUN_TIMEOUT}
+        for _, time_ms, session, token in timeouts - deadlines:
+            # It is over, and was put off until its worker is heard.
+            assert time_ms <= self.machine.now_ms
+            assert (session, token) in watched
 
     def _check_limits(self, executions: dict[int, rows.ExecutionRow]) -> None:
         """What is counted in memory is what the store says."""

@@ -27,6 +27,7 @@ def test_a_run_timeout_counts_as_a_failure_and_tells_the_worker(node: Node) -> N
 def test_a_run_timeout_of_the_last_attempt_ends_in_the_dead_letters(node: Node) -> None:
     node.run(node.open_session(ttl_ms=1_000_000), run_timeout_ms=30_000, max_attempts=1)
     node.advance(30_000)
+    node.renew(node.execution(1).session, node.execution(1).token)
     node.tick()
     assert node.state_of(1) == DEAD_LETTER
 

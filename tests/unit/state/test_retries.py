@@ -121,6 +121,7 @@ def test_other_errors_are_retried(node: Node) -> None:
 def test_a_run_timeout_is_an_error_of_a_class_too(node: Node) -> None:
     node.run(node.open_session(ttl_ms=80_000), run_timeout_ms=2_000, non_retryable_errors=["raftsched.RunTimeout"])
     node.advance(2_000)
+    node.renew(node.execution(1).session, node.execution(1).token)
     node.tick()
     assert node.state_of(1) == DEAD_LETTER
 

@@ -175,7 +175,7 @@ class Worker:
             # Above all where modules of handlers import the script: as __main__ it is another module, with a worker of
             # its own.
             raise RuntimeError(
-                "this worker has no handlers: all that it took would fail. If other modules register them, its Worker"
+                "this worker has no handlers, so it could run nothing. If other modules register them, its Worker"
                 " belongs in a module that both they and the script import"
             )
 

@@ -74,7 +74,8 @@ def _cancel_execution(context: Context, execution_key: bytes, execution_row: byt
     status = execution_row[rows.EXECUTION_STATUS]
     number = keys.unpack_id(execution_key)
     if status == ExecutionState.PENDING:
-        context.ready.remove(context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).lane, number)
+        ready = context.ready_for(execution_row[rows.EXECUTION_SUSPICION])
+        ready.remove(context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).lane, number)
     elif status in (ExecutionState.FAILED, ExecutionState.SNOOZED):
         decoded = rows.ExecutionRow.unpack(execution_row)
         if not due.remove(context, keys.due(decoded.job, decoded.changed_ms, number)):

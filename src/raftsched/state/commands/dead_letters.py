@@ -8,7 +8,7 @@ from raftsched.model.limits import REPLAY_MAX_EXECUTIONS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import Context, check_column
 from raftsched.state.results import Done, Replayed
-from raftsched.state.rules import overlap
+from raftsched.state.rules import overlap, present_handler
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2
 
@@ -87,7 +87,8 @@ def _start(
 ) -> int:
     """The new execution, the newest of its job."""
     writer, tables = context.writer, context.tables
-    job_key, profile = execution_row[rows.EXECUTION_JOB], execution_row[rows.EXECUTION_PROFILE]
+    job_key = execution_row[rows.EXECUTION_JOB]
+    profile = keys.pack_small_id(present_handler.profile_for(context, job_rows[job_key], execution_row).id)
     cause = execution_pb2.EXECUTION_CAUSE_REPLAY
     has_own = execution_row[rows.EXECUTION_CAUSE] & rows.OWN_PAYLOAD
     started = overlap.start(

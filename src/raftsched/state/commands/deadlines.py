@@ -1,6 +1,7 @@
 """Tick: ends sessions, run timeouts and start deadlines that are over, and wakes starved jobs whose ticks have come."""
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.retry import RUN_TIMEOUT_CLASS
 from raftsched.state.commands import delete, restamp, schedules, sessions
 from raftsched.state.context import Context
@@ -15,6 +16,8 @@ MAX_DEADLINES = 10_000
 # What one command may write for the history of deleted jobs, and for the steps of backfills: a hundred that are little
 # work, one or two that are much. Nobody waits for these, and there may be thousands.
 ROWS_ASIDE = 1_000
+# A run timeout that waits for a sign of life from its worker is looked at again after so long.
+LOOK_AGAIN_MS = 500
 
 
 def next_deadline_ms(context: Context) -> int | None:
@@ -70,7 +73,7 @@ def apply_tick(context: Context, command: command_pb2.Tick) -> Done:
 
 def _end_run(context: Context, key: bytes) -> None:
     """Fails what is left of a block whose run timeout is over."""
-    _, time_ms, session, token = keys.unpack_deadline(key)
+    _, _, session, token = keys.unpack_deadline(key)
     value = context.writer.get(context.tables.deadlines, key)
     context.writer.delete(context.tables.deadlines, key)
     lease = keys.lease(session, token)
@@ -78,6 +81,7 @@ def _end_run(context: Context, key: bytes) -> None:
     if block is None or value is None:
         return
     timeout_ms = keys.unpack_id(value)
+    time_ms = block.leased_ms + timeout_ms
     execution_keys = keys.split_ids(block.executions)
     execution_rows = context.executions.get_all(execution_keys)
     over = [
@@ -87,6 +91,11 @@ def _end_run(context: Context, key: bytes) -> None:
     ]
     if not over:
         return
+    is_silent = context.level >= levels.LEVEL_2 and context.sessions[session].renewed_ms < time_ms
+    if is_silent and any(failures.may_end_by_timeout(context, execution_row) for _, execution_row in over):
+        # Another job may have killed the worker. Its next heartbeat or the end of its session tells.
+        _look_again(context, session, token, value)
+        return
     lease_blocks.remove(context, lease, b"".join([execution_key for execution_key, _ in over]))
     error = f"run timeout of {timeout_ms} ms exceeded"
     for execution_key, execution_row in over:
@@ -95,6 +104,14 @@ def _end_run(context: Context, key: bytes) -> None:
         failures.fail(context, execution_key, execution_row, failure)
     executions = [keys.unpack_id(execution_key) for execution_key, _ in over]
     context.effects.leases_ended.append(LeaseEnded(session, token, executions, worker_pb2.CANCEL_REASON_RUN_TIMEOUT))
+
+
+def _look_again(context: Context, session: int, token: int, timeout: bytes) -> None:
+    """Puts a run timeout off, to a millisecond that no other timeout of the block has."""
+    again_ms, table = context.now_ms + LOOK_AGAIN_MS, context.tables.deadlines
+    while context.writer.get(table, key := keys.deadline(keys.RUN_TIMEOUT, again_ms, session, token)) is not None:
+        again_ms += 1
+    context.writer.put(table, key, timeout)
 
 
 def _over(context: Context, kind: int, limit: int) -> list[bytes]:

@@ -1,7 +1,7 @@
 """What leaders say of the cluster itself: their arrival, who is a member, and which node dispatches which shard."""
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import Context
 from raftsched.state.results import Done
@@ -14,6 +14,8 @@ def apply_leader_started(context: Context, command: command_pb2.LeaderStarted) -
         raise InvalidField("is out of range", field="session_grace_ms")
     floor_ms = context.now_ms + command.session_grace_ms
     context.state.session_floor_ms = max(context.state.session_floor_ms, floor_ms)
+    if context.level >= levels.LEVEL_2:
+        context.writer.put(context.tables.meta, keys.META_LEADER_STARTED, keys.pack_id(context.now_ms))
     return Done()
 
 

@@ -7,9 +7,11 @@ from itertools import accumulate
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.limits import SESSION_QUEUES_MAX
+from raftsched.model.suspicion import ALONE
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.cancel import end_as_cancelled
 from raftsched.state.context import Context
+from raftsched.state.memory.ready import ReadyLanes
 from raftsched.state.memory.turns import Run
 from raftsched.state.results import Leased
 from raftsched.state.rules import failures, lease_blocks, start_deadline, upstreams
@@ -36,20 +38,40 @@ def apply_lease(context: Context, command: command_pb2.Lease) -> Leased:
         return nothing
     queues = [context.catalog.find_queue(name) for name in command.queues[:SESSION_QUEUES_MAX]]
     asked = list(dict.fromkeys(queue for queue in queues if queue is not None))
-    limit, budget = min(command.limit, MAX_EXECUTIONS), Budget(context.writer)
+    budget = Budget(context.writer)
     taken: list[Segment] = []
-    while not taken and not budget.is_spent:
-        found = _take(context, asked, limit, command.payload_bytes_limit)
-        if not found:
-            break
-        # If all of it has been ended, what comes after it is looked at: a limit may let through one at a time.
-        taken = _startable(context, found)
+    for ready, room in _offers(context, command.session):
+        while not taken and not budget.is_spent:
+            found = _take(context, command, ready, asked, min(command.limit, room))
+            if not found:
+                break
+            # If all of it has been ended, the next ones are looked at: a limit may let through one at a time.
+            taken = _startable(context, found)
     if not taken:
         return nothing
     _write(context, command.session, taken)
     if not context.is_own:
         return nothing
     return _told(context, command.session, taken)
+
+
+def leasable_from_ms(context: Context, session: int, queue: str) -> int | None:
+    """When a Lease should ask for a queue's executions for this session: 0 for now, None if no time is known."""
+    if session not in context.sessions:
+        return None
+    offered = [ready for ready, _ in _offers(context, session)]
+    if context.suspects.is_being_emptied(session, context.now_ms):
+        offered = [ready for ready in offered if ready.suspicion == ALONE]
+    times_ms = [ready.leasable_from_ms(queue, context.crews.handlers_of(session)) for ready in offered]
+    return min((time_ms for time_ms in times_ms if time_ms is not None), default=None)
+
+
+def _offers(context: Context, session: int) -> list[tuple[ReadyLanes, int]]:
+    """The ready queues that a session may take a block from, with the block's greatest size. Suspects go first."""
+    if context.suspects.runs_alone(session):
+        return []
+    suspects = context.suspects.offers(session, context.now_ms) if context.suspects else ()
+    return [*suspects, (context.ready, MAX_EXECUTIONS)]
 
 
 def _startable(context: Context, taken: list[Segment]) -> list[Segment]:
@@ -64,18 +86,21 @@ def _startable(context: Context, taken: list[Segment]) -> list[Segment]:
     return taken
 
 
-def _take(context: Context, queues: Sequence[int], limit: int, payload_bytes_limit: int) -> list[Segment]:
+def _take(
+    context: Context, command: command_pb2.Lease, ready: ReadyLanes, queues: Sequence[int], limit: int
+) -> list[Segment]:
     """Takes up to `limit` executions out of the ready queue, or as many as their payloads together allow."""
-    selection = context.ready.select(queues, limit, context.limits, context.now_ms)
+    handlers, payload_bytes_limit = context.crews.handlers_of(command.session), command.payload_bytes_limit
+    selection = ready.select(queues, limit, context.limits, context.now_ms, handlers)
     found = _fetch(context, selection.runs())
     if _fitting(context, found, payload_bytes_limit) < columns.count(found):
         # Counted in the order of turns: by age, who has the newest would wait until all others have nothing left.
         fitting = _fitting(context, _fetch(context, selection.in_turn()), payload_bytes_limit)
         # Dealt out anew, so that it is the block, not what was thought of, in which everybody has a share.
-        selection = context.ready.select(queues, fitting, context.limits, context.now_ms)
+        selection = ready.select(queues, fitting, context.limits, context.now_ms, handlers)
         selection.cut(_fitting(context, _fetch(context, selection.in_turn()), payload_bytes_limit))
         found = _fetch(context, selection.runs())
-    context.ready.take(selection)
+    ready.take(selection)
     return found
 
 
@@ -138,6 +163,7 @@ def _write(context: Context, session: int, taken: Sequence[Segment]) -> None:
         leased.append(one.with_state(one.state[: columns.ATTEMPT_AT] + tail + _LEASED, columns.NO_TIMES))
     context.executions.put_segments(sorted(leased, key=columns.first))
     lease_blocks.add(context, session, columns.ids(taken), columns.tally(taken))
+    context.suspects.hold(session, taken[0].suspicion, columns.count(taken))
 
 
 def _told(context: Context, session: int, taken: Sequence[Segment]) -> Leased:

@@ -1,13 +1,13 @@
-"""Workers' sessions: opened, renewed, ended. What a session held when it ends goes to others."""
+"""Workers' sessions: opened, renewed, ended. The leases of a session that ends go to others."""
 
 from dataclasses import replace
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import Context, check_column
 from raftsched.state.results import Done, LeaseEnded, Renewed, SessionOpened
-from raftsched.state.rules import failures, lease_blocks
+from raftsched.state.rules import failures, lease_blocks, missing_handlers
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys, rows
 from raftsched.v1 import worker_pb2
@@ -37,13 +37,14 @@ def apply_open_session(context: Context, command: command_pb2.OpenSession) -> Se
     context.writer.put(context.tables.sessions, keys.pack_id(session), row.pack())
     context.writer.put(context.tables.deadlines, _expiry(session, row), b"")
     context.sessions[session] = row
+    context.crews.join(session)
     return SessionOpened(session)
 
 
 def apply_close_session(context: Context, command: command_pb2.CloseSession) -> Done:
     """Nothing if it is over already. One that holds very much is over once Tick has ended the rest of its leases."""
     if command.session in context.sessions:
-        end(context, command.session, Budget(context.writer))
+        end(context, command.session, Budget(context.writer), crashed=False)
     return Done()
 
 
@@ -61,30 +62,50 @@ def apply_renew(context: Context, command: command_pb2.Renew) -> Renewed:
             lost.append(renewal.session)
             continue
         _renew(context, renewal, row)
+        missing_handlers.forget_if_old(context, renewal.session)
         # A heartbeat that was held up tells what the worker held long ago; what it was granted since is not lost.
         if renewal.sequence >= row.heartbeat:
-            _take_back(context, renewal, context.now_ms - command.grant_timeout_ms, budget)
+            crashed_with = _crashed_with(context, renewal.session) if _was_frozen(context, row) else 0
+            _take_back(context, renewal, context.now_ms - command.grant_timeout_ms, budget, crashed_with)
     return Renewed(lost)
 
 
-def end(context: Context, session: int, budget: Budget) -> None:
+def end(context: Context, session: int, budget: Budget, *, crashed: bool = True) -> None:
     """Ends an open session; all it holds is PENDING again, or dead if it has lost too many leases.
 
     If it holds more than the budget allows, some of it is lost now, and the session expires at once: Tick goes on.
     """
     lost: list[LeaseEnded] = []
+    crashed_with = _crashed_with(context, session) if crashed else 0
     for key in lease_blocks.of_session(context, session):
         if budget.is_spent:
             # Its worker may still renew it.
             context.effects.leases_ended += lost
             _expire_now(context, session)
             return
-        lost += _lose_block(context, key)
+        lost += _lose_block(context, key, crashed_with)
+    context.crews.leave(session)
     row = context.sessions.pop(session)
     context.writer.delete(context.tables.deadlines, _expiry(session, row))
     ended = replace(row, open=False, ended_ms=context.now_ms)
     context.writer.put(context.tables.sessions, keys.pack_id(session), ended.pack())
     context.effects.sessions_ended.append(session)
+
+
+def _crashed_with(context: Context, session: int) -> int:
+    """See failures.lose. Level 1 knows no suspicion."""
+    return lease_blocks.count_held(context, session) if context.level >= levels.LEVEL_2 else 0
+
+
+def _was_frozen(context: Context, row: rows.SessionRow) -> bool:
+    """Whether a worker was silent for nearly its whole session, by a held GIL for example, under one leader.
+
+    Such a worker has stopped its handlers, which counts as a crash. An election is no fault of theirs.
+    """
+    if row.expiry_ms - context.now_ms > row.ttl_ms // 4:
+        return False
+    started = context.writer.get(context.tables.meta, keys.META_LEADER_STARTED)
+    return started is None or keys.unpack_id(started) <= row.renewed_ms
 
 
 def _expire_now(context: Context, session: int) -> None:
@@ -107,7 +128,9 @@ def _write(context: Context, session: int, before: rows.SessionRow, row: rows.Se
     context.sessions[session] = row
 
 
-def _take_back(context: Context, renewal: command_pb2.RenewSession, leased_before_ms: int, budget: Budget) -> None:
+def _take_back(
+    context: Context, renewal: command_pb2.RenewSession, leased_before_ms: int, budget: Budget, crashed_with: int
+) -> None:
     """Blocks that the worker does not list and that had time to reach it never did: others get them.
 
     The next heartbeat goes on where the budget ends.
@@ -120,10 +143,10 @@ def _take_back(context: Context, renewal: command_pb2.RenewSession, leased_befor
             continue
         block = lease_blocks.find(context, key)
         if block is not None and block.leased_ms < leased_before_ms:
-            context.effects.leases_ended += _lose_block(context, key)
+            context.effects.leases_ended += _lose_block(context, key, crashed_with)
 
 
-def _lose_block(context: Context, key: bytes) -> list[LeaseEnded]:
+def _lose_block(context: Context, key: bytes, crashed_with: int) -> list[LeaseEnded]:
     """Ends one lease block; what its worker may have to be told of it."""
     block = lease_blocks.find(context, key)
     if block is None:
@@ -131,7 +154,7 @@ def _lose_block(context: Context, key: bytes) -> list[LeaseEnded]:
     numbers = keys.split_ids(block.executions)
     found = context.executions.get_all(numbers)
     lease_blocks.remove(context, key, block.executions)
-    failures.lose(context, numbers, found)
+    failures.lose(context, numbers, found, crashed_with)
     session, token = keys.unpack_pair(key)
     return [LeaseEnded(session, token, keys.unpack_ids(block.executions), worker_pb2.CANCEL_REASON_LEASE_LOST)]
 

@@ -3,13 +3,14 @@
 from collections.abc import Callable, Iterable, Sequence
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
+from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import Context, check_column, check_time, check_time_column
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.results import Settled
-from raftsched.state.rules import endings, failures, lease_blocks, start_deadline
+from raftsched.state.rules import endings, failures, lease_blocks, missing_handlers, start_deadline
 from raftsched.state.rules.lifecycle import FAIL, RELEASE, START, SUCCEED
 from raftsched.state.rules.revoke import end_as_revoked
 from raftsched.store import execution_columns as columns
@@ -141,7 +142,10 @@ def apply_fail(context: Context, command: command_pb2.Fail) -> Settled:
         elif not failures.failed_already(execution_row):
             stale.append(failure.execution)
     for lease, of_block in accepted.items():
-        lease_blocks.remove(context, lease, b"".join(of_block))
+        for execution_key in _release_refused(context, lease, of_block, found):
+            del of_block[execution_key]
+        if of_block:
+            lease_blocks.remove(context, lease, b"".join(of_block))
         for execution_key, failure in of_block.items():
             ended = failures.Failure(
                 failure.started_ms,
@@ -156,6 +160,26 @@ def apply_fail(context: Context, command: command_pb2.Fail) -> Settled:
     return Settled(stale)
 
 
+def _release_refused(
+    context: Context, lease: bytes, failed: dict[bytes, command_pb2.FailedExecution], found: dict[bytes, bytes]
+) -> list[bytes]:
+    """Takes back, unrun, the executions that a worker of 0.1.0 failed for want of a handler. Returns their keys."""
+    refused = [
+        execution_key
+        for execution_key, failure in failed.items()
+        if HANDLER_MISSING_CLASS in failure.error_classes and found[execution_key][_STATUS] in RELEASE
+    ]
+    if not refused or context.level < levels.LEVEL_2:
+        return []
+    session, token = keys.unpack_pair(lease)
+    profiles = (context.catalog.profile(found[execution_key][rows.EXECUTION_PROFILE]) for execution_key in refused)
+    if not missing_handlers.remember(context, session, (profile.message.handler for profile in profiles)):
+        return []
+    block = command_pb2.LeasedBlock(token=token, executions=b"".join(refused))
+    apply_release(context, command_pb2.Release(blocks=[block]))
+    return refused
+
+
 def _check_failure(failure: command_pb2.FailedExecution, field: str) -> None:
     if not 0 <= failure.retry_after_ms <= limits.BACKOFF_MAX_MS:
         raise InvalidField("is out of range", field=f"{field}.retry_after_ms")
@@ -167,15 +191,16 @@ def _check_failure(failure: command_pb2.FailedExecution, field: str) -> None:
         raise InvalidField("holds too many names, or one that is too long", field=f"{field}.error_classes")
 
 
-def make_ready(context: Context, segments: Iterable[Segment]) -> None:
-    """Puts executions that have become PENDING into the ready queue."""
+def make_ready(context: Context, segments: Sequence[Segment]) -> None:
+    """Puts executions of one block that have become PENDING into their ready queue."""
     lanes: dict[bytes, list[int]] = {}
     for one in segments:
         _, profiles = one.scheduled_and_profiles()
         for number, profile in enumerate(profiles, one.first):
             lane = context.catalog.profile(keys.pack_small_id(profile)).lane
             lanes.setdefault(lane, []).append(number)
-    context.ready.add(lanes)
+    if segments:
+        context.ready_for(segments[0].suspicion).add(lanes)
 
 
 def _check_blocks(blocks: Iterable[command_pb2.LeasedBlock]) -> None:

@@ -15,6 +15,7 @@ from raftsched.state.rules import (
     job_lookup,
     new_jobs,
     overlap,
+    present_handler,
     skipped,
     unfinished,
 )
@@ -64,6 +65,7 @@ def apply_update_job(context: Context, command: command_pb2.UpdateJob) -> JobCha
     job_row = _change_profile(context, job_key, job_row, profile, is_rescheduled=changes_schedule)
     job_row = _change_tail(context, command, job_key, job_row, profile)
     context.writer.put(context.tables.jobs, job_key, job_row)
+    present_handler.move_stranded(context, job_key, job_row)
     if changes_schedule:
         _change_schedule(context, settings, job_key, job_row, profile, after_ms=settled_ms)
         since = keys.extra(job_key, keys.EXTRA_SCHEDULED_SINCE)

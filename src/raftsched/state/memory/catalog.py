@@ -133,6 +133,7 @@ class Catalog:
         self._profiles: dict[bytes, Profile] = {}
         self._schedules: dict[bytes, Schedule] = {}
         self._queue_names: dict[int, str] = {}
+        self._handler_names: dict[int, str] = {}
         # The rows keys.meta_share that were read or written, by queue.
         self._shares: dict[int, bytes | None] = {}
 
@@ -142,6 +143,8 @@ class Catalog:
             self._profiles = {}
         if len(self._schedules) > CACHE_ENTRIES:
             self._schedules = {}
+        if len(self._handler_names) > CACHE_ENTRIES:
+            self._handler_names = {}
 
     def cached_profile(self, profile_id: int) -> Profile | None:
         return self._profiles.get(keys.pack_small_id(profile_id))
@@ -182,6 +185,12 @@ class Catalog:
                 raise ImpossibleState(f"queue {queue} has no name")
             name = self._queue_names[queue] = value.decode()
         return name
+
+    def handler_name(self, handler: int) -> str:
+        if handler not in self._handler_names:
+            (name,) = self._writer.get_all(self._tables.interned, [keys.interned_text(keys.HANDLER, handler)])
+            self._handler_names[handler] = name.decode()
+        return self._handler_names[handler]
 
     def find_queue(self, name: str) -> int | None:
         """The number of a queue that some job has used."""

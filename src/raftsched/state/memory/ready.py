@@ -8,7 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 
 from raftsched.model.errors import ImpossibleState
+from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.memory.catalog import Catalog
+from raftsched.state.memory.crew_lanes import CrewLanes
+from raftsched.state.memory.crew_turns import CrewTurns
+from raftsched.state.memory.crews import Crews
 from raftsched.state.memory.lanes import Lanes
 from raftsched.state.memory.limits import Limits
 from raftsched.state.memory.turns import Run, Selection, Selector, take_in_order
@@ -20,26 +24,39 @@ CACHED_TURNS = 100_000
 
 
 class ReadyLanes:
-    """`by_queue` counts what is ready; other threads may read it."""
+    """`by_queue` counts what is ready; other threads may read it.
 
-    def __init__(self, writer: Writer, catalog: Catalog) -> None:
+    With a `suspicion` it is the queue of such suspects. They have had their turn, so no turns are kept for them.
+    """
+
+    def __init__(self, writer: Writer, catalog: Catalog, crews: Crews, suspicion: int = 0) -> None:
         self._writer = writer
-        self._table = writer.tables.ready
+        self.suspicion = suspicion
+        self._table = writer.tables.suspects if suspicion else writer.tables.ready
+        # The start of each key.
+        self._head = bytes((suspicion,)) if suspicion else b""
         self._meta = writer.tables.meta
         self._catalog = catalog
+        self._crews = crews
         self._lanes = Lanes()
+        self._crew_lanes = CrewLanes(self._lanes, catalog, crews)
+        self._crew_turns = None if suspicion else CrewTurns(writer)
         # The rows keys.meta_turn that were read or written, by prefix.
         self._turns: dict[bytes, bytes | None] = {}
         self.by_queue: dict[str, int] = {}
         # By name.
         self._queues: dict[str, bytes] = {}
-        self._count((key[: keys.LANE_BYTES], keys.unpack_small_id(value)) for key, value in writer.cursor(self._table))
+        self._count(
+            (key[len(self._head) : -keys.ID_BYTES], keys.unpack_small_id(value))
+            for key, value in writer.cursor(self._table)
+            if key.startswith(self._head)
+        )
 
     def add_runs(self, runs: Sequence[tuple[bytes, int, int]]) -> None:
         """(lane, first id, count) each."""
         self._writer.put_many(
             self._table,
-            [lane + keys.pack_id(first) for lane, first, _ in runs],
+            [self._head + lane + keys.pack_id(first) for lane, first, _ in runs],
             [keys.pack_small_id(count) for _, _, count in runs],
         )
         self._count([(lane, count) for lane, _, count in runs])
@@ -50,26 +67,36 @@ class ReadyLanes:
         if runs:
             self.add_runs(runs)
 
-    def select(self, queues: Iterable[int], limit: int, limits: Limits, now_ms: int) -> Selection:
-        """What a lease of `limit` executions gets, taken from the queues in this order. Changes nothing."""
-        self._lanes.unpark_refilled(now_ms)
+    def select(self, queues: Iterable[int], limit: int, limits: Limits, now_ms: int, handlers: HandlerSet) -> Selection:
+        """Up to `limit` executions of these handlers, taken from the queues in this order. Changes nothing."""
         cursor = self._writer.cursor(self._table)
+        seen = {queue: self._crew_lanes.seen_by(queue, handlers) for queue in map(keys.pack_small_id, queues)}
+        partial = {queue: handlers for queue, lanes in seen.items() if lanes is not self._lanes}
+        for lanes in seen.values():
+            lanes.unpark_refilled(now_ms)
 
         def next_run(lane: bytes, first: int) -> Run | None:
-            if not cursor.set_range(lane + keys.pack_id(first)):
+            prefix = self._head + lane
+            if not cursor.set_range(prefix + keys.pack_id(first)):
                 return None
             key, value = cursor.item()
-            if key[: keys.LANE_BYTES] != lane:
+            if not key.startswith(prefix):
                 return None
             return keys.unpack_id(key[keys.RUN_FIRST]), keys.unpack_small_id(value)
 
-        prefixes = [keys.pack_small_id(queue) for queue in queues]
-        if not len(limits):
-            lanes = [self._lanes.sole(queue) for queue in prefixes]
-            if all(lane is not None and not keys.lane_limited(lane)[1] for lane in lanes if lane != b""):
-                return take_in_order([lane for lane in lanes if lane], limit, next_run)
-        selector = Selector(self._lanes, limits, now_ms, next_run, self._turn)
-        return selector.select(prefixes, limit)
+        def read_turn(prefix: bytes) -> bytes | None:
+            if self._crew_turns is None:
+                return None
+            is_partial = prefix[: keys.QUEUE_BYTES] in partial
+            return self._crew_turns.get(handlers, prefix) if is_partial else self._turn(prefix)
+
+        sole = [None] if len(limits) else [lanes.sole(queue) for queue, lanes in seen.items()]
+        if all(lane is not None and not keys.lane_limited(lane)[1] for lane in sole if lane != b""):
+            selection = take_in_order([lane for lane in sole if lane], limit, next_run)
+        else:
+            selection = Selector(limits, now_ms, next_run, read_turn).select(seen, limit)
+        selection.partial = partial
+        return selection
 
     def take(self, selection: Selection) -> None:
         """Removes what was selected."""
@@ -80,25 +107,42 @@ class ReadyLanes:
             for first, count in pick.runs:
                 if left <= 0:
                     break
-                gone.append(pick.lane + keys.pack_id(first))
+                gone.append(self._head + pick.lane + keys.pack_id(first))
                 if count > left:
-                    rest[pick.lane + keys.pack_id(first + left)] = keys.pack_small_id(count - left)
+                    rest[self._head + pick.lane + keys.pack_id(first + left)] = keys.pack_small_id(count - left)
                 left -= count
         if gone:
             self._writer.delete_many(self._table, gone)
         if rest:
             self._writer.put_many(self._table, list(rest), list(rest.values()))
         self._count([(pick.lane, -pick.amount) for pick in selection.picks])
+        if self._crew_turns is None:
+            return
         for prefix, turn in selection.turns.items():
-            if self._turn(prefix) != turn:
+            handlers = selection.partial.get(prefix[: keys.QUEUE_BYTES])
+            if handlers is not None:
+                serving = self._crews.serving(self._catalog.queue_name(keys.lane_queue(prefix)))
+                self._crew_turns.put(handlers, prefix, turn, serving)
+            elif self._turn(prefix) != turn:
                 self._writer.put(self._meta, keys.meta_turn(prefix), turn)
                 self._turns[prefix] = turn
+        self._forget_crew_turns(pick.lane for pick in selection.picks)
+
+    def _forget_crew_turns(self, lanes: Iterable[bytes]) -> None:
+        """Removes the crews' turns where nothing waits any more, after executions have left these lanes."""
+        if not self._crew_turns:
+            return
+        for share in sorted({lane[: keys.SHARE_BYTES] for lane in lanes}):
+            if not self._crew_lanes.has_ready(share[: keys.QUEUE_BYTES]):
+                self._crew_turns.forget_queue(share[: keys.QUEUE_BYTES])
+            elif not self._lanes.siblings(share):
+                self._crew_turns.forget(share)
 
     def remove(self, lane: bytes, execution: int) -> None:
         """Takes one execution out of the middle. Raises ImpossibleState when it is not there."""
         cursor = self._writer.cursor(self._table)
-        found = cursor.set_range(lane + keys.pack_id(execution + 1))
-        if not (cursor.prev() if found else cursor.last()) or cursor.key()[: keys.LANE_BYTES] != lane:
+        found = cursor.set_range(self._head + lane + keys.pack_id(execution + 1))
+        if not (cursor.prev() if found else cursor.last()) or not cursor.key().startswith(self._head + lane):
             raise ImpossibleState(f"execution {execution} is PENDING but not in the ready queue")
         key, count = cursor.key(), keys.unpack_small_id(cursor.value())
         first = keys.unpack_id(key[keys.RUN_FIRST])
@@ -107,19 +151,25 @@ class ReadyLanes:
         self._writer.delete(self._table, key)
         for part, size in ((first, execution - first), (execution + 1, first + count - execution - 1)):
             if size:
-                self._writer.put(self._table, lane + keys.pack_id(part), keys.pack_small_id(size))
+                self._writer.put(self._table, self._head + lane + keys.pack_id(part), keys.pack_small_id(size))
         self._count([(lane, -1)])
+        self._forget_crew_turns([lane])
 
     def limits_eased(self, slots: Iterable[int]) -> None:
         """The limits at these slots may let something through that they held back."""
-        if self._lanes.has_parked:
-            for slot in slots:
-                self._lanes.unpark(slot)
+        for slot in slots:
+            for lanes in self._crew_lanes:
+                if lanes.has_parked:
+                    lanes.unpark(slot)
 
-    def leasable(self, queue: str) -> int:
-        """Executions of a queue that are ready and that no limit is known to hold back."""
+    def leasable(self, queue: str, handlers: HandlerSet) -> int:
+        """Executions of a queue and these handlers that are ready and that no limit is known to hold back."""
         number = self._queues.get(queue)
-        return self._lanes.open_count(number) if number is not None else 0
+        return self._crew_lanes.seen_by(number, handlers).open_count(number) if number is not None else 0
+
+    def leasable_from_ms(self, queue: str, handlers: HandlerSet) -> int | None:
+        """0 when something is leasable, else as `refill_ms`."""
+        return 0 if self.leasable(queue, handlers) else self.refill_ms(queue, handlers)
 
     def count(self, lane: bytes) -> int:
         """Executions that are ready in a lane."""
@@ -135,10 +185,10 @@ class ReadyLanes:
         number = self._queues.get(queue)
         return number is not None and self._catalog.is_shared(keys.unpack_small_id(number))
 
-    def refill_ms(self, queue: str) -> int | None:
+    def refill_ms(self, queue: str, handlers: HandlerSet) -> int | None:
         """When a rate that holds executions of the queue back lets the next one through; None: none does."""
         number = self._queues.get(queue)
-        return self._lanes.refill_ms(number) if number is not None else None
+        return self._crew_lanes.seen_by(number, handlers).refill_ms(number) if number is not None else None
 
     def _turn(self, prefix: bytes) -> bytes | None:
         try:
@@ -153,7 +203,7 @@ class ReadyLanes:
         """So many executions more, or fewer, are ready in these lanes."""
         by_queue: dict[bytes, int] = {}
         for lane, count in changes:
-            self._lanes.change(lane, count)
+            self._crew_lanes.change(lane, count)
             queue = lane[: keys.QUEUE_BYTES]
             by_queue[queue] = by_queue.get(queue, 0) + count
         names = {self._catalog.queue_name(keys.lane_queue(queue)): queue for queue in by_queue}
@@ -163,7 +213,7 @@ class ReadyLanes:
                 self.by_queue[name] += by_queue[queue]
             else:
                 new[name] = by_queue[queue]
-                self._queues[name] = queue
+            self._queues[name] = queue
         if new:
             # A new dict, since other threads may be walking through this one; once, for there may be very many queues.
             self.by_queue = {**self.by_queue, **new}

@@ -11,11 +11,12 @@ What a limit holds back counts as not there. All of this is a function of the st
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import groupby, islice
 from typing import Generic, Protocol, TypeVar
 
+from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.memory.lanes import Lanes
 from raftsched.state.memory.limits import Limits, handler_slot, key_slot, queue_slot, tenant_slot
 from raftsched.store import keys, limit_rows
@@ -72,6 +73,8 @@ class Selection:
 
     picks: list[Pick] = field(default_factory=list)
     turns: dict[bytes, bytes] = field(default_factory=dict)
+    # The queues that the worker can run only a part of, with its handlers: their turns are its crew's own.
+    partial: dict[bytes, HandlerSet] = field(default_factory=dict)
 
     def runs(self) -> list[Run]:
         """What is leased: of one priority the oldest first, whatever its lane. What follows each other is one run, and
@@ -245,8 +248,9 @@ class _LevelShare:
 class Selector:
     """Puts one lease together. Changes nothing but what is parked."""
 
-    def __init__(self, lanes: Lanes, limits: Limits, now_ms: int, next_run: NextRun, read_turn: ReadTurn) -> None:
-        self.lanes = lanes
+    def __init__(self, limits: Limits, now_ms: int, next_run: NextRun, read_turn: ReadTurn) -> None:
+        # The lanes of the queue that is being dealt out.
+        self.lanes: Lanes
         self.next_run = next_run
         self.picks: dict[bytes, Pick] = {}
         self.turns: dict[bytes, bytes] = {}
@@ -261,10 +265,11 @@ class Selector:
         # Slots of limits that hold back all lanes of theirs that were gathered.
         self._shut: set[int] = set()
 
-    def select(self, queues: Sequence[bytes], limit: int) -> Selection:
+    def select(self, queues: Mapping[bytes, Lanes], limit: int) -> Selection:
         """What a lease of `limit` executions gets, taken from the queues in this order."""
-        for queue in queues:
-            if limit and self.lanes.open_count(queue):
+        for queue, lanes in queues.items():
+            self.lanes = lanes
+            if limit and lanes.open_count(queue):
                 limit -= self._queue(queue, limit)
         return Selection(list(self.picks.values()), self.turns)
 

@@ -1,8 +1,9 @@
-"""What a failed attempt, a snooze or a lost lease means for an execution: another attempt, or the dead letters."""
+"""A failed attempt, a snooze or a lost lease leads to another run of the execution, or to the dead letters."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from raftsched.model import suspicion
 from raftsched.model.limits import ERROR_MAX_BYTES, MAX_LOST_LEASES
 from raftsched.model.retry import RUN_TIMEOUT_CLASS, backoff_ms, is_retryable
 from raftsched.model.transitions import ExecutionState
@@ -17,6 +18,11 @@ from raftsched.v1 import execution_pb2
 _STATUS = rows.EXECUTION_STATUS
 _AFTER_FAILURE = {int(ExecutionState.FAILED), int(ExecutionState.DEAD_LETTER), int(ExecutionState.PENDING)}
 _SNOOZED = int(ExecutionState.SNOOZED)
+_LOST_TOO_OFTEN = "its workers stopped, or were cut off, while they held it"
+_KILLS_WORKERS = (
+    "its workers died or froze, the last one while it ran nothing else. The handler may use up the memory, end or"
+    " crash the process, or hold the GIL; with process=True it would harm only itself"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,12 +126,21 @@ def snooze(context: Context, execution_key: bytes, execution_row: bytes, failure
     )
 
 
-def lose(context: Context, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]) -> None:
-    """Makes leased or running executions PENDING again, their lease blocks being gone.
+def may_end_by_timeout(context: Context, execution_row: bytes) -> bool:
+    """Whether a run timeout of the present attempt may make the execution a dead letter."""
+    settings = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).message
+    is_last = rows.number_at(execution_row, rows.EXECUTION_FAILURES) + 1 >= settings.max_attempts
+    return is_last or not is_retryable((RUN_TIMEOUT_CLASS,), settings.non_retryable_errors)
 
-    One that has lost as many leases as are allowed may be what killed its workers: it becomes a dead letter.
+
+def lose(context: Context, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes], crashed_with: int) -> None:
+    """Makes the executions of a lease block that is gone PENDING again.
+
+    `crashed_with` counts all that their worker held when it died; 0: the loss raises no suspicion. An execution becomes
+    a dead letter when its worker died of it alone, or when it has lost too many leases.
     """
-    lanes: dict[bytes, list[int]] = {}
+    # By suspicion and lane.
+    ready: dict[int, dict[bytes, list[int]]] = {}
     written, values = [], []
     for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
         profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
@@ -142,18 +157,24 @@ def lose(context: Context, execution_keys: Sequence[bytes], execution_rows: Sequ
         if execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
             end_as_revoked(context, execution_key, counted, context.now_ms)
             continue
-        if lost >= MAX_LOST_LEASES:
-            error = f"lost its lease {lost} times: its workers stopped, or were cut off, while they held it"
+        before = execution_row[rows.EXECUTION_SUSPICION]
+        is_culprit = crashed_with > 0 and before == suspicion.ALONE
+        if is_culprit or lost >= MAX_LOST_LEASES:
+            error = f"lost its lease {lost} times: {_KILLS_WORKERS if is_culprit else _LOST_TOO_OFTEN}"
             _bury(context, execution_key, counted, profile.namespace, _first_began_ms(execution_row), error)
             continue
         first_began_ms = _first_began_ms(execution_row) if profile.message.max_elapsed_ms else None
-        value = rows.changed_execution(counted, status=LOSE[execution_row[_STATUS]], first_began_ms=first_began_ms)
+        after = suspicion.after_crash(before, crashed_with) if crashed_with else before
+        value = rows.changed_execution(
+            counted, status=LOSE[execution_row[_STATUS]], suspicion=after, first_began_ms=first_began_ms
+        )
         written.append(execution_key)
         values.append(value)
-        lanes.setdefault(profile.lane, []).append(keys.unpack_id(execution_key))
+        ready.setdefault(after, {}).setdefault(profile.lane, []).append(keys.unpack_id(execution_key))
     if written:
         context.executions.put_many(written, values)
-        context.ready.add(lanes)
+    for after, lanes in ready.items():
+        context.ready_for(after).add(lanes)
 
 
 def without_late(
@@ -231,9 +252,14 @@ def _wait(
     first_began_ms: int,
     error: str,
 ) -> None:
-    """Writes a row that waits for `retry_ms`, and its entry in the due index."""
+    """Writes a row that waits for `retry_ms`, and its entry in the due index. The attempt's end clears suspicion."""
     execution_row = rows.changed_execution(
-        execution_row, status=status, changed_ms=retry_ms, first_began_ms=first_began_ms, error=error
+        execution_row,
+        status=status,
+        suspicion=suspicion.NONE,
+        changed_ms=retry_ms,
+        first_began_ms=first_began_ms,
+        error=error,
     )
     context.executions.put(execution_key, execution_row)
     key = keys.due(keys.unpack_id(execution_row[rows.EXECUTION_JOB]), retry_ms, keys.unpack_id(execution_key))

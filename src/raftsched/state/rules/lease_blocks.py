@@ -45,6 +45,11 @@ def of_session(context: Context, session: int) -> list[bytes]:
     return found
 
 
+def count_held(context: Context, session: int) -> int:
+    """The executions in all blocks of a session."""
+    return sum(len(_existing(context, key).executions) for key in of_session(context, session)) // keys.ID_BYTES
+
+
 def remove(context: Context, key: bytes, executions: bytes, found: Sequence[Segment] = ()) -> None:
     """Takes executions (a column) out of a block that holds them; an empty block goes, with its deadlines.
 
@@ -56,10 +61,14 @@ def remove(context: Context, key: bytes, executions: bytes, found: Sequence[Segm
     if removed != len(executions):
         raise ImpossibleState("an execution is leased but not in its lease block")
     context.state.leased -= removed // keys.ID_BYTES
+    session, token = keys.unpack_pair(key)
+    if context.suspects.any_held_by(session):
+        (execution_row,) = context.executions.get_all([executions[: keys.ID_BYTES]])
+        context.suspects.hold(session, execution_row[rows.EXECUTION_SUSPICION], -(removed // keys.ID_BYTES))
     gone = _gone(context, block, executions, found) if left else block.profiles
     for number, count in gone:
         profile = context.catalog.profile(keys.pack_small_id(number))
-        context.ready.limits_eased(context.limits.ended(profile, count))
+        context.limits_eased(context.limits.ended(profile, count))
     if left:
         counts = Counter(dict(block.profiles))
         counts.subtract(dict(gone))
@@ -68,7 +77,6 @@ def remove(context: Context, key: bytes, executions: bytes, found: Sequence[Segm
         context.writer.put(context.tables.leases, key, value)
         return
     context.writer.delete(context.tables.leases, key)
-    session, token = keys.unpack_pair(key)
     for timeout_ms in block.run_timeouts_ms:
         deadline = keys.deadline(keys.RUN_TIMEOUT, block.leased_ms + timeout_ms, session, token)
         # Already gone if it has been reached.

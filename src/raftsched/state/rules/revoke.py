@@ -21,7 +21,8 @@ def revoke(context: Context, execution_key: bytes, execution_row: bytes, reason:
     execution = keys.unpack_id(execution_key)
     ended_ms = None
     if status == ExecutionState.PENDING:
-        context.ready.remove(context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).lane, execution)
+        ready = context.ready_for(execution_row[rows.EXECUTION_SUSPICION])
+        ready.remove(context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).lane, execution)
     elif status in RETRY:
         decoded = rows.ExecutionRow.unpack(execution_row)
         if not due.remove(context, keys.due(decoded.job, decoded.changed_ms, execution)):

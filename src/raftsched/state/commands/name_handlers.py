@@ -1,0 +1,27 @@
+"""NameHandlers: a session is leased only executions of the handlers that its worker has. From level 2 on."""
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import InvalidField
+from raftsched.model.handler_sets import HandlerSet
+from raftsched.model.limits import HANDLER_MAX_LENGTH, SESSION_HANDLERS_MAX
+from raftsched.state.context import Context
+from raftsched.state.results import Done
+from raftsched.store.handler_rows import HandlersRow
+
+
+def apply_name_handlers(context: Context, command: command_pb2.NameHandlers) -> Done:
+    """Adds to the handlers named before, so the order of a session's streams does not matter.
+
+    Raises InvalidField, having written nothing.
+    """
+    if not command.handlers or any(
+        not 1 <= len(name) <= HANDLER_MAX_LENGTH or "\0" in name for name in command.handlers
+    ):
+        raise InvalidField("is empty, or holds a text that is no name of a handler", field="handlers")
+    before = context.crews.handlers_of(command.session)
+    handlers = HandlerSet(command.handlers if before.all_but else before.names.union(command.handlers))
+    if len(handlers.names) > SESSION_HANDLERS_MAX:
+        raise InvalidField(f"holds more than {SESSION_HANDLERS_MAX:,} names", field="handlers")
+    if command.session in context.sessions and handlers != before:
+        context.crews.change(command.session, HandlersRow(handlers))
+    return Done()

@@ -1,0 +1,84 @@
+"""The lanes of a queue as one crew sees them: only the lanes of its handlers.
+
+A crew that can run everything that is ready uses the lanes of the whole queue. Any other crew gets a Lanes of its own,
+so that a lease never walks past a backlog that it cannot take. Such a view is only a cache: a replica that builds it
+later leases the same.
+"""
+
+from collections.abc import Iterator
+
+from raftsched.model.handler_sets import HandlerSet
+from raftsched.state.memory.catalog import Catalog
+from raftsched.state.memory.crews import Crews
+from raftsched.state.memory.lanes import Lanes
+from raftsched.store import keys
+
+
+class _Queue:
+    """A queue in which something is ready."""
+
+    __slots__ = ("lanes", "names", "views")
+
+    def __init__(self) -> None:
+        # The handlers that have something ready: their names by key, and their lanes by name.
+        self.names: dict[bytes, str] = {}
+        self.lanes: dict[str, set[bytes]] = {}
+        self.views: dict[HandlerSet, Lanes] = {}
+
+
+class CrewLanes:
+    """Keeps `whole`, which has all lanes, and the crews' views in step."""
+
+    def __init__(self, whole: Lanes, catalog: Catalog, crews: Crews) -> None:
+        self._whole = whole
+        self._catalog = catalog
+        self._crews = crews
+        self._queues: dict[bytes, _Queue] = {}
+        self._with_views: set[bytes] = set()
+
+    def change(self, lane: bytes, by: int) -> None:
+        """So many executions more, or fewer, are ready in a lane."""
+        self._whole.change(lane, by)
+        prefix, handler = lane[: keys.QUEUE_BYTES], lane[keys.LANE_HANDLER]
+        queue = self._queues.get(prefix)
+        if queue is None:
+            queue = self._queues[prefix] = _Queue()
+        name = queue.names.get(handler)
+        if name is None:
+            name = queue.names[handler] = self._catalog.handler_name(keys.unpack_small_id(handler))
+            queue.lanes[name] = set()
+        for handlers, view in queue.views.items():
+            if name in handlers:
+                view.change(lane, by)
+        if by > 0:
+            queue.lanes[name].add(lane)
+        elif not self._whole.count(lane):
+            queue.lanes[name].remove(lane)
+            if not queue.lanes[name]:
+                del queue.lanes[name], queue.names[handler]
+            if not queue.lanes:
+                del self._queues[prefix]
+                self._with_views.discard(prefix)
+
+    def has_ready(self, prefix: bytes) -> bool:
+        """Whether anything is ready in a queue, parked or not."""
+        return prefix in self._queues
+
+    def seen_by(self, prefix: bytes, handlers: HandlerSet) -> Lanes:
+        """The lanes from which workers with these handlers lease a queue's executions."""
+        queue = self._queues.get(prefix)
+        if queue is None or handlers.has_all(queue.lanes):
+            return self._whole
+        if handlers not in queue.views:
+            serving = self._crews.serving(self._catalog.queue_name(keys.lane_queue(prefix)))
+            queue.views = {others: queue.views[others] for others in serving if others in queue.views}
+            view = queue.views[handlers] = Lanes()
+            for lane in sorted(lane for name, lanes in queue.lanes.items() if name in handlers for lane in lanes):
+                view.change(lane, self._whole.count(lane))
+            self._with_views.add(prefix)
+        return queue.views[handlers]
+
+    def __iter__(self) -> Iterator[Lanes]:
+        yield self._whole
+        for prefix in self._with_views:
+            yield from self._queues[prefix].views.values()

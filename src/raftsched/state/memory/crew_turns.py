@@ -1,0 +1,53 @@
+"""The turns of crews that can run only a part of their queue.
+
+Each has turns of its own. With shared turns, one crew would keep moving the turn past tenants and lanes that only
+another crew can serve. The rows are as keys.meta_turn's, and last only while executions wait for their turn.
+"""
+
+from collections.abc import Iterable
+
+from raftsched.model.handler_sets import DIGEST_BYTES, HandlerSet
+from raftsched.store import keys
+from raftsched.store.writer import Writer
+
+
+class CrewTurns:
+    """The table crew_turns, all of it in memory too."""
+
+    def __init__(self, writer: Writer) -> None:
+        self._writer = writer
+        self._table = writer.tables.crew_turns
+        # By queue, prefix and the digest of the crew's handlers.
+        self._turns: dict[bytes, dict[bytes, dict[bytes, bytes]]] = {}
+        for key, turn in writer.cursor(self._table):
+            self._at(key[:-DIGEST_BYTES])[key[-DIGEST_BYTES:]] = turn
+
+    def __bool__(self) -> bool:
+        return bool(self._turns)
+
+    def get(self, handlers: HandlerSet, prefix: bytes) -> bytes | None:
+        return self._turns.get(prefix[: keys.QUEUE_BYTES], {}).get(prefix, {}).get(handlers.digest)
+
+    def put(self, handlers: HandlerSet, prefix: bytes, turn: bytes, serving: Iterable[HandlerSet]) -> None:
+        """Keeps a crew's turn. A new row replaces the rows of crews that are no longer `serving` the queue."""
+        by_crew = self._at(prefix)
+        if handlers.digest not in by_crew:
+            for digest in sorted(by_crew.keys() - {crew.digest for crew in serving}):
+                del by_crew[digest]
+                self._writer.delete(self._table, prefix + digest)
+        if by_crew.get(handlers.digest) != turn:
+            by_crew[handlers.digest] = turn
+            self._writer.put(self._table, prefix + handlers.digest, turn)
+
+    def forget(self, prefix: bytes) -> None:
+        """Removes all crews' turns at one prefix."""
+        for digest in sorted(self._turns.get(prefix[: keys.QUEUE_BYTES], {}).pop(prefix, ())):
+            self._writer.delete(self._table, prefix + digest)
+
+    def forget_queue(self, queue: bytes) -> None:
+        for prefix in sorted(self._turns.get(queue, ())):
+            self.forget(prefix)
+        self._turns.pop(queue, None)
+
+    def _at(self, prefix: bytes) -> dict[bytes, bytes]:
+        return self._turns.setdefault(prefix[: keys.QUEUE_BYTES], {}).setdefault(prefix, {})

@@ -1,0 +1,68 @@
+"""The handlers of open sessions. A crew is all sessions that serve one queue with one set of handlers."""
+
+from collections.abc import Collection, Mapping
+
+from raftsched.model.handler_sets import ANY_HANDLER, HandlerSet
+from raftsched.store import keys, rows
+from raftsched.store.handler_rows import HandlersRow
+from raftsched.store.writer import Writer
+
+_ANY = HandlersRow(ANY_HANDLER)
+
+
+class Crews:
+    """Used on the core thread; `serving` may be called from any."""
+
+    def __init__(self, writer: Writer, sessions: Mapping[int, rows.SessionRow]) -> None:
+        self._writer = writer
+        self._table = writer.tables.session_handlers
+        self._sessions = sessions
+        self._rows = {keys.unpack_id(key): HandlersRow.unpack(value) for key, value in writer.cursor(self._table)}
+        # Sessions by queue and handlers; nothing is empty.
+        self._members: dict[str, dict[HandlerSet, set[int]]] = {}
+        for session in sessions:
+            self.join(session)
+
+    @property
+    def queues(self) -> Collection[str]:
+        """The queues that some session serves."""
+        return self._members.keys()
+
+    def serving(self, queue: str) -> tuple[HandlerSet, ...]:
+        """The handlers of each crew of a queue."""
+        return tuple(self._members.get(queue, ()))
+
+    def members(self, queue: str, handlers: HandlerSet) -> Collection[int]:
+        return self._members.get(queue, {}).get(handlers, ())
+
+    def row_of(self, session: int) -> HandlersRow:
+        return self._rows.get(session, _ANY)
+
+    def handlers_of(self, session: int) -> HandlerSet:
+        return self.row_of(session).handlers
+
+    def join(self, session: int) -> None:
+        """Adds a session that has been opened."""
+        for queue in self._sessions[session].queues:
+            self._members.setdefault(queue, {}).setdefault(self.handlers_of(session), set()).add(session)
+
+    def leave(self, session: int) -> None:
+        """Removes a session that is about to end, and its row."""
+        handlers = self.handlers_of(session)
+        for queue in set(self._sessions[session].queues):
+            crews = self._members[queue]
+            crews[handlers].remove(session)
+            if not crews[handlers]:
+                del crews[handlers]
+            if not crews:
+                del self._members[queue]
+        if self._rows.pop(session, None) is not None:
+            self._writer.delete(self._table, keys.pack_id(session))
+
+    def change(self, session: int, row: HandlersRow | None) -> None:
+        """Gives an open session other handlers; None: any."""
+        self.leave(session)
+        if row is not None:
+            self._rows[session] = row
+            self._writer.put(self._table, keys.pack_id(session), row.pack())
+        self.join(session)

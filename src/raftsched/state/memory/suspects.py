@@ -1,0 +1,136 @@
+"""Executions that may have killed their workers: where they wait, and which session may take them.
+
+model/suspicion.py has the rules. Each suspicion has a ready queue of its own, and a lease block holds executions of one
+suspicion only.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from raftsched.model.handler_sets import HandlerSet
+from raftsched.model.suspicion import ALONE, group_size, is_suspect
+from raftsched.state.memory.catalog import Catalog
+from raftsched.state.memory.crews import Crews
+from raftsched.state.memory.ready import ReadyLanes
+from raftsched.store import keys, rows
+from raftsched.store.executions import Executions
+from raftsched.store.writer import Writer
+
+# The run that decides goes only to a worker that was heard so lately: one that is dead already would prove nothing.
+HEARD_WITHIN_MS = 1_000
+# The only worker of its kind is not emptied for a suspect while it holds an older lease, which may never end.
+LONG_RUN_MS = 60_000
+
+
+class Suspects:
+    """False while there is none, which is all that the hot path asks."""
+
+    def __init__(
+        self,
+        writer: Writer,
+        catalog: Catalog,
+        crews: Crews,
+        sessions: Mapping[int, rows.SessionRow],
+        executions: Executions,
+    ) -> None:
+        self._writer = writer
+        self._catalog = catalog
+        self._crews = crews
+        self._sessions = sessions
+        # By suspicion.
+        self._ready: dict[int, ReadyLanes] = {}
+        # How many suspects of each suspicion a session holds; no zeros.
+        self._held: dict[int, dict[int, int]] = {}
+        for key, _ in writer.cursor(writer.tables.suspects):
+            self.ready(key[keys.SUSPECT_SUSPICION])
+        for key, value in writer.cursor(writer.tables.leases):
+            column = rows.LeaseRow.unpack(value).executions
+            (first_row,) = executions.get_all([column[: keys.ID_BYTES]])
+            self.hold(keys.unpack_pair(key)[0], first_row[rows.EXECUTION_SUSPICION], len(column) // keys.ID_BYTES)
+
+    def __bool__(self) -> bool:
+        return bool(self._ready or self._held)
+
+    def trim(self) -> None:
+        """Drops the ready queues that are empty. Call between entries."""
+        self._ready = {suspicion: ready for suspicion, ready in self._ready.items() if any(ready.by_queue.values())}
+
+    def ready(self, suspicion: int) -> ReadyLanes:
+        """The ready queue of one suspicion."""
+        if suspicion not in self._ready:
+            self._ready[suspicion] = ReadyLanes(self._writer, self._catalog, self._crews, suspicion)
+        return self._ready[suspicion]
+
+    def by_queue(self) -> dict[str, int]:
+        """How many are ready."""
+        counts: dict[str, int] = {}
+        for ready in self._ready.values():
+            for queue, count in ready.by_queue.items():
+                counts[queue] = counts.get(queue, 0) + count
+        return counts
+
+    def wanted_by(self, queue: str, handlers: HandlerSet) -> int:
+        """How many a crew may ask for, now or when a rate lets the next one through."""
+        return sum(
+            ready.leasable(queue, handlers) or ready.refill_ms(queue, handlers) is not None
+            for ready in self._ready.values()
+        )
+
+    def limits_eased(self, slots: Sequence[int]) -> None:
+        for ready in self._ready.values():
+            ready.limits_eased(slots)
+
+    def hold(self, session: int, suspicion: int, count: int) -> None:
+        """A session holds so many executions of that suspicion more, or fewer."""
+        if not is_suspect(suspicion):
+            return
+        held = self._held.setdefault(session, {})
+        held[suspicion] = held.get(suspicion, 0) + count
+        if not held[suspicion]:
+            del held[suspicion]
+        if not held:
+            del self._held[session]
+
+    def any_held_by(self, session: int) -> bool:
+        return session in self._held
+
+    def runs_alone(self, session: int) -> bool:
+        """Whether the session holds a suspect beside which nothing may run."""
+        return ALONE in self._held.get(session, ())
+
+    def offers(self, session: int, now_ms: int) -> Iterator[tuple[ReadyLanes, int]]:
+        """The ready queues that an open session may lease from, in order, and how many executions of each.
+
+        An empty worker is rare, so a suspect that needs one goes first. The least suspect follow: most are innocent.
+        """
+        is_heard = now_ms - self._sessions[session].renewed_ms <= HEARD_WITHIN_MS
+        if ALONE in self._ready and is_heard and self._oldest_lease_ms(session) is None:
+            yield self._ready[ALONE], 1
+        held = self._held.get(session, {})
+        for suspicion in sorted(self._ready.keys() - {ALONE}):
+            room = min(map(group_size, (suspicion, *held))) - sum(held.values())
+            if room > 0:
+                yield self._ready[suspicion], room
+
+    def is_being_emptied(self, session: int, now_ms: int) -> bool:
+        """Whether an open session should get no other work, so that a suspect can run alone there.
+
+        A crew's newest session is chosen, which is most likely the restarted worker. This is advice for proposers: it
+        depends on what is parked.
+        """
+        alone = self._ready.get(ALONE)
+        if alone is None:
+            return False
+        handlers, queues = self._crews.handlers_of(session), self._sessions[session].queues
+        for queue in queues:
+            from_ms = alone.leasable_from_ms(queue, handlers)
+            if from_ms is not None and from_ms <= now_ms and session == max(self._crews.members(queue, handlers)):
+                oldest_ms = self._oldest_lease_ms(session)
+                has_stand_in = all(len(self._crews.members(served, handlers)) > 1 for served in queues)
+                return has_stand_in or oldest_ms is None or now_ms - oldest_ms < LONG_RUN_MS
+        return False
+
+    def _oldest_lease_ms(self, session: int) -> int | None:
+        cursor, prefix = self._writer.cursor(self._writer.tables.leases), keys.pack_id(session)
+        if cursor.set_range(prefix) and cursor.key().startswith(prefix):
+            return rows.LeaseRow.unpack(cursor.value()).leased_ms
+        return None

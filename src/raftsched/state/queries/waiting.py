@@ -1,0 +1,44 @@
+"""Says why a job or an execution that is due does not start, where workers are the reason."""
+
+from collections.abc import Callable, Sequence
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import suspicion
+from raftsched.model.handler_sets import HandlerSet
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.queries.executions import get_execution
+from raftsched.state.queries.jobs import JobRecord, get_profile
+from raftsched.store import keys, rows
+from raftsched.store.environment import View
+
+# The different sets of handlers with which workers serve a queue.
+CrewsOf = Callable[[str], Sequence[HandlerSet]]
+
+
+def execution_wait_reason(view: View, crews_of: CrewsOf, row: rows.ExecutionRow) -> str:
+    """Empty unless the execution is PENDING and waits for more than its turn or a limit."""
+    if row.status != ExecutionState.PENDING:
+        return ""
+    reason = _lack_of_workers(crews_of, get_profile(view, keys.pack_small_id(row.profile)))
+    if reason or not suspicion.is_suspect(row.suspicion):
+        return reason
+    needed = "nothing else" if row.suspicion == suspicion.ALONE else "few other such executions"
+    return f"its workers died repeatedly, so it needs a worker that runs {needed}"
+
+
+def job_wait_reason(view: View, crews_of: CrewsOf, job: JobRecord) -> str:
+    """The reason of the job's newest execution, or of an occurrence that is overdue behind a backlog."""
+    newest = get_execution(view, job.row.last_execution) if job.row.last_execution else None
+    reason = execution_wait_reason(view, crews_of, newest.row) if newest is not None else ""
+    if not reason and job.waits and job.row.scheduled_for_ms <= view.state().now_ms:
+        return _lack_of_workers(crews_of, job.profile)
+    return reason
+
+
+def _lack_of_workers(crews_of: CrewsOf, profile: command_pb2.Profile) -> str:
+    crews = crews_of(profile.queue)
+    if not crews:
+        return f"no worker serves the queue {profile.queue}"
+    if not any(profile.handler in handlers for handlers in crews):
+        return f"no worker of the queue {profile.queue} has the handler {profile.handler}"
+    return ""

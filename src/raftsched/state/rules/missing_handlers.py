@@ -1,0 +1,27 @@
+"""Learns which handlers a worker lacks that names none, as workers of 0.1.0 do. From level 2 on."""
+
+from collections.abc import Iterable
+
+from raftsched.model.handler_sets import HandlerSet
+from raftsched.model.limits import SESSION_HANDLERS_MAX
+from raftsched.state.context import Context
+from raftsched.store.handler_rows import HandlersRow
+
+# A worker may register a handler while it runs, so it is tried again after so long.
+REMEMBERED_MS = 300_000
+
+
+def remember(context: Context, session: int, names: Iterable[str]) -> bool:
+    """Whether the session is leased these handlers no more. False if it has named its handlers, or lacks too many."""
+    before = context.crews.row_of(session)
+    handlers = HandlerSet(before.handlers.names.union(names), all_but=True)
+    if not before.handlers.all_but or len(handlers.names) > SESSION_HANDLERS_MAX:
+        return False
+    if handlers != before.handlers:
+        context.crews.change(session, HandlersRow(handlers, before.until_ms or context.now_ms + REMEMBERED_MS))
+    return True
+
+
+def forget_if_old(context: Context, session: int) -> None:
+    if 0 < context.crews.row_of(session).until_ms <= context.now_ms:
+        context.crews.change(session, None)
