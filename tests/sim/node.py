@@ -21,7 +21,7 @@ from raftsched.api.worker_service import END_OF_STREAM, WorkerService
 from raftsched.api.workflow_service import WorkflowService
 from raftsched.dispatch.worker_hub import WorkerHub
 from raftsched.dispatch.worker_stream import WorkerSettings
-from raftsched.internal.v1 import peer_pb2
+from raftsched.internal.v1 import command_pb2, peer_pb2
 from raftsched.model.errors import RaftschedError, StoreCorrupt
 from raftsched.model.levels import Release
 from raftsched.node.config import NodeConfig
@@ -197,7 +197,7 @@ class SimNode:
     def _network_loop(self) -> None:
         """What a life needs before its engine can be made."""
         self.loop = SimLoop(self._timeline)
-        self._hub = WorkerHub()
+        self._hub = WorkerHub(lambda relayed: core.relay_cancel(relayed))
         self._peers = SimPeers(
             self.number,
             self._others,
@@ -369,6 +369,9 @@ class SimNode:
 
     def session_ended(self, session: int, reason: str) -> None:
         self._hub.session_ended(session, reason)
+
+    def cancel_relayed(self, relayed: command_pb2.RelayCancel) -> None:
+        self._hub.cancel_relayed(relayed)
 
     async def ask_to_drop(self, session: int, execution: int, token: int, timeout_s: float) -> bool | None:
         return await self._hub.ask_to_drop(session, execution, token, timeout_s)

@@ -16,6 +16,7 @@ from raftsched.api.server import ApiServer, Service
 from raftsched.api.worker_service import WorkerService
 from raftsched.dispatch.worker_hub import WorkerHub
 from raftsched.dispatch.worker_stream import WorkerSettings
+from raftsched.internal.v1 import command_pb2
 from raftsched.node.config import NodeConfig, TlsFiles
 from raftsched.node.core import Core
 from raftsched.raft.peer_connection import PeerTls
@@ -44,7 +45,7 @@ class Node:
         self._core_gone = asyncio.Event()
         self._health_changed = asyncio.Event()
         self._failure: BaseException | None = None
-        self._hub = WorkerHub()
+        self._hub = WorkerHub(lambda relayed: self._core.relay_cancel(relayed))
 
     async def run(self) -> None:
         """Returns after a clean stop. Raises what made the node stop otherwise."""
@@ -156,6 +157,9 @@ class Node:
 
     def health_changed(self) -> None:
         self._health_changed.set()
+
+    def cancel_relayed(self, relayed: command_pb2.RelayCancel) -> None:
+        self._hub.cancel_relayed(relayed)
 
     async def ask_to_drop(self, session: int, execution: int, token: int, timeout_s: float) -> bool | None:
         return await self._hub.ask_to_drop(session, execution, token, timeout_s)

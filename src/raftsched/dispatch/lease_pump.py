@@ -59,6 +59,8 @@ class _Stream:
     not_before_s: float = 0.0
     # The most it ever had free: what its worker can hold.
     capacity: int = 0
+    # For the next Lease; 0 while the worker's line is full.
+    payload_bytes_limit: int = PAYLOAD_BYTES_LIMIT
 
     @property
     def free(self) -> int:
@@ -132,6 +134,13 @@ class LeasePump:
         stream = self._streams.get(stream_id)
         if stream is not None:
             stream.credit_total = min(stream.credit_total, total)
+            self._note_room(stream_id, stream)
+
+    def limit_payloads(self, stream_id: int, room_bytes: int) -> None:
+        """Limits the payloads of the stream's next Lease. With no room, nothing is leased."""
+        stream = self._streams.get(stream_id)
+        if stream is not None:
+            stream.payload_bytes_limit = min(room_bytes, PAYLOAD_BYTES_LIMIT)
             self._note_room(stream_id, stream)
 
     def stop(self) -> None:
@@ -273,7 +282,7 @@ class LeasePump:
 
     def _note_room(self, stream_id: int, stream: _Stream) -> None:
         """Call after each change of what a stream may ask for."""
-        has_room = stream.free > 0 and not stream.asked
+        has_room = stream.free > 0 and stream.payload_bytes_limit > 0 and not stream.asked
         for crew in stream.crews:
             if has_room:
                 crew.with_room[stream_id] = stream
@@ -289,7 +298,7 @@ class LeasePump:
         queues = stream.queues[stream.first_queue :] + stream.queues[: stream.first_queue]
         stream.first_queue = (stream.first_queue + 1) % len(queues)
         lease = command_pb2.Lease(
-            session=stream.session, queues=queues, limit=limit, payload_bytes_limit=PAYLOAD_BYTES_LIMIT
+            session=stream.session, queues=queues, limit=limit, payload_bytes_limit=stream.payload_bytes_limit
         )
 
         def on_result(result: Result) -> None:

@@ -4,16 +4,32 @@ import asyncio
 import itertools
 import logging
 from collections import defaultdict
-from typing import Protocol
+from collections.abc import Callable
+from typing import NamedTuple, Protocol
 
+from raftsched.internal.v1.command_pb2 import RelayCancel
 from raftsched.state.results import LeaseEnded
 from raftsched.v1 import worker_pb2
 
 execution_log = logging.getLogger("raftsched.execution")
 
+# A question goes over the stream that carried the lease, where it cannot overtake the lease. After this share of its
+# time it goes over the other streams too, since that one may be gone.
+CARRIER_ALONE_SHARE = 0.25
+# The oldest questions without an answer are forgotten beyond this number.
+MAX_OPEN_QUESTIONS = 20_000
+
+
+class Held(NamedTuple):
+    """An execution under one lease."""
+
+    session: int
+    execution: int
+    token: int
+
 
 class ConnectedStream(Protocol):
-    """What the hub needs of a worker's stream; `send` never waits."""
+    """The hub's view of a worker's stream; `send` never waits."""
 
     session: int
 
@@ -21,14 +37,20 @@ class ConnectedStream(Protocol):
 
     def end(self) -> None: ...
 
+    def has_carried(self, token: int) -> bool: ...
+
 
 class WorkerHub:
     """Finds the streams of a session; asks workers and waits for their answers."""
 
-    def __init__(self) -> None:
+    def __init__(self, relay: Callable[[RelayCancel], bool] = lambda _relayed: False) -> None:
+        """`relay` has `cancel_relayed` called on the hubs of all nodes, or returns False if it cannot."""
+        self._relay = relay
         self._streams: dict[int, list[ConnectedStream]] = defaultdict(list)
-        # Question -> the session that was asked, and its answer.
-        self._questions: dict[int, tuple[int, asyncio.Future[bool]]] = {}
+        # The subject of each open question, and whether its answer is relayed.
+        self._questions: dict[int, tuple[Held, bool]] = {}
+        # The cancels that wait on this node.
+        self._waiting: dict[Held, list[asyncio.Future[bool]]] = {}
         self._next_question = itertools.count(1)
 
     def add(self, stream: ConnectedStream) -> None:
@@ -56,7 +78,8 @@ class WorkerHub:
                 "reason": worker_pb2.CancelReason.Name(ended.reason),
             },
         )
-        for stream in self._streams.get(ended.session, [])[:1]:
+        # The newest stream: an older one may have been given up behind a firewall.
+        for stream in self._streams.get(ended.session, [])[-1:]:
             for execution in ended.executions:
                 stream.send(cancel_message(execution, ended.token, ended.reason))
 
@@ -74,26 +97,68 @@ class WorkerHub:
 
     async def ask_to_drop(self, session: int, execution: int, token: int, timeout_s: float) -> bool | None:
         """Asks the worker to drop an execution. True: dropped unbegun; False: it has begun; None: no answer."""
-        streams = self._streams.get(session)
-        if not streams:
-            return None
-        question = next(self._next_question)
+        held = Held(session, execution, token)
         answer: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
-        self._questions[question] = (session, answer)
+        self._waiting.setdefault(held, []).append(answer)
         try:
-            streams[0].send(cancel_message(execution, token, worker_pb2.CANCEL_REASON_REQUESTED, question))
-            async with asyncio.timeout(timeout_s):
-                return await answer
-        except TimeoutError:
-            return None
+            carriers = self._carriers(session, token)
+            self._ask(held, carriers, is_relayed=False)
+            if carriers or self._pass_on(held, RelayCancel.STEP_ASK_CARRIER):
+                await asyncio.wait((answer,), timeout=timeout_s * CARRIER_ALONE_SHARE)
+                timeout_s *= 1 - CARRIER_ALONE_SHARE
+            if not answer.done() and self._ask_anywhere(held):
+                await asyncio.wait((answer,), timeout=timeout_s)
+            return answer.result() if answer.done() else None
         finally:
-            del self._questions[question]
+            self._waiting[held].remove(answer)
+            if not self._waiting[held]:
+                del self._waiting[held]
 
-    def answer(self, session: int, question: int, begun: bool) -> None:
-        """A worker's answer. One that comes too late, or from a session that was not asked, changes nothing."""
-        asked, answer = self._questions.get(question, (0, None))
-        if answer is not None and asked == session and not answer.done():
-            answer.set_result(not begun)
+    def answer(self, session: int, question: int, begun: bool) -> Held | None:
+        """Takes a worker's answer, and returns the question's subject. None: that session has no such question."""
+        held, is_relayed = self._questions.get(question, (None, False))
+        if held is None or held.session != session:
+            return None
+        del self._questions[question]
+        self._resolve(held, dropped=not begun)
+        if is_relayed:
+            self._pass_on(held, RelayCancel.STEP_BEGUN if begun else RelayCancel.STEP_DROPPED)
+        return held
+
+    def cancel_relayed(self, relayed: RelayCancel) -> None:
+        """Takes a question or an answer that some node, perhaps this one, has passed to all."""
+        held = Held(relayed.session, relayed.execution, relayed.token)
+        if relayed.step == RelayCancel.STEP_ASK_CARRIER:
+            self._ask(held, self._carriers(held.session, held.token), is_relayed=True)
+        elif relayed.step == RelayCancel.STEP_ASK_ANY:
+            self._ask(held, self._streams.get(held.session, []), is_relayed=True)
+        else:
+            self._resolve(held, dropped=relayed.step == RelayCancel.STEP_DROPPED)
+
+    def _carriers(self, session: int, token: int) -> list[ConnectedStream]:
+        return [stream for stream in self._streams.get(session, []) if stream.has_carried(token)]
+
+    def _ask_anywhere(self, held: Held) -> bool:
+        """False if the worker is out of reach."""
+        if self._pass_on(held, RelayCancel.STEP_ASK_ANY):
+            return True
+        self._ask(held, self._streams.get(held.session, []), is_relayed=False)
+        return held.session in self._streams
+
+    def _ask(self, held: Held, streams: list[ConnectedStream], *, is_relayed: bool) -> None:
+        for stream in streams:
+            question = next(self._next_question)
+            self._questions[question] = (held, is_relayed)
+            self._questions.pop(question - MAX_OPEN_QUESTIONS, None)
+            stream.send(cancel_message(held.execution, held.token, worker_pb2.CANCEL_REASON_REQUESTED, question))
+
+    def _pass_on(self, held: Held, step: RelayCancel.Step) -> bool:
+        return self._relay(RelayCancel(step=step, session=held.session, execution=held.execution, token=held.token))
+
+    def _resolve(self, held: Held, *, dropped: bool) -> None:
+        for answer in self._waiting.get(held, []):
+            if not answer.done():
+                answer.set_result(dropped)
 
 
 def cancel_message(execution: int, token: int, reason: int, question: int = 0) -> worker_pb2.ServerMessage:

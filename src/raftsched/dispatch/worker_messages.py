@@ -17,17 +17,22 @@ from raftsched.v1 import worker_pb2
 # A worker holds a few thousand executions; a message about more is a mistake or an attack.
 MAX_ITEMS = 10_000
 MAX_HELD_TOKENS = 100_000
-# What one command settles; of a failure each is several rows.
+# Executions that one command settles. A failure writes several rows.
 COMPLETED_AT_ONCE = 2_000
 FAILED_AT_ONCE = 1_000
 # All results of a message go through the log in one piece.
 MAX_RESULT_BYTES = 8 * 1024 * 1024
+RESULT_TOO_LARGE = "raftsched.ResultTooLarge"
 
 
-def ack_command(ack: worker_pb2.Ack) -> tuple[command_pb2.Command, int]:
-    """The command and its number of operations. Raises ProtocolViolation naming the field."""
+def ack_commands(ack: worker_pb2.Ack) -> list[tuple[command_pb2.Command, int]]:
+    """The commands, each with its number of operations. Raises ProtocolViolation naming the field.
+
+    An execution whose result is too large fails for good; the others succeed.
+    """
     _check_items(len(ack.leases), "ack.leases")
     command = command_pb2.Command()
+    too_large = worker_pb2.Fail()
     items = result_bytes = 0
     for number, completed in enumerate(ack.leases):
         count = len(completed.execution_ids)
@@ -39,40 +44,60 @@ def ack_command(ack: worker_pb2.Ack) -> tuple[command_pb2.Command, int]:
                 )
             if count and min(values) < 0:
                 raise ProtocolViolation("must not be negative", field=f"ack.leases[{number}].{column}")
-        if completed.results:
-            result_bytes += _check_results(completed.results, count, f"ack.leases[{number}].results")
-        items += count
+        if len(completed.results) not in (0, count):
+            raise ProtocolViolation(
+                f"has {len(completed.results)} values for {count} execution_ids", field=f"ack.leases[{number}].results"
+            )
+        items = _check_items(items + count, "ack.leases")
+        sizes = list(map(len, completed.results))
+        fitting = completed
+        if max(sizes, default=0) > RESULT_MAX_BYTES:
+            fitting = _without_too_large(completed, too_large)
+            sizes = list(map(len, fitting.results))
+        result_bytes += sum(sizes)
         command.ack.blocks.add(
-            token=completed.token,
-            executions=pack_ids(completed.execution_ids),
-            started_ms=pack_ids(completed.started_ms),
-            ended_ms=pack_ids(completed.ended_ms),
-            results=completed.results,
+            token=fitting.token,
+            executions=pack_ids(fitting.execution_ids),
+            started_ms=pack_ids(fitting.started_ms),
+            ended_ms=pack_ids(fitting.ended_ms),
+            results=fitting.results,
         )
-    _check_items(items, "ack.leases")
     if result_bytes > MAX_RESULT_BYTES:
         raise ProtocolViolation(
             f"holds results of {result_bytes:,} bytes; send at most {MAX_RESULT_BYTES:,} in a message",
             field="ack.leases",
         )
     command.ack.SetInParent()
-    return command, items
+    parts = in_parts(command, items - len(too_large.failures))
+    return parts + in_parts(*fail_command(too_large)) if too_large.failures else parts
 
 
-def _check_results(results: Sequence[bytes], count: int, field: str) -> int:
-    """How many bytes they are."""
-    if len(results) != count:
-        raise ProtocolViolation(f"has {len(results)} values for {count} execution_ids", field=field)
-    sizes = list(map(len, results))
-    if max(sizes) > RESULT_MAX_BYTES:
-        raise ProtocolViolation(
-            f"holds a result of {max(sizes):,} bytes; at most {RESULT_MAX_BYTES:,} are right", field=field
-        )
-    return sum(sizes)
+def _without_too_large(completed: worker_pb2.Completed, too_large: worker_pb2.Fail) -> worker_pb2.Completed:
+    """Returns the executions whose results fit, and adds a failure to `too_large` for each other one."""
+    fitting = worker_pb2.Completed(token=completed.token)
+    columns = (completed.execution_ids, completed.started_ms, completed.ended_ms, completed.results)
+    for execution, started_ms, ended_ms, result in zip(*columns, strict=True):
+        if len(result) <= RESULT_MAX_BYTES:
+            fitting.execution_ids.append(execution)
+            fitting.started_ms.append(started_ms)
+            fitting.ended_ms.append(ended_ms)
+            fitting.results.append(result)
+        else:
+            too_large.failures.add(
+                token=completed.token,
+                execution_id=execution,
+                started_ms=started_ms,
+                ended_ms=ended_ms,
+                error=f"the handler returned {len(result):,} bytes; a result has at most {RESULT_MAX_BYTES:,}: store it"
+                " elsewhere, and return its location",
+                error_class=RESULT_TOO_LARGE,
+                permanent=True,
+            )
+    return fitting
 
 
 def fail_command(fail: worker_pb2.Fail) -> tuple[command_pb2.Command, int]:
-    """As ack_command; error texts are cut to ERROR_MAX_BYTES, names of classes and their number to what is kept."""
+    """The command and its number of operations. Cuts error texts and classes to size. Raises ProtocolViolation."""
     _check_items(len(fail.failures), "fail.failures")
     command = command_pb2.Command()
     command.fail.SetInParent()
@@ -135,7 +160,7 @@ def _error_classes(failure: worker_pb2.Failure) -> list[str]:
 
 
 def started_command(started: worker_pb2.Started) -> tuple[command_pb2.Command, int]:
-    """As ack_command."""
+    """The command and its number of operations. Raises ProtocolViolation."""
     if started.started_ms < 0:
         raise ProtocolViolation("must not be negative", field="started.started_ms")
     items = _checked_items(started.leases, "started.leases")
@@ -146,7 +171,7 @@ def started_command(started: worker_pb2.Started) -> tuple[command_pb2.Command, i
 
 
 def release_command(release: worker_pb2.Release) -> tuple[command_pb2.Command, int]:
-    """As ack_command."""
+    """The command and its number of operations. Raises ProtocolViolation."""
     items = _checked_items(release.leases, "release.leases")
     command = command_pb2.Command()
     command.release.SetInParent()

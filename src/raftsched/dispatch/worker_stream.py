@@ -3,15 +3,17 @@
 import asyncio
 import itertools
 import logging
+from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
 from raftsched.dispatch.lease_encoding import lease_batch
+from raftsched.dispatch.lease_pace import LeasePace
 from raftsched.dispatch.lease_pump import LeasePump
 from raftsched.dispatch.worker_hub import WorkerHub, cancel_message
 from raftsched.dispatch.worker_messages import (
-    ack_command,
+    ack_commands,
     fail_command,
     in_parts,
     release_command,
@@ -39,6 +41,10 @@ SUBMIT_TIMEOUT_S = 5.0
 # Releases that the quorum did not take are submitted again after so long; of each stream, so many at a time.
 RELEASE_AGAIN_AFTER_S = 0.5
 MAX_RELEASED_AGAIN = 256
+# An execution that a worker has dropped for a cancel goes to others after this time, unless the cancel went through.
+RELEASE_DROPPED_AFTER_S = 5.0
+# The number of its latest leases that a stream remembers.
+REMEMBERED_TOKENS = 256
 
 _stream_ids = itertools.count(1)
 
@@ -56,7 +62,7 @@ class WorkerSettings:
 
 
 class StreamCore(Protocol):
-    """What a stream needs of the core thread; all of it is called on the loop."""
+    """A stream's view of the core thread; all of it is called on the loop."""
 
     @property
     def lease_pump(self) -> LeasePump: ...
@@ -107,7 +113,15 @@ class WorkerStream:
         self._releasing_again = 0
         self._window_began_s = 0.0
         self._window_messages = 0
+        self._tokens: deque[int] = deque(maxlen=REMEMBERED_TOKENS)
+        # Used on the core thread. None for a worker that sends no receipts.
+        self._pace: LeasePace | None = None
+        self._now_s = asyncio.get_running_loop().time
         self.worker = ""
+
+    def has_carried(self, token: int) -> bool:
+        """Whether that lease was sent on this stream lately."""
+        return token in self._tokens
 
     def send(self, message: worker_pb2.ServerMessage) -> None:
         self.outbox.put_nowait(message)
@@ -137,6 +151,9 @@ class WorkerStream:
         session, queues, handlers = self.session, tuple(hello.queues), frozenset(hello.handlers)
         self._core.post(lambda: self._core.lease_pump.open(self._id, session, queues, self._on_leased, handlers))
         settings = self._settings
+        if hello.sends_receipts:
+            self._pace = LeasePace(settings.heartbeat_interval_ms / 1000)
+            self._core.post(self._follow_pace)
         welcome = worker_pb2.Welcome(
             session=session,
             node=settings.node_id,
@@ -167,7 +184,7 @@ class WorkerStream:
         await self._idle.wait()
 
     def closed(self) -> None:
-        """The stream is gone. What it was granted stays with the session."""
+        """The stream is gone. Its leases stay with the session."""
         if self.session:
             self._hub.remove(self)
             self._core.post(lambda: self._core.lease_pump.close(self._id))
@@ -182,8 +199,7 @@ class WorkerStream:
         await self._room.wait()
         kind = message.WhichOneof("message")
         if kind == "ack":
-            command, ops = ack_command(message.ack)
-            self._settle(command, ops, message.ack.sequence)
+            self._settle(ack_commands(message.ack), message.ack.sequence)
             if execution_log.isEnabledFor(logging.DEBUG):
                 for completed in message.ack.leases:
                     self._log_executions("acknowledged", completed.token, completed.execution_ids)
@@ -191,8 +207,7 @@ class WorkerStream:
             change = self._withdraw if message.credit.withdraw else self._credit
             change(message.credit.total)
         elif kind == "fail":
-            command, ops = fail_command(message.fail)
-            self._settle(command, ops, message.fail.sequence)
+            self._settle(in_parts(*fail_command(message.fail)), message.fail.sequence)
             self._log_failures(message.fail)
         elif kind == "heartbeat":
             self._heartbeat(message.heartbeat)
@@ -201,7 +216,9 @@ class WorkerStream:
         elif kind == "release":
             self._release(*release_command(message.release))
         elif kind == "cancel_answer":
-            self._hub.answer(self.session, message.cancel_answer.question, message.cancel_answer.begun)
+            self._cancel_answer(message.cancel_answer)
+        elif kind == "receipt":
+            self._core.post(lambda: self._on_receipt(message.receipt.token))
         elif kind == "goodbye":
             close = command_pb2.CloseSession(session=self.session)
             self._submit(command_pb2.Command(close_session=close), 1, lambda _result: self.end())
@@ -262,9 +279,8 @@ class WorkerStream:
         self._held_credit = min(self._held_credit, total)
         self._core.post(lambda: self._core.lease_pump.withdraw(self._id, total))
 
-    def _settle(self, command: command_pb2.Command, ops: int, sequence: int) -> None:
+    def _settle(self, parts: Sequence[tuple[command_pb2.Command, int]], sequence: int) -> None:
         confirm = worker_pb2.Confirm(sequence=sequence)
-        parts = in_parts(command, ops)
         waiting = len(parts)
 
         def on_result(result: Result) -> None:
@@ -301,6 +317,13 @@ class WorkerStream:
                 asyncio.get_running_loop().call_later(RELEASE_AGAIN_AFTER_S, again)
 
         self._submit(command, ops, on_result)
+
+    def _cancel_answer(self, answer: worker_pb2.CancelAnswer) -> None:
+        held = self._hub.answer(self.session, answer.question, answer.begun)
+        if held is not None and not answer.begun:
+            dropped = worker_pb2.LeasedExecutions(token=held.token, execution_ids=[held.execution])
+            command, ops = release_command(worker_pb2.Release(leases=[dropped]))
+            asyncio.get_running_loop().call_later(RELEASE_DROPPED_AFTER_S, self._release, command, ops)
 
     def _refuse(self, error: RaftschedError) -> None:
         """The state machine refused what the stream sent: the stream ends with that error."""
@@ -358,12 +381,27 @@ class WorkerStream:
 
     def _on_leased(self, leased: Leased) -> None:
         """On the core thread: a block for this stream."""
-        self._core.call_on_loop(lambda: self._send_lease(leased))
+        wants_receipt = self._pace is not None and self._pace.sent(leased, self._now_s())
+        self._follow_pace()
+        self._core.call_on_loop(lambda: self._send_lease(leased, wants_receipt))
 
-    def _send_lease(self, leased: Leased) -> None:
+    def _on_receipt(self, token: int) -> None:
+        """On the core thread."""
+        if self._pace is not None:
+            self._pace.received(token, self._now_s())
+            self._follow_pace()
+
+    def _follow_pace(self) -> None:
+        if self._pace is not None:
+            self._core.lease_pump.limit_payloads(self._id, self._pace.room_bytes)
+
+    def _send_lease(self, leased: Leased, wants_receipt: bool) -> None:
         if execution_log.isEnabledFor(logging.DEBUG):
             self._log_executions("leased", leased.token, leased.executions, jobs=list(leased.jobs))
-        self.send(worker_pb2.ServerMessage(lease_batch=lease_batch(leased, self._core.profile)))
+        self._tokens.append(leased.token)
+        batch = lease_batch(leased, self._core.profile)
+        batch.wants_receipt = wants_receipt
+        self.send(worker_pb2.ServerMessage(lease_batch=batch))
 
 
 def _may_be_repeated(error: RaftschedError) -> bool:

@@ -18,6 +18,7 @@ from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.dispatch.lease_pump import LeasePump
 from raftsched.dispatch.pending import OnResult
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import ClockUnsure, NoQuorum, RaftschedError, TooManyRequests
 from raftsched.node.clock import SystemClock
 from raftsched.node.cluster_clock import BOUND_MS
@@ -46,6 +47,8 @@ class LoopSide(Protocol):
     def lease_ended(self, ended: LeaseEnded) -> None: ...
 
     def session_ended(self, session: int, reason: str) -> None: ...
+
+    def cancel_relayed(self, relayed: command_pb2.RelayCancel) -> None: ...
 
     def health_changed(self) -> None: ...
 
@@ -263,6 +266,14 @@ class Core:
         """See api.ports.Core."""
         return await self._loop_side.ask_to_drop(session, execution, token, timeout_s)
 
+    def relay_cancel(self, relayed: command_pb2.RelayCancel) -> bool:
+        """Passes a cancel's question or answer to all nodes. False while the cluster's level does not allow that."""
+        if self.machine.level < levels.LEVEL_2:
+            return False
+        # If the command is lost, the cancel ends as it does with a silent worker.
+        self.submit_nowait(command_pb2.Command(relay_cancel=relayed), 1, lambda _result: None)
+        return True
+
     def drain(self) -> None:
         """Leases and fires nothing more; what is under way goes on."""
         self.post(lambda: self._engine.drain())
@@ -278,6 +289,9 @@ class Core:
 
     def session_ended(self, session: int) -> None:
         self.call_on_loop(partial(self._loop_side.session_ended, session, "the session is over"))
+
+    def cancel_relayed(self, relayed: command_pb2.RelayCancel) -> None:
+        self.call_on_loop(partial(self._loop_side.cancel_relayed, relayed))
 
     def _run(self) -> None:
         try:

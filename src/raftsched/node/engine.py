@@ -61,6 +61,8 @@ class Listener(Protocol):
 
     def lease_ended(self, ended: LeaseEnded) -> None: ...
 
+    def cancel_relayed(self, relayed: command_pb2.RelayCancel) -> None: ...
+
     def session_ended(self, session: int) -> None: ...
 
 
@@ -291,6 +293,8 @@ class Engine:
         self.lease_pump.applied(own=any(not isinstance(result, Leased) for _, result in effects.results))
         for ended in effects.leases_ended:
             self._listener.lease_ended(ended)
+        for relayed in effects.cancels_relayed:
+            self._listener.cancel_relayed(relayed)
         for session in effects.sessions_ended:
             self._listener.session_ended(session)
 

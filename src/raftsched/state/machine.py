@@ -36,6 +36,7 @@ from raftsched.state.commands.lease import apply_lease, leasable_from_ms
 from raftsched.state.commands.name_handlers import apply_name_handlers
 from raftsched.state.commands.pause import apply_pause_job, apply_resume_job, follow_failures
 from raftsched.state.commands.put_limit import apply_delete_limit, apply_put_limit
+from raftsched.state.commands.relay_cancel import apply_relay_cancel
 from raftsched.state.commands.restamp import apply_replace_ticks
 from raftsched.state.commands.schedules import apply_extend_ticks
 from raftsched.state.commands.sessions import apply_close_session, apply_open_session, apply_renew
@@ -100,6 +101,7 @@ _APPLY: dict[str, _Apply] = {
 _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
     levels.LEVEL_2: {
         "name_handlers": apply_name_handlers,
+        "relay_cancel": apply_relay_cancel,
     },
 }
 # Told of executions that have ended, in this order.

@@ -6,6 +6,7 @@ Results are never serialized: each replica computes its own, and only the origin
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import RaftschedError
 from raftsched.store.limit_rows import LimitRow
 
@@ -238,5 +239,6 @@ class Effects:
     results: list[tuple[int, Result]] = field(default_factory=list)
     leases_ended: list[LeaseEnded] = field(default_factory=list)
     sessions_ended: list[int] = field(default_factory=list)
+    cancels_relayed: list[command_pb2.RelayCancel] = field(default_factory=list)
     # The entry asks for the state to be verified as of its end.
     verify: bool = False

@@ -158,6 +158,7 @@ class Link:
             queues=self._queues,
             handlers=self._handlers.names,
             cluster_id=self._cluster_id,
+            sends_receipts=True,
         )
 
     def welcomed(self, stream: NodeStream, welcome: worker_pb2.Welcome, hello_s: float) -> None:

@@ -203,6 +203,8 @@ class NodeStream:
             await self._shake_hands(call)
             writer = asyncio.create_task(self._write(call))
             while (message := await call.read()) is not _END_OF_STREAM:
+                if message.lease_batch.wants_receipt:
+                    self.send(worker_pb2.WorkerMessage(receipt=worker_pb2.Receipt(token=message.lease_batch.token)))
                 self._owner.received(self, message)
         finally:
             call.cancel()

@@ -1,0 +1,56 @@
+"""Payloads reach a worker before the grant timeout, however slow its line is."""
+
+from collections import deque
+
+import pytest
+
+from raftsched.dispatch.lease_pace import SMALLEST_ALLOWANCE_BYTES, LeasePace
+from raftsched.dispatch.lease_pump import PAYLOAD_BYTES_LIMIT
+from raftsched.state.results import Leased
+from raftsched.v1 import worker_pb2
+from tests.unit.dispatch.test_worker_stream import Setup, hello
+
+INTERVAL_S = 2.5
+
+
+def leased(token: int, size: int) -> Leased:
+    return Leased(7, token, [token], [token], [0], [1], [1], payloads=[bytes(size)])
+
+
+@pytest.mark.parametrize("bytes_per_s", [30e3, 500e3, 10e6])
+@pytest.mark.parametrize("round_trip_s", [0.005, 0.2])
+def test_batches_fill_the_line_and_arrive_within_a_heartbeat(bytes_per_s: float, round_trip_s: float) -> None:
+    pace = LeasePace(INTERVAL_S)
+    receipts: deque[tuple[int, float]] = deque()
+    now_s = free_at_s = carried = 0.0
+    token = 0
+    while now_s < 30:
+        while size := min(pace.room_bytes, 100_000):
+            token += 1
+            carried += size
+            free_at_s = max(free_at_s, now_s) + size / bytes_per_s
+            if pace.sent(leased(token, size), now_s):
+                receipts.append((token, free_at_s + round_trip_s))
+        assert free_at_s - now_s < INTERVAL_S
+        arrived, now_s = receipts.popleft()
+        pace.received(arrived, now_s)
+    assert carried > 0.7 * bytes_per_s * now_s
+
+
+@pytest.mark.parametrize("sends_receipts", [True, False])
+async def test_only_a_worker_that_sends_receipts_is_waited_for(sends_receipts: bool) -> None:
+    setup, first = Setup(), hello()
+    pump, submitted = setup.core.lease_pump, setup.core.pump_submitted
+    first.hello.sends_receipts = sends_receipts
+    await setup.stream.hello(first)
+    await setup.stream.handle(worker_pb2.WorkerMessage(credit=worker_pb2.Credit(total=10)))
+    pump.step()
+    limit = submitted.commands[0].lease.payload_bytes_limit
+    assert limit == (SMALLEST_ALLOWANCE_BYTES if sends_receipts else PAYLOAD_BYTES_LIMIT)
+    submitted.answer(leased(9, 100_000))
+    assert setup.sent()[-1].lease_batch.wants_receipt is sends_receipts
+    pump.step()
+    assert bool(submitted.waiting) is not sends_receipts
+    await setup.stream.handle(worker_pb2.WorkerMessage(receipt=worker_pb2.Receipt(token=9)))
+    pump.step()
+    assert submitted.waiting
