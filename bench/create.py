@@ -61,7 +61,7 @@ async def many_connections(addresses: Sequence[str], connections: int, seconds: 
     job = job_due_at(now_ms() + LATER_MS)
 
     async def connection(address: str, end_s: float) -> None:
-        options = [("grpc.use_local_subchannel_pool", 1)]
+        options = [("grpc.use_local_subchannel_pool", 1), ("grpc.enable_http_proxy", 0)]
         async with grpc.aio.insecure_channel(address, options) as channel:
             jobs = job_pb2_grpc.JobServiceStub(channel)
             while (began := time.perf_counter()) < end_s:

@@ -28,7 +28,8 @@ if _version_not_supported:
 class WorkerServiceStub:
     """Workers take and finish executions over this service; see docs/worker-protocol.md. A worker process opens one stream
     to every node it can reach, all in one session, and gives each a share of its credit. Leases belong to the session,
-    not to a stream, so the worker may acknowledge through any node.
+    not to a stream, so the worker may acknowledge through any node. A single stream works too; further streams keep the
+    session alive when a node fails.
     """
 
     def __init__(self, channel):
@@ -47,7 +48,8 @@ class WorkerServiceStub:
 class WorkerServiceServicer:
     """Workers take and finish executions over this service; see docs/worker-protocol.md. A worker process opens one stream
     to every node it can reach, all in one session, and gives each a share of its credit. Leases belong to the session,
-    not to a stream, so the worker may acknowledge through any node.
+    not to a stream, so the worker may acknowledge through any node. A single stream works too; further streams keep the
+    session alive when a node fails.
     """
 
     def Connect(self, request_iterator, context):
@@ -75,7 +77,8 @@ def add_WorkerServiceServicer_to_server(servicer, server):
 class WorkerService:
     """Workers take and finish executions over this service; see docs/worker-protocol.md. A worker process opens one stream
     to every node it can reach, all in one session, and gives each a share of its credit. Leases belong to the session,
-    not to a stream, so the worker may acknowledge through any node.
+    not to a stream, so the worker may acknowledge through any node. A single stream works too; further streams keep the
+    session alive when a node fails.
     """
 
     @staticmethod

@@ -1,0 +1,14 @@
+"""The manual lists every reason that a node can give."""
+
+import re
+from pathlib import Path
+
+from raftsched.model import errors
+
+PAGE = Path(__file__).parents[3] / "docs" / "errors.md"
+
+
+def test_the_table_of_reasons_matches_the_errors() -> None:
+    classes = [found for found in vars(errors).values() if isinstance(found, type) and issubclass(found, Exception)]
+    listed = re.findall(r"^\| `(\w+)` \| `(\w+)` \| (?:yes|no) \|", PAGE.read_text(), re.MULTILINE)
+    assert listed == sorted({(error.reason, error.code.name) for error in classes})
