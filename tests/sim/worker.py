@@ -268,7 +268,7 @@ class SimWorker:
         if stream is not None:
             self._heartbeat += 1
             self._heartbeats[self._heartbeat] = self._timeline.now_us
-            beat = worker_pb2.Heartbeat(sequence=self._heartbeat, held_tokens=self._tokens())
+            beat = worker_pb2.Heartbeat(sequence=self._heartbeat, held_tokens=self._tokens(), draining=session % 7 == 0)
             self._send(stream, worker_pb2.WorkerMessage(heartbeat=beat))
             self._heartbeats.pop(self._heartbeat - 64, None)
         self._soon(self._heartbeat_us, partial(self._beat, session))

@@ -242,5 +242,6 @@ def _worker(worker: WorkerRecord) -> cluster_pb2.Worker:
         name=worker.row.worker,
         queues=worker.row.queues,
         leased=worker.leased,
+        draining=worker.row.draining,
         expire_time=timestamp(worker.row.expiry_ms),
     )

@@ -150,7 +150,16 @@ def _print_status(best: ClusterStatus, answers: list[NodeAnswer]) -> None:
     if best.workers:
         print_table(
             ("session", "worker", "queues", "holds", "expires in"),
-            ((one.session, one.name, one.queues, one.leased, _until(one.expire_time, clock)) for one in best.workers),
+            (
+                (
+                    one.session,
+                    f"{one.name} (draining)" if one.draining else one.name,
+                    one.queues,
+                    one.leased,
+                    _until(one.expire_time, clock),
+                )
+                for one in best.workers
+            ),
             empty="",
             title="\nworkers",
         )

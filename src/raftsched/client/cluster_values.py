@@ -59,6 +59,8 @@ class WorkerStatus:
     expire_time: datetime | None
     # Empty: it names none, as workers of 0.1.0, or the cluster is at level 1.
     handlers: tuple[str, ...] = ()
+    # The worker was told to stop and is finishing its running handlers.
+    draining: bool = False
 
 
 class AlarmKind(StrEnum):

@@ -338,6 +338,7 @@ def status_value(status: cluster_pb2.GetStatusResponse) -> cluster_values.Cluste
             cluster_values.WorkerStatus(
                 session=worker.session,
                 name=worker.name,
+                draining=worker.draining,
                 queues=tuple(worker.queues),
                 leased=worker.leased,
                 handlers=tuple(worker.handlers),

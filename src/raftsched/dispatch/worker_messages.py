@@ -184,7 +184,12 @@ def renew_command(session: int, heartbeat: worker_pb2.Heartbeat, grant_timeout_m
     if len(heartbeat.held_tokens) > MAX_HELD_TOKENS:
         raise ProtocolViolation(f"more than {MAX_HELD_TOKENS} values", field="heartbeat.held_tokens")
     renew = command_pb2.Renew(grant_timeout_ms=grant_timeout_ms)
-    renew.sessions.add(session=session, held_tokens=pack_ids(heartbeat.held_tokens), sequence=heartbeat.sequence)
+    renew.sessions.add(
+        session=session,
+        held_tokens=pack_ids(heartbeat.held_tokens),
+        sequence=heartbeat.sequence,
+        draining=heartbeat.draining,
+    )
     return command_pb2.Command(renew=renew)
 
 

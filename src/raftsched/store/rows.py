@@ -112,9 +112,10 @@ EXECUTION_EXTRA = struct.Struct(">QQQ")
 LEASE_HEAD = struct.Struct(">QHH")
 
 
-# sessions: session -> open u8, expiry_ms u64, ttl_ms u64, opened_ms u64, ended_ms u64, heartbeat u64,
+# sessions: session -> flags u8, expiry_ms u64, ttl_ms u64, opened_ms u64, ended_ms u64, heartbeat u64,
 #   then worker and queues, each: u16 length, utf-8
 SESSION = struct.Struct(">BQQQQQ")
+_SESSION_OPEN, _SESSION_DRAINING = 1, 2
 
 # workflows: workflow -> number of nodes u32, number of them whose jobs have not been removed u32
 WORKFLOW = struct.Struct(">II")
@@ -412,6 +413,8 @@ class SessionRow:
     queues: tuple[str, ...]
     # The highest sequence of a heartbeat so far.
     heartbeat: int = 0
+    # Never set at level 1.
+    draining: bool = False
 
     @property
     def renewed_ms(self) -> int:
@@ -420,17 +423,19 @@ class SessionRow:
 
     @classmethod
     def unpack(cls, value: bytes) -> "SessionRow":
-        is_open, expiry_ms, ttl_ms, opened_ms, ended_ms, heartbeat = SESSION.unpack_from(value)
+        flags, expiry_ms, ttl_ms, opened_ms, ended_ms, heartbeat = SESSION.unpack_from(value)
         texts = []
         at = SESSION.size
         while at < len(value):
             (size,) = TEXT_LENGTH.unpack_from(value, at)
             texts.append(value[at + 2 : at + 2 + size].decode())
             at += 2 + size
-        return cls(bool(is_open), expiry_ms, ttl_ms, opened_ms, ended_ms, texts[0], tuple(texts[1:]), heartbeat)
+        is_open, draining = bool(flags & _SESSION_OPEN), bool(flags & _SESSION_DRAINING)
+        return cls(is_open, expiry_ms, ttl_ms, opened_ms, ended_ms, texts[0], tuple(texts[1:]), heartbeat, draining)
 
     def pack(self) -> bytes:
-        head = SESSION.pack(self.open, self.expiry_ms, self.ttl_ms, self.opened_ms, self.ended_ms, self.heartbeat)
+        flags = self.open * _SESSION_OPEN | self.draining * _SESSION_DRAINING
+        head = SESSION.pack(flags, self.expiry_ms, self.ttl_ms, self.opened_ms, self.ended_ms, self.heartbeat)
         return head + pack_text(self.worker) + b"".join(map(pack_text, self.queues))
 
 

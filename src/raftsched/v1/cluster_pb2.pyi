@@ -178,20 +178,22 @@ class Queue(_message.Message):
     def __init__(self, name: _Optional[str] = ..., ready: _Optional[int] = ..., workers: _Optional[int] = ...) -> None: ...
 
 class Worker(_message.Message):
-    __slots__ = ("session", "name", "queues", "leased", "expire_time", "handlers")
+    __slots__ = ("session", "name", "queues", "leased", "expire_time", "handlers", "draining")
     SESSION_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     QUEUES_FIELD_NUMBER: _ClassVar[int]
     LEASED_FIELD_NUMBER: _ClassVar[int]
     EXPIRE_TIME_FIELD_NUMBER: _ClassVar[int]
     HANDLERS_FIELD_NUMBER: _ClassVar[int]
+    DRAINING_FIELD_NUMBER: _ClassVar[int]
     session: int
     name: str
     queues: _containers.RepeatedScalarFieldContainer[str]
     leased: int
     expire_time: _timestamp_pb2.Timestamp
     handlers: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, session: _Optional[int] = ..., name: _Optional[str] = ..., queues: _Optional[_Iterable[str]] = ..., leased: _Optional[int] = ..., expire_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., handlers: _Optional[_Iterable[str]] = ...) -> None: ...
+    draining: bool
+    def __init__(self, session: _Optional[int] = ..., name: _Optional[str] = ..., queues: _Optional[_Iterable[str]] = ..., leased: _Optional[int] = ..., expire_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., handlers: _Optional[_Iterable[str]] = ..., draining: _Optional[bool] = ...) -> None: ...
 
 class StartVerificationRequest(_message.Message):
     __slots__ = ()

@@ -185,12 +185,14 @@ class Started(_message.Message):
     def __init__(self, leases: _Optional[_Iterable[_Union[LeasedExecutions, _Mapping]]] = ..., started_ms: _Optional[int] = ...) -> None: ...
 
 class Heartbeat(_message.Message):
-    __slots__ = ("sequence", "held_tokens")
+    __slots__ = ("sequence", "held_tokens", "draining")
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     HELD_TOKENS_FIELD_NUMBER: _ClassVar[int]
+    DRAINING_FIELD_NUMBER: _ClassVar[int]
     sequence: int
     held_tokens: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, sequence: _Optional[int] = ..., held_tokens: _Optional[_Iterable[int]] = ...) -> None: ...
+    draining: bool
+    def __init__(self, sequence: _Optional[int] = ..., held_tokens: _Optional[_Iterable[int]] = ..., draining: _Optional[bool] = ...) -> None: ...
 
 class Renewed(_message.Message):
     __slots__ = ("sequence",)

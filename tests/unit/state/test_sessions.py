@@ -1,10 +1,12 @@
+from pathlib import Path
+
 import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import MAX_LOST_LEASES
 from raftsched.state.results import Done, LeaseEnded, Renewed
-from raftsched.store import keys
+from raftsched.store import keys, rows
 from raftsched.v1 import worker_pb2
 from tests.unit.state.support import DEAD_LETTER, LEASED, PENDING, START_MS, Node
 
@@ -31,6 +33,18 @@ def test_a_session_that_is_not_renewed_ends_and_its_executions_are_ready_again(n
     rows = [node.execution(number) for number in leased.executions]
     assert [(row.status, row.lost_leases, row.failures) for row in rows] == [(PENDING, 1, 0)] * 3
     assert node.machine.next_deadline_ms() is None
+
+
+@pytest.mark.parametrize("level", [1, 2])
+def test_a_session_stays_marked_as_draining_from_level_2_on(tmp_path: Path, level: int) -> None:
+    node = Node(tmp_path, level=level)
+    session = node.open_session()
+    node.do(command_pb2.Renew(sessions=[command_pb2.RenewSession(session=session, draining=True)]))
+    node.renew(session)
+    row = rows.SessionRow.unpack(node.machine.sessions[session].pack())
+    assert (row.open, row.draining) == (True, level == 2)
+    node.check()
+    node.machine.close()
 
 
 def test_a_lost_lease_does_not_use_up_an_attempt(node: Node) -> None:

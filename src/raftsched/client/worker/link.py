@@ -113,6 +113,9 @@ class Link:
         self._draining = True
         self._withdraw_credit()
         self._give_back_unbegun()
+        if self.session is not None and self.pool.running:
+            # Operators see at once that this worker drains.
+            self._send_heartbeat(self.session)
         idle = asyncio.create_task(self.pool.wait_idle())
         enough = asyncio.create_task(grace)
         try:
@@ -405,7 +408,7 @@ class Link:
     def _beat(self, session: Session, stream: NodeStream) -> None:
         if stream.unanswered_since_s is None:
             stream.unanswered_since_s = time.monotonic()
-        session.heartbeat(stream)
+        session.heartbeat(stream, draining=self._draining)
 
     def _probe_slow_streams(self, session: Session, now_s: float) -> None:
         """A stream that is slow to confirm is asked for a sign of life before its turn."""

@@ -99,7 +99,7 @@ class Session:
         wait_s = self.patience_s if self._heartbeats else self.heartbeat_interval_s
         return self._heartbeat_s + wait_s
 
-    def heartbeat(self, route: Route) -> None:
+    def heartbeat(self, route: Route, *, draining: bool = False) -> None:
         """Sends one, with all that is held."""
         now_s = time.monotonic()
         # The answer to one that is older than the session lasts would renew nothing.
@@ -109,6 +109,7 @@ class Session:
         self._heartbeat_s = self._heartbeats[self._heartbeat_sequence] = now_s
         message = worker_pb2.WorkerMessage()
         message.heartbeat.sequence = self._heartbeat_sequence
+        message.heartbeat.draining = draining
         message.heartbeat.held_tokens.extend(self._book.tokens())
         route.send(message)
 

@@ -87,7 +87,7 @@ def end(context: Context, session: int, budget: Budget, *, crashed: bool = True)
     context.crews.leave(session)
     row = context.sessions.pop(session)
     context.writer.delete(context.tables.deadlines, _expiry(session, row))
-    ended = replace(row, open=False, ended_ms=context.now_ms)
+    ended = replace(row, open=False, draining=False, ended_ms=context.now_ms)
     context.writer.put(context.tables.sessions, keys.pack_id(session), ended.pack())
     context.effects.sessions_ended.append(session)
 
@@ -116,6 +116,8 @@ def _expire_now(context: Context, session: int) -> None:
 
 def _renew(context: Context, renewal: command_pb2.RenewSession, row: rows.SessionRow) -> None:
     renewed = replace(row, expiry_ms=context.now_ms + row.ttl_ms, heartbeat=max(row.heartbeat, renewal.sequence))
+    if renewal.draining and context.level >= levels.LEVEL_2:
+        renewed = replace(renewed, draining=True)
     if renewed == row:
         return
     _write(context, renewal.session, row, renewed)
