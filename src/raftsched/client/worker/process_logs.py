@@ -62,9 +62,10 @@ class Forwarder(logging.Handler):
             # The message includes the traceback, which cannot be pickled.
             text = {"msg": self.format(record), "args": None, "exc_info": None, "exc_text": None, "stack_info": None}
             attributes = {name: _plain(value) for name, value in (vars(record) | text).items() if name != "message"}
-            if isinstance(record.msg, dict) and not record.exc_info:
+            if isinstance(record.msg, dict):
                 # Structured loggers leave rendering to the formatter.
-                attributes["msg"] = _plain(record.msg)
+                event = {name: value for name, value in record.msg.items() if name != "exc_info"}
+                attributes["msg"] = _plain(event | ({"exception": record.exc_text} if record.exc_text else {}))
             if not self._send(Logged(attributes)):
                 self._console.handle(record)
         except Exception:  # noqa: BLE001 - logging reports its own errors and never raises them
