@@ -29,7 +29,7 @@ Mutation = (
     | job_pb2.DeleteJobRequest
 )
 # Updates without an etag are made of the job as it is; so often it may change meanwhile.
-UPDATE_ROUNDS = 5
+UPDATE_ROUNDS = 20
 
 
 class JobLifecycle(job_pb2_grpc.JobServiceServicer):
@@ -63,11 +63,12 @@ class JobLifecycle(job_pb2_grpc.JobServiceServicer):
             # Not older than what the caller may have read the etag of.
             await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
             with self._core.store.read() as view:
-                stored = job_message(found(get_job(view, request.job.id), job_id=str(request.job.id)))
+                record = found(get_job(view, request.job.id), job_id=str(request.job.id))
+                stored = job_message(record)
                 is_repeated = carried_out_once is not None and was_carried_out(view, carried_out_once)
             if is_repeated:
                 return job_pb2.UpdateJobResponse(job=stored, index=self._gate.answered_index)
-            update = await self._update(stored, request)
+            update = await self._update(stored, request, record.row.scheduled_for_ms)
             if update is None and carried_out_once is None:
                 # Also when it is a repetition that has become this since.
                 return job_pb2.UpdateJobResponse(job=stored, index=self._gate.answered_index)
@@ -86,13 +87,15 @@ class JobLifecycle(job_pb2_grpc.JobServiceServicer):
             return job_pb2.UpdateJobResponse(job=job, index=self._gate.answered_index)
         raise EtagMismatch("others change the job all the time; try again", job_id=str(request.job.id))
 
-    async def _update(self, stored: job_pb2.Job, request: job_pb2.UpdateJobRequest) -> command_pb2.UpdateJob | None:
+    async def _update(
+        self, stored: job_pb2.Job, request: job_pb2.UpdateJobRequest, tick_ms: int
+    ) -> command_pb2.UpdateJob | None:
         """See update_command."""
         jobs = (stored, request.job)
 
         def make() -> command_pb2.UpdateJob | None:
             with calendars_for(jobs, self._core.store) as find:
-                return update_command(stored, request, self._wall_ms(), find)
+                return update_command(stored, request, self._wall_ms(), find, tick_ms=tick_ms)
 
         return await asyncio.to_thread(make) if leaves_out(jobs) else make()
 

@@ -6,6 +6,7 @@ from google.protobuf.message import Message
 from raftsched.api.convert import create_jobs_command
 from raftsched.api.delays import with_times
 from raftsched.api.jitter import AROUND, check_new_window
+from raftsched.api.job_parts import with_whole_fields
 from raftsched.api.occurrence_settings import overlap_policy
 from raftsched.api.recurrence import no_calendar, resolve_hashed
 from raftsched.internal.v1 import command_pb2
@@ -44,13 +45,19 @@ _UNUSED_KEY = "update"
 
 
 def update_command(
-    stored: job_pb2.Job, request: job_pb2.UpdateJobRequest, now_ms: int, find_calendar: FindCalendar = no_calendar
+    stored: job_pb2.Job,
+    request: job_pb2.UpdateJobRequest,
+    now_ms: int,
+    find_calendar: FindCalendar = no_calendar,
+    *,
+    tick_ms: int = 0,
 ) -> command_pb2.UpdateJob | None:
     """The command that makes of `stored` what the request wants; None when it is that already.
 
+    `tick_ms` is the stored job's next tick, which the message of a paused job lacks.
     Raises InvalidField, fields beginning with "job." or "update_mask".
     """
-    request = _with_times(request, now_ms)
+    request = with_whole_fields(stored, _with_times(request, now_ms), tick_ms, now_ms)
     names = _checked_names(request)
     wanted = _settings_of(stored)
     for name in names:
@@ -123,6 +130,8 @@ def _checked_names(request: job_pb2.UpdateJobRequest) -> list[str]:
     for name in names:
         if name in _OUTPUT_ONLY:
             raise InvalidField(f"{name} is set by the server only", field="update_mask")
+        if name in ("delay", "start_delay", "end_delay"):
+            raise InvalidField(f"{name} is input only; name the time that it sets, such as run_at", field="update_mask")
         if name in _FIXED:
             raise InvalidField(f"{name} cannot be changed; register another job", field="update_mask")
         if name not in job_pb2.Job.DESCRIPTOR.fields_by_name:

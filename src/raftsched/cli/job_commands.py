@@ -255,7 +255,7 @@ def get(connection: Connection, job_id: int | None, name: str | None, namespace:
     if connection.as_json:
         print_json(found)
     else:
-        print_facts(_facts(found))
+        print_facts(job_facts(found))
 
 
 @job.command("cancel", epilog=EXIT_CODES_HELP)
@@ -325,7 +325,8 @@ def find_job(client: SyncClient, job_id: int | None, name: str | None, namespace
     return client.get(job_id, linearizable=True)
 
 
-def _facts(job: Job) -> list[tuple[str, Any]]:
+def job_facts(job: Job) -> list[tuple[str, Any]]:
+    """The names and values that `job get` shows."""
     return [
         ("id", job.id),
         ("name", job.name),

@@ -11,10 +11,11 @@ from click.core import ParameterSource
 
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.failures import EXIT_CODES_HELP
-from raftsched.cli.job_commands import chosen_retention, chosen_retry, create, job_spec, read_payload
-from raftsched.cli.output import local_time, print_json
+from raftsched.cli.job_commands import chosen_retention, chosen_retry, create, job_facts, job_spec, read_payload
+from raftsched.cli.output import cell, local_time, print_json, shortened
 from raftsched.cli.values import GIVEN, WholeNumber, Word
-from raftsched.client import Backoff, JobSpec, Retention, RetryPolicy
+from raftsched.client import EtagMismatch, Job, JobSpec, Retention, RetryPolicy, SyncClient
+from raftsched.client.updates import ROUNDS
 
 # What `job create` takes and cannot be changed, or means something else here.
 _NOT_SHARED = ("handler", "namespace", "request_id", "nodes", "timeout_ms", "as_json", "depends_on", "rule")
@@ -46,16 +47,16 @@ PART_OF_OPTION = {
     "max_elapsed": "max_elapsed",
     "no_retry_on": "non_retryable_errors",
 }
-# A schedule is replaced as a whole.
-_OF_SCHEDULE = ("run_at", "cron", "every", "start", "end", "exclude", "gap", "fold", "calendars", "tz")
+# A job always has a schedule, so these cannot be unset.
+_SCHEDULES = ("run_at", "cron", "every")
+# Facts of `job get` that are no settings.
+_NO_SETTINGS = ("state", "next run", "last execution", "etag", "paused", "pause note")
 # By the flag without its dashes.
 UNSETTABLE = {
     max(option.opts, key=len).lstrip("-"): str(option.name)
     for option in create.params
-    if isinstance(option, click.Option) and option.name not in (*_NOT_SHARED, *_OF_SCHEDULE, "payload_file")
+    if isinstance(option, click.Option) and option.name not in (*_NOT_SHARED, *_SCHEDULES, "payload_file")
 }
-# With a new schedule, which replaces the old one as a whole, what is not said is by default.
-_WITH_DEFAULTS = ("tz", "gap", "fold")
 
 
 @click.command("update", epilog=EXIT_CODES_HELP)
@@ -76,51 +77,75 @@ def update(
 ) -> None:
     """Change the settings that are given; all others stay. The options are those of `job create`.
 
-    Labels, and a schedule with all that belongs to it, are replaced as a whole. --unset takes a setting back to its
-    default. A tick that is already due fires
-    under the old settings, once; executions under way keep those that they were fired with.
+    A new --cron keeps the time zone, calendars, exclusions, start and end. An option that can be repeated, such as
+    --label or --calendar, replaces its whole list. --unset takes a setting back to its default. A tick that is already
+    due fires once under the old settings, and executions under way keep theirs.
 
     \b
     Examples:
-      raftsched job update 42 --cron "0 3 * * *" --tz Europe/Berlin
+      raftsched job update 42 --cron "0 3 * * *"
+      raftsched job update 42 --tz Europe/Berlin --calendar holidays
       raftsched job update 42 --priority 7 --max-attempts 10 --etag 5f0c7d3a91b2e846
       raftsched job update 42 --unset start-deadline --unset jitter
     """
-    payload = read_payload(options["payload"], options["payload_file"])
-    spec = job_spec("", payload, options)
-    changes = {name: getattr(spec, name) for name in _given_fields(options)}
+    changes = _changes(options, _unset_options(unset))
     if handler is not None:
         changes["handler"] = handler
-    dropped = _unset_options(unset)
+    if not changes:
+        raise click.UsageError("nothing to change: name at least one setting")
+    with connection.client() as client:
+        before, after = _update(client, job_id, etag, changes)
+    if connection.as_json:
+        print_json(after)
+        return
+    click.echo(f"job {after.id} is {'unchanged' if after.etag == before.etag else 'changed'}", nl=False)
+    click.echo(f", next run {local_time(after.next_run_time)}" if after.next_run_time else "")
+    old = dict(job_facts(before))
+    for name, value in job_facts(after):
+        if name not in _NO_SETTINGS and value != old.get(name):
+            click.echo(f"  {name}: {_shown(old.get(name))} -> {_shown(value)}")
+
+
+def _shown(value: Any) -> str:
+    return "none" if value in (None, "", b"", (), {}) else shortened(cell(value).plain)
+
+
+def _changes(options: dict[str, Any], dropped: Sequence[str]) -> dict[str, Any]:
+    """The arguments of `client.update`. Raises UsageError and BadParameter."""
+    keeps_schedule = all(options[name] in (None, ()) for name in _SCHEDULES)
+    # Parts of the schedule that the job already has are read as those of some cron schedule.
+    described = {**options, "cron": ("* * * * *",)} if keeps_schedule else options
+    spec = job_spec("", read_payload(options["payload"], options["payload_file"]), described)
+    changes = {name: getattr(spec, name) for name in _given_fields(options)}
     for name in dropped:
         field = FIELD_OF_OPTION.get(name, name)
         changes[field] = _default_of(JobSpec, field)
-    if not changes:
-        alone = ": --tz goes with a --cron, --run-at or other time" if options["tz"] else ": name at least one setting"
-        raise click.UsageError(f"nothing to change{alone}")
-    with connection.client() as client:
-        if "retry" in changes or "retention" in changes:
-            stored = client.get(job_id, linearizable=True)
-            if "retry" in changes:
-                parts = _default_parts(RetryPolicy, "retry", dropped) | chosen_retry(options)
-                if parts.get("backoff", Backoff.EXPONENTIAL) is not Backoff.EXPONENTIAL:
-                    # That of before goes with the exponential backoff that it was for.
-                    parts.setdefault("multiplier", RetryPolicy().multiplier)
-                changes["retry"] = dataclasses.replace(stored.retry, **parts)
-            if "retention" in changes:
-                parts = _default_parts(Retention, "retention", dropped) | chosen_retention(options)
-                changes["retention"] = dataclasses.replace(stored.retention, **parts)
-        changed = client.update(job_id, etag=etag, **changes)
-    if connection.as_json:
-        print_json(changed)
-        return
-    click.echo(f"job {changed.id} is changed", nl=False)
-    click.echo(f", next run {local_time(changed.next_run_time)}" if changed.next_run_time else "")
+    if "retry" in changes:
+        changes["retry"] = _default_parts(RetryPolicy, "retry", dropped) | chosen_retry(options)
+    if "retention" in changes:
+        changes["retention"] = _default_parts(Retention, "retention", dropped) | chosen_retention(options)
+    return changes
+
+
+def _update(client: SyncClient, job_id: int, etag: str, changes: dict[str, Any]) -> tuple[Job, Job]:
+    """The job before and after the change. The etag ensures that no other change lies between them."""
+    for _ in range(ROUNDS):
+        before = client.get(job_id, linearizable=True)
+        wanted = dict(changes)
+        if before.cron is None and "cron" not in changes and (changes.get("start") or changes.get("end")):
+            # An interval has no zone: --tz only served to read these times.
+            wanted.pop("time_zone", None)
+        try:
+            return before, client.update(job_id, etag=etag or before.etag, **wanted)
+        except EtagMismatch:
+            if etag:
+                raise
+    raise EtagMismatch("Others keep changing the job; try again.")
 
 
 def _without_default(option: click.Parameter) -> click.Parameter:
     """The option as one whose absence changes nothing."""
-    if not isinstance(option, click.Option) or option.name in _WITH_DEFAULTS:
+    if not isinstance(option, click.Option):
         return option
     changed = copy.copy(option)
     changed.show_default = False
@@ -162,7 +187,4 @@ def _given_fields(options: dict[str, Any]) -> list[str]:
     if "cron" in fields:
         # The option is there for all expressions.
         fields.append("more_crons")
-    else:
-        # The zone is that of the times.
-        fields = [name for name in fields if name != "time_zone"]
     return list(dict.fromkeys(fields))

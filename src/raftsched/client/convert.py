@@ -1,6 +1,5 @@
 """Client values to protobuf messages and back."""
 
-import dataclasses
 import json
 import uuid
 from collections.abc import Iterable, Mapping
@@ -10,7 +9,6 @@ from raftsched.client import cluster_values, values
 from raftsched.client.convert_schedules import recurrence, set_rule, set_schedule
 from raftsched.client.errors import InvalidField
 from raftsched.client.fields import (
-    EPOCH,
     assign,
     enum_value,
     extend,
@@ -28,8 +26,6 @@ from raftsched.v1 import cluster_pb2, dedup_pb2, execution_pb2, job_pb2, limit_p
 
 _JSON = "application/json"
 _TEXT = "text/plain; charset=utf-8"
-
-_SPEC_FIELDS = frozenset(field.name for field in dataclasses.fields(values.JobSpec))
 
 
 def job_message(spec: values.JobSpec, namespace: str, *, needs_schedule: bool = True) -> job_pb2.Job:
@@ -87,33 +83,6 @@ def job_message(spec: values.JobSpec, namespace: str, *, needs_schedule: bool = 
         member = member_name(values.CatchUpPolicy, spec.catch_up, "catch_up")
         assign(job, "catch_up", f"CATCH_UP_POLICY_{member}")
     return job
-
-
-def job_changes(changes: Mapping[str, Any]) -> tuple[job_pb2.Job, list[str]]:
-    """A Job with these of JobSpec's fields, and the names of the fields of Job that they make up. Raises InvalidField.
-
-    Whole fields: all that belongs to a schedule makes up one.
-    """
-    unknown = [name for name in changes if name not in _SPEC_FIELDS]
-    if unknown:
-        raise InvalidField(f"{unknown[0]} is not a setting of a job", field=unknown[0])
-    kind = next((name for name in ("run_at", "delay", "cron", "every") if changes.get(name) is not None), None)
-    of_job = job_pb2.Job.DESCRIPTOR.fields_by_name
-    of_schedule = {name for name in changes if name not in of_job or name in ("run_at", "delay", "cron")}
-    if of_schedule and kind is None:
-        raise InvalidField("goes with run_at, cron or every", field=min(of_schedule))
-    given = {"handler": "", **changes}
-    if kind is None:
-        given["run_at"] = EPOCH
-    job = job_message(values.JobSpec(**given), "")
-    if kind is None:
-        job.ClearField("run_at")
-    names = [name for name in changes if name not in of_schedule]
-    if kind is not None:
-        names.append({"every": "interval", "delay": "run_at"}.get(kind, kind))
-    if "payload" in changes and job.content_type and "content_type" not in changes:
-        names.append("content_type")
-    return job, names
 
 
 def request_id(given: str | None) -> str:

@@ -33,7 +33,24 @@ async def create_on_any_release(client: ClientPart, send: Callable[[Any], Awaita
         then = await _first_asked(client, request, int(conflict.metadata["first_job_id"]))
         if then is None:
             raise
-    return await send(with_times(request, then))
+    try:
+        return await send(with_times(request, then))
+    except IdempotencyConflict as conflict:
+        # The first request went to a newer node, or its time had passed on arrival. The node names any other difference
+        # of jobs, but none of workflows.
+        if "differs" in conflict.metadata or isinstance(request, workflow_pb2.CreateWorkflowRequest):
+            raise
+        first = int(conflict.metadata["first_job_id"])
+    if isinstance(request, job_pb2.BatchCreateJobsRequest):
+        return job_pb2.BatchCreateJobsResponse(job_ids=range(first, first + len(request.jobs)), existed=True)
+    return job_pb2.CreateJobResponse(job=await stored_job(client, first), existed=True)
+
+
+async def stored_job(client: ClientPart, job_id: int) -> job_pb2.Job:
+    """The job as it is now. Raises JobNotFound."""
+    request = job_pb2.GetJobRequest(id=job_id, read=client._read(True))
+    answer: job_pb2.GetJobResponse = await client._call(lambda stubs: stubs.jobs.GetJob, request)
+    return answer.job
 
 
 def with_times(request: Any, now: datetime) -> Any:
@@ -58,9 +75,8 @@ def _jobs(request: Any) -> Sequence[job_pb2.Job]:
 async def _first_asked(client: ClientPart, request: Any, first_job_id: int) -> datetime | None:
     """The time that the first request counted from; None if its jobs do not fit this request."""
     job_id, job = next(pair for pair in enumerate(_jobs(request), first_job_id) if any(map(pair[1].HasField, _DELAYS)))
-    question = job_pb2.GetJobRequest(id=job_id, read=client._read(True))
     try:
-        stored: job_pb2.Job = (await client._call(lambda stubs: stubs.jobs.GetJob, question)).job
+        stored = await stored_job(client, job_id)
     except JobNotFound:
         return None
     start = stored.cron.start if stored.HasField("cron") else stored.next_run_time
@@ -68,7 +84,7 @@ async def _first_asked(client: ClientPart, request: Any, first_job_id: int) -> d
     field = next(filter(job.HasField, times))
     then, created = time_value(times[field]) - span_value(getattr(job, field)), time_value(stored.create_time)
     if field == "start_delay" and stored.HasField("interval"):
-        # Only the next tick is stored. The first request's own fingerprint decides whether this guess is right.
+        # Only the next tick is stored.
         every = span_value(stored.interval.every)
         then -= max(0, round((then - created) / every)) * every
     return then if abs(then - created) <= _LONGEST_WAY else None

@@ -22,6 +22,7 @@ from raftsched.client.fields import assign, build, counted_from, extend, set_lab
 from raftsched.client.gathered import GatheredCreates
 from raftsched.client.key_calls import KeyCalls
 from raftsched.client.limit_calls import LimitCalls
+from raftsched.client.updates import job_changes, update_on_any_release
 from raftsched.client.values import (
     DeadLetter,
     Execution,
@@ -169,20 +170,21 @@ class Client(BackfillCalls, CreateCalls, CalendarCalls, KeyCalls, LimitCalls, Wa
         await self._mutate(lambda stubs: stubs.jobs.DeleteJob, request)
 
     async def update(self, job_id: int, /, *, etag: str = "", request_id: str | None = None, **changes: Any) -> Job:
-        """Changes the settings that are given, named as in JobSpec; a part of a schedule stands for all of it.
+        """Changes the given settings, named as in JobSpec, and keeps all others.
 
-        A value that is JobSpec's default, such as None for `start_deadline`, takes a setting back to the cluster's.
-        A tick that is already due fires under the old settings, once; executions under way keep those that they were
-        fired with. With the `etag` of an earlier answer it raises EtagMismatch if the job has changed since. Raises
-        InvalidField, NameTaken, JobStateForbids, JobNotFound.
+        A new `cron` keeps the time zone, calendars, exclusions and bounds. `retry` and `retention` also take a mapping
+        of the fields to change: `retry={"max_attempts": 10}`. JobSpec's default value, such as `end=None`, unsets a
+        setting. A tick that is already due fires once under the old settings, and executions under way keep theirs.
+
+        With the `etag` of an earlier answer it raises EtagMismatch if the job has changed since. Raises InvalidField,
+        NameTaken, JobStateForbids, JobNotFound.
         """
         with within("job"):
-            job, names = convert.job_changes(changes)
+            job, names = job_changes(changes)
             assign(job, "id", job_id)
         request = build(job_pb2.UpdateJobRequest, job=job, etag=etag, request_id=convert.request_id(request_id))
         request.update_mask.paths.extend(names)
-        answer: job_pb2.UpdateJobResponse = await self._mutate(lambda stubs: stubs.jobs.UpdateJob, request)
-        return convert.job_value(answer.job)
+        return convert.job_value(await update_on_any_release(self, request))
 
     async def reschedule(self, job_id: int, run_at: datetime, *, request_id: str | None = None) -> Job:
         """Moves a one-off that has not fired to another time. Raises JobStateForbids and JobNotFound."""

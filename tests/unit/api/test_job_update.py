@@ -152,7 +152,7 @@ async def test_the_same_schedule_said_again_has_a_job_that_was_through_begin_ane
         ([], {}, "update_mask"),
         (["etag"], {}, "update_mask"),
         (["namespace"], {}, "update_mask"),
-        (["retry.max_attempts"], {}, "update_mask"),
+        (["retry.colour"], {}, "update_mask"),
         (["cron", "interval"], {"interval": EVERY_MINUTE}, "update_mask"),
         (["cron"], {"interval": EVERY_MINUTE}, "job.cron"),
         (["queue"], {"queue": "NO"}, "job.queue"),

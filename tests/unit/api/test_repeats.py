@@ -13,7 +13,7 @@ HOUR = timedelta(hours=1)
 FORMS = [
     JobSpec("h"),
     JobSpec("h", delay=HOUR, payload={"a": 1}),
-    JobSpec("h", delay=0.0015),
+    JobSpec("h", delay=60.0015),
     JobSpec("h", every=HOUR),
     JobSpec("h", every=HOUR, start=timedelta()),
     JobSpec("h", every=HOUR, start=HOUR / 2, end=9 * HOUR),

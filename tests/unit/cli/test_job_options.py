@@ -32,9 +32,9 @@ def test_every_option_of_update_changes_a_field() -> None:
     assert set(FIELD_OF_OPTION) <= shared, "no option of that name"
 
 
-def test_whatever_belongs_to_no_schedule_can_be_unset() -> None:
+def test_all_but_the_schedule_itself_can_be_unset() -> None:
     assert {"start-deadline", "run-timeout", "jitter", "keep-for", "max-elapsed", "label", "name"} <= set(UNSETTABLE)
-    assert not {"cron", "every", "run-at", "tz", "payload-file", "namespace"} & set(UNSETTABLE)
+    assert not {"cron", "every", "run-at", "payload-file", "namespace"} & set(UNSETTABLE)
     for name in UNSETTABLE.values():
         field = FIELD_OF_OPTION.get(name, name)
         assert field in JobSpec.__dataclass_fields__
@@ -52,7 +52,7 @@ def test_what_is_given_and_unset_at_once_is_refused() -> None:
 
 def test_help_of_update_tells_no_default_of_what_stays_as_it_is() -> None:
     told = {option.name for option in update.params if isinstance(option, click.Option) and "[" in (option.help or "")}
-    assert told - {*OF_CONNECTION} == {"gap", "fold", "tz", "start"}, "of a schedule, which is replaced as a whole"
+    assert told - {*OF_CONNECTION} == {"start"}
     priority = next(option for option in update.params if option.name == "priority")
     assert isinstance(priority, click.Option)
     assert not priority.show_default
@@ -88,7 +88,7 @@ def test_what_is_no_number_is_called_that(arguments: tuple[str, ...]) -> None:
 def test_a_time_zone_of_nothing_is_refused(flags: tuple[str, ...]) -> None:
     said = refusal("job", "create", "x", *flags, "--tz", "Europe/Berlin")
     assert "--tz belongs to --cron, or to times without offset (--run-at, --start, --end)" in said
-    assert "--tz belongs to --cron" in refusal("job", "update", "1", "--name", "x", "--tz", "Europe/Berlin")
+    assert "--tz belongs to --cron" in refusal("job", "update", "1", "--every", "1h", "--tz", "Europe/Berlin")
 
 
 @pytest.mark.parametrize("flags", [("--every", "90s"), ("--cron", "@every 90s"), ("--cron", " @Every 90s")])

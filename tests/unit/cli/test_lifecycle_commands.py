@@ -109,3 +109,20 @@ def test_an_execution_that_runs_is_cancelled_with_what_it_started(cli: CommandLi
     until(lambda: not Path(f"/proc/{pid}").exists(), "its process is gone")
     code, error = cli.failure("job", "cancel", str(job["id"]))
     assert (code, error["reason"]) == (4, "JOB_FINISHED")
+
+
+def test_an_update_keeps_the_rest_of_the_schedule_and_prints_the_changes(cli: CommandLine) -> None:
+    flags = ("--cron", "0 9 * * *", "--tz", "Europe/Berlin", "--exclude", "* * * * 0", "--queue", "unserved")
+    number = str(cli.document("job", "create", "nobody.runs", *flags)["id"])
+
+    def changes(*options: str) -> list[str]:
+        return cli.text("job", "update", number, *options).splitlines()[1:]
+
+    assert changes("--cron", "0 10 * * *") == ["  schedule: 0 9 * * * (Europe/Berlin) -> 0 10 * * * (Europe/Berlin)"]
+    assert changes("--tz", "Asia/Tokyo") == ["  schedule: 0 10 * * * (Europe/Berlin) -> 0 10 * * * (Asia/Tokyo)"]
+    assert changes("--unset", "exclude") == ["  excluded: * * * * 0 -> none"]
+    assert changes("--max-attempts", "9") == ["  max attempts: 3 -> 9"]
+    assert "is unchanged" in cli.text("job", "update", number, "--max-attempts", "9")
+    changes("--cron", "@every 1h")
+    assert [line.split(":")[0] for line in changes("--end", "2090-01-01T00:00", "--tz", "Asia/Tokyo")] == ["  end"]
+    assert cli.failure("job", "update", number, "--tz", "Asia/Tokyo")[0] == 2

@@ -1,4 +1,4 @@
-"""What an update sends: the settings that were given, as whole fields of a job."""
+"""An update sends exactly the settings that were given."""
 
 from datetime import UTC, datetime, timedelta
 from typing import Any
@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from raftsched.client import InvalidField, OverlapPolicy, RetryPolicy
-from raftsched.client.convert import job_changes
+from raftsched.client.updates import job_changes
 
 NOW = datetime(2026, 7, 12, 2, tzinfo=UTC)
 
@@ -19,15 +19,16 @@ NOW = datetime(2026, 7, 12, 2, tzinfo=UTC)
         ({"payload": {"a": 1}}, ["payload", "content_type"]),
         ({"payload": None, "labels": {}}, ["payload", "labels"]),
         ({"retry": RetryPolicy(max_attempts=2), "overlap": OverlapPolicy.ALLOW}, ["retry", "overlap"]),
-        ({"cron": "0 2 * * *", "time_zone": "Europe/Berlin"}, ["cron"]),
-        ({"every": timedelta(minutes=1), "start": NOW, "jitter": None}, ["jitter", "interval"]),
+        ({"cron": "0 2 * * *", "time_zone": "Europe/Berlin"}, ["cron.expression", "cron.time_zone"]),
+        ({"retry": {"max_attempts": 2}, "end": None}, ["retry.max_attempts", "cron.end"]),
+        ({"every": timedelta(minutes=1), "start": NOW, "jitter": None}, ["interval.every", "interval.start", "jitter"]),
         ({"run_at": NOW}, ["run_at"]),
     ],
 )
 def test_the_mask_names_what_is_given(changes: dict[str, Any], names: list[str]) -> None:
     job, mask = job_changes(changes)
     assert mask == names
-    assert job.WhichOneof("schedule") in (None, *names)
+    assert job.WhichOneof("schedule") in (None, *(name.partition(".")[0] for name in names))
 
 
 def test_values_arrive_as_they_would_with_a_new_job() -> None:
@@ -40,8 +41,10 @@ def test_values_arrive_as_they_would_with_a_new_job() -> None:
     ("changes", "field"),
     [
         ({"colour": "red"}, "colour"),
-        ({"time_zone": "UTC"}, "time_zone"),
-        ({"start": NOW}, "start"),
+        ({"time_zone": "UTC", "run_at": NOW}, "time_zone"),
+        ({"start": NOW, "run_at": NOW}, "start"),
+        ({"cron": None}, "cron"),
+        ({"retry": {"colour": 1}}, "retry.colour"),
         ({"cron": "0 2 * * *", "run_at": NOW}, "schedule"),
         ({"priority": "high"}, "priority"),
     ],

@@ -1,0 +1,117 @@
+"""Updates that name parts of a field, such as "cron.expression". The other parts come from the stored job."""
+
+from typing import Literal
+
+from google.protobuf.field_mask_pb2 import FieldMask
+
+from raftsched.model import cron_input
+from raftsched.model.errors import InvalidField
+from raftsched.v1 import job_pb2
+
+_SERIES = ("cron", "interval")
+_BOUNDS: set[Literal["start", "end"]] = {"start", "end"}
+_PARTS = {
+    "cron": job_pb2.Cron.DESCRIPTOR.fields_by_name,
+    "interval": job_pb2.Interval.DESCRIPTOR.fields_by_name,
+    "retry": job_pb2.RetryPolicy.DESCRIPTOR.fields_by_name,
+    "retention": job_pb2.Retention.DESCRIPTOR.fields_by_name,
+}
+
+
+def with_whole_fields(
+    stored: job_pb2.Job, request: job_pb2.UpdateJobRequest, tick_ms: int, now_ms: int
+) -> job_pb2.UpdateJobRequest:
+    """The same update with a mask of whole fields. `tick_ms` is the stored job's next tick. Raises InvalidField."""
+    whole = job_pb2.UpdateJobRequest(job=request.job)
+    named: dict[str, set[str]] = {}
+    for path in request.update_mask.paths:
+        field, _, part = path.partition(".")
+        if not part or field not in _PARTS:
+            whole.update_mask.paths.append(path)
+        elif part in _PARTS[field]:
+            named.setdefault(field, set()).add(part)
+        else:
+            raise InvalidField(
+                f"{field} has no part {part[:64]}; it has {', '.join(_PARTS[field])}", field="update_mask"
+            )
+    if named.keys() >= set(_SERIES):
+        raise InvalidField("cron and interval exclude each other", field="update_mask")
+    for field, parts in named.items():
+        if field in request.update_mask.paths:
+            continue
+        given = getattr(request.job, field)
+        if field in _SERIES:
+            whole.update_mask.paths.append(_merge_series(whole.job, stored, given, parts, tick_ms, now_ms))
+            continue
+        whole.update_mask.paths.append(field)
+        merged = getattr(whole.job, field)
+        merged.CopyFrom(getattr(stored, field))
+        if "backoff" in parts and given.backoff in (job_pb2.BACKOFF_FIXED, job_pb2.BACKOFF_LINEAR):
+            # The multiplier belonged to the exponential backoff.
+            merged.ClearField("multiplier")
+        FieldMask(paths=parts).MergeMessage(given, merged, True, True)
+    return whole
+
+
+def _merge_series(
+    job: job_pb2.Job,
+    stored: job_pb2.Job,
+    given: job_pb2.Cron | job_pb2.Interval,
+    parts: set[str],
+    tick_ms: int,
+    now_ms: int,
+) -> str:
+    """Sets the job's schedule, and returns the name of its field."""
+    before = stored.WhichOneof("schedule")
+    every_ms = _every_ms(given, parts)
+    kind = "interval" if every_ms is not None or "every" in parts else "cron" if "expression" in parts else before
+    if kind not in _SERIES:
+        raise InvalidField("the job has no cron or interval schedule; give it one too", field=f"job.{min(parts)}")
+    if kind == "interval" and (of_cron := parts - _BOUNDS - {"expression", "every"}):
+        for part in sorted(of_cron):
+            if getattr(given, part):
+                raise InvalidField(
+                    "an interval has no such setting; it needs a cron schedule", field=f"job.cron.{part}"
+                )
+    job.ClearField("schedule")
+    merged = getattr(job, kind)
+    merged.SetInParent()
+    if before == kind:
+        merged.CopyFrom(getattr(stored, kind))
+    for bound in _BOUNDS:
+        source = given if bound in parts else stored.cron if before == "cron" else stored.interval
+        merged.ClearField(bound)
+        if source.HasField(bound):
+            getattr(merged, bound).CopyFrom(getattr(source, bound))
+    if every_ms is not None:
+        merged.every.FromMilliseconds(every_ms)
+    elif type(given) is type(merged):
+        FieldMask(paths=parts - _BOUNDS).MergeMessage(given, merged, True, True)
+    if before == "interval" and not merged.HasField("start"):
+        _keep_start(merged, stored.interval, tick_ms, now_ms, is_unset="start" in parts)
+    return kind
+
+
+def _every_ms(given: job_pb2.Cron | job_pb2.Interval, parts: set[str]) -> int | None:
+    """The interval of a new expression such as "@every 90s"."""
+    if not isinstance(given, job_pb2.Cron) or "expression" not in parts:
+        return None
+    try:
+        return cron_input.every_ms(given.expression)
+    except InvalidField as error:
+        error.field = "job.cron.expression"
+        raise
+
+
+def _keep_start(
+    merged: job_pb2.Cron | job_pb2.Interval, before: job_pb2.Interval, tick_ms: int, now_ms: int, *, is_unset: bool
+) -> None:
+    """An interval's start is not stored. Its next tick stands for a start that is still to come, and for its phase."""
+    every_ms = before.every.ToMilliseconds()
+    is_to_come = tick_ms > now_ms + every_ms
+    keeps_length = isinstance(merged, job_pb2.Interval) and merged.every == before.every
+    if is_unset and is_to_come:
+        if keeps_length:
+            merged.start.FromMilliseconds(now_ms + every_ms)
+    elif merged != before and (is_to_come or keeps_length):
+        merged.start.FromMilliseconds(tick_ms)
