@@ -95,3 +95,20 @@ def test_the_state_row_reads_back() -> None:
 def test_a_state_row_of_another_length_is_damage(value: bytes) -> None:
     with pytest.raises(StoreCorrupt):
         meta_rows.StateRow.unpack(value)
+
+
+@pytest.mark.parametrize("name", ["state", "scheduled_for_ms", "payload_bytes", "cancelled_ms"])
+def test_changing_a_number_of_a_job_leaves_the_other_fields(name: str) -> None:
+    job_row = rows.relabelled_job(rows.JOB.pack(*range(1, 9), 0), "né", [("a", "b")])
+    expected = replace(rows.JobRow(*range(1, 9), "né", {"a": "b"}), **{name: 99})
+    assert rows.JobRow.unpack(rows.changed_job(job_row, **{name: 99})) == expected
+
+
+@pytest.mark.parametrize("tail", [b"", rows.EXECUTION_EXTRA.pack(21, 22, 23) + b"an error"], ids=["short", "long"])
+def test_changing_a_field_of_an_execution_leaves_the_others(tail: bytes) -> None:
+    execution_row = rows.EXECUTION.pack(*range(1, 16)) + tail
+    numbers = ("payload_bytes", "failures", "lost_leases", "started_ms", "ended_ms", "changed_ms", "first_began_ms")
+    for change in ({"error": "né"}, {"replayed_as": rows.DISCARDED}, *({name: 999} for name in numbers)):
+        changed = rows.ExecutionRow.unpack(rows.changed_execution(execution_row, **change))
+        assert changed == replace(rows.ExecutionRow.unpack(execution_row), **change)
+    assert len(rows.changed_execution(execution_row, changed_ms=0)) == len(execution_row)
