@@ -25,6 +25,7 @@ from raftsched.api.recurrence import (
     no_calendar,
     schedule_of_cron,
 )
+from raftsched.api.setting_table import SETTINGS
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import cron_input, limits
 from raftsched.model.errors import InvalidField, RaftschedError
@@ -42,40 +43,6 @@ _LENGTH = struct.Struct(">I")
 # For an interval without a start: no Timestamp is that early.
 _UNSET_MS = -(1 << 63)
 
-# Fields of internal.v1.Profile, and the names that callers know them under.
-_PROFILE_FIELDS = {
-    "namespace": "namespace",
-    "handler": "handler",
-    "queue": "queue",
-    "content_type": "content_type",
-    "tenant": "tenant",
-    "priority": "priority",
-    "max_attempts": "retry.max_attempts",
-    "initial_backoff_ms": "retry.initial_backoff",
-    "max_backoff_ms": "retry.max_backoff",
-    "multiplier": "retry.multiplier",
-    "backoff_jitter": "retry.jitter",
-    "backoff": "retry.backoff",
-    "max_elapsed_ms": "retry.max_elapsed",
-    "non_retryable_errors": "retry.non_retryable_errors",
-    "run_timeout_ms": "run_timeout",
-    "retention_age_ms": "retention.max_age",
-    "retention_executions": "retention.max_executions",
-    "jitter_ms": "jitter",
-    "jitter_around": "jitter_mode",
-    "overlap": "overlap",
-    "catch_up": "catch_up",
-    "overlap_limit": "overlap_limit",
-    "catch_up_window_ms": "catch_up_window",
-    "catch_up_limit": "catch_up_limit",
-    "catch_up_interval_ms": "catch_up_interval",
-    "max_runs": "max_runs",
-    "start_deadline_ms": "start_deadline",
-    "pause_after_failures": "pause_after_failures",
-    "concurrency_key": "concurrency_key",
-    "concurrency_limit": "concurrency_limit",
-    "dependency_rule": "dependencies.rule",
-}
 # Of these a one-off has none of its own.
 _OF_SERIES = ("overlap", "overlap_limit", "catch_up")
 # A run_at in the past was replaced by the clock of the node that took it; nodes' clocks are closer than this.
@@ -117,7 +84,7 @@ def job_difference(stored: job_pb2.Job, requested: job_pb2.Job) -> list[str]:
     """
     schedule = _schedule_difference(stored, _as_first_asked(requested, stored))
     before, after = _profile(stored), _profile(requested)
-    names = [name for field, name in _PROFILE_FIELDS.items() if getattr(before, field) != getattr(after, field)]
+    names = [one.name for one in SETTINGS if getattr(before, one.stored) != getattr(after, one.stored)]
     if schedule == ["schedule"]:
         # Of a one-off and a series the policies differ for that reason alone.
         names = [name for name in names if name not in _OF_SERIES]
@@ -189,9 +156,9 @@ class CommandBuilder:
         profile = self._profiles.get(settings)
         if profile is None:
             profile = self._add_profile(settings)
-        if schedule and settings.occurrences.catch_up_interval is not None:
+        if schedule and job.HasField("catch_up_interval"):
             check_pace(job)
-        if schedule and settings.jitter_mode == AROUND:
+        if schedule and job.jitter_mode == AROUND:
             check_window(job, self._create.schedules[schedule - 1])
         name, payload, labels = job.name, job.payload, job.labels
         if name:

@@ -2,13 +2,15 @@
 
 from collections.abc import Sequence
 from functools import lru_cache
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from google.protobuf.duration_pb2 import Duration
+from google.protobuf.message import Message
 
 from raftsched.api import validate
 from raftsched.api.canonical import canonical_bytes
-from raftsched.api.occurrence_settings import OccurrenceSettings, occurrence_settings, set_occurrences
+from raftsched.api.occurrence_settings import set_occurrences
+from raftsched.api.setting_table import SETTINGS, JobKind, set_from_table
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
@@ -19,104 +21,71 @@ DEFAULT_QUEUE = "default"
 DEFAULT_CONTENT_TYPE = "application/octet-stream"
 DEFAULT_TIME_ZONE = "UTC"
 
+# The fields of Job that go into the profile whole. Jobs with different dependencies may share one.
+_SHARED = {setting.name.partition(".")[0] for setting in SETTINGS} - {"dependencies"}
+_NAME_OF = {field: field.name for field in job_pb2.Job.DESCRIPTOR.fields if field.name in _SHARED}
+
 
 class JobSettings(NamedTuple):
-    """What a job says that becomes its profile, unchecked, in a form that is quick to compare."""
+    """The part of a job that becomes its profile, unchecked, in a form that is quick to compare."""
 
-    namespace: str
-    handler: str
-    queue: str
-    content_type: str
-    tenant: str
-    priority: int
+    # Name and value of each field that is set. Messages are serialized: as bytes, NaN equals itself.
+    given: tuple[tuple[str, Any], ...]
     recurring: bool
-    occurrences: OccurrenceSettings
-    # Serialized messages, None when unset. As bytes, NaN equals itself.
-    retry: bytes | None
-    run_timeout: bytes | None
-    jitter: bytes | None
-    pause_after_failures: int
-    concurrency_key: str
-    concurrency_limit: int
     # A value of DependencyRule, 0 for a job that depends on nothing.
-    dependency_rule: int = 0
-    retention: bytes | None = None
-    # A value of JitterMode.
-    jitter_mode: int = 0
+    dependency_rule: int
+
+    @property
+    def kind(self) -> JobKind:
+        if self.recurring:
+            return JobKind.RECURRING
+        return JobKind.DEPENDENT if self.dependency_rule else JobKind.ONE_OFF
 
 
 def job_settings(job: job_pb2.Job, *, recurring: bool) -> JobSettings:
     """Reads nothing but fields; checks nothing."""
-    return JobSettings(
-        job.namespace,
-        job.handler,
-        job.queue,
-        job.content_type,
-        job.tenant,
-        job.priority,
-        recurring,
-        occurrence_settings(job),
-        job.retry.SerializeToString() if job.HasField("retry") else None,
-        job.run_timeout.SerializeToString() if job.HasField("run_timeout") else None,
-        job.jitter.SerializeToString() if job.HasField("jitter") else None,
-        job.pause_after_failures,
-        job.concurrency_key,
-        job.concurrency_limit,
-        job.dependencies.rule or job_pb2.DEPENDENCY_RULE_ALL_SUCCESS if job.HasField("dependencies") else 0,
-        job.retention.SerializeToString() if job.HasField("retention") else None,
-        job.jitter_mode,
-    )
+    given = [
+        (_NAME_OF[field], value.SerializeToString() if isinstance(value, Message) else value)
+        for field, value in job.ListFields()
+        if field in _NAME_OF
+    ]
+    rule = job.dependencies.rule or job_pb2.DEPENDENCY_RULE_ALL_SUCCESS if job.HasField("dependencies") else 0
+    return JobSettings(tuple(given), recurring, rule)
 
 
 @lru_cache(maxsize=4096)
 def profile_bytes(settings: JobSettings) -> bytes:
     """The serialized internal.v1.Profile. Raises InvalidField, fields relative to the job."""
-    namespace = settings.namespace or DEFAULT_NAMESPACE
-    queue = settings.queue or DEFAULT_QUEUE
-    content_type = settings.content_type or DEFAULT_CONTENT_TYPE
+    job, kind = job_pb2.Job(), settings.kind
+    for name, value in settings.given:
+        if isinstance(value, bytes):
+            getattr(job, name).MergeFromString(value)
+        else:
+            setattr(job, name, value)
+    namespace = job.namespace or DEFAULT_NAMESPACE
+    queue = job.queue or DEFAULT_QUEUE
+    content_type = job.content_type or DEFAULT_CONTENT_TYPE
     validate.check_namespace(namespace)
-    validate.check_handler(settings.handler)
+    validate.check_handler(job.handler)
     validate.check_queue(queue)
     validate.check_content_type(content_type)
-    validate.check_text(settings.tenant, limits.TENANT_MAX_LENGTH, "tenant")
-    if settings.priority > limits.PRIORITY_MAX:
-        raise InvalidField(f"{settings.priority} is not 0–{limits.PRIORITY_MAX}", field="priority")
+    validate.check_text(job.tenant, limits.TENANT_MAX_LENGTH, "tenant")
     profile = command_pb2.Profile(
         namespace=namespace,
-        handler=settings.handler,
+        handler=job.handler,
         queue=queue,
         content_type=content_type,
-        tenant=settings.tenant,
-        priority=settings.priority,
+        tenant=job.tenant,
         dependency_rule=settings.dependency_rule,
     )
-    for field in ("jitter", "jitter_mode"):
-        if settings.dependency_rule and getattr(settings, field):
-            raise InvalidField("means nothing for a job that waits for others; leave it unset", field=field)
-    if settings.run_timeout is not None:
-        profile.run_timeout_ms = validate.duration_ms(
-            Duration.FromString(settings.run_timeout), "run_timeout", low_ms=1, high_ms=limits.RUN_TIMEOUT_MAX_MS
-        )
-    if settings.jitter is not None:
-        profile.jitter_ms = validate.duration_ms(
-            Duration.FromString(settings.jitter), "jitter", low_ms=0, high_ms=limits.JITTER_MAX_MS
-        )
-    _set_jitter_mode(profile, settings.jitter_mode)
-    set_occurrences(profile, settings.occurrences, recurring=settings.recurring)
-    if settings.pause_after_failures:
-        if not settings.recurring and not settings.dependency_rule:
-            raise InvalidField("means nothing for a job that runs once; leave it unset", field="pause_after_failures")
-        if settings.pause_after_failures > limits.PAUSE_AFTER_FAILURES_MAX:
-            raise InvalidField(
-                f"{settings.pause_after_failures} is not 0–{limits.PAUSE_AFTER_FAILURES_MAX:,}",
-                field="pause_after_failures",
-            )
-        profile.pause_after_failures = settings.pause_after_failures
-    if settings.concurrency_key or settings.concurrency_limit:
-        _set_concurrency(profile, settings)
-    _set_retry(profile, job_pb2.RetryPolicy.FromString(settings.retry or b""))
-    if settings.retention is not None:
-        _set_retention(profile, job_pb2.Retention.FromString(settings.retention))
+    set_from_table(profile, {name: getattr(job, name) for name, _ in settings.given}, kind)
+    _set_jitter_mode(profile, job.jitter_mode)
+    set_occurrences(profile, job, kind)
+    if job.concurrency_key or job.concurrency_limit:
+        _set_concurrency(profile, job)
+    _set_retry(profile, job.retry)
+    if job.HasField("retention"):
+        _set_retention(profile, job.retention)
     return canonical_bytes(profile)
 
 
@@ -128,17 +97,17 @@ def _set_jitter_mode(profile: command_pb2.Profile, mode: int) -> None:
         raise InvalidField("AROUND goes with a jitter only; give one, or leave it unset", field="jitter_mode")
 
 
-def _set_concurrency(profile: command_pb2.Profile, settings: JobSettings) -> None:
-    if not settings.concurrency_key:
+def _set_concurrency(profile: command_pb2.Profile, job: job_pb2.Job) -> None:
+    if not job.concurrency_key:
         raise InvalidField("means nothing without a concurrency_key", field="concurrency_limit")
-    validate.check_text(settings.concurrency_key, limits.CONCURRENCY_KEY_MAX_LENGTH, "concurrency_key")
-    if not 1 <= settings.concurrency_limit <= limits.CONCURRENCY_MAX:
+    validate.check_text(job.concurrency_key, limits.CONCURRENCY_KEY_MAX_LENGTH, "concurrency_key")
+    if not 1 <= job.concurrency_limit <= limits.CONCURRENCY_MAX:
         raise InvalidField(
-            f"{settings.concurrency_limit} is not 1–{limits.CONCURRENCY_MAX:,}, which goes with a concurrency_key",
+            f"{job.concurrency_limit} is not 1–{limits.CONCURRENCY_MAX:,}, which goes with a concurrency_key",
             field="concurrency_limit",
         )
-    profile.concurrency_key = settings.concurrency_key
-    profile.concurrency_limit = settings.concurrency_limit
+    profile.concurrency_key = job.concurrency_key
+    profile.concurrency_limit = job.concurrency_limit
 
 
 def _set_retention(profile: command_pb2.Profile, retention: job_pb2.Retention) -> None:

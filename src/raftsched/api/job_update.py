@@ -9,6 +9,7 @@ from raftsched.api.jitter import AROUND, check_new_window
 from raftsched.api.job_parts import with_whole_fields
 from raftsched.api.occurrence_settings import overlap_policy
 from raftsched.api.recurrence import no_calendar, resolve_hashed
+from raftsched.api.setting_table import SETTINGS, JobKind
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
@@ -31,16 +32,7 @@ _OUTPUT_ONLY = (
     "workflow_id",
 )
 # Settings of a series of occurrences: they mean nothing for a job that runs once, and go when it becomes one.
-_OF_SERIES = (
-    "overlap",
-    "overlap_limit",
-    "catch_up",
-    "catch_up_window",
-    "catch_up_limit",
-    "catch_up_interval",
-    "max_runs",
-    "pause_after_failures",
-)
+_OF_SERIES = [setting.name for setting in SETTINGS if JobKind.ONE_OFF in setting.not_for]
 _UNUSED_KEY = "update"
 
 

@@ -5,6 +5,7 @@ from typing import cast
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
+from raftsched.api.setting_table import answer_from_table
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import DeadLetterRecord, ExecutionRecord, SkippedRecord
@@ -54,20 +55,15 @@ def job_message(record: JobRecord) -> job_pb2.Job:
         payload=record.payload,
         content_type=profile.content_type,
         queue=profile.queue,
-        priority=profile.priority,
         tenant=profile.tenant,
         labels=row.labels,
-        jitter=optional_duration(profile.jitter_ms),
         jitter_mode=_jitter_mode(profile),
         retry=_retry_policy(profile),
         retention=_retention(profile),
-        run_timeout=optional_duration(profile.run_timeout_ms),
-        start_deadline=optional_duration(profile.start_deadline_ms),
         state=cast("job_pb2.JobState", record.state),
         create_time=timestamp(row.created_ms),
         last_execution_id=row.last_execution,
         cancel_time=optional_timestamp(row.cancelled_ms),
-        pause_after_failures=profile.pause_after_failures,
         concurrency_key=profile.concurrency_key,
         concurrency_limit=profile.concurrency_limit,
         etag=record.etag,
@@ -75,10 +71,11 @@ def job_message(record: JobRecord) -> job_pb2.Job:
         pause_time=optional_timestamp(record.paused_ms),
         workflow_id=record.workflow,
     )
+    answer_from_table(job, profile)
     if record.wait is not None:
         job.dependencies.job_ids.extend(keys.unpack_ids(record.wait.upstreams))
         job.dependencies.rule = cast("job_pb2.DependencyRule", record.wait.rule)
-        _describe_overlap(job, profile)
+        job.overlap = cast("job_pb2.OverlapPolicy", profile.overlap)
     elif schedule is None:
         job.run_at.CopyFrom(timestamp(row.scheduled_for_ms))
     else:
@@ -195,19 +192,8 @@ def _describe_recurrence(job: job_pb2.Job, profile: command_pb2.Profile, schedul
             job.interval.end.CopyFrom(timestamp(schedule.end_ms))
     else:
         job.cron.CopyFrom(_cron(schedule))
-    _describe_overlap(job, profile)
-    job.catch_up = cast("job_pb2.CatchUpPolicy", profile.catch_up)
-    job.catch_up_limit = profile.catch_up_limit
-    job.max_runs = profile.max_runs
-    if profile.catch_up_window_ms:
-        job.catch_up_window.CopyFrom(duration(profile.catch_up_window_ms))
-    if profile.catch_up_interval_ms:
-        job.catch_up_interval.CopyFrom(duration(profile.catch_up_interval_ms))
-
-
-def _describe_overlap(job: job_pb2.Job, profile: command_pb2.Profile) -> None:
     job.overlap = cast("job_pb2.OverlapPolicy", profile.overlap)
-    job.overlap_limit = profile.overlap_limit
+    job.catch_up = cast("job_pb2.CatchUpPolicy", profile.catch_up)
 
 
 def _cron(schedule: command_pb2.Schedule) -> job_pb2.Cron:

@@ -24,19 +24,17 @@ from raftsched.cli.schedule_options import (
 from raftsched.cli.values import DURATION, GIVEN, PAIR, JobId, WholeNumber, Word, any_of
 from raftsched.client import (
     Backoff,
-    CatchUpPolicy,
     DependencyRule,
-    JitterMode,
     Job,
     JobSpec,
     JobState,
-    OverlapPolicy,
     Retention,
     RetryPolicy,
     SkippedOccurrence,
     SyncClient,
     Unavailable,
 )
+from raftsched.client.plain_settings import DURATIONS, ENUMS, SCALARS
 
 # What the API takes; one byte more is read from a file or a pipe, so that the cluster refuses it by its own rule.
 _MAX_PAYLOAD_BYTES = 256 * 1024
@@ -399,27 +397,20 @@ def job_spec(handler: str, payload: bytes, options: dict[str, Any]) -> JobSpec:
         content_type=options["content_type"],
         namespace=options.get("namespace", ""),
         name=options["name"] or None,
-        queue=options["queue"],
-        priority=options["priority"],
-        tenant=options["tenant"],
         labels=dict(options["labels"]),
         retry=_retry(options),
-        run_timeout=_delta(options["run_timeout"]),
-        overlap=OverlapPolicy((options["overlap"] or "unspecified").upper()),
-        catch_up=CatchUpPolicy((options["catch_up"] or "unspecified").upper()),
-        jitter=_delta(options["jitter"]),
-        jitter_mode=JitterMode((options["jitter_mode"] or "unspecified").upper()),
-        pause_after_failures=options["pause_after_failures"],
-        concurrency_key=options["concurrency_key"] or "",
-        concurrency_limit=options["concurrency_limit"] or 0,
-        overlap_limit=options["overlap_limit"],
-        catch_up_window=_delta(options["catch_up_window"]),
-        catch_up_limit=options["catch_up_limit"],
-        catch_up_interval=_delta(options["catch_up_interval"]),
-        max_runs=options["max_runs"],
-        start_deadline=_delta(options["start_deadline"]),
         retention=_retention(options),
+        **_plain_settings(options),
     )
+
+
+def _plain_settings(options: dict[str, Any]) -> dict[str, Any]:
+    """The fields of JobSpec that an option of the same name gives."""
+    return {
+        **{name: options[name] for name in SCALARS if options[name]},
+        **{name: _delta(options[name]) for name in DURATIONS},
+        **{name: enum(options[name].upper()) for name, enum in ENUMS.items() if options[name]},
+    }
 
 
 def _retention(options: dict[str, Any]) -> Retention | None:

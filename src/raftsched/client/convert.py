@@ -3,6 +3,7 @@
 import json
 import uuid
 from collections.abc import Iterable, Mapping
+from functools import lru_cache
 from typing import Any
 
 from raftsched.client import cluster_values, values
@@ -21,6 +22,7 @@ from raftsched.client.fields import (
     time_value,
     within,
 )
+from raftsched.client.plain_settings import plain_settings, set_plain_settings
 from raftsched.client.schedules import CalendarRule, CalendarUse, FoldPolicy, GapPolicy
 from raftsched.v1 import cluster_pb2, dedup_pb2, execution_pb2, job_pb2, limit_pb2, workflow_pb2
 
@@ -33,22 +35,13 @@ def job_message(spec: values.JobSpec, namespace: str, *, needs_schedule: bool = 
     job = job_pb2.Job()
     assign(job, "namespace", spec.namespace or namespace)
     payload, content_type = _encode_payload(spec.payload)
-    for field, value in (
-        ("handler", spec.handler),
-        ("payload", payload),
-        ("content_type", spec.content_type or content_type),
-        ("queue", spec.queue),
-        ("priority", spec.priority),
-        ("tenant", spec.tenant),
-        ("pause_after_failures", spec.pause_after_failures),
-        ("concurrency_key", spec.concurrency_key),
-        ("concurrency_limit", spec.concurrency_limit),
-        ("overlap_limit", spec.overlap_limit),
-        ("catch_up_limit", spec.catch_up_limit),
-        ("max_runs", spec.max_runs),
-    ):
-        if value:
-            assign(job, field, value)
+    if spec.handler:
+        assign(job, "handler", spec.handler)
+    if payload:
+        job.payload = payload
+    if content_type := spec.content_type or content_type:
+        assign(job, "content_type", content_type)
+    set_plain_settings(job, spec)
     if spec.name is not None:
         if not spec.name:
             raise InvalidField("must not be empty; leave it out for a job without a name", field="name")
@@ -60,28 +53,10 @@ def job_message(spec: values.JobSpec, namespace: str, *, needs_schedule: bool = 
         require(spec.retry, values.RetryPolicy, "retry")
         with within("retry"):
             _set_retry(job.retry, spec.retry)
-    if spec.run_timeout is not None:
-        set_duration(job.run_timeout, spec.run_timeout, "run_timeout")
-    if spec.jitter is not None:
-        set_duration(job.jitter, spec.jitter, "jitter")
-    if spec.jitter_mode is not values.JitterMode.UNSPECIFIED:
-        assign(job, "jitter_mode", f"JITTER_MODE_{member_name(values.JitterMode, spec.jitter_mode, 'jitter_mode')}")
-    if spec.catch_up_window is not None:
-        set_duration(job.catch_up_window, spec.catch_up_window, "catch_up_window")
-    if spec.catch_up_interval is not None:
-        set_duration(job.catch_up_interval, spec.catch_up_interval, "catch_up_interval")
-    if spec.start_deadline is not None:
-        set_duration(job.start_deadline, spec.start_deadline, "start_deadline")
     if spec.retention is not None:
         require(spec.retention, values.Retention, "retention")
         with within("retention"):
             _set_retention(job.retention, spec.retention)
-    if spec.overlap is not values.OverlapPolicy.UNSPECIFIED:
-        member = member_name(values.OverlapPolicy, spec.overlap, "overlap")
-        assign(job, "overlap", f"OVERLAP_POLICY_{member}")
-    if spec.catch_up is not values.CatchUpPolicy.UNSPECIFIED:
-        member = member_name(values.CatchUpPolicy, spec.catch_up, "catch_up")
-        assign(job, "catch_up", f"CATCH_UP_POLICY_{member}")
     return job
 
 
@@ -105,9 +80,6 @@ def job_value(job: job_pb2.Job, *, existed: bool = False) -> values.Job:
         handler=job.handler,
         payload=job.payload,
         content_type=job.content_type,
-        queue=job.queue,
-        priority=job.priority,
-        tenant=job.tenant,
         labels=dict(job.labels),
         run_at=time_value(job.run_at) if schedule == "run_at" else None,
         cron=job.cron.expression if schedule == "cron" else None,
@@ -123,30 +95,14 @@ def job_value(job: job_pb2.Job, *, existed: bool = False) -> values.Job:
             CalendarUse(use.calendar, enum_value(CalendarRule, job_pb2.CalendarRule.Name, use.rule, "CALENDAR_RULE_"))
             for use in job.cron.calendars
         ),
-        jitter=span_value(job.jitter),
-        jitter_mode=enum_value(values.JitterMode, job_pb2.JitterMode.Name, job.jitter_mode, "JITTER_MODE_"),
-        retry=values.RetryPolicy(
-            max_attempts=job.retry.max_attempts,
-            initial_backoff=span_value(job.retry.initial_backoff),
-            max_backoff=span_value(job.retry.max_backoff),
-            multiplier=job.retry.multiplier,
-            jitter=job.retry.jitter,
-            backoff=enum_value(values.Backoff, job_pb2.Backoff.Name, job.retry.backoff, "BACKOFF_"),
-            max_elapsed=span_value(job.retry.max_elapsed) if job.retry.HasField("max_elapsed") else None,
-            non_retryable_errors=tuple(job.retry.non_retryable_errors),
-        ),
-        run_timeout=span_value(job.run_timeout) if job.HasField("run_timeout") else None,
-        overlap=enum_value(values.OverlapPolicy, job_pb2.OverlapPolicy.Name, job.overlap, "OVERLAP_POLICY_"),
-        catch_up=enum_value(values.CatchUpPolicy, job_pb2.CatchUpPolicy.Name, job.catch_up, "CATCH_UP_POLICY_"),
+        retry=_retry_value(job.retry.SerializeToString()),
         state=enum_value(values.JobState, job_pb2.JobState.Name, job.state, "JOB_STATE_"),
         create_time=optional_time(job, "create_time"),
         next_run_time=optional_time(job, "next_run_time"),
         last_execution_id=job.last_execution_id or None,
         cancel_time=optional_time(job, "cancel_time"),
         existed=existed,
-        pause_after_failures=job.pause_after_failures,
-        concurrency_key=job.concurrency_key,
-        concurrency_limit=job.concurrency_limit,
+        **plain_settings(job),
         etag=job.etag,
         depends_on=tuple(job.dependencies.job_ids),
         rule=_rule(job.dependencies.rule),
@@ -154,16 +110,26 @@ def job_value(job: job_pb2.Job, *, existed: bool = False) -> values.Job:
         pause_note=job.pause_note,
         wait_reason=job.wait_reason,
         pause_time=optional_time(job, "pause_time"),
-        overlap_limit=job.overlap_limit,
-        catch_up_window=span_value(job.catch_up_window) if job.HasField("catch_up_window") else None,
-        catch_up_limit=job.catch_up_limit,
-        catch_up_interval=span_value(job.catch_up_interval) if job.HasField("catch_up_interval") else None,
-        max_runs=job.max_runs,
-        start_deadline=span_value(job.start_deadline) if job.HasField("start_deadline") else None,
         retention=values.Retention(
             max_age=span_value(job.retention.max_age) if job.retention.HasField("max_age") else None,
             max_executions=job.retention.max_executions,
         ),
+    )
+
+
+# Most jobs share a few policies, and decoding one costs a sixth of decoding the job.
+@lru_cache(maxsize=256)
+def _retry_value(serialized: bytes) -> values.RetryPolicy:
+    retry = job_pb2.RetryPolicy.FromString(serialized)
+    return values.RetryPolicy(
+        max_attempts=retry.max_attempts,
+        initial_backoff=span_value(retry.initial_backoff),
+        max_backoff=span_value(retry.max_backoff),
+        multiplier=retry.multiplier,
+        jitter=retry.jitter,
+        backoff=enum_value(values.Backoff, job_pb2.Backoff.Name, retry.backoff, "BACKOFF_"),
+        max_elapsed=span_value(retry.max_elapsed) if retry.HasField("max_elapsed") else None,
+        non_retryable_errors=tuple(retry.non_retryable_errors),
     )
 
 

@@ -87,48 +87,10 @@ class CreateCalls(ClientPart):
 
         Raises InvalidField, NameTaken, and DisksNearlyFull until somebody makes room for new jobs.
         """
-        spec = JobSpec(
-            handler,
-            run_at=run_at,
-            delay=delay,
-            cron=cron,
-            time_zone=time_zone,
-            every=every,
-            start=start,
-            end=end,
-            more_crons=more_crons,
-            exclude=exclude,
-            gap=gap,
-            fold=fold,
-            calendars=calendars,
-            depends_on=depends_on,
-            rule=rule,
-            payload=payload,
-            content_type=content_type,
-            namespace=namespace,
-            name=name,
-            queue=queue,
-            priority=priority,
-            tenant=tenant,
-            labels=labels or {},
-            retry=retry,
-            run_timeout=run_timeout,
-            overlap=overlap,
-            catch_up=catch_up,
-            jitter=jitter,
-            pause_after_failures=pause_after_failures,
-            concurrency_key=concurrency_key,
-            concurrency_limit=concurrency_limit,
-            overlap_limit=overlap_limit,
-            catch_up_window=catch_up_window,
-            catch_up_limit=catch_up_limit,
-            catch_up_interval=catch_up_interval,
-            max_runs=max_runs,
-            start_deadline=start_deadline,
-            retention=retention,
-            jitter_mode=jitter_mode,
-        )
-        return await self.create_spec(spec, request_id=request_id)
+        # All other arguments are the fields of JobSpec.
+        fields = {**locals(), "labels": labels or {}}
+        del fields["self"], fields["request_id"]
+        return await self.create_spec(JobSpec(**fields), request_id=request_id)
 
     async def create_spec(self, spec: JobSpec, *, request_id: str | None = None) -> Job:
         """Registers one job; as create."""

@@ -139,7 +139,11 @@ def set_duration(message: Duration, value: timedelta, field: str) -> None:
     if not isinstance(value, timedelta):
         raise InvalidField("must be a timedelta", field=field)
     message.SetInParent()
-    fill(lambda: message.FromTimedelta(value), field)
+    if value.days == 0:
+        # The common case needs neither a sign nor a range check, which are most of the cost.
+        message.seconds, message.nanos = value.seconds, value.microseconds * 1000
+    else:
+        fill(lambda: message.FromTimedelta(value), field)
 
 
 def as_span(value: float | timedelta, field: str) -> timedelta:

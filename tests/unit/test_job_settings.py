@@ -1,0 +1,49 @@
+"""Every job setting is present at each stage from the command line to the stored profile, and back."""
+
+import dataclasses
+import inspect
+from datetime import timedelta
+
+import pytest
+
+from raftsched.api.job_settings import job_settings, profile_bytes
+from raftsched.api.setting_table import SETTINGS, Setting, answer_from_table
+from raftsched.cli.job_commands import create, job_spec
+from raftsched.client import Client, JobSpec, convert
+from raftsched.client.plain_settings import DURATIONS, ENUMS, SCALARS
+from raftsched.internal.v1 import command_pb2
+from raftsched.v1 import job_pb2
+
+
+def test_the_table_has_one_row_for_each_field_of_the_profile() -> None:
+    assert sorted(setting.stored for setting in SETTINGS) == sorted(command_pb2.Profile.DESCRIPTOR.fields_by_name)
+
+
+def test_each_plain_setting_of_the_sdk_has_a_row_and_an_option() -> None:
+    plain = {*SCALARS, *DURATIONS, *ENUMS}
+    assert plain <= {setting.name for setting in SETTINGS}
+    assert plain <= {option.name for option in create.params}
+
+
+def test_create_takes_the_fields_of_a_spec_with_their_defaults() -> None:
+    arguments = inspect.signature(Client.create).parameters
+    fields = dataclasses.fields(JobSpec)
+    assert set(arguments) == {"self", "request_id", *(field.name for field in fields)}
+    for field in fields:
+        assert field.default in (dataclasses.MISSING, arguments[field.name].default), field.name
+
+
+@pytest.mark.parametrize("setting", [one for one in SETTINGS if one.bounds], ids=lambda setting: setting.name)
+def test_an_option_reaches_the_profile_and_comes_back(setting: Setting) -> None:
+    assert setting.bounds
+    highest, is_duration = setting.bounds[1], setting.name in DURATIONS
+    option = f"--{setting.name.replace('_', '-')}={highest}{'ms' if is_duration else ''}"
+    with create.make_context("create", ["h", "--every=1h", "--overlap=queue", "--catch-up=all", option]) as parsed:
+        request = convert.job_message(job_spec("h", b"", parsed.params), "default")
+    profile = command_pb2.Profile.FromString(profile_bytes(job_settings(request, recurring=True)))
+    assert getattr(profile, setting.stored) == highest
+
+    answer = job_pb2.Job()
+    answer_from_table(answer, profile)
+    expected = timedelta(milliseconds=highest) if is_duration else highest
+    assert getattr(convert.job_value(answer), setting.name) == expected
