@@ -138,7 +138,7 @@ def _is_over(client: SyncClient, job_id: int) -> bool:
 @click.argument("execution_ids", type=WholeNumber(1), nargs=-1, required=True)
 @connects
 def discard(connection: Connection, execution_ids: tuple[int, ...]) -> None:
-    """Give dead letters up, for good: they are listed no more, and removed as other finished executions are.
+    """Discard dead letters for good: they are listed no more, and removed as other finished executions are.
 
     \b
     Examples:
