@@ -76,7 +76,7 @@ class _Crew:
     streams: int = 0
     # Streams that have room and no Lease under way; the last one served comes last.
     with_room: dict[int, _Stream] = field(default_factory=dict)
-    # By all Leases under way. Each counts for every queue that it names.
+    # Executions asked for by Lease commands in flight. A command that names several queues counts in full for each.
     asked: int = 0
     # While something is leasable: from when on this node asks for it.
     ask_from_s: float | None = None

@@ -59,7 +59,7 @@ class EventLoopBlocked(PlainFailure):
     """The execution's last run has blocked the worker's event loop until its lease was lost."""
 
 
-# A handler that the event loop is in: its execution and the attempt.
+# (execution id, attempt) of the handler that the event loop is running.
 OnLoop = tuple[int, int]
 
 

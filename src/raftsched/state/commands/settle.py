@@ -235,7 +235,7 @@ def _check_total(total: int) -> None:
 
 
 class _Places:
-    """The executions that a block names, and where; of one that is named twice the first place counts."""
+    """Maps each execution id of a block to its position. A repeated id keeps its first position."""
 
     def __init__(self, executions: bytes) -> None:
         asked = keys.unpack_ids(executions)

@@ -248,7 +248,7 @@ def _change_profile(
     ):
         context.ticks.note_early(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]), profile.early_ms)
     overlap.policy_changed(context, job_key, job_row, changed)
-    # What fires on time goes in a batch, which does not look whether ticks are kept; nor does a job that is through.
+    # Only for a job that is behind: neither the batch path nor a completed job ever clears the keep-ticks mark.
     is_behind = job_row[rows.JOB_STATE] == rows.JOB_PAUSED or (
         job_row[rows.JOB_STATE] == rows.JOB_WAITING
         and catch_up.is_missed(keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]), context.now_ms)

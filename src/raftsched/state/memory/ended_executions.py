@@ -8,7 +8,7 @@ from raftsched.store.execution_columns import Segment, of_row, tally
 
 
 class EndedExecutions:
-    """Most of those who are told of them see by the profiles that these are of no interest to them."""
+    """Executions that ended together. Most followers need only `profiles`, so `items` is built on demand."""
 
     def __init__(self, segments: Sequence[Segment]) -> None:
         self._segments = segments

@@ -21,7 +21,7 @@ class Plan:
     # Ticks that are passed over, from the one that it waits for on: how many, and the last of them.
     passed: int
     passed_last_ms: int
-    # The number of the first of them, if it had to be looked up beside the table.
+    # The number of the first passed tick, if the tick table no longer holds it and it had to be looked up.
     number: int | None
     # The one that runs; None: none of those that are due.
     fire_ms: int | None

@@ -1,8 +1,8 @@
 """The time-bucketed index of what is due: oldest second first, whichever shards are asked for.
 
 Whatever waits has a key (keys.due). Neighbours that wait for the same time share a row, which stands for their keys: of
-two million jobs that are due together, one row in 64 is written and read. Which do is nobody's concern outside of this
-file; what happens to one of them makes two rows of one.
+two million jobs that are due together, one row in 64 is written and read. Callers never see the sharing: removing
+one job from a shared row splits that row in two.
 """
 
 from __future__ import annotations
