@@ -108,7 +108,7 @@ def test_changing_a_number_of_a_job_leaves_the_other_fields(name: str) -> None:
 def test_changing_a_field_of_an_execution_leaves_the_others(tail: bytes) -> None:
     execution_row = rows.EXECUTION.pack(*range(1, 17)) + tail
     numbers = ("payload_bytes", "failures", "lost_leases", "started_ms", "ended_ms", "changed_ms", "first_began_ms")
-    for change in ({"error": "né"}, {"replayed_as": rows.DISCARDED}, *({name: 999} for name in numbers)):
+    for change in ({"error": "né"}, {"replayed_as": rows.DISCARDED}, *({name: 99} for name in numbers)):
         changed = rows.ExecutionRow.unpack(rows.changed_execution(execution_row, **change))
         assert changed == replace(rows.ExecutionRow.unpack(execution_row), **change)
     assert len(rows.changed_execution(execution_row, changed_ms=0)) == len(execution_row)
