@@ -89,6 +89,10 @@ def test_the_top_level_gives_the_version_and_the_classes_of_the_sdk() -> None:
     assert not hasattr(raftsched, "Clint")
 
 
+def test_client_keeps_its_first_import_path() -> None:
+    assert importlib.import_module("raftsched.client.jobs").Client is client.Client
+
+
 def test_the_sdk_is_loaded_on_first_use(tmp_path: Path) -> None:
     show = "print('grpc' in sys.modules)"
     program = f"import sys; from raftsched import __version__, model; {show}; from raftsched import Client; {show}"

@@ -1,4 +1,4 @@
-"""`raftsched dead-letter`: shows executions that ran out of attempts, and starts them again or gives them up."""
+"""`raftsched dead-letter`: shows executions that ran out of attempts, and starts them again or discards them."""
 
 from collections.abc import Sequence
 from itertools import islice
@@ -11,9 +11,9 @@ from raftsched.cli.failures import ERROR, EXIT_CODES_HELP
 from raftsched.cli.output import print_json, print_table, shortened
 from raftsched.cli.values import WholeNumber
 from raftsched.client import Execution, JobNotFound, JobState, RaftschedError, SyncClient
-from raftsched.client.jobs import BATCH_REPLAYS
+from raftsched.client.execution_calls import BATCH_REPLAYS
 
-# Of one dead letter among others: its job is cancelled, or somebody has given it up since it was listed.
+# Of one dead letter among others: its job is cancelled, or somebody has discarded it since it was listed.
 _REFUSALS = ("ILLEGAL_TRANSITION", "NOT_DEAD_LETTER", "EXECUTION_NOT_FOUND")
 
 

@@ -13,6 +13,7 @@
     app.run()
 """
 
+from raftsched.client.async_client import Client
 from raftsched.client.backfills import Backfill, BackfillPreview, BackfillState
 from raftsched.client.cluster_values import (
     Alarm,
@@ -72,7 +73,6 @@ from raftsched.client.errors import (
     WorkflowNotFound,
 )
 from raftsched.client.failures import PlainFailure
-from raftsched.client.jobs import Client
 from raftsched.client.outcomes import PermanentError, RetryAfter, Snooze
 from raftsched.client.schedules import Calendar, CalendarRule, CalendarUse, FoldPolicy, GapPolicy
 from raftsched.client.sync import SyncClient

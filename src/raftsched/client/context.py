@@ -7,9 +7,9 @@ from enum import StrEnum
 from functools import partial
 from typing import Any
 
+from raftsched.client.async_client import Client
 from raftsched.client.block import Block
 from raftsched.client.dedup import Calls, Dedup
-from raftsched.client.jobs import Client
 from raftsched.client.values import Upstream
 from raftsched.v1 import worker_pb2
 

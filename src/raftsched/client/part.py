@@ -1,13 +1,17 @@
-"""What the parts of Client, each a file of its own, ask of the whole."""
+"""The base class of the parts of Client: the attributes and methods that each part needs from the whole."""
 
 from collections.abc import AsyncIterator
 from typing import Any
+
+from raftsched.client.channels import ChannelPool
 
 
 class ClientPart:
     """Client itself makes the calls."""
 
     namespace: str
+    _pool: ChannelPool
+    _timeout_s: float
 
     def _read(self, linearizable: bool) -> Any:
         raise NotImplementedError

@@ -13,10 +13,10 @@ from typing import Any, Concatenate, ParamSpec, Self, TypeVar, get_args
 
 import grpc
 
+from raftsched.client.async_client import Client
 from raftsched.client.create_calls import ManyCreated, batches
 from raftsched.client.errors import ClientClosed, RaftschedError
 from raftsched.client.host import check_host
-from raftsched.client.jobs import Client
 from raftsched.client.loop_thread import LoopThread
 from raftsched.client.values import JobSpec
 

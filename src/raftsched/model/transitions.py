@@ -31,7 +31,7 @@ class Event(IntEnum):
     START = auto()
     # Its handler returned.
     SUCCEED = auto()
-    # Its handler failed or ran out of time; the execution now either waits for RETRY_DUE or is given up.
+    # Its handler failed or ran out of time; the execution now either waits for RETRY_DUE or is buried.
     FAIL = auto()
     # Its handler has put it off; that is no failure.
     SNOOZE = auto()

@@ -6,7 +6,7 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.client import Client, ExecutionNotFound
-from raftsched.client.jobs import BATCH_REPLAYS
+from raftsched.client.execution_calls import BATCH_REPLAYS
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.unit.api.support import START_MS, Api, refused
 

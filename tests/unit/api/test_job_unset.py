@@ -7,7 +7,7 @@ import pytest
 from google.protobuf.field_mask_pb2 import FieldMask
 
 from raftsched.client import CatchUpPolicy, OverlapPolicy, Retention, RetryPolicy
-from raftsched.client.jobs import Client
+from raftsched.client.async_client import Client
 from raftsched.v1 import job_pb2
 from tests.unit.api.support import Api
 

@@ -10,7 +10,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.api import limit_service
 from raftsched.client import InvalidField, Limit, LimitScope
-from raftsched.client.jobs import Client
+from raftsched.client.async_client import Client
 from raftsched.v1 import job_pb2, limit_pb2, limit_pb2_grpc
 from tests.unit.api.support import START_MS, Api, refused
 

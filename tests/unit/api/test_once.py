@@ -10,7 +10,7 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.field_mask_pb2 import FieldMask
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from raftsched.client.jobs import Client
+from raftsched.client.async_client import Client
 from raftsched.v1 import (
     backfill_pb2,
     backfill_pb2_grpc,

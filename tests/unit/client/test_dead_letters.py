@@ -19,7 +19,7 @@ from raftsched.client import (
     RetryPolicy,
     Worker,
 )
-from raftsched.client.jobs import BATCH_REPLAYS
+from raftsched.client.execution_calls import BATCH_REPLAYS
 
 from .scripted_cluster import serving
 

@@ -31,7 +31,7 @@ from raftsched.client import (
     Unavailable,
     channels,
     create_calls,
-    jobs,
+    execution_calls,
 )
 
 from .scripted_jobs import JobsNode, hang, last, refusal
@@ -356,7 +356,7 @@ async def test_a_bad_spec_in_a_later_batch_says_what_is_registered(monkeypatch: 
 
 
 async def test_dead_letters_are_replayed_in_batches(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(jobs, "BATCH_REPLAYS", 2)
+    monkeypatch.setattr(execution_calls, "BATCH_REPLAYS", 2)
     async with JobsNode() as node, Client([node.address]) as client:
         assert await client.replay([1, 2, 3]) == [10_001, 10_002, 10_003]
         assert len(node.requests) == 2
