@@ -3,7 +3,8 @@
 import pytest
 
 from raftsched.client import Context, Worker
-from raftsched.client.worker import session
+from raftsched.client.worker import session, streams
+from raftsched.v1.worker_pb2 import WorkerMessage
 
 from .faulty_proxy import FaultyProxy
 from .scripted_cluster import ScriptedCluster, serving
@@ -70,6 +71,23 @@ async def test_heartbeats_go_on_while_results_wait_for_the_line() -> None:
         assert 0 < len(sent) < 20
         node.without_quorum = False
         await cluster.until(lambda: cluster.states(entries) == {"SUCCEEDED"})
+
+
+async def test_a_heartbeat_overtakes_queued_results_but_no_release() -> None:
+    stream = streams.NodeStream("127.0.0.1:1", owner=None, credentials=None)
+    for kind in ("ack", "release", "fail", "heartbeat"):
+        stream.send(WorkerMessage(**{kind: {}}))
+    assert [kind for kind, _ in stream._queue] == ["release", "heartbeat", "ack", "fail"]
+
+
+async def test_a_worker_sends_the_receipts_that_it_has_promised() -> None:
+    async with ScriptedCluster() as cluster, serving(worker_at(cluster.addresses[0], [])):
+        await cluster.until(lambda: cluster.connections)
+        assert cluster.all_messages("hello")[0].sends_receipts
+        for token in (5, 6):
+            cluster.connections[0].send(lease_batch={"token": token, "wants_receipt": token == 6})
+        await cluster.until(lambda: cluster.all_messages("receipt"))
+        assert [receipt.token for receipt in cluster.all_messages("receipt")] == [6]
 
 
 async def test_a_worker_says_that_its_connection_is_refused(caplog: pytest.LogCaptureFixture) -> None:
