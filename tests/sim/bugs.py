@@ -252,6 +252,7 @@ class Bug:
     favoured: tuple[str, ...] = ()
     first_seed: int = 1
     has_bursts: bool = False
+    sweeps_always: bool = False
 
     def is_shown_by(self, violation: str) -> bool:
         texts = (self.shown_by,) if isinstance(self.shown_by, str) else self.shown_by
@@ -271,6 +272,7 @@ class Bug:
             favoured=self.favoured,
             retention=self.retention,
             has_bursts=self.has_bursts,
+            sweeps_always=self.sweeps_always,
         )
 
 

@@ -219,4 +219,16 @@ SCHEDULE_BUGS = (
         favoured=("_create_burst",),
         has_bursts=True,
     ),
+    Bug(
+        "sweeps a profile in use",
+        "interning does not tell the sweep under way",
+        _patched(catalog.Catalog, "keep_profile", lambda _catalog, _key: None),
+        ("unknown profile", "there is no profile", "profiles in use were removed", "is missing"),
+        (),
+        client_pause_s=(0.05, 0.3),
+        fault_s=25.0,
+        retention=RetentionSettings(age_ms=3_000),
+        favoured=("_create", "_create_batch"),
+        sweeps_always=True,
+    ),
 )

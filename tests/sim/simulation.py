@@ -7,12 +7,12 @@ import shutil
 import subprocess
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field
 from pathlib import Path
 from unittest import mock
 
-from raftsched.dispatch import tick_pump
+from raftsched.dispatch import sweep_pump, tick_pump
 from raftsched.model import levels
 from raftsched.model.retention import RetentionSettings
 from tests.checker import Report
@@ -78,6 +78,8 @@ class Settings:
     upgrade_share: float = 0.0
     # Whether workers differ in their handlers, and a few executions kill them.
     has_services: bool = False
+    # Whether sweeps follow each other at once, in steps so small that other commands come between them.
+    sweeps_always: bool = False
 
     @classmethod
     def drawn(cls, seed: int, *, fault_s: float, mixed: bool = False) -> "Settings":
@@ -102,7 +104,13 @@ class Settings:
             has_bursts=rng.random() < 0.25,
             upgrade_share=rng.uniform(0.1, 0.8) if mixed else 0.0,
             has_services=seed % 5 == 0,
+            sweeps_always=rng.random() < 0.4,
         )
+
+
+def _small_sweeps() -> AbstractContextManager[object]:
+    waits = {"LOOKING_WAIT_S": 0.1, "REMOVING_WAIT_S": 0.1, "LEAST_PAUSE_S": 0.5, "PAUSE_PER_LOOK_S": 0.0}
+    return mock.patch.multiple(sweep_pump, LIMIT=60, **waits)
 
 
 def _drawn_retention(rng: random.Random) -> RetentionSettings:
@@ -371,7 +379,8 @@ def simulate(seed: int, *, fault_s: float = 240.0, settings: Settings | None = N
     try:
         margin_ms = simulation.settings.replace_margin_ms
         backlogs = small_backlogs() if simulation.settings.has_bursts else nullcontext()
-        with quiet_logs(), backlogs, mock.patch.object(tick_pump, "REPLACE_MARGIN_MS", margin_ms):
+        sweeps = _small_sweeps() if simulation.settings.sweeps_always else nullcontext()
+        with quiet_logs(), backlogs, sweeps, mock.patch.object(tick_pump, "REPLACE_MARGIN_MS", margin_ms):
             return simulation.run()
     except Violation as error:
         at = simulation.timeline.now_s

@@ -5,10 +5,9 @@ delay heartbeats.
 import asyncio
 from dataclasses import dataclass
 
-from raftsched.model.errors import UnknownName
-from raftsched.state.queries.handlers import HandlerNames
-from raftsched.state.queries.jobs import JobFilter, JobRecord, list_jobs
+from raftsched.state.queries.jobs import JobFilter, JobRecord, interned_id, list_jobs
 from raftsched.state.queries.pages import PAGE_MAX_BYTES
+from raftsched.store import keys
 from raftsched.store.environment import Store
 
 # Rows that one page may look at, and how many of them in one go: about 2 ms.
@@ -25,7 +24,7 @@ class JobsPage:
     index: int
 
 
-async def list_page(store: Store, handlers: HandlerNames, wanted: JobFilter, *, after_id: int, limit: int) -> JobsPage:
+async def list_page(store: Store, wanted: JobFilter, *, after_id: int, limit: int) -> JobsPage:
     """Jobs above `after_id` that match. Raises UnknownName for a name in the filter that no job ever used."""
     items: list[JobRecord] = []
     position: int | None = after_id
@@ -54,16 +53,7 @@ async def list_page(store: Store, handlers: HandlerNames, wanted: JobFilter, *, 
             # Neither the rows nor the slice came to their end before the page was full of bytes or items.
             break
     if not items and wanted.handler:
-        await _require_handler(store, handlers, wanted.handler)
+        with store.read() as view:
+            interned_id(view, keys.HANDLER, wanted.handler, "filter.handler")
     assert index is not None, "the first slice is always read"
     return JobsPage(items, position, index)
-
-
-async def _require_handler(store: Store, handlers: HandlerNames, name: str) -> None:
-    more = True
-    while name not in handlers:
-        if not more:
-            raise UnknownName(field="filter.handler", name=name)
-        await asyncio.sleep(0)
-        with store.read() as view:
-            more = handlers.learn(view, SLICE_ROWS)

@@ -35,7 +35,6 @@ from raftsched.model.errors import (
     RaftschedError,
 )
 from raftsched.model.limits import BATCH_MAX_JOBS, BULK_MAX_REQUESTS
-from raftsched.state.queries.handlers import HandlerNames
 from raftsched.state.queries.jobs import DEFAULT_NAME, JobFilter, JobRecord, find_job_by_name, get_job
 from raftsched.state.queries.waiting import job_wait_reason
 from raftsched.state.results import CancelNeedsWorker, CreatedEach, JobsCreated, KeyConflict, Rejected, Result
@@ -58,7 +57,6 @@ class JobService(JobLifecycle):
     def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:
         super().__init__(gate, wall_ms)
         self._cancelling = Unstoppable()
-        self._handlers = HandlerNames()
 
     async def CreateJob(self, request: job_pb2.CreateJobRequest, context: Context) -> job_pb2.CreateJobResponse:
         if not request.HasField("job"):
@@ -125,9 +123,7 @@ class JobService(JobLifecycle):
         check_job_filter(request.filter)
         await self._gate.wait_readable(request.read, context)
         after_id = paging.position or 0
-        page = await list_page(
-            self._core.store, self._handlers, _job_filter(request.filter), after_id=after_id, limit=paging.limit
-        )
+        page = await list_page(self._core.store, _job_filter(request.filter), after_id=after_id, limit=paging.limit)
         return job_pb2.ListJobsResponse(
             jobs=map(job_message, page.items),
             next_page_token=paging.token(page.next),

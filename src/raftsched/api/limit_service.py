@@ -8,13 +8,14 @@ from raftsched.api import validate
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.grpc_types import Context
 from raftsched.api.once import once
-from raftsched.api.paging import Listing, Paging
+from raftsched.api.paging import Listing, decode_text_token, decode_token, encode_text_token, encode_token, page_size
 from raftsched.api.unknown_fields import refuse_unknown_fields
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
-from raftsched.state.queries.limits import LimitRecord, get_limit, list_limits
+from raftsched.state.queries.limits import LimitRecord, get_limit, limit_name, list_limits
 from raftsched.state.results import LimitStored
+from raftsched.store.environment import View, level_of
 from raftsched.v1 import job_pb2, limit_pb2, limit_pb2_grpc
 
 _TENANT = limit_pb2.LIMIT_SCOPE_TENANT
@@ -48,15 +49,15 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
 
     async def ListLimits(self, request: limit_pb2.ListLimitsRequest, context: Context) -> limit_pb2.ListLimitsResponse:
         refuse_unknown_fields(request)
-        paging = Paging(request, Listing.LIMITS)
+        limit = page_size(request.page_size)
         await self._gate.wait_readable(request.read, context)
 
         def look() -> limit_pb2.ListLimitsResponse:
             with self._gate.core.store.read() as view:
-                page = list_limits(view, after=paging.pair, limit=paging.limit)
+                page = list_limits(view, after=_position(view, request.page_token), limit=limit)
                 return limit_pb2.ListLimitsResponse(
                     limits=map(_message, page.items),
-                    next_page_token=paging.token(page.next),
+                    next_page_token=_token(view, page.items[-1]) if page.next is not None else "",
                     index=view.state().applied_index,
                 )
 
@@ -141,3 +142,22 @@ def _message(record: LimitRecord) -> limit_pb2.Limit:
         weight=row.weight if record.scope == _TENANT else 0,
         leased=record.leased,
     )
+
+
+def _token(view: View, last: LimitRecord) -> str:
+    """From level 2 on a token holds the name itself, since the name's id may go with the limit between two pages."""
+    if level_of(view) < levels.LEVEL_2:
+        return encode_token(Listing.LIMITS, b"", last.scope, last.row.id)
+    return encode_text_token(Listing.LIMITS, b"", chr(last.scope) + last.name)
+
+
+def _position(view: View, token: str) -> tuple[int, str] | None:
+    """The scope and name in a token of either form; None for the first page. Raises InvalidField."""
+    numbers = decode_token(token.partition(".")[0] or token, Listing.LIMITS, b"")
+    if numbers is None:
+        return None
+    text = decode_text_token(token, Listing.LIMITS, b"")
+    scope, name = (ord(text[0]), text[1:]) if text else (numbers[0], limit_name(view, *numbers))
+    if name is None or scope not in limit_pb2.LimitScope.values():
+        raise InvalidField("The token is out of date; list again from the first page.", field="page_token")
+    return scope, name

@@ -10,6 +10,7 @@ from typing import Protocol
 from raftsched.dispatch.ports import Clock, Submit
 from raftsched.dispatch.reclaim_pump import ReclaimPump, ReclaimViews
 from raftsched.dispatch.shards import assign_shards, worth_moving
+from raftsched.dispatch.sweep_pump import SweepPump, SweepViews
 from raftsched.dispatch.tick_pump import TickPump, TickViews
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.retention import RetentionSettings
@@ -29,7 +30,7 @@ NEVER_S = float("-inf")
 DEFAULT_RETENTION = RetentionSettings()
 
 
-class LeaderViews(TickViews, ReclaimViews, Protocol):
+class LeaderViews(TickViews, ReclaimViews, SweepViews, Protocol):
     """What all its pumps read."""
 
 
@@ -60,6 +61,7 @@ class LeaderDuties:
         self._tick_not_before_s = 0.0
         self._ticks = TickPump(machine=machine, submit=submit, clock=clock, on_result=self.review_now, zones=zones)
         self._reclaim = ReclaimPump(machine=machine, submit=submit, clock=clock, settings=retention)
+        self._sweep = SweepPump(machine=machine, submit=submit, clock=clock)
         self._assigning = False
         self._reviewed_s = NEVER_S
         # Looked up once per applied entry.
@@ -100,7 +102,12 @@ class LeaderDuties:
             self._reviewed_s = now_s
             self._ticks.step()
             self._share_shards(live_nodes)
-        waits = [self._reviewed_s + REVIEW_AT_LEAST_EVERY_S - now_s, self._expire(now_s), self._reclaim.step(now_s)]
+        waits = [
+            self._reviewed_s + REVIEW_AT_LEAST_EVERY_S - now_s,
+            self._expire(now_s),
+            self._reclaim.step(now_s),
+            self._sweep.step(now_s),
+        ]
         return min(wait for wait in waits if wait is not None)
 
     def review_now(self) -> None:

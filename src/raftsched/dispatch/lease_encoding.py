@@ -1,14 +1,12 @@
 """A granted block of executions as the message a worker gets."""
 
-from collections.abc import Callable
-
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased
 from raftsched.v1 import worker_pb2
 
 
-def lease_batch(leased: Leased, profile: Callable[[int], command_pb2.Profile]) -> worker_pb2.LeaseBatch:
-    """`profile` gives an interned profile by its id. Columns that say nothing are left empty (see worker.proto)."""
+def lease_batch(leased: Leased) -> worker_pb2.LeaseBatch:
+    """Columns that say nothing are left empty (see worker.proto)."""
     batch = worker_pb2.LeaseBatch(
         token=leased.token,
         execution_ids=leased.executions,
@@ -17,7 +15,7 @@ def lease_batch(leased: Leased, profile: Callable[[int], command_pb2.Profile]) -
         payloads=leased.payloads,
     )
     distinct = dict.fromkeys(leased.profiles)
-    batch.kinds.extend(job_kind(profile(profile_id)) for profile_id in distinct)
+    batch.kinds.extend(job_kind(leased.settings[profile_id]) for profile_id in distinct)
     if len(distinct) > 1:
         index_of = {profile_id: index for index, profile_id in enumerate(distinct)}
         batch.kind_indexes.extend(map(index_of.__getitem__, leased.profiles))

@@ -16,6 +16,8 @@ from raftsched.model.zones import ZoneData
 SLICE = 4_000
 # Schedules that are counted at a time.
 AT_ONCE = 4
+# Finished counts that are kept in memory: their schedules may have been removed since.
+REMEMBERED = 100_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +83,8 @@ class PassedTicks:
         if not is_done:
             return None
         del self._counts[schedule_id]
+        if len(self._few_until_ms) >= REMEMBERED:
+            self._few_until_ms.clear()
         self._few_until_ms[schedule_id] = count.until_ms
         if count.counted <= CATCH_UP_MAX:
             return none

@@ -31,6 +31,7 @@ JOBS_PER_MS = 20
 REPLACE_EACH_MS = 50
 # How long until a long search for a tick, which was in vain, is taken up again.
 SEARCH_AGAIN_S = 60.0
+FORGET_SEARCH_AFTER_S = 3_600.0
 
 
 class ScheduleNeed(Protocol):
@@ -89,6 +90,9 @@ class TickPump:
         now_ms = max(self._clock.wall_ms(), self._machine.now_ms)
         self._passed.begin_step(has_asked_for_all=not self._is_spent())
         self._looks = 0
+        # A schedule that is still in use would have been tried again long ago.
+        stale_s = self._clock.monotonic() - FORGET_SEARCH_AFTER_S
+        self._searched = {number: search for number, search in self._searched.items() if search[1] > stale_s}
         # More than can be worked on, since some may have to wait.
         for need in self._machine.schedules_to_extend(now_ms, LOOKED_AT + len(self._searched)):
             self._try(need, now_ms)

@@ -87,8 +87,6 @@ class StreamCore(Protocol):
         """Linearizable: whether the session is open."""
         ...
 
-    def profile(self, profile_id: int) -> command_pb2.Profile: ...
-
 
 class WorkerStream:
     """`outbox` receives ServerMessages, None ends the stream. The caller awaits `handle` for each message it reads."""
@@ -399,7 +397,7 @@ class WorkerStream:
         if execution_log.isEnabledFor(logging.DEBUG):
             self._log_executions("leased", leased.token, leased.executions, jobs=list(leased.jobs))
         self._tokens.append(leased.token)
-        batch = lease_batch(leased, self._core.profile)
+        batch = lease_batch(leased)
         batch.wants_receipt = wants_receipt
         self.send(worker_pb2.ServerMessage(lease_batch=batch))
 

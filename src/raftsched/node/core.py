@@ -207,9 +207,6 @@ class Core:
         await self.read_barrier()
         return session in self.machine.sessions
 
-    def profile(self, profile_id: int) -> command_pb2.Profile:
-        return self.machine.profile(profile_id)
-
     @property
     def health(self) -> int:
         """As of the core thread's last round; see api.ports.Core."""

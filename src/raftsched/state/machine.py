@@ -21,7 +21,7 @@ from raftsched.model.errors import ImpossibleState, InvalidField, OtherFormat, R
 from raftsched.model.handler_sets import ANY_HANDLER, HandlerSet
 from raftsched.model.retention import RetentionSettings
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.commands import deadlines, dedup, retention
+from raftsched.state.commands import deadlines, dedup, retention, sweep
 from raftsched.state.commands.backfill import apply_cancel_backfill, apply_create_backfill
 from raftsched.state.commands.calendars import apply_delete_calendar, apply_put_calendar
 from raftsched.state.commands.cancel import apply_cancel_job
@@ -102,6 +102,7 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
     levels.LEVEL_2: {
         "name_handlers": apply_name_handlers,
         "relay_cancel": apply_relay_cancel,
+        "sweep": sweep.apply_sweep,
     },
 }
 # Told of executions that have ended, in this order.
@@ -385,6 +386,10 @@ class Machine:
     def reclaim_is_due(self, settings: RetentionSettings, now_ms: int) -> bool:
         """Whether Reclaim has something to do, as far as a quick look tells."""
         return retention.is_due(self._context, settings, now_ms)
+
+    def sweep_is_due(self) -> bool:
+        """Whether profiles, schedules or names may have lost their last user."""
+        return sweep.is_due(self._context)
 
     def profile(self, profile_id: int) -> command_pb2.Profile:
         """An interned profile. Any thread. Raises ImpossibleState when there is none."""

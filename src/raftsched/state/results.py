@@ -3,7 +3,7 @@
 Results are never serialized: each replica computes its own, and only the origin's pending table uses them.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from raftsched.internal.v1 import command_pb2
@@ -138,6 +138,8 @@ class Leased:
     payloads: Sequence[bytes] = ()
     # By execution, for those that follow others.
     upstreams: Sequence[tuple[int, Sequence[Upstream]]] = ()
+    # The profiles by their ids: the store may have lost them by the time that the block is sent.
+    settings: Mapping[int, command_pb2.Profile] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

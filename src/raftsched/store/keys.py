@@ -278,6 +278,10 @@ def interned_text(kind: int, number: int) -> bytes:
     return bytes((kind + 128,)) + _SMALL_ID.pack(number)
 
 
+def unpack_interned_text(key: bytes) -> tuple[int, int]:
+    return key[0] - 128, unpack_small_id(key[1:])
+
+
 # extras: (job u64, kind u8, and more for some kinds) -> what few jobs have, see rows.py
 EXTRA_RUNS = 1
 EXTRA_WAITING = 2

@@ -89,6 +89,10 @@ class Views:
     calendars: dict[tuple[str, str], bytes] = field(default_factory=dict)
     jobs: int = 0
     reclaim_due: bool = False
+    sweep_due: bool = False
+
+    def sweep_is_due(self) -> bool:
+        return self.sweep_due
 
     def count_jobs(self) -> int:
         return self.jobs

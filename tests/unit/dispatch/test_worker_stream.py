@@ -63,8 +63,8 @@ class LoopOnlyCore:
     async def session_exists(self, session: int) -> bool:
         return session in self.sessions
 
-    def profile(self, profile_id: int) -> command_pb2.Profile:
-        return command_pb2.Profile(handler=f"handler{profile_id}")
+
+PROFILES = {number: command_pb2.Profile(handler=f"handler{number}") for number in (1, 3)}
 
 
 class Setup:
@@ -290,7 +290,9 @@ async def test_a_renewal_that_is_lost_is_not_answered(setup: Setup) -> None:
 async def test_credit_is_leased_and_the_block_is_sent_in_columns(setup: Setup) -> None:
     await setup.stream.handle(WorkerMessage(credit=worker_pb2.Credit(total=2)))
     setup.core.lease_pump.step()
-    setup.core.pump_submitted.answer(Leased(7, 9, [5, 6], [1, 2], [10, 20], [1, 2], [1, 3], [b"", b"x"]))
+    setup.core.pump_submitted.answer(
+        Leased(7, 9, [5, 6], [1, 2], [10, 20], [1, 2], [1, 3], [b"", b"x"], settings=PROFILES)
+    )
     (message,) = setup.sent()
     assert message is not None
     batch = message.lease_batch
@@ -302,7 +304,7 @@ async def test_credit_is_leased_and_the_block_is_sent_in_columns(setup: Setup) -
 async def test_columns_that_say_nothing_stay_empty(setup: Setup) -> None:
     await setup.stream.handle(WorkerMessage(credit=worker_pb2.Credit(total=2)))
     setup.core.lease_pump.step()
-    setup.core.pump_submitted.answer(Leased(7, 9, [5, 6], [1, 2], [10, 20], [1, 1], [3, 3]))
+    setup.core.pump_submitted.answer(Leased(7, 9, [5, 6], [1, 2], [10, 20], [1, 1], [3, 3], settings=PROFILES))
     (message,) = setup.sent()
     assert message is not None
     batch = message.lease_batch

@@ -20,6 +20,7 @@ from raftsched.store.executions import Executions
 from raftsched.store.writer import Writer
 from raftsched.v1 import job_pb2
 from tests.unit.levels import raise_level
+from tests.unit.state.interned import check_interned
 
 START_MS = 1_800_000_000_000
 MINUTE_MS = 60_000
@@ -286,6 +287,7 @@ class Node:
         """Each execution and job is in exactly the indexes that its state says."""
         jobs = {keys.unpack_id(key): rows.JobRow.unpack(value) for key, value in self.table("jobs")}
         executions = {keys.unpack_id(key): rows.ExecutionRow.unpack(value) for key, value in self.table("executions")}
+        check_interned(self.table)
         self._check_due(jobs, executions)
         self._check_ready(executions)
         self._check_leases(executions)

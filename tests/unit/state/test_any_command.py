@@ -184,6 +184,10 @@ class AnyCommand(AnyOrder):
 
     # --- pumps ---
 
+    @rule(limit=st.sampled_from([1, 5, 30, 1_000]))
+    def sweep(self, limit: int) -> None:
+        self.node.do(command_pb2.Sweep(limit=limit))
+
     @rule(limit=st.sampled_from([3, 1_000]), executions=st.sampled_from([0, 1]))
     def reclaim(self, limit: int, executions: int) -> None:
         """A job that is finished may go with its last execution."""

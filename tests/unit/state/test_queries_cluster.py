@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 
 from raftsched.state.queries.cluster import Counts, counts, list_workers, oldest_due_ms, queue_names
-from raftsched.state.queries.handlers import HandlerNames
 from tests.unit.state.queries_support import Rows
 
 
@@ -23,7 +22,6 @@ def test_an_empty_store_has_nothing(state: Rows) -> None:
         assert oldest_due_ms(view) is None
         assert queue_names(view, 10) == []
         assert list_workers(view) == []
-        assert not HandlerNames().learn(view, 10)
 
 
 def test_rows_are_counted(state: Rows) -> None:
@@ -66,20 +64,3 @@ def test_workers_are_the_open_sessions_with_what_they_hold(state: Rows) -> None:
         (2, "busy", 3),
         (3, "idle", 0),
     ]
-
-
-def test_handlers_are_learnt_a_few_profiles_at_a_time(state: Rows) -> None:
-    for number in range(5):
-        state.add_profile(handler=f"h{number}")
-    names = HandlerNames()
-    with state.store.read() as view:
-        assert names.learn(view, 3)
-        assert "h2" in names
-        assert "h3" not in names
-        assert not names.learn(view, 3)
-        assert "h4" in names
-    state.add_profile(handler="new")
-    with state.store.read() as view:
-        assert "new" not in names
-        names.learn(view, 3)
-        assert "new" in names

@@ -185,6 +185,7 @@ def _told(context: Context, session: int, taken: Sequence[Segment]) -> Leased:
         scheduled_for_ms=scheduled_for_ms,
         attempts=attempts,
         profiles=profiles,
+        settings={number: context.catalog.profile(keys.pack_small_id(number)).message for number in set(profiles)},
         payloads=_payloads(context, taken) if columns.have_payloads(taken) else (),
         upstreams=upstreams.of_executions(context, columns.numbers(taken), columns.rows_of(taken)) if depends else (),
     )

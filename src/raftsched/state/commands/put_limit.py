@@ -58,6 +58,7 @@ def apply_delete_limit(context: Context, command: command_pb2.DeleteLimit) -> Do
         slot = slot_of(limit_rows.LimitRow.unpack(value).id)
         context.limits.delete(slot)
         context.limits_eased((slot,))
+        context.catalog.marks.user_left()
     return Done()
 
 

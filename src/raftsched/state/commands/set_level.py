@@ -2,6 +2,7 @@
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
+from raftsched.state.commands import sweep
 from raftsched.state.context import Context
 from raftsched.state.results import Done
 from raftsched.store import keys
@@ -27,3 +28,4 @@ def apply_set_level(context: Context, command: command_pb2.SetLevel) -> Done:
 
 def _begin_level(context: Context) -> None:
     """Starts the migrations of the level just reached. Each goes on in bounded steps of later commands."""
+    sweep.begin_level(context)

@@ -50,6 +50,7 @@ def apply_update_job(context: Context, command: command_pb2.UpdateJob) -> JobCha
     new = settings.jobs[0]
     changes_schedule = command.changes_schedule and not _is_same_cron(context, settings, job_row)
     profile = context.catalog.intern_profile(settings.profiles[0], message)
+    context.catalog.marks.user_left()
     was_completed = job_row[rows.JOB_STATE] == rows.JOB_COMPLETED
     # A time that moves is another thing: a job that runs once, and has not yet, just waits for the other one.
     if changes_schedule and (settings.schedules or job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE):

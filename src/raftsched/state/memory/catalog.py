@@ -1,4 +1,4 @@
-"""What many jobs share, interned: profiles, schedules, and the names of namespaces, queues and tenants."""
+"""The interned rows that many jobs share: profiles, schedules and names. state/commands/sweep.py removes them."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -9,7 +9,8 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ImpossibleState, InvalidField
 from raftsched.model.jitter import job_jitter_ms
 from raftsched.model.limits import OVERLAP_QUEUE_DEFAULT
-from raftsched.store import keys, meta_rows, rows
+from raftsched.state.memory.marks import Marks
+from raftsched.store import keys, meta_rows, rows, sweep_rows
 from raftsched.store.writer import Writer
 from raftsched.v1 import job_pb2
 
@@ -126,6 +127,7 @@ class Catalog:
         self._writer = writer
         self._tables = writer.tables
         self._state = state
+        self.marks = Marks(writer)
         # What profiles ask for: the least age, 0 for none; whether any asks for a number of executions.
         value = writer.get(writer.tables.meta, keys.META_RETENTION)
         self.least_age_ms, self.counts_executions = rows.RETENTION.unpack(value) if value is not None else (0, 0)
@@ -218,6 +220,7 @@ class Catalog:
         content = keys.content(serialized)
         known = self._writer.get(self._tables.profile_ids, content)
         if known is not None:
+            self.keep_profile(known)
             return self.profile(known)
         namespace = self.intern(keys.NAMESPACE, message.namespace)
         queue = self.intern(keys.QUEUE, message.queue)
@@ -229,6 +232,7 @@ class Catalog:
             concurrency_key = self.intern(keys.CONCURRENCY_KEY, text)
         self._state.profiles += 1
         key = keys.pack_small_id(self._state.profiles)
+        self.keep_profile(key)
         self._writer.put(self._tables.profile_ids, content, key)
         if message.retention_age_ms or message.retention_executions:
             self._note_retention(message)
@@ -253,8 +257,10 @@ class Catalog:
         content = keys.content(serialized)
         known = self._writer.get(self._tables.schedule_ids, content)
         if known is not None:
+            self.marks.keep(sweep_rows.SCHEDULE, [keys.unpack_small_id(known)])
             return self.schedule(known), False
         self._state.schedules += 1
+        self.marks.keep(sweep_rows.SCHEDULE, [self._state.schedules])
         key = keys.pack_small_id(self._state.schedules)
         self._writer.put(self._tables.schedule_ids, content, key)
         self._writer.put(self._tables.schedules, key, rows.SCHEDULE.pack(0) + serialized)
@@ -274,11 +280,38 @@ class Catalog:
         key = keys.interned(kind, text)
         known = self._writer.get(self._tables.interned, key)
         if known is not None:
-            return keys.unpack_small_id(known)
-        number = self._next(kind)
-        self._writer.put(self._tables.interned, key, keys.pack_small_id(number))
-        self._writer.put(self._tables.interned, keys.interned_text(kind, number), text.encode())
+            number = keys.unpack_small_id(known)
+        else:
+            number = self._next(kind)
+            self._writer.put(self._tables.interned, key, keys.pack_small_id(number))
+            self._writer.put(self._tables.interned, keys.interned_text(kind, number), text.encode())
+        self.marks.keep(kind, (number,))
         return number
+
+    def keep_profile(self, key: bytes) -> None:
+        """Tells the sweep under way, if any, that the profile has a new user."""
+        if self.marks.position is not None:
+            self.marks.keep(sweep_rows.PROFILE, [keys.unpack_small_id(key)])
+
+    def remove_profile(self, key: bytes, value: bytes) -> None:
+        self._writer.delete(self._tables.profiles, key)
+        self._writer.delete(self._tables.profile_ids, keys.content(value[rows.PROFILE.size :]))
+        self._profiles.pop(key, None)
+
+    def remove_schedule(self, key: bytes, value: bytes) -> None:
+        self._writer.delete(self._tables.schedules, key)
+        self._writer.delete(self._tables.schedule_ids, keys.content(value[rows.SCHEDULE.size :]))
+        self._schedules.pop(key, None)
+
+    def remove_name(self, kind: int, number: int, text: str) -> None:
+        self._writer.delete(self._tables.interned, keys.interned(kind, text))
+        self._writer.delete(self._tables.interned, keys.interned_text(kind, number))
+        if kind == keys.QUEUE:
+            self._writer.delete(self._tables.meta, keys.meta_share(number))
+            self._queue_names.pop(number, None)
+            self._shares.pop(number, None)
+        elif kind == keys.HANDLER:
+            self._handler_names.pop(number, None)
 
     def _next(self, kind: int) -> int:
         counter = {keys.NAMESPACE: "namespaces", keys.QUEUE: "queues", keys.TENANT: "tenants"}.get(kind)

@@ -291,6 +291,10 @@ class Lanes:
         times = [self._refills.get(slot) for slot, tree in self._limited_in.get(queue, {}).items() if tree.is_shut]
         return min((time_ms for time_ms in (self._next_refill_ms(queue), *times) if time_ms is not None), default=None)
 
+    def forget_queue(self, queue: bytes) -> None:
+        """Forgets the outdated refill times of an empty queue that is gone."""
+        self._refill_heaps.pop(queue, None)
+
     def _next_refill_ms(self, queue: bytes) -> int | None:
         heap = self._refill_heaps.get(queue)
         while heap:

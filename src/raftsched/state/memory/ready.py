@@ -155,6 +155,20 @@ class ReadyLanes:
         self._count([(lane, -1)])
         self._forget_crew_turns([lane])
 
+    def forget_queues(self, names: Iterable[str]) -> None:
+        """Forgets empty queues whose names were removed. A name that comes back has another number."""
+        # A new dict, since other threads may be walking through this one.
+        by_queue = dict(self.by_queue)
+        for name in names:
+            if name in self._queues:
+                self._lanes.forget_queue(self._queues.pop(name))
+                del by_queue[name]
+        self.by_queue = by_queue
+
+    def remove_turn(self, prefix: bytes) -> None:
+        self._writer.delete(self._meta, keys.meta_turn(prefix))
+        self._turns.pop(prefix, None)
+
     def limits_eased(self, slots: Iterable[int]) -> None:
         """The limits at these slots may let something through that they held back."""
         for slot in slots:

@@ -75,6 +75,10 @@ class Suspects:
             for ready in self._ready.values()
         )
 
+    def forget_queues(self, names: Sequence[str]) -> None:
+        for ready in self._ready.values():
+            ready.forget_queues(names)
+
     def limits_eased(self, slots: Sequence[int]) -> None:
         for ready in self._ready.values():
             ready.limits_eased(slots)

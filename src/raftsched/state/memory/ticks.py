@@ -155,6 +155,17 @@ class TickTables:
         if old:
             self._writer.delete_neighbours(self._tables.ticks, old)
 
+    def remove_some(self, schedule: int, limit: int) -> int:
+        """Removes up to `limit` ticks of an unused schedule. Returns how many; fewer means that its table is gone."""
+        old = self._keys_before(schedule, keys.MAX_MS, limit)
+        if old:
+            self._writer.delete_neighbours(self._tables.ticks, old)
+        if len(old) < limit:
+            for key_of in (keys.meta_tick_table, keys.meta_stamping, keys.meta_restamp_after, keys.meta_early):
+                self._writer.delete(self._tables.meta, key_of(schedule))
+            self._need_ms.pop(schedule, None)
+        return len(old)
+
     def last(self, schedule: int) -> int:
         """The table's last tick; 0 when it has none."""
         cursor = self._writer.cursor(self._tables.ticks)
@@ -181,12 +192,12 @@ class TickTables:
             self._writer.put(self._tables.meta, place, first)
         return True
 
-    def _keys_before(self, schedule: int, before_ms: int) -> list[bytes]:
+    def _keys_before(self, schedule: int, before_ms: int, limit: int | None = None) -> list[bytes]:
         found = []
         cursor = self._writer.cursor(self._tables.ticks)
         if cursor.set_range(keys.tick(schedule, 0)):
             end = keys.tick(schedule, before_ms)
-            for key in cursor.iternext(values=False):
+            for key in islice(cursor.iternext(values=False), limit):
                 if key >= end:
                     break
                 found.append(key)
@@ -211,6 +222,10 @@ class TickTables:
         if self._need_ms.get(schedule.id) != need_ms:
             self._need_ms[schedule.id] = need_ms
             heapq.heappush(self._needs, (need_ms, schedule.id))
+            if len(self._needs) > 2 * len(self._need_ms):
+                # Only a leader asks for needs, so nothing else removes outdated entries on a follower.
+                self._needs = [(time_ms, number) for number, time_ms in self._need_ms.items()]
+                heapq.heapify(self._needs)
 
 
 class Timetable:

@@ -71,7 +71,7 @@ def oldest_due_ms(view: View) -> int | None:
 
 
 def queue_names(view: View, limit: int) -> list[str]:
-    """The first `limit` queues that a job ever used, in order of name."""
+    """The first `limit` queues that a job, an execution or a limit names, in order of name."""
     prefix = bytes((keys.QUEUE,))
     names: list[str] = []
     cursor = view.cursor(view.tables.interned)

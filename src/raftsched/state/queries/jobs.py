@@ -12,7 +12,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import StoreCorrupt, UnknownName
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.pages import PAGE_MAX_BYTES, Page
-from raftsched.store import keys, rows
+from raftsched.store import keys, rows, sweep_rows
 from raftsched.store.environment import View
 from raftsched.store.etag import etag_of
 from raftsched.store.executions import ExecutionReader
@@ -248,13 +248,18 @@ _NO_ID = 0
 
 
 def interned_id(view: View, kind: int, text: str, field: str) -> int | None:
-    """The id of a namespace or queue, None for an empty text. Raises UnknownName, naming `field`."""
+    """The id of a namespace, queue or handler; None for an empty text.
+
+    A name that is no longer used gets an id that matches nothing. Raises UnknownName, naming `field`, for a name that
+    was never used.
+    """
     if not text:
         return None
     key = keys.interned(kind, text)
     found = view.get(view.tables.interned, key) if len(key) <= keys.MAX_KEY_BYTES else None
     if found is not None:
         return keys.unpack_small_id(found)
-    if text == DEFAULT_NAME:
+    is_default = text == DEFAULT_NAME and kind != keys.HANDLER
+    if is_default or sweep_rows.may_be_retired(view.get(view.tables.meta, sweep_rows.META_RETIRED), key):
         return _NO_ID
     raise UnknownName(field=field, name=text)

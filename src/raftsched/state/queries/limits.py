@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from raftsched.state.memory.catalog import decode_profile
+from raftsched.state.memory.catalog import MOST_INTERNED, decode_profile
 from raftsched.state.memory.limits import slots_of
 from raftsched.state.queries.pages import Page
 from raftsched.store import keys, limit_rows, rows
@@ -36,8 +36,11 @@ def get_limit(view: View, scope: int, name: str) -> LimitRecord | None:
     return LimitRecord(scope, name, row, _leased(view).get(scope << 32 | row.id, 0))
 
 
-def list_limits(view: View, *, after: tuple[int, int] | None, limit: int) -> Page[LimitRecord, tuple[int, int]]:
-    """In order of scope and name, from the one that follows `after` on: the scope and the id of a name."""
+def list_limits(view: View, *, after: tuple[int, str] | None, limit: int) -> Page[LimitRecord, tuple[int, int]]:
+    """In order of scope and name, from the one that follows `after` on: a scope and a name.
+
+    The page's `next` has the id of the name instead.
+    """
     leased = _leased(view)
     items: list[LimitRecord] = []
     size_bytes = 0
@@ -55,14 +58,16 @@ def list_limits(view: View, *, after: tuple[int, int] | None, limit: int) -> Pag
     return Page(items, None, len(items), size_bytes)
 
 
-def _following(view: View, after: tuple[int, int] | None) -> Iterator[tuple[bytes, bytes]]:
-    start = b""
-    if after is not None:
-        kind = _KINDS.get(after[0])
-        name = view.get(view.tables.interned, keys.interned_text(kind, after[1])) if kind is not None else None
-        if name is None:
-            return
-        start = keys.limit(after[0], name.decode())
+def limit_name(view: View, scope: int, number: int) -> str | None:
+    """The name with that id in a scope; None when it is gone."""
+    if scope not in _KINDS or number > MOST_INTERNED:
+        return None
+    name = view.get(view.tables.interned, keys.interned_text(_KINDS[scope], number))
+    return name.decode() if name is not None else None
+
+
+def _following(view: View, after: tuple[int, str] | None) -> Iterator[tuple[bytes, bytes]]:
+    start = keys.limit(*after)[: keys.MAX_KEY_BYTES] if after is not None else b""
     cursor = view.cursor(view.tables.limits)
     if not cursor.set_range(start):
         return

@@ -38,6 +38,7 @@ def forget_some(context: Context, job_key: bytes, limit: int) -> int:
         (value,) = writer.get_all(table, [backfill_key(number)])
         end(context, number, BackfillRow.unpack(value), _CANCELLED)
         writer.delete(table, backfill_key(number))
+        context.catalog.marks.user_left()
         writer.delete(table, key)
     return len(found)
 

@@ -57,6 +57,8 @@ def start(
     job's own, with the same policy; `payload` stands in for the job's.
     """
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
+    if profile is not None:
+        context.catalog.keep_profile(profile)
     if not ignore_overlap:
         if is_refused(context, job_key, job_row):
             reason = execution_pb2.SKIP_REASON_OVERLAP

@@ -71,3 +71,4 @@ def add(
 
 def remove(context: Context, job_key: bytes, place: int) -> None:
     context.writer.delete(context.tables.extras, keys.extra_waiting(job_key, place))
+    context.catalog.marks.user_left()

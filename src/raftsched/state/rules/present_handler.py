@@ -23,6 +23,8 @@ def profile_for(context: Context, job_row: bytes, execution_row: bytes) -> Profi
         + command_pb2.Profile(handler=present.message.handler).SerializeToString()
         + command_pb2.Profile(queue=present.message.queue).SerializeToString()
     )
+    # The old profile may lose its last user, and the new one gets none if the caller refuses after all.
+    context.catalog.marks.user_left()
     return context.catalog.intern_profile(serialized, command_pb2.Profile.FromString(serialized))
 
 

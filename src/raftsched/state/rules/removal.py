@@ -20,6 +20,7 @@ def remove_executions(context: Context, execution_keys: Sequence[bytes], executi
 
     An execution that comes after one of them names it as the one before: there a history ends, or has a gap (gaps.py).
     """
+    context.catalog.marks.user_left()
     context.executions.delete(execution_keys)
     for table in (context.tables.attempts, context.tables.results, context.tables.execution_payloads):
         _remove_prefixed(context, table, execution_keys)
@@ -43,6 +44,7 @@ def remove_closed_jobs(context: Context, jobs: Mapping[bytes, bytes]) -> None:
     What they skipped goes later: such rows are removed when their job is not found.
     """
     job_keys = sorted(jobs)
+    context.catalog.marks.user_left()
     _delete_runs(context, context.tables.jobs, job_keys)
     _remove_prefixed(context, context.tables.payloads, job_keys)
     _remove_prefixed(context, context.tables.extras, [job_key + kind for job_key in job_keys for kind in _EXTRAS])

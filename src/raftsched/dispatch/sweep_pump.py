@@ -1,0 +1,69 @@
+"""Proposes Sweep on the leader, so that unused profiles, schedules and names go. Runs on the core thread.
+
+A sweep may have to look at every job and execution. The pause after it therefore grows with the steps that found
+nothing, and shrinks with the steps that removed something.
+"""
+
+import logging
+from typing import Protocol
+
+from raftsched.dispatch.ports import Clock, Submit
+from raftsched.internal.v1 import command_pb2
+from raftsched.state.results import Reclaimed, Result
+
+logger = logging.getLogger(__name__)
+
+# The work of one step, which applies in a few milliseconds.
+LIMIT = 4_000
+# The pauses between the steps of a sweep.
+LOOKING_WAIT_S = 0.05
+REMOVING_WAIT_S = 0.01
+FAILED_WAIT_S = 1.0
+# The pause after a sweep: at least this, and twenty times as long as it searched in vain.
+LEAST_PAUSE_S = 10.0
+PAUSE_PER_LOOK_S = 20 * LOOKING_WAIT_S
+# A step that removes something makes up for so many that do not.
+LOOKS_PER_REMOVAL = 10
+
+
+class SweepViews(Protocol):
+    def sweep_is_due(self) -> bool: ...
+
+
+class SweepPump:
+    """Stepped at least once a second while this node leads."""
+
+    def __init__(self, *, machine: SweepViews, submit: Submit, clock: Clock) -> None:
+        self._machine = machine
+        self._submit = submit
+        self._clock = clock
+        self._in_flight = False
+        self._not_before_s = clock.monotonic() + LEAST_PAUSE_S
+        self._looks_in_vain = 0
+        self._removed = 0
+
+    def step(self, now_s: float) -> float | None:
+        """Proposes the next step if it is time. Returns as FirePump.step."""
+        if now_s < self._not_before_s:
+            return self._not_before_s - now_s
+        if not self._in_flight and self._machine.sweep_is_due():
+            self._in_flight = True
+            self._submit(command_pb2.Command(sweep=command_pb2.Sweep(limit=LIMIT)), LIMIT // 2, self._on_result)
+        return None
+
+    def _on_result(self, result: Result) -> None:
+        self._in_flight = False
+        self._not_before_s = self._clock.monotonic() + self._wait_s(result)
+
+    def _wait_s(self, result: Result) -> float:
+        if not isinstance(result, Reclaimed):
+            return FAILED_WAIT_S
+        self._removed += result.removed
+        self._looks_in_vain += -LOOKS_PER_REMOVAL if result.removed else 1
+        if not result.done:
+            return REMOVING_WAIT_S if result.removed else LOOKING_WAIT_S
+        if self._removed:
+            logger.info("removed unused profiles, schedules and names", extra={"rows": self._removed})
+        pause_s = max(LEAST_PAUSE_S, PAUSE_PER_LOOK_S * self._looks_in_vain)
+        self._looks_in_vain = self._removed = 0
+        return pause_s

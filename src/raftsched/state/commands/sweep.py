@@ -1,0 +1,245 @@
+"""Sweep: removes the profiles, schedules and names that nothing uses any more, a bounded step at a time.
+
+Counting users would cost a write at every firing. A sweep instead walks through all rows that can name an interned row,
+marks the ids that it finds, and then removes the rest. Other commands go on between its steps, which is safe because:
+
+* Interning marks the id that it returns (state/memory/catalog.py).
+* A profile's id is copied only to tables that are walked later: from jobs and backfills to overlap queues, and on to
+  executions. A replay copies it the other way, and therefore marks it (`start` in state/rules/overlap.py).
+* Ids are never given twice, so a late command that names a removed schedule finds nothing.
+"""
+
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, replace
+
+import lmdb
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
+from raftsched.state.context import Context
+from raftsched.state.memory.limits import handler_slot, queue_slot, tenant_slot
+from raftsched.state.results import Reclaimed
+from raftsched.store import keys, rows, sweep_rows
+from raftsched.store.backfill_rows import BackfillRow, backfill_key
+from raftsched.store.sweep_rows import PROFILE, SCHEDULE, SweepRow
+
+# The most work of one command. The unit is a look at one short row, about a microsecond.
+MAX_WORK = 20_000
+_BYTES_PER_UNIT = 2_048
+# The work of judging and removing one interned row.
+_REMOVAL = 10
+_ANY_KEY = (b"\x00", b"\xff" * keys.ID_BYTES)
+# In the order of rows.PROFILE.
+_NAME_KINDS = (keys.NAMESPACE, keys.QUEUE, keys.TENANT, keys.HANDLER, keys.CONCURRENCY_KEY)
+_LIMIT_SLOTS = {keys.QUEUE: queue_slot, keys.TENANT: tenant_slot, keys.HANDLER: handler_slot}
+# Lists are filtered by these names, and tell a name that is no longer used from a mistyped one.
+_FILTER_KINDS = (keys.NAMESPACE, keys.QUEUE, keys.HANDLER)
+
+_Row = tuple[bytes, bytes]
+
+
+@dataclass(slots=True)
+class _Step:
+    """One command's work on a sweep."""
+
+    work_left: int
+    removed: int = 0
+    # The key at which the phase goes on; None: the phase is over.
+    following: bytes | None = None
+
+    def take(self, found: Iterable[_Row], last: bytes, work_per_row: int) -> list[_Row]:
+        """The rows up to the key `last` for which work is left."""
+        taken, work_left, self.following = [], self.work_left, None
+        for key, value in found:
+            if key > last:
+                break
+            if work_left <= 0:
+                self.following = key
+                break
+            work_left -= work_per_row + len(value) // _BYTES_PER_UNIT
+            taken.append((key, value))
+        self.work_left = work_left
+        return taken
+
+
+@dataclass(frozen=True, slots=True)
+class _Phase:
+    """A walk through the keys of a table from the first of `span` to before the second."""
+
+    table: str
+    visit: Callable[[Context, list[_Row], _Step], None]
+    span: tuple[bytes, bytes] = _ANY_KEY
+    removes: bool = False
+
+
+def apply_sweep(context: Context, command: command_pb2.Sweep) -> Reclaimed:
+    """Goes on with the sweep under way, or begins one if an interned row has lost a user since the last began."""
+    marks = context.catalog.marks
+    step = _Step(min(command.limit, MAX_WORK))
+    if marks.position is None and marks.is_empty and not marks.is_swept:
+        marks.set_swept()
+        marks.move_to(_beginning(context, 0))
+    while marks.position is not None and step.work_left > 0:
+        marks.move_to(_advance(context, marks.position, step))
+    if marks.position is None:
+        marks.clear_some(step.work_left)
+    return Reclaimed(step.removed, done=marks.position is None and marks.is_empty)
+
+
+def is_due(context: Context) -> bool:
+    """Whether Sweep has something to do."""
+    marks = context.catalog.marks
+    if marks.position is not None or not marks.is_empty:
+        return True
+    return context.level >= levels.LEVEL_2 and not marks.is_swept and context.writer.has_rows(context.tables.interned)
+
+
+def begin_level(context: Context) -> None:
+    """Spares a new cluster the first sweep, which finds the rows that were left behind at level 1."""
+    if not context.writer.has_rows(context.tables.interned):
+        context.catalog.marks.set_swept()
+
+
+def _advance(context: Context, position: SweepRow, step: _Step) -> SweepRow | None:
+    phase = _PHASES[position.phase]
+    if phase.removes or not _is_all_marked(context):
+        found = _walk(context, getattr(context.tables, phase.table), position.first)
+        phase.visit(context, step.take(found, position.last, _REMOVAL if phase.removes else 1), step)
+        if step.following is not None:
+            return replace(position, first=step.following)
+    return _beginning(context, position.phase + 1) if position.phase + 1 < len(_PHASES) else None
+
+
+def _beginning(context: Context, number: int) -> SweepRow:
+    """A phase ends at the last key that exists now, so that it ends however fast its table grows."""
+    phase = _PHASES[number]
+    table = getattr(context.tables, phase.table)
+    if table is context.tables.executions:
+        return SweepRow(number, keys.NO_EXECUTION, keys.pack_id(context.state.executions))
+    first, end = phase.span
+    cursor = context.writer.cursor(table)
+    has_rows = cursor.prev() if cursor.set_range(end) else cursor.last()
+    return SweepRow(number, first, cursor.key() if has_rows else b"")
+
+
+def _walk(context: Context, table: lmdb._Database, first: bytes) -> Iterator[_Row]:
+    if table is context.tables.executions:
+        return context.executions.walk(first)
+    cursor = context.writer.cursor(table)
+    return cursor.iternext() if cursor.set_range(first) else iter(())
+
+
+def _is_all_marked(context: Context) -> bool:
+    """Millions of jobs often share a few profiles, which are found among the first."""
+    marks, entries, tables = context.catalog.marks, context.writer.entries, context.tables
+    return (marks.count(PROFILE), marks.count(SCHEDULE)) == (entries(tables.profiles), entries(tables.schedules))
+
+
+# --- marking ---
+
+
+def _mark_jobs(context: Context, found: list[_Row], _step: _Step) -> None:
+    for kind, column in ((PROFILE, rows.JOB_PROFILE), (SCHEDULE, rows.JOB_SCHEDULE)):
+        context.catalog.marks.keep(kind, map(keys.unpack_small_id, {job_row[column] for _, job_row in found}))
+
+
+def _mark_backfills(context: Context, found: list[_Row], _step: _Step) -> None:
+    context.catalog.marks.keep(PROFILE, [BackfillRow.unpack(value).profile for _, value in found])
+
+
+def _mark_overlap_queues(context: Context, found: list[_Row], _step: _Step) -> None:
+    waiting = (rows.WAITING.unpack_from(value) for key, value in found if key[keys.ID_BYTES] == keys.EXTRA_WAITING)
+    context.catalog.marks.keep(PROFILE, [profile for _, _, profile in waiting])
+
+
+def _mark_executions(context: Context, found: list[_Row], _step: _Step) -> None:
+    profile_keys = {execution_row[rows.EXECUTION_PROFILE] for _, execution_row in found}
+    context.catalog.marks.keep(PROFILE, map(keys.unpack_small_id, profile_keys))
+
+
+def _mark_leases(context: Context, found: list[_Row], _step: _Step) -> None:
+    tallies = (tally for _, value in found for tally in rows.LeaseRow.unpack(value).profiles)
+    context.catalog.marks.keep(PROFILE, [profile for profile, _ in tallies])
+
+
+# --- removing ---
+
+
+def _remove_profiles(context: Context, found: list[_Row], step: _Step) -> None:
+    """Also marks the names of the profiles that stay."""
+    catalog = context.catalog
+    names = []
+    for key, value in found:
+        if catalog.marks.has(PROFILE, keys.unpack_small_id(key)):
+            names.append(rows.PROFILE.unpack_from(value))
+        else:
+            catalog.remove_profile(key, value)
+            step.removed += 1
+    for column, kind in enumerate(_NAME_KINDS):
+        catalog.marks.keep(kind, {numbers[column] for numbers in names})
+
+
+def _remove_schedules(context: Context, found: list[_Row], step: _Step) -> None:
+    """A long tick table takes several steps. A job that takes up the schedule between them brings a new table."""
+    ticks_left = max(0, step.work_left) + _REMOVAL * len(found)
+    for key, value in found:
+        number = keys.unpack_small_id(key)
+        if context.catalog.marks.has(SCHEDULE, number):
+            continue
+        removed = context.ticks.remove_some(number, ticks_left)
+        step.removed += removed
+        step.work_left -= removed
+        ticks_left -= removed
+        if not ticks_left:
+            step.following = key
+            return
+        context.catalog.remove_schedule(key, value)
+        step.removed += 1
+
+
+def _remove_names(context: Context, found: list[_Row], step: _Step) -> None:
+    retired, queues = [], []
+    for key, value in found:
+        kind, number = keys.unpack_interned_text(key)
+        has_limit = kind in _LIMIT_SLOTS and context.limits.find(_LIMIT_SLOTS[kind](number)) is not None
+        if has_limit or context.catalog.marks.has(kind, number):
+            continue
+        name = value.decode()
+        context.catalog.remove_name(kind, number, name)
+        step.removed += 1
+        if kind in _FILTER_KINDS:
+            retired.append(keys.interned(kind, name))
+        if kind == keys.QUEUE:
+            queues.append(name)
+    if queues:
+        context.ready.forget_queues(queues)
+        context.suspects.forget_queues(queues)
+    if retired:
+        before = context.writer.get(context.tables.meta, sweep_rows.META_RETIRED)
+        context.writer.put(context.tables.meta, sweep_rows.META_RETIRED, sweep_rows.with_retired(before, retired))
+
+
+def _remove_turns(context: Context, found: list[_Row], step: _Step) -> None:
+    """Removes the turns of queues and tenants that are gone."""
+    for key, _ in found:
+        prefix = key.removeprefix(keys.meta_turn(b""))
+        names = [keys.interned_text(keys.QUEUE, keys.lane_queue(prefix))]
+        if tenant := prefix[keys.LEVEL_BYTES : keys.SHARE_BYTES]:
+            names.append(keys.interned_text(keys.TENANT, keys.unpack_small_id(tenant)))
+        if len(context.writer.get_many(context.tables.interned, names)) < len(names):
+            context.ready.remove_turn(prefix)
+            step.removed += 1
+
+
+# The store names a phase by its position here.
+_PHASES = (
+    _Phase("jobs", _mark_jobs),
+    _Phase("backfills", _mark_backfills, (backfill_key(0), backfill_key(keys.MAX_ID))),
+    _Phase("extras", _mark_overlap_queues),
+    _Phase("executions", _mark_executions),
+    _Phase("leases", _mark_leases),
+    _Phase("profiles", _remove_profiles, removes=True),
+    _Phase("schedules", _remove_schedules, removes=True),
+    _Phase("interned", _remove_names, (keys.interned_text(0, 0), keys.LAST_ID), removes=True),
+    _Phase("meta", _remove_turns, (keys.meta_turn(b""), keys.meta_turn(keys.LAST_ID)), removes=True),
+)

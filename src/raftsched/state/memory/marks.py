@@ -1,0 +1,83 @@
+"""The marks of a sweep: the profiles, schedules and names that it must keep. See state/commands/sweep.py."""
+
+from collections import Counter
+from collections.abc import Iterable
+
+from raftsched.store import sweep_rows
+from raftsched.store.sweep_rows import IDS_PER_ROW, META_MARKS, META_SWEEP, META_SWEPT, SweepRow
+from raftsched.store.writer import Writer
+
+
+class Marks:
+    """A copy in memory of the sweep's rows, so that other commands pay nothing between sweeps. Core thread only."""
+
+    def __init__(self, writer: Writer) -> None:
+        self._writer = writer
+        self._meta = writer.tables.meta
+        value = writer.get(self._meta, META_SWEEP)
+        # None between sweeps.
+        self.position = SweepRow.unpack(value) if value is not None else None
+        self.is_swept = writer.get(self._meta, META_SWEPT) is not None
+        # By kind and group of ids.
+        self._bits: dict[tuple[int, int], int] = {}
+        self._counts: Counter[int] = Counter()
+        cursor = writer.cursor(self._meta)
+        if cursor.set_range(META_MARKS):
+            for key, value in cursor.iternext():
+                if not key.startswith(META_MARKS):
+                    break
+                kind, group = sweep_rows.unpack_marks_key(key)
+                bits = self._bits[kind, group] = int.from_bytes(value)
+                self._counts[kind] += bits.bit_count()
+
+    @property
+    def is_empty(self) -> bool:
+        return not self._bits
+
+    def count(self, kind: int) -> int:
+        return self._counts[kind]
+
+    def has(self, kind: int, number: int) -> bool:
+        group, bit = divmod(number, IDS_PER_ROW)
+        return bool(self._bits.get((kind, group), 0) >> bit & 1)
+
+    def keep(self, kind: int, numbers: Iterable[int]) -> None:
+        """Has the sweep under way, if any, keep these ids. 0 stands for none."""
+        if self.position is None:
+            return
+        changed = set()
+        for number in numbers:
+            if number and not self.has(kind, number):
+                group, bit = divmod(number, IDS_PER_ROW)
+                self._bits[kind, group] = self._bits.get((kind, group), 0) | 1 << bit
+                self._counts[kind] += 1
+                changed.add(group)
+        for group in sorted(changed):
+            value = self._bits[kind, group].to_bytes(IDS_PER_ROW // 8)
+            self._writer.put(self._meta, sweep_rows.marks_key(kind, group), value)
+
+    def user_left(self) -> None:
+        """Asks for another sweep. Call when a row that names a profile, a schedule or a name goes, or names another."""
+        if self.is_swept:
+            self.is_swept = False
+            self._writer.delete(self._meta, META_SWEPT)
+
+    def set_swept(self) -> None:
+        self.is_swept = True
+        self._writer.put(self._meta, META_SWEPT, b"")
+
+    def move_to(self, position: SweepRow | None) -> None:
+        self.position = position
+        if position is None:
+            self._writer.delete(self._meta, META_SWEEP)
+        else:
+            self._writer.put(self._meta, META_SWEEP, position.pack())
+
+    def clear_some(self, limit: int) -> None:
+        """Removes up to `limit` rows of marks, after a sweep."""
+        cursor = self._writer.cursor(self._meta)
+        for _ in range(min(limit, len(self._bits))):
+            cursor.set_range(META_MARKS)
+            kind, group = sweep_rows.unpack_marks_key(cursor.key())
+            self._counts[kind] -= self._bits.pop((kind, group)).bit_count()
+            self._writer.delete(self._meta, cursor.key())

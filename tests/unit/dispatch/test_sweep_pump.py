@@ -1,0 +1,40 @@
+"""The pace of sweeps."""
+
+import pytest
+
+from raftsched.dispatch.sweep_pump import FAILED_WAIT_S, LEAST_PAUSE_S, LOOKING_WAIT_S, SweepPump
+from raftsched.model.errors import NoQuorum
+from raftsched.state.results import Reclaimed, Rejected, Result
+from tests.unit.dispatch.support import ManualClock, Submitted, Views
+
+
+def pause_after(results: list[Result]) -> float | None:
+    clock, submitted = ManualClock(), Submitted()
+    pump = SweepPump(machine=Views(sweep_due=True), submit=submitted, clock=clock)
+    for result in results:
+        clock.now_s += LEAST_PAUSE_S
+        pump.step(clock.now_s)
+        pump.step(clock.now_s)
+        assert len(submitted.waiting) == 1
+        submitted.answer(result)
+    return pump.step(clock.now_s)
+
+
+def test_nothing_is_proposed_while_no_sweep_is_due() -> None:
+    clock, submitted = ManualClock(), Submitted()
+    assert SweepPump(machine=Views(), submit=submitted, clock=clock).step(clock.now_s + LEAST_PAUSE_S) is None
+    assert not submitted.commands
+
+
+def test_a_long_search_in_vain_is_followed_by_a_long_pause() -> None:
+    results: list[Result] = [Reclaimed(0, done=number == 999) for number in range(1_000)]
+    assert pause_after(results) == pytest.approx(20 * 1_000 * LOOKING_WAIT_S)
+
+
+def test_a_sweep_that_removed_much_is_soon_followed_by_the_next() -> None:
+    results: list[Result] = [Reclaimed(400 * (number >= 900), done=number == 999) for number in range(1_000)]
+    assert pause_after(results) == LEAST_PAUSE_S
+
+
+def test_a_step_that_failed_is_tried_again() -> None:
+    assert pause_after([Rejected(NoQuorum())]) == FAILED_WAIT_S
