@@ -1,6 +1,7 @@
 """A real node with a real shell worker, and the command line against it."""
 
 import json
+import logging
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -69,3 +70,11 @@ def cli(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CommandLine]:
         cluster.wait_for(cluster.serving, DEADLINE_S, "the start of the node")
         cluster.start_worker("shell worker", ["--shell", "--queue", SHELL_QUEUE, "--name", "shell"])
         yield CommandLine(cluster.addresses[1])
+
+
+@pytest.fixture(autouse=True)
+def _log_level_is_restored() -> Iterator[None]:
+    """`raftsched worker` sets the root logger's level, and these tests run commands in their own process."""
+    level = logging.root.level
+    yield
+    logging.root.setLevel(level)
