@@ -7,11 +7,11 @@ import csv
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import time, tzinfo
 
 from raftsched.cli.calendar_content import CalendarContent
-from raftsched.cli.dates import MONTH, STAMP, Stamp, UnknownDateOrder, plain, read_stamp
+from raftsched.cli.dates import MONTH, STAMP, Stamp, UnknownDateOrder, evident_order, plain, read_stamp
 from raftsched.cli.moments import is_relative
 
 LINE_FORMS = "write a day as YYYY-MM-DD, a range of days as FIRST/LAST, or a window as START/END with times of day"
@@ -55,7 +55,15 @@ def read_text(text: str, options: TextOptions) -> CalendarContent:
     header = _find_header(lines, options)
     if header is None and options.date_column:
         raise ValueError(f"the file has no header with the column {options.date_column!r}")
-    entries = _list_entries(lines, content) if header is None else _table_entries(lines, *header, options, content)
+    entries = list(_table_entries(lines, *header, options, content) if header else _list_entries(lines, content))
+    if not options.date_order and (
+        order := evident_order(one for _, entry in entries for one in STAMP.finditer(entry))
+    ):
+        options = replace(options, date_order=order)
+        first = "day" if order == "dmy" else "month"
+        content.warnings.append(
+            f"dates are read with the {first} first; to be explicit, write YYYY-MM-DD or give --date-order {order}"
+        )
     for number, entry in entries:
         with _at_line(number):
             _add_entry(entry, options, content)

@@ -5,6 +5,7 @@ datetime.fromisoformat reads 09.30 as 0.3 seconds past nine.
 """
 
 import re
+from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
 
@@ -86,6 +87,17 @@ class Stamp:
 def plain(text: str) -> str:
     """Replaces a word processor's blanks and dashes by the single spaces and hyphens that STAMP expects."""
     return " ".join(text.translate(_DASHES).split())
+
+
+def evident_order(stamps: Iterable[re.Match[str]]) -> str | None:
+    """Returns the order of dates such as 24/12/2030, if a day above 12 proves it and no other date contradicts it."""
+    orders = set()
+    for found in stamps:
+        if found["year_last"] and "." not in found["date"]:
+            first, second, _ = map(int, re.split("[-/]", found["date"]))
+            if max(first, second) > 12:
+                orders.add("dmy" if first > 12 else "mdy")
+    return orders.pop() if len(orders) == 1 else None
 
 
 def read_stamp(found: re.Match[str], order: str | None = None) -> Stamp:

@@ -5,7 +5,7 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
 
-from raftsched.cli.dates import STAMP, Stamp, plain, read_stamp
+from raftsched.cli.dates import STAMP, Stamp, evident_order, plain, read_stamp
 from raftsched.model.durations import parse_duration_ms
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -68,7 +68,7 @@ def _stamp(text: str, zone: ZoneInfo | None, now: datetime) -> Stamp:
             f"{text[:60]!r} is not a time: write YYYY-MM-DD HH:MM, ISO 8601 such as 2030-01-31T09:00:00Z, "
             "'tomorrow 9am', 'in 5m' or 'now'"
         )
-    stamp = replace(read_stamp(found), text=text)
+    stamp = replace(read_stamp(found, evident_order([found])), text=text)
     if not day_word:
         return stamp
     today = now.astimezone(stamp.moment.tzinfo or zone or UTC).date()

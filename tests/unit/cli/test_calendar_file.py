@@ -32,6 +32,8 @@ def ics(*events: str) -> str:
     "text",
     [
         "2030-12-24/2030-12-26",
+        "12/24/2030 - 12/26/2030",
+        "24/12/2030 - 26/12/2030",
         "24.12.2030 – 26.12.2030 Betriebsferien",
         "2030-12-24, 2030-12-25, 2030-12-26",
         "Holidays 2030\r=====\r20301224\r2030/12/25 # two\r26.12.2030 - 2. Weihnachtstag\r",
@@ -75,7 +77,8 @@ def test_many_forms_give_the_same_window(text: str) -> None:
 @pytest.mark.parametrize(
     ("text", "cause"),
     [
-        ("12/24/2030", "YYYY-MM-DD, or give --date-order"),
+        ("12/24/2030\n25/12/2030", "--date-order"),
+        ("01/02/2030", "YYYY-MM-DD, or give --date-order"),
         *(
             (f"{line}\n2030-01-01", "line 1.*YYYY-MM-DD")
             for line in (
