@@ -156,13 +156,13 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
         """Raises InvalidField."""
         for field in ("start", "end"):
             if not asked.HasField(field):
-                raise InvalidField("unset; a time is right", field=f"{prefix}{field}")
+                raise InvalidField("unset; give a time", field=f"{prefix}{field}")
         start_ms = max(0, timestamp_ms(asked.start, f"{prefix}start"))
         end_ms = timestamp_ms(asked.end, f"{prefix}end")
         if end_ms <= start_ms:
             raise InvalidField("not later than the start", field=f"{prefix}end")
         if end_ms > self._wall_ms() + limits.MINUTE_MS:
-            raise InvalidField("later than now: what is to come is the schedule's to run", field=f"{prefix}end")
+            raise InvalidField("later than now; a backfill covers only the past", field=f"{prefix}end")
         return start_ms, end_ms
 
     def _fill(self, command: command_pb2.CreateBackfill, asked: backfill_pb2.Backfill) -> None:
@@ -176,7 +176,7 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
                 raise
         if not ticks_ms:
             raise InvalidField(
-                "there is no scheduled time of the job in this range, or none that its schedule is past",
+                "the job has no scheduled time in this range that its schedule has already passed",
                 field="backfill.start",
             )
         profile = command_pb2.Profile()
@@ -190,7 +190,7 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
 def _ticks(view: View, job: JobRecord, start_ms: int, end_ms: int, now_ms: int) -> Sequence[int]:
     """The scheduled times of the range that the job's schedule is past. Raises JobStateForbids and InvalidField."""
     if job.schedule is None or job.row.state == rows.JOB_CANCELLED:
-        raise JobStateForbids("only a recurring job that is not cancelled has a past to fill", job_id=str(job.id))
+        raise JobStateForbids("only a recurring job that is not cancelled can be backfilled", job_id=str(job.id))
     scheduled_for_ms = job.row.scheduled_for_ms
     past_ms = {
         rows.JOB_WAITING: scheduled_for_ms,
@@ -211,8 +211,8 @@ def _ticks(view: View, job: JobRecord, start_ms: int, end_ms: int, now_ms: int) 
         ticks_ms = ticks_after(value, start_ms - 1, count=wanted, until_ms=until_ms)
     if len(ticks_ms) == wanted:
         raise InvalidField(
-            f"the range holds more than {limits.BACKFILL_MAX_TICKS:,} scheduled times, which are reached at"
-            f" {timestamp(ticks_ms[-1]).ToJsonString()}; make several backfills of it",
+            f"the range holds more than {limits.BACKFILL_MAX_TICKS:,} scheduled times; split it into several "
+            f"backfills, the first ending at {timestamp(ticks_ms[-1]).ToJsonString()}",
             field="end",
             limit=str(limits.BACKFILL_MAX_TICKS),
         )

@@ -27,7 +27,7 @@ class Backups:
         """The bytes of a backup file of what is committed now. Raises TooManyRequests while another is being made, and
         DiskFull."""
         if self._receiver:
-            raise TooManyRequests(f"This node makes a backup already, for {self._receiver}.")
+            raise TooManyRequests(f"This node is already making a backup for {self._receiver}.")
         self._receiver = receiver
         store = self._core.store
         copy = _copy_path(store)

@@ -125,7 +125,7 @@ def checked_calendar(given: calendar_pb2.Calendar) -> calendar_pb2.Calendar:
         count = len(getattr(given, field))
         if count > most:
             raise InvalidField(
-                f"{count:,} are too many; at most {most:,} are right", field=f"calendar.{field}", limit=str(most)
+                f"{count:,} are too many; at most {most:,} are allowed", field=f"calendar.{field}", limit=str(most)
             )
     for number, text in enumerate(given.dates):
         try:
@@ -141,10 +141,10 @@ def checked_calendar(given: calendar_pb2.Calendar) -> calendar_pb2.Calendar:
         start_ms = validate.timestamp_ms(window.start, f"{field}.start")
         end_ms = validate.timestamp_ms(window.end, f"{field}.end")
         if not window.HasField("start") or not window.HasField("end") or end_ms <= start_ms:
-            raise InvalidField("an end after the start is right", field=f"{field}.end")
+            raise InvalidField("the end must be later than the start", field=f"{field}.end")
         if end_ms - start_ms > limits.CALENDAR_WINDOW_MAX_MS:
             raise InvalidField(
-                "at most 50 years after the start are right; pause jobs to stop them for good", field=f"{field}.end"
+                "a window lasts at most 50 years; pause jobs to stop them for good", field=f"{field}.end"
             )
         windows.add((start_ms, end_ms))
     for start_ms, end_ms in sorted(windows):

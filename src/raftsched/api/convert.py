@@ -206,7 +206,8 @@ class CommandBuilder:
         self._payload_bytes += len(payload)
         if self._payload_bytes > limits.BATCH_MAX_BYTES:
             raise InvalidField(
-                f"with this one the batch's payloads pass {limits.BATCH_MAX_BYTES:,} bytes; send it in several parts",
+                f"this job takes the batch's payloads past {limits.BATCH_MAX_BYTES:,} bytes; send the batch in "
+                "several parts",
                 field="payload",
                 limit=str(limits.BATCH_MAX_BYTES),
             )
@@ -214,7 +215,7 @@ class CommandBuilder:
     def _add_labels(self, new: command_pb2.NewJob, labels: dict[str, str]) -> None:
         if len(labels) > limits.LABELS_MAX_COUNT:
             raise InvalidField(
-                f"{len(labels)} are too many; at most {limits.LABELS_MAX_COUNT} are right",
+                f"{len(labels)} are too many; at most {limits.LABELS_MAX_COUNT} are allowed",
                 field="labels",
                 limit=str(limits.LABELS_MAX_COUNT),
             )

@@ -42,8 +42,8 @@ def converted(
     command = create_jobs_command(jobs, request_id, now_ms, batch=batch, find_calendar=find)
     if command.ByteSize() > COMMAND_MAX_BYTES:
         raise InvalidField(
-            f"The request makes a log entry of {command.ByteSize():,} bytes; at most {COMMAND_MAX_BYTES:,} are"
-            " right: send it in several parts.",
+            f"The request makes a log entry of {command.ByteSize():,} bytes; at most {COMMAND_MAX_BYTES:,} are "
+            "allowed: send it in several parts.",
             field="jobs" if batch else "job",
             limit=str(COMMAND_MAX_BYTES),
         )

@@ -55,7 +55,7 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
         validate.check_id(request.token, "token")
         if len(request.result) > limits.RESULT_MAX_BYTES:
             raise InvalidField(
-                f"{len(request.result):,} bytes are too many; at most {limits.RESULT_MAX_BYTES:,} are right",
+                f"{len(request.result):,} bytes are too many; at most {limits.RESULT_MAX_BYTES:,} are allowed",
                 field="result",
                 limit=str(limits.RESULT_MAX_BYTES),
             )
@@ -74,5 +74,5 @@ def _checked_namespace(given: str) -> str:
 
 def _check_key(key: str) -> None:
     if not key:
-        raise InvalidField(f"empty; 1–{limits.DEDUP_KEY_MAX_LENGTH} characters are right", field="key")
+        raise InvalidField(f"empty; 1–{limits.DEDUP_KEY_MAX_LENGTH} characters are allowed", field="key")
     validate.check_text(key, limits.DEDUP_KEY_MAX_LENGTH, "key")

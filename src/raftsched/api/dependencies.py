@@ -20,7 +20,7 @@ def checked_rule(rule: int, field: str) -> int:
     """The rule, ALL_SUCCESS where it was left out. Raises InvalidField."""
     if rule not in job_pb2.DependencyRule.values():
         raise InvalidField(
-            f"{rule} is not a rule; ALL_SUCCESS, ALL_DONE, ANY_SUCCESS and NONE_FAILED are right", field=field
+            f"{rule} is not a rule; ALL_SUCCESS, ALL_DONE, ANY_SUCCESS and NONE_FAILED are allowed", field=field
         )
     return rule or job_pb2.DEPENDENCY_RULE_ALL_SUCCESS
 
@@ -47,7 +47,7 @@ def check_count(count: int, field: str) -> None:
     """Raises InvalidField when a job waits for too many others."""
     if count > limits.UPSTREAMS_MAX_COUNT:
         raise InvalidField(
-            f"{count:,} are too many; at most {limits.UPSTREAMS_MAX_COUNT} are right",
+            f"{count:,} are too many; at most {limits.UPSTREAMS_MAX_COUNT} are allowed",
             field=field,
             limit=str(limits.UPSTREAMS_MAX_COUNT),
         )

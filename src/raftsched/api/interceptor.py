@@ -181,7 +181,7 @@ def _deferring(deserializer: Callable[[bytes], Any] | None, max_bytes: int) -> C
 
     def deserialize(data: bytes) -> Any:
         if len(data) > max_bytes:
-            return InvalidField(f"{len(data)} bytes are too many; at most {max_bytes} are right", field="request")
+            return InvalidField(f"{len(data)} bytes are too many; at most {max_bytes} are allowed", field="request")
         try:
             return deserializer(data)
         except DecodeError as error:

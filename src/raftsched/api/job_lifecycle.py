@@ -85,7 +85,7 @@ class JobLifecycle(job_pb2_grpc.JobServiceServicer):
                     raise
                 continue
             return job_pb2.UpdateJobResponse(job=job, index=self._gate.answered_index)
-        raise EtagMismatch("others change the job all the time; try again", job_id=str(request.job.id))
+        raise EtagMismatch("other callers keep changing the job; try again", job_id=str(request.job.id))
 
     async def _update(
         self, stored: job_pb2.Job, request: job_pb2.UpdateJobRequest, tick_ms: int
@@ -104,7 +104,7 @@ class JobLifecycle(job_pb2_grpc.JobServiceServicer):
     ) -> job_pb2.RescheduleJobResponse:
         _check(request)
         if not request.HasField("run_at"):
-            raise InvalidField("unset; a time is right", field="run_at")
+            raise InvalidField("unset; give a time", field="run_at")
         run_at_ms = future_or_now_ms(request.run_at, "run_at", self._wall_ms())
         reschedule = command_pb2.RescheduleJob(job=request.id, due_ms=run_at_ms)
         command = command_pb2.Command(reschedule_job=reschedule, once=once(request, "job", request.id))
@@ -115,7 +115,7 @@ class JobLifecycle(job_pb2_grpc.JobServiceServicer):
         _check(request)
         check_payload(request.payload)
         if request.ignore_overlap and request.refuse_overlap:
-            raise InvalidField("goes with ignore_overlap as little as yes with no", field="refuse_overlap")
+            raise InvalidField("contradicts ignore_overlap; set only one of them", field="refuse_overlap")
         # A key of our own makes a command that is proposed twice, because its first answer was late, run once.
         trigger = command_pb2.TriggerJob(
             job=request.id,

@@ -302,7 +302,7 @@ class JobService(JobLifecycle):
                 return found(job, job_id=str(job_id))
             leases[result.execution] += 1
             if leases[result.execution] > CANCEL_ROUNDS:
-                raise JobRunning("The job's execution went from worker to worker meanwhile; try again.")
+                raise JobRunning("The job's execution kept moving between workers; try again.")
             dropped = await self._core.ask_worker(result.session, result.execution, result.token, DROP_TIMEOUT_S)
             if not dropped:
                 raise JobRunning(

@@ -91,19 +91,19 @@ def profile_bytes(settings: JobSettings) -> bytes:
 
 def _set_jitter_mode(profile: command_pb2.Profile, mode: int) -> None:
     if mode not in job_pb2.JitterMode.values():
-        raise InvalidField(f"{mode} is not a mode; AFTER and AROUND are right", field="jitter_mode")
+        raise InvalidField(f"{mode} is not a mode; AFTER and AROUND are allowed", field="jitter_mode")
     profile.jitter_around = mode == job_pb2.JITTER_MODE_AROUND
     if profile.jitter_around and not profile.jitter_ms:
-        raise InvalidField("AROUND goes with a jitter only; give one, or leave it unset", field="jitter_mode")
+        raise InvalidField("AROUND needs a jitter; give a jitter, or leave the mode unset", field="jitter_mode")
 
 
 def _set_concurrency(profile: command_pb2.Profile, job: job_pb2.Job) -> None:
     if not job.concurrency_key:
-        raise InvalidField("means nothing without a concurrency_key", field="concurrency_limit")
+        raise InvalidField("needs a concurrency_key", field="concurrency_limit")
     validate.check_text(job.concurrency_key, limits.CONCURRENCY_KEY_MAX_LENGTH, "concurrency_key")
     if not 1 <= job.concurrency_limit <= limits.CONCURRENCY_MAX:
         raise InvalidField(
-            f"{job.concurrency_limit} is not 1–{limits.CONCURRENCY_MAX:,}, which goes with a concurrency_key",
+            f"{job.concurrency_limit} is not 1–{limits.CONCURRENCY_MAX:,}, as a concurrency_key requires",
             field="concurrency_limit",
         )
     profile.concurrency_key = job.concurrency_key
@@ -153,11 +153,11 @@ def _set_retry(profile: command_pb2.Profile, retry: job_pb2.RetryPolicy) -> None
     profile.backoff_jitter = abs(retry.jitter)
     if retry.backoff not in job_pb2.Backoff.values():
         raise InvalidField(
-            f"{retry.backoff} is not a backoff; EXPONENTIAL, FIXED and LINEAR are right", field="retry.backoff"
+            f"{retry.backoff} is not a backoff; EXPONENTIAL, FIXED and LINEAR are allowed", field="retry.backoff"
         )
     if retry.backoff in (job_pb2.BACKOFF_FIXED, job_pb2.BACKOFF_LINEAR) and multiplier != limits.MULTIPLIER_DEFAULT:
         # The default passes: answers hold it in any case, and may be sent back.
-        raise InvalidField("goes with EXPONENTIAL only; leave it unset", field="retry.multiplier")
+        raise InvalidField("applies only to EXPONENTIAL; leave it unset", field="retry.multiplier")
     # EXPONENTIAL is the default, hence 0: one way to say it is enough.
     profile.backoff = 0 if retry.backoff == job_pb2.BACKOFF_EXPONENTIAL else retry.backoff
     if retry.HasField("max_elapsed"):
@@ -171,17 +171,17 @@ def _set_non_retryable(profile: command_pb2.Profile, names: Sequence[str]) -> No
     field = "retry.non_retryable_errors"
     if len(names) > limits.NON_RETRYABLE_MAX_COUNT:
         raise InvalidField(
-            f"{len(names)} are too many; at most {limits.NON_RETRYABLE_MAX_COUNT} are right", field=field
+            f"{len(names)} are too many; at most {limits.NON_RETRYABLE_MAX_COUNT} are allowed", field=field
         )
     for number, name in enumerate(names):
         if not name:
             raise InvalidField(
-                f"empty; 1–{limits.ERROR_CLASS_MAX_LENGTH} characters are right", field=f"{field}[{number}]"
+                f"empty; 1–{limits.ERROR_CLASS_MAX_LENGTH} characters are allowed", field=f"{field}[{number}]"
             )
         validate.check_text(name, limits.ERROR_CLASS_MAX_LENGTH, f"{field}[{number}]")
         if any(map(str.isspace, name)):
             raise InvalidField(
-                "no class has blanks in its name; such as ValueError or shop.CardDeclined is right",
+                "a class name has no blanks; write it like ValueError or shop.CardDeclined",
                 field=f"{field}[{number}]",
             )
     # A set: neither order nor repeats make another profile.

@@ -118,7 +118,7 @@ def _checked_names(request: job_pb2.UpdateJobRequest) -> list[str]:
     """The fields that the mask names, each once."""
     names = list(dict.fromkeys(request.update_mask.paths))
     if not names:
-        raise InvalidField("names nothing; name the fields of job that are to change", field="update_mask")
+        raise InvalidField("empty; name the fields of the job that should change", field="update_mask")
     for name in names:
         if name in _OUTPUT_ONLY:
             raise InvalidField(f"{name} is set by the server only", field="update_mask")
@@ -129,7 +129,7 @@ def _checked_names(request: job_pb2.UpdateJobRequest) -> list[str]:
         if name not in job_pb2.Job.DESCRIPTOR.fields_by_name:
             whole = name.split(".")[0]
             hint = f"; name the whole field, {whole}" if whole in job_pb2.Job.DESCRIPTOR.fields_by_name else ""
-            raise InvalidField(f"{name[:64]} is no field of a job{hint}", field="update_mask")
+            raise InvalidField(f"{name[:64]} is not a field of a job{hint}", field="update_mask")
     schedules = [name for name in names if name in _SCHEDULES]
     if len(schedules) > 1:
         raise InvalidField(f"{' and '.join(schedules)} exclude each other", field="update_mask")

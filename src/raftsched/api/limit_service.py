@@ -88,7 +88,7 @@ def _put_command(limit: limit_pb2.Limit) -> command_pb2.PutLimit:
         if getattr(limit, field) > high:
             raise InvalidField(f"{getattr(limit, field):,} is not 1–{high:,}", field=f"limit.{field}")
     if limit.burst and not limit.rate_per_s:
-        raise InvalidField("means nothing without a rate_per_s", field="limit.burst")
+        raise InvalidField("needs a rate_per_s", field="limit.burst")
     if limit.weight and limit.scope != _TENANT:
         raise InvalidField("only tenants are served by weight; leave it unset", field="limit.weight")
     if not (limit.concurrency or limit.rate_per_s or limit.weight):
@@ -125,10 +125,10 @@ def _check_name(scope: int, name: str, prefix: str) -> None:
         validate.check_handler(name, f"{prefix}name")
     elif scope == _TENANT:
         if not name:
-            raise InvalidField(f"empty; 1–{limits.TENANT_MAX_LENGTH} characters are right", field=f"{prefix}name")
+            raise InvalidField(f"empty; 1–{limits.TENANT_MAX_LENGTH} characters are allowed", field=f"{prefix}name")
         validate.check_text(name, limits.TENANT_MAX_LENGTH, f"{prefix}name")
     else:
-        raise InvalidField(f"{scope} is not a scope; QUEUE, TENANT and HANDLER are right", field=f"{prefix}scope")
+        raise InvalidField(f"{scope} is not a scope; QUEUE, TENANT and HANDLER are allowed", field=f"{prefix}scope")
 
 
 def _message(record: LimitRecord) -> limit_pb2.Limit:

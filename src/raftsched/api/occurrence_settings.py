@@ -28,27 +28,27 @@ def set_occurrences(profile: command_pb2.Profile, job: job_pb2.Job, kind: JobKin
         _set_catch_up(profile, job.catch_up or _LATEST)
     if 0 < profile.start_deadline_ms <= profile.jitter_ms:
         raise InvalidField(
-            "is not longer than the jitter, by which each occurrence may be late", field="start_deadline"
+            "must be longer than the jitter, by which each occurrence may be late", field="start_deadline"
         )
 
 
 def _set_overlap(profile: command_pb2.Profile, overlap: int) -> None:
     if overlap not in job_pb2.OverlapPolicy.values():
-        raise InvalidField(f"{overlap} is not a policy; SKIP, ALLOW, QUEUE and REPLACE are right", field="overlap")
+        raise InvalidField(f"{overlap} is not a policy; SKIP, ALLOW, QUEUE and REPLACE are allowed", field="overlap")
     limit = profile.overlap_limit
     if limit and overlap not in (_ALLOW, _QUEUE):
-        raise InvalidField("goes with ALLOW and QUEUE only; leave it unset", field="overlap_limit")
+        raise InvalidField("applies only to ALLOW and QUEUE; leave it unset", field="overlap_limit")
     profile.overlap = overlap
     profile.overlap_limit = limit or (limits.OVERLAP_QUEUE_DEFAULT if overlap == _QUEUE else 0)
 
 
 def _set_catch_up(profile: command_pb2.Profile, catch_up: int) -> None:
     if catch_up not in job_pb2.CatchUpPolicy.values():
-        raise InvalidField(f"{catch_up} is not a policy; LATEST, ALL and NONE are right", field="catch_up")
+        raise InvalidField(f"{catch_up} is not a policy; LATEST, ALL and NONE are allowed", field="catch_up")
     profile.catch_up = catch_up
     for field, value in (
         ("catch_up_limit", profile.catch_up_limit),
         ("catch_up_interval", profile.catch_up_interval_ms),
     ):
         if value and catch_up != _ALL:
-            raise InvalidField("goes with ALL only; leave it unset", field=field)
+            raise InvalidField("applies only to ALL; leave it unset", field=field)

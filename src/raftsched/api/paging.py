@@ -102,11 +102,11 @@ def decode_text_token(token: str, listing: Listing, scope: bytes) -> str:
     try:
         return b64decode(tail + "=" * (-len(tail) % 4), altchars=b"-_", validate=True).decode()
     except ValueError:
-        raise InvalidField("This is not a token that an earlier answer contained.", field="page_token") from None
+        raise InvalidField("The page token does not come from an earlier answer.", field="page_token") from None
 
 
 def _checked(token: str) -> bytes:
-    broken = InvalidField("This is not a token that an earlier answer contained.", field="page_token")
+    broken = InvalidField("The page token does not come from an earlier answer.", field="page_token")
     if len(token) > PAGE_TOKEN_MAX_LENGTH or not token.isascii():
         raise broken
     try:

@@ -78,7 +78,7 @@ def interval_end_ms(interval: job_pb2.Interval, first_ms: int, now_ms: int) -> i
         return 0
     end_ms = _bounded_ms(interval.end, "interval.end", now_ms)
     if end_ms <= first_ms:
-        raise InvalidField("nothing would fire before it", field="interval.end")
+        raise InvalidField("the schedule has no tick before this end", field="interval.end")
     return end_ms
 
 
@@ -117,8 +117,8 @@ def check_pace(job: job_pb2.Job) -> None:
     pace_ms = validate.milliseconds(job.catch_up_interval)
     if between is not None and pace_ms >= between:
         raise InvalidField(
-            f"{validate.span_text(pace_ms)} is not shorter than the interval of {validate.span_text(between)}:"
-            " what was missed would never be caught up with",
+            f"{validate.span_text(pace_ms)} is not shorter than the interval of {validate.span_text(between)}, "
+            "so the job would never catch up",
             field="catch_up_interval",
         )
 
@@ -159,7 +159,10 @@ def _every(cron: job_pb2.Cron) -> command_pb2.Schedule | None:
         return None
     for field in _OTHERS:
         if getattr(cron, field) != getattr(job_pb2.Cron(), field):
-            raise InvalidField("@every stands alone; only an `interval` (--every) has more to it", field=field)
+            raise InvalidField(
+                "@every takes no other schedule settings; use an `interval` (--every) for a start or an end",
+                field=field,
+            )
     return command_pb2.Schedule(every_ms=span_ms)
 
 
@@ -168,9 +171,9 @@ def _cron(cron: job_pb2.Cron, seed: str, namespace: str, now_ms: int) -> command
     _check_count(cron.exclude, limits.EXCLUSIONS_MAX, "exclude")
     _check_count(cron.calendars, limits.CALENDARS_MAX, "calendars")
     if cron.gap not in job_pb2.GapPolicy.values():
-        raise InvalidField(f"{cron.gap} is not a policy; SHIFT and SKIP are right", field="gap")
+        raise InvalidField(f"{cron.gap} is not a policy; SHIFT and SKIP are allowed", field="gap")
     if cron.fold not in job_pb2.FoldPolicy.values():
-        raise InvalidField(f"{cron.fold} is not a policy; FIRST, LAST and BOTH are right", field="fold")
+        raise InvalidField(f"{cron.fold} is not a policy; FIRST, LAST and BOTH are allowed", field="fold")
     schedule = command_pb2.Schedule(
         expression=_resolved(cron.expression, seed, "expression"),
         time_zone=cron.time_zone or DEFAULT_TIME_ZONE,
@@ -202,12 +205,14 @@ def _add_calendars(schedule: command_pb2.Schedule, calendars: Sequence[job_pb2.C
         if any(use.calendar == other.calendar for other in schedule.calendars):
             raise InvalidField(f"`{use.calendar}` is named twice", field=f"{field}.calendar")
         if use.rule not in job_pb2.CalendarRule.values():
-            raise InvalidField(f"{use.rule} is not a rule; EXCLUDE and NEXT_OPEN_DAY are right", field=f"{field}.rule")
+            raise InvalidField(
+                f"{use.rule} is not a rule; EXCLUDE and NEXT_OPEN_DAY are allowed", field=f"{field}.rule"
+            )
         rule = use.rule or job_pb2.CALENDAR_RULE_EXCLUDE
         if rule == job_pb2.CALENDAR_RULE_NEXT_OPEN_DAY and ticks_per_day(schedule) > limits.MOVED_TICKS_PER_DAY_MAX:
             raise InvalidField(
-                f"NEXT_OPEN_DAY is for schedules of at most {limits.MOVED_TICKS_PER_DAY_MAX} ticks a day; this one has"
-                f" {ticks_per_day(schedule):,}: EXCLUDE leaves out what is within the calendar",
+                f"NEXT_OPEN_DAY is for schedules of at most {limits.MOVED_TICKS_PER_DAY_MAX} ticks a day; this "
+                f"one has {ticks_per_day(schedule):,}. Use EXCLUDE to leave out the ticks within the calendar",
                 field=f"{field}.rule",
             )
         schedule.calendars.add(namespace=namespace, calendar=use.calendar, rule=rule)
@@ -227,7 +232,7 @@ def _all_resolved(expressions: Sequence[str], seed: str, field: str) -> list[str
 
 def _check_count(items: Sequence[object], most: int, field: str) -> None:
     if len(items) > most:
-        raise InvalidField(f"{len(items)} are too many; at most {most} are right", field=field, limit=str(most))
+        raise InvalidField(f"{len(items)} are too many; at most {most} are allowed", field=field, limit=str(most))
 
 
 def _bounded_ms(moment: Timestamp, field: str, now_ms: int) -> int:
@@ -240,9 +245,9 @@ def _bounded_ms(moment: Timestamp, field: str, now_ms: int) -> int:
 def _never_fires(schedule: CronSchedule, now_ms: int, batch: TickBatch) -> InvalidField:
     """What leaves nothing of a schedule."""
     if not batch.is_final:
-        return InvalidField("so much is left out that no tick was found", field="exclude")
+        return InvalidField("the exclusions cover so many ticks that no tick was found", field="exclude")
     if schedule.end_ms is not None and initial_ticks(replace(schedule, end_ms=None), now_ms).ticks_ms:
-        return InvalidField("nothing would fire before it", field="end")
+        return InvalidField("the schedule has no tick before this end", field="end")
     if schedule.exclude and initial_ticks(replace(schedule, exclude=()), now_ms).ticks_ms:
         return InvalidField("never fires: everything is left out", field="exclude")
     field = "calendars" if schedule.calendars else "expression"

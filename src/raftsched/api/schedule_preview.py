@@ -20,7 +20,7 @@ def coming_ticks(job: job_pb2.Job, after_ms: int, count: int, find_calendar: Fin
     """The first ticks of a job that is registered at `after_ms`. Raises what registering it would, and InvalidField."""
     create = create_jobs_command([job], _UNUSED_KEY, after_ms, batch=False, find_calendar=find_calendar).create_jobs
     if job.HasField("dependencies"):
-        raise InvalidField("it runs when others have, which nobody can foretell", field="job.dependencies")
+        raise InvalidField("a job that depends on other jobs has no ticks to preview", field="job.dependencies")
     first_ms = create.jobs[0].due_ms
     if not create.schedules:
         return [first_ms]

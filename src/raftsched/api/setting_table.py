@@ -107,7 +107,7 @@ def set_from_table(profile: command_pb2.Profile, given: Mapping[str, Any], kind:
         if setting.bounds and setting.bounds[0] == 0 and value == Duration():
             continue
         if kind in setting.not_for:
-            raise InvalidField(f"means nothing for {setting.not_for[kind]}; leave it unset", field=setting.name)
+            raise InvalidField(f"does not apply to {setting.not_for[kind]}; leave it unset", field=setting.name)
         if setting.bounds:
             setattr(profile, setting.stored, _within(value, *setting.bounds, setting.name))
 

@@ -20,7 +20,9 @@ def refuse_unknown_fields(request: Message) -> None:
     known.DiscardUnknownFields()
     if known.ByteSize() != request.ByteSize():
         _name_unknown_field(request, "")
-        raise InvalidField("It holds a field that is not known to this version of the server.", field="request")
+        raise InvalidField(
+            "The request holds a field that is not known to this version of the server.", field="request"
+        )
 
 
 def refuse_own_unknown_fields(message: Message, path: str = "") -> None:
@@ -44,7 +46,7 @@ def _refuse_many_labels(request: Message) -> None:
     for name, holder in holders:
         if len(holder.labels) > limits.LABELS_MAX_COUNT:
             raise InvalidField(
-                f"{len(holder.labels)} labels are too many; at most {limits.LABELS_MAX_COUNT} are right",
+                f"{len(holder.labels)} labels are too many; at most {limits.LABELS_MAX_COUNT} are allowed",
                 field=f"{name}.labels",
             )
 

@@ -36,20 +36,20 @@ _NANOS_MAX = 999_999_999
 def check_namespace(namespace: str, field: str = "namespace") -> None:
     """Raises InvalidField."""
     if not _NAMESPACE.fullmatch(namespace):
-        raise InvalidField(f"1–{limits.NAMESPACE_MAX_LENGTH} characters of a–z, 0–9 and - are right", field=field)
+        raise InvalidField(f"1–{limits.NAMESPACE_MAX_LENGTH} characters of a–z, 0–9 and - are allowed", field=field)
 
 
 def check_queue(queue: str, field: str = "queue") -> None:
     """Raises InvalidField."""
     if not _QUEUE.fullmatch(queue):
-        raise InvalidField(f"1–{limits.QUEUE_MAX_LENGTH} characters of a–z, 0–9, . _ and - are right", field=field)
+        raise InvalidField(f"1–{limits.QUEUE_MAX_LENGTH} characters of a–z, 0–9, . _ and - are allowed", field=field)
 
 
 def check_handler(handler: str, field: str = "handler") -> None:
     """Raises InvalidField."""
     if not _HANDLER.fullmatch(handler):
         raise InvalidField(
-            f"1–{limits.HANDLER_MAX_LENGTH} characters of A–Z, a–z, 0–9, _ . : / and - are right", field=field
+            f"1–{limits.HANDLER_MAX_LENGTH} characters of A–Z, a–z, 0–9, _ . : / and - are allowed", field=field
         )
 
 
@@ -57,7 +57,7 @@ def check_node_name(name: str, field: str) -> None:
     """Of a workflow's node. Raises InvalidField."""
     if not _NODE_NAME.fullmatch(name):
         raise InvalidField(
-            f"1–{limits.NODE_NAME_MAX_LENGTH} characters of A–Z, a–z, 0–9, _ . and - are right", field=field
+            f"1–{limits.NODE_NAME_MAX_LENGTH} characters of A–Z, a–z, 0–9, _ . and - are allowed", field=field
         )
 
 
@@ -73,14 +73,14 @@ def check_node_address(address: str, field: str = "address") -> None:
     if not _HOST.fullmatch(host) or not (port.isascii() and port.isdigit()) or not 1 <= int(port) <= _PORT_MAX:
         raise InvalidField("host:port is right", field=field)
     if host in _WILDCARDS:
-        raise InvalidField(f"{host} is no address that others can connect to", field=field)
+        raise InvalidField(f"{host} is not an address that others can connect to", field=field)
 
 
 def check_text(text: str, max_length: int, field: str) -> None:
     """For names that people choose freely; may be empty. Raises InvalidField."""
     if len(text) > max_length:
         raise InvalidField(
-            f"{len(text)} characters are too many; at most {max_length} are right", field=field, limit=str(max_length)
+            f"{len(text)} characters are too many; at most {max_length} are allowed", field=field, limit=str(max_length)
         )
     if _CONTROL.search(text):
         raise InvalidField("control characters are not allowed", field=field)
@@ -90,7 +90,7 @@ def check_payload(payload: bytes, field: str = "payload") -> None:
     """Raises InvalidField."""
     if len(payload) > limits.PAYLOAD_MAX_BYTES:
         raise InvalidField(
-            f"{len(payload):,} bytes are too many; at most {limits.PAYLOAD_MAX_BYTES:,} are right",
+            f"{len(payload):,} bytes are too many; at most {limits.PAYLOAD_MAX_BYTES:,} are allowed",
             field=field,
             limit=str(limits.PAYLOAD_MAX_BYTES),
         )
@@ -100,8 +100,8 @@ def check_content_type(content_type: str, field: str = "content_type") -> None:
     """Raises InvalidField."""
     if len(content_type) > limits.CONTENT_TYPE_MAX_LENGTH or not _CONTENT_TYPE.fullmatch(content_type):
         raise InvalidField(
-            "a media type such as application/json is right,"
-            f" up to {limits.CONTENT_TYPE_MAX_LENGTH} characters of printable ASCII",
+            f"must be a media type such as application/json, up to {limits.CONTENT_TYPE_MAX_LENGTH} characters "
+            "of printable ASCII",
             field=field,
         )
 
@@ -121,7 +121,7 @@ def check_request_id(request_id: str, field: str = "request_id") -> None:
     """An idempotency key that is present. Raises InvalidField."""
     if not request_id:
         raise InvalidField(
-            f"empty; 1–{limits.REQUEST_ID_MAX_LENGTH} characters are right, or leave it unset", field=field
+            f"empty; 1–{limits.REQUEST_ID_MAX_LENGTH} characters are allowed, or leave it unset", field=field
         )
     check_text(request_id, limits.REQUEST_ID_MAX_LENGTH, field)
 
@@ -129,13 +129,13 @@ def check_request_id(request_id: str, field: str = "request_id") -> None:
 def check_id(number: int, field: str = "id") -> None:
     """Raises InvalidField for 0, which no job, execution or session has."""
     if not number:
-        raise InvalidField("0 or unset; an id from 1 is right", field=field)
+        raise InvalidField("0 or unset; ids start at 1", field=field)
 
 
 def check_job_name(name: str, field: str = "name") -> None:
     """For a lookup, which needs a name. Raises InvalidField."""
     if not name:
-        raise InvalidField(f"empty; 1–{limits.NAME_MAX_LENGTH} characters are right", field=field)
+        raise InvalidField(f"empty; 1–{limits.NAME_MAX_LENGTH} characters are allowed", field=field)
     check_text(name, limits.NAME_MAX_LENGTH, field)
 
 
@@ -149,9 +149,9 @@ def check_job_filter(wanted: job_pb2.JobFilter) -> None:
         check_queue(wanted.queue, "filter.queue")
     if wanted.state not in job_pb2.JobState.values():
         names = ", ".join(name for name in job_pb2.JobState.keys()[1:])
-        raise InvalidField(f"{wanted.state} is not a state; right are {names}", field="filter.state")
+        raise InvalidField(f"{wanted.state} is not a state; the states are {names}", field="filter.state")
     if len(wanted.labels) > limits.LABELS_MAX_COUNT:
-        raise InvalidField(f"at most {limits.LABELS_MAX_COUNT} labels are right", field="filter.labels")
+        raise InvalidField(f"at most {limits.LABELS_MAX_COUNT} labels are allowed", field="filter.labels")
     for key, value in wanted.labels.items():
         check_label(key, value, "filter.labels")
 
@@ -160,11 +160,11 @@ def check_hello(hello: worker_pb2.Hello) -> None:
     """A worker's first message. Raises ProtocolViolation."""
     try:
         if not hello.worker:
-            raise InvalidField(f"empty; 1–{limits.WORKER_NAME_MAX_LENGTH} characters are right", field="hello.worker")
+            raise InvalidField(f"empty; 1–{limits.WORKER_NAME_MAX_LENGTH} characters are allowed", field="hello.worker")
         check_text(hello.worker, limits.WORKER_NAME_MAX_LENGTH, "hello.worker")
         if not 1 <= len(hello.queues) <= limits.SESSION_QUEUES_MAX:
             raise InvalidField(
-                f"{len(hello.queues)} queues; 1–{limits.SESSION_QUEUES_MAX} are right", field="hello.queues"
+                f"{len(hello.queues)} queues; 1–{limits.SESSION_QUEUES_MAX} are allowed", field="hello.queues"
             )
         for number, queue in enumerate(hello.queues):
             check_queue(queue, f"hello.queues[{number}]")
@@ -172,7 +172,7 @@ def check_hello(hello: worker_pb2.Hello) -> None:
             raise InvalidField("a queue is named twice", field="hello.queues")
         if len(hello.handlers) > limits.SESSION_HANDLERS_MAX:
             raise InvalidField(
-                f"{len(hello.handlers):,} handlers; up to {limits.SESSION_HANDLERS_MAX:,} are right",
+                f"{len(hello.handlers):,} handlers; up to {limits.SESSION_HANDLERS_MAX:,} are allowed",
                 field="hello.handlers",
             )
         for number, handler in enumerate(hello.handlers):
@@ -189,7 +189,7 @@ def timestamp_ms(timestamp: Timestamp, field: str) -> int:
     seconds, nanos = timestamp.seconds, timestamp.nanos
     if not (_TIMESTAMP_MIN_S <= seconds <= _TIMESTAMP_MAX_S and 0 <= nanos <= _NANOS_MAX):
         raise InvalidField(
-            "not a valid Timestamp: seconds (not milliseconds) of the years 1–9999, nanos in 0–999,999,999 are right",
+            "not a valid Timestamp: give seconds (not milliseconds) of the years 1–9999, and nanos in 0–999,999,999",
             field=field,
         )
     return min(seconds * 1000 - (-nanos // _NANOS_PER_MS), _TIMESTAMP_MAX_S * 1000 + 999)
@@ -201,7 +201,8 @@ def duration_ms(duration: Duration, field: str, *, low_ms: int, high_ms: int) ->
     seconds, nanos = duration.seconds, duration.nanos
     if abs(seconds) > _DURATION_MAX_S or abs(nanos) > _NANOS_MAX or seconds * nanos < 0:
         raise InvalidField(
-            "not a valid Duration: seconds and nanos of one sign are right, nanos below one second", field=field
+            "not a valid Duration: seconds and nanos must have the same sign, and nanos must be below one second",
+            field=field,
         )
     if nanos % _NANOS_PER_MS:
         raise InvalidField("not a whole number of milliseconds", field=field)

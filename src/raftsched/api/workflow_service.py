@@ -44,8 +44,8 @@ class WorkflowService(workflow_pb2_grpc.WorkflowServiceServicer):
         command = await creation_command(self._gate, context, convert, jobs, request.request_id, self._wall_ms())
         if command.ByteSize() > COMMAND_MAX_BYTES:
             raise InvalidField(
-                f"The request makes a log entry of {command.ByteSize():,} bytes; at most {COMMAND_MAX_BYTES:,} are"
-                " right.",
+                f"The request makes a log entry of {command.ByteSize():,} bytes; at most {COMMAND_MAX_BYTES:,} "
+                "are allowed.",
                 field="nodes",
                 limit=str(COMMAND_MAX_BYTES),
             )

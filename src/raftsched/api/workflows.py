@@ -30,7 +30,7 @@ def create_workflow_command(
         raise InvalidField("at least one node is required", field="nodes")
     if len(nodes) > limits.WORKFLOW_MAX_NODES:
         raise InvalidField(
-            f"{len(nodes):,} are too many; at most {limits.WORKFLOW_MAX_NODES:,} are right",
+            f"{len(nodes):,} are too many; at most {limits.WORKFLOW_MAX_NODES:,} are allowed",
             field="nodes",
             limit=str(limits.WORKFLOW_MAX_NODES),
         )
@@ -43,7 +43,7 @@ def create_workflow_command(
         if upstreams[number]:
             waits_for = WaitsFor(upstreams[number], checked_rule(node.rule, f"nodes[{number}].rule"))
         elif node.rule:
-            raise InvalidField("means nothing without depends_on; leave it unset", field=f"nodes[{number}].rule")
+            raise InvalidField("needs depends_on; leave it unset", field=f"nodes[{number}].rule")
         try:
             builder.add(node.job, waits_for)
         except RaftschedError as error:
@@ -75,7 +75,7 @@ def _upstreams(nodes: Sequence[workflow_pb2.WorkflowNode], names: Sequence[str])
         total += len(node.depends_on)
     if total > limits.EDGES_MAX_COUNT:
         raise InvalidField(
-            f"the nodes have {total:,} dependencies together; at most {limits.EDGES_MAX_COUNT:,} are right",
+            f"the nodes have {total:,} dependencies together; at most {limits.EDGES_MAX_COUNT:,} are allowed",
             field="nodes",
             limit=str(limits.EDGES_MAX_COUNT),
         )
@@ -90,10 +90,10 @@ def _check_roots(nodes: Sequence[workflow_pb2.WorkflowNode]) -> None:
     for number, node in enumerate(nodes):
         kind, field = node.job.WhichOneof("schedule"), f"nodes[{number}].job"
         if kind == "dependencies":
-            raise InvalidField("means nothing in a workflow; name nodes in depends_on", field=f"{field}.dependencies")
+            raise InvalidField("does not apply in a workflow; name nodes in depends_on", field=f"{field}.dependencies")
         if node.depends_on:
             if kind is not None:
-                raise InvalidField("means nothing beside depends_on; leave it unset", field=f"{field}.{kind}")
+                raise InvalidField("does not apply to a node with depends_on; leave it unset", field=f"{field}.{kind}")
             continue
         if kind is None:
             raise InvalidField(

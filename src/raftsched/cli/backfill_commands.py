@@ -16,17 +16,23 @@ from raftsched.client import Backfill
 
 @click.group("backfill", epilog=EXIT_CODES_HELP)
 def backfill() -> None:
-    """Run a recurring job for scheduled times that are past and have not run."""
+    """Run a recurring job for past times that it missed."""
 
 
 @backfill.command("preview", epilog=EXIT_CODES_HELP)
 @click.argument("job_id", type=WholeNumber(1))
-@click.option("--start", required=True, metavar="TIME", help="The first of the range: ISO 8601.")
-@click.option("--end", default="now", show_default=True, metavar="TIME", help="Scheduled times before it.")
-@click.option("--tz", type=ZONE, metavar="ZONE", help="Of times without offset.")
+@click.option(
+    "--start", required=True, metavar="TIME", help="Start of the range, such as 2030-01-31T00:00Z or '2d ago'."
+)
+@click.option(
+    "--end", default="now", show_default=True, metavar="TIME", help="End of the range; this time is not included."
+)
+@click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of times without an offset.")
 @connects
 def preview(connection: Connection, job_id: int, start: str, end: str, tz: ZoneInfo | None) -> None:
-    """Count the scheduled times of a range, and those of them that need no run. Changes nothing.
+    """Count the runs that a backfill would start.
+
+    The command shows how many scheduled times the range holds and how many need no run. It changes nothing.
 
     \b
     Examples:
@@ -46,12 +52,20 @@ def preview(connection: Connection, job_id: int, start: str, end: str, tz: ZoneI
 
 @backfill.command("create", epilog=EXIT_CODES_HELP)
 @click.argument("job_id", type=WholeNumber(1))
-@click.option("--start", required=True, metavar="TIME", help="The first of the range: ISO 8601.")
-@click.option("--end", default="now", show_default=True, metavar="TIME", help="Scheduled times before it.")
-@click.option("--tz", type=ZONE, metavar="ZONE", help="Of times without offset.")
-@click.option("--interval", type=DURATION, metavar="DURATION", help="Between two executions, at least.  [default: 1s]")
-@click.option("--priority", type=WholeNumber(0, 9), default=0, show_default=True, help="Of its executions.")
-@click.option("--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: repeating it makes one backfill.")
+@click.option(
+    "--start", required=True, metavar="TIME", help="Start of the range, such as 2030-01-31T00:00Z or '2d ago'."
+)
+@click.option(
+    "--end", default="now", show_default=True, metavar="TIME", help="End of the range; this time is not included."
+)
+@click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of times without an offset.")
+@click.option(
+    "--interval", type=DURATION, metavar="DURATION", help="Shortest time between two executions.  [default: 1s]"
+)
+@click.option(
+    "--priority", type=WholeNumber(0, 9), default=0, show_default=True, help="Priority of the backfill's executions."
+)
+@click.option("--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: repeated commands create one backfill.")
 @connects
 def create(
     connection: Connection,
@@ -63,7 +77,9 @@ def create(
     priority: int,
     request_id: str | None,
 ) -> None:
-    """Run what of a range has not run, oldest first, one after the other.
+    """Run a job for the missed times of a range.
+
+    The runs start one after the other, oldest first.
 
     \b
     Examples:
@@ -89,7 +105,7 @@ def create(
 @click.argument("backfill_id", type=WholeNumber(1))
 @connects
 def get(connection: Connection, backfill_id: int) -> None:
-    """Show how far a backfill is.
+    """Show the progress of a backfill.
 
     \b
     Examples:
@@ -119,7 +135,7 @@ def get(connection: Connection, backfill_id: int) -> None:
 
 @backfill.command("list", epilog=EXIT_CODES_HELP)
 @click.argument("job_id", type=WholeNumber(1))
-@click.option("--limit", type=WholeNumber(1), default=100, show_default=True, help="Show at most so many.")
+@click.option("--limit", type=WholeNumber(1), default=100, show_default=True, help="Maximum number of rows.")
 @connects
 def list_backfills(connection: Connection, job_id: int, limit: int) -> None:
     """List the backfills of a job, newest first.
@@ -147,7 +163,9 @@ def list_backfills(connection: Connection, job_id: int, limit: int) -> None:
 @click.argument("backfill_id", type=WholeNumber(1))
 @connects
 def cancel(connection: Connection, backfill_id: int) -> None:
-    """Let nothing more of a backfill fire. What has fired goes on; harmless when repeated.
+    """Stop a backfill.
+
+    Executions that have already fired continue. Repeating the command is harmless.
 
     \b
     Examples:

@@ -30,17 +30,17 @@ _PATH = HomePath(path_type=Path)
 
 @click.command("backup", epilog=EXIT_CODES_HELP)
 @click.argument("file", type=_PATH)
-@click.option("--without-quorum", is_flag=True, help="Of what is left when the majority is lost for good.")
+@click.option("--without-quorum", is_flag=True, help="Back up a surviving node after the majority is lost for good.")
 @connects
 def backup(connection: Connection, file: Path, without_quorum: bool) -> None:
-    """Write the whole state of the running cluster to FILE.
+    """Write the state of the running cluster to FILE.
 
-    It holds all that was confirmed before the command began: jobs, schedules, executions, history, dead letters. One
-    node makes it beside its work, a follower if one can, or the one named by --node. FILE appears when it is complete,
-    on disk and checked; it must not exist before.
+    The backup holds everything that was confirmed before the command began: jobs, schedules, executions, history and
+    dead letters. The node named by --node makes the backup while it keeps working; without --node, a follower is
+    preferred. FILE must not exist yet. It appears once it is complete, on disk and checked.
 
-    With --without-quorum it is made by whichever node that still runs knows most. What was confirmed in the last
-    moments before the majority was lost may be missing.
+    With --without-quorum, the most up-to-date running node makes the backup. Changes confirmed just before the majority
+    was lost may be missing.
 
     \b
     Examples:
@@ -62,13 +62,13 @@ def backup(connection: Connection, file: Path, without_quorum: bool) -> None:
                 address = _fetch(request, addresses, connection.credentials(), partial)
                 header = read_backup(partial)
                 if file.exists():
-                    raise Failure(f"{file} exists by now: another command has written it, and it stays as it is")
+                    raise Failure(f"another command has written {file} meanwhile; the file is left unchanged")
                 partial.rename(file)
             sync_folder(file.absolute().parent)
         except OSError as error:
             raise Failure(str(error)) from error
         except RaftschedError as error:
-            raise Failure(f"the backup did not arrive whole: {error.message}", reason=error.reason) from error
+            raise Failure(f"the backup arrived incomplete or damaged: {error.message}", reason=error.reason) from error
     if connection.as_json:
         print_json({"file": str(file), "from": address, **asdict(header)})
     else:
@@ -111,7 +111,7 @@ def _knows_most(connection: Connection, client: SyncClient) -> str:
         if one.status and one.status.health != NodeHealth.DIVERGED
     }
     if not applied:
-        raise Failure("no node that is whole answers", exit_code=UNAVAILABLE, advice="name one that runs, with --node")
+        raise Failure("no undamaged node answers", exit_code=UNAVAILABLE, advice="name a running node with --node")
     return max(applied, key=applied.__getitem__)
 
 
@@ -136,17 +136,18 @@ def _fetch(
 
 @click.command("restore")
 @click.argument("file", type=_PATH)
-@click.option("--data", "data_dir", type=_PATH, required=True, help="Folder to make, for the new node's --data.")
+@click.option("--data", "data_dir", type=_PATH, required=True, help="Data folder to create for the new node.")
 @click.option("--id", "node_id", type=WholeNumber(1, 65_535), required=True, help="The new node's number.")
-@click.option("--cluster-id", required=True, help="The new cluster's name; not the old one's.")
-@click.option("--json", "as_json", is_flag=True, help="Answer with one JSON document.")
+@click.option("--cluster-id", required=True, help="Name of the new cluster; must differ from the old name.")
+@click.option("--json", "as_json", is_flag=True, help="Print the answer as one JSON document.")
 def restore(file: Path, data_dir: Path, node_id: int, cluster_id: str, as_json: bool) -> None:
-    """Make the data folder of a node of a NEW cluster from a backup FILE.
+    """Create a data folder for a NEW cluster from a backup.
 
-    Run it once for each node of the new cluster, with the same FILE, then start them all. What the old cluster did
-    after the backup is not in it: its jobs run again from where the backup was made. Recurring jobs go on, missed
-    ticks by their catch-up policy. What workers held then is leased anew once their sessions have ended, so it may
-    run twice.
+    Run the command once for each node of the new cluster, with the same FILE, then start all nodes.
+
+    The new cluster continues from the moment of the backup, so jobs that the old cluster ran after that moment run
+    again. Recurring jobs treat missed ticks by their catch-up policy. Executions that workers held are leased again
+    once the old sessions end, and may run twice.
 
     \b
     Example, on three machines:
@@ -163,7 +164,7 @@ def restore(file: Path, data_dir: Path, node_id: int, cluster_id: str, as_json: 
             header = read_backup(file)
             if header.cluster_id == cluster_id:
                 raise Failure(
-                    f"the backup is of the cluster {cluster_id!r} itself",
+                    f"the backup comes from the cluster {cluster_id!r} itself",
                     exit_code=USAGE,
                     advice="choose another --cluster-id: nodes of the old cluster must not be taken for new ones",
                 )
@@ -191,7 +192,7 @@ def _refuse_if_used(data_dir: Path) -> None:
         if (data_dir / name).exists():
             raise Failure(
                 f"the data folder {data_dir} holds a {name} already",
-                advice="name a new folder with --data, or move all that is in this one elsewhere",
+                advice="name a new folder with --data, or move this folder's content elsewhere",
             )
 
 

@@ -22,14 +22,14 @@ _NAMED_JOBS = 5
 
 @click.group("calendar", epilog=EXIT_CODES_HELP)
 def calendar() -> None:
-    """Name days and windows of time that schedules leave out, or move away from."""
+    """Manage holidays and other times that schedules avoid."""
 
 
 @calendar.command("put", epilog=EXIT_CODES_HELP)
 @click.argument("name", type=GIVEN)
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False, exists=True, allow_dash=True))
-@click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of windows without offset.")
-@click.option("--namespace", default="", help="[default: default]")
+@click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of windows without an offset.")
+@click.option("--namespace", default="", help="Namespace to work in.  [default: default]")
 @DATE_ORDER
 @DATE_COLUMN
 @connects
@@ -42,11 +42,14 @@ def put(
     date_column: str | None,
     namespace: str,
 ) -> None:
-    """Create or replace the calendar NAME by what FILE holds (-: standard input). Repeating it changes nothing.
+    """Create or replace the calendar NAME from FILE.
 
-    A line of the file is a day, or the start and the end of a window with a slash between; # begins a comment. Days are
-    those of the time zone of the schedule that uses the calendar. Ticks from a minute from now on are computed anew.
-    An empty FILE is refused; one that holds only a comment empties the calendar.
+    FILE is iCalendar (.ics), CSV or text; - reads standard input. A line of text holds a day (YYYY-MM-DD), a range of
+    days (FIRST/LAST, both included), or a window (START/END with times of day, END not included). A # begins a comment.
+    An empty file is refused; a file with only a comment empties the calendar.
+
+    Days are read in the time zone of the schedule that uses the calendar. The change affects ticks that are more than a
+    minute away. Repeating the command changes nothing.
 
     \b
     Examples:
@@ -65,7 +68,7 @@ def put(
 
 @calendar.command("get", epilog=EXIT_CODES_HELP)
 @click.argument("name", type=GIVEN)
-@click.option("--namespace", default="", help="[default: default]")
+@click.option("--namespace", default="", help="Namespace to work in.  [default: default]")
 @connects
 def get(connection: Connection, name: str, namespace: str) -> None:
     """Show a calendar.
@@ -91,8 +94,8 @@ def get(connection: Connection, name: str, namespace: str) -> None:
 
 
 @calendar.command("list", epilog=EXIT_CODES_HELP)
-@click.option("--namespace", default="", help="[default: default]")
-@click.option("--limit", type=WholeNumber(1), default=100, show_default=True, help="Show at most so many.")
+@click.option("--namespace", default="", help="Namespace to work in.  [default: default]")
+@click.option("--limit", type=WholeNumber(1), default=100, show_default=True, help="Maximum number of rows.")
 @connects
 def list_calendars(connection: Connection, namespace: str, limit: int) -> None:
     """List the calendars of a namespace, in order of name.
@@ -119,10 +122,10 @@ def list_calendars(connection: Connection, namespace: str, limit: int) -> None:
 
 @calendar.command("delete", epilog=EXIT_CODES_HELP)
 @click.argument("name", type=GIVEN)
-@click.option("--namespace", default="", help="[default: default]")
+@click.option("--namespace", default="", help="Namespace to work in.  [default: default]")
 @connects
 def delete(connection: Connection, name: str, namespace: str) -> None:
-    """Delete a calendar. Refused while the schedule of a job uses it.
+    """Delete a calendar that no job uses.
 
     \b
     Examples:

@@ -42,15 +42,16 @@ class NodeAnswer:
 
 @click.group("cluster", epilog=EXIT_CODES_HELP)
 def cluster() -> None:
-    """See the state of the cluster, change its nodes, verify what they hold, back it up."""
+    """Inspect, resize, verify and back up the cluster."""
 
 
 @cluster.command("status", epilog=EXIT_CODES_HELP)
 @connects
 def status(connection: Connection) -> None:
-    """Show the nodes, the leader, queues, workers and counts. Every node is asked for itself.
+    """Show the nodes, the leader, queues, workers and counts.
 
-    Exit code 5 when no node answers or the cluster has no quorum, 1 when a node is down or not SERVING.
+    Each node reports its own state. The exit code is 1 if a node is down or not SERVING. It is 5 if no node answers or
+    the cluster has no quorum.
 
     \b
     Examples:
@@ -169,7 +170,8 @@ def _quorum_text(best: ClusterStatus) -> str:
     if best.health == NodeHealth.NOT_A_MEMBER:
         # What it knows of the others is from when it was removed.
         return (
-            f"unknown: node {best.node} is no member (removed, or not added yet), and no member answers it; ask others"
+            f"unknown: node {best.node} is no member (removed, or not added yet) and reaches no member; ask "
+            "another node"
         )
     return "yes" if best.has_quorum else "NO: nothing can be registered or run; see the nodes' logs"
 

@@ -83,13 +83,13 @@ def connection_options(function: F, *, envvar: str | None = None) -> F:
 
     Only the main group reads the environment: what a command line says anywhere comes before it.
     """
-    function = click.option("--json", "as_json", is_flag=True, help="Answer with one JSON document.")(function)
+    function = click.option("--json", "as_json", is_flag=True, help="Print the answer as one JSON document.")(function)
     function = click.option(
         "--timeout",
         "timeout_ms",
         type=DURATION,
         metavar="DURATION",
-        help="How long to try before giving up.  [default: 10s]",
+        help="Time to keep trying before giving up.  [default: 10s]",
     )(function)
     return node_option(function, envvar=envvar)
 
@@ -104,8 +104,8 @@ def node_option(function: F, *, envvar: str | None = None) -> F:
         multiple=True,
         envvar=envvar,
         metavar="HOST:PORT",
-        help="A node of the cluster; repeat for several, any that answers will do. Else RAFTSCHED_NODES, with blanks "
-        "or commas between them, else those of raftsched dev.",
+        help="Address of a node; repeat for several.  [default: RAFTSCHED_NODES, separated by blanks or commas, else "
+        "the nodes of raftsched dev]",
     )(function)
 
 

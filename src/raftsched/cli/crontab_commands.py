@@ -56,41 +56,47 @@ class Line:
 
 @click.group("crontab", epilog=EXIT_CODES_HELP)
 def crontab() -> None:
-    """Bring crontab files to the cluster."""
+    """Import crontab files."""
 
 
 @crontab.command("import", epilog=EXIT_CODES_HELP)
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False, allow_dash=True))
-@click.option("--dry-run", is_flag=True, help="Only show what would be registered; no cluster is needed.")
+@click.option("--dry-run", is_flag=True, help="Show the jobs without registering them; needs no cluster.")
 @click.option(
     "--system/--user-format",
     "system",
     default=None,
-    help="Whether lines have a user before the command.  [default: they do in /etc/crontab and /etc/cron.d]",
+    help="Lines have (--system) or lack a user column.  [default: --system for /etc/crontab and /etc/cron.d]",
 )
 @click.option(
-    "--user", metavar="NAME", help="With --user-format: run the commands as this user.  [the shell worker's own]"
+    "--user",
+    metavar="NAME",
+    help="User who runs the commands of a file without a user column.  [default: the worker's user]",
 )
-@click.option(
-    "--tz", type=ZONE, metavar="ZONE", help="Where no CRON_TZ is set.  [default: this machine's, as for cron]"
-)
+@click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of lines without CRON_TZ.  [default: this machine's]")
 @click.option(
     "--dialect",
     type=Word(DIALECTS),
     help="Read CRON_TZ, backslashes and % as this cron does. Without it, lines that crons read differently get a note.",
 )
 @click.option(
-    "--source", metavar="TEXT", help="Names the file in the jobs' names and labels.  [default: its full path]"
+    "--source", metavar="TEXT", help="Name of the file in the jobs' names and labels.  [default: its full path]"
 )
+@click.option("--sync", is_flag=True, help="Also update changed jobs, and cancel jobs whose line is gone.")
+@click.option("--namespace", default="", help="Namespace to work in.  [default: default]")
+@click.option("--queue", default="", help="Queue of the jobs; a shell worker must serve it.  [default: default]")
 @click.option(
-    "--sync", is_flag=True, help="Also cancel jobs of this source that the file no longer holds, change others."
+    "--overlap",
+    type=Word(("skip", "allow")),
+    default="skip",
+    show_default=True,
+    help="Policy for a tick while the line's previous run continues.",
 )
-@click.option("--namespace", default="", help="[default: default]")
-@click.option("--queue", default="", help="For the jobs; a shell worker must serve it.  [default: default]")
-@click.option("--overlap", type=Word(("skip", "allow")), default="skip", show_default=True)
-@click.option("--max-attempts", type=WholeNumber(1), default=1, show_default=True, help="cron never tries again.")
-@click.option("--run-timeout", type=DURATION, metavar="DURATION", help="Kill a command after so long.  [none]")
-@click.option("--jitter", type=DURATION, metavar="DURATION", help="Delay each job by a fixed share of this.")
+@click.option("--max-attempts", type=WholeNumber(1), default=1, show_default=True, help="Attempts for each run.")
+@click.option(
+    "--run-timeout", type=DURATION, metavar="DURATION", help="Kill a command that runs longer.  [default: no limit]"
+)
+@click.option("--jitter", type=DURATION, metavar="DURATION", help="Delay each job by a fixed share of this duration.")
 @connects
 def import_crontab(
     connection: Connection,
@@ -109,17 +115,18 @@ def import_crontab(
     run_timeout: int | None,
     jitter: int | None,
 ) -> None:
-    """Register each line of the crontab FILE (- for standard input) as a recurring job for a shell worker.
+    """Register each line of a crontab as a recurring job.
 
-    Understood: five-field schedules, @hourly to @yearly, NAME=value lines (which hold for the lines after them),
-    CRON_TZ, % for input, a user column. A line that cannot be taken is named with the reason; the others go in, and
-    the exit code is then 1. Importing a file again registers only what is new. With --sync the exit code is 1 too when
-    a job could not be cancelled, and an empty file is refused: one with a comment cancels all. The commands
-    run where `raftsched worker --shell` runs, as the user of the line: see there.
+    FILE may hold five-field schedules, @hourly to @yearly, NAME=value settings, CRON_TZ, % for input and a user column;
+    - reads standard input. A shell worker runs the commands: see `raftsched worker --help`.
 
-    Different from cron: a tick is skipped while the previous run of the same line has not ended (with --overlap allow
-    both run, as with cron); after an outage the latest missed tick runs once; output goes to the worker's log instead
-    of mail; a command may run twice if its worker dies.
+    Each refused line is reported with its reason, and the other lines are registered. The exit code is 1 if a line was
+    refused, no line was taken, or --sync could not cancel a job. A repeated import registers only new lines. With
+    --sync an empty file is refused, and a file with only a comment cancels all jobs of its source.
+
+    The jobs differ from cron's in four ways. A tick is skipped while the line's previous run continues, unless you give
+    --overlap allow. The latest missed tick runs after an outage. Output becomes the execution's result and is not
+    mailed. A command may run twice if its worker dies. See docs/crontabs.md.
 
     \b
     Examples:
@@ -138,7 +145,7 @@ def import_crontab(
             raise Failure(
                 f"{file} is empty, and --sync would cancel all jobs of its source",
                 exit_code=USAGE,
-                advice="if that is meant, import a file that holds a comment",
+                advice="to cancel them all, import a file that holds only a comment",
             )
         name = source or default_source(file) if str(file) != "-" else source or ""
         if not name:

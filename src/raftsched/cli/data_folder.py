@@ -53,7 +53,8 @@ def _lock(descriptor: int, folder: Path) -> None:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
         raise Failure(
-            f"another process uses the data folder {folder}", advice="end it, or give this node a folder of its own"
+            f"another process uses the data folder {folder}",
+            advice="stop that process, or give this node a folder of its own",
         ) from None
 
 
@@ -67,7 +68,9 @@ def _check_identity(folder: Path, node_id: int, cluster_id: str) -> None:
     own = Identity(cluster_id, node_id)
     if not file.exists():
         if held := [name for name in ("log", "state") if (folder / name).exists()]:
-            raise _nobodys(f"the data folder {folder} holds a {held[0]}, but no {identity.NAME} that says whose", own)
+            raise _nobodys(
+                f"the data folder {folder} holds a {held[0]}, but no {identity.NAME} that names its node", own
+            )
         identity.write(folder, own)
         return
     try:
@@ -89,6 +92,6 @@ def _nobodys(problem: str, own: Identity) -> Failure:
     """Only the operator can know whose the folder is: another node's log holds other votes and promises."""
     return Failure(
         problem,
-        advice="give the node an empty folder, which the other nodes fill; or, if this one is that node's for certain, "
-        f"write into {identity.NAME}: {json.dumps(asdict(own))}",
+        advice="give the node an empty folder, which the other nodes fill. If you are sure that the folder belongs to "
+        f"this node, write into {identity.NAME}: {json.dumps(asdict(own))}",
     )

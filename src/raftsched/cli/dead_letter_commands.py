@@ -19,12 +19,12 @@ _REFUSALS = ("ILLEGAL_TRANSITION", "NOT_DEAD_LETTER", "EXECUTION_NOT_FOUND")
 
 @click.group("dead-letter", epilog=EXIT_CODES_HELP)
 def dead_letter() -> None:
-    """Inspect, replay and discard executions that ran out of attempts."""
+    """List, replay and discard executions that failed for good."""
 
 
 @dead_letter.command("list", epilog=EXIT_CODES_HELP)
-@click.option("--namespace", default="", help="[default: default]")
-@click.option("--limit", type=WholeNumber(1), default=100, show_default=True, help="Show at most so many.")
+@click.option("--namespace", default="", help="Namespace to work in.  [default: default]")
+@click.option("--limit", type=WholeNumber(1), default=100, show_default=True, help="Maximum number of rows.")
 @connects
 def list_dead_letters(connection: Connection, namespace: str, limit: int) -> None:
     """List dead letters, oldest first.
@@ -62,13 +62,17 @@ def list_dead_letters(connection: Connection, namespace: str, limit: int) -> Non
 
 @dead_letter.command("replay", epilog=EXIT_CODES_HELP)
 @click.argument("execution_ids", type=WholeNumber(1), nargs=-1)
-@click.option("--all", "replay_all", is_flag=True, help="All dead letters of the namespace.")
-@click.option("--namespace", default="", help="Of --all.  [default: default]")
+@click.option("--all", "replay_all", is_flag=True, help="Take all dead letters of the namespace.")
+@click.option("--namespace", default="", help="Namespace for --all.  [default: default]")
 @connects
 def replay(connection: Connection, execution_ids: tuple[int, ...], replay_all: bool, namespace: str) -> None:
-    """Start a new execution for each dead letter, at once, with all its attempts. Repeating it starts nothing twice.
+    """Run dead letters again.
 
-    Those of cancelled jobs cannot be replayed: --all names them, replays the others, and ends with exit code 1.
+    Each dead letter gets a new execution at once, with a full set of attempts. Repeating the command starts nothing
+    twice.
+
+    Dead letters of cancelled jobs cannot be replayed. With --all, the command names them, replays the others and exits
+    with 1.
 
     \b
     Examples:
@@ -138,7 +142,9 @@ def _is_over(client: SyncClient, job_id: int) -> bool:
 @click.argument("execution_ids", type=WholeNumber(1), nargs=-1, required=True)
 @connects
 def discard(connection: Connection, execution_ids: tuple[int, ...]) -> None:
-    """Discard dead letters for good: they are listed no more, and removed as other finished executions are.
+    """Discard dead letters for good.
+
+    Discarded executions leave the list. Retention later removes them like other finished executions.
 
     \b
     Examples:

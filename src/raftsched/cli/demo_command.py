@@ -58,18 +58,17 @@ _CLIENT_TIMEOUT_S = 15.0
     "--data",
     "folder",
     type=click.Path(path_type=Path, file_okay=False),
-    help="Empty or new folder for data and logs, kept afterwards.  [default: a temporary one, kept only on failure]",
+    help="Empty or new folder in which to keep data and logs.  [default: a temporary folder, kept only on failure]",
 )
 def demo(folder: Path | None) -> None:
-    """Show in half a minute that no job is lost when the leader is killed.
+    """Show that no job is lost when the leader is killed.
 
-    Starts three real nodes and two real workers on this machine, registers several hundred jobs (once, on crons
-    with seconds, some that fail at first, some that always fail), kills the leader with SIGKILL while they run,
-    starts it again, then asks the cluster what became of every job and compares that with what the workers wrote
-    down themselves.
+    The demo takes half a minute. It starts three nodes and two workers on this machine and registers several hundred
+    jobs: one-off, recurring, flaky and failing. While the jobs run, it kills the leader with SIGKILL and restarts it.
+    Finally it compares the cluster's record of each job with the workers' own notes.
 
     \b
-    Exit codes: 0 everything held, 1 something did not (the table and the logs say what), 2 wrong usage.
+    Exit codes: 0 all checks passed, 1 a check failed (see the table and the logs), 2 wrong usage.
 
     \b
     Examples:

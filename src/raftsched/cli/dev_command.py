@@ -25,26 +25,25 @@ _LOOK_EVERY_S = 0.3
     type=HomePath(path_type=Path, file_okay=False),
     default=Path("raftsched-dev"),
     show_default=True,
-    help="Folder for data and logs; started again on it, with the same nodes and ports, the cluster goes on where it"
-    " was.",
+    help="Folder for data and logs. A restart with the same folder, nodes and ports continues the cluster.",
 )
-@click.option("--nodes", "count", type=Word(("1", "3", "5")), default="3", show_default=True)
+@click.option("--nodes", "count", type=Word(("1", "3", "5")), default="3", show_default=True, help="Number of nodes.")
 @click.option(
     "--base-port",
     type=WholeNumber(1, 65_530),
     default=DEFAULT_BASE_PORT,
     show_default=True,
-    help="Of node 1; the others follow it.",
+    help="Port of node 1; the other nodes take the next ports.",
 )
 @click.option(
     "--worker", "application", metavar="MODULE:APP", help="Also run a worker with these handlers; see raftsched worker."
 )
 @click.option("--shell", is_flag=True, help="Also run a worker that runs shell commands; see raftsched worker --shell.")
 def dev(folder: Path, count: str, base_port: int, application: str | None, shell: bool) -> None:
-    """Run a whole cluster on this machine, in the foreground, until Ctrl-C.
+    """Run a whole cluster on this machine, until Ctrl-C.
 
-    Each node and worker is a process of its own, with its log in a file. Ctrl-C drains the workers, then the nodes;
-    a second one kills them. Nothing is restarted: when a process ends by itself, all are ended and the exit code is 1.
+    Each node and worker is a separate process with its own log file. Ctrl-C drains the workers and then the nodes; a
+    second Ctrl-C kills them. If a process ends by itself, the others are stopped and the exit code is 1.
 
     \b
     Examples:
@@ -84,7 +83,8 @@ def dev(folder: Path, count: str, base_port: int, application: str | None, shell
             except PortTaken as error:
                 raise Failure(
                     str(error),
-                    advice="end it (another raftsched dev?), or choose another --base-port, and a --data of its own",
+                    advice="stop that process (another raftsched dev?), or choose another --base-port and another "
+                    "--data",
                 ) from error
             except (ProcessEnded, TooSlow) as error:
                 cluster.stop()

@@ -26,14 +26,19 @@ class _Result:
 
 @click.group("execution", epilog=EXIT_CODES_HELP)
 def execution() -> None:
-    """Inspect and cancel single executions; see `job history` for those of a job."""
+    """Inspect and cancel single executions.
+
+    Use `raftsched job history` to list the executions of a job.
+    """
 
 
 @execution.command("get", epilog=EXIT_CODES_HELP)
 @click.argument("execution_id", type=WholeNumber(1))
 @connects
 def get(connection: Connection, execution_id: int) -> None:
-    """Show one execution and its newest attempts: which worker ran each, when, and how it ended.
+    """Show an execution and its latest attempts.
+
+    Each attempt is listed with its worker, times and outcome.
 
     \b
     Examples:
@@ -59,7 +64,9 @@ def get(connection: Connection, execution_id: int) -> None:
 @click.argument("execution_id", type=WholeNumber(1))
 @connects
 def result(connection: Connection, execution_id: int) -> None:
-    """Print what the handler of an execution returned, as it is. Refused while the execution has not succeeded.
+    """Print the result of a successful execution.
+
+    A pipe or file gets exactly the bytes that the handler returned. A terminal shows control characters as escapes.
 
     \b
     Examples:
@@ -80,8 +87,10 @@ def result(connection: Connection, execution_id: int) -> None:
 @click.argument("execution_id", type=WholeNumber(1))
 @connects
 def cancel(connection: Connection, execution_id: int) -> None:
-    """Cancel one execution. One that runs is asked to stop: its handler is told, and if it does not return in spite of
-    that, the execution is cancelled when it ends, at its run timeout at the latest.
+    """Cancel an execution.
+
+    A running handler is asked to stop. If the handler carries on, the execution is cancelled when the handler ends, or
+    at the run timeout.
 
     \b
     Examples:
@@ -151,7 +160,7 @@ def print_executions(executions: list[Execution]) -> None:
             )
             for one in executions
         ),
-        empty="it has not run yet",
+        empty="the job has not run yet",
     )
 
 

@@ -17,15 +17,16 @@ NOT_FOUND = 3
 CONFLICT = 4
 UNAVAILABLE = 5
 
-EXIT_CODES_HELP = """\b
+EXIT_CODES_HELP = "See `raftsched --help` for the exit codes."
+EXIT_CODES_TABLE = """\b
 Exit codes:
-  0  done
-  1  the cluster answered with another error, or some items could not be taken
-  2  wrong usage: an option, or a value that the cluster does not allow
-  3  there is no such job, name, execution, backfill, workflow, calendar or node
-  4  a conflict: name taken, request id used otherwise, job running, finished or changed meanwhile, not a dead letter,
-     calendar in use, nodes that must change otherwise or later
-  5  no node could be reached, no quorum, or overloaded: try again
+  0  success
+  1  some items were refused, or an error that is not listed below
+  2  wrong usage, or a value that the cluster does not allow
+  3  no such job, name, execution, backfill, workflow, calendar or node
+  4  conflict with the current state, such as a taken name, a reused
+     request id, a running or finished job, or a calendar in use
+  5  no node reachable, no quorum, or overloaded: try again
 """
 
 _EXIT_CODES: tuple[tuple[type[errors.RaftschedError], int], ...] = (
@@ -64,24 +65,26 @@ _ADVICE = {
     "JOB_NOT_FOUND": "see the ids with: raftsched job list",
     "EXECUTION_NOT_FOUND": "see the ids with: raftsched job history JOB, or: raftsched dead-letter list",
     "UNKNOWN_NAME": "check the spelling against: raftsched job list",
-    "NAME_TAKEN": "choose another --name, or cancel the job that has it: raftsched job cancel --name NAME",
+    "NAME_TAKEN": "choose another --name, or change the existing job: raftsched job get --name NAME, then "
+    "raftsched job "
+    "update JOB",
     "IDEMPOTENCY_CONFLICT": "use a new --request-id, or leave it out",
-    "JOB_RUNNING": "wait until it has ended (raftsched job history JOB), then cancel again; a recurring job is paused "
-    "first (raftsched job pause JOB), so that no other run begins meanwhile",
+    "JOB_RUNNING": "pause a recurring job so that no new run starts (raftsched job pause JOB), wait until the running "
+    "execution has ended (raftsched job history JOB), then cancel again",
     "JOB_FINISHED": "nothing; it will not run again",
     "EXECUTION_FINISHED": "nothing; it will not run again",
-    "JOB_STATE_FORBIDS": "see how it stands with: raftsched job get JOB",
-    "ETAG_MISMATCH": "see what has changed with: raftsched job get JOB, then repeat it with the new --etag",
+    "JOB_STATE_FORBIDS": "see the job's state with: raftsched job get JOB",
+    "ETAG_MISMATCH": "see the changes with: raftsched job get JOB, then try again with the new --etag",
     "OVERLAP_REFUSED": "wait until the run under way has ended (raftsched job history JOB), or use --ignore-overlap",
     "BACKFILL_NOT_FOUND": "see the ids with: raftsched backfill list JOB",
     "DEPENDENCY_CYCLE": "take one of these dependencies out",
     "UNKNOWN_NODE": "name a node of the workflow in depends_on",
-    "NO_RESULT": "see how it stands with: raftsched execution get EXECUTION",
+    "NO_RESULT": "see the execution's state with: raftsched execution get EXECUTION",
     "WORKFLOW_NOT_FOUND": "see the ids with: raftsched job get JOB",
     "CALENDAR_NOT_FOUND": "see the names with: raftsched calendar list",
     "CALENDAR_IN_USE": "cancel or update the jobs whose schedule uses it: raftsched job list",
     "CALENDAR_CHANGED": "repeat the command",
-    "NOT_DEAD_LETTER": "see what can be replayed with: raftsched dead-letter list",
+    "NOT_DEAD_LETTER": "see the dead letters with: raftsched dead-letter list",
     "OVERLOADED": "try again in a moment, with fewer requests at once",
     "DISK_FULL": "make room on that node's disk, or name another node with --node",
     "DISKS_NEARLY_FULL": "delete jobs that are not needed any more (raftsched job delete JOB), or make room on the "
@@ -89,16 +92,17 @@ _ADVICE = {
     "NO_QUORUM": "a majority of the nodes must run and reach each other: raftsched cluster status",
     "READ_TIMEOUT": "a majority of the nodes must run and reach each other: raftsched cluster status",
     "NODE_DRAINING": "name another node with --node",
-    "NODE_DIVERGED": "name another node with --node, and have that one rebuilt: stop it, "
-    "raftsched repair --data ITS_FOLDER, start it",
+    "NODE_DIVERGED": "name another node with --node. To rebuild the diverged node, stop it, run raftsched "
+    "repair --data "
+    "ITS_FOLDER, and start it",
     "NOT_A_MEMBER": "name another node with --node",
     "UNAVAILABLE": "start a node (raftsched dev), or name one that runs (--node or RAFTSCHED_NODES); "
     "nodes with TLS want the --tls options too",
     "DEADLINE_EXCEEDED": "repeat the command: it will not be done twice; --timeout sets how long to wait",
     "MEMBER_EXISTS": "see the nodes with: raftsched cluster status; to move one: raftsched cluster remove, then add",
     "NODE_NOT_FOUND": "see the nodes with: raftsched cluster status",
-    "MEMBERSHIP_CHANGE_IN_PROGRESS": "repeat it once no node is a learner any more (raftsched cluster status); "
-    "one that will not come can be removed",
+    "MEMBERSHIP_CHANGE_IN_PROGRESS": "try again once no node is a learner (raftsched cluster status); remove "
+    "a learner that will never start",
     "LEADER_NOT_READY": "repeat the command in a moment",
     "QUORUM_AT_RISK": "start the nodes that are down, or add others first: raftsched cluster status",
     "CANNOT_LEAD": "name a node that votes and is connected: raftsched cluster status",

@@ -1,43 +1,32 @@
 """`raftsched job`: registers jobs, shows them and what became of them, cancels them."""
 
-import sys
-from datetime import datetime, timedelta
 from itertools import islice
 from pathlib import Path
 from typing import Any
-from zoneinfo import ZoneInfo
 
 import click
 
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.execution_commands import newest_skipped, print_executions
 from raftsched.cli.failures import EXIT_CODES_HELP, failure_of
+from raftsched.cli.help_sections import JobCommand
+from raftsched.cli.job_spec import job_spec, read_payload
 from raftsched.cli.output import local_time, print_facts, print_json, print_table
 from raftsched.cli.schedule_options import (
     schedule_facts,
-    schedule_fields,
     schedule_options,
     schedule_summary,
     schedule_text,
-    time_or_delay,
 )
 from raftsched.cli.values import DURATION, GIVEN, PAIR, JobId, WholeNumber, Word, any_of
 from raftsched.client import (
     Backoff,
-    DependencyRule,
     Job,
-    JobSpec,
     JobState,
-    Retention,
-    RetryPolicy,
     SkippedOccurrence,
     SyncClient,
     Unavailable,
 )
-from raftsched.client.plain_settings import DURATIONS, ENUMS, SCALARS
-
-# What the API takes; one byte more is read from a file or a pipe, so that the cluster refuses it by its own rule.
-_MAX_PAYLOAD_BYTES = 256 * 1024
 
 # Policies that the cluster carries out.
 _OVERLAPS = ("skip", "allow", "queue", "replace")
@@ -48,102 +37,152 @@ _BACKOFFS = ("exponential", "fixed", "linear")
 
 @click.group("job", epilog=EXIT_CODES_HELP)
 def job() -> None:
-    """Register, list, inspect and cancel jobs."""
+    """Register, inspect, change and cancel jobs."""
 
 
-@job.command("create", epilog=EXIT_CODES_HELP)
+@job.command("create", cls=JobCommand, epilog=EXIT_CODES_HELP)
 @click.argument("handler")
-@click.option("--run-at", metavar="TIME", help="Once, at: ISO 8601, 'in 5m' or 'now'. A past time means now.")
+@click.option(
+    "--run-at",
+    metavar="TIME",
+    help="Run once at this time: ISO 8601, 'in 5m', 'tomorrow 9am' or 'now'. A past time means now.",
+)
 @schedule_options
 @click.option(
     "--depends-on",
     type=WholeNumber(1),
     multiple=True,
     metavar="JOB",
-    help="When the job with this id has ended; repeat for several.",
+    help="Run after the job with this id has ended; repeat for several.",
 )
-@click.option("--rule", type=Word(_RULES), help="What their ends must be.  [default: all_success]")
-@click.option("--payload", metavar="TEXT", help="Handed to the handler as it is.")
-@click.option("--payload-file", metavar="FILE", type=click.Path(path_type=Path, dir_okay=False, allow_dash=True))
-@click.option("--content-type", default="", metavar="TYPE", help="Of the payload.")
-@click.option("--namespace", default="", help="[default: default]")
-@click.option("--name", type=GIVEN, help="Unique in its namespace among jobs that are not cancelled or finished.")
-@click.option("--queue", default="", help="Workers choose the queues they serve.  [default: default]")
+@click.option("--rule", type=Word(_RULES), help="Required outcome of the jobs in --depends-on.  [default: all_success]")
+@click.option("--payload", metavar="TEXT", help="Payload that the handler receives unchanged.")
+@click.option(
+    "--payload-file",
+    metavar="FILE",
+    type=click.Path(path_type=Path, dir_okay=False, allow_dash=True),
+    help="File with the payload; - reads standard input.",
+)
+@click.option("--content-type", default="", metavar="TYPE", help="Media type of the payload.")
+@click.option("--namespace", default="", help="Namespace to work in.  [default: default]")
+@click.option("--name", type=GIVEN, help="Name of the job; unique among the unfinished jobs of its namespace.")
+@click.option("--queue", default="", help="Queue from which workers take the job.  [default: default]")
 @click.option(
     "--priority",
     type=WholeNumber(0, 9),
     default=0,
     show_default=True,
-    help="A higher one is leased first, but for every tenth execution.",
+    help="Higher priorities are leased first, except for every tenth execution.",
 )
-@click.option("--tenant", default="", help="Tenants of equal priority are served in turn.")
-@click.option("--label", "labels", type=PAIR, multiple=True, metavar="KEY=VALUE", help="Repeat for several.")
+@click.option("--tenant", default="", help="Owner of the job; tenants take turns within a priority.")
 @click.option(
-    "--jitter", type=DURATION, metavar="DURATION", help="Delay by a fixed share of this, derived from its id."
+    "--label",
+    "labels",
+    type=PAIR,
+    multiple=True,
+    metavar="KEY=VALUE",
+    help="Label for filtering lists; repeat for several.",
 )
-@click.option("--jitter-mode", type=Word(("after", "around")), help="Around: early, too.  [default: after]")
-@click.option("--max-attempts", type=WholeNumber(1), help="Attempts in all before the dead letters.  [default: 3]")
-@click.option("--initial-backoff", type=DURATION, metavar="DURATION", help="Before the second attempt.  [default: 1s]")
+@click.option("--jitter", type=DURATION, metavar="DURATION", help="Delay each run by a fixed share of this duration.")
+@click.option(
+    "--jitter-mode",
+    type=Word(("after", "around")),
+    help="Start runs only late (after), or early too (around).  [default: after]",
+)
+@click.option(
+    "--max-attempts", type=WholeNumber(1), help="Attempts before an execution becomes a dead letter.  [default: 3]"
+)
+@click.option(
+    "--initial-backoff", type=DURATION, metavar="DURATION", help="Delay before the second attempt.  [default: 1s]"
+)
 @click.option(
     "--max-backoff",
     type=DURATION,
     metavar="DURATION",
-    help="The longest delay.  [default: 1h, or the initial one if longer]",
+    help="Longest delay between attempts.  [default: 1h, or --initial-backoff if longer]",
 )
-@click.option("--backoff-multiplier", type=float, help="Growth of an exponential one.  [default: 2]")
+@click.option("--backoff-multiplier", type=float, help="Growth factor of an exponential backoff.  [default: 2]")
 @click.option("--backoff-jitter", type=float, help="Share of the delay that is varied, 0 to 1.  [default: 0]")
 @click.option(
     "--backoff",
     type=Word(_BACKOFFS),
-    help="How the delay grows.  [default: exponential]",
+    help="Growth of the delay between attempts.  [default: exponential]",
 )
 @click.option(
-    "--max-elapsed", type=DURATION, metavar="DURATION", help="No attempt begins so long after the first.  [none]"
+    "--max-elapsed",
+    type=DURATION,
+    metavar="DURATION",
+    help="Stop retrying this long after the first attempt.  [default: no limit]",
 )
 @click.option(
     "--no-retry-on", multiple=True, metavar="CLASS", help="Class of errors that are not retried; repeat for several."
 )
-@click.option("--run-timeout", type=DURATION, metavar="DURATION", help="An attempt that takes longer fails.  [none]")
-@click.option("--overlap", type=Word(_OVERLAPS), help="When the previous run is not finished.  [default: skip]")
+@click.option(
+    "--run-timeout", type=DURATION, metavar="DURATION", help="Fail an attempt that runs longer.  [default: no limit]"
+)
+@click.option(
+    "--overlap", type=Word(_OVERLAPS), help="Policy for a tick while an earlier run is unfinished.  [default: skip]"
+)
 @click.option(
     "--overlap-limit",
     type=WholeNumber(0),
     default=0,
-    help="How many may wait (queue; 0: 100), or be unfinished (allow; 0: any number).",
+    help="Maximum of waiting ticks with --overlap queue (0: 100), or of unfinished runs with allow (0: no limit).",
 )
-@click.option("--catch-up", type=Word(_CATCH_UPS), help="Which of several missed ticks run.  [default: latest]")
-@click.option("--catch-up-window", type=DURATION, metavar="DURATION", help="Ticks missed by more do not run.  [none]")
+@click.option("--catch-up", type=Word(_CATCH_UPS), help="Missed ticks to run.  [default: latest]")
 @click.option(
-    "--catch-up-limit", type=WholeNumber(0), default=0, help="So many of them run, the latest (all; 0: 10,000)."
+    "--catch-up-window",
+    type=DURATION,
+    metavar="DURATION",
+    help="Skip missed ticks that are older than this.  [default: no limit]",
+)
+@click.option(
+    "--catch-up-limit",
+    type=WholeNumber(0),
+    default=0,
+    help="Number of latest missed ticks that --catch-up all runs (0: 10,000).",
 )
 @click.option(
     "--catch-up-interval",
     type=DURATION,
     metavar="DURATION",
-    help="Time between missed ticks (all); shorter than --every.  [none]",
+    help="Time between the runs of --catch-up all; must be shorter than --every.",
 )
 @click.option(
-    "--max-runs", type=WholeNumber(0), default=0, help="After so many runs a recurring job is completed (0: never)."
+    "--max-runs", type=WholeNumber(0), default=0, help="Complete a recurring job after this many runs (0: never)."
 )
-@click.option("--keep-for", type=DURATION, metavar="DURATION", help="Finished executions.  [the cluster's default]")
-@click.option("--keep-last", type=WholeNumber(0), metavar="N", help="So many executions (0: the cluster's default).")
 @click.option(
-    "--start-deadline", type=DURATION, metavar="DURATION", help="What did not start so long after its time is skipped."
+    "--keep-for", type=DURATION, metavar="DURATION", help="Time to keep finished executions.  [default: the cluster's]"
+)
+@click.option(
+    "--keep-last",
+    type=WholeNumber(0),
+    metavar="N",
+    help="Number of finished executions to keep (0: the cluster's default).",
+)
+@click.option(
+    "--start-deadline",
+    type=DURATION,
+    metavar="DURATION",
+    help="Skip a run that has not started this long after its scheduled time.",
 )
 @click.option(
     "--pause-after-failures",
     type=WholeNumber(0),
     default=0,
     metavar="N",
-    help="Pause it after N dead letters in a row (0: never).",
+    help="Pause the job after N dead letters in a row (0: never).",
 )
 @click.option(
-    "--concurrency-key", type=GIVEN, metavar="KEY", help="At most --concurrency-limit executions with it at once."
+    "--concurrency-key", type=GIVEN, metavar="KEY", help="Jobs with the same key share one --concurrency-limit."
 )
-@click.option("--concurrency-limit", type=WholeNumber(1), metavar="N", help="Goes with --concurrency-key.")
 @click.option(
-    "--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: repeating the command with it registers one job."
+    "--concurrency-limit",
+    type=WholeNumber(1),
+    metavar="N",
+    help="Maximum of simultaneous executions for --concurrency-key.",
 )
+@click.option("--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: repeated commands register one job.")
 @connects
 def create(
     connection: Connection,
@@ -153,11 +192,10 @@ def create(
     request_id: str | None,
     **options: Any,
 ) -> None:
-    """Register a job that runs HANDLER, once (--run-at), on a --cron, at an interval (--every), or after others
-    (--depends-on).
+    """Register a job that runs HANDLER.
 
-    Without any of these it runs once, now. The payload comes from --payload, --payload-file, or standard input
-    (--payload-file -).
+    The job runs once (--run-at), on a cron schedule (--cron), at an interval (--every), or after other jobs
+    (--depends-on). Without these options, the job runs once, now.
 
     \b
     Examples:
@@ -185,12 +223,19 @@ def create(
 
 
 @job.command("list", epilog=EXIT_CODES_HELP)
-@click.option("--namespace", default="", help="[default: default]")
-@click.option("--state", type=any_of(JobState), help="In any case.")
-@click.option("--handler", default="")
-@click.option("--queue", default="")
-@click.option("--label", "labels", type=PAIR, multiple=True, metavar="KEY=VALUE", help="All that are given must match.")
-@click.option("--limit", type=WholeNumber(1), default=100, show_default=True, help="Show at most so many.")
+@click.option("--namespace", default="", help="Namespace to work in.  [default: default]")
+@click.option("--state", type=any_of(JobState), help="List only jobs in this state.")
+@click.option("--handler", default="", help="List only jobs with this handler.")
+@click.option("--queue", default="", help="List only jobs of this queue.")
+@click.option(
+    "--label",
+    "labels",
+    type=PAIR,
+    multiple=True,
+    metavar="KEY=VALUE",
+    help="List only jobs with this label; repeat to require several.",
+)
+@click.option("--limit", type=WholeNumber(1), default=100, show_default=True, help="Maximum number of rows.")
 @connects
 def list_jobs(
     connection: Connection,
@@ -201,7 +246,7 @@ def list_jobs(
     labels: tuple[tuple[str, str], ...],
     limit: int,
 ) -> None:
-    """List the jobs of a namespace, in order of registration.
+    """List the jobs of a namespace, oldest first.
 
     \b
     Examples:
@@ -237,8 +282,8 @@ def list_jobs(
 
 @job.command("get", epilog=EXIT_CODES_HELP)
 @click.argument("job_id", type=JobId(1), required=False)
-@click.option("--name", type=GIVEN, help="Instead of an id.")
-@click.option("--namespace", default="", help="Of the name.  [default: default]")
+@click.option("--name", type=GIVEN, help="Find the job by its name instead of its id.")
+@click.option("--namespace", default="", help="Namespace for --name.  [default: default]")
 @connects
 def get(connection: Connection, job_id: int | None, name: str | None, namespace: str) -> None:
     """Show one job, by its id or by --name.
@@ -258,11 +303,13 @@ def get(connection: Connection, job_id: int | None, name: str | None, namespace:
 
 @job.command("cancel", epilog=EXIT_CODES_HELP)
 @click.argument("job_id", type=JobId(1), required=False)
-@click.option("--name", type=GIVEN, help="Instead of an id.")
-@click.option("--namespace", default="", help="Of the name.  [default: default]")
+@click.option("--name", type=GIVEN, help="Find the job by its name instead of its id.")
+@click.option("--namespace", default="", help="Namespace for --name.  [default: default]")
 @connects
 def cancel(connection: Connection, job_id: int | None, name: str | None, namespace: str) -> None:
-    """Cancel a job: it will not run again. Refused while an execution of it is running; harmless when repeated.
+    """Cancel a job, so that it never runs again.
+
+    The command is refused while an execution of the job is running. Repeating the command is harmless.
 
     \b
     Examples:
@@ -279,13 +326,17 @@ def cancel(connection: Connection, job_id: int | None, name: str | None, namespa
 
 @job.command("history", epilog=EXIT_CODES_HELP)
 @click.argument("job_id", type=JobId(1), required=False)
-@click.option("--name", type=GIVEN, help="Instead of an id.")
-@click.option("--namespace", default="", help="Of the name.  [default: default]")
-@click.option("--limit", type=WholeNumber(1), default=20, show_default=True, help="Show at most so many of each.")
+@click.option("--name", type=GIVEN, help="Find the job by its name instead of its id.")
+@click.option("--namespace", default="", help="Namespace for --name.  [default: default]")
+@click.option(
+    "--limit", type=WholeNumber(1), default=20, show_default=True, help="Maximum number of rows in each table."
+)
 @connects
 def history(connection: Connection, job_id: int | None, name: str | None, namespace: str, limit: int) -> None:
-    """Show what became of a job, newest first: its executions, and what was skipped since the oldest of them, and why.
-    For what is older see `job occurrences`.
+    """Show a job's latest executions and skipped ticks.
+
+    The newest come first. Skipped ticks are listed with their reason, back to the oldest execution shown. Use
+    `raftsched job occurrences` to look further back.
 
     \b
     Examples:
@@ -378,92 +429,6 @@ def job_facts(job: Job) -> list[tuple[str, Any]]:
     ]
 
 
-def job_spec(handler: str, payload: bytes, options: dict[str, Any]) -> JobSpec:
-    """What the options of `job create` describe. Raises UsageError and BadParameter."""
-    tz: ZoneInfo | None = options["tz"]
-    given = [name for name in ("run_at", "cron", "every", "depends_on") if options.get(name) not in (None, ())]
-    if len(given) > 1:
-        flags = " and ".join(f"--{name.replace('_', '-')}" for name in given)
-        raise click.UsageError(f"{flags} exclude each other: a job has one schedule")
-    when = time_or_delay(options["run_at"] or "now", tz, "--run-at") if "run_at" in given else None
-    return JobSpec(
-        handler,
-        run_at=when if isinstance(when, datetime) else None,
-        delay=when if isinstance(when, timedelta) else None,
-        **schedule_fields(options),
-        depends_on=options.get("depends_on", ()),
-        rule=DependencyRule((options.get("rule") or "unspecified").upper()),
-        payload=payload,
-        content_type=options["content_type"],
-        namespace=options.get("namespace", ""),
-        name=options["name"] or None,
-        labels=dict(options["labels"]),
-        retry=_retry(options),
-        retention=_retention(options),
-        **_plain_settings(options),
-    )
-
-
-def _plain_settings(options: dict[str, Any]) -> dict[str, Any]:
-    """The fields of JobSpec that an option of the same name gives."""
-    return {
-        **{name: options[name] for name in SCALARS if options[name]},
-        **{name: _delta(options[name]) for name in DURATIONS},
-        **{name: enum(options[name].upper()) for name, enum in ENUMS.items() if options[name]},
-    }
-
-
-def _retention(options: dict[str, Any]) -> Retention | None:
-    chosen = chosen_retention(options)
-    return Retention(**chosen) if chosen else None
-
-
-def chosen_retention(options: dict[str, Any]) -> dict[str, Any]:
-    """The fields of Retention that the options of `job create` say something about."""
-    given = {"max_age": _delta(options["keep_for"]), "max_executions": options["keep_last"]}
-    return {name: value for name, value in given.items() if value is not None}
-
-
-def _retry(options: dict[str, Any]) -> RetryPolicy | None:
-    chosen = chosen_retry(options)
-    return RetryPolicy(**chosen) if chosen else None
-
-
-def chosen_retry(options: dict[str, Any]) -> dict[str, Any]:
-    """The fields of RetryPolicy that the options of `job create` say something about."""
-    given = {
-        "max_attempts": options["max_attempts"],
-        "initial_backoff": _delta(options["initial_backoff"]),
-        "max_backoff": _delta(options["max_backoff"]),
-        "multiplier": options["backoff_multiplier"],
-        "jitter": options["backoff_jitter"],
-        "backoff": Backoff(options["backoff"].upper()) if options["backoff"] else None,
-        "max_elapsed": _delta(options["max_elapsed"]),
-        "non_retryable_errors": options["no_retry_on"] or None,
-    }
-    return {name: value for name, value in given.items() if value is not None}
-
-
-def _delta(milliseconds: int | None) -> timedelta | None:
-    return None if milliseconds is None else timedelta(milliseconds=milliseconds)
-
-
-def read_payload(text: str | None, file: Path | None) -> bytes:
-    """What --payload or --payload-file stands for. Raises UsageError for both, BadParameter for a bad file."""
-    if text is not None and file is not None:
-        raise click.UsageError("--payload and --payload-file exclude each other")
-    if file is None:
-        # Arguments that are not UTF-8 come with surrogates, and leave as the bytes they were.
-        return (text or "").encode(errors="surrogateescape")
-    try:
-        if str(file) == "-":
-            return sys.stdin.buffer.read(_MAX_PAYLOAD_BYTES + 1)
-        with file.open("rb") as opened:
-            return opened.read(_MAX_PAYLOAD_BYTES + 1)
-    except OSError as error:
-        raise click.BadParameter(f"{file}: {error.strerror}", param_hint="'--payload-file'") from error
-
-
 def find_id(client: SyncClient, job_id: int | None, name: str | None, namespace: str) -> int:
-    """As find_job, without asking for a job whose id is given."""
+    """Works like find_job, without asking for a job whose id is given."""
     return find_job(client, job_id, name, namespace).id if job_id is None or name is not None else job_id

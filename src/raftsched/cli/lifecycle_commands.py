@@ -8,7 +8,8 @@ import click
 
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.failures import EXIT_CODES_HELP
-from raftsched.cli.job_commands import find_id, read_payload
+from raftsched.cli.job_commands import find_id
+from raftsched.cli.job_spec import read_payload
 from raftsched.cli.output import local_time, print_json
 from raftsched.cli.schedule_options import moment
 from raftsched.cli.values import GIVEN, ZONE, JobId
@@ -17,13 +18,14 @@ from raftsched.client import Job
 
 @click.command("pause", epilog=EXIT_CODES_HELP)
 @click.argument("job_id", type=JobId(1), required=False)
-@click.option("--name", type=GIVEN, help="Instead of an id.")
-@click.option("--namespace", default="", help="Of the name.  [default: default]")
-@click.option("--note", default="", help="Why, for those who wonder.")
+@click.option("--name", type=GIVEN, help="Find the job by its name instead of its id.")
+@click.option("--namespace", default="", help="Namespace for --name.  [default: default]")
+@click.option("--note", default="", help="Reason for the pause, shown by `job get`.")
 @connects
 def pause(connection: Connection, job_id: int | None, name: str | None, namespace: str, note: str) -> None:
-    """Let nothing of a job fire until it is resumed. What is under way goes on; harmless when repeated.
-    Another --note replaces the one before.
+    """Stop a job from firing until it is resumed.
+
+    Executions under way continue. Repeating the command is harmless; a new --note replaces the old note.
 
     \b
     Examples:
@@ -37,13 +39,14 @@ def pause(connection: Connection, job_id: int | None, name: str | None, namespac
 
 @click.command("resume", epilog=EXIT_CODES_HELP)
 @click.argument("job_id", type=JobId(1), required=False)
-@click.option("--name", type=GIVEN, help="Instead of an id.")
-@click.option("--namespace", default="", help="Of the name.  [default: default]")
+@click.option("--name", type=GIVEN, help="Find the job by its name instead of its id.")
+@click.option("--namespace", default="", help="Namespace for --name.  [default: default]")
 @connects
 def resume(connection: Connection, job_id: int | None, name: str | None, namespace: str) -> None:
-    """Let a paused job go on. Its catch-up policy says which of the missed occurrences run.
+    """Let a paused job fire again.
 
-    Harmless for a job that is not paused; refused for one that will not run again.
+    The job's catch-up policy decides which missed occurrences run. A job that is not paused stays unchanged. A job that
+    will never run again cannot be resumed.
 
     \b
     Examples:
@@ -57,11 +60,13 @@ def resume(connection: Connection, job_id: int | None, name: str | None, namespa
 
 @click.command("delete", epilog=EXIT_CODES_HELP)
 @click.argument("job_id", type=JobId(1), required=False)
-@click.option("--name", type=GIVEN, help="Instead of an id.")
-@click.option("--namespace", default="", help="Of the name.  [default: default]")
+@click.option("--name", type=GIVEN, help="Find the job by its name instead of its id.")
+@click.option("--namespace", default="", help="Namespace for --name.  [default: default]")
 @connects
 def delete(connection: Connection, job_id: int | None, name: str | None, namespace: str) -> None:
-    """Remove a job with its history, dead letters included. Refused while an execution of it is leased or running.
+    """Delete a job with its history and dead letters.
+
+    The command is refused while an execution of the job is leased or running. Pause a busy recurring job first.
 
     \b
     Examples:
@@ -79,15 +84,15 @@ def delete(connection: Connection, job_id: int | None, name: str | None, namespa
 
 @click.command("reschedule", epilog=EXIT_CODES_HELP)
 @click.argument("job_id", type=JobId(1), required=False)
-@click.option("--name", type=GIVEN, help="Instead of an id.")
-@click.option("--namespace", default="", help="Of the name.  [default: default]")
-@click.option("--run-at", required=True, metavar="TIME", help="ISO 8601, 'in 5m' or 'now'.")
-@click.option("--tz", type=ZONE, metavar="ZONE", help="Of a time without offset.")
+@click.option("--name", type=GIVEN, help="Find the job by its name instead of its id.")
+@click.option("--namespace", default="", help="Namespace for --name.  [default: default]")
+@click.option("--run-at", required=True, metavar="TIME", help="New time: ISO 8601, 'in 5m' or 'now'.")
+@click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of a time without an offset.")
 @connects
 def reschedule(
     connection: Connection, job_id: int | None, name: str | None, namespace: str, run_at: str, tz: ZoneInfo | None
 ) -> None:
-    """Give a job that runs once, and has not yet, another time.
+    """Move a one-off job that has not run yet to another time.
 
     \b
     Examples:
@@ -102,13 +107,20 @@ def reschedule(
 
 @click.command("trigger", epilog=EXIT_CODES_HELP)
 @click.argument("job_id", type=JobId(1), required=False)
-@click.option("--name", type=GIVEN, help="Instead of an id.")
-@click.option("--namespace", default="", help="Of the name.  [default: default]")
-@click.option("--payload", metavar="TEXT", help="For this run, instead of the job's.")
-@click.option("--payload-file", metavar="FILE", type=click.Path(path_type=Path, dir_okay=False, allow_dash=True))
-@click.option("--ignore-overlap", is_flag=True, help="Run it whatever else of the job is under way.")
-@click.option("--refuse-overlap", is_flag=True, help="Fail, rather than record a skip, if the policy forbids.")
-@click.option("--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: repeating it runs the job once.")
+@click.option("--name", type=GIVEN, help="Find the job by its name instead of its id.")
+@click.option("--namespace", default="", help="Namespace for --name.  [default: default]")
+@click.option("--payload", metavar="TEXT", help="Payload for this run, instead of the job's payload.")
+@click.option(
+    "--payload-file",
+    metavar="FILE",
+    type=click.Path(path_type=Path, dir_okay=False, allow_dash=True),
+    help="File with the payload; - reads standard input.",
+)
+@click.option("--ignore-overlap", is_flag=True, help="Run even if the job has unfinished executions.")
+@click.option(
+    "--refuse-overlap", is_flag=True, help="Fail instead of recording a skip if the overlap policy forbids the run."
+)
+@click.option("--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: repeated commands run the job once.")
 @connects
 def trigger(
     connection: Connection,
@@ -121,7 +133,9 @@ def trigger(
     refuse_overlap: bool,
     request_id: str | None,
 ) -> None:
-    """Run a job now, beside its schedule, also while it is paused. Its overlap policy holds unless told otherwise.
+    """Run a job now, in addition to its schedule.
+
+    A paused job can be triggered too. The job's overlap policy applies unless you give --ignore-overlap.
 
     \b
     Examples:
@@ -145,7 +159,7 @@ def trigger(
     elif started.skipped:
         click.echo(f"job {number} does not run: its overlap policy forbids it now (recorded as skipped)")
     else:
-        click.echo(f"job {number} runs once what is before it in its overlap queue has ended")
+        click.echo(f"job {number} waits in its overlap queue until the earlier runs have ended")
 
 
 def _tell(connection: Connection, job: Job, what: str) -> None:

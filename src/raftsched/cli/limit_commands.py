@@ -17,18 +17,31 @@ _COLUMNS = ("scope", "name", "concurrency", "rate per s", "burst", "weight", "le
 
 @click.group("limit", epilog=EXIT_CODES_HELP)
 def limit() -> None:
-    """Limit how fast, and how many at once, executions of a queue, tenant or handler are leased."""
+    """Limit the rate and concurrency of executions.
+
+    A limit applies to a queue, a tenant or a handler, across the whole cluster.
+    """
 
 
 @limit.command("put", epilog=EXIT_CODES_HELP)
 @click.argument("scope", type=_SCOPE)
 @click.argument("name", type=GIVEN)
-@click.option("--concurrency", type=WholeNumber(1), metavar="N", help="So many leased or running at once.  [any]")
 @click.option(
-    "--rate", type=click.FloatRange(0, min_open=True), metavar="N", help="So many leased a second, on average.  [any]"
+    "--concurrency",
+    type=WholeNumber(1),
+    metavar="N",
+    help="Maximum of executions leased or running at once.  [default: no limit]",
 )
-@click.option("--burst", type=WholeNumber(1), metavar="N", help="At once after a quiet time.  [the rate]")
-@click.option("--weight", type=WholeNumber(1, 100), metavar="N", help="A tenant's share, 1 to 100.  [1]")
+@click.option(
+    "--rate",
+    type=click.FloatRange(0, min_open=True),
+    metavar="N",
+    help="Maximum of leases per second, on average.  [default: no limit]",
+)
+@click.option(
+    "--burst", type=WholeNumber(1), metavar="N", help="Leases allowed at once after a quiet time.  [default: the rate]"
+)
+@click.option("--weight", type=WholeNumber(1, 100), metavar="N", help="A tenant's share, 1 to 100.  [default: 1]")
 @connects
 def put(
     connection: Connection,
@@ -39,7 +52,9 @@ def put(
     burst: int | None,
     weight: int | None,
 ) -> None:
-    """Create or replace the limit of a SCOPE (queue, tenant or handler) and NAME. Repeating it changes nothing.
+    """Create or replace the limit of a queue, tenant or handler.
+
+    NAME is the name of the queue, tenant or handler. Repeating the command changes nothing.
 
     \b
     Examples:
@@ -62,10 +77,10 @@ def put(
 
 
 @limit.command("list", epilog=EXIT_CODES_HELP)
-@click.option("--limit", "count", type=WholeNumber(1), default=100, show_default=True, help="Show at most so many.")
+@click.option("--limit", "count", type=WholeNumber(1), default=100, show_default=True, help="Maximum number of rows.")
 @connects
 def list_limits(connection: Connection, count: int) -> None:
-    """List all limits, with how many executions are leased under each now.
+    """List all limits with their number of leased executions.
 
     \b
     Examples:
@@ -88,7 +103,9 @@ def list_limits(connection: Connection, count: int) -> None:
 @click.argument("name", type=GIVEN)
 @connects
 def delete(connection: Connection, scope: str, name: str) -> None:
-    """Delete a limit: what it held back may go. Harmless when there is none.
+    """Delete a limit.
+
+    Executions that the limit held back can be leased at once. Deleting a limit that does not exist is harmless.
 
     \b
     Examples:

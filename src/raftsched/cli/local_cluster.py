@@ -74,7 +74,7 @@ class LocalCluster:
             raise OtherPorts(self.folder, begun_with)
         for number, address in self.addresses.items():
             if (port := taken_port(address)) is not None:
-                raise PortTaken(f"node {number} cannot listen on 127.0.0.1:{port}: another process does")
+                raise PortTaken(f"node {number} cannot listen on 127.0.0.1:{port}: another process uses that port")
         # A folder of nodes without a record is an older one: these may be the wrong ports.
         if not any(self.folder.glob("node-*")):
             record.write_text(" ".join(map(str, ports)) + "\n")

@@ -15,7 +15,7 @@ from raftsched.cli.dead_letter_commands import dead_letter
 from raftsched.cli.demo_command import demo
 from raftsched.cli.dev_command import dev
 from raftsched.cli.execution_commands import execution
-from raftsched.cli.failures import EXIT_CODES_HELP
+from raftsched.cli.failures import EXIT_CODES_TABLE
 from raftsched.cli.input_warnings import print_warnings
 from raftsched.cli.job_commands import job
 from raftsched.cli.lifecycle_commands import delete, pause, reschedule, resume, trigger
@@ -36,12 +36,26 @@ from raftsched.version import VERSION
 _PATH = HomePath(path_type=Path)
 
 
-@click.group("raftsched", epilog=EXIT_CODES_HELP, context_settings={"max_content_width": 110})
-@click.version_option(VERSION, prog_name="raftsched")
+@click.group(
+    "raftsched",
+    epilog=EXIT_CODES_TABLE,
+    context_settings={"max_content_width": 110, "help_option_names": ["-h", "--help"]},
+)
+@click.version_option(VERSION, "-V", "--version", prog_name="raftsched")
 @functools.partial(connection_options, envvar="RAFTSCHED_NODES")
-@click.option("--tls-certificate", type=_PATH, envvar="RAFTSCHED_TLS_CERTIFICATE", help="PEM file, for nodes with TLS.")
-@click.option("--tls-key", type=_PATH, envvar="RAFTSCHED_TLS_KEY", help="PEM file: its private key.")
-@click.option("--tls-authority", type=_PATH, envvar="RAFTSCHED_TLS_AUTHORITY", help="PEM file: who signed the nodes.")
+@click.option(
+    "--tls-certificate",
+    type=_PATH,
+    envvar="RAFTSCHED_TLS_CERTIFICATE",
+    help="PEM file with this client's certificate, for nodes with TLS.",
+)
+@click.option("--tls-key", type=_PATH, envvar="RAFTSCHED_TLS_KEY", help="PEM file with the certificate's private key.")
+@click.option(
+    "--tls-authority",
+    type=_PATH,
+    envvar="RAFTSCHED_TLS_AUTHORITY",
+    help="PEM file with the authority that signed the nodes' certificates.",
+)
 @click.pass_context
 def main(
     context: click.Context,
@@ -56,10 +70,12 @@ def main(
 
     \b
     See it work:        raftsched demo
-    Try it here:        raftsched dev, then in another terminal: raftsched cluster status
+    Try it here:        raftsched dev
+    Check the cluster:  raftsched cluster status
     Run your handlers:  raftsched worker module:app
-    Register a job:     raftsched job create reports.nightly --cron "0 2 * * *" --tz Europe/Berlin
+    Register a job:     raftsched job create reports.nightly --cron "0 2 * * *"
     Run it for real:    raftsched node --help
+    Tab completion:     eval "$(_RAFTSCHED_COMPLETE=bash_source raftsched)"
     """
     tls = None
     if tls_certificate and tls_key and tls_authority:

@@ -17,10 +17,12 @@ _NODE_ID = WholeNumber(1, 65_535)
 @click.argument("node", type=PEER, metavar="ID=HOST:PORT")
 @connects
 def add(connection: Connection, node: tuple[int, str]) -> None:
-    """Add a node to the cluster, by its number and the address at which all others reach it.
+    """Add a node to the cluster.
 
-    It learns everything first (a learner), and votes from when it has caught up: start it before or after this, with
-    --peer for the nodes that are there and itself. One node at a time. Give it a number that no other node ever had.
+    Give the node a number that no other node ever had, and an address that all other nodes can reach. Start the node
+    before or after this command, with a --peer for itself and for each existing node.
+
+    The new node is a learner until it has caught up, and votes from then on. Add one node at a time.
 
     \b
     Examples:
@@ -39,10 +41,10 @@ def add(connection: Connection, node: tuple[int, str]) -> None:
 @click.argument("node_id", type=_NODE_ID, metavar="ID")
 @connects
 def remove(connection: Connection, node_id: int) -> None:
-    """Remove a node from the cluster, whether it runs or not. If it leads, it hands over first.
+    """Remove a node from the cluster, whether it runs or not.
 
-    Refused when too few of the others are connected to go on without it. The node keeps its data and takes part in
-    nothing any more: stop it, and empty its folder before it is used for anything else.
+    A leader hands over first. The command is refused if too few of the remaining nodes are connected. The removed node
+    keeps its data but takes no further part: stop it, and empty its folder before you reuse the folder.
 
     \b
     Example:
@@ -58,7 +60,9 @@ def remove(connection: Connection, node_id: int) -> None:
 @click.argument("to", type=_NODE_ID, required=False, metavar="[ID]")
 @connects
 def transfer(connection: Connection, to: int | None) -> None:
-    """Have another node lead: the one named, or whichever has most of the log.
+    """Hand the leadership to another node.
+
+    Without a number, the node with the most complete log becomes the leader.
 
     \b
     Example:

@@ -28,12 +28,12 @@ _PATH = HomePath(path_type=Path)
 @click.option(
     "--id", "node_id", type=int, envvar="RAFTSCHED_NODE_ID", help="This node's number in the cluster, from 1."
 )
-@click.option("--data", "data_dir", type=_PATH, envvar="RAFTSCHED_DATA", help="Folder for its log and state.")
+@click.option("--data", "data_dir", type=_PATH, envvar="RAFTSCHED_DATA", help="Folder for the node's log and state.")
 @click.option(
     "--listen",
     type=ADDRESS,
     metavar="HOST:PORT",
-    help="Where it takes calls from clients and workers; from other nodes, 10,000 ports above.",
+    help="Address for clients and workers. Other nodes connect 10,000 ports higher.",
 )
 @click.option(
     "--peer",
@@ -43,8 +43,8 @@ _PATH = HomePath(path_type=Path)
     multiple=True,
     envvar="RAFTSCHED_PEERS",
     metavar="ID=HOST:PORT",
-    help="A node of the cluster and where others reach it; repeat for each. This node may be left out when --listen "
-    "is an address that others can connect to.",
+    help="Number and address of a node; repeat for each. Leave this node out if others can connect to its --listen "
+    "address.",
 )
 @click.option(
     "--config",
@@ -53,14 +53,16 @@ _PATH = HomePath(path_type=Path)
     envvar="RAFTSCHED_CONFIG",
     help="TOML file with these settings; see above.",
 )
-@click.option("--cluster-id", help="Nodes of different clusters refuse each other.  [default: raftsched]")
+@click.option(
+    "--cluster-id", help="Name of the cluster; nodes of different clusters refuse each other.  [default: raftsched]"
+)
 @click.option(
     "--session-ttl",
     "session_ttl_ms",
     type=DURATION,
     envvar="RAFTSCHED_SESSION_TTL",
     metavar="DURATION",
-    help="A worker that is silent for so long has lost its leases.  [default: 10s]",
+    help="A worker loses its leases after being silent this long.  [default: 10s]",
 )
 @click.option(
     "--upgrade-hold/--no-upgrade-hold",
@@ -68,15 +70,15 @@ _PATH = HomePath(path_type=Path)
     help="Keep the cluster at its level, so that nodes can go back to the release before; [upgrade] hold in the file.",
 )
 @click.option("--tls-certificate", type=_PATH, help="PEM file: this node's certificate.")
-@click.option("--tls-key", type=_PATH, help="PEM file: its private key.")
+@click.option("--tls-key", type=_PATH, help="PEM file with the certificate's private key.")
 @click.option("--tls-authority", type=_PATH, help="PEM file: the authority that signs every node and client.")
-@click.option("--log-format", type=Word(LOG_FORMATS), help="[default: text]")
-@click.option("--log-level", type=Word(LOG_LEVELS), help="[default: info]")
+@click.option("--log-format", type=Word(LOG_FORMATS), help="Format of log lines.  [default: text]")
+@click.option("--log-level", type=Word(LOG_LEVELS), help="Lowest level to log.  [default: info]")
 def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options: Any) -> None:
-    """Run one node of a cluster, in the foreground, until SIGTERM or Ctrl-C.
+    """Run one node of a cluster, until SIGTERM or Ctrl-C.
 
-    On SIGTERM it drains: it takes no new calls, hands its work to the other nodes, and ends with exit code 0.
-    SIGKILL loses nothing either: what was confirmed is on a majority's disks.
+    SIGTERM drains the node: it takes no new calls, hands its work to the other nodes, and exits with 0. SIGKILL loses
+    nothing either, because every confirmed change is on a majority's disks.
 
     \b
     Three nodes on one machine, each in a terminal of its own:
@@ -100,11 +102,10 @@ def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options
       key = "node.key"
       authority = "authority.pem"
 
-    The file also takes log_level, session_ttl, started_after, drain_grace, log_keep_entries, disk_reserve, and in a
-    table [retention] max_age, max_executions, request_ids and dead_letter_quota, and a table [routes];
-    docs/operating/install.md explains them. An option or its environment variable (RAFTSCHED_NODE_ID,
-    RAFTSCHED_DATA, RAFTSCHED_LISTEN, RAFTSCHED_PEERS with blanks between them, and RAFTSCHED_ with the option's
-    name for the others) comes before the file.
+    See docs/operating/install.md for the file's other settings, such as disk_reserve and [retention].
+
+    Options and environment variables override the file. A variable is RAFTSCHED_ plus the option's name, such as
+    RAFTSCHED_DATA. The exceptions are RAFTSCHED_NODE_ID, and RAFTSCHED_PEERS with blanks or commas between the peers.
 
     \b
     Exit codes: 0 drained, 1 could not start or had to stop (the last lines of the log say why), 2 wrong settings.
@@ -131,7 +132,10 @@ def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options
             advice += "again (docs/operating/damage.md)"
             if isinstance(error, ImpossibleState):
                 # All nodes that meet it are alike: then their disks are not to blame, and nobody could rebuild them.
-                advice += "; but if the other nodes stop like this too, it is no damage: keep their folders as they are"
+                advice += (
+                    ". If the other nodes stop with the same error, the cause is not damage: leave all folders "
+                    "unchanged"
+                )
             raise Failure(error.message, reason=error.reason, advice=advice) from error
         except RaftschedError as error:
             raise Failure(error.message, reason=error.reason, field=error.field) from error

@@ -131,13 +131,13 @@ _Reader = Callable[[str, Any, Path], dict[str, Any]]
 
 def _integer(key: str, value: Any, _folder: Path) -> dict[str, Any]:
     if not isinstance(value, int) or isinstance(value, bool):
-        raise ValueError(f"{key} is a whole number, not {value!r}")
+        raise ValueError(f"{key} must be a whole number, not {value!r}")
     return {key: value}
 
 
 def _text(key: str, value: Any, _folder: Path) -> dict[str, Any]:
     if not isinstance(value, str) or not value:
-        raise ValueError(f"{key} is a string, not {value!r}")
+        raise ValueError(f"{key} must be a string, not {value!r}")
     if has_undecoded(value):
         raise ValueError(f"{key} is not valid UTF-8; save the file as UTF-8")
     return {key: value}
@@ -155,7 +155,7 @@ def _address(key: str, value: Any, folder: Path) -> dict[str, Any]:
 
 def _peers(key: str, value: Any, folder: Path) -> dict[str, Any]:
     if not isinstance(value, dict):
-        raise ValueError(f'{key} is a table of node ids and addresses, such as 2 = "10.0.0.2:7100"')
+        raise ValueError(f'{key} must be a table of node ids and addresses, such as 2 = "10.0.0.2:7100"')
     peers: dict[int, str] = {}
     for number, address in value.items():
         if not number.isascii() or not number.isdigit():
@@ -179,7 +179,7 @@ def _choice(*choices: str) -> _Reader:
     def read(key: str, value: Any, _folder: Path) -> dict[str, Any]:
         word = usual_word(str(value))
         if word not in choices:
-            raise ValueError(f"{key} is one of {', '.join(choices)}, not {value!r}")
+            raise ValueError(f"{key} must be one of {', '.join(choices)}, not {value!r}")
         return {key: word}
 
     return read
@@ -209,7 +209,7 @@ def _upgrade(key: str, value: Any, folder: Path) -> dict[str, Any]:
     _check_table(key, value, ("hold", "alarm_after"))
     settings = {"upgrade_hold": value.get("hold", False)}
     if not isinstance(settings["upgrade_hold"], bool):
-        raise ValueError(f"{key}.hold is true or false, without quotes, not {value['hold']!r}")
+        raise ValueError(f"{key}.hold must be true or false, without quotes, not {value['hold']!r}")
     if "alarm_after" in value:
         name = f"{key}.alarm_after"
         settings["upgrade_alarm_after_ms"] = _duration(name, value["alarm_after"], folder)[f"{name}_ms"]
@@ -218,7 +218,7 @@ def _upgrade(key: str, value: Any, folder: Path) -> dict[str, Any]:
 
 def _check_table(key: str, value: Any, known: Sequence[str]) -> None:
     if not isinstance(value, dict):
-        raise ValueError(f"{key} is a table with {', '.join(known)}")
+        raise ValueError(f"{key} must be a table with {', '.join(known)}")
     for part in value:
         if part not in known:
             raise ValueError(f"unknown key {part!r} in [{key}]; known are {', '.join(known)}")

@@ -20,12 +20,14 @@ _MAX_SHOWN = 100_000
 
 @click.command("occurrences", epilog=EXIT_CODES_HELP)
 @click.argument("job_id", type=JobId(1), required=False)
-@click.option("--name", type=GIVEN, help="Instead of an id.")
-@click.option("--namespace", default="", help="Of the name.  [default: default]")
-@click.option("--start", metavar="TIME", help="From then on: ISO 8601 or 'now'.  [default: the first]")
-@click.option("--end", metavar="TIME", help="Before then.  [default: the last]")
-@click.option("--tz", type=ZONE, metavar="ZONE", help="Of times without offset.")
-@click.option("--limit", type=WholeNumber(1, _MAX_SHOWN), default=100, show_default=True, help="How many, the newest.")
+@click.option("--name", type=GIVEN, help="Find the job by its name instead of its id.")
+@click.option("--namespace", default="", help="Namespace for --name.  [default: default]")
+@click.option("--start", metavar="TIME", help="Earliest scheduled time to show, such as 2030-01-31T00:00Z or '2d ago'.")
+@click.option("--end", metavar="TIME", help="Show only scheduled times before this time.")
+@click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of times without an offset.")
+@click.option(
+    "--limit", type=WholeNumber(1, _MAX_SHOWN), default=100, show_default=True, help="Maximum number of rows."
+)
 @connects
 def occurrences(
     connection: Connection,
@@ -37,7 +39,9 @@ def occurrences(
     tz: ZoneInfo | None,
     limit: int,
 ) -> None:
-    """Show what happened to each scheduled time of a job, newest first: it ran, it waits, or why it was skipped.
+    """Show the outcome of each scheduled time of a job.
+
+    An occurrence has run, is waiting, or was skipped for the reason shown. The newest come first.
 
     \b
     Examples:

@@ -26,21 +26,21 @@ if TYPE_CHECKING:
     required=True,
     help="The node's data folder.",
 )
-@click.option("--all", "everything", is_flag=True, help="Set the log aside too, even if it is whole.")
+@click.option("--all", "everything", is_flag=True, help="Set the log aside too, even if it is intact.")
 @click.option("--check", is_flag=True, help="Only look for damage: change nothing, exit with 1 if there is any.")
-@click.option("--json", "as_json", is_flag=True, help="Answer with one JSON document.")
+@click.option("--json", "as_json", is_flag=True, help="Print the answer as one JSON document.")
 def repair(data_dir: Path, everything: bool, check: bool, as_json: bool) -> None:
-    """Have a damaged node rebuilt by the others: stop it, run this, start it.
+    """Prepare a damaged node to be rebuilt by the others.
 
-    Moves the node's state, and its log if that is damaged, into a folder damaged-TIME beside them. Started again, the
-    node keeps its place in the cluster and fetches what is missing from the leader. Delete that folder when the node
-    is well again.
+    Stop the node, run this command, and start the node again. The command moves the node's state into a folder named
+    damaged-TIME, along with the log if the log is damaged. The restarted node keeps its place in the cluster and
+    fetches the missing data from the leader. Delete the folder once the node serves again.
 
-    The other nodes must hold what this one gives up. With its log set aside a node does not vote until it was filled:
-    repair one node at a time, and never set the logs of a majority aside, nor the state of all nodes.
+    The other nodes must hold the data that this node gives up. A node without its log does not vote until the leader
+    has refilled it. Repair one node at a time. Never set aside the logs of a majority, or the state of all nodes.
 
     \b
-    Exit codes: 0 done, or --check found nothing; 1 --check found damage, or the folder is in use or no node's.
+    Exit codes: 0 done, or --check found nothing; 1 --check found damage, or the folder is in use or not a node's.
 
     \b
     Examples:
@@ -71,7 +71,8 @@ def not_to_be_repaired(error: OtherFormat) -> Failure:
     return Failure(
         error.message,
         reason=error.reason,
-        advice="this is no damage, do not repair it: run a release that reads these files (docs/operating/upgrade.md)",
+        advice="the folder is not damaged, so do not repair it: run a release that reads these files "
+        "(docs/operating/upgrade.md)",
     )
 
 

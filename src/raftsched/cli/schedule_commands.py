@@ -38,30 +38,38 @@ class Tick:
 
 @click.group("schedule", epilog=EXIT_CODES_HELP)
 def schedule() -> None:
-    """Look at schedules before registering them."""
+    """Preview schedules before registering them."""
 
 
 @schedule.command("next", epilog=EXIT_CODES_HELP)
 @click.argument("expressions", nargs=-1, required=True, callback=checked_expressions, metavar="EXPRESSION…")
 @click.option("--tz", "time_zone", type=ZONE, default="UTC", show_default=True, metavar="ZONE", help="IANA time zone.")
-@click.option("--after", type=GIVEN, default="now", metavar="LOCAL_TIME", help="ISO 8601, in --tz.  [default: now]")
-@click.option("-n", "count", type=WholeNumber(1, _MOST_TICKS), default=5, show_default=True, help="How many ticks.")
+@click.option(
+    "--after",
+    type=GIVEN,
+    default="now",
+    metavar="LOCAL_TIME",
+    help="Show the ticks after this time, read in --tz.  [default: now]",
+)
+@click.option(
+    "-n", "count", type=WholeNumber(1, _MOST_TICKS), default=5, show_default=True, help="Number of ticks to show."
+)
 @EXCLUDE
 @GAP
 @FOLD
-@click.option("--start", metavar="TIME", help="No tick before it.")
-@click.option("--end", metavar="TIME", help="No tick at or after it.")
+@click.option("--start", metavar="TIME", help="Leave out ticks before this time.")
+@click.option("--end", metavar="TIME", help="Leave out ticks at or after this time.")
 @click.option(
     "--calendar",
     "calendars",
     multiple=True,
     metavar="FILE[:RULE]",
-    help="A file as `calendar put` takes it, with exclude (the default) or next-open-day. Repeat for several.",
+    help="Calendar file, as for `calendar put`. RULE is exclude (the default) or next-open-day. Repeat for several.",
 )
 @DATE_ORDER
 @DATE_COLUMN
-@click.option("--name", default="", help="Of the job: what an H stands for follows from it.")
-@click.option("--json", "as_json", is_flag=True, help="Answer with one JSON document.")
+@click.option("--name", default="", help="Name of the job, from which the value of H is derived.")
+@click.option("--json", "as_json", is_flag=True, help="Print the answer as one JSON document.")
 def next_ticks(
     expressions: tuple[str, ...],
     time_zone: ZoneInfo,
@@ -78,10 +86,10 @@ def next_ticks(
     name: str,
     as_json: bool,
 ) -> None:
-    """Print the coming ticks of one or more cron expressions, with their UTC offsets.
+    """Print the coming ticks of cron expressions.
 
-    A fixed-time tick that falls into a gap (clocks go forward) fires right after it and is marked; a time that a fold
-    (clocks go back) has twice is marked as its first or second occurrence. Intervals (@every) count from --after.
+    A fixed-time tick that the clocks skip fires right after the gap and is marked "gap". A time that comes twice is
+    marked as the first or second of its fold. Intervals (@every) count from --after.
 
     \b
     Examples:

@@ -32,10 +32,10 @@ EXCLUDE = click.option(
     multiple=True,
     callback=checked_expressions,
     metavar="EXPRESSION",
-    help="Leave out the times of this cron; repeat for several.",
+    help="Leave out the times of this cron expression; repeat for several.",
 )
-GAP = click.option("--gap", type=Word(GAPS), help="A fixed time that the clocks skip.  [default: shift]")
-FOLD = click.option("--fold", type=Word(FOLDS), help="A fixed time that comes twice.  [default: first]")
+GAP = click.option("--gap", type=Word(GAPS), help="Policy for a fixed time that the clocks skip.  [default: shift]")
+FOLD = click.option("--fold", type=Word(FOLDS), help="Policy for a fixed time that comes twice.  [default: first]")
 
 _OPTIONS = (
     click.option(
@@ -43,16 +43,15 @@ _OPTIONS = (
         multiple=True,
         callback=checked_expressions,
         metavar="EXPRESSION",
-        help="On every tick: five fields, or six with seconds first; repeat for several.",
+        help="Run at each tick: five fields, or six with seconds first; repeat for several.",
     ),
-    click.option("--every", type=DURATION, metavar="DURATION", help="At a fixed interval, from --start."),
+    click.option("--every", type=DURATION, metavar="DURATION", help="Run at this interval, counted from --start."),
     click.option(
         "--start",
         metavar="TIME",
-        help="Of --every: ticks are whole intervals away from it, the first is the next one that is not past [now];"
-        " of --cron: no tick is earlier. Written like --run-at.",
+        help="Leave out ticks before this time. Ticks of --every lie whole intervals after it.  [default: now]",
     ),
-    click.option("--end", metavar="TIME", help="No occurrence of --cron or --every at or after it."),
+    click.option("--end", metavar="TIME", help="Leave out ticks at or after this time."),
     EXCLUDE,
     GAP,
     FOLD,
@@ -61,10 +60,15 @@ _OPTIONS = (
         "calendars",
         multiple=True,
         metavar="NAME[:RULE]",
-        help="Of ticks of --cron within it: exclude (the default), or next-open-day; not with --every or @every. Repeat"
-        " for several.",
+        help="Calendar for --cron, not for intervals. RULE is exclude (the default) or next-open-day. Repeat for "
+        "several.",
     ),
-    click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of --cron, and of times without offset.  [UTC]"),
+    click.option(
+        "--tz",
+        type=ZONE,
+        metavar="ZONE",
+        help="Time zone of times without an offset, and of --cron.  [default for --cron: UTC]",
+    ),
 )
 
 

@@ -34,7 +34,7 @@ def read_payload(payload: bytes) -> ShellPayload:
     except ValueError as error:
         raise ValueError(f"the payload is not JSON: {error}") from None
     if not isinstance(document, dict):
-        raise ValueError('the payload is a JSON object, such as {"command": "df -h"}')
+        raise ValueError('the payload must be a JSON object, such as {"command": "df -h"}')
     unknown = sorted(set(document) - {"command", "stdin", "env", "user"})
     if unknown:
         raise ValueError(f"unknown field {unknown[0]!r}; known are command, stdin, env, user")

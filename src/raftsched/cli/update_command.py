@@ -11,7 +11,9 @@ from click.core import ParameterSource
 
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.failures import EXIT_CODES_HELP
-from raftsched.cli.job_commands import chosen_retention, chosen_retry, create, job_facts, job_spec, read_payload
+from raftsched.cli.help_sections import JobCommand
+from raftsched.cli.job_commands import create, job_facts
+from raftsched.cli.job_spec import chosen_retention, chosen_retry, job_spec, read_payload
 from raftsched.cli.output import cell, local_time, print_json, shortened
 from raftsched.cli.values import GIVEN, WholeNumber, Word
 from raftsched.client import EtagMismatch, Job, JobSpec, Retention, RetryPolicy, SyncClient
@@ -59,17 +61,16 @@ UNSETTABLE = {
 }
 
 
-@click.command("update", epilog=EXIT_CODES_HELP)
+@click.command("update", cls=JobCommand, epilog=EXIT_CODES_HELP)
 @click.argument("job_id", type=WholeNumber(1))
 @click.option("--handler", type=GIVEN, help="The function that a worker runs.")
-@click.option("--etag", default="", help="Of `job get`: fail if the job has changed since.")
+@click.option("--etag", default="", help="Fail if the job has changed since `job get` showed this etag.")
 @click.option(
     "--unset",
     type=Word(tuple(UNSETTABLE)),
     multiple=True,
     metavar="OPTION",
-    help="What the option of this name says is as if it had never been given, such as start-deadline; repeat for"
-    " several.",
+    help="Reset this option, such as start-deadline, to its default; repeat for several.",
 )
 @connects
 def update(

@@ -53,16 +53,16 @@ class NodeVerdict:
     type=DURATION,
     default="1h",
     metavar="DURATION",
-    help="How long to wait for the nodes to finish.  [default: 1h]",
+    help="Time to wait for the nodes to finish.  [default: 1h]",
 )
 @connects
 def verify(connection: Connection, wait_ms: int) -> None:
-    """Search the state and the log of every node for damage, while the cluster works.
+    """Check every node's state and log for damage.
 
-    Every node hashes all it holds as of one log entry and checks the checksum of every entry of its log. A node that
-    holds something else than a majority, or cannot read all it has, stops serving: see docs/operating/damage.md.
+    The cluster keeps working meanwhile. Every node hashes its state at the same log entry and checks the checksums of
+    its log. A node stops serving if it differs from the majority or cannot read its data: see docs/operating/damage.md.
 
-    Exit code 1 when a node is damaged, did not answer or did not finish.
+    The exit code is 1 if a node is damaged, did not answer or did not finish.
 
     \b
     Examples:
@@ -164,10 +164,10 @@ _MEANINGS = {
     "DAMAGED": "is damaged and has stopped serving: repair it from the others, see docs/operating/damage.md",
     "DIFFERS": "holds another state than the others and has stopped serving: repair it, see docs/operating/damage.md",
     _DIVERGED: "had stopped serving before: see its log, repair it from the others, see docs/operating/damage.md",
-    "ALONE": "is whole by itself, but there is no majority that has the same: verify again when all nodes run",
+    "ALONE": "is intact, but no majority has the same state: verify again when all nodes run",
     "CANCELLED": "was interrupted: verify again",
     _RESTARTED: "was restarted meanwhile: verify again",
-    _NO_ANSWER: "does not answer: nothing is known about what it holds",
+    _NO_ANSWER: "does not answer, so its data were not checked",
     _UNFINISHED: "has not finished",
     "RUNNING": "has not finished",
 }

@@ -25,7 +25,7 @@ _SHELL_CONCURRENCY = 10
 
 @click.command("worker")
 @click.argument("application", required=False, metavar="[MODULE:APP]")
-@click.option("--shell", is_flag=True, help="Run shell commands that jobs carry; see above before you do.")
+@click.option("--shell", is_flag=True, help="Run the shell commands that jobs carry; read the warning above first.")
 @node_option
 @click.option(
     "--queue", "queues", multiple=True, help="A queue to serve; repeat for several.  [default: the application's]"
@@ -33,18 +33,18 @@ _SHELL_CONCURRENCY = 10
 @click.option(
     "--concurrency",
     type=WholeNumber(1),
-    help="How many handlers run at once.  [default: the application's; --shell: 10]",
+    help="Number of handlers that run at once.  [default: the application's; --shell: 10]",
 )
-@click.option("--name", default="", help="Shown to operators.  [default: host and process id]")
+@click.option("--name", default="", help="Name of the worker in lists and logs.  [default: host and process id]")
 @click.option(
     "--grace",
     "grace_ms",
     type=DURATION,
     metavar="DURATION",
-    help="How long handlers may go on when it is told to stop.  [default: the application's]",
+    help="Time that handlers get to finish when the worker stops.  [default: the application's]",
 )
-@click.option("--log-format", type=Word(LOG_FORMATS), default="text", show_default=True)
-@click.option("--log-level", type=Word(LOG_LEVELS), default="info", show_default=True)
+@click.option("--log-format", type=Word(LOG_FORMATS), default="text", show_default=True, help="Format of log lines.")
+@click.option("--log-level", type=Word(LOG_LEVELS), default="info", show_default=True, help="Lowest level to log.")
 def worker(
     application: str | None,
     shell: bool,
@@ -56,18 +56,20 @@ def worker(
     log_format: str,
     log_level: str,
 ) -> None:
-    """Run a worker, in the foreground, until SIGTERM or Ctrl-C.
+    """Run a worker, until SIGTERM or Ctrl-C.
 
-    MODULE:APP names a raftsched.client.Worker, APP, in a module that can be imported from the current folder.
-    Options come before what it says itself. Told to stop, it takes nothing new and lets handlers end; told again, it
-    does not wait for them.
+    MODULE is a module that can be imported from the current folder, and APP is a raftsched.client.Worker in it. Options
+    override the application's settings. After the first signal the worker takes no new work and lets its handlers
+    finish. After a second signal it no longer waits.
 
-    With --shell it runs the handler shell.run: the command in a job's JSON payload, {"command": "df -h", "stdin": "",
-    "env": {}, "user": null}, with $SHELL -c (or /bin/sh), in the user's home and with cron's small environment.
-    WHOEVER CAN REGISTER JOBS CAN THEN RUN ANY COMMAND HERE as the user this worker runs as. A job for another user is
-    refused, unless this worker runs as root: then it runs as that user. A non-zero exit status is a failure; the end of
-    the output goes into its error and the log. On cancel, timeout or a lost lease the command is killed with all
-    it started.
+    With --shell the worker runs the handler shell.run. WHOEVER CAN REGISTER JOBS CAN THEN RUN ANY COMMAND HERE as the
+    worker's user. A worker that runs as root switches to the user that a job names; other workers refuse jobs for other
+    users.
+
+    A shell job's payload is {"command": "df -h", "stdin": "", "env": {}, "user": null}. The command runs with $SHELL -c
+    (or /bin/sh), in the user's home and with cron's small environment. Its output becomes the execution's result. A
+    non-zero exit status fails the attempt, with the end of the output as the error. A cancel, a timeout or a lost lease
+    kills the command and its child processes.
 
     \b
     Examples:
@@ -124,7 +126,7 @@ def _load(application: str) -> Worker:
         raise Failure(
             f"there is no module {error.name} here or among the installed ones",
             exit_code=USAGE,
-            advice="run this in the folder that holds it",
+            advice="run the command in the folder that holds the module",
         ) from error
     app = getattr(module, attribute, None)
     if not isinstance(app, Worker):

@@ -20,21 +20,24 @@ _MAX_FILE_MIB = 128
 
 @click.group("workflow", epilog=EXIT_CODES_HELP)
 def workflow() -> None:
-    """Register and inspect workflows: jobs that depend on each other."""
+    """Register and inspect jobs that depend on each other."""
 
 
 @workflow.command("create", epilog=EXIT_CODES_HELP)
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False, allow_dash=True))
 @click.option(
-    "--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: repeating the command with it registers one."
+    "--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: repeated commands register one workflow."
 )
 @connects
 def create(connection: Connection, file: Path, request_id: str | None) -> None:
-    """Register the workflow that FILE describes, in JSON ("-": standard input): all of its jobs or none.
+    """Register the workflow that a JSON file describes.
 
-    Its nodes have a name, names of others in depends_on, a rule, and a job with the fields of the SDK's JobSpec:
-    durations as "5m", calendars as ["NAME:RULE"], retry and retention as objects. Those without depends_on are the
-    roots: each runs now, at its run_at or after its delay, unless all have the same cron or every.
+    The command registers all jobs of FILE or none; - reads standard input. Each node has a name and a job, and may have
+    depends_on and a rule. A job has the fields of the SDK's JobSpec. Write durations as "5m", calendars as
+    ["NAME:RULE"], and retry and retention as objects. Times without an offset are read in the job's time_zone.
+
+    Nodes without depends_on are the roots. Each root runs now, at its run_at or after its delay, unless all roots have
+    the same cron or every.
 
     \b
     Example of a file:
@@ -66,7 +69,7 @@ def create(connection: Connection, file: Path, request_id: str | None) -> None:
 @click.argument("workflow_id", type=WholeNumber(1))
 @connects
 def get(connection: Connection, workflow_id: int) -> None:
-    """Show the nodes of a workflow: what each waits for, and how it stands.
+    """Show a workflow's nodes, their states and dependencies.
 
     \b
     Examples:

@@ -99,7 +99,7 @@ def _node(node: Any, where: str) -> Node:
     _check_fields(node, _NODE_FIELDS, where)
     name, depends_on = node.get("name"), node.get("depends_on", [])
     if not isinstance(name, str):
-        raise ValueError(f"{where}.name: must be a text")
+        raise ValueError(f"{where}.name: must be a string")
     if not isinstance(depends_on, list) or not all(isinstance(upstream, str) for upstream in depends_on):
         raise ValueError(f"{where}.depends_on: must be a list of names")
     rule = _member(DependencyRule, node["rule"], f"{where}.rule") if "rule" in node else DependencyRule.UNSPECIFIED
@@ -111,7 +111,7 @@ def _fields(kind: type[S], given: Any, where: str, *, without: tuple[str, ...] =
     types = {field.name: str(field.type) for field in dataclasses.fields(kind) if field.name not in ("_", *without)}
     _check_fields(given, types, where)
     if kind is JobSpec and not isinstance(given.get("handler"), str):
-        raise ValueError(f"{where}.handler: must be a text")
+        raise ValueError(f"{where}.handler: must be a string")
     zone = _zone(given, where)
     values = {name: _value(name, types[name], value, f"{where}.{name}", zone) for name, value in given.items()}
     if zone is not None:
@@ -154,7 +154,7 @@ def _value(name: str, type_name: str, value: Any, where: str, zone: ZoneInfo | N
         raise ValueError(text if text.startswith(where) else f"{where}: {text}") from None
     if "str" in type_name and "Mapping" not in type_name:
         if not isinstance(value, str):
-            raise ValueError(f"{where}: must be a text")
+            raise ValueError(f"{where}: must be a string")
     elif type_name.endswith("'int'>") and (not isinstance(value, int) or isinstance(value, bool)):
         raise ValueError(f"{where}: must be a whole number")
     return value
@@ -162,7 +162,7 @@ def _value(name: str, type_name: str, value: Any, where: str, zone: ZoneInfo | N
 
 def _texts(value: Any) -> Sequence[str]:
     if not isinstance(value, list) or not all(isinstance(text, str) for text in value):
-        raise ValueError("must be a list of texts")
+        raise ValueError("must be a list of strings")
     return tuple(value)
 
 

@@ -131,7 +131,7 @@ class ExecutionFinished(RaftschedError):
 
 
 class JobStateForbids(RaftschedError):
-    """The state that the job is in does not allow that."""
+    """The job's current state does not allow this request."""
 
     default_reason = "JOB_STATE_FORBIDS"
 
@@ -143,7 +143,7 @@ class LeaseOver(RaftschedError):
 
 
 class KeyNotOwned(RaftschedError):
-    """The key is not claimed under that token: its time is over, or another run has claimed it since."""
+    """The key is not claimed under that token: the claim has expired, or another run has claimed the key since."""
 
     default_reason = "KEY_NOT_OWNED"
 
@@ -167,7 +167,7 @@ class BackfillNotFound(RaftschedError):
 
 
 class NoResult(RaftschedError):
-    """The execution has not succeeded, so there is no result of it."""
+    """The execution has not succeeded, so it has no result."""
 
     default_reason = "NO_RESULT"
 
@@ -215,7 +215,7 @@ class CalendarInUse(RaftschedError):
 
 
 class NotDeadLetter(RaftschedError):
-    """The execution is not in the dead letters."""
+    """The execution is not a dead letter."""
 
     default_reason = "NOT_DEAD_LETTER"
 

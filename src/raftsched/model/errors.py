@@ -66,7 +66,7 @@ class NodeTooOld(RaftschedError):
 
 
 class NotImplementedField(RaftschedError):
-    """This field is part of the API but this version does not carry it out yet."""
+    """This field is part of the API, but this version does not support it yet."""
 
     code = Code.UNIMPLEMENTED
     reason = "FIELD_NOT_IMPLEMENTED"
@@ -87,7 +87,7 @@ class ExecutionNotFound(RaftschedError):
 
 
 class NoResult(RaftschedError):
-    """The execution has not succeeded, so there is no result of it."""
+    """The execution has not succeeded, so it has no result."""
 
     code = Code.FAILED_PRECONDITION
     reason = "NO_RESULT"
@@ -143,7 +143,7 @@ class ExecutionFinished(RaftschedError):
 
 
 class JobStateForbids(RaftschedError):
-    """The state that the job is in does not allow that."""
+    """The job's current state does not allow this request."""
 
     code = Code.FAILED_PRECONDITION
     reason = "JOB_STATE_FORBIDS"
@@ -192,28 +192,28 @@ class CalendarChanged(RaftschedError):
 
 
 class NotDeadLetter(RaftschedError):
-    """The execution is not in the dead letters."""
+    """The execution is not a dead letter."""
 
     code = Code.FAILED_PRECONDITION
     reason = "NOT_DEAD_LETTER"
 
 
 class IllegalTransition(RaftschedError):
-    """That event is not allowed in the state the execution is in."""
+    """The execution's current state does not allow this event."""
 
     code = Code.FAILED_PRECONDITION
     reason = "ILLEGAL_TRANSITION"
 
 
 class TooManyRequests(RaftschedError):
-    """This node has as much waiting as it will hold; try again shortly."""
+    """This node has too many requests waiting; try again shortly."""
 
     code = Code.RESOURCE_EXHAUSTED
     reason = "OVERLOADED"
 
 
 class DiskFull(RaftschedError):
-    """This node's disk has no room for that: make some, or ask another node."""
+    """This node's disk has no room for the request: free some space, or ask another node."""
 
     code = Code.RESOURCE_EXHAUSTED
     reason = "DISK_FULL"
@@ -241,14 +241,14 @@ class OutcomeUnknown(RaftschedError):
 
 
 class ReadTimeout(RaftschedError):
-    """This node did not reach the state asked for in time. Read again, from another node, or without min_index."""
+    """This node did not catch up in time. Read again, from another node, or without min_index."""
 
     code = Code.DEADLINE_EXCEEDED
     reason = "READ_TIMEOUT"
 
 
 class ClockUnsure(RaftschedError):
-    """This node cannot tell yet whether its clock is right, hence not when a job is due; use another, or try again."""
+    """This node has not checked its clock yet, so it cannot tell when jobs are due; use another node, or try again."""
 
     code = Code.UNAVAILABLE
     reason = "CLOCK_UNSURE"
@@ -290,21 +290,21 @@ class NodeNotFound(RaftschedError):
 
 
 class MembershipChangeInProgress(RaftschedError):
-    """Another change of the cluster's nodes is not complete yet; there is one at a time."""
+    """Another membership change is still under way; the cluster makes one change at a time."""
 
     code = Code.FAILED_PRECONDITION
     reason = "MEMBERSHIP_CHANGE_IN_PROGRESS"
 
 
 class LeaderNotReady(RaftschedError):
-    """The leader has just been elected and does not know yet all that was decided before; try again."""
+    """The newly elected leader is still catching up on earlier decisions; try again."""
 
     code = Code.FAILED_PRECONDITION
     reason = "LEADER_NOT_READY"
 
 
 class QuorumAtRisk(RaftschedError):
-    """Too few of the nodes that would be left are connected to the leader for them to go on."""
+    """Too few of the remaining nodes are connected to the leader to form a majority."""
 
     code = Code.FAILED_PRECONDITION
     reason = "QUORUM_AT_RISK"
@@ -325,7 +325,7 @@ class LeaseOver(RaftschedError):
 
 
 class KeyNotOwned(RaftschedError):
-    """The key is not claimed under that token: its time is over, or another run has claimed it since."""
+    """The key is not claimed under that token: the claim has expired, or another run has claimed the key since."""
 
     code = Code.FAILED_PRECONDITION
     reason = "KEY_NOT_OWNED"
@@ -346,14 +346,14 @@ class ProtocolViolation(RaftschedError):
 
 
 class BackupNotRead(RaftschedError):
-    """The receiver of the backup has read nothing for too long; others may want one. Begin again."""
+    """The receiver stopped reading the backup, so the node gave it up. Start the backup again."""
 
     code = Code.DEADLINE_EXCEEDED
     reason = "BACKUP_NOT_READ"
 
 
 class WrongCluster(RaftschedError):
-    """This node belongs to another cluster than the session does."""
+    """This node and the worker's session belong to different clusters."""
 
     code = Code.FAILED_PRECONDITION
     reason = "WRONG_CLUSTER"
@@ -367,14 +367,14 @@ class StoreCorrupt(RaftschedError):
 
 
 class OtherFormat(RaftschedError):
-    """The data on disk is whole, but another version of raftsched wrote it."""
+    """The data on disk is intact, but another version of raftsched wrote it."""
 
     code = Code.FAILED_PRECONDITION
     reason = "OTHER_FORMAT"
 
 
 class ImpossibleState(RaftschedError):
-    """The state machine met something its rules exclude; the node stops rather than diverge."""
+    """The state machine found a state that its rules exclude; the node stops rather than diverge."""
 
     code = Code.INTERNAL
     reason = "IMPOSSIBLE_STATE"

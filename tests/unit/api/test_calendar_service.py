@@ -149,14 +149,14 @@ def window(start_s: int, end_s: int) -> calendar_pb2.CalendarWindow:
         (holidays(namespace="N"), "calendar.namespace", "1–63 characters"),
         (holidays("2026-12-25", "2026-02-30"), "calendar.dates[1]", "`2026-02-30` is not a day such as 2026-12-25"),
         (holidays("20261225"), "calendar.dates[0]", "is not a day"),
-        (holidays(*["2026-12-25"] * 5_001), "calendar.dates", "5,001 are too many; at most 5,000 are right"),
-        (holidays(windows=[window(5, 5)]), "calendar.windows[0].end", "an end after the start is right"),
-        (holidays(windows=[calendar_pb2.CalendarWindow()]), "calendar.windows[0].end", "an end after the start"),
+        (holidays(*["2026-12-25"] * 5_001), "calendar.dates", "5,001 are too many; at most 5,000 are allowed"),
+        (holidays(windows=[window(5, 5)]), "calendar.windows[0].end", "the end must be later than the start"),
+        (holidays(windows=[calendar_pb2.CalendarWindow()]), "calendar.windows[0].end", "later than the start"),
         (
             # Until further notice: nothing would be left of a schedule, and its jobs be over.
             holidays(windows=[window(0, limits.CALENDAR_WINDOW_MAX_MS // 1000 + 1)]),
             "calendar.windows[0].end",
-            "at most 50 years after the start",
+            "at most 50 years",
         ),
         (holidays(windows=[window(0, 1)] * 1_001), "calendar.windows", "1,001 are too many"),
     ],

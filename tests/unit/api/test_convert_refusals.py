@@ -14,39 +14,39 @@ from raftsched.model.limits import YEAR_MS
 from raftsched.v1 import job_pb2
 from tests.unit.api.job_requests import NOW_MS, create, cron, job, repeated, seconds
 
-NO_TIMESTAMP = "not a valid Timestamp: seconds (not milliseconds) of the years 1–9999, nanos in 0–999,999,999 are right"
+NO_TIMESTAMP = "not a valid Timestamp: give seconds (not milliseconds) of the years 1–9999, and nanos in 0–999,999,999"
 AROUND = job_pb2.JITTER_MODE_AROUND
 # Fields of the job, the field named, what is said.
 INVALID: list[tuple[dict[str, Any], str, str]] = [
-    ({"namespace": "Team"}, "namespace", "1–63 characters of a–z, 0–9 and - are right"),
-    ({"namespace": repeated(64)}, "namespace", "1–63 characters of a–z, 0–9 and - are right"),
-    ({"namespace": "a\n"}, "namespace", "1–63 characters of a–z, 0–9 and - are right"),
+    ({"namespace": "Team"}, "namespace", "1–63 characters of a–z, 0–9 and - are allowed"),
+    ({"namespace": repeated(64)}, "namespace", "1–63 characters of a–z, 0–9 and - are allowed"),
+    ({"namespace": "a\n"}, "namespace", "1–63 characters of a–z, 0–9 and - are allowed"),
     ({"name": ""}, "name", "empty; leave it out for a job without a name"),
-    ({"name": repeated(201)}, "name", "201 characters are too many; at most 200 are right"),
+    ({"name": repeated(201)}, "name", "201 characters are too many; at most 200 are allowed"),
     ({"name": "a\x00b"}, "name", "control characters are not allowed"),
     ({"name": "a\u2028b"}, "name", "control characters are not allowed"),
-    ({"handler": ""}, "handler", "1–200 characters of A–Z, a–z, 0–9, _ . : / and - are right"),
-    ({"handler": repeated(201)}, "handler", "1–200 characters of A–Z, a–z, 0–9, _ . : / and - are right"),
-    ({"handler": "reports nightly"}, "handler", "1–200 characters of A–Z, a–z, 0–9, _ . : / and - are right"),
-    ({"handler": "naïve"}, "handler", "1–200 characters of A–Z, a–z, 0–9, _ . : / and - are right"),
-    ({"payload": bytes(256 * 1024 + 1)}, "payload", "262,145 bytes are too many; at most 262,144 are right"),
+    ({"handler": ""}, "handler", "1–200 characters of A–Z, a–z, 0–9, _ . : / and - are allowed"),
+    ({"handler": repeated(201)}, "handler", "1–200 characters of A–Z, a–z, 0–9, _ . : / and - are allowed"),
+    ({"handler": "reports nightly"}, "handler", "1–200 characters of A–Z, a–z, 0–9, _ . : / and - are allowed"),
+    ({"handler": "naïve"}, "handler", "1–200 characters of A–Z, a–z, 0–9, _ . : / and - are allowed"),
+    ({"payload": bytes(256 * 1024 + 1)}, "payload", "262,145 bytes are too many; at most 262,144 are allowed"),
     (
         {"content_type": "json"},
         "content_type",
-        "a media type such as application/json is right, up to 300 characters of printable ASCII",
+        "must be a media type such as application/json, up to 300 characters of printable ASCII",
     ),
     (
         {"content_type": "text/plain; x=" + repeated(300)},
         "content_type",
-        "a media type such as application/json is right, up to 300 characters of printable ASCII",
+        "must be a media type such as application/json, up to 300 characters of printable ASCII",
     ),
-    ({"queue": "Slow"}, "queue", "1–63 characters of a–z, 0–9, . _ and - are right"),
-    ({"queue": repeated(64)}, "queue", "1–63 characters of a–z, 0–9, . _ and - are right"),
+    ({"queue": "Slow"}, "queue", "1–63 characters of a–z, 0–9, . _ and - are allowed"),
+    ({"queue": repeated(64)}, "queue", "1–63 characters of a–z, 0–9, . _ and - are allowed"),
     ({"priority": 10}, "priority", "10 is not 0–9"),
     ({"priority": 2**32 - 1}, "priority", "4294967295 is not 0–9"),
-    ({"tenant": repeated(101)}, "tenant", "101 characters are too many; at most 100 are right"),
+    ({"tenant": repeated(101)}, "tenant", "101 characters are too many; at most 100 are allowed"),
     ({"tenant": "\x7f"}, "tenant", "control characters are not allowed"),
-    ({"labels": {f"l{i}": "" for i in range(33)}}, "labels", "33 are too many; at most 32 are right"),
+    ({"labels": {f"l{i}": "" for i in range(33)}}, "labels", "33 are too many; at most 32 are allowed"),
     ({"labels": {"": "x"}}, "labels", "the key `` is not 1–63 characters of a–z, 0–9, . _ / and -"),
     ({"labels": {"Größe": "x"}}, "labels", "the key `Größe` is not 1–63 characters of a–z, 0–9, . _ / and -"),
     (
@@ -54,7 +54,7 @@ INVALID: list[tuple[dict[str, Any], str, str]] = [
         "labels",
         f"the key `{repeated(63)}` is not 1–63 characters of a–z, 0–9, . _ / and -",
     ),
-    ({"labels": {"a": repeated(201)}}, "labels[a]", "201 characters are too many; at most 200 are right"),
+    ({"labels": {"a": repeated(201)}}, "labels[a]", "201 characters are too many; at most 200 are allowed"),
     (
         {"run_at": Timestamp(seconds=253_402_300_800)},
         "run_at",
@@ -138,12 +138,12 @@ INVALID: list[tuple[dict[str, Any], str, str]] = [
     (
         {"interval": job_pb2.Interval(every=Duration(seconds=2, nanos=-1))},
         "interval.every",
-        "not a valid Duration: seconds and nanos of one sign are right, nanos below one second",
+        "not a valid Duration: seconds and nanos must have the same sign, and nanos must be below one second",
     ),
     (
         {"interval": job_pb2.Interval(every=Duration(seconds=2**63 - 1))},
         "interval.every",
-        "not a valid Duration: seconds and nanos of one sign are right, nanos below one second",
+        "not a valid Duration: seconds and nanos must have the same sign, and nanos must be below one second",
     ),
     (
         {"interval": job_pb2.Interval(every=seconds(60), start=Timestamp(nanos=-5))},
@@ -157,12 +157,12 @@ INVALID: list[tuple[dict[str, Any], str, str]] = [
     ),
     ({"jitter": seconds(3601)}, "jitter", "3601 s is not within 0 – 1 h"),
     ({"jitter": seconds(-1)}, "jitter", "-1 s is not within 0 – 1 h"),
-    ({"jitter_mode": 7}, "jitter_mode", "7 is not a mode; AFTER and AROUND are right"),
-    ({"jitter_mode": AROUND}, "jitter_mode", "AROUND goes with a jitter only; give one, or leave it unset"),
+    ({"jitter_mode": 7}, "jitter_mode", "7 is not a mode; AFTER and AROUND are allowed"),
+    ({"jitter_mode": AROUND}, "jitter_mode", "AROUND needs a jitter; give a jitter, or leave the mode unset"),
     (
         {"jitter": seconds(0), "jitter_mode": AROUND},
         "jitter_mode",
-        "AROUND goes with a jitter only; give one, or leave it unset",
+        "AROUND needs a jitter; give a jitter, or leave the mode unset",
     ),
     (
         {"jitter": seconds(31), "jitter_mode": AROUND, "interval": job_pb2.Interval(every=seconds(60))},
@@ -203,27 +203,27 @@ INVALID: list[tuple[dict[str, Any], str, str]] = [
     (
         {"retry": job_pb2.RetryPolicy(multiplier=3, backoff=job_pb2.BACKOFF_LINEAR)},
         "retry.multiplier",
-        "goes with EXPONENTIAL only; leave it unset",
+        "applies only to EXPONENTIAL; leave it unset",
     ),
     (
         {"retry": job_pb2.RetryPolicy(multiplier=1.5, backoff=job_pb2.BACKOFF_FIXED)},
         "retry.multiplier",
-        "goes with EXPONENTIAL only; leave it unset",
+        "applies only to EXPONENTIAL; leave it unset",
     ),
     ({"retry": job_pb2.RetryPolicy(jitter=math.nan)}, "retry.jitter", "nan is not 0–1"),
     ({"retry": job_pb2.RetryPolicy(jitter=1.01)}, "retry.jitter", "1.01 is not 0–1"),
     ({"retry": job_pb2.RetryPolicy(jitter=-0.01)}, "retry.jitter", "-0.01 is not 0–1"),
-    ({"overlap": 77, "cron": cron()}, "overlap", "77 is not a policy; SKIP, ALLOW, QUEUE and REPLACE are right"),
-    ({"catch_up": 77, "cron": cron()}, "catch_up", "77 is not a policy; LATEST, ALL and NONE are right"),
+    ({"overlap": 77, "cron": cron()}, "overlap", "77 is not a policy; SKIP, ALLOW, QUEUE and REPLACE are allowed"),
+    ({"catch_up": 77, "cron": cron()}, "catch_up", "77 is not a policy; LATEST, ALL and NONE are allowed"),
     (
         {"overlap": job_pb2.OVERLAP_POLICY_SKIP},
         "overlap",
-        "means nothing for a job with run_at, which has one occurrence; leave it unset",
+        "does not apply to a job with run_at, which has one occurrence; leave it unset",
     ),
     (
         {"catch_up": job_pb2.CATCH_UP_POLICY_ALL},
         "catch_up",
-        "means nothing for a job with run_at, which has one occurrence; leave it unset",
+        "does not apply to a job with run_at, which has one occurrence; leave it unset",
     ),
     ({"id": 7}, "id", "set by the server only; leave it unset"),
     ({"state": job_pb2.JOB_STATE_SCHEDULED}, "state", "set by the server only; leave it unset"),
@@ -278,8 +278,8 @@ def test_a_batch_of_too_many_bytes_names_the_job_that_is_one_too_many() -> None:
 @pytest.mark.parametrize(
     ("request_id", "message"),
     [
-        ("", "empty; 1–200 characters are right, or leave it unset"),
-        ("x" * 201, "201 characters are too many; at most 200 are right"),
+        ("", "empty; 1–200 characters are allowed, or leave it unset"),
+        ("x" * 201, "201 characters are too many; at most 200 are allowed"),
         ("a\nb", "control characters are not allowed"),
     ],
 )

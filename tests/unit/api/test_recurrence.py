@@ -118,22 +118,22 @@ USE = job_pb2.CalendarUse
 REFUSED: list[tuple[dict[str, Any], str, str]] = [
     ({"expression": "H(9-3) 2 * * *"}, "expression", "minute `H(9-3)`: the range ends before it begins"),
     ({"expression": "@every soon"}, "expression", "is not a duration"),
-    ({"expression": "@every 5m", "time_zone": "UTC"}, "time_zone", "@every stands alone"),
-    ({"expression": "@every 5m", "end": at(9)}, "end", "@every stands alone"),
+    ({"expression": "@every 5m", "time_zone": "UTC"}, "time_zone", "@every takes no other"),
+    ({"expression": "@every 5m", "end": at(9)}, "end", "@every takes no other"),
     ({"more_expressions": ["@every 5m"]}, "more_expressions[0]", "@every stands alone"),
     ({"more_expressions": ["0 3 * * *", "61 * * * *"]}, "more_expressions[1]", "61 is not 0–59"),
-    ({"more_expressions": ["0 3 * * *"] * 32}, "more_expressions", "32 are too many; at most 31 are right"),
+    ({"more_expressions": ["0 3 * * *"] * 32}, "more_expressions", "32 are too many; at most 31 are allowed"),
     ({"exclude": ["0 0 31 2 *"]}, "exclude[0]", "never fires"),
     ({"exclude": ["* * * * 0"] * 33}, "exclude", "33 are too many"),
     ({"exclude": ["* * * * *"]}, "exclude", "never fires: everything is left out"),
     (
         {"expression": "* * * * * *", "exclude": ["0-29 * * * * *", "30-59 * 0-11 * * *", "30-59 * 12-23 * 1-11 *"]},
         "exclude",
-        "so much is left out that no tick was found",
+        "the exclusions cover so many ticks that no tick was found",
     ),
-    ({"gap": 7}, "gap", "7 is not a policy; SHIFT and SKIP are right"),
-    ({"fold": 7}, "fold", "7 is not a policy; FIRST, LAST and BOTH are right"),
-    ({"end": at(60)}, "end", "nothing would fire before it"),
+    ({"gap": 7}, "gap", "7 is not a policy; SHIFT and SKIP are allowed"),
+    ({"fold": 7}, "fold", "7 is not a policy; FIRST, LAST and BOTH are allowed"),
+    ({"end": at(60)}, "end", "the schedule has no tick before this end"),
     ({"start": at(DAY_S), "end": at(DAY_S)}, "end", "not later than the start"),
     ({"end": Timestamp(seconds=-5)}, "end", "not later than the start"),
     ({"start": at(101 * 366 * DAY_S)}, "start", "more than 100 years from now"),
@@ -147,7 +147,7 @@ REFUSED: list[tuple[dict[str, Any], str, str]] = [
         "calendars[0].rule",
         "NEXT_OPEN_DAY is for schedules of at most 96 ticks a day; this one has 1,440",
     ),
-    ({"calendars": [USE(calendar="decade")], "end": at(DAY_S)}, "end", "nothing would fire before it"),
+    ({"calendars": [USE(calendar="decade")], "end": at(DAY_S)}, "end", "the schedule has no tick before this end"),
 ]
 
 

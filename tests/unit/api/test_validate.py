@@ -25,17 +25,17 @@ from raftsched.v1 import job_pb2, worker_pb2
 @pytest.mark.parametrize(
     ("fields", "field", "message"),
     [
-        ({"namespace": "A"}, "filter.namespace", "1–63 characters of a–z, 0–9 and - are right"),
-        ({"handler": "a b"}, "filter.handler", "1–200 characters of A–Z, a–z, 0–9, _ . : / and - are right"),
-        ({"queue": "Q"}, "filter.queue", "1–63 characters of a–z, 0–9, . _ and - are right"),
+        ({"namespace": "A"}, "filter.namespace", "1–63 characters of a–z, 0–9 and - are allowed"),
+        ({"handler": "a b"}, "filter.handler", "1–200 characters of A–Z, a–z, 0–9, _ . : / and - are allowed"),
+        ({"queue": "Q"}, "filter.queue", "1–63 characters of a–z, 0–9, . _ and - are allowed"),
         (
             {"state": 99},
             "filter.state",
-            "99 is not a state; right are JOB_STATE_SCHEDULED, JOB_STATE_ACTIVE, JOB_STATE_SUCCEEDED,"
+            "99 is not a state; the states are JOB_STATE_SCHEDULED, JOB_STATE_ACTIVE, JOB_STATE_SUCCEEDED,"
             " JOB_STATE_DEAD_LETTER, JOB_STATE_CANCELLED, JOB_STATE_PAUSED, JOB_STATE_COMPLETED, JOB_STATE_BLOCKED,"
             " JOB_STATE_UPSTREAM_FAILED",
         ),
-        ({"labels": {f"l{i}": "" for i in range(33)}}, "filter.labels", "at most 32 labels are right"),
+        ({"labels": {f"l{i}": "" for i in range(33)}}, "filter.labels", "at most 32 labels are allowed"),
         ({"labels": {"L": ""}}, "filter.labels", "the key `L` is not 1–63 characters of a–z, 0–9, . _ / and -"),
         ({"labels": {"l": "\n"}}, "filter.labels[l]", "control characters are not allowed"),
     ],
@@ -59,14 +59,14 @@ def test_no_id_is_zero() -> None:
     check_id(1)
     with pytest.raises(InvalidField) as caught:
         check_id(0, "job_id")
-    assert (caught.value.field, caught.value.message) == ("job_id", "0 or unset; an id from 1 is right")
+    assert (caught.value.field, caught.value.message) == ("job_id", "0 or unset; ids start at 1")
 
 
 @pytest.mark.parametrize(
     ("name", "message"),
     [
-        ("", "empty; 1–200 characters are right"),
-        ("n" * 201, "201 characters are too many; at most 200 are right"),
+        ("", "empty; 1–200 characters are allowed"),
+        ("n" * 201, "201 characters are too many; at most 200 are allowed"),
         ("\x1b[2J", "control characters are not allowed"),
     ],
 )
@@ -79,12 +79,12 @@ def test_a_name_to_look_up_is_one_that_a_job_may_have(name: str, message: str) -
 @pytest.mark.parametrize(
     ("fields", "field", "message"),
     [
-        ({"worker": ""}, "hello.worker", "empty; 1–200 characters are right"),
-        ({"worker": "w" * 201}, "hello.worker", "201 characters are too many; at most 200 are right"),
+        ({"worker": ""}, "hello.worker", "empty; 1–200 characters are allowed"),
+        ({"worker": "w" * 201}, "hello.worker", "201 characters are too many; at most 200 are allowed"),
         ({"worker": "w\n"}, "hello.worker", "control characters are not allowed"),
-        ({"queues": []}, "hello.queues", "0 queues; 1–64 are right"),
-        ({"queues": [f"q{i}" for i in range(65)]}, "hello.queues", "65 queues; 1–64 are right"),
-        ({"queues": ["a", ""]}, "hello.queues[1]", "1–63 characters of a–z, 0–9, . _ and - are right"),
+        ({"queues": []}, "hello.queues", "0 queues; 1–64 are allowed"),
+        ({"queues": [f"q{i}" for i in range(65)]}, "hello.queues", "65 queues; 1–64 are allowed"),
+        ({"queues": ["a", ""]}, "hello.queues[1]", "1–63 characters of a–z, 0–9, . _ and - are allowed"),
         ({"queues": ["a", "b", "a"]}, "hello.queues", "a queue is named twice"),
     ],
 )

@@ -113,7 +113,7 @@ def test_a_backup_that_is_complete_stays_as_it_is_though_another_to_the_same_fil
         _, told = late.communicate(timeout=60)
     assert (file.stat().st_ino, file.stat().st_mtime_ns) == (complete.st_ino, complete.st_mtime_ns)
     assert late.returncode == 1
-    assert "exists by now" in " ".join(told.split())
+    assert "is left unchanged" in " ".join(told.split())
     assert file.stat().st_mode & 0o777 == 0o600
     assert {path.name for path in tmp_path.iterdir()} == {"b", "state"}
 

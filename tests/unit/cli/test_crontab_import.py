@@ -179,7 +179,7 @@ def test_only_a_file_that_holds_something_cancels_all(cli: CommandLine) -> None:
     arguments = ("crontab", "import", "-", "--source", "eve@host")
     (job,) = cli.document(*arguments, given=b"0 1 * * * a\n")["lines"]
     code, error = cli.failure(*arguments, "--sync", given=b"\n")
-    assert (code, error["advice"]) == (2, "if that is meant, import a file that holds a comment")
+    assert (code, error["advice"]) == (2, "to cancel them all, import a file that holds only a comment")
     assert cli.document("job", "get", str(job["job_id"]))["state"] == "SCHEDULED"
     (gone,) = cli.document(*arguments, "--sync", given=b"# none\n")["lines"]
     assert (gone["outcome"], gone["job_id"]) == ("cancelled", job["job_id"])

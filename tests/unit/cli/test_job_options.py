@@ -52,7 +52,7 @@ def test_what_is_given_and_unset_at_once_is_refused() -> None:
 
 def test_help_of_update_tells_no_default_of_what_stays_as_it_is() -> None:
     told = {option.name for option in update.params if isinstance(option, click.Option) and "[" in (option.help or "")}
-    assert told - {*OF_CONNECTION} == {"start"}
+    assert told - {*OF_CONNECTION} == set()
     priority = next(option for option in update.params if option.name == "priority")
     assert isinstance(priority, click.Option)
     assert not priority.show_default

@@ -1,0 +1,48 @@
+"""Every help page names the thing first, explains each option, and has a summary that fits 80 columns."""
+
+import inspect
+import re
+from collections.abc import Iterator
+
+import click
+import pytest
+from click.testing import CliRunner
+
+from raftsched.cli.main import main
+from raftsched.model import errors
+
+VAGUE_START = re.compile(r"(?:^|[.:;!?]\s+)(?:what|who|those|which|of|as)\s.{0,40}", re.IGNORECASE)
+
+
+def commands(command: click.Command, path: str = "") -> Iterator[tuple[str, click.Command]]:
+    yield path, command
+    for name, child in getattr(command, "commands", {}).items():
+        yield from commands(child, f"{path} {name}".strip())
+
+
+COMMANDS = dict(commands(main))
+
+
+@pytest.mark.parametrize("path", COMMANDS)
+def test_a_help_page_follows_the_writing_rule(path: str) -> None:
+    command = COMMANDS[path]
+    options = {option.opts[0]: option.help or "" for option in command.params if isinstance(option, click.Option)}
+    assert [flag for flag, text in options.items() if not text[:1].isupper()] == []
+    for text in (command.help, command.epilog or "", *options.values()):
+        assert VAGUE_START.findall(text) == []
+    page = CliRunner().invoke(main, [*path.split(), "-h"], terminal_width=78)
+    assert page.exit_code == 0
+    assert all(flag in page.stdout for flag in options)
+    assert [line for line in page.stdout.partition("Commands:")[2].splitlines() if line.endswith("...")] == []
+
+
+def test_the_default_messages_of_errors_follow_the_writing_rule() -> None:
+    for _, error in inspect.getmembers(errors, inspect.isclass):
+        if issubclass(error, errors.RaftschedError):
+            assert VAGUE_START.findall(error.__doc__) == []
+
+
+def test_the_version_and_tab_completion_are_offered() -> None:
+    assert "version" in CliRunner().invoke(main, ["-V"]).stdout
+    typed = {"_RAFTSCHED_COMPLETE": "bash_complete", "COMP_WORDS": "raftsched dead", "COMP_CWORD": "1"}
+    assert "dead-letter" in CliRunner().invoke(main, env=typed).stdout
