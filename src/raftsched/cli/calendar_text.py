@@ -16,16 +16,19 @@ from raftsched.cli.moments import is_relative
 
 LINE_FORMS = "write a day as YYYY-MM-DD, a range of days as FIRST/LAST, or a window as START/END with times of day"
 
+_MAX_COLUMNS = 200
 _DELIMITERS = "\t;,|"
 _THROUGH = r"(?:/|--?|\.\.\.?|…|~|to|until|through|bis|au|al)"
 _RANGE = re.compile(rf" ?{_THROUGH} ?", re.IGNORECASE)
+# A holiday's name may begin with a number: "2. Weihnachtstag", "2nd day of Christmas".
+_ORDINAL_NAME = r"[12](?:\.|st|nd)[ ]\w*(?:tag|dag|day)"
 # The patterns below look at a line in which each date that was read has been replaced by _READ.
 _READ = "\0"
 _UNREAD = re.compile(
     rf"""
       \d[-./]\d\d?[-./]\d | \d:\d\d | \d[ ]?[ap]m\b | \b\d\d?\.\d\d\b       # another date, or a time of day
     | (?:\d(?:\.|st|nd|rd|th)?|\d[ ]{MONTH})[ ]?(?:{_THROUGH}|&|\+|and)[ ]?\0   # 24-26 December 2030
-    | \0[ ]?(?:{_THROUGH}|&|\+|and)[ ]?(?:{MONTH}[ ])?\d++(?!\.[ ]\w|st|nd|rd|th)  # 2030-12-24/26
+    | \0[ ]?(?:{_THROUGH}|&|\+|and)[ ]?(?:{MONTH}[ ])?(?!{_ORDINAL_NAME})\d  # 2030-12-24/26
     | \0(?:/|\.\.|[.:]\d) | \0[ ]\d+-\d                                     # a window without a readable end
     """,
     re.VERBOSE | re.IGNORECASE,
@@ -135,7 +138,8 @@ def _find_header(lines: Sequence[str], options: TextOptions) -> tuple[int, str] 
             and not any(_PART_OF_DATE.search(title) for title in titles)
             and any(_DATE_TITLE.search(title) or _START_TITLE.search(title) for title in titles)
         ):
-            header = header or (index, delimiter)
+            # A title can look like a header, and a row of units has its header's delimiter.
+            header = header if header and header[1] == delimiter else (index, delimiter)
     return header
 
 
@@ -147,6 +151,8 @@ def _table_entries(
         if not _is_blank(_without_comment(line)):
             content.warnings.append(f"line {number} stands above the header and is skipped: {line[:60]}")
     (_, names), *rows = _rows(lines, header, delimiter)
+    if len(names) > _MAX_COLUMNS:
+        raise ValueError(f"line {header + 1}: the header has more than {_MAX_COLUMNS} columns; remove the unused ones")
     rows = [(number, row + [""] * (len(names) - len(row))) for number, row in rows if row != names]
     titles = [_title(name) for name in names]
     dated = [at for at in range(len(names)) if any(STAMP.match(row[at]) for _, row in rows)]
