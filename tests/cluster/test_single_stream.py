@@ -10,9 +10,9 @@ from raftsched.model.limits import RESULT_MAX_BYTES
 from raftsched.v1 import execution_pb2, job_pb2, worker_pb2
 from tests.cluster.api import error_of
 from tests.cluster.harness import Cluster
+from tests.cluster.job_steps import only_execution, queued_jobs, state_of
 from tests.cluster.processes import now_ms, until
 from tests.cluster.raw_worker import Message, RawWorker
-from tests.cluster.test_fencing import only_execution, queued_jobs, state_of
 
 
 @pytest.fixture(autouse=True)

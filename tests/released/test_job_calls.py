@@ -6,8 +6,8 @@ import pytest
 
 from raftsched.client import Client, IdempotencyConflict, JobSpec, Node
 from tests.released.mixed import MixedCluster
-from tests.unit.api.test_job_parts import HOUR, check_partial_updates
-from tests.unit.api.test_repeats import FORMS
+from tests.unit.api.create_forms import FORMS
+from tests.unit.api.partial_updates import HOUR, check_partial_updates
 
 
 def test_the_client_makes_up_for_the_old_nodes(cluster: MixedCluster, old: str) -> None:

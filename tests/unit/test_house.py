@@ -210,6 +210,12 @@ def test_every_folder_of_the_package_is_a_known_layer() -> None:
     assert folders <= {*LAYERS, "client", "v1", "internal"}
 
 
+def test_no_test_module_is_imported() -> None:
+    imports = re.compile(r"^ *(from|import) tests\b.*\btest_", re.MULTILINE)
+    importers = [relative(path) for path in own_python_files("tests") if imports.search(path.read_text())]
+    assert not importers, "shared helpers belong in a file whose name does not begin with test_"
+
+
 def test_unit_tests_mirror_the_source() -> None:
     folders = {
         path.name for path in (ROOT / "tests" / "unit").iterdir() if path.is_dir() and path.name != "__pycache__"

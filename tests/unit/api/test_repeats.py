@@ -1,26 +1,13 @@
 """Jobs that run now or after a delay, and repeats of their requests."""
 
 import dataclasses
-from datetime import timedelta
 from typing import Any
 
 import pytest
 
 from raftsched.client import Client, IdempotencyConflict, InvalidField, Job, JobSpec, Node
+from tests.unit.api.create_forms import FORMS, HOUR
 from tests.unit.api.support import Api
-
-HOUR = timedelta(hours=1)
-FORMS = [
-    JobSpec("h"),
-    JobSpec("h", delay=HOUR, payload={"a": 1}),
-    JobSpec("h", delay=60.0015),
-    JobSpec("h", every=HOUR),
-    JobSpec("h", every=HOUR, start=timedelta()),
-    JobSpec("h", every=HOUR, start=HOUR / 2, end=9 * HOUR),
-    JobSpec("h", cron="H H * * *"),
-    JobSpec("h", cron="@every 90s"),
-    JobSpec("h", cron="H * * * *", start=timedelta(), end=9 * HOUR),
-]
 
 
 def as_answered(job: Job) -> JobSpec:

@@ -15,7 +15,7 @@ from raftsched.client.errors import InvalidField, from_rpc
 from raftsched.dispatch.worker_hub import WorkerHub
 from raftsched.v1 import worker_pb2_grpc
 from raftsched.v1.worker_pb2 import WorkerMessage
-from tests.unit.dispatch.test_worker_stream import SETTINGS, LoopOnlyCore, hello
+from tests.unit.dispatch.stream_support import SETTINGS, LoopOnlyCore, hello
 
 # A hang, on any machine.
 HANG_S = 20

@@ -10,10 +10,9 @@ from click.testing import CliRunner
 from raftsched.cli.data_folder import claimed
 from raftsched.cli.main import main
 from raftsched.node.identity import RESTORING
-from raftsched.store import keys
 from raftsched.store.backup_file import backup_chunks, describe
-from raftsched.store.environment import Store
 from raftsched.store.meta_rows import StateRow
+from tests.unit.cli.backup_support import backup_of
 
 
 def test_a_folder_that_is_not_there_is_named(tmp_path: Path) -> None:
@@ -43,18 +42,6 @@ def test_a_folder_that_only_root_may_enter_is_told_in_a_line(
     result = CliRunner().invoke(main, [*command, str(tmp_path / "closed")])
     assert (result.exit_code, type(result.exception)) == (code, SystemExit)
     assert "Permission denied" in result.stderr
-
-
-def backup_of(state: StateRow, folder: Path, name: str) -> Path:
-    """A backup file whose header tells of `state`; it holds an empty one."""
-    store = Store(folder / "old")
-    store.write.put(keys.META_STATE, StateRow().pack(), db=store.tables.meta)
-    store.commit()
-    store.copy_to(copy := folder / f"copy-{name}")
-    store.close()
-    header = describe(state, size=copy.stat().st_size, cluster_id="old", node=1, version="0")
-    (folder / name).write_bytes(b"".join(backup_chunks(header, copy)))
-    return folder / name
 
 
 def test_after_a_restore_that_failed_midway_the_folder_is_still_nobodys(tmp_path: Path) -> None:

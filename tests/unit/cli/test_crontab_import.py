@@ -20,7 +20,7 @@ from raftsched.cli.main import main
 from raftsched.client import OverlapPolicy, SyncClient
 from raftsched.model.zones import zone
 from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine, until
-from tests.unit.cli.test_crontab_samples import FOLDER, LINES, REFUSED
+from tests.unit.cli.crontab_support import FOLDER, LINES, REFUSED
 
 CRONTAB = """\
 # nightly

@@ -12,7 +12,7 @@ from raftsched.cli.failures import Failure
 from raftsched.cli.main import main
 from raftsched.store.environment import Store
 from raftsched.store.meta_rows import StateRow
-from tests.unit.cli.test_backup_commands import backup_of
+from tests.unit.cli.backup_support import backup_of
 from tests.unit.node.interrupted_disk import Disk, Interruption
 
 

@@ -130,3 +130,14 @@ class Submitted:
 
     def kinds(self) -> list[str | None]:
         return [command.WhichOneof("op") for command in self.commands]
+
+
+@dataclass
+class Need:
+    schedule_id: int
+    schedule: command_pb2.Schedule = field(
+        default_factory=lambda: command_pb2.Schedule(expression="* * * * *", time_zone="UTC")
+    )
+    last_tick_ms: int = 960_000
+    rules: meta_rows.TickTableRow = field(default_factory=meta_rows.TickTableRow)
+    early_ms: int = 0

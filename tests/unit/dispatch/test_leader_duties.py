@@ -11,8 +11,7 @@ from raftsched.dispatch.leader_duties import (
 )
 from raftsched.model.errors import TooManyRequests
 from raftsched.state.results import Done, Rejected
-from tests.unit.dispatch.support import ManualClock, Submitted, Views
-from tests.unit.dispatch.test_tick_pump import Need
+from tests.unit.dispatch.support import ManualClock, Need, Submitted, Views
 
 LIVE = {1: 0, 2: 0, 3: 0}
 SHARED = (1,) * 11 + (2,) * 11 + (3,) * 10

@@ -8,7 +8,7 @@ from raftsched.dispatch.lease_pace import SMALLEST_ALLOWANCE_BYTES, LeasePace
 from raftsched.dispatch.lease_pump import PAYLOAD_BYTES_LIMIT
 from raftsched.state.results import Leased
 from raftsched.v1 import worker_pb2
-from tests.unit.dispatch.test_worker_stream import Setup, hello
+from tests.unit.dispatch.stream_support import Setup, hello
 
 INTERVAL_S = 2.5
 

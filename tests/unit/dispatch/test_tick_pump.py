@@ -1,6 +1,5 @@
 """Which ticks a leader proposes, and when."""
 
-from dataclasses import dataclass, field
 from pathlib import Path
 
 import pytest
@@ -22,9 +21,9 @@ from raftsched.state.memory.ticks import TickTables
 from raftsched.state.results import Done
 from raftsched.store import meta_rows, rows
 from raftsched.v1 import calendar_pb2, job_pb2
-from tests.unit.dispatch.support import ManualClock, Submitted, Views
+from tests.unit.dispatch.support import ManualClock, Need, Submitted, Views
+from tests.unit.state.call_counts import calls_of
 from tests.unit.state.support import START_MS, Node, create_command, minutely
-from tests.unit.state.test_growth import calls_of
 
 MINUTE_MS = 60_000
 NEVER = command_pb2.Schedule(
@@ -32,17 +31,6 @@ NEVER = command_pb2.Schedule(
     time_zone="UTC",
     exclude=["0-29 * * * * *", "30-59 * 0-11 * * *", "30-59 * 12-23 1-30 * *"],
 )
-
-
-@dataclass
-class Need:
-    schedule_id: int
-    schedule: command_pb2.Schedule = field(
-        default_factory=lambda: command_pb2.Schedule(expression="* * * * *", time_zone="UTC")
-    )
-    last_tick_ms: int = 960_000
-    rules: meta_rows.TickTableRow = field(default_factory=meta_rows.TickTableRow)
-    early_ms: int = 0
 
 
 class Setup:

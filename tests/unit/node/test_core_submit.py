@@ -12,7 +12,7 @@ from raftsched.state.results import BackfillChanged, JobsCreated, Rejected, Resu
 from raftsched.store import keys
 from raftsched.store.environment import View
 from tests.unit.api.job_requests import NOW_MS, job
-from tests.unit.node.test_core_end import started
+from tests.unit.node.core_support import started
 from tests.unit.state.support import create_command, profile
 
 

@@ -10,8 +10,8 @@ import pytest
 from raftsched.internal.v1 import peer_pb2
 from raftsched.raft.log import RaftLog
 from tests.unit.raft.solo import Solo, entry
+from tests.unit.raft.solo_steps import chunks_from, leader_with_state
 from tests.unit.raft.support import ChainMachine, ManualBackground
-from tests.unit.raft.test_hazard_snapshots import chunks_from, leader_with_state
 
 
 class Crash(BaseException):

@@ -10,8 +10,8 @@ from raftsched.model.errors import MembershipChangeInProgress
 from raftsched.raft.membership import Membership
 from tests.unit.raft.growing import GrowingCluster
 from tests.unit.raft.solo import Solo
+from tests.unit.raft.solo_steps import accept_all, add, membership_entry
 from tests.unit.raft.stock import NO_OP, Stock, StockClock, stock_clock
-from tests.unit.raft.test_membership_changes import accept_all, add, membership_entry
 
 __all__ = ["stock_clock"]
 

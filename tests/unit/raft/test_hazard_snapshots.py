@@ -2,7 +2,6 @@
 
 import os
 from pathlib import Path
-from typing import Any
 
 import pytest
 from pysyncobj import SyncObjConf
@@ -12,44 +11,10 @@ from raftsched.model.errors import StoreCorrupt
 from raftsched.raft.config import RaftConfig
 from raftsched.raft.progress import Mode
 from tests.unit.raft.solo import Solo, entry
+from tests.unit.raft.solo_steps import chunks_from, leader_with_state
 from tests.unit.raft.stock import REGULAR, Stock, StockClock
 
 A = entry(b"a")
-
-
-def chunks_from(leader: Solo, to: int = 2) -> list[peer_pb2.PeerMessage]:
-    """All chunks of a snapshot for a follower that has nothing, each confirmed as it comes."""
-    leader.receive(
-        to, append_reply=peer_pb2.AppendReply(success=False, hint_index=0, last_index=0, needs_snapshot=True)
-    )
-    chunks: list[peer_pb2.PeerMessage] = []
-    for _ in range(100):
-        leader.tick()
-        new = leader.transport.take(to=to, body="snapshot_chunk")
-        if not new:
-            break
-        chunks += new
-        last = new[-1].snapshot_chunk
-        leader.receive(
-            to,
-            snapshot_reply=peer_pb2.SnapshotReply(transfer=last.transfer, received=last.offset + len(last.data)),
-        )
-    return chunks
-
-
-def leader_with_state(folder: Path, *, commands: int = 5, **settings: Any) -> Solo:
-    leader = Solo(folder, snapshot_chunk_bytes=1_000, **settings)
-    leader.lead_with_quorum()
-    for number in range(commands):
-        leader.replica.propose(b"%d" % number, 1)
-        leader.tick()
-        leader.accept(2, leader.log.last_index)
-        leader.settle()
-        leader.tick(after_s=0.01)
-    leader.replica.request_commit()
-    leader.settle()
-    leader.transport.take()
-    return leader
 
 
 # 12: snapshots are whole, checked, and installed or not at all

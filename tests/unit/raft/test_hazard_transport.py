@@ -14,19 +14,9 @@ from pysyncobj.tcp_connection import CONNECTION_STATE, TcpConnection
 import raftsched.raft
 from raftsched.internal.v1 import peer_pb2
 from raftsched.model.errors import TooManyRequests
+from tests.unit.raft.bomb import Bomb
 from tests.unit.raft.solo import Solo
 from tests.unit.raft.stock import Stock, StockClock
-
-
-class Bomb:
-    """Makes a folder on the machine that unpickles it."""
-
-    def __init__(self, path: Path) -> None:
-        self.path = path
-
-    def __reduce__(self) -> tuple[object, tuple[Path]]:
-        return Path.mkdir, (self.path,)
-
 
 # 8: latency by default
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.internal.v1 import command_pb2, peer_pb2
+from raftsched.internal.v1 import peer_pb2
 from raftsched.model.errors import (
     CannotLead,
     LeaderNotReady,
@@ -23,13 +23,10 @@ from raftsched.raft.membership import Membership
 from raftsched.raft.membership_changes import CAUGHT_UP_ENTRIES
 from tests.unit.raft.growing import Asked
 from tests.unit.raft.solo import Solo, entry
+from tests.unit.raft.solo_steps import accept_all, add, membership_entry
 
 THREE = Membership.of_voters([1, 2, 3])
 FOUR = THREE.with_learner(4, "n4:1")
-
-
-def membership_entry(membership: Membership, now_ms: int = 1) -> bytes:
-    return b"\x02" + command_pb2.Entry(now_ms=now_ms, membership=membership.pack()).SerializeToString()
 
 
 @pytest.fixture
@@ -39,24 +36,11 @@ def leader(tmp_path: Path) -> Solo:
     return solo
 
 
-def add(solo: Solo, node_id: int = 4, address: str = "", timeout_s: float = 10.0) -> Asked:
-    asked = Asked()
-    solo.replica.add_node(node_id, address or f"n{node_id}:1", asked, timeout_s=timeout_s)
-    solo.tick()
-    return asked
-
-
 def remove(solo: Solo, node_id: int) -> Asked:
     asked = Asked()
     solo.replica.remove_node(node_id, asked, timeout_s=10.0)
     solo.tick()
     return asked
-
-
-def accept_all(solo: Solo, *peers: int) -> None:
-    for peer in peers:
-        solo.accept(peer, solo.log.last_index)
-    solo.settle()
 
 
 def grow(solo: Solo) -> None:

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.unit.raft.chaos import Chaos
 from tests.unit.raft.growing import Asked, GrowingCluster
-from tests.unit.raft.test_random_faults import Chaos
 
 FAULTS = {
     "calm": ("start", "start", "leader"),

@@ -17,6 +17,7 @@ from raftsched.raft import peer_introductions, tcp_peers
 from raftsched.raft.peer_connection import PeerConnection, PeerTls, _names_host, peer_address
 from raftsched.raft.peer_introductions import PeerDoor
 from raftsched.raft.tcp_peers import TcpPeers
+from tests.unit.raft.bomb import Bomb
 from tests.unit.raft.callers import (
     call,
     free_addresses,
@@ -28,7 +29,6 @@ from tests.unit.raft.callers import (
     tls_of,
 )
 from tests.unit.raft.live import ENOUGH_S, LiveNode, until
-from tests.unit.raft.test_hazard_transport import Bomb
 
 
 @pytest.fixture(params=["plain", "encrypted"])

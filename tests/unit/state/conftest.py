@@ -7,6 +7,8 @@ import pytest
 
 from tests.unit.state.support import Node
 
+pytest.register_assert_rewrite("tests.unit.state.any_order", "tests.unit.state.any_command")
+
 
 @pytest.fixture
 def node(tmp_path: Path) -> Iterator[Node]:

@@ -9,8 +9,8 @@ from hypothesis.stateful import invariant, precondition, rule
 from raftsched.internal.v1 import command_pb2
 from raftsched.store import keys, rows
 from raftsched.store.etag import etag_of
+from tests.unit.state.any_command import POLICIES, AnyCommand, as_profile
 from tests.unit.state.support import MINUTE_MS, create_command
-from tests.unit.state.test_any_command import POLICIES, AnyCommand, as_profile
 
 _ONE_OFF = bytes(4)
 

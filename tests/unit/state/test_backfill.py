@@ -22,8 +22,9 @@ from raftsched.state.rules.removal import remove_executions
 from raftsched.store import keys
 from raftsched.store.backfill_rows import BackfillRow, backfill_key
 from raftsched.v1 import backfill_pb2, execution_pb2, job_pb2
+from tests.unit.state.backfill_support import SECOND_MS, create, earlier
+from tests.unit.state.jitter_support import early_job, offset_ms
 from tests.unit.state.support import MINUTE_MS, START_MS, Node, minutely
-from tests.unit.state.test_jitter_around import early_job, offset_ms
 
 BACKFILL = execution_pb2.EXECUTION_CAUSE_BACKFILL
 RUNNING = backfill_pb2.BACKFILL_STATE_RUNNING
@@ -33,29 +34,6 @@ ALLOW = job_pb2.OVERLAP_POLICY_ALLOW
 SKIP = job_pb2.OVERLAP_POLICY_SKIP
 QUEUE = job_pb2.OVERLAP_POLICY_QUEUE
 REPLACE = job_pb2.OVERLAP_POLICY_REPLACE
-SECOND_MS = 1_000
-
-
-def earlier(count: int, until: int = 0) -> list[int]:
-    """Ticks each minute, the last one `until` minutes before START_MS."""
-    return [START_MS - MINUTE_MS * (until + number) for number in reversed(range(count))]
-
-
-def create(node: Node, job: int, ticks_ms: list[int], **fields: Any) -> command_pb2.CreateBackfill:
-    row = node.job(job)
-    profile = command_pb2.Profile()
-    profile.CopyFrom(node.machine.profile(row.profile))
-    profile.priority = fields.pop("priority", 0)
-    values = {
-        "start_ms": ticks_ms[0] if ticks_ms else 0,
-        "end_ms": ticks_ms[-1] + 1 if ticks_ms else 1,
-        "interval_ms": SECOND_MS,
-        "job_profile": row.profile,
-        "job_schedule": row.schedule,
-    }
-    return command_pb2.CreateBackfill(
-        job=job, ticks_ms=keys.pack_ids(ticks_ms), profile=profile.SerializeToString(), **{**values, **fields}
-    )
 
 
 def backfill(node: Node, number: int = 1) -> BackfillRow:

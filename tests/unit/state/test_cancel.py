@@ -18,7 +18,7 @@ from tests.unit.state.support import (
     cancel_command,
     minutely,
 )
-from tests.unit.state.test_update import update
+from tests.unit.state.update_support import update
 
 ALLOW = job_pb2.OVERLAP_POLICY_ALLOW
 

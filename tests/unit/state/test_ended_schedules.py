@@ -9,7 +9,7 @@ from raftsched.state.results import Done, JobChanged
 from raftsched.store import keys, rows
 from raftsched.v1 import job_pb2
 from tests.unit.state.support import MINUTE_MS, START_MS, Node, create_command, minutely
-from tests.unit.state.test_update import etag, update
+from tests.unit.state.update_support import etag, update
 
 ALLOW = job_pb2.OVERLAP_POLICY_ALLOW
 

@@ -8,9 +8,8 @@ from raftsched.state.rules import instances
 from raftsched.store import rows
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.unit.state.graph_support import ALL_DONE, ALL_SUCCESS, ANY_SUCCESS, UPSTREAM_FAILED, Graph
+from tests.unit.state.series_support import kept, next_minute, pause, recurring, resume, skipped, tick
 from tests.unit.state.support import MINUTE_MS, Node
-from tests.unit.state.test_graph_series import pause, resume, skipped, tick
-from tests.unit.state.test_graph_ticks import kept, next_minute, recurring
 
 ALLOW, QUEUE = job_pb2.OVERLAP_POLICY_ALLOW, job_pb2.OVERLAP_POLICY_QUEUE
 CATCH_UP_ALL = job_pb2.CATCH_UP_POLICY_ALL

@@ -7,8 +7,8 @@ from raftsched.model.errors import JobStateForbids
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.unit.state.graph_support import ALL_DONE, BLOCKED, FIRED, UPSTREAM_FAILED, Graph
+from tests.unit.state.series_support import kept, next_minute, pause, recurring, resume, skipped, tick
 from tests.unit.state.support import CANCELLED, MINUTE_MS, Node, cancel_command
-from tests.unit.state.test_graph_ticks import kept, next_minute, recurring
 
 OVERLAP = execution_pb2.SKIP_REASON_OVERLAP
 PAUSED = execution_pb2.SKIP_REASON_PAUSED
@@ -17,28 +17,6 @@ PAUSED = execution_pb2.SKIP_REASON_PAUSED
 @pytest.fixture
 def world(node: Node) -> Graph:
     return Graph(node)
-
-
-def pause(world: Graph, job: int) -> None:
-    world.node.do(command_pb2.PauseJob(job=job, note="a while"))
-
-
-def resume(world: Graph, job: int) -> None:
-    world.node.do(command_pb2.ResumeJob(job=job))
-    world.drain()
-
-
-def tick(world: Graph, job: int) -> int:
-    """A tick of the job that succeeds; its minute."""
-    minute = next_minute(world)
-    world.finish(job)
-    world.drain()
-    return minute
-
-
-def skipped(world: Graph, job: int) -> list[tuple[int, int]]:
-    """Minute and reason."""
-    return [(first_ms // MINUTE_MS, reason) for first_ms, _, _, reason in world.node.skipped(job)]
 
 
 # --- overlap ---

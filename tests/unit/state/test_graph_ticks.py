@@ -6,7 +6,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.dag import Rule
 from raftsched.state.rules import instances
 from raftsched.store import keys
-from raftsched.v1 import execution_pb2, job_pb2
+from raftsched.v1 import execution_pb2
 from tests.unit.state.graph_support import (
     ALL_DONE,
     ALL_SUCCESS,
@@ -15,37 +15,15 @@ from tests.unit.state.graph_support import (
     NONE_FAILED,
     Graph,
 )
+from tests.unit.state.series_support import kept, next_minute, recurring
 from tests.unit.state.support import MINUTE_MS, SUCCEEDED, Node, create_command
 
-ALLOW = job_pb2.OVERLAP_POLICY_ALLOW
 UPSTREAM = execution_pb2.SKIP_REASON_UPSTREAM
 
 
 @pytest.fixture
 def world(node: Node) -> Graph:
     return Graph(node)
-
-
-def start_minute(world: Graph) -> int:
-    return world.node.now_ms // MINUTE_MS
-
-
-def recurring(world: Graph) -> int:
-    """A job that runs each minute from the next one on, with an attempt each."""
-    (job,) = world.node.create(every_ms=MINUTE_MS, due_ms=world.node.now_ms + MINUTE_MS, max_attempts=1, overlap=ALLOW)
-    return job
-
-
-def next_minute(world: Graph) -> int:
-    world.node.advance(MINUTE_MS)
-    world.take()
-    return start_minute(world)
-
-
-def kept(world: Graph, job: int) -> int:
-    """Instances of the job that are kept."""
-    found = {key[8:16] for key, _ in world.node.table("waits") if key[:8] == keys.pack_id(job) and len(key) == 16}
-    return len(found - {keys.LAST_ID, keys.NO_INSTANCE})
 
 
 def instance_rows(world: Graph, job: int) -> int:

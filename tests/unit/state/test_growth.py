@@ -1,7 +1,5 @@
 """A command costs the same however much there is of what one user may have very many of, counted in calls."""
 
-import sys
-from collections.abc import Callable
 from functools import partial
 from typing import Any
 
@@ -12,25 +10,9 @@ from raftsched.model.limits import CATCH_UP_MAX, DAY_MS
 from raftsched.state.memory.catalog import Schedule
 from raftsched.store import keys, meta_rows
 from raftsched.v1 import job_pb2
+from tests.unit.state.call_counts import calls_of
 from tests.unit.state.support import MINUTE_MS, Node, create_command, minutely
-from tests.unit.state.test_update import update
-
-
-def calls_of(action: Callable[[], Any]) -> int:
-    """Calls of functions, also of those written in C."""
-    calls = 0
-
-    def count(_frame: object, event: str, _argument: object) -> None:
-        nonlocal calls
-        calls += event in ("call", "c_call")
-
-    before = sys.getprofile()
-    sys.setprofile(count)
-    try:
-        action()
-    finally:
-        sys.setprofile(before)
-    return calls
+from tests.unit.state.update_support import update
 
 
 @pytest.mark.parametrize("policy", [job_pb2.OVERLAP_POLICY_QUEUE, job_pb2.OVERLAP_POLICY_ALLOW])

@@ -15,7 +15,7 @@ from raftsched.state.rules.missing_handlers import REMEMBERED_MS
 from raftsched.store import keys
 from raftsched.v1 import limit_pb2
 from tests.unit.state.support import DEAD_LETTER, PENDING, QUEUE, Node
-from tests.unit.state.test_update import update
+from tests.unit.state.update_support import update
 from tests.unit.state.worker_support import crash, open_with, settings_of
 
 

@@ -3,9 +3,9 @@
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.state.memory.catalog import MOST_INTERNED
+from tests.unit.state.backfill_support import create as backfill_command
+from tests.unit.state.backfill_support import earlier
 from tests.unit.state.support import Node, create_command, minutely
-from tests.unit.state.test_backfill import create as backfill_command
-from tests.unit.state.test_backfill import earlier
 
 
 def test_a_profile_too_many_is_refused_and_the_others_go_on(node: Node) -> None:

@@ -1,6 +1,5 @@
 """Jitter that lies around the scheduled times: early runs are neither lost nor repeated, whatever happens between."""
 
-from collections.abc import Iterable
 from typing import Any
 
 import pytest
@@ -9,44 +8,20 @@ from hypothesis import strategies as st
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
-from raftsched.model.jitter import job_jitter_ms
 from raftsched.state.memory.ticks import EXTEND_BEFORE_MS
 from raftsched.state.rules import ticks_had
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2, job_pb2
+from tests.unit.state.jitter_support import ALLOW, AROUND, JOBS, WINDOW_MS, early_job, minutes, offset_ms
+from tests.unit.state.restamp_support import jobs, minute, replace
 from tests.unit.state.support import ALL_SHARDS, MINUTE_MS, START_MS, Node, profile, replayed
-from tests.unit.state.test_restamp import jobs, minute, replace
-from tests.unit.state.test_update import times, update
+from tests.unit.state.update_support import times, update
 
-ALLOW = job_pb2.OVERLAP_POLICY_ALLOW
 QUEUE = job_pb2.OVERLAP_POLICY_QUEUE
 LATEST = job_pb2.CATCH_UP_POLICY_LATEST
 ALL = job_pb2.CATCH_UP_POLICY_ALL
 NONE = job_pb2.CATCH_UP_POLICY_NONE
 PAUSED = execution_pb2.SKIP_REASON_PAUSED
-# At most half the time between two ticks of these tests.
-WINDOW_MS = 5 * MINUTE_MS
-AROUND = {"jitter_ms": WINDOW_MS, "jitter_around": True}
-JOBS = 12
-
-
-def minutes(numbers: Iterable[int]) -> list[int]:
-    return [minute(number) for number in numbers]
-
-
-def offset_ms(node: Node, job: int) -> int:
-    chosen = node.machine.profile(node.job(job).profile)
-    return job_jitter_ms(job, chosen.jitter_ms, chosen.jitter_ms if chosen.jitter_around else 0)
-
-
-def early_job(node: Node, **settings: Any) -> int:
-    """A job that runs more than two minutes before its ticks, each ten minutes from the tenth on."""
-    many = node.create(JOBS, **{"ticks_ms": minutes(range(10, 100, 10)), "overlap": ALLOW, **AROUND, **settings})
-    job = next(job for job in many if offset_ms(node, job) < -2 * MINUTE_MS)
-    for other in many:
-        if other != job:
-            node.do(command_pb2.CancelJob(job=other))
-    return job
 
 
 def run_until(node: Node, until_ms: int) -> None:

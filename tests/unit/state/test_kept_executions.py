@@ -1,9 +1,9 @@
 """The newest executions by number: found again as others come, and when the number changes."""
 
 from raftsched.state.results import JobChanged
+from tests.unit.state.retention_support import LONG_MS, TICKS, kept, run_minutes
 from tests.unit.state.support import Node
-from tests.unit.state.test_retention import LONG_MS, TICKS, kept, run_minutes
-from tests.unit.state.test_update import update
+from tests.unit.state.update_support import update
 
 
 def test_the_newest_by_number_are_found_in_time_of_very_many_jobs(node: Node) -> None:

@@ -7,8 +7,8 @@ from raftsched.model.errors import InvalidField, JobRunning, NameTaken
 from raftsched.state.memory.refusals import REMEMBERED_MS
 from raftsched.state.results import Effects, JobCancelled, JobsCreated, Rejected, Result
 from raftsched.store import keys
+from tests.unit.state.calendar_support import job_with, put
 from tests.unit.state.support import MINUTE_MS, Node, create_command, replayed
-from tests.unit.state.test_calendars import job_with, put
 
 
 def command(operation: command_pb2.CreateJobs | command_pb2.CancelJob, request: int) -> bytes:

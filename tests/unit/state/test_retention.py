@@ -14,6 +14,7 @@ from raftsched.state.queries.executions import list_dead_letters, list_execution
 from raftsched.state.results import JobCancelled, JobsCreated, Replayed
 from raftsched.store import keys, rows
 from raftsched.v1 import job_pb2
+from tests.unit.state.retention_support import LONG_MS, TICKS, kept, run_minutes, succeed_all
 from tests.unit.state.support import (
     CANCELLED,
     DEAD_LETTER,
@@ -22,13 +23,10 @@ from tests.unit.state.support import (
     SUCCEEDED,
     Node,
     create_command,
-    minutely,
     replayed,
 )
 
-LONG_MS = 80_000_000
 AGE: dict[str, int] = {"age_ms": 30 * DAY_MS}
-TICKS = minutely(10_000)
 
 
 @pytest.fixture
@@ -36,29 +34,10 @@ def session(node: Node) -> int:
     return node.open_session(ttl_ms=LONG_MS)
 
 
-def succeed_all(node: Node, session: int) -> list[int]:
-    """Fires and runs what is due."""
-    node.fire(limit=10_000)
-    leased = node.lease(session, 10_000)
-    if leased.executions:
-        node.ack(leased.token, leased.executions, node.now_ms, node.now_ms)
-    return list(leased.executions)
-
-
-def run_minutes(node: Node, session: int, count: int) -> None:
-    for _ in range(count):
-        node.advance(MINUTE_MS)
-        succeed_all(node, session)
-
-
 def later(node: Node, by_ms: int) -> None:
     """Time passes; sessions that were not renewed end."""
     node.advance(by_ms)
     node.tick()
-
-
-def kept(node: Node) -> list[int]:
-    return [keys.unpack_id(key) for key, _ in node.table("executions")]
 
 
 def kept_of(node: Node, job: int) -> list[int]:

@@ -7,8 +7,8 @@ from raftsched.model.limits import DAY_MS, YEAR_MS
 from raftsched.model.retention import RetentionSettings
 from raftsched.state.results import JobCancelled
 from raftsched.store import keys
+from tests.unit.state.backfill_support import create, earlier
 from tests.unit.state.support import MINUTE_MS, START_MS, Node, minutely
-from tests.unit.state.test_backfill import create, earlier
 
 AGE: dict[str, int] = {"age_ms": 30 * DAY_MS}
 TICKS = minutely(10_000)

@@ -3,8 +3,8 @@
 import pytest
 
 from raftsched.model.limits import YEAR_MS
+from tests.unit.state.retention_support import LONG_MS, TICKS, kept, succeed_all
 from tests.unit.state.support import MINUTE_MS, Node
-from tests.unit.state.test_retention import LONG_MS, TICKS, kept, succeed_all
 
 
 @pytest.fixture

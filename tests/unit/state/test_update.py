@@ -7,10 +7,10 @@ from raftsched.model.errors import EtagMismatch, InvalidField, JobNotFound, JobS
 from raftsched.state.commands import update as updating
 from raftsched.state.results import JobChanged
 from raftsched.store import keys, rows
-from raftsched.store.etag import etag_of
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.unit.state.graph_support import graph_command
-from tests.unit.state.support import ALL_SHARDS, MINUTE_MS, PENDING, START_MS, Node, create_command, minutely
+from tests.unit.state.support import ALL_SHARDS, MINUTE_MS, PENDING, START_MS, Node, minutely
+from tests.unit.state.update_support import etag, times, update
 
 HOUR_MS = 60 * MINUTE_MS
 ALLOW = job_pb2.OVERLAP_POLICY_ALLOW
@@ -21,44 +21,6 @@ ALL = job_pb2.CATCH_UP_POLICY_ALL
 def hourly(count: int, first: int = 1) -> list[int]:
     """Ticks half past each hour after START_MS."""
     return [START_MS + HOUR_MS * number + HOUR_MS // 2 for number in range(first - 1, first - 1 + count)]
-
-
-def etag(node: Node, job: int) -> str:
-    stored = {name: dict(node.table(name)) for name in ("jobs", "payloads", "schedules")}
-    row = stored["jobs"][keys.pack_id(job)]
-    every_ms = 0
-    if row[rows.JOB_SCHEDULE] != bytes(4):
-        schedule = stored["schedules"][row[rows.JOB_SCHEDULE]][rows.SCHEDULE.size :]
-        every_ms = command_pb2.Schedule.FromString(schedule).every_ms
-    return etag_of(row, stored["payloads"].get(keys.pack_id(job), b""), every_ms)
-
-
-def update(
-    node: Node,
-    job: int,
-    *,
-    name: str | None = None,
-    payload: bytes | None = None,
-    reschedule: bool = False,
-    **settings: Any,
-) -> command_pb2.UpdateJob:
-    """The job with these settings; those that are not given are the defaults of `profile`."""
-    command = create_command(
-        names=[name or ""], payloads=[payload or b""], **settings if reschedule else {"due_ms": 0, **settings}
-    )
-    return command_pb2.UpdateJob(
-        job=job,
-        etag=etag(node, job),
-        settings=command,
-        changes_name=name is not None,
-        changes_payload=payload is not None,
-        changes_schedule=reschedule,
-    )
-
-
-def times(node: Node, job: int) -> list[int]:
-    """Scheduled times of its executions, oldest first."""
-    return [row.scheduled_for_ms for row in reversed(node.executions_of(job))]
 
 
 def test_settings_change_and_the_tick_that_it_waits_for_does_not(node: Node) -> None:

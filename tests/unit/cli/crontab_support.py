@@ -1,0 +1,27 @@
+"""The sample crontabs, and the lines that they are expected to give."""
+
+from pathlib import Path
+
+FOLDER = Path(__file__).parent / "data" / "crontabs"
+
+# File -> (line, schedule, user, beginning of the command) of each line that is not a comment.
+LINES = {
+    "bakery": [
+        (5, "11 * * * *", "root", "cd / && oven"),
+        (6, "40 4 * * 7", "root", "test -x /usr/sbin/night-shift || {"),
+        (7, "35 3 * * 0", "root", "test -e /run/bakery/closed || BATCH=2"),
+        (8, "48 5 1 * *", "baker", "command -v flour > /dev/null"),
+    ],
+    "ferry": [
+        (6, "07,37 * * * *", "ferry-ops", '[ -r "$SETTINGS" ]'),
+        (7, "3-53/10 6-22 * * *", "www-data", "if [ ! -d"),
+    ],
+    "museum": [
+        (2, "12 */6 * * *", "curator", "test \\! -e"),
+        (3, "44 02 * * 1", "root", "[ $(date +%d) -lt 8 ]"),
+        (4, "*/20 * * * *", "www-data", "pages=$({ cat"),
+    ],
+    "switched-off": [],
+}
+# File -> (line, reason) of each refused line.
+REFUSED = {"ferry": [(5, "@reboot")]}

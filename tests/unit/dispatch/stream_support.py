@@ -1,0 +1,76 @@
+"""A core, settings and a first message for tests of a worker's stream."""
+
+from collections.abc import Callable
+
+from raftsched.dispatch.lease_pump import LeasePump
+from raftsched.dispatch.worker_hub import WorkerHub
+from raftsched.dispatch.worker_stream import WorkerSettings, WorkerStream
+from raftsched.internal.v1 import command_pb2
+from raftsched.state.results import Result, SessionOpened
+from raftsched.v1 import worker_pb2
+from raftsched.v1.worker_pb2 import ServerMessage, WorkerMessage
+from tests.unit.dispatch.support import ManualClock, Submitted, Views
+
+SETTINGS = WorkerSettings(
+    node_id=2,
+    cluster_id="test",
+    session_ttl_ms=10_000,
+    heartbeat_interval_ms=2_500,
+    grant_timeout_ms=5_000,
+    started_after_ms=500,
+)
+
+
+class LoopOnlyCore:
+    """A core without its thread: commands wait until the test answers them."""
+
+    def __init__(self) -> None:
+        self.views = Views(ready_by_queue={"default": 10})
+        self.pump_submitted = Submitted()
+        self.lease_pump = LeasePump(machine=self.views, submit=self.pump_submitted, clock=ManualClock())
+        self.submitted = Submitted()
+        self.sessions = {7}
+
+    def submit_nowait(
+        self, command: command_pb2.Command, ops: int, on_result: Callable[[Result], None], timeout_s: float
+    ) -> None:
+        self.submitted(command, ops, on_result, timeout_s=timeout_s)
+
+    async def submit(self, command: command_pb2.Command, ops: int = 1, timeout_s: float = 10.0) -> Result:
+        self.submitted(command, ops, lambda _result: None, timeout_s=timeout_s)
+        return SessionOpened(7)
+
+    def post(self, call: Callable[[], None]) -> None:
+        call()
+
+    def call_on_loop(self, call: Callable[[], None]) -> None:
+        call()
+
+    async def session_exists(self, session: int) -> bool:
+        return session in self.sessions
+
+
+class Setup:
+    def __init__(self) -> None:
+        self.core, self.hub = LoopOnlyCore(), WorkerHub()
+        self.stream = WorkerStream(self.core, self.hub, SETTINGS)
+
+    async def connect(self) -> None:
+        await self.stream.hello(hello())
+        self.core.submitted.commands.clear()
+        self.core.submitted.waiting.clear()
+        self.sent()
+
+    def sent(self) -> list[ServerMessage | None]:
+        messages = []
+        while not self.stream.outbox.empty():
+            messages.append(self.stream.outbox.get_nowait())
+        return messages
+
+    def answer(self, result: Result) -> list[ServerMessage | None]:
+        self.core.submitted.answer(result)
+        return self.sent()
+
+
+def hello(session: int = 0) -> WorkerMessage:
+    return WorkerMessage(hello=worker_pb2.Hello(worker="w1", session=session, queues=["default"]))

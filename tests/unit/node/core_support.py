@@ -1,0 +1,45 @@
+"""Starts a core for a test, and stands in for its event loop."""
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+from raftsched.node.config import NodeConfig
+from raftsched.node.core import Core
+from raftsched.raft.tcp_peers import TcpPeers
+from raftsched.state.results import LeaseEnded
+
+
+class LoopSide:
+    """What the core tells."""
+
+    def __init__(self) -> None:
+        self.stopped: asyncio.Future[BaseException | None] = asyncio.get_running_loop().create_future()
+
+    def lease_ended(self, ended: LeaseEnded) -> None: ...
+
+    def session_ended(self, session: int, reason: str) -> None: ...
+
+    def health_changed(self) -> None: ...
+
+    async def ask_to_drop(self, *_args: Any) -> bool | None:
+        return None
+
+    def core_stopped(self, error: BaseException | None) -> None:
+        self.stopped.set_result(error)
+
+
+async def started(folder: Path) -> tuple[Core, LoopSide]:
+    config = NodeConfig(node_id=1, data_dir=folder, listen="127.0.0.1:1", peers={1: "127.0.0.1:1"})
+    peers = TcpPeers(
+        node_id=1,
+        peers=config.peers,
+        cluster_id="test",
+        run=1,
+        listen=config.listen,
+        deliver=lambda call: core.post(call),
+    )
+    side = LoopSide()
+    core = Core(config, peers, asyncio.get_running_loop(), side)
+    await core.start()
+    return core, side

@@ -1,0 +1,22 @@
+"""Counts calls, a measure of work that does not depend on the load of the machine."""
+
+import sys
+from collections.abc import Callable
+from typing import Any
+
+
+def calls_of(action: Callable[[], Any]) -> int:
+    """Calls of functions, also of those written in C."""
+    calls = 0
+
+    def count(_frame: object, event: str, _argument: object) -> None:
+        nonlocal calls
+        calls += event in ("call", "c_call")
+
+    before = sys.getprofile()
+    sys.setprofile(count)
+    try:
+        action()
+    finally:
+        sys.setprofile(before)
+    return calls
