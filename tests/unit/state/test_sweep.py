@@ -14,7 +14,7 @@ from raftsched.store import keys
 from raftsched.v1 import job_pb2, limit_pb2
 from tests.unit.state import test_backfill
 from tests.unit.state.support import MINUTE_MS, QUEUE, Node, minutely
-from tests.unit.state.test_update import update
+from tests.unit.state.update_support import update
 
 INTERNED = ("profiles", "profile_ids", "schedules", "schedule_ids", "ticks", "interned")
 QUEUES = job_pb2.OVERLAP_POLICY_QUEUE
