@@ -17,7 +17,9 @@ def main() -> int:
     which.add_argument("--seeds", metavar="A..B", help="from A to B, both included")
     which.add_argument("--forever", action="store_true", help="one seed after the other, from the time of day on")
     parser.add_argument("--minutes", type=float, default=5.0, help="simulated minutes with faults (default 5)")
-    parser.add_argument("--mixed", action="store_true", help="upgrade each cluster from the previous release")
+    kind = parser.add_mutually_exclusive_group()
+    kind.add_argument("--corrected", action="store_true", help="set all clocks ahead for a while, then right")
+    kind.add_argument("--mixed", action="store_true", help="upgrade each cluster from the previous release")
     parser.add_argument("--keep-going", action="store_true", help="go on after a violation")
     parser.add_argument("--jobs", type=int, default=1, help="processes (default 1)")
     parser.add_argument("--quiet", action="store_true", help="a short line for each seed")
@@ -31,7 +33,9 @@ def main() -> int:
     else:
         seeds = (given.seed,)
     return run(
-        verdicts(seeds, given.minutes, given.jobs, mixed=given.mixed), keep_going=given.keep_going, quiet=given.quiet
+        verdicts(seeds, given.minutes, given.jobs, mixed=given.mixed, corrected=given.corrected),
+        keep_going=given.keep_going,
+        quiet=given.quiet,
     )
 
 

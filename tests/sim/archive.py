@@ -75,8 +75,9 @@ class Archive:
         if row.status == ExecutionState.DEAD_LETTER and not row.replayed_as:
             raise Violation(f"execution {number} is a dead letter that waits for its replay, and was removed")
         age_ms, most = self._kept_of(context, row.job)
-        # When it ended its worker says; not before it was leased.
-        is_old = bool(age_ms) and max(row.fired_ms, row.leased_ms) + age_ms <= now_ms
+        # When it ended its worker says; not before it was leased. A time in the future counts as the rewind's.
+        began_ms = max(context.rewind.to_ms if at_ms > now_ms else at_ms for at_ms in (row.fired_ms, row.leased_ms))
+        is_old = bool(age_ms) and began_ms + age_ms <= now_ms
         # Those count too that have gone before, by their age.
         newer = sum(1 for other in self._began[row.job] if other > number)
         if not is_old and not 0 < most <= newer:

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.jitter import job_jitter_ms
 from raftsched.state.context import Context
+from raftsched.state.rules import ran_ahead
 from raftsched.store import keys, rows
 from raftsched.store.graph_rows import Wait
 from raftsched.v1 import execution_pb2, job_pb2
@@ -38,7 +39,11 @@ class DueTimes:
             due_ms = scheduled_ms
         elif cause not in _OF_SCHEDULE or is_updated:
             due_ms = min(due_ms, scheduled_ms)
-        if context.now_ms < due_ms:
+        # A tick that was due before a rewind may leave a queue, be replayed or start its dependents afterwards.
+        was_due = ran_ahead.has_run(context, keys.pack_id(row.job), scheduled_ms) or (
+            bool(cause or context.rewind.phase) and due_ms <= context.rewind.from_ms
+        )
+        if context.now_ms < due_ms and not was_due:
             what = (
                 "" if due_ms == scheduled_ms else f", {due_ms - scheduled_ms} ms from {scheduled_ms} on by its jitter"
             )

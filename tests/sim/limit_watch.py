@@ -55,6 +55,10 @@ class LimitWatch:
         if profile.concurrency_key and self.leased[key_slot(profile.concurrency_key)] > most:
             raise Violation(f"more than {most} are leased under a concurrency key: {execution}")
 
+    def rewound(self, by_ms: int) -> None:
+        for bucket in self._buckets.values():
+            bucket.at_ms -= by_ms
+
     def _take(self, slot: int, limit: limit_rows.LimitRow, now_ms: int) -> None:
         bucket = self._buckets.get(slot)
         full = limit.burst * 1_000_000

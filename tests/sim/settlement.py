@@ -87,7 +87,7 @@ class StateView(Node):
     def _check_ticks(self, jobs: dict[int, rows.JobRow]) -> None:
         """Jobs wait for ticks that their schedules have, unless those have just changed."""
         context = self.machine._context
-        if any(key == keys.META_RESTAMPING for key, _ in self.table("meta")):
+        if context.rewind.phase or any(key == keys.META_RESTAMPING for key, _ in self.table("meta")):
             return
         ticks = {keys.unpack_tick(key) for key, _ in self.table("ticks")}
         crons = {schedule for schedule, _ in ticks}

@@ -15,9 +15,9 @@ from unittest import mock
 from raftsched.dispatch import sweep_pump, tick_pump
 from raftsched.model import levels
 from raftsched.model.retention import RetentionSettings
-from tests.checker import Report
 from tests.sim.backlogs import small_backlogs
 from tests.sim.client import REQUEST_ID_AGE_MS, SimClient
+from tests.sim.corrections import AHEAD_MS, Corrections
 from tests.sim.faults import GROUPS, FaultPlan, Faults
 from tests.sim.ledger import Ledger
 from tests.sim.loop import SimLoop
@@ -76,16 +76,20 @@ class Settings:
     has_bursts: bool = False
     # The share of `fault_s` in which nodes run mixed releases; 0: all begin with today's.
     upgrade_share: float = 0.0
+    # How far all clocks are ahead for a while, before they are corrected.
+    ahead_ms: int = 0
     # Whether workers differ in their handlers, and a few executions kill them.
     has_services: bool = False
     # Whether sweeps follow each other at once, in steps so small that other commands come between them.
     sweeps_always: bool = False
 
     @classmethod
-    def drawn(cls, seed: int, *, fault_s: float, mixed: bool = False) -> "Settings":
+    def drawn(cls, seed: int, *, fault_s: float, mixed: bool = False, corrected: bool = False) -> "Settings":
         """Each seed has some groups of faults and not others, so that each is met in company and alone."""
         rng = random.Random(f"settings {seed}")
         groups = [group for group in GROUPS if rng.random() < 0.55] or ["crashes"]
+        if corrected:
+            groups = [group for group in groups if group != "clocks"]
         return cls(
             nodes=rng.choice((3, 3, 3, 5)),
             workers=rng.randint(1, 4),
@@ -98,11 +102,12 @@ class Settings:
             bad_workers=rng.randint(0, 2),
             round_us=rng.choice((ROUND_US, (300, 3_000), (1_000, 8_000), (1_000, 8_000))),
             worker_reach=rng.choice((0, 0, 1, 2)),
-            retention=_drawn_retention(rng),
+            retention=RetentionSettings(age_ms=0, request_id_age_ms=0) if corrected else _drawn_retention(rng),
             wall_start_ms=rng.choice((WALL_START_MS, *CHANGES_MS)),
             replace_margin_ms=rng.choice((4_000, 4_000, tick_pump.REPLACE_MARGIN_MS)),
             has_bursts=rng.random() < 0.25,
             upgrade_share=rng.uniform(0.1, 0.8) if mixed else 0.0,
+            ahead_ms=rng.choice(AHEAD_MS) if corrected else 0,
             has_services=seed % 5 == 0,
             sweeps_always=rng.random() < 0.4,
         )
@@ -211,6 +216,11 @@ class Simulation:
             if ready_s
             else None
         )
+        self._corrections = (
+            Corrections(self.nodes, self.timeline, self.witness, self.ledger, settings.ahead_ms)
+            if settings.ahead_ms
+            else None
+        )
         self._look_rng = self._rng("looks")
         self._looks = self._led_looks = 0
 
@@ -227,6 +237,8 @@ class Simulation:
     def run(self) -> Outcome:
         # Collected between events, at the same places in every run, and less often than by itself.
         gc.disable()
+        if self._corrections:
+            self._corrections.plan(self._rng("corrections"), self.settings.fault_s)
         for part in (*self.nodes, *self.workers, *self.clients):
             part.start()
         self._until(10 * SECOND_US, lambda: self.leader() is not None, "a first leader")
@@ -239,14 +251,14 @@ class Simulation:
             self._look()
             self._looks += 1
             self._led_looks += self.leader() is not None
-        report = self._finish()
+        summary = self._finish()
         self.close()
         return Outcome(
             seed=self.seed,
             digest=self.timeline.digest,
             simulated_s=self.timeline.now_s,
             events=self.timeline.events,
-            summary=f"{report.summary()}; {self.counts()}",
+            summary=f"{summary}; {self.counts()}",
         )
 
     def close(self) -> None:
@@ -316,7 +328,7 @@ class Simulation:
 
     # --- the end ----------------------------------------------------------------------------------------------------
 
-    def _finish(self) -> Report:
+    def _finish(self) -> str:
         """Ends the faults, waits until all calls have ended and everything has drained, and judges."""
         timeline = self.timeline
         timeline.note("faults are over", 0)
@@ -343,7 +355,9 @@ class Simulation:
         if self._upgrades:
             self._upgrades.compare_with_previous_release()
         timeline.note("ends", 0, engine.machine.digest.hex())
-        return settle(self.ledger, engine.machine, engine.store, until_ms=until_ms)
+        if self._corrections:
+            return self._corrections.judge(StateView(engine.machine, engine.store))
+        return settle(self.ledger, engine.machine, engine.store, until_ms=until_ms).summary()
 
     def _is_whole(self) -> bool:
         leader = self.leader()
@@ -386,6 +400,7 @@ def simulate(seed: int, *, fault_s: float = 240.0, settings: Settings | None = N
         at = simulation.timeline.now_s
         again = f"python -m tests.sim --seed {seed} --minutes {simulation.settings.fault_s / 60:g}"
         again += " --mixed" if simulation.settings.upgrade_share else ""
+        again += " --corrected" if simulation.settings.ahead_ms else ""
         raise Violation(
             f"seed {seed}, commit {commit()}, {at:.3f} s: {error}\n{simulation.timeline.shown()}\n"
             f"settings: {simulation.settings}\nagain: {again}"

@@ -30,11 +30,11 @@ class Verdict:
         )
 
 
-def judge(seed: int, *, minutes: float, mixed: bool) -> Verdict:
+def judge(seed: int, *, minutes: float, mixed: bool, corrected: bool) -> Verdict:
     """Runs one seed."""
     began_s = time.process_time()
     try:
-        outcome = simulate(seed, settings=Settings.drawn(seed, fault_s=minutes * 60, mixed=mixed))
+        outcome = simulate(seed, settings=Settings.drawn(seed, fault_s=minutes * 60, mixed=mixed, corrected=corrected))
     except Violation as error:
         return Verdict(seed, time.process_time() - began_s, violation=str(error))
     except Exception:  # noqa: BLE001  the simulator's own fault, perhaps; other seeds may go on
@@ -42,9 +42,9 @@ def judge(seed: int, *, minutes: float, mixed: bool) -> Verdict:
     return Verdict(seed, time.process_time() - began_s, outcome)
 
 
-def verdicts(seeds: Iterable[int], minutes: float, jobs: int, *, mixed: bool) -> Iterator[Verdict]:
+def verdicts(seeds: Iterable[int], minutes: float, jobs: int, *, mixed: bool, corrected: bool) -> Iterator[Verdict]:
     """In the order in which they come."""
-    one = partial(judge, minutes=minutes, mixed=mixed)
+    one = partial(judge, minutes=minutes, mixed=mixed, corrected=corrected)
     if jobs <= 1:
         yield from map(one, seeds)
         return

@@ -103,6 +103,8 @@ class Witness:
         self.due_times = DueTimes()
         # The replicated clock, as far as any node has applied it.
         self.cluster_ms = 0
+        # How far all clocks may be ahead together. Only then may the replicated clock be rewound.
+        self.all_ahead_ms = 0
         self.applied_index = 0
         # By index: term and content; the state's digest after it.
         self.entries: dict[int, tuple[int, bytes]] = {}
@@ -150,9 +152,9 @@ class Witness:
         if self._digests.setdefault(index, machine.digest) != machine.digest:
             raise Violation(f"node {node} has another state at {index} than the others")
         if index > self.applied_index:
-            if machine.now_ms < self.cluster_ms:
+            if machine.now_ms < self.cluster_ms and not (self.all_ahead_ms and machine.now_ms == machine.rewind.to_ms):
                 raise Violation(f"the replicated clock went back at {index}")
-            if machine.now_ms > self._timeline.true_ms + AHEAD_MS:
+            if machine.now_ms > self._timeline.true_ms + self.all_ahead_ms + AHEAD_MS:
                 raise Violation(
                     f"the replicated clock is {machine.now_ms - self._timeline.true_ms} ms ahead at {index}"
                 )

@@ -12,7 +12,7 @@ from typing import cast
 from raftsched.api.backup import Backups
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.grpc_types import Context
-from raftsched.api.messages import optional_timestamp, timestamp
+from raftsched.api.messages import optional_duration, optional_timestamp, timestamp
 from raftsched.api.unknown_fields import refuse_unknown_fields
 from raftsched.api.validate import check_node_address, check_node_id
 from raftsched.dispatch.cluster_view import ClusterView, DiskView
@@ -68,6 +68,9 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
             first_log_index=known.first_log_index,
             state_digest=known.digest,
             replicated_clock=timestamp(known.now_ms),
+            clock_ahead=optional_duration(known.clock.ahead_ms),
+            clock_set_back_time=optional_timestamp(known.clock.rewound_to_ms),
+            clock_set_back_by=optional_duration(known.clock.rewound_by_ms),
             version=known.version,
             level=known.level.current,
             highest_level=known.level.highest,
@@ -86,6 +89,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
             alarms=[
                 *_dead_letter_alarm(now.dead_letters, known.dead_letter_quota),
                 *_disk_alarm(known.node_id, known.full_disk),
+                *(cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_CLOCK, message=text) for text in known.clock.alarms),
                 *_refusal_alarm(self._core.refusal_of_work()),
                 *(
                     cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_NODE_BEHIND, message=text)

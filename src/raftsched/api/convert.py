@@ -139,6 +139,7 @@ class CommandBuilder:
         elif kind == "delay":
             delay_ms = delays.delay_ms(job, "delay")
             schedule, asked_ms, due_ms = 0, delays.ORIGIN_MS + delay_ms, self._now_ms + delay_ms
+            self._create.delayed.append(len(self._create.jobs))
         elif kind == "cron":
             schedule, asked_ms, due_ms = self._cron(job, bounds)
         elif kind == "interval":

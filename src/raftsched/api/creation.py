@@ -106,6 +106,7 @@ def as_one(commands: Sequence[command_pb2.Command]) -> command_pb2.Command:
             new.labels.update(job.labels)
     together.create_each.create.profiles.extend(numbers)
     creates = [command.create_jobs for command in commands]
+    together.create_each.create.delayed.extend(at for at, one in enumerate(creates) if one.delayed)
     together.create_each.keys = b"".join([keys.idempotency(one.key_namespace, one.key) for one in creates])
     together.create_each.fingerprints = b"".join([one.fingerprint for one in creates])
     return together

@@ -1,7 +1,7 @@
 """What the client says of a cluster and its nodes: plain values, with aware datetimes in UTC."""
 
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, timedelta
 from enum import StrEnum
 
 
@@ -67,6 +67,7 @@ class AlarmKind(StrEnum):
     """The cause of an alarm."""
 
     UNSPECIFIED = "UNSPECIFIED"
+    CLOCK = "CLOCK"  # a clock is off, or the replicated clock was set back in the last hour
     DEAD_LETTERS = "DEAD_LETTERS"  # more than the quota; none is ever dropped
     DISK = "DISK"  # that of the node that answers is nearly full
     NODE_BEHIND = "NODE_BEHIND"  # a member keeps the level from rising, or is too old for it
@@ -128,3 +129,8 @@ class ClusterStatus:
     highest_level: int = 1
     # A sentence for each member that keeps the level from rising.
     level_held_back_by: tuple[str, ...] = ()
+    # How far the replicated clock is ahead of the nodes' clocks; None up to 2 s.
+    clock_ahead: timedelta | None = None
+    # The time to which the replicated clock was last set back, and by how much.
+    clock_set_back_time: datetime | None = None
+    clock_set_back_by: timedelta | None = None

@@ -58,6 +58,16 @@ class LevelView:
 
 
 @dataclass(frozen=True, slots=True)
+class ClockView:
+    """How far the replicated clock is ahead of the nodes' clocks, and its latest rewind; 0 where there is none."""
+
+    ahead_ms: int = 0
+    rewound_to_ms: int = 0
+    rewound_by_ms: int = 0
+    alarms: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class ClusterView:
     """`peers` holds every member, the answering node included; `leader_id` is None when none is known.
 
@@ -79,6 +89,7 @@ class ClusterView:
     cluster_id: str
     version: str
     level: LevelView = field(default_factory=LevelView)
+    clock: ClockView = field(default_factory=ClockView)
     is_cut_off: bool = False
     # More dead letters raise an alarm; 0: never.
     dead_letter_quota: int = 0

@@ -13,6 +13,7 @@ from raftsched.model.zones import TZDATA, ZoneData
 from raftsched.state.results import Result
 from raftsched.state.rules.calendars import cron_schedule, tick_rules
 from raftsched.store import meta_rows
+from raftsched.store.rewind_rows import RewindRow
 
 logger = logging.getLogger(__name__)
 
@@ -50,6 +51,9 @@ class ScheduleNeed(Protocol):
 
 
 class TickViews(MachineViews, Protocol):
+    @property
+    def rewind(self) -> RewindRow: ...
+
     def count_jobs(self) -> int: ...
 
     def schedules_to_extend(self, now_ms: int, limit: int) -> Sequence[ScheduleNeed]: ...
@@ -82,12 +86,16 @@ class TickPump:
         # Of searches that were in vain: how far they came, and when the next may begin.
         self._searched: dict[int, tuple[int, float]] = {}
         self._passed = PassedTicks()
+        self._clock_epoch = 0
         # Times that were looked at in this step, beside those that were counted.
         self._looks = 0
 
     def step(self) -> None:
         """Proposes ticks for the schedules that need some; the rest waits until these are through."""
         now_ms = max(self._clock.wall_ms(), self._machine.now_ms)
+        if self._clock_epoch != self._machine.rewind.epoch:
+            # Searches and counts went by a clock that has been set back.
+            self._clock_epoch, self._searched, self._passed = self._machine.rewind.epoch, {}, PassedTicks()
         self._passed.begin_step(has_asked_for_all=not self._is_spent())
         self._looks = 0
         # A schedule that is still in use would have been tried again long ago.
@@ -121,7 +129,8 @@ class TickPump:
         schedule, version = cron_schedule(need.schedule, self._machine.find_calendar)
         rules = tick_rules(schedule, version, self._zones)
         before = meta_rows.TickTableRow(need.rules.is_final, rules.calendars_version, rules.time_zone_database)
-        after_ms = need.last_tick_ms
+        # A rewind may leave a table empty.
+        after_ms = need.last_tick_ms or self._machine.rewind.to_ms
         is_outdated = before != need.rules
         if is_outdated:
             after_ms = min(after_ms, now_ms + need.early_ms + self._margin_ms())

@@ -22,6 +22,8 @@ logger = logging.getLogger(__name__)
 BOUND_MS = 2_000
 # A step from one look to the next, against the monotonic clock, that no slewing clock makes.
 JUMP_MS = 500
+# Clocks that are set back by more take the replicated clock with them; a smaller step is waited out.
+REWIND_FROM_MS = 30_000
 # Reports a peer's clock is judged by, and for how long. The one that travelled fastest counts.
 REPORTS_KEPT = 8
 REPORT_LIFE_S = 5.0
@@ -40,6 +42,9 @@ class ClusterClock:
         # What was believed last, and the monotonic time of then.
         self._believed_ms = float(clock.wall_ms())
         self._believed_at_s = clock.monotonic()
+        # This machine's wall clock minus the monotonic one at the last look, and when that last fell far.
+        self._own_lead_ms = self._believed_ms - self._believed_at_s * 1000
+        self._set_back_s = float("-inf")
         self._is_trusted = True
         self._is_judged = False
         # Of each peer: (monotonic time of arrival, its wall clock minus our monotonic clock in ms).
@@ -56,6 +61,10 @@ class ClusterClock:
         with self._lock:
             now_s = self._clock.monotonic()
             own_ms = float(self._clock.wall_ms())
+            lead_ms = own_ms - now_s * 1000
+            if lead_ms < self._own_lead_ms - REWIND_FROM_MS:
+                self._set_back_s = now_s
+            self._own_lead_ms = lead_ms
             expected_ms = self._expected_ms(now_s)
             # Alone there is nobody to ask.
             is_steady = abs(own_ms - expected_ms) <= JUMP_MS or self._members == 1
@@ -83,9 +92,19 @@ class ClusterClock:
         return self._members == 1 or self._is_judged
 
     @property
+    def was_just_set_back(self) -> bool:
+        """Whether `wall_ms` saw this machine's clock step far back, so lately that the others may yet confirm it."""
+        return self._clock.monotonic() - self._set_back_s < REPORT_LIFE_S
+
+    @property
+    def is_confirmed(self) -> bool:
+        """Whether the latest reports of a majority agree with this machine's clock."""
+        agreeing = 1 + sum(abs(offset_ms) <= self._bound_ms for offset_ms in self.peer_offsets_ms().values())
+        return self.may_lead and agreeing > self._members // 2
+
+    @property
     def may_lead(self) -> bool:
-        """Whether a majority's clocks are known and this machine's agrees: a leader's clock becomes everybody's, and
-        cannot be taken back."""
+        """Whether a majority's clocks are known and this machine's agrees: a leader's clock becomes everybody's."""
         return self._members == 1 or (self._is_trusted and self._is_judged)
 
     def follow_members(self, members: int, peers: Collection[int]) -> None:
@@ -98,7 +117,7 @@ class ClusterClock:
     def offset_ms(self) -> int | None:
         """How far the time that all clocks tell is ahead of this machine's; None when too few are known, or half of
         them differ from the other half and always have."""
-        offsets = sorted([0.0, *self._offsets().values()])
+        offsets = sorted([0.0, *self.peer_offsets_ms().values()])
         if len(offsets) <= self._members // 2:
             return None
         low, high = offsets[(len(offsets) - 1) // 2], offsets[len(offsets) // 2]
@@ -148,7 +167,7 @@ class ClusterClock:
 
     def _tell_undecided(self, now_s: float) -> None:
         """Says why this node does not lead, unless the next reports decide it."""
-        ahead_ms = {peer: round(offset) for peer, offset in sorted(self._offsets().items())}
+        ahead_ms = {peer: round(offset) for peer, offset in sorted(self.peer_offsets_ms().items())}
         if 1 + len(ahead_ms) <= self._members // 2:
             # Too few are here to lead anyway.
             self._tell_undecided_s = None
@@ -162,8 +181,8 @@ class ClusterClock:
                 extra={"others_ahead_ms": ahead_ms, "bound_ms": self._bound_ms},
             )
 
-    def _offsets(self) -> dict[int, float]:
-        """Of each other clock known, against this machine's."""
+    def peer_offsets_ms(self) -> dict[int, float]:
+        """How far each known clock of another node is ahead of this machine's."""
         now_s = self._clock.monotonic()
         own = self._clock.wall_ms() - now_s * 1000
         offsets = {}

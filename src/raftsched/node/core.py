@@ -19,9 +19,9 @@ from raftsched.dispatch.lease_pump import LeasePump
 from raftsched.dispatch.pending import OnResult
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
-from raftsched.model.errors import ClockUnsure, NoQuorum, RaftschedError, TooManyRequests
+from raftsched.model.errors import NoQuorum, RaftschedError, TooManyRequests
 from raftsched.node.clock import SystemClock
-from raftsched.node.cluster_clock import BOUND_MS
+from raftsched.node.clock_keeper import time_for_requests_ms
 from raftsched.node.config import NodeConfig
 from raftsched.node.disk_watch import measure_disk
 from raftsched.node.engine import Engine, Outside
@@ -105,11 +105,7 @@ class Core:
 
     def wall_ms(self) -> int:
         """The time of day by the cluster's clocks, never behind the replicated one. Raises ClockUnsure."""
-        clock, replicated_ms = self._engine.clock, self._engine.machine.now_ms
-        now_ms = max(clock.wall_ms(), replicated_ms)
-        if not clock.is_judged and now_ms > replicated_ms + BOUND_MS:
-            raise ClockUnsure()
-        return now_ms
+        return time_for_requests_ms(self._engine.clock, self._engine.machine)
 
     def post(self, call: Callable[[], None]) -> None:
         """Runs `call` on the core thread, after all posted before. Any thread."""

@@ -18,6 +18,7 @@ from raftsched.internal.v1 import command_pb2, report_pb2
 from raftsched.model.errors import NodeDiverged, NodeDraining, NoQuorum
 from raftsched.model.levels import Release
 from raftsched.node import damage_note
+from raftsched.node.clock_keeper import ClockKeeper
 from raftsched.node.cluster_clock import ClusterClock
 from raftsched.node.config import NodeConfig
 from raftsched.node.disk_relief import DiskRelief
@@ -185,6 +186,7 @@ class Engine:
             transport=outside.transport,
             alarm_after_s=config.upgrade_alarm_after_ms / 1000,
         )
+        self._clock_keeper = ClockKeeper(self.clock, self.machine, self.replica)
         self._reports = ReportSchedule(
             config.node_id, leader=lambda: self.replica.leader_id, send_alone=outside.transport.send_report
         )
@@ -207,7 +209,7 @@ class Engine:
         self._follow_snapshots()
         self._follow_leadership()
         now_s = self.clock.monotonic()
-        waits.append(self._upgrade.step(now_s))
+        waits += (self._upgrade.step(now_s), self._clock_keeper.step(now_s))
         if not self._draining:
             waits.append(self._fire_pump.step())
             waits.append(self.lease_pump.step())
@@ -223,6 +225,7 @@ class Engine:
         if self._diverged or self._closing:
             on_result(Rejected(NodeDiverged() if self._diverged else NodeDraining()))
             return
+        command.clock_epoch = self.machine.rewind.epoch
         self._pending.submit(command, ops, on_result, now_s=self.clock.monotonic(), timeout_s=timeout_s)
 
     def submit_for_caller(
@@ -442,6 +445,7 @@ class Engine:
             cluster_id=self._config.cluster_id,
             version=VERSION,
             level=self._upgrade.view(self.clock.monotonic()),
+            clock=self._clock_keeper.view(),
             is_cut_off=replica.has_joined and self._is_leaderless,
             dead_letter_quota=self._config.retention.dead_letter_quota,
             full_disk=self.disk_watch.full_disk,

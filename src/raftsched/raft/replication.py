@@ -10,7 +10,7 @@ from raftsched.model.errors import ImpossibleState
 from raftsched.raft.elections import Elections
 from raftsched.raft.log_records import checksum
 from raftsched.raft.progress import Mode, Progress
-from raftsched.raft.replica_core import MEMBERSHIP, NO_OP, entry_now_ms
+from raftsched.raft.replica_core import MEMBERSHIP, NO_OP, REGULAR, entry_now_ms
 
 logger = logging.getLogger(__name__)
 
@@ -38,10 +38,10 @@ class Replication(Elections):
         self._progress = {peer: Progress(next=last + 1, heard_s=now_s) for peer in self._peer_ids}
         self._heartbeat_at_s = now_s
         self._round = 0
-        # The clock in the log never falls, so its last entry has the highest; without entries, the state has it.
+        # The log's last entry has the replicated clock; without entries, the state has it.
         self._last_now_ms = self._machine.now_ms
         if last > self._log.base_index:
-            self._last_now_ms = max(self._last_now_ms, entry_now_ms(self._log.entry(last).command))
+            self._last_now_ms = entry_now_ms(self._log.entry(last).command)
         # Entries of earlier terms are committed only along with one of this term.
         self._no_op_index = last + 1
         if self._history.index == 0:
@@ -51,6 +51,16 @@ class Replication(Elections):
             self._append(NO_OP, command_pb2.Entry())
         logger.info("became leader", extra={"term": self.term, "index": self._no_op_index})
         self._on_leader_changed()
+
+    @property
+    def stamped_ms(self) -> int:
+        """The replicated clock at the end of a leader's log."""
+        return self._last_now_ms
+
+    def append_rewind(self) -> None:
+        """Sets the replicated clock back to this leader's time. Needs level 2."""
+        self._last_now_ms = 0
+        self._append(REGULAR, command_pb2.Entry(rewinds=True))
 
     def _append(self, kind: bytes, entry: command_pb2.Entry) -> None:
         """Puts a new entry at the log's end, stamped with the replicated clock."""

@@ -21,6 +21,7 @@ from raftsched.state.results import Effects
 from raftsched.store import keys, meta_rows, rows
 from raftsched.store.environment import Store, level_of
 from raftsched.store.executions import Executions
+from raftsched.store.rewind_rows import META_REWIND, RewindRow
 from raftsched.store.writer import Writer
 
 T = TypeVar("T")
@@ -38,6 +39,7 @@ class Context:
         self.executions = Executions(self.writer)
         value = self.writer.get(self.tables.meta, keys.META_STATE)
         self.state = meta_rows.StateRow.unpack(value) if value is not None else meta_rows.StateRow()
+        self.rewind = RewindRow.unpack(self.writer.get(self.tables.meta, META_REWIND))
         self.catalog = Catalog(self.writer, self.state)
         self.sessions = self._load_sessions()
         self.crews = Crews(self.writer, self.sessions)

@@ -17,7 +17,7 @@ from google.protobuf.message import DecodeError
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
-from raftsched.model.errors import ImpossibleState, InvalidField, OtherFormat, RaftschedError, StoreCorrupt
+from raftsched.model.errors import ClockUnsure, ImpossibleState, InvalidField, OtherFormat, RaftschedError, StoreCorrupt
 from raftsched.model.handler_sets import ANY_HANDLER, HandlerSet
 from raftsched.model.retention import RetentionSettings
 from raftsched.model.transitions import ExecutionState
@@ -38,6 +38,7 @@ from raftsched.state.commands.pause import apply_pause_job, apply_resume_job, fo
 from raftsched.state.commands.put_limit import apply_delete_limit, apply_put_limit
 from raftsched.state.commands.relay_cancel import apply_relay_cancel
 from raftsched.state.commands.restamp import apply_replace_ticks
+from raftsched.state.commands.rewind.sweep import begin_rewind
 from raftsched.state.commands.schedules import apply_extend_ticks
 from raftsched.state.commands.sessions import apply_close_session, apply_open_session, apply_renew
 from raftsched.state.commands.set_level import apply_set_level
@@ -54,6 +55,7 @@ from raftsched.state.results import CancelNeedsWorker, Effects, Rejected, Repeat
 from raftsched.state.rules import due, due_lanes, graph, once, overlap
 from raftsched.store import keys, meta_rows, rows
 from raftsched.store.environment import DAMAGE, Store, View
+from raftsched.store.rewind_rows import RewindRow
 
 _Apply = Callable[[Context, Any], Result]
 
@@ -111,6 +113,10 @@ _END_FOLLOWERS: tuple[Callable[[Context, EndedExecutions, ExecutionState], None]
     graph.follow,
     overlap.follow_ends,
 )
+# Commands that hold times by their proposer's clock.
+_DATED = frozenset(
+    {"create_jobs", "create_each", "update_job", "reschedule_job", "create_backfill", "extend_ticks", "replace_ticks"}
+)
 _FATAL = (ImpossibleState, OtherFormat, StoreCorrupt)
 # What a row that is not what it should be raises when it is read: by damage, or by a fault of this program.
 _UNREADABLE = (struct.error, UnicodeDecodeError, DecodeError, LookupError)
@@ -130,6 +136,8 @@ class Machine:
 
     # The level of the state. Proposers use a new command or field only from its level on.
     level: int
+    # The latest rewind of the replicated clock.
+    rewind: RewindRow
     # PENDING executions in the ready queue, by queue.
     ready_by_queue: Mapping[str, int]
     # The node that dispatches each shard; 0: none yet.
@@ -165,6 +173,7 @@ class Machine:
         context = self._context
         context.end_followers = _END_FOLLOWERS
         self.level = context.level
+        self.rewind = context.rewind
         ready = context.ready.by_queue
         context.suspects.trim()
         with_suspects = {queue: count + ready.get(queue, 0) for queue, count in context.suspects.by_queue().items()}
@@ -212,6 +221,8 @@ class Machine:
             return ()
         if self._context.now_ms < decoded.now_ms < keys.MAX_MS:
             self._context.now_ms = decoded.now_ms
+        elif decoded.rewinds and 0 < decoded.now_ms < self._context.now_ms and self._context.level >= levels.LEVEL_2:
+            begin_rewind(self._context, decoded.now_ms)
         if decoded.membership:
             apply_membership(self._context, decoded.membership)
         # No leader makes such an entry; what has no token of its own is not carried out.
@@ -235,6 +246,8 @@ class Machine:
             if name is None or (apply := _function_of(name, context.level)) is None:
                 context.state.unintelligible += 1
                 raise InvalidField("names no operation of this level", field="op")
+            if name in _DATED and command.clock_epoch < context.rewind.epoch:
+                raise ClockUnsure("The cluster's clock was set back while the request was on its way; try again.")
             if command.HasField("once"):
                 result = _apply_once(context, apply, name, command)
             else:

@@ -26,6 +26,8 @@ JOB_BYTES = PREVIOUS_BYTES = 8
 HEAD_BYTES = 16
 STATE_BYTES = 39
 TIMES_BYTES = 16
+# In the numbers of a column of times.
+STARTS, ENDS = slice(0, None, 2), slice(1, None, 2)
 # In a head.
 _CAUSE = 8
 _PAYLOAD_BYTES = slice(9, 12)
@@ -38,6 +40,7 @@ _FAILURES_AND_LOST_LEASES = slice(8, 12)
 ATTEMPT_AT = 12
 LEASE = slice(14, 30)
 TOKEN = slice(22, 30)
+LEASED_MS = slice(30, 38)
 LEASE_AND_STATUS = slice(14, 39)
 _STATUS_AT = 38
 NO_TIMES = bytes(TIMES_BYTES)

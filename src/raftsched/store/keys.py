@@ -297,8 +297,9 @@ EXTRA_GAP = 11
 EXTRA_PASSED = 12
 EXTRA_SCHEDULED_SINCE = 13
 EXTRA_UNSEARCHED = 14
+EXTRA_DELAYED = 15
 # The highest of these.
-EXTRA_LAST = 14
+EXTRA_LAST = 15
 
 
 def extra(job_key: bytes, kind: int) -> bytes:

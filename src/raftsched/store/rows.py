@@ -146,6 +146,7 @@ RETENTION = struct.Struct(">QB")
 #   EXTRA_GAP: the execution u64 to go on at, see state/rules/gaps.py
 #   EXTRA_SCHEDULED_SINCE: up to when the job had the ticks of an earlier schedule, u64; absent: it has had no other
 #   EXTRA_UNSEARCHED: empty; any number of executions may be under way since before a change of policy
+#   EXTRA_DELAYED: the time u64 that the delay of a one-off came to; a rewind of the clock moves it
 #   EXTRA_PASSED: an execution u64 that retention may remove if nothing before it is under way, and where the search for
 #     that goes on u64
 WAITING = struct.Struct(">QBI")
@@ -298,6 +299,7 @@ def changed_job(
     payload_bytes: int | None = None,
     profile: bytes | None = None,
     schedule: bytes | None = None,
+    created_ms: int | None = None,
     cancelled_ms: int | None = None,
 ) -> bytes:
     """The job's row with the given fields replaced. Fields that refer to another row take its key."""
@@ -314,6 +316,8 @@ def changed_job(
         row[JOB_PROFILE] = profile
     if schedule is not None:
         row[JOB_SCHEDULE] = schedule
+    if created_ms is not None:
+        _put(row, JOB_CREATED_MS, created_ms)
     if cancelled_ms is not None:
         _put(row, JOB_CANCELLED_MS, cancelled_ms)
     return bytes(row)

@@ -1,5 +1,6 @@
 import datetime
 
+from google.protobuf import duration_pb2 as _duration_pb2
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from raftsched.v1 import job_pb2 as _job_pb2
 from google.protobuf.internal import containers as _containers
@@ -18,6 +19,7 @@ class AlarmKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ALARM_KIND_DISK: _ClassVar[AlarmKind]
     ALARM_KIND_NO_NEW_WORK: _ClassVar[AlarmKind]
     ALARM_KIND_NODE_BEHIND: _ClassVar[AlarmKind]
+    ALARM_KIND_CLOCK: _ClassVar[AlarmKind]
 
 class NodeHealth(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -49,6 +51,7 @@ ALARM_KIND_DEAD_LETTERS: AlarmKind
 ALARM_KIND_DISK: AlarmKind
 ALARM_KIND_NO_NEW_WORK: AlarmKind
 ALARM_KIND_NODE_BEHIND: AlarmKind
+ALARM_KIND_CLOCK: AlarmKind
 NODE_HEALTH_UNSPECIFIED: NodeHealth
 NODE_HEALTH_SERVING: NodeHealth
 NODE_HEALTH_NO_QUORUM: NodeHealth
@@ -74,7 +77,7 @@ class GetStatusRequest(_message.Message):
     def __init__(self, read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
 
 class GetStatusResponse(_message.Message):
-    __slots__ = ("node", "leader", "has_quorum", "term", "commit_index", "applied_index", "first_log_index", "state_digest", "replicated_clock", "version", "nodes", "shard_owners", "queues", "workers", "jobs", "executions", "dead_letters", "oldest_due_time", "health", "cluster_id", "time_zone_database", "alarms", "kept", "level", "highest_level", "level_held_back_by")
+    __slots__ = ("node", "leader", "has_quorum", "term", "commit_index", "applied_index", "first_log_index", "state_digest", "replicated_clock", "version", "nodes", "shard_owners", "queues", "workers", "jobs", "executions", "dead_letters", "oldest_due_time", "health", "cluster_id", "time_zone_database", "alarms", "kept", "level", "highest_level", "level_held_back_by", "clock_ahead", "clock_set_back_time", "clock_set_back_by")
     NODE_FIELD_NUMBER: _ClassVar[int]
     LEADER_FIELD_NUMBER: _ClassVar[int]
     HAS_QUORUM_FIELD_NUMBER: _ClassVar[int]
@@ -101,6 +104,9 @@ class GetStatusResponse(_message.Message):
     LEVEL_FIELD_NUMBER: _ClassVar[int]
     HIGHEST_LEVEL_FIELD_NUMBER: _ClassVar[int]
     LEVEL_HELD_BACK_BY_FIELD_NUMBER: _ClassVar[int]
+    CLOCK_AHEAD_FIELD_NUMBER: _ClassVar[int]
+    CLOCK_SET_BACK_TIME_FIELD_NUMBER: _ClassVar[int]
+    CLOCK_SET_BACK_BY_FIELD_NUMBER: _ClassVar[int]
     node: int
     leader: int
     has_quorum: bool
@@ -127,7 +133,10 @@ class GetStatusResponse(_message.Message):
     level: int
     highest_level: int
     level_held_back_by: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, node: _Optional[int] = ..., leader: _Optional[int] = ..., has_quorum: _Optional[bool] = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., first_log_index: _Optional[int] = ..., state_digest: _Optional[str] = ..., replicated_clock: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., version: _Optional[str] = ..., nodes: _Optional[_Iterable[_Union[Node, _Mapping]]] = ..., shard_owners: _Optional[_Iterable[int]] = ..., queues: _Optional[_Iterable[_Union[Queue, _Mapping]]] = ..., workers: _Optional[_Iterable[_Union[Worker, _Mapping]]] = ..., jobs: _Optional[int] = ..., executions: _Optional[int] = ..., dead_letters: _Optional[int] = ..., oldest_due_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., health: _Optional[_Union[NodeHealth, str]] = ..., cluster_id: _Optional[str] = ..., time_zone_database: _Optional[str] = ..., alarms: _Optional[_Iterable[_Union[Alarm, _Mapping]]] = ..., kept: _Optional[_Union[Kept, _Mapping]] = ..., level: _Optional[int] = ..., highest_level: _Optional[int] = ..., level_held_back_by: _Optional[_Iterable[str]] = ...) -> None: ...
+    clock_ahead: _duration_pb2.Duration
+    clock_set_back_time: _timestamp_pb2.Timestamp
+    clock_set_back_by: _duration_pb2.Duration
+    def __init__(self, node: _Optional[int] = ..., leader: _Optional[int] = ..., has_quorum: _Optional[bool] = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., first_log_index: _Optional[int] = ..., state_digest: _Optional[str] = ..., replicated_clock: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., version: _Optional[str] = ..., nodes: _Optional[_Iterable[_Union[Node, _Mapping]]] = ..., shard_owners: _Optional[_Iterable[int]] = ..., queues: _Optional[_Iterable[_Union[Queue, _Mapping]]] = ..., workers: _Optional[_Iterable[_Union[Worker, _Mapping]]] = ..., jobs: _Optional[int] = ..., executions: _Optional[int] = ..., dead_letters: _Optional[int] = ..., oldest_due_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., health: _Optional[_Union[NodeHealth, str]] = ..., cluster_id: _Optional[str] = ..., time_zone_database: _Optional[str] = ..., alarms: _Optional[_Iterable[_Union[Alarm, _Mapping]]] = ..., kept: _Optional[_Union[Kept, _Mapping]] = ..., level: _Optional[int] = ..., highest_level: _Optional[int] = ..., level_held_back_by: _Optional[_Iterable[str]] = ..., clock_ahead: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., clock_set_back_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., clock_set_back_by: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class Alarm(_message.Message):
     __slots__ = ("kind", "message")

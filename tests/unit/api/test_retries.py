@@ -102,7 +102,8 @@ async def test_an_execution_tells_of_its_attempts(api: Api) -> None:
         (2, execution_pb2.ATTEMPT_OUTCOME_SUCCEEDED, "w-2", "", ""),
     ]
     assert done.attempts[0].lease_time == Timestamp(seconds=START_MS // 1000)
-    assert done.attempts[0].end_time == Timestamp(seconds=START_MS // 1000, nanos=5_000_000)
+    # The worker has reported an end that was still to come.
+    assert done.attempts[0].end_time == Timestamp(seconds=START_MS // 1000)
     # Lists stay short.
     listed = await api.executions.ListExecutions(execution_pb2.ListExecutionsRequest(job_id=1))
     assert not listed.executions[0].attempts

@@ -11,6 +11,7 @@ from raftsched.model.retention import RetentionSettings
 from raftsched.state.results import Result
 from raftsched.state.rules.due_lanes import DueLanes
 from raftsched.store import meta_rows
+from raftsched.store.rewind_rows import RewindRow
 
 
 @dataclass
@@ -37,6 +38,7 @@ class Views:
     applied_index: int = 1
     now_ms: int = 0
     level: int = levels.HIGHEST
+    rewind: RewindRow = field(default_factory=RewindRow)
     ready_by_queue: dict[str, int] = field(default_factory=dict)
     shard_owners: tuple[int, ...] = (1,) * 32
     due_ms: int | None = None

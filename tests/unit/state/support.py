@@ -134,6 +134,7 @@ class Node:
         for request, operation in enumerate(operations, first):
             command = wrapped(operation)
             command.origin, command.request = self.node_id, request
+            command.clock_epoch = self.machine.rewind.epoch
             commands.append(command.SerializeToString(deterministic=True))
         effects = self.apply(command_pb2.Entry(now_ms=self.now_ms, commands=commands).SerializeToString())
         assert [request for request, _ in effects.results] == list(range(first, self.next_request))
@@ -158,6 +159,12 @@ class Node:
 
     def advance(self, by_ms: int) -> None:
         self.now_ms += by_ms
+
+    def rewind(self, by_ms: int) -> None:
+        """Sets the clock back; the sweep follows with `tick`."""
+        self.batch()
+        self.now_ms -= by_ms
+        self.apply(command_pb2.Entry(now_ms=self.now_ms, rewinds=True).SerializeToString())
 
     # --- shorthands ---
 

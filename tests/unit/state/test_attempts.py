@@ -25,8 +25,11 @@ def attempts(node: Node, execution: int = 1) -> list[attempt_rows.AttemptRow]:
 def test_an_execution_that_succeeds_at_once_has_one_attempt_and_costs_no_row(node: Node) -> None:
     leased = node.run(node.open_session(worker="w-1"))
     assert attempts(node) == [attempt_rows.AttemptRow(1, UNDER_WAY, START_MS, 0, 0, "w-1", "", "")]
-    node.ack(leased.token, [1])
-    assert attempts(node) == [attempt_rows.AttemptRow(1, SUCCEEDED, START_MS, 5, 6, "w-1", "", "")]
+    node.advance(10)
+    node.ack(leased.token, [1], START_MS + 5, START_MS + 6)
+    assert attempts(node) == [
+        attempt_rows.AttemptRow(1, SUCCEEDED, START_MS, START_MS + 5, START_MS + 6, "w-1", "", "")
+    ]
     assert node.table("attempts") == []
 
 
@@ -40,37 +43,47 @@ def test_every_way_to_end_is_kept_with_worker_times_and_error(node: Node) -> Non
     session = node.open_session(worker="w-2", ttl_ms=80_000)
     leased = node.lease(session)
     command = command_pb2.Fail()
-    command.failures.add(token=leased.token, execution=1, started_ms=5, ended_ms=6, snooze=True, retry_after_ms=100)
+    command.failures.add(
+        token=leased.token, execution=1, started_ms=START_MS + 5, ended_ms=START_MS + 6, snooze=True, retry_after_ms=90
+    )
+    node.advance(10)
     node.do(command)
-    node.advance(100)
+    node.advance(90)
     node.fire()
     # Failed.
     leased = node.lease(session)
     command = command_pb2.Fail()
     command.failures.add(
-        token=leased.token, execution=1, started_ms=7, ended_ms=8, error="é" * 2_000, error_classes=["E", "Base"]
+        token=leased.token,
+        execution=1,
+        started_ms=START_MS + 107,
+        ended_ms=START_MS + 108,
+        error="é" * 2_000,
+        error_classes=["E", "Base"],
     )
+    node.advance(100)
     node.do(command)
     node.advance(1_000)
     node.fire()
     # Timed out.
     leased = node.lease(session)
-    node.start(leased.token, [1], started_ms=9)
+    node.start(leased.token, [1], started_ms=node.now_ms)
     node.advance(5_000)
     node.tick()
     node.advance(2_000)
     node.fire()
     leased = node.lease(session)
-    node.ack(leased.token, [1], 10, 11)
+    node.advance(20)
+    node.ack(leased.token, [1], START_MS + 8_210, START_MS + 8_211)
     found = attempts(node)
     assert [(row.number, row.outcome, row.worker, row.started_ms, row.ended_ms) for row in found] == [
         (1, LOST, "w-1", 0, START_MS),
-        (1, SNOOZED, "w-2", 5, 6),
-        (1, FAILED, "w-2", 7, 8),
-        (2, TIMED_OUT, "w-2", 9, START_MS + 6_100),
-        (3, SUCCEEDED, "w-2", 10, 11),
+        (1, SNOOZED, "w-2", START_MS + 5, START_MS + 6),
+        (1, FAILED, "w-2", START_MS + 107, START_MS + 108),
+        (2, TIMED_OUT, "w-2", START_MS + 1_200, START_MS + 6_200),
+        (3, SUCCEEDED, "w-2", START_MS + 8_210, START_MS + 8_211),
     ]
-    assert [row.leased_ms - START_MS for row in found] == [0, 0, 100, 1_100, 8_100]
+    assert [row.leased_ms - START_MS for row in found] == [0, 0, 100, 1_200, 8_200]
     assert (found[2].error_class, found[2].error) == ("E", "é" * 512)
     assert found[3].error_class == "raftsched.RunTimeout"
 

@@ -111,9 +111,15 @@ def test_one_that_succeeds_all_the_same_has_succeeded(node: Node) -> None:
 @pytest.mark.parametrize("permanent", [False, True])
 def test_one_that_fails_is_cancelled_and_not_tried_again(node: Node, permanent: bool) -> None:
     leased = asked_to_stop(node, node.open_session())
+    node.advance(10)
     assert node.fail(leased.token, [1], error="stopped", permanent=permanent) == []
     row = node.execution(1)
-    assert (row.status, row.error, row.started_ms, row.ended_ms) == (CANCELLED, "stopped", 5, 6)
+    assert (row.status, row.error, row.started_ms, row.ended_ms) == (
+        CANCELLED,
+        "stopped",
+        row.leased_ms,
+        row.leased_ms + 1,
+    )
     assert (node.table("due"), node.table("ready"), node.table("dead_letters")) == ([], [], [])
     node.check()
 

@@ -7,6 +7,7 @@ from tests.unit.state.support import DEAD_LETTER, FAILED, LEASED, START_MS, SUCC
 def test_a_run_timeout_counts_as_a_failure_and_tells_the_worker(node: Node) -> None:
     session = node.open_session(ttl_ms=1_000_000)
     leased = node.run(session, 2, run_timeout_ms=30_000)
+    node.advance(5)
     node.start(leased.token, [1], started_ms=START_MS + 5)
     assert node.machine.next_deadline_ms() == START_MS + 30_000
     node.now_ms = START_MS + 29_999

@@ -20,7 +20,6 @@ from tests.unit.state.support import (
     DEAD_LETTER,
     MINUTE_MS,
     START_MS,
-    SUCCEEDED,
     Node,
     create_command,
     replayed,
@@ -271,9 +270,7 @@ def test_a_worker_whose_clock_is_wrong_neither_hastens_nor_delays_it(node: Node,
     assert kept(node) == [1, 2]
     node.advance(1)
     node.reclaim_all(**AGE)
-    assert kept(node) == [2]
-    # The far future counts as now for as long as it is one.
-    assert node.state_of(2) == SUCCEEDED
+    assert kept(node) == []
 
 
 # --- all the rest ---

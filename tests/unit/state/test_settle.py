@@ -22,16 +22,41 @@ from tests.unit.state.support import (
 def test_an_ack_finishes_executions_with_their_times(node: Node) -> None:
     leased = node.run(node.open_session(), 3)
     command = ack_command(leased.token, leased.executions)
-    command.blocks[0].started_ms = keys.pack_ids([10, 20, 30])
-    command.blocks[0].ended_ms = keys.pack_ids([11, 21, 31])
+    node.advance(40)
+    command.blocks[0].started_ms = keys.pack_ids([START_MS + 10, START_MS + 20, START_MS + 30])
+    command.blocks[0].ended_ms = keys.pack_ids([START_MS + 11, START_MS + 21, START_MS + 31])
     assert node.want(Settled, command) == Settled([])
     found = [node.execution(number) for number in leased.executions]
-    assert [(row.status, row.started_ms, row.ended_ms) for row in found] == [
+    assert [(row.status, row.started_ms - START_MS, row.ended_ms - START_MS) for row in found] == [
         (SUCCEEDED, 10, 11),
         (SUCCEEDED, 20, 21),
         (SUCCEEDED, 30, 31),
     ]
     assert node.table("leases") == []
+
+
+@pytest.mark.parametrize(
+    ("reported", "recorded"),
+    [
+        ((-600_000, -599_970), (0, 30)),
+        ((600_000, 600_030), (70, 100)),
+        ((-600_000, 600_000), (0, 100)),
+        ((60, 40), (40, 40)),
+    ],
+)
+def test_a_run_is_recorded_between_its_lease_and_its_report_whatever_the_workers_clock_says(
+    node: Node, reported: tuple[int, int], recorded: tuple[int, int]
+) -> None:
+    leased = node.run(node.open_session(), 3)
+    started_ms, ended_ms = (START_MS + time_ms for time_ms in reported)
+    node.advance(100)
+    node.ack(leased.token, [1], started_ms, ended_ms)
+    failed = command_pb2.FailedExecution(token=leased.token, execution=2, started_ms=started_ms, ended_ms=ended_ms)
+    node.do(command_pb2.Fail(failures=[failed]))
+    node.start(leased.token, [3], started_ms)
+    for row in map(node.execution, (1, 2)):
+        assert (row.started_ms - START_MS, row.ended_ms - START_MS) == recorded
+    assert START_MS <= node.execution(3).started_ms <= node.now_ms
 
 
 def test_blocks_may_be_acknowledged_in_parts_and_any_order(node: Node) -> None:
@@ -108,9 +133,10 @@ def test_ready_executions_cannot_be_acknowledged(node: Node) -> None:
 
 def test_started_makes_an_execution_running(node: Node) -> None:
     leased = node.run(node.open_session(), 2)
-    assert node.start(leased.token, [1], started_ms=42) == []
+    node.advance(50)
+    assert node.start(leased.token, [1], started_ms=START_MS + 42) == []
     row = node.execution(1)
-    assert (row.status, row.started_ms, row.ended_ms) == (RUNNING, 42, 0)
+    assert (row.status, row.started_ms, row.ended_ms) == (RUNNING, START_MS + 42, 0)
     assert node.state_of(2) == LEASED
 
 
@@ -177,10 +203,11 @@ def test_what_runs_cannot_be_released(node: Node) -> None:
 
 def test_a_failure_waits_for_its_backoff(node: Node) -> None:
     leased = node.run(node.open_session())
+    node.advance(10)
     assert node.fail(leased.token, [1], error="bäng") == []
     row = node.execution(1)
     assert (row.status, row.failures, row.attempt, row.error) == (FAILED, 1, 1, "bäng")
-    assert (row.started_ms, row.ended_ms, row.changed_ms) == (5, 6, START_MS + 1_000)
+    assert (row.started_ms, row.ended_ms, row.changed_ms) == (START_MS, START_MS + 1, START_MS + 1_010)
     assert node.table("leases") == []
 
 

@@ -4,6 +4,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.retry import RUN_TIMEOUT_CLASS
 from raftsched.state.commands import delete, restamp, schedules, sessions
+from raftsched.state.commands.rewind.sweep import continue_rewind
 from raftsched.state.context import Context
 from raftsched.state.results import Done, LeaseEnded
 from raftsched.state.rules import backfill_steps, failures, lease_blocks, start_deadline
@@ -33,7 +34,12 @@ def next_deadline_ms(context: Context) -> int | None:
         start_ms = _first_ms(context, kind)
         if start_ms is not None:
             times.append(start_ms)
-    if schedules.has_stampable(context) or restamp.is_under_way(context) or not context.graph.is_empty:
+    if (
+        context.rewind.phase
+        or schedules.has_stampable(context)
+        or restamp.is_under_way(context)
+        or not context.graph.is_empty
+    ):
         times.append(context.now_ms)
     return min(times, default=None)
 
@@ -66,6 +72,7 @@ def apply_tick(context: Context, command: command_pb2.Tick) -> Done:
             go_on(context, key)
             if budget.is_spent:
                 break
+    continue_rewind(context, min(command.limit, MAX_DEADLINES))
     schedules.stamp_some(context, min(command.limit, MAX_DEADLINES))
     restamp.restamp_some(context, min(command.limit, MAX_DEADLINES))
     return Done()

@@ -17,7 +17,7 @@ from raftsched.state.context import Context, grouped
 from raftsched.state.memory.catalog import Profile, Schedule
 from raftsched.state.memory.ticks import Timetable
 from raftsched.state.results import Fired
-from raftsched.state.rules import catch_up, due, fire_singly, skipped
+from raftsched.state.rules import catch_up, due, fire_singly, ran_ahead, skipped
 from raftsched.state.rules.due import Taken
 from raftsched.state.rules.lifecycle import IS_TERMINAL, status
 from raftsched.state.rules.retries import make_retries_ready
@@ -245,7 +245,7 @@ def _fire_recurring(context: Context, profile: Profile, schedule: Schedule, jobs
     for label, same_tick in jobs.by([job_row[_TICK] for job_row in jobs.rows]):
         tick_ms = keys.unpack_id(label)
         for step, same_step in _steps(context, profile, timetable, tick_ms, same_tick):
-            if step is None:
+            if step is None or ran_ahead.any_has_run(context, step.fire_ms):
                 batch.add_singly(same_step)
                 continue
             if step.passed:

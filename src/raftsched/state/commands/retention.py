@@ -18,7 +18,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import dedup
 from raftsched.state.context import Context
 from raftsched.state.results import Reclaimed
-from raftsched.state.rules import idempotency
+from raftsched.state.rules import idempotency, ran_ahead
 from raftsched.state.rules.gaps import Gaps
 from raftsched.state.rules.kept_executions import OldestKept, oldest_kept
 from raftsched.state.rules.lifecycle import IS_TERMINAL
@@ -75,13 +75,15 @@ def apply_reclaim(context: Context, command: command_pb2.Reclaim) -> Reclaimed:
     if command.request_id_age_ms:
         before_ms = context.now_ms - command.request_id_age_ms
         removed += idempotency.forget_old(context, before_ms, max(0, limit - removed))
-    left = limit - removed
+    removed += ran_ahead.forget_old(context, max(0, limit - removed))
+    # The sweep after a rewind reads the histories, to find the ticks that have run.
+    left = 0 if context.rewind.phase else limit - removed
     if rules.age_ms and left > 0:
         step = _remove_old(context, rules, left)
         removed += step.removed
         left -= step.looked_at if step.last else 0
     phase, start = _position(context, keys.META_RECLAIM, _Phase.EXECUTIONS)
-    if phase == _Phase.EXECUTIONS and (start or left <= 0):
+    if phase == _Phase.EXECUTIONS and (start or left <= 0) and not context.rewind.phase:
         removed += _remove_aside(context, rules, max(1, limit // _ASIDE))
     while left > 0:
         step = _WALKS[phase](context, rules, start, left)
@@ -110,8 +112,10 @@ def is_due(context: Context, settings: RetentionSettings, now_ms: int) -> bool:
         if oldest_ms is not None and oldest_ms < now_ms - settings.request_id_age_ms:
             return True
     rules = _Rules(settings.age_ms, settings.executions)
-    _, oldest = next(context.executions.walk(), (b"", b""))
-    if oldest and keys.unpack_id(oldest[_FIRED]) <= _horizon_ms(context, rules, now_ms):
+    oldest_key, oldest = next(context.executions.walk(), (b"", b""))
+    if oldest and _corrected_ms(context, oldest_key, keys.unpack_id(oldest[_FIRED])) <= _horizon_ms(
+        context, rules, now_ms
+    ):
         return True
     age_ms = _least_age_ms(context, rules)
     if age_ms and _old_cancelled(context, now_ms - age_ms, b"", 1):
@@ -186,7 +190,8 @@ def _look_at_executions(context: Context, rules: _Rules, start: bytes, limit: in
     execution_rows: list[bytes] = []
     following = None
     for execution_key, execution_row in context.executions.walk(start):
-        if keys.unpack_id(execution_row[_FIRED]) > horizon_ms:
+        fired_ms = keys.unpack_id(execution_row[_FIRED])
+        if fired_ms > horizon_ms and _corrected_ms(context, execution_key, fired_ms) > horizon_ms:
             break
         if len(execution_keys) == limit:
             following = execution_key
@@ -245,7 +250,7 @@ def _is_past(
     # What the job says now, not what it said when this execution was fired.
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE]).message
     age_ms = settings.retention_age_ms or rules.age_ms
-    if age_ms and _end_ms(context, execution_row) + age_ms <= context.now_ms:
+    if age_ms and _end_ms(context, execution_key, execution_row) + age_ms <= context.now_ms:
         return True
     keep = settings.retention_executions or rules.executions
     if not keep:
@@ -254,9 +259,18 @@ def _is_past(
     return keys.unpack_id(execution_key) < oldest_kept.of(execution_row[rows.EXECUTION_JOB], newest, keep)
 
 
-def _end_ms(context: Context, execution_row: bytes) -> int:
+def _corrected_ms(context: Context, execution_key: bytes, time_ms: int) -> int:
+    """An execution from a time when the clock was ahead ages from the rewind on, or it would hold up all later ones."""
+    rewind = context.rewind
+    return min(time_ms, rewind.to_ms) if keys.unpack_id(execution_key) <= rewind.last_execution else time_ms
+
+
+def _end_ms(context: Context, execution_key: bytes, execution_row: bytes) -> int:
     """When it ended: as its worker says, but by no clock that is ahead, nor before it was leased or fired."""
     fired_ms, leased_ms, ended_ms = (keys.unpack_id(execution_row[piece]) for piece in (_FIRED, _LEASED, _ENDED))
+    if keys.unpack_id(execution_key) <= context.rewind.last_execution:
+        times_ms = (fired_ms, leased_ms, ended_ms)
+        return max(context.rewind.to_ms if time_ms > context.now_ms else time_ms for time_ms in times_ms)
     return max(fired_ms, leased_ms, min(ended_ms, context.now_ms))
 
 

@@ -44,7 +44,9 @@ def apply_extend_ticks(context: Context, command: command_pb2.ExtendTicks) -> Do
     context.ticks.append(schedule, list(command.ticks_ms), omitted=command.omitted, is_final=command.final)
     look_at_starved(context, schedule)
     _stamp(context, schedule, STAMP_AT_ONCE)
-    _trim(context, schedule)
+    if not context.rewind.phase:
+        # Else jobs that the sweep has yet to reach need the ticks since the rewind.
+        _trim(context, schedule)
     return Done()
 
 

@@ -10,7 +10,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import Context, check_column, check_time, check_time_column
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.results import Settled
-from raftsched.state.rules import endings, failures, lease_blocks, missing_handlers, start_deadline
+from raftsched.state.rules import endings, failures, lease_blocks, missing_handlers, run_times, start_deadline
 from raftsched.state.rules.lifecycle import FAIL, RELEASE, START, SUCCEED
 from raftsched.state.rules.revoke import end_as_revoked
 from raftsched.store import execution_columns as columns
@@ -55,7 +55,13 @@ def apply_ack(context: Context, command: command_pb2.Ack) -> Settled:
             after = SUCCEED.get(status)
             if after is None:
                 return status == int(ExecutionState.SUCCEEDED)
-            ended = [one.with_status(after, places.pick(one, times, columns.TIMES_BYTES)) for one in held]
+            leased_ms = keys.unpack_id(held[0].state[columns.LEASED_MS])
+            ended = [
+                one.with_status(
+                    after, run_times.bounded_column(context, leased_ms, places.pick(one, times, columns.TIMES_BYTES))
+                )
+                for one in held
+            ]
             context.executions.put_segments(ended)
             _end_lease(context, held)
             if results:
@@ -71,13 +77,14 @@ def apply_started(context: Context, command: command_pb2.Started) -> Settled:
     """Raises InvalidField, having written nothing."""
     _check_blocks(command.blocks)
     check_time(command.started_ms, "started_ms")
-    times = keys.pack_ids((command.started_ms, 0))
 
     def start(status: int, held: Sequence[Segment]) -> bool:
         after = START.get(status)
         if after is None:
             return status in _STARTED_BEFORE
-        # Of what is leased no time is known yet.
+        leased_ms = keys.unpack_id(held[0].state[columns.LEASED_MS])
+        started_ms, _ = run_times.bounded(context, leased_ms, command.started_ms, command.started_ms)
+        times = keys.pack_ids((started_ms, 0))
         context.executions.put_segments([one.with_status(after, times) for one in held])
         return True
 
@@ -147,9 +154,9 @@ def apply_fail(context: Context, command: command_pb2.Fail) -> Settled:
         if of_block:
             lease_blocks.remove(context, lease, b"".join(of_block))
         for execution_key, failure in of_block.items():
+            leased_ms = rows.number_at(found[execution_key], rows.EXECUTION_LEASED_MS)
             ended = failures.Failure(
-                failure.started_ms,
-                failure.ended_ms,
+                *run_times.bounded(context, leased_ms, failure.started_ms, failure.ended_ms),
                 failure.error.encode()[: limits.ERROR_MAX_BYTES].decode(errors="ignore"),
                 permanent=failure.permanent,
                 classes=failure.error_classes,

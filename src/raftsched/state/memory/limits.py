@@ -41,6 +41,10 @@ def key_slot(concurrency_key: int) -> int:
     return _KEY | concurrency_key
 
 
+def slot_of_row(key: bytes, row: limit_rows.LimitRow) -> int:
+    return key[keys.KIND] << 32 | row.id
+
+
 def slots_of(profile: Profile) -> tuple[int, ...]:
     """Everything that an execution counts for."""
     slots = (_QUEUE | profile.queue, _TENANT | profile.tenant, _HANDLER | profile.handler)
@@ -48,8 +52,8 @@ def slots_of(profile: Profile) -> tuple[int, ...]:
 
 
 def level_at(row: limit_rows.LimitRow, now_ms: int) -> int:
-    """What a limit's bucket holds."""
-    return min(row.burst * EXECUTION, row.level + row.rate * (now_ms - row.at_ms))
+    """The content of a limit's bucket. Just after a rewind of the clock, `at_ms` may lie in the future."""
+    return min(row.burst * EXECUTION, row.level + row.rate * max(0, now_ms - row.at_ms))
 
 
 class Limits:
@@ -63,7 +67,7 @@ class Limits:
         self._leased: dict[int, int] = {}
         for key, value in writer.cursor(self._table):
             row = limit_rows.LimitRow.unpack(value)
-            self._limits[key[keys.KIND] << 32 | row.id] = (key, row)
+            self._limits[slot_of_row(key, row)] = (key, row)
         for _, value in writer.cursor(writer.tables.leases):
             for number, count in rows.LeaseRow.unpack(value).profiles:
                 self._count(catalog.profile(keys.pack_small_id(number)), count)

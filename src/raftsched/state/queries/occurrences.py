@@ -142,6 +142,7 @@ class _Walk:
             if (
                 rows.cause_of(execution_row) not in _OF_SCHEDULE
                 or keys.unpack_id(execution_row[_SCHEDULED_FOR]) >= self._before_ms
+                or self._ran_ahead(execution, execution_row)
             ):
                 self._skip_link(previous)
             else:
@@ -154,6 +155,11 @@ class _Walk:
                 self.stopped, self.reached_ms = True, time_ms
                 return
             execution = previous
+
+    def _ran_ahead(self, execution: int, execution_row: bytes) -> bool:
+        """A tick that ran while the clock was ahead is out of order in the chain, and stands in the index instead."""
+        key = keys.extra_beside(self._job_key, keys.unpack_id(execution_row[_SCHEDULED_FOR]), keys.pack_id(execution))
+        return self._view.get(self._view.tables.extras, key) is not None
 
     def _skip_link(self, previous: int) -> None:
         """A link that is told elsewhere, or was told before, is passed with the one that comes after it."""

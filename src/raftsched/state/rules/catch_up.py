@@ -130,4 +130,8 @@ def number_beside_table(context: Context, timetable: Timetable, job_key: bytes, 
     if timetable.is_interval or timetable.number(tick_ms) is not None:
         return None
     value = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_TICK_NUMBER))
-    return keys.unpack_id(value) if value is not None else None
+    if value is None:
+        return None
+    number = keys.unpack_id(value)
+    # After a rewind the table may have begun anew, with lower numbers.
+    return None if context.rewind.epoch and timetable.forgotten_after(tick_ms, number) < 0 else number

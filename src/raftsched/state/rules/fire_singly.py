@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from raftsched.state.context import Context
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.memory.ticks import Timetable
-from raftsched.state.rules import catch_up, completion, due_place, overlap, skipped, start_deadline
+from raftsched.state.rules import catch_up, completion, due_place, overlap, ran_ahead, skipped, start_deadline
 from raftsched.state.rules.revoke import revoke
 from raftsched.state.rules.row_budget import Budget
 from raftsched.state.rules.spawn import spawn
@@ -101,6 +101,8 @@ def _start(
     latest_ms: int,
 ) -> tuple[bytes, int]:
     """Starts the occurrence of a tick, if it may; the job's row, and the last tick that this settles."""
+    if ran_ahead.has_run(context, job_key, fire_ms):
+        return job_row, fire_ms
     if start_deadline.is_over(context, profile, fire_ms, _OF_SCHEDULE):
         start_deadline.record(context, job_key, job_row, fire_ms, _OF_SCHEDULE)
         return job_row, fire_ms

@@ -23,5 +23,7 @@ def remember(context: Context, session: int, names: Iterable[str]) -> bool:
 
 
 def forget_if_old(context: Context, session: int) -> None:
-    if 0 < context.crews.row_of(session).until_ms <= context.now_ms:
+    until_ms = context.crews.row_of(session).until_ms
+    # A time too far ahead dates from before a rewind of the clock.
+    if until_ms and not 0 < until_ms - context.now_ms <= REMEMBERED_MS:
         context.crews.change(session, None)

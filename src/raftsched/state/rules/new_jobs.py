@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.state.context import Context
 from raftsched.state.memory.catalog import Profile, Schedule
 from raftsched.state.rules import due
@@ -24,6 +25,8 @@ class JobColumns:
     payloads: list[bytes]
     # Of the jobs that have some, by their number.
     labels: dict[int, Mapping[str, str]]
+    # The numbers of the one-offs whose time is the end of a delay.
+    delayed: frozenset[int]
 
     def some(self, numbers: Sequence[int]) -> "JobColumns":
         """Those with these numbers, the first being 0."""
@@ -34,6 +37,7 @@ class JobColumns:
             names=[self.names[number] for number in numbers],
             payloads=[self.payloads[number] for number in numbers],
             labels={at: self.labels[number] for at, number in enumerate(numbers) if number in self.labels},
+            delayed=frozenset(at for at, number in enumerate(numbers) if number in self.delayed),
         )
 
 
@@ -46,6 +50,7 @@ def columns(command: command_pb2.CreateJobs) -> JobColumns:
         [job.name for job in jobs],
         [job.payload for job in jobs],
         {number: labels for number, job in enumerate(jobs) if (labels := job.labels)},
+        frozenset(number for number in command.delayed if number < len(jobs)),
     )
 
 
@@ -141,5 +146,9 @@ def write_jobs(
         writer.put_many(tables.payloads, payload_keys, [payload for payload in jobs.payloads if payload], append=True)
     if starved:
         writer.put_same(tables.starved, sorted(starved), b"")
+    if jobs.delayed and context.level >= levels.LEVEL_2:
+        delayed = sorted(jobs.delayed)
+        extra_keys = [keys.extra(job_keys[number], keys.EXTRA_DELAYED) for number in delayed]
+        writer.put_many(tables.extras, extra_keys, [keys.pack_id(jobs.due_ms[number]) for number in delayed])
     context.state.jobs += len(job_rows)
     return first

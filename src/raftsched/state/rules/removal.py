@@ -24,8 +24,11 @@ def remove_executions(context: Context, execution_keys: Sequence[bytes], executi
     context.executions.delete(execution_keys)
     for table in (context.tables.attempts, context.tables.results, context.tables.execution_payloads):
         _remove_prefixed(context, table, execution_keys)
+    rewind = context.rewind
     for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
-        if execution_row[rows.EXECUTION_CAUSE]:
+        if execution_row[rows.EXECUTION_CAUSE] or (
+            rewind.epoch and rewind.may_have_run(rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR))
+        ):
             job_key, scheduled_for_ms = (
                 execution_row[rows.EXECUTION_JOB],
                 keys.unpack_id(execution_row[rows.EXECUTION_SCHEDULED_FOR]),

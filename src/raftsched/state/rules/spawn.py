@@ -2,6 +2,7 @@
 
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import Context
+from raftsched.state.rules import ran_ahead
 from raftsched.state.rules.lifecycle import status
 from raftsched.store import keys, rows
 
@@ -31,6 +32,9 @@ def spawn(
     unleased = bytes(rows.EXECUTION_STATUS - len(head))
     rest = bytes(rows.EXECUTION_BYTES - rows.EXECUTION_STARTED_MS.start)
     context.executions.put(execution_key, head + unleased + _PENDING + rest)
+    if not cause and ran_ahead.has_run(context, job_key, scheduled_for_ms):
+        # The tick has waited in the overlap queue since before a rewind.
+        ran_ahead.note(context, job_key, scheduled_for_ms, execution_key)
     job_row = rows.changed_job(job_row, last_execution=execution_key)
     context.writer.put(context.tables.jobs, job_key, job_row)
     context.ready.add({context.catalog.profile(profile).lane: [execution]})

@@ -1,7 +1,7 @@
 """Up to which time a job has had its ticks: also some that are still to come, if its jitter lies around them."""
 
 from raftsched.state.context import Context
-from raftsched.state.rules import overlap_queue
+from raftsched.state.rules import overlap_queue, ran_ahead
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2
 
@@ -36,7 +36,9 @@ def last_had_ms(context: Context, job_key: bytes, job_row: bytes) -> int:
     """The latest time up to which the job has had its ticks: created, given its schedule, queued, fired or skipped."""
     since = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_SCHEDULED_SINCE))
     queued = [
-        one.scheduled_for_ms for one in overlap_queue.of_job(context, job_key) if one.cause not in _NOT_OF_SCHEDULE
+        one.scheduled_for_ms
+        for one in overlap_queue.of_job(context, job_key)
+        if _counts(context, job_key, one.cause, one.scheduled_for_ms)
     ]
     had_ms = max(
         keys.unpack_id(job_row[rows.JOB_CREATED_MS]), keys.unpack_id(since) if since is not None else 0, *queued
@@ -48,8 +50,9 @@ def last_had_ms(context: Context, job_key: bytes, job_row: bytes) -> int:
         execution_row = context.executions.get(execution_key)
         if execution_row is None:
             break
-        if rows.cause_of(execution_row) not in _NOT_OF_SCHEDULE:
-            had_ms = max(had_ms, keys.unpack_id(execution_row[rows.EXECUTION_SCHEDULED_FOR]))
+        tick_ms = keys.unpack_id(execution_row[rows.EXECUTION_SCHEDULED_FOR])
+        if _counts(context, job_key, rows.cause_of(execution_row), tick_ms):
+            had_ms = max(had_ms, tick_ms)
             break
         execution_key = execution_row[rows.EXECUTION_PREVIOUS]
     cursor = context.writer.cursor(context.tables.skipped)
@@ -57,3 +60,8 @@ def last_had_ms(context: Context, job_key: bytes, job_row: bytes) -> int:
     if (cursor.prev() if found_later else cursor.last()) and cursor.key()[: keys.ID_BYTES] == job_key:
         had_ms = max(had_ms, rows.SkippedRow.unpack(cursor.value()).last_scheduled_for_ms)
     return had_ms
+
+
+def _counts(context: Context, job_key: bytes, cause: int, time_ms: int) -> bool:
+    """Whether an occurrence shows that the job has had all ticks up to its time."""
+    return cause not in _NOT_OF_SCHEDULE and not ran_ahead.has_run(context, job_key, time_ms)

@@ -1,0 +1,111 @@
+"""Compares the replicated clock with the nodes' clocks, and has the leader rewind it when they were set back.
+
+The replicated clock stands still while it is ahead. A small difference is waited out. A large one is taken back once a
+majority's clocks have agreed on it for a moment; state/commands/rewind/ does the rest.
+"""
+
+import logging
+from datetime import UTC, datetime, timedelta
+
+from raftsched.dispatch.cluster_view import ClockView
+from raftsched.model import levels
+from raftsched.model.errors import ClockUnsure
+from raftsched.model.limits import HOUR_MS
+from raftsched.node.cluster_clock import BOUND_MS, REWIND_FROM_MS, ClusterClock
+from raftsched.raft.replica import Replica
+from raftsched.state.machine import Machine
+
+logger = logging.getLogger(__name__)
+
+# The clocks must agree for this long. Every node then knows of the step, and has stopped dating requests.
+CONFIRM_S = 3.0
+# Clocks that show an earlier time than this program's making were reset, not corrected.
+EARLIEST_MS = int(datetime(2026, 1, 1, tzinfo=UTC).timestamp()) * 1000
+# The alarm about a rewind stays this long.
+ALARM_MS = HOUR_MS
+
+
+def time_for_requests_ms(clock: ClusterClock, machine: Machine) -> int:
+    """The meaning of "now" in a request, never behind the replicated clock. Any thread. Raises ClockUnsure."""
+    wall_ms, replicated_ms = clock.wall_ms(), machine.now_ms
+    now_ms = max(wall_ms, replicated_ms)
+    if not clock.is_judged and now_ms > replicated_ms + BOUND_MS:
+        raise ClockUnsure()
+    # A job for later today would fire at once if it were taken just before a rewind.
+    may_be_corrected = clock.was_just_set_back and now_ms - clock.own_wall_ms > REWIND_FROM_MS
+    if may_be_corrected or _needs_rewind(wall_ms, replicated_ms, machine):
+        raise ClockUnsure()
+    return now_ms
+
+
+def _needs_rewind(wall_ms: int, replicated_ms: int, machine: Machine) -> bool:
+    return EARLIEST_MS <= wall_ms < replicated_ms - REWIND_FROM_MS and machine.level >= levels.LEVEL_2
+
+
+class ClockKeeper:
+    """Used on the core thread."""
+
+    def __init__(self, clock: ClusterClock, machine: Machine, replica: Replica) -> None:
+        self._clock = clock
+        self._machine = machine
+        self._replica = replica
+        self._ahead_since_s: float | None = None
+
+    def step(self, now_s: float) -> float | None:
+        """Rewinds the replicated clock if this node leads and it is time. Returns the seconds to the next call."""
+        # The log's clock counts: the log may hold a rewind that is not applied yet.
+        stamped_ms = self._replica.stamped_ms
+        is_needed = self._replica.is_leader and _needs_rewind(self._clock.wall_ms(), stamped_ms, self._machine)
+        if not is_needed or not self._clock.is_confirmed:
+            self._ahead_since_s = None
+            return None
+        if self._ahead_since_s is None:
+            self._ahead_since_s = now_s
+        if (wait_s := self._ahead_since_s + CONFIRM_S - now_s) > 0:
+            return wait_s
+        self._replica.append_rewind()
+        logger.warning(
+            "the nodes' clocks were set back: the replicated clock follows them",
+            extra={"by_ms": stamped_ms - self._replica.stamped_ms},
+        )
+        return 0.0
+
+    def view(self) -> ClockView:
+        """The clocks as this node sees them."""
+        wall_ms, rewind = self._clock.wall_ms(), self._machine.rewind
+        ahead_ms = max(0, self._machine.now_ms - wall_ms)
+        own_ms = self._clock.own_wall_ms - wall_ms
+        offsets_ms = {self._replica.node_id: own_ms}
+        offsets_ms |= {peer: round(own_ms + offset_ms) for peer, offset_ms in self._clock.peer_offsets_ms().items()}
+        alarms = [
+            f"the clock of node {node} is {_span(offset_ms)} {'ahead of' if offset_ms > 0 else 'behind'} the "
+            "cluster's: check NTP on its machine"
+            for node, offset_ms in sorted(offsets_ms.items())
+            # A report that was held up looks like a clock that is a little behind.
+            if not -REWIND_FROM_MS <= offset_ms <= BOUND_MS
+        ]
+        if ahead_ms > BOUND_MS:
+            alarms.append(
+                f"the replicated clock is {_span(ahead_ms)} ahead of the nodes' clocks and stands still: "
+                + self._outlook(wall_ms, ahead_ms)
+            )
+        if rewind.phase or (rewind.epoch and wall_ms < rewind.to_ms + ALARM_MS):
+            progress = "jobs are being moved to" if rewind.phase else "jobs follow"
+            alarms.append(
+                f"the nodes' clocks were {_span(rewind.by_ms)} ahead and have been set back; {progress} the corrected "
+                "time: check for jobs that ran early"
+            )
+        return ClockView(ahead_ms if ahead_ms > BOUND_MS else 0, rewind.to_ms, rewind.by_ms, tuple(alarms))
+
+    def _outlook(self, wall_ms: int, ahead_ms: int) -> str:
+        if wall_ms < EARLIEST_MS:
+            return "their date is long past, so set them right"
+        if ahead_ms <= REWIND_FROM_MS:
+            return "jobs go on when they have caught up"
+        if self._machine.level < levels.LEVEL_2:
+            return "finish the upgrade, so that it can be set back"
+        return "it is set back once a majority's clocks agree"
+
+
+def _span(span_ms: int) -> timedelta:
+    return timedelta(seconds=round(abs(span_ms) / 1000))

@@ -1,0 +1,112 @@
+"""Sorts out the part of a recurring job's history that a rewind has put into the future.
+
+Ticks that ran are marked, so they do not run again. Ticks that were skipped lose their record, since they get another
+chance. A long history takes several calls; `context.rewind` holds the position.
+"""
+
+from raftsched.model.limits import SECOND_MS
+from raftsched.state.context import Context
+from raftsched.state.memory.ticks import Timetable
+from raftsched.state.rules import overlap_queue, ran_ahead
+from raftsched.store import keys, rows
+from raftsched.store.executions import beyond_gap
+from raftsched.v1 import execution_pb2
+
+# Executions, and skipped ranges, that one call looks at.
+AT_ONCE = 200
+_OF_SCHEDULE = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE)
+
+
+def sort_out(context: Context, timetable: Timetable, job_key: bytes, job_row: bytes, after_ms: int) -> int | None:
+    """Readies the job for its ticks after `after_ms`. Returns its first tick ever, or None to ask for another call.
+
+    The answer is 0 if that tick may lie before the rewind's target, and MAX_MS if the job has had none.
+    """
+    rewind, job = context.rewind, keys.unpack_id(job_key)
+    if rewind.walked_job != job:
+        rewind.walked_job, rewind.earliest_ms = job, keys.MAX_MS
+        rewind.walk_at = rows.number_at(job_row, rows.JOB_LAST_EXECUTION)
+        for waiting in overlap_queue.of_job(context, job_key):
+            if waiting.cause in _OF_SCHEDULE and _is_ahead(context, waiting.scheduled_for_ms):
+                ran_ahead.note(context, job_key, waiting.scheduled_for_ms, None)
+    is_done = _mark_executions(context, job_key) and _retract_skips(context, timetable, job_key, after_ms)
+    return rewind.earliest_ms if is_done else None
+
+
+def newest_tick_ms(context: Context, job_row: bytes) -> int:
+    """The newest tick that has come and fired since the rewind, perhaps between two calls of `sort_out`; else 0."""
+    execution_key = job_row[rows.JOB_LAST_EXECUTION]
+    for _ in range(AT_ONCE):
+        is_new = keys.unpack_id(execution_key) > context.rewind.last_execution
+        if not is_new or (execution_row := context.executions.get(execution_key)) is None:
+            break
+        execution = rows.ExecutionRow.unpack(execution_row)
+        early_ms = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).early_ms
+        if execution.cause in _OF_SCHEDULE and execution.scheduled_for_ms <= execution.fired_ms + early_ms:
+            return execution.scheduled_for_ms
+        execution_key = execution_row[rows.EXECUTION_PREVIOUS]
+    return 0
+
+
+def _is_ahead(context: Context, tick_ms: int) -> bool:
+    """Notes a tick of the history, and tells whether it lies beyond the rewind's target."""
+    rewind = context.rewind
+    rewind.earliest_ms = min(rewind.earliest_ms, tick_ms) if tick_ms > rewind.to_ms else 0
+    return tick_ms > rewind.to_ms
+
+
+def _mark_executions(context: Context, job_key: bytes) -> bool:
+    rewind = context.rewind
+    for _ in range(AT_ONCE):
+        if not rewind.walk_at:
+            break
+        execution_key = keys.pack_id(rewind.walk_at)
+        execution_row = context.executions.get(execution_key)
+        # Reading an execution is as much work as writing a row.
+        context.writer.written_rows += 1
+        if execution_row is None:
+            rewind.earliest_ms = 0
+            rewind.walk_at = keys.unpack_id(beyond_gap(context.writer, job_key, execution_key))
+            continue
+        rewind.walk_at = rows.number_at(execution_row, rows.EXECUTION_PREVIOUS)
+        tick_ms = rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR)
+        if rows.cause_of(execution_row) not in _OF_SCHEDULE:
+            continue
+        if _is_ahead(context, tick_ms):
+            ran_ahead.note(context, job_key, tick_ms, execution_key)
+        elif not ran_ahead.has_run(context, job_key, tick_ms):
+            # Ticks without a mark ascend, so all older ones are in the past too.
+            rewind.walk_at = 0
+    return not rewind.walk_at
+
+
+def _retract_skips(context: Context, timetable: Timetable, job_key: bytes, after_ms: int) -> bool:
+    table = context.tables.skipped
+    for _ in range(AT_ONCE):
+        cursor = context.writer.cursor(table)
+        found = cursor.prev() if cursor.set_range(job_key + keys.LAST_ID) else cursor.last()
+        if not found or not cursor.key().startswith(job_key):
+            return True
+        key, skipped = cursor.key(), rows.SkippedRow.unpack(cursor.value())
+        first_ms = keys.unpack_pair(key)[1]
+        if not _is_ahead(context, first_ms) or first_ms <= after_ms:
+            if skipped.last_scheduled_for_ms > after_ms:
+                context.writer.put(table, key, _cut(timetable, first_ms, skipped, after_ms).pack())
+            return True
+        context.writer.delete(table, key)
+    return False
+
+
+def _cut(timetable: Timetable, first_ms: int, skipped: rows.SkippedRow, until_ms: int) -> rows.SkippedRow:
+    """The part of a skipped range up to that time."""
+    if not timetable.is_interval and timetable.holds(first_ms):
+        last_ms, _, more = timetable.latest(first_ms, until_ms)
+        if timetable.after(last_ms) is not None:
+            return rows.SkippedRow(skipped.reason, 1 + more, last_ms)
+    # The ticks are taken as evenly spaced. That is exact for an interval, and an estimate for an irregular cron.
+    span_ms, gaps = skipped.last_scheduled_for_ms - first_ms, max(1, skipped.count - 1)
+    more = (until_ms - first_ms) * gaps // span_ms
+    length_ms = more * span_ms // gaps
+    return rows.SkippedRow(
+        skipped.reason, 1 + more, first_ms + length_ms - (0 if timetable.is_interval else length_ms % SECOND_MS)
+    )

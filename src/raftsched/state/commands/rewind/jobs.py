@@ -1,0 +1,187 @@
+"""Repairs jobs after a rewind: each waits for its first occurrence by the corrected clock."""
+
+from dataclasses import replace
+
+from raftsched.model.schedule import next_interval_tick
+from raftsched.state.commands import pause, schedules
+from raftsched.state.commands.rewind import history
+from raftsched.state.context import Context
+from raftsched.state.memory.catalog import Schedule
+from raftsched.state.memory.tick_rules import calendar_keys
+from raftsched.state.rules import due_place
+from raftsched.state.rules.job_checks import name_holder
+from raftsched.store import keys, rows
+from raftsched.store.graph_rows import Kept
+
+# A job that was to run "now" has the time of the node that took it. Nodes' clocks are closer than this.
+_NOW_WITHIN_MS = 2_000
+# Looking at a job that waits is as much work as writing so many rows.
+_ROWS_PER_LOOK = 2
+
+
+def repair_schedule(context: Context, key: bytes, _value: bytes) -> None:
+    """Drops a table's ticks beyond the rewind's target, since earlier ones may be missing. The leader refills it."""
+    context.writer.written_rows += 1
+    if context.ticks.rules.is_used(keys.unpack_small_id(key)):
+        _cut_table(context, context.catalog.schedule(key))
+
+
+def _cut_table(context: Context, schedule: Schedule) -> None:
+    if not schedule.every_ms:
+        rules = replace(context.ticks.rules.of(schedule.id), is_final=False)
+        context.ticks.replace_after(schedule, context.rewind.to_ms, [], rules)
+
+
+def repair_job(context: Context, job_key: bytes, job_row: bytes) -> bool:
+    """Returns True if the job needs another call."""
+    state = job_row[rows.JOB_STATE]
+    if state in (rows.JOB_FIRED, rows.JOB_CANCELLED):
+        return False
+    if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
+        return _repair_series(context, job_key, job_row)
+    if state in (rows.JOB_WAITING, rows.JOB_PAUSED):
+        _repair_one_off(context, job_key, job_row)
+    else:
+        _repair_dependent(context, job_key)
+    return False
+
+
+def _repair_one_off(context: Context, job_key: bytes, job_row: bytes) -> None:
+    """A time that the caller named stays. A time that was counted from a wrong "now" moves."""
+    created_ms = rows.number_at(job_row, rows.JOB_CREATED_MS)
+    excess_ms = context.rewind.excess_ms(created_ms, context.now_ms)
+    if not excess_ms:
+        return
+    run_at_ms = rows.number_at(job_row, rows.JOB_SCHEDULED_FOR)
+    is_delayed = _extra(context, job_key, keys.EXTRA_DELAYED) == run_at_ms
+    if is_delayed or run_at_ms <= created_ms + _NOW_WITHIN_MS:
+        run_at_ms = max(min(run_at_ms, context.now_ms), run_at_ms - excess_ms)
+    if is_delayed:
+        context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_DELAYED), keys.pack_id(run_at_ms))
+    moved = rows.changed_job(job_row, scheduled_for_ms=run_at_ms, created_ms=max(0, created_ms - excess_ms))
+    context.writer.put(context.tables.jobs, job_key, moved)
+    if job_row[rows.JOB_STATE] == rows.JOB_WAITING:
+        due_place.remove(context, job_key, job_row)
+        due_place.put(context, job_key, moved)
+
+
+def _repair_dependent(context: Context, job_key: bytes) -> None:
+    """Ticks that fire from now on are newer than every instance that was dropped."""
+    key = job_key + keys.LAST_ID
+    value = context.writer.get(context.tables.waits, key)
+    if value is not None and (kept := Kept.unpack(value)).dropped_ms > context.now_ms:
+        context.writer.put(context.tables.waits, key, replace(kept, dropped_ms=context.rewind.to_ms).pack())
+
+
+def _repair_series(context: Context, job_key: bytes, job_row: bytes) -> bool:
+    context.writer.written_rows += _ROWS_PER_LOOK
+    schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
+    if job_row[rows.JOB_STATE] == rows.JOB_COMPLETED and not _may_go_on(context, schedule, job_key, job_row):
+        return False
+    if rows.number_at(job_row, rows.JOB_SCHEDULED_FOR) <= context.rewind.to_ms:
+        _repair_backlog(context, schedule, job_key, _repair_stamps(context, job_key, job_row))
+        return False
+    since_ms = max(rows.number_at(job_row, rows.JOB_CREATED_MS), _extra(context, job_key, keys.EXTRA_SCHEDULED_SINCE))
+    began_ahead = since_ms > context.now_ms
+    after_ms = max(context.rewind.to_ms, history.newest_tick_ms(context, job_row), 0 if began_ahead else since_ms)
+    first_ms = history.sort_out(context, context.ticks.timetable(schedule), job_key, job_row, after_ms)
+    if first_ms is None:
+        return True
+    if schedule.every_ms and not began_ahead:
+        # An interval's start is not stored: its first tick stands for it.
+        after_ms = max(after_ms, first_ms - 1)
+    job_row = _repair_stamps(context, job_key, job_row)
+    if job_row[rows.JOB_STATE] == rows.JOB_COMPLETED:
+        job_row = _reopen(context, schedule, job_key, job_row)
+    _wait_after(context, schedule, job_key, job_row, after_ms)
+    return False
+
+
+def _repair_stamps(context: Context, job_key: bytes, job_row: bytes) -> bytes:
+    """Takes the times of the job's past events out of the future. Returns the job's row."""
+    writer, extras, now_ms, to_ms = context.writer, context.tables.extras, context.now_ms, context.rewind.to_ms
+    for kind in (keys.EXTRA_SCHEDULED_SINCE, keys.EXTRA_LAST_TRIGGER):
+        if _extra(context, job_key, kind) > now_ms:
+            writer.put(extras, keys.extra(job_key, kind), keys.pack_id(to_ms))
+    if paused := writer.get(extras, keys.extra(job_key, keys.EXTRA_PAUSE)):
+        times = (to_ms if time_ms > now_ms else time_ms for time_ms in rows.PAUSE.unpack_from(paused))
+        writer.put(extras, keys.extra(job_key, keys.EXTRA_PAUSE), rows.PAUSE.pack(*times) + paused[rows.PAUSE.size :])
+    created_ms = rows.number_at(job_row, rows.JOB_CREATED_MS)
+    if excess_ms := context.rewind.excess_ms(created_ms, now_ms):
+        job_row = rows.changed_job(job_row, created_ms=max(0, created_ms - excess_ms))
+        writer.put(context.tables.jobs, job_key, job_row)
+    return job_row
+
+
+def _repair_backlog(context: Context, schedule: Schedule, job_key: bytes, job_row: bytes) -> None:
+    """The job is behind even by the corrected clock, and keeps its tick."""
+    if job_row[rows.JOB_STATE] == rows.JOB_WAITING and _extra(context, job_key, keys.EXTRA_PACED):
+        due_place.remove(context, job_key, job_row)
+        due_place.put(context, job_key, job_row)
+    if not schedule.every_ms and context.ticks.timetable(schedule).before(context.rewind.to_ms + 1) is None:
+        # The table has begun anew, with other numbers.
+        context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_TICK_NUMBER))
+
+
+def _may_go_on(context: Context, schedule: Schedule, job_key: bytes, job_row: bytes) -> bool:
+    """Whether a completed job ended only because the clock was ahead, and still has its name and its calendars."""
+    job, settings = rows.JobRow.unpack(job_row), context.catalog.profile(job_row[rows.JOB_PROFILE]).message
+    return (
+        job.scheduled_for_ms > context.rewind.to_ms
+        and not 0 < settings.max_runs <= _extra(context, job_key, keys.EXTRA_RUNS)
+        and not (job.name and name_holder(context, keys.job_name(settings.namespace, job.name)))
+        and all(context.writer.get(context.tables.calendars, key) for key in calendar_keys(schedule))
+    )
+
+
+def _reopen(context: Context, schedule: Schedule, job_key: bytes, job_row: bytes) -> bytes:
+    """Turns a completed job into one that has run out of ticks. Returns its row."""
+    profile = context.catalog.profile(job_row[rows.JOB_PROFILE])
+    if not context.ticks.use(schedule, 1):
+        _cut_table(context, schedule)
+    context.ticks.note_early(schedule, profile.early_ms)
+    if name := rows.JobRow.unpack(job_row).name:
+        context.writer.put(context.tables.names, keys.job_name(profile.message.namespace, name), job_key)
+    job_row = rows.changed_job(job_row, state=rows.JOB_STARVED)
+    context.writer.put(context.tables.jobs, job_key, job_row)
+    context.writer.put(context.tables.starved, job_row[rows.JOB_SCHEDULE] + job_key, b"")
+    schedules.look_at_starved(context, schedule)
+    return job_row
+
+
+def _wait_after(context: Context, schedule: Schedule, job_key: bytes, job_row: bytes, after_ms: int) -> None:
+    """Lets the job wait for its first tick after that time, or for the table to bring one. It never moves later."""
+    state, tick_ms = job_row[rows.JOB_STATE], rows.number_at(job_row, rows.JOB_SCHEDULED_FOR)
+    if tick_ms <= after_ms:
+        return
+    next_ms: int | None
+    if schedule.every_ms:
+        early_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).early_ms
+        next_ms = next_interval_tick(schedule.every_ms, tick_ms, after_ms)
+        if tick_ms - schedule.every_ms > context.rewind.from_ms + early_ms or 0 < schedule.end_ms <= next_ms:
+            # The interval's start is still to come, or its end has come.
+            return
+    else:
+        next_ms = context.ticks.timetable(schedule).after(after_ms)
+    if state == rows.JOB_WAITING:
+        if next_ms == tick_ms and not _extra(context, job_key, keys.EXTRA_PACED):
+            return
+        due_place.remove(context, job_key, job_row)
+    if state != rows.JOB_PAUSED:
+        state = rows.JOB_STARVED if next_ms is None else rows.JOB_WAITING
+    job_row = rows.changed_job(job_row, state=state, scheduled_for_ms=next_ms or after_ms)
+    context.writer.put(context.tables.jobs, job_key, job_row)
+    starved = job_row[rows.JOB_SCHEDULE] + job_key
+    if next_ms is None:
+        context.writer.put(context.tables.starved, starved, b"")
+    else:
+        context.writer.delete(context.tables.starved, starved)
+    if state == rows.JOB_WAITING:
+        due_place.put(context, job_key, job_row)
+    elif state == rows.JOB_PAUSED:
+        pause.remember_tick(context, job_key, job_row, waits=next_ms is not None)
+
+
+def _extra(context: Context, job_key: bytes, kind: int) -> int:
+    value = context.writer.get(context.tables.extras, keys.extra(job_key, kind))
+    return keys.unpack_id(value) if value is not None else 0

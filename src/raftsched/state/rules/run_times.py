@@ -1,0 +1,38 @@
+"""Keeps a worker's clock out of the records: from level 2 on, a run lies between its lease and its report.
+
+Times outside that span move into it together, so the run keeps the length that its worker measured.
+"""
+
+from itertools import chain
+from operator import le
+
+from raftsched.model import levels
+from raftsched.state.context import Context
+from raftsched.store import keys
+from raftsched.store.execution_columns import ENDS, STARTS
+
+
+def bounded(context: Context, leased_ms: int, started_ms: int, ended_ms: int) -> tuple[int, int]:
+    """The start and the end to record. A start of 0 is unknown, and stays so."""
+    if context.level < levels.LEVEL_2:
+        return started_ms, ended_ms
+    now_ms = context.now_ms
+    # The lease is later than now just after a rewind.
+    leased_ms = min(leased_ms, now_ms)
+    length_ms = min(max(0, ended_ms - started_ms), now_ms - leased_ms) if started_ms else 0
+    ended_ms = min(max(ended_ms, leased_ms + length_ms), now_ms)
+    return ended_ms - length_ms if started_ms else 0, ended_ms
+
+
+def bounded_column(context: Context, leased_ms: int, column: bytes) -> bytes:
+    """Like `bounded`, for a column of starts and ends in turn."""
+    if context.level < levels.LEVEL_2:
+        return column
+    times = keys.unpack_ids(column)
+    starts, ends = times[STARTS], times[ENDS]
+    if leased_ms <= min(starts) and max(ends) <= context.now_ms and all(map(le, starts, ends)):
+        return column
+    runs = list(zip(starts, ends, strict=True))
+    # Short runs share their times.
+    moved = {run: bounded(context, leased_ms, *run) for run in set(runs)}
+    return keys.pack_ids([*chain.from_iterable(map(moved.__getitem__, runs))])
