@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 
 from raftsched.model.retention import RetentionSettings
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2
 from tests.sim.timeline import Violation
@@ -34,7 +34,7 @@ class Archive:
         self._kept.setdefault(job, set()).add(execution)
         self._began.setdefault(job, []).append(execution)
 
-    def reclaimed(self, context: Context, table: object, numbers: Sequence[bytes]) -> None:
+    def reclaimed(self, context: ApplyContext, table: object, numbers: Sequence[bytes]) -> None:
         """Retention is about to remove these rows."""
         tables, writer = context.tables, context.writer
         if table is tables.executions:
@@ -68,7 +68,7 @@ class Archive:
 
     # --- what may go ------------------------------------------------------------------------------------------------
 
-    def _execution(self, context: Context, number: int, row: rows.ExecutionRow) -> None:
+    def _execution(self, context: ApplyContext, number: int, row: rows.ExecutionRow) -> None:
         now_ms, kept = context.now_ms, self._kept[row.job]
         if row.status not in _OVER:
             raise Violation(f"execution {number} is {row.status}, and was removed")
@@ -91,7 +91,7 @@ class Archive:
             raise Violation(f"job {number} is {row.state} with {self._kept.get(number)}, and was removed")
         self.jobs[number], self.payloads[number] = row, payload
 
-    def _skipped(self, context: Context, job: int, first_ms: int, row: rows.SkippedRow) -> None:
+    def _skipped(self, context: ApplyContext, job: int, first_ms: int, row: rows.SkippedRow) -> None:
         if context.writer.get(context.tables.jobs, keys.pack_id(job)) is not None:
             age_ms, most = self._kept_of(context, job)
             is_old = bool(age_ms) and row.last_scheduled_for_ms + age_ms <= context.now_ms
@@ -99,13 +99,13 @@ class Archive:
                 raise Violation(f"what job {job} skipped until {row.last_scheduled_for_ms} was removed")
         self.skips.append((job, first_ms, row))
 
-    def _reaches_past(self, context: Context, job: int, most: int, time_ms: int) -> bool:
+    def _reaches_past(self, context: ApplyContext, job: int, most: int, time_ms: int) -> bool:
         """Whether the newest `most` executions of the job, or a few more, begin later than that time."""
         oldest = sorted(self._began.get(job, ()))[: 1 - most or None] if most else []
         found = context.executions.get_many([keys.pack_id(number) for number in oldest])
         return any(keys.unpack_id(row[rows.EXECUTION_SCHEDULED_FOR]) > time_ms for _, row in found)
 
-    def _kept_of(self, context: Context, job: int) -> tuple[int, int]:
+    def _kept_of(self, context: ApplyContext, job: int) -> tuple[int, int]:
         """For how long, and how many."""
         value = context.writer.get(context.tables.jobs, keys.pack_id(job))
         if value is None:

@@ -19,7 +19,7 @@ from raftsched.raft.replica import Replica
 from raftsched.raft.snapshot_receiver import Incoming
 from raftsched.state import machine
 from raftsched.state.commands import cancel, dedup, retention, settle, update
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.memory import limits
 from raftsched.state.results import CancelNeedsWorker, JobCancelled
 from raftsched.state.rules import due, graph, idempotency
@@ -177,7 +177,7 @@ def _unchecked_entry(index: int, record: log_records.Buffer) -> log_records.LogE
 
 
 def _settle_unfenced(
-    context: Context,
+    context: ApplyContext,
     token: int,  # noqa: ARG001  that is the fault
     places: Any,
     settle_group: Callable[[int, Any], bool],
@@ -189,7 +189,7 @@ def _settle_unfenced(
             stale += range(one.first, one.end)
 
 
-def _cancel_at_once(context: Context, command: command_pb2.CancelJob) -> JobCancelled | CancelNeedsWorker:
+def _cancel_at_once(context: ApplyContext, command: command_pb2.CancelJob) -> JobCancelled | CancelNeedsWorker:
     """As apply_cancel_job, without asking the worker that holds an execution."""
     at_once = command_pb2.CancelJob(job=command.job)
     while isinstance(answer := cancel.apply_cancel_job(context, at_once), CancelNeedsWorker):
@@ -200,7 +200,7 @@ def _cancel_at_once(context: Context, command: command_pb2.CancelJob) -> JobCanc
 _take = due.take
 
 
-def _take_early(context: Context, shards: Any, limit: int) -> Any:
+def _take_early(context: ApplyContext, shards: Any, limit: int) -> Any:
     """As due.take, a second too early."""
     now_ms = context.now_ms
     context.now_ms += 1_000

@@ -5,7 +5,7 @@ from collections import Counter, defaultdict
 from raftsched.model import levels
 from raftsched.model.limits import MAX_LOST_LEASES
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.store import rows
 from tests.sim.timeline import Violation
 
@@ -25,7 +25,7 @@ class CrewWatch:
         # Sessions that expired under each execution since a worker last answered for it.
         self._crashes: Counter[int] = Counter()
 
-    def changed(self, context: Context, execution: int, old: bytes, new: bytes) -> None:
+    def changed(self, context: ApplyContext, execution: int, old: bytes, new: bytes) -> None:
         """The execution's row is about to change."""
         before, after = rows.ExecutionRow.unpack(old), rows.ExecutionRow.unpack(new)
         if (before.status in _HELD) == (after.status in _HELD):
@@ -48,7 +48,7 @@ class CrewWatch:
         held.discard(execution)
         self._accompanied.discard(execution)
 
-    def _lost(self, context: Context, execution: int, row: rows.ExecutionRow) -> None:
+    def _lost(self, context: ApplyContext, execution: int, row: rows.ExecutionRow) -> None:
         self._crashes[execution] += context.sessions[row.session].expiry_ms <= context.now_ms
         if row.status == ExecutionState.DEAD_LETTER and row.lost_leases < MAX_LOST_LEASES:
             if execution in self._accompanied:

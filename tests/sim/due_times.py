@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.jitter import job_jitter_ms
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.rules import ran_ahead
 from raftsched.store import keys, rows
 from raftsched.store.graph_rows import Wait
@@ -29,7 +29,7 @@ class DueTimes:
     # By job: until when it had another jitter, and which; none where a change of its schedule made up for it.
     _before: dict[int, list[tuple[int, int]]] = field(default_factory=dict)
 
-    def began(self, context: Context, execution: int, row: rows.ExecutionRow, *, is_updated: bool) -> None:
+    def began(self, context: ApplyContext, execution: int, row: rows.ExecutionRow, *, is_updated: bool) -> None:
         """`is_updated`: by the command that changes its job, which fires what its jitter still delays."""
         scheduled_ms, cause = row.scheduled_for_ms, row.cause
         due_ms = self._due_ms(context, row.job, row.profile, scheduled_ms)
@@ -50,7 +50,7 @@ class DueTimes:
             raise Violation(f"execution {execution} fired {due_ms - context.now_ms} ms early{what}")
         self.early += context.now_ms < scheduled_ms
 
-    def changed(self, context: Context, job: int, old: bytes | None, new: bytes | None) -> None:
+    def changed(self, context: ApplyContext, job: int, old: bytes | None, new: bytes | None) -> None:
         """A job's row may be another, by an update."""
         if old is None or new is None:
             return
@@ -64,7 +64,7 @@ class DueTimes:
         if offsets_ms[0] != offsets_ms[1]:
             self._before.setdefault(job, []).append((context.now_ms, offsets_ms[0]))
 
-    def _due_ms(self, context: Context, job: int, profile: int, scheduled_ms: int) -> int:
+    def _due_ms(self, context: ApplyContext, job: int, profile: int, scheduled_ms: int) -> int:
         """When it is due for that time; of what depends on others, when that may be at the earliest."""
         found = context.catalog.profile(keys.pack_small_id(profile))
         if not found.depends:
@@ -74,7 +74,7 @@ class DueTimes:
         upstreams = keys.split_ids(Wait.unpack(wait).upstreams) if wait is not None else []
         return min([scheduled_ms, *(self._upstream_due_ms(context, one, scheduled_ms) for one in upstreams)])
 
-    def _upstream_due_ms(self, context: Context, key: bytes, scheduled_ms: int) -> int:
+    def _upstream_due_ms(self, context: ApplyContext, key: bytes, scheduled_ms: int) -> int:
         value = context.writer.get(context.tables.jobs, key)
         if value is None:
             return self._due_by_jitter_ms(keys.unpack_id(key), scheduled_ms)

@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Schedule
 from raftsched.store import keys, meta_rows, rows
 from raftsched.store.backfill_rows import backfill_key
@@ -47,14 +47,14 @@ class History:
     # Those whose jobs have not all been looked at.
     _unsure: list[Table] = field(default_factory=list)
 
-    def fired(self, context: Context, execution: int, row: rows.ExecutionRow) -> None:
+    def fired(self, context: ApplyContext, execution: int, row: rows.ExecutionRow) -> None:
         """It runs with the payload that its job has now."""
         has_its_own = row.flags & rows.OWN_PAYLOAD or row.cause == execution_pb2.EXECUTION_CAUSE_REPLAY
         if not has_its_own:
             payload = context.writer.get(context.tables.payloads, keys.pack_id(row.job)) or b""
             self.payloads[execution] = payload.decode()
 
-    def look(self, context: Context, command: command_pb2.Command) -> Rows:
+    def look(self, context: ApplyContext, command: command_pb2.Command) -> Rows:
         """The rows of what the command is about, to be compared with those after it: of a job that and its payload."""
         tables, get, kind = context.tables, context.writer.get, command.WhichOneof("op") or ""
         asked = getattr(command, kind)
@@ -71,7 +71,7 @@ class History:
         number = keys.pack_id(asked.job)
         return get(tables.jobs, number), get(tables.payloads, number)
 
-    def updated(self, context: Context, whole: command_pb2.Command, before: Rows) -> None:
+    def updated(self, context: ApplyContext, whole: command_pb2.Command, before: Rows) -> None:
         """A command was carried out, or refused."""
         command, after = whole.update_job, self.look(context, whole)
         if after == before or after[0] is None or before[0] is None:
@@ -84,7 +84,7 @@ class History:
             spec = decoded(settings.schedules[0].schedule, settings.jobs[0].due_ms)
             self.eras.setdefault(command.job, []).append(Era(context.now_ms, spec))
 
-    def carried_out(self, context: Context, once: command_pb2.Once) -> None:
+    def carried_out(self, context: ApplyContext, once: command_pb2.Once) -> None:
         """A command of a request has changed something."""
         request = (once.about, once.key)
         before_ms = self.carried_out_ms.get(request)
@@ -94,7 +94,7 @@ class History:
 
     # --- ticks --------------------------------------------------------------------------------------------------------
 
-    def table_begun(self, context: Context, schedule: Schedule, rules: meta_rows.TickTableRow) -> None:
+    def table_begun(self, context: ApplyContext, schedule: Schedule, rules: meta_rows.TickTableRow) -> None:
         """The schedule had not been in use."""
         self._table(schedule, context.now_ms, rules)
 
@@ -106,7 +106,7 @@ class History:
             self._unsure.append(table)
             self.replaced += 1
 
-    def entry_applied(self, context: Context) -> None:
+    def entry_applied(self, context: ApplyContext) -> None:
         """Whether all jobs have been looked at that might wait for ticks that have changed."""
         if self._unsure and context.writer.get(context.tables.meta, keys.META_RESTAMPING) is None:
             for table in self._unsure:

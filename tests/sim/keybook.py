@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
 from raftsched.store.dedup_rows import DedupRow
 from tests.sim.timeline import Violation
@@ -38,7 +38,7 @@ class KeyBook:
         self.done[key] = new
 
 
-def check_row(context: Context, key: bytes, value: bytes) -> None:
+def check_row(context: ApplyContext, key: bytes, value: bytes) -> None:
     """A key's row is about to be written. Raises Violation when it takes the key from who has it."""
     new = DedupRow.unpack(value)
     before = context.writer.get(context.tables.dedup, key)
@@ -54,7 +54,7 @@ def check_row(context: Context, key: bytes, value: bytes) -> None:
         raise Violation(f"a key went to {new.token}, whose lease is over")
 
 
-def _is_held(context: Context, claim: DedupRow) -> bool:
+def _is_held(context: ApplyContext, claim: DedupRow) -> bool:
     value = context.executions.get(keys.pack_id(claim.execution))
     row = rows.ExecutionRow.unpack(value) if value is not None else None
     return row is not None and row.token == claim.token and row.status in _HELD

@@ -4,7 +4,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.memory.limits import key_slot, slots_of
 from raftsched.store import limit_rows, rows
 from tests.sim.timeline import Violation
@@ -31,7 +31,7 @@ class LimitWatch:
     _slots: dict[int, tuple[int, ...]] = field(default_factory=dict)
     _buckets: dict[int, Bucket] = field(default_factory=dict)
 
-    def changed(self, context: Context, execution: int, value: bytes) -> None:
+    def changed(self, context: ApplyContext, execution: int, value: bytes) -> None:
         """The execution's row is about to be written."""
         is_held = value[rows.EXECUTION_STATUS] in _HELD
         if is_held == (execution in self._slots):

@@ -11,7 +11,7 @@ from raftsched.model.instants import TickSearch
 from raftsched.model.retention import RetentionSettings
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import fire, restamp, retention, update
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.memory import catalog, tick_rules
 from raftsched.state.rules import due, instances, once
 from raftsched.state.rules.due import Taken
@@ -28,7 +28,7 @@ def _outcome_key(downstream: bytes, work: Work) -> bytes:
     return downstream + keys.pack_id(work.instance) + keys.pack_id(work.job)
 
 
-def _tell_twice(context: Context, downstream: bytes, work: Work) -> int:
+def _tell_twice(context: ApplyContext, downstream: bytes, work: Work) -> int:
     """As instances.tell, for a second time as if it had not been told."""
     steps = _tell(context, downstream, work)
     known = context.writer.get(context.tables.waits, _outcome_key(downstream, work))
@@ -38,7 +38,7 @@ def _tell_twice(context: Context, downstream: bytes, work: Work) -> int:
     return steps
 
 
-def _tell_once(context: Context, downstream: bytes, work: Work) -> int:
+def _tell_once(context: ApplyContext, downstream: bytes, work: Work) -> int:
     """As instances.tell, unless another end of the same job was told before."""
     if context.writer.get(context.tables.waits, _outcome_key(downstream, work)) is not None:
         return 1
@@ -57,11 +57,11 @@ def _begin_of_window(_job_id: int, _window_ms: int, early_ms: int = 0) -> int:
     return -early_ms
 
 
-def _settled_now(context: Context, _job: bytes, _row: bytes) -> int:
+def _settled_now(context: ApplyContext, _job: bytes, _row: bytes) -> int:
     return context.now_ms
 
 
-def _take_ahead(context: Context, column: bytes) -> Taken:
+def _take_ahead(context: ApplyContext, column: bytes) -> Taken:
     taken = Taken()
     for key, kind in due.remove_named(context, keys.split(column, keys.DUE_BYTES)).items():
         taken.add(key, kind)

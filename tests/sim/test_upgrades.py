@@ -7,7 +7,7 @@ import pytest
 from raftsched.model import levels
 from raftsched.node.upgrade import Upgrade
 from raftsched.state import machine
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.results import Result
 from tests.sim.faults import FaultPlan
 from tests.sim.simulation import Settings, simulate
@@ -25,7 +25,7 @@ def test_a_cluster_keeps_its_promises_while_it_is_upgraded_under_faults(seed: in
 def test_a_row_that_is_written_before_its_level_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     open_session = machine._APPLY["open_session"]
 
-    def with_a_new_row(context: Context, command: object) -> Result:
+    def with_a_new_row(context: ApplyContext, command: object) -> Result:
         context.writer.put(context.tables.meta, b"new", b"row")
         return open_session(context, command)
 

@@ -3,13 +3,13 @@
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.state.commands.set_level import apply_set_level
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.store.environment import Store
 
 
 def raise_level(store: Store, level: int = levels.HIGHEST) -> None:
     """Call before a machine is made on the store."""
-    context = Context(store, node_id=0)
+    context = ApplyContext(store, node_id=0)
     for following in range(context.level + 1, level + 1):
         apply_set_level(context, command_pb2.SetLevel(level=following, release=levels.RELEASE_OF_LEVEL[following]))
     store.commit()

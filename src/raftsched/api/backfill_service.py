@@ -8,7 +8,7 @@ from typing import cast
 
 from raftsched.api.canonical import canonical_bytes
 from raftsched.api.core_gate import CoreGate
-from raftsched.api.grpc_types import Context
+from raftsched.api.grpc_types import RpcContext
 from raftsched.api.job_lifecycle import found
 from raftsched.api.messages import duration, timestamp
 from raftsched.api.once import once
@@ -43,7 +43,7 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
         self._wall_ms = wall_ms
 
     async def PreviewBackfill(
-        self, request: backfill_pb2.PreviewBackfillRequest, context: Context
+        self, request: backfill_pb2.PreviewBackfillRequest, context: RpcContext
     ) -> backfill_pb2.PreviewBackfillResponse:
         refuse_unknown_fields(request)
         check_id(request.job_id, "job_id")
@@ -64,7 +64,7 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
         return await asyncio.to_thread(look)
 
     async def CreateBackfill(
-        self, request: backfill_pb2.CreateBackfillRequest, context: Context
+        self, request: backfill_pb2.CreateBackfillRequest, context: RpcContext
     ) -> backfill_pb2.CreateBackfillResponse:
         refuse_unknown_fields(request)
         asked = request.backfill
@@ -111,7 +111,7 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
         return backfill_pb2.CreateBackfillResponse(backfill=_message(backfill), index=self._gate.answered_index)
 
     async def GetBackfill(
-        self, request: backfill_pb2.GetBackfillRequest, context: Context
+        self, request: backfill_pb2.GetBackfillRequest, context: RpcContext
     ) -> backfill_pb2.GetBackfillResponse:
         refuse_unknown_fields(request)
         check_id(request.id)
@@ -122,7 +122,7 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
             )
 
     async def ListBackfills(
-        self, request: backfill_pb2.ListBackfillsRequest, context: Context
+        self, request: backfill_pb2.ListBackfillsRequest, context: RpcContext
     ) -> backfill_pb2.ListBackfillsResponse:
         refuse_unknown_fields(request)
         check_id(request.job_id, "job_id")
@@ -138,7 +138,7 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
             )
 
     async def CancelBackfill(
-        self, request: backfill_pb2.CancelBackfillRequest, context: Context
+        self, request: backfill_pb2.CancelBackfillRequest, context: RpcContext
     ) -> backfill_pb2.CancelBackfillResponse:
         refuse_unknown_fields(request)
         check_id(request.id)

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from raftsched.api import validate
 from raftsched.api.core_gate import CoreGate
-from raftsched.api.grpc_types import Context
+from raftsched.api.grpc_types import RpcContext
 from raftsched.api.job_settings import DEFAULT_NAMESPACE
 from raftsched.api.once import once
 from raftsched.api.paging import Listing, decode_text_token, encode_text_token, page_size
@@ -31,7 +31,7 @@ class CalendarService(calendar_pb2_grpc.CalendarServiceServicer):
         self._core = gate.core
 
     async def PutCalendar(
-        self, request: calendar_pb2.PutCalendarRequest, context: Context
+        self, request: calendar_pb2.PutCalendarRequest, context: RpcContext
     ) -> calendar_pb2.PutCalendarResponse:
         refuse_unknown_fields(request)
         calendar = checked_calendar(request.calendar)
@@ -46,7 +46,7 @@ class CalendarService(calendar_pb2_grpc.CalendarServiceServicer):
         return calendar_pb2.PutCalendarResponse(calendar=calendar, index=self._gate.answered_index)
 
     async def GetCalendar(
-        self, request: calendar_pb2.GetCalendarRequest, context: Context
+        self, request: calendar_pb2.GetCalendarRequest, context: RpcContext
     ) -> calendar_pb2.GetCalendarResponse:
         refuse_unknown_fields(request)
         namespace = _checked_namespace(request.namespace)
@@ -59,7 +59,7 @@ class CalendarService(calendar_pb2_grpc.CalendarServiceServicer):
             return calendar_pb2.GetCalendarResponse(calendar=record.message, index=view.state().applied_index)
 
     async def ListCalendars(
-        self, request: calendar_pb2.ListCalendarsRequest, context: Context
+        self, request: calendar_pb2.ListCalendarsRequest, context: RpcContext
     ) -> calendar_pb2.ListCalendarsResponse:
         refuse_unknown_fields(request)
         namespace = _checked_namespace(request.namespace)
@@ -75,7 +75,7 @@ class CalendarService(calendar_pb2_grpc.CalendarServiceServicer):
             )
 
     async def DeleteCalendar(
-        self, request: calendar_pb2.DeleteCalendarRequest, context: Context
+        self, request: calendar_pb2.DeleteCalendarRequest, context: RpcContext
     ) -> calendar_pb2.DeleteCalendarResponse:
         refuse_unknown_fields(request)
         namespace = _checked_namespace(request.namespace)
@@ -97,7 +97,7 @@ class CalendarService(calendar_pb2_grpc.CalendarServiceServicer):
         name: str,
         command: Callable[[CalendarRecord | None], command_pb2.Command],
         named: command_pb2.Once | None,
-        context: Context,
+        context: RpcContext,
     ) -> None:
         """Carries out a command that is made of what is stored, unless that has changed meanwhile."""
         for left in reversed(range(ROUNDS)):

@@ -11,7 +11,7 @@ from typing import cast
 
 from raftsched.api.backup import Backups
 from raftsched.api.core_gate import CoreGate
-from raftsched.api.grpc_types import Context
+from raftsched.api.grpc_types import RpcContext
 from raftsched.api.messages import optional_duration, optional_timestamp, timestamp
 from raftsched.api.unknown_fields import refuse_unknown_fields
 from raftsched.api.validate import check_node_address, check_node_id
@@ -40,7 +40,9 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
         self._core = gate.core
         self._backups = Backups(gate.core)
 
-    async def GetStatus(self, request: cluster_pb2.GetStatusRequest, context: Context) -> cluster_pb2.GetStatusResponse:
+    async def GetStatus(
+        self, request: cluster_pb2.GetStatusRequest, context: RpcContext
+    ) -> cluster_pb2.GetStatusResponse:
         refuse_unknown_fields(request)
         # What serves nothing has nothing newer to wait for, and is what operators look for.
         if request.HasField("read") and self._core.health != cluster_pb2.NODE_HEALTH_DIVERGED:
@@ -106,7 +108,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
         )
 
     async def StartVerification(
-        self, request: cluster_pb2.StartVerificationRequest, context: Context
+        self, request: cluster_pb2.StartVerificationRequest, context: RpcContext
     ) -> cluster_pb2.StartVerificationResponse:
         refuse_unknown_fields(request)
         known = (await self._core.status()).verification
@@ -119,7 +121,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
     async def GetVerification(
         self,
         request: cluster_pb2.GetVerificationRequest,
-        context: Context,  # noqa: ARG002
+        context: RpcContext,  # noqa: ARG002
     ) -> cluster_pb2.GetVerificationResponse:
         refuse_unknown_fields(request)
         known = await self._core.status()
@@ -139,7 +141,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
             other=newest.other,
         )
 
-    async def Backup(self, request: cluster_pb2.BackupRequest, context: Context) -> None:
+    async def Backup(self, request: cluster_pb2.BackupRequest, context: RpcContext) -> None:
         refuse_unknown_fields(request)
         if request.without_quorum:
             # Also of a node that was never filled to the end: there may be none that knows more.
@@ -157,7 +159,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
                 except TimeoutError:
                     raise BackupNotRead() from None
 
-    async def AddNode(self, request: cluster_pb2.AddNodeRequest, context: Context) -> cluster_pb2.AddNodeResponse:
+    async def AddNode(self, request: cluster_pb2.AddNodeRequest, context: RpcContext) -> cluster_pb2.AddNodeResponse:
         refuse_unknown_fields(request)
         check_node_id(request.id)
         check_node_address(request.address)
@@ -165,7 +167,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
         return cluster_pb2.AddNodeResponse(nodes=_nodes(await self._core.status()))
 
     async def RemoveNode(
-        self, request: cluster_pb2.RemoveNodeRequest, context: Context
+        self, request: cluster_pb2.RemoveNodeRequest, context: RpcContext
     ) -> cluster_pb2.RemoveNodeResponse:
         refuse_unknown_fields(request)
         check_node_id(request.id)
@@ -175,7 +177,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
         return cluster_pb2.RemoveNodeResponse(nodes=left)
 
     async def TransferLeadership(
-        self, request: cluster_pb2.TransferLeadershipRequest, context: Context
+        self, request: cluster_pb2.TransferLeadershipRequest, context: RpcContext
     ) -> cluster_pb2.TransferLeadershipResponse:
         refuse_unknown_fields(request)
         if request.to:

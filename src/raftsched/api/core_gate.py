@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
-from raftsched.api.grpc_types import Context
+from raftsched.api.grpc_types import RpcContext
 from raftsched.api.ports import Core, Look
 from raftsched.api.shared_barrier import SharedBarrier
 from raftsched.internal.v1 import command_pb2
@@ -43,7 +43,7 @@ class CoreGate:
         return self._core
 
     async def submit(
-        self, command: command_pb2.Command, context: Context, *, ops: int = 1, at_least_s: float = 0.0
+        self, command: command_pb2.Command, context: RpcContext, *, ops: int = 1, at_least_s: float = 0.0
     ) -> Result:
         """The result of `command`, never Rejected: raises its error instead. `at_least_s`: also for a caller who waits
         less long."""
@@ -53,7 +53,7 @@ class CoreGate:
         self,
         command: command_pb2.Command,
         read: Callable[[View, Result], T],
-        context: Context,
+        context: RpcContext,
         *,
         ops: int = 1,
         at_least_s: float = 0.0,
@@ -67,7 +67,7 @@ class CoreGate:
         return result, found[0]
 
     async def submit_many(
-        self, commands: Sequence[command_pb2.Command], read: Callable[[View, Result], T], context: Context
+        self, commands: Sequence[command_pb2.Command], read: Callable[[View, Result], T], context: RpcContext
     ) -> Sequence[tuple[Result, T | None]]:
         """As `submit_and_read` of each at once, on its own; what was refused is Rejected, and has nothing read. Whether
         they are welcome is to be asked before."""
@@ -77,7 +77,7 @@ class CoreGate:
         return answers
 
     async def _submit(
-        self, command: command_pb2.Command, context: Context, ops: int, at_least_s: float, look: Look | None
+        self, command: command_pb2.Command, context: RpcContext, ops: int, at_least_s: float, look: Look | None
     ) -> Result:
         self._refuse_if_diverged()
         (refusal,) = await self.refusals([command], context)
@@ -90,7 +90,7 @@ class CoreGate:
         return result
 
     async def refusals(
-        self, commands: Sequence[command_pb2.Command], context: Context
+        self, commands: Sequence[command_pb2.Command], context: RpcContext
     ) -> Sequence[RaftschedError | None]:
         """For each why it cannot be carried out now, while the disks are nearly full; None: it can, as most always can.
 
@@ -118,7 +118,7 @@ class CoreGate:
             if isinstance(result, Rejected):
                 result.error.metadata["index"] = str(self._answered_index)
 
-    async def change(self, ask: Callable[[float], Awaitable[None]], context: Context) -> None:
+    async def change(self, ask: Callable[[float], Awaitable[None]], context: RpcContext) -> None:
         """Has the cluster itself changed by `ask(timeout_s)`, whose errors pass through. Raises OutcomeUnknown."""
         self._refuse_if_diverged()
         timeout_s = remaining_s(context)
@@ -135,7 +135,7 @@ class CoreGate:
         """For answers to mutations: reading at or after it sees them, and everything this node answered before."""
         return self._answered_index
 
-    async def wait_readable(self, options: job_pb2.ReadOptions, context: Context) -> None:
+    async def wait_readable(self, options: job_pb2.ReadOptions, context: RpcContext) -> None:
         """Returns once `store.read()` is as recent as `options` ask for, and holds all this node has confirmed.
 
         Raises ReadTimeout, NoQuorum (for plain reads only where nothing is known), NodeDiverged, NotAMember.
@@ -148,7 +148,7 @@ class CoreGate:
             await self._wait_filled(context)
         await self.wait_known(options, context)
 
-    async def _wait_filled(self, context: Context) -> None:
+    async def _wait_filled(self, context: RpcContext) -> None:
         """A node whose disk was replaced would answer that there are no jobs, and one that was away that there are none
         of the time since, until it has everything from the leader."""
         try:
@@ -168,7 +168,7 @@ class CoreGate:
             self._was_current = True
         return index
 
-    async def wait_known(self, options: job_pb2.ReadOptions, context: Context) -> None:
+    async def wait_known(self, options: job_pb2.ReadOptions, context: RpcContext) -> None:
         """As `wait_readable`, but plain reads get what this node knows, though it be nothing."""
         self._refuse_if_diverged()
         index = max(options.min_index, self._answered_index)
@@ -190,7 +190,7 @@ class CoreGate:
             raise NodeDiverged()
 
 
-def remaining_s(context: Context) -> float:
+def remaining_s(context: RpcContext) -> float:
     """How long this call may still take, never more than MAX_WAIT_S."""
     deadline_s: float | None = context.time_remaining()
     if deadline_s is None:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 
 from raftsched.api.convert import create_jobs_command
 from raftsched.api.core_gate import CoreGate
-from raftsched.api.grpc_types import Context
+from raftsched.api.grpc_types import RpcContext
 from raftsched.api.job_settings import DEFAULT_NAMESPACE
 from raftsched.api.recurrence import calendars_for, leaves_out, uses_calendars
 from raftsched.api.unknown_fields import refuse_unknown_fields
@@ -51,7 +51,7 @@ def converted(
 
 
 async def creation_command(
-    gate: CoreGate, context: Context, convert: Convert, jobs: Sequence[job_pb2.Job], request_id: str, now_ms: int
+    gate: CoreGate, context: RpcContext, convert: Convert, jobs: Sequence[job_pb2.Job], request_id: str, now_ms: int
 ) -> command_pb2.Command:
     """Whether jobs can be created depends on the time and on calendars. A request that did create them may be repeated
     when it cannot any more: it is converted as of then, to be answered as it was. `request_id`: empty when the caller

@@ -2,7 +2,7 @@
 
 from raftsched.api import validate
 from raftsched.api.core_gate import CoreGate
-from raftsched.api.grpc_types import Context
+from raftsched.api.grpc_types import RpcContext
 from raftsched.api.job_settings import DEFAULT_NAMESPACE
 from raftsched.api.messages import timestamp
 from raftsched.api.unknown_fields import refuse_unknown_fields
@@ -19,7 +19,7 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
     def __init__(self, gate: CoreGate) -> None:
         self._gate = gate
 
-    async def Claim(self, request: dedup_pb2.ClaimRequest, context: Context) -> dedup_pb2.ClaimResponse:
+    async def Claim(self, request: dedup_pb2.ClaimRequest, context: RpcContext) -> dedup_pb2.ClaimResponse:
         refuse_unknown_fields(request)
         namespace = _checked_namespace(request.namespace)
         _check_key(request.key)
@@ -48,7 +48,7 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
             index=self._gate.answered_index,
         )
 
-    async def Complete(self, request: dedup_pb2.CompleteRequest, context: Context) -> dedup_pb2.CompleteResponse:
+    async def Complete(self, request: dedup_pb2.CompleteRequest, context: RpcContext) -> dedup_pb2.CompleteResponse:
         refuse_unknown_fields(request)
         namespace = _checked_namespace(request.namespace)
         _check_key(request.key)

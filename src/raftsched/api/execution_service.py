@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Sequence
 
 from raftsched.api.core_gate import CoreGate
-from raftsched.api.grpc_types import Context
+from raftsched.api.grpc_types import RpcContext
 from raftsched.api.left_out import uses_excluding_calendars, with_left_out
 from raftsched.api.messages import (
     attempt_message,
@@ -49,7 +49,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
         self._cancelling = Unstoppable()
 
     async def GetExecution(
-        self, request: execution_pb2.GetExecutionRequest, context: Context
+        self, request: execution_pb2.GetExecutionRequest, context: RpcContext
     ) -> execution_pb2.GetExecutionResponse:
         refuse_unknown_fields(request)
         check_id(request.id)
@@ -63,7 +63,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
             return execution_pb2.GetExecutionResponse(execution=execution, index=_index(view))
 
     async def ListExecutions(
-        self, request: execution_pb2.ListExecutionsRequest, context: Context
+        self, request: execution_pb2.ListExecutionsRequest, context: RpcContext
     ) -> execution_pb2.ListExecutionsResponse:
         refuse_unknown_fields(request)
         check_id(request.job_id, "job_id")
@@ -85,7 +85,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
         return execution
 
     async def ListSkippedOccurrences(
-        self, request: execution_pb2.ListSkippedOccurrencesRequest, context: Context
+        self, request: execution_pb2.ListSkippedOccurrencesRequest, context: RpcContext
     ) -> execution_pb2.ListSkippedOccurrencesResponse:
         refuse_unknown_fields(request)
         check_id(request.job_id, "job_id")
@@ -101,7 +101,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
             )
 
     async def GetResult(
-        self, request: execution_pb2.GetResultRequest, context: Context
+        self, request: execution_pb2.GetResultRequest, context: RpcContext
     ) -> execution_pb2.GetResultResponse:
         refuse_unknown_fields(request)
         check_id(request.execution_id, "execution_id")
@@ -111,7 +111,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
             return execution_pb2.GetResultResponse(result=result, index=_index(view))
 
     async def ListOccurrences(
-        self, request: execution_pb2.ListOccurrencesRequest, context: Context
+        self, request: execution_pb2.ListOccurrencesRequest, context: RpcContext
     ) -> execution_pb2.ListOccurrencesResponse:
         refuse_unknown_fields(request)
         check_id(request.job_id, "job_id")
@@ -136,7 +136,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
         return await asyncio.to_thread(look)
 
     async def ListDeadLetters(
-        self, request: execution_pb2.ListDeadLettersRequest, context: Context
+        self, request: execution_pb2.ListDeadLettersRequest, context: RpcContext
     ) -> execution_pb2.ListDeadLettersResponse:
         refuse_unknown_fields(request)
         namespace = request.namespace or DEFAULT_NAME
@@ -153,7 +153,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
             )
 
     async def CancelExecution(
-        self, request: execution_pb2.CancelExecutionRequest, context: Context
+        self, request: execution_pb2.CancelExecutionRequest, context: RpcContext
     ) -> execution_pb2.CancelExecutionResponse:
         refuse_unknown_fields(request)
         check_id(request.id)
@@ -168,7 +168,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
             execution=execution_message(record), index=self._gate.answered_index
         )
 
-    async def _cancel(self, command: command_pb2.Command, context: Context) -> ExecutionRecord | None:
+    async def _cancel(self, command: command_pb2.Command, context: RpcContext) -> ExecutionRecord | None:
         """The execution as it is then."""
         execution = command.cancel_execution.execution
         while True:
@@ -183,7 +183,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
             command.cancel_execution.begun_token = 0 if dropped else result.token
 
     async def ReplayDeadLetters(
-        self, request: execution_pb2.ReplayDeadLettersRequest, context: Context
+        self, request: execution_pb2.ReplayDeadLettersRequest, context: RpcContext
     ) -> execution_pb2.ReplayDeadLettersResponse:
         ids = _dead_letter_ids(request)
         command = command_pb2.Command(replay_dead_letters=command_pb2.ReplayDeadLetters(executions=keys.pack_ids(ids)))
@@ -194,7 +194,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
         )
 
     async def DiscardDeadLetters(
-        self, request: execution_pb2.DiscardDeadLettersRequest, context: Context
+        self, request: execution_pb2.DiscardDeadLettersRequest, context: RpcContext
     ) -> execution_pb2.DiscardDeadLettersResponse:
         ids = _dead_letter_ids(request)
         discard = command_pb2.DiscardDeadLetters(executions=keys.pack_ids(ids))

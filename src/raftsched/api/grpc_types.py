@@ -5,12 +5,12 @@ from typing import TYPE_CHECKING, Any
 import grpc
 
 if TYPE_CHECKING:
-    Context = grpc.aio.ServicerContext[Any, Any]
+    RpcContext = grpc.aio.ServicerContext[Any, Any]
     Handler = grpc.RpcMethodHandler[Any, Any]
     Interceptor = grpc.aio.ServerInterceptor[Any, Any]
 else:
-    Context = grpc.aio.ServicerContext
+    RpcContext = grpc.aio.ServicerContext
     Handler = grpc.RpcMethodHandler
     Interceptor = grpc.aio.ServerInterceptor
 
-__all__ = ["Context", "Handler", "Interceptor"]
+__all__ = ["Handler", "Interceptor", "RpcContext"]

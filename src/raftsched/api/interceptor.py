@@ -14,7 +14,7 @@ from google.protobuf.message import DecodeError
 from grpc_status import rpc_status
 
 from raftsched.api.errors import status_of
-from raftsched.api.grpc_types import Context, Handler, Interceptor
+from raftsched.api.grpc_types import Handler, Interceptor, RpcContext
 from raftsched.model.errors import (
     Code,
     DisksNearlyFull,
@@ -72,7 +72,7 @@ class CallInterceptor(Interceptor):
 
         if inspect.isasyncgenfunction(behaviour):
 
-            async def stream(request: Any, context: Context) -> AsyncIterator[Any]:
+            async def stream(request: Any, context: RpcContext) -> AsyncIterator[Any]:
                 async with self._guard(context, method):
                     if isinstance(request, DecodeError | RaftschedError):
                         raise request
@@ -80,10 +80,10 @@ class CallInterceptor(Interceptor):
                         async for response in responses:
                             yield response
 
-            wrapped: Callable[[Any, Context], Any] = stream
+            wrapped: Callable[[Any, RpcContext], Any] = stream
         else:
 
-            async def call(request: Any, context: Context) -> Any:
+            async def call(request: Any, context: RpcContext) -> Any:
                 async with self._guard(context, method):
                     if isinstance(request, DecodeError | RaftschedError):
                         raise request
@@ -112,7 +112,7 @@ class CallInterceptor(Interceptor):
         self._calls -= 1
 
     @asynccontextmanager
-    async def _guard(self, context: Context, method: str) -> AsyncIterator[None]:
+    async def _guard(self, context: RpcContext, method: str) -> AsyncIterator[None]:
         began_s = monotonic()
         try:
             yield
@@ -190,7 +190,7 @@ def _deferring(deserializer: Callable[[bytes], Any] | None, max_bytes: int) -> C
     return deserialize
 
 
-def log_refusal(context: Context, method: str, began_s: float, error: RaftschedError) -> None:
+def log_refusal(context: RpcContext, method: str, began_s: float, error: RaftschedError) -> None:
     """In the access log. `began_s`: when the call did, by the monotonic clock."""
     level = logging.WARNING if error.code in SERVER_FAULTS else logging.INFO
     if isinstance(error, DisksNearlyFull):
@@ -199,14 +199,14 @@ def log_refusal(context: Context, method: str, began_s: float, error: RaftschedE
     _log_failure(context, method, began_s, level=level, code=error.code.name, reason=error.reason, field=error.field)
 
 
-async def _refuse(context: Context, method: str, began_s: float, error: RaftschedError) -> None:
+async def _refuse(context: RpcContext, method: str, began_s: float, error: RaftschedError) -> None:
     log_refusal(context, method, began_s, error)
     status = rpc_status.to_status(status_of(error))
     await context.abort(status.code, status.details, status.trailing_metadata)
 
 
 def _log_failure(
-    context: Context, method: str, began_s: float, *, level: int, code: str, reason: str, field: str = ""
+    context: RpcContext, method: str, began_s: float, *, level: int, code: str, reason: str, field: str = ""
 ) -> None:
     extra = _fields(context, method, began_s, code=code, reason=reason)
     if field:
@@ -214,7 +214,7 @@ def _log_failure(
     access_log.log(level, "%s %s %s", method, code, reason, extra=extra)
 
 
-def _fields(context: Context, method: str, began_s: float, *, code: str, reason: str) -> dict[str, object]:
+def _fields(context: RpcContext, method: str, began_s: float, *, code: str, reason: str) -> dict[str, object]:
     return {
         "method": method,
         "peer": context.peer(),

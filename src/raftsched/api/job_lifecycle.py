@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from raftsched.api.convert import future_or_now_ms
 from raftsched.api.core_gate import CoreGate
-from raftsched.api.grpc_types import Context
+from raftsched.api.grpc_types import RpcContext
 from raftsched.api.job_update import update_command
 from raftsched.api.messages import job_message, timestamp
 from raftsched.api.once import once
@@ -40,7 +40,7 @@ class JobLifecycle(job_pb2_grpc.JobServiceServicer):
         self._gate = gate
         self._core = gate.core
 
-    async def PauseJob(self, request: job_pb2.PauseJobRequest, context: Context) -> job_pb2.PauseJobResponse:
+    async def PauseJob(self, request: job_pb2.PauseJobRequest, context: RpcContext) -> job_pb2.PauseJobResponse:
         _check(request)
         check_text(request.note, limits.PAUSE_NOTE_MAX_LENGTH, "note")
         pause = command_pb2.PauseJob(job=request.id, note=request.note)
@@ -48,14 +48,14 @@ class JobLifecycle(job_pb2_grpc.JobServiceServicer):
         job = await self._change(command, request.id, context)
         return job_pb2.PauseJobResponse(job=job, index=self._gate.answered_index)
 
-    async def ResumeJob(self, request: job_pb2.ResumeJobRequest, context: Context) -> job_pb2.ResumeJobResponse:
+    async def ResumeJob(self, request: job_pb2.ResumeJobRequest, context: RpcContext) -> job_pb2.ResumeJobResponse:
         _check(request)
         resume = command_pb2.ResumeJob(job=request.id)
         command = command_pb2.Command(resume_job=resume, once=once(request, "job", request.id))
         job = await self._change(command, request.id, context)
         return job_pb2.ResumeJobResponse(job=job, index=self._gate.answered_index)
 
-    async def UpdateJob(self, request: job_pb2.UpdateJobRequest, context: Context) -> job_pb2.UpdateJobResponse:
+    async def UpdateJob(self, request: job_pb2.UpdateJobRequest, context: RpcContext) -> job_pb2.UpdateJobResponse:
         refuse_unknown_fields(request)
         check_id(request.job.id, "job.id")
         carried_out_once = once(request, "job", request.job.id)
@@ -100,7 +100,7 @@ class JobLifecycle(job_pb2_grpc.JobServiceServicer):
         return await asyncio.to_thread(make) if leaves_out(jobs) else make()
 
     async def RescheduleJob(
-        self, request: job_pb2.RescheduleJobRequest, context: Context
+        self, request: job_pb2.RescheduleJobRequest, context: RpcContext
     ) -> job_pb2.RescheduleJobResponse:
         _check(request)
         if not request.HasField("run_at"):
@@ -111,7 +111,7 @@ class JobLifecycle(job_pb2_grpc.JobServiceServicer):
         job = await self._change(command, request.id, context)
         return job_pb2.RescheduleJobResponse(job=job, index=self._gate.answered_index)
 
-    async def TriggerJob(self, request: job_pb2.TriggerJobRequest, context: Context) -> job_pb2.TriggerJobResponse:
+    async def TriggerJob(self, request: job_pb2.TriggerJobRequest, context: RpcContext) -> job_pb2.TriggerJobResponse:
         _check(request)
         check_payload(request.payload)
         if request.ignore_overlap and request.refuse_overlap:
@@ -133,13 +133,13 @@ class JobLifecycle(job_pb2_grpc.JobServiceServicer):
             index=self._gate.answered_index,
         )
 
-    async def DeleteJob(self, request: job_pb2.DeleteJobRequest, context: Context) -> job_pb2.DeleteJobResponse:
+    async def DeleteJob(self, request: job_pb2.DeleteJobRequest, context: RpcContext) -> job_pb2.DeleteJobResponse:
         _check(request)
         delete = command_pb2.DeleteJob(job=request.id)
         await self._gate.submit(command_pb2.Command(delete_job=delete, once=once(request, "job", request.id)), context)
         return job_pb2.DeleteJobResponse(index=self._gate.answered_index)
 
-    async def _change(self, command: command_pb2.Command, job_id: int, context: Context) -> job_pb2.Job:
+    async def _change(self, command: command_pb2.Command, job_id: int, context: RpcContext) -> job_pb2.Job:
         """Has a command carried out, and returns the job as it left it."""
         try:
             _, record = await self._gate.submit_and_read(command, lambda view, _: get_job(view, job_id), context)

@@ -13,7 +13,7 @@ from raftsched.api.convert import job_difference
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.creation import THREAD_FROM_JOBS, as_one, converted, creation_command, is_plain
 from raftsched.api.errors import status_of
-from raftsched.api.grpc_types import Context
+from raftsched.api.grpc_types import RpcContext
 from raftsched.api.interceptor import log_refusal
 from raftsched.api.job_lifecycle import JobLifecycle, found, outside_batch
 from raftsched.api.job_listing import list_page
@@ -58,7 +58,7 @@ class JobService(JobLifecycle):
         super().__init__(gate, wall_ms)
         self._cancelling = Unstoppable()
 
-    async def CreateJob(self, request: job_pb2.CreateJobRequest, context: Context) -> job_pb2.CreateJobResponse:
+    async def CreateJob(self, request: job_pb2.CreateJobRequest, context: RpcContext) -> job_pb2.CreateJobResponse:
         if not request.HasField("job"):
             raise InvalidField("A job is required.", field="job")
         try:
@@ -69,7 +69,7 @@ class JobService(JobLifecycle):
         return self._created_response(created, job)
 
     async def BulkCreateJobs(
-        self, request: job_pb2.BulkCreateJobsRequest, context: Context
+        self, request: job_pb2.BulkCreateJobsRequest, context: RpcContext
     ) -> job_pb2.BulkCreateJobsResponse:
         refuse_own_unknown_fields(request)
         if not request.requests:
@@ -89,7 +89,7 @@ class JobService(JobLifecycle):
         return job_pb2.BulkCreateJobsResponse(outcomes=[_outcome(answers[number]) for number in range(len(answers))])
 
     async def BatchCreateJobs(
-        self, request: job_pb2.BatchCreateJobsRequest, context: Context
+        self, request: job_pb2.BatchCreateJobsRequest, context: RpcContext
     ) -> job_pb2.BatchCreateJobsResponse:
         if not request.jobs:
             raise InvalidField("At least one job is required.", field="jobs")
@@ -100,7 +100,7 @@ class JobService(JobLifecycle):
             job_ids=created.job_ids, existed=created.existed, index=self._gate.answered_index
         )
 
-    async def GetJob(self, request: job_pb2.GetJobRequest, context: Context) -> job_pb2.GetJobResponse:
+    async def GetJob(self, request: job_pb2.GetJobRequest, context: RpcContext) -> job_pb2.GetJobResponse:
         refuse_unknown_fields(request)
         key = request.WhichOneof("key")
         if key is None:
@@ -117,7 +117,7 @@ class JobService(JobLifecycle):
             job.wait_reason = job_wait_reason(view, self._core.machine.crews_of, record)
             return job_pb2.GetJobResponse(job=job, index=view.state().applied_index)
 
-    async def ListJobs(self, request: job_pb2.ListJobsRequest, context: Context) -> job_pb2.ListJobsResponse:
+    async def ListJobs(self, request: job_pb2.ListJobsRequest, context: RpcContext) -> job_pb2.ListJobsResponse:
         refuse_unknown_fields(request)
         paging = Paging(request, Listing.JOBS, canonical_bytes(request.filter))
         check_job_filter(request.filter)
@@ -131,7 +131,7 @@ class JobService(JobLifecycle):
         )
 
     async def PreviewSchedule(
-        self, request: job_pb2.PreviewScheduleRequest, context: Context
+        self, request: job_pb2.PreviewScheduleRequest, context: RpcContext
     ) -> job_pb2.PreviewScheduleResponse:
         refuse_unknown_fields(request)
         if not request.HasField("job"):
@@ -148,7 +148,7 @@ class JobService(JobLifecycle):
         ticks_ms = await asyncio.to_thread(look)
         return job_pb2.PreviewScheduleResponse(ticks=map(timestamp, ticks_ms), index=self._core.machine.committed_index)
 
-    async def CancelJob(self, request: job_pb2.CancelJobRequest, context: Context) -> job_pb2.CancelJobResponse:
+    async def CancelJob(self, request: job_pb2.CancelJobRequest, context: RpcContext) -> job_pb2.CancelJobResponse:
         refuse_unknown_fields(request)
         check_id(request.id)
         cancel = command_pb2.Command(
@@ -161,7 +161,7 @@ class JobService(JobLifecycle):
         self,
         request: job_pb2.CreateJobRequest | job_pb2.BatchCreateJobsRequest,
         jobs: Sequence[job_pb2.Job],
-        context: Context,
+        context: RpcContext,
         read: Callable[[View, Result], T],
     ) -> tuple[JobsCreated, T]:
         """Raises IdempotencyConflict, NameTaken, InvalidField and what the core raises."""
@@ -194,7 +194,7 @@ class JobService(JobLifecycle):
         return job_pb2.CreateJobResponse(job=job_message(job), existed=created.existed, index=self._gate.answered_index)
 
     async def _create_together(
-        self, requests: Sequence[job_pb2.CreateJobRequest], context: Context
+        self, requests: Sequence[job_pb2.CreateJobRequest], context: RpcContext
     ) -> dict[int, job_pb2.CreateJobResponse | RaftschedError]:
         """Answers by position. Those are left out that need a call of their own: their schedule leaves out times, they
         cannot be made now but may have been before, differ from what used their key first, or made what has been
@@ -228,7 +228,7 @@ class JobService(JobLifecycle):
         return answers
 
     async def _create_each(
-        self, commands: Sequence[command_pb2.Command], context: Context
+        self, commands: Sequence[command_pb2.Command], context: RpcContext
     ) -> Sequence[tuple[Result, JobRecord | None]]:
         """What each came to; nothing when they cannot go together after all."""
         if not commands:
@@ -241,7 +241,7 @@ class JobService(JobLifecycle):
             return [(Rejected(error), None)] * len(commands)
 
     async def _create_alone(
-        self, request: job_pb2.CreateJobRequest, context: Context
+        self, request: job_pb2.CreateJobRequest, context: RpcContext
     ) -> job_pb2.CreateJobResponse | RaftschedError:
         try:
             return await self.CreateJob(request, context)
@@ -291,7 +291,7 @@ class JobService(JobLifecycle):
                     return number, names
         return None
 
-    async def _cancel(self, command: command_pb2.Command, context: Context) -> JobRecord:
+    async def _cancel(self, command: command_pb2.Command, context: RpcContext) -> JobRecord:
         job_id = command.cancel_job.job
         leases: Counter[int] = Counter()
         while True:

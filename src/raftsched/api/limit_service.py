@@ -6,7 +6,7 @@ from typing import cast
 
 from raftsched.api import validate
 from raftsched.api.core_gate import CoreGate
-from raftsched.api.grpc_types import Context
+from raftsched.api.grpc_types import RpcContext
 from raftsched.api.once import once
 from raftsched.api.paging import Listing, decode_text_token, decode_token, encode_text_token, encode_token, page_size
 from raftsched.api.unknown_fields import refuse_unknown_fields
@@ -27,7 +27,7 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
     def __init__(self, gate: CoreGate) -> None:
         self._gate = gate
 
-    async def PutLimit(self, request: limit_pb2.PutLimitRequest, context: Context) -> limit_pb2.PutLimitResponse:
+    async def PutLimit(self, request: limit_pb2.PutLimitRequest, context: RpcContext) -> limit_pb2.PutLimitResponse:
         refuse_unknown_fields(request)
         command = _put_command(request.limit)
         put = command_pb2.Command(put_limit=command, once=once(request, "limit", command.scope, command.name))
@@ -47,7 +47,9 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
         limit = _message(now) if now is not None else limit_pb2.Limit(scope=request.limit.scope, name=command.name)
         return limit_pb2.PutLimitResponse(limit=limit, index=self._gate.answered_index)
 
-    async def ListLimits(self, request: limit_pb2.ListLimitsRequest, context: Context) -> limit_pb2.ListLimitsResponse:
+    async def ListLimits(
+        self, request: limit_pb2.ListLimitsRequest, context: RpcContext
+    ) -> limit_pb2.ListLimitsResponse:
         refuse_unknown_fields(request)
         limit = page_size(request.page_size)
         await self._gate.wait_readable(request.read, context)
@@ -65,7 +67,7 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
         return await asyncio.to_thread(look)
 
     async def DeleteLimit(
-        self, request: limit_pb2.DeleteLimitRequest, context: Context
+        self, request: limit_pb2.DeleteLimitRequest, context: RpcContext
     ) -> limit_pb2.DeleteLimitResponse:
         refuse_unknown_fields(request)
         _check_name(request.scope, request.name, "")

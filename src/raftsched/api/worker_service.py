@@ -5,7 +5,7 @@ from typing import Any
 
 import grpc
 
-from raftsched.api.grpc_types import Context
+from raftsched.api.grpc_types import RpcContext
 from raftsched.api.validate import check_hello
 from raftsched.dispatch.worker_hub import WorkerHub
 from raftsched.dispatch.worker_stream import StreamCore, WorkerSettings, WorkerStream
@@ -33,7 +33,7 @@ class WorkerService(worker_pb2_grpc.WorkerServiceServicer):
         self._draining = True
         self._hub.drain()
 
-    async def Connect(self, request_iterator: Any, context: Context) -> None:  # noqa: ARG002 - gRPC's signature
+    async def Connect(self, request_iterator: Any, context: RpcContext) -> None:  # noqa: ARG002 - gRPC's signature
         # Otherwise the first message takes the headers along, and gRPC cannot refuse a stream while that is being sent:
         # the worker would never hear that it is over.
         await context.send_initial_metadata(())
@@ -58,7 +58,7 @@ class WorkerService(worker_pb2_grpc.WorkerServiceServicer):
                 task.cancel()
             await asyncio.gather(reader, writer, return_exceptions=True)
 
-    async def _read(self, stream: WorkerStream, context: Context) -> None:
+    async def _read(self, stream: WorkerStream, context: RpcContext) -> None:
         try:
             async with asyncio.timeout(HELLO_TIMEOUT_S):
                 first = await context.read()
@@ -75,7 +75,7 @@ class WorkerService(worker_pb2_grpc.WorkerServiceServicer):
         while (message := await context.read()) is not END_OF_STREAM:
             await stream.handle(message)
 
-    async def _write(self, stream: WorkerStream, context: Context) -> None:
+    async def _write(self, stream: WorkerStream, context: RpcContext) -> None:
         while (message := await stream.outbox.get()) is not None:
             await context.write(message)
             stream.written()

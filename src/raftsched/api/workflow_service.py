@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.creation import COMMAND_MAX_BYTES, creation_command
-from raftsched.api.grpc_types import Context
+from raftsched.api.grpc_types import RpcContext
 from raftsched.api.messages import node_message
 from raftsched.api.paging import Listing, Paging
 from raftsched.api.repeats import describes_workflow
@@ -31,7 +31,7 @@ class WorkflowService(workflow_pb2_grpc.WorkflowServiceServicer):
         self._wall_ms = wall_ms
 
     async def CreateWorkflow(
-        self, request: workflow_pb2.CreateWorkflowRequest, context: Context
+        self, request: workflow_pb2.CreateWorkflowRequest, context: RpcContext
     ) -> workflow_pb2.CreateWorkflowResponse:
         # A key of our own makes a command that is proposed twice, because its first answer was late, create once.
         request_id = request.request_id if request.HasField("request_id") else str(uuid.uuid4())
@@ -79,7 +79,7 @@ class WorkflowService(workflow_pb2_grpc.WorkflowServiceServicer):
         )
 
     async def GetWorkflow(
-        self, request: workflow_pb2.GetWorkflowRequest, context: Context
+        self, request: workflow_pb2.GetWorkflowRequest, context: RpcContext
     ) -> workflow_pb2.GetWorkflowResponse:
         refuse_unknown_fields(request)
         check_id(request.id)

@@ -1,4 +1,4 @@
-"""What a command is applied to: the store, the counters, the views kept in memory, and the entry it came in."""
+"""The context of a command that is applied: the store, the counters, the views in memory, and its log entry."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from raftsched.store.writer import Writer
 T = TypeVar("T")
 
 
-class Context:
+class ApplyContext:
     """One per machine and loaded store. Everything in memory is derived from the store alone."""
 
     def __init__(self, store: Store, node_id: int) -> None:
@@ -67,7 +67,7 @@ class Context:
         # Whether this node asked for the command that is being applied.
         self.is_own = False
         # Told of executions that have ended, see endings.py.
-        self.end_followers: Sequence[Callable[[Context, EndedExecutions, ExecutionState], None]] = ()
+        self.end_followers: Sequence[Callable[[ApplyContext, EndedExecutions, ExecutionState], None]] = ()
 
     def ready_for(self, suspicion: int) -> ReadyLanes:
         """The ready queue in which PENDING executions of that suspicion wait."""

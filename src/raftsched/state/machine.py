@@ -46,7 +46,7 @@ from raftsched.state.commands.settle import apply_ack, apply_fail, apply_release
 from raftsched.state.commands.trigger import apply_trigger_job
 from raftsched.state.commands.update import apply_reschedule_job, apply_update_job
 from raftsched.state.commands.verify import apply_verify
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import decode_profile
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.memory.refusals import is_refusal
@@ -57,7 +57,7 @@ from raftsched.store import keys, meta_rows, rows
 from raftsched.store.environment import DAMAGE, Store, View
 from raftsched.store.rewind_rows import RewindRow
 
-_Apply = Callable[[Context, Any], Result]
+_Apply = Callable[[ApplyContext, Any], Result]
 
 # The function of each command at level 1, by the name of its field in Command.op.
 _APPLY: dict[str, _Apply] = {
@@ -108,7 +108,7 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
     },
 }
 # Told of executions that have ended, in this order.
-_END_FOLLOWERS: tuple[Callable[[Context, EndedExecutions, ExecutionState], None], ...] = (
+_END_FOLLOWERS: tuple[Callable[[ApplyContext, EndedExecutions, ExecutionState], None], ...] = (
     follow_failures,
     graph.follow,
     overlap.follow_ends,
@@ -157,7 +157,7 @@ class Machine:
 
     def _load(self) -> None:
         try:
-            self._context = Context(self._store, self._node_id)
+            self._context = ApplyContext(self._store, self._node_id)
         except (*DAMAGE, *_UNREADABLE, ImpossibleState, StoreCorrupt) as error:
             raise StoreCorrupt(f"{self._store.path / 'data.mdb'} is damaged: {error}") from error
         state = self._context.state
@@ -424,7 +424,7 @@ def _function_of(name: str, level: int) -> _Apply | None:
     return _APPLY.get(name)
 
 
-def _apply_once(context: Context, apply: _Apply, name: str, command: command_pb2.Command) -> Result:
+def _apply_once(context: ApplyContext, apply: _Apply, name: str, command: command_pb2.Command) -> Result:
     once.check(command.once)
     if once.was_carried_out(context.writer, command.once):
         return Repeated()

@@ -1,7 +1,7 @@
 import pytest
 
 from raftsched.model.errors import ImpossibleState
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.rules import lease_blocks
 from raftsched.store import keys
 from tests.unit.state.support import Node, profile
@@ -9,9 +9,9 @@ from tests.unit.state.support import Node, profile
 SESSION = 7
 
 
-def block(node: Node, *executions: int) -> tuple[Context, bytes]:
+def block(node: Node, *executions: int) -> tuple[ApplyContext, bytes]:
     """A context with one lease block in an otherwise empty store, and the block's key."""
-    context = Context(node.store, node_id=1)
+    context = ApplyContext(node.store, node_id=1)
     context.token = 9
     settings = profile()
     interned = context.catalog.intern_profile(settings.SerializeToString(deterministic=True), settings)
@@ -19,7 +19,7 @@ def block(node: Node, *executions: int) -> tuple[Context, bytes]:
     return context, keys.lease(SESSION, 9)
 
 
-def left(context: Context, key: bytes, *gone: int) -> tuple[int, ...]:
+def left(context: ApplyContext, key: bytes, *gone: int) -> tuple[int, ...]:
     """What the block holds without these."""
     lease_blocks.remove(context, key, keys.pack_ids(gone))
     found = lease_blocks.find(context, key)

@@ -12,7 +12,7 @@ from raftsched.model.errors import InvalidField
 from raftsched.state.results import Done, JobChanged, Leased, Reclaimed, Rejected
 from raftsched.store import keys
 from raftsched.v1 import job_pb2, limit_pb2
-from tests.unit.state import test_backfill
+from tests.unit.state import backfill_support
 from tests.unit.state.support import MINUTE_MS, QUEUE, Node, minutely
 from tests.unit.state.update_support import update
 
@@ -198,7 +198,7 @@ def firing_and_update(node: Node) -> Meanwhile:
 
 def backfill_into_the_overlap_queue(node: Node) -> Meanwhile:
     (job,) = node.create(ticks_ms=minutely(2), overlap=QUEUES, priority=5)
-    assert not isinstance(node.do(test_backfill.create(node, job, test_backfill.earlier(3))), Rejected)
+    assert not isinstance(node.do(backfill_support.create(node, job, backfill_support.earlier(3))), Rejected)
     return lambda: (node.advance(5_000), node.tick())
 
 

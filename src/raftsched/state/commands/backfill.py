@@ -17,7 +17,7 @@ from raftsched.model.errors import (
     InvalidField,
     JobStateForbids,
 )
-from raftsched.state.context import Context, check_time_column
+from raftsched.state.context import ApplyContext, check_time_column
 from raftsched.state.results import BackfillChanged
 from raftsched.state.rules import idempotency, job_checks, job_lookup, overlap_queue
 from raftsched.state.rules.backfills import end, pass_over
@@ -31,7 +31,7 @@ _CANCELLED = int(backfill_pb2.BACKFILL_STATE_CANCELLED)
 _NOT_IN = (rows.JOB_CANCELLED, rows.JOB_BLOCKED, rows.JOB_HELD, rows.JOB_UPSTREAM_FAILED)
 
 
-def apply_create_backfill(context: Context, command: command_pb2.CreateBackfill) -> BackfillChanged:
+def apply_create_backfill(context: ApplyContext, command: command_pb2.CreateBackfill) -> BackfillChanged:
     """Raises InvalidField, JobNotFound, IdempotencyConflict, JobStateForbids or EtagMismatch.
 
     It has then written nothing.
@@ -84,7 +84,7 @@ def find_repeated(reader: Reader, command: command_pb2.CreateBackfill, priority:
     return keys.unpack_id(known[idempotency.FINGERPRINT_BYTES :])
 
 
-def apply_cancel_backfill(context: Context, command: command_pb2.CancelBackfill) -> BackfillChanged:
+def apply_cancel_backfill(context: ApplyContext, command: command_pb2.CancelBackfill) -> BackfillChanged:
     """Raises BackfillNotFound, having written nothing. Nothing if it does not run."""
     value = context.writer.get(context.tables.backfills, backfill_key(command.backfill))
     if value is None:
@@ -93,7 +93,7 @@ def apply_cancel_backfill(context: Context, command: command_pb2.CancelBackfill)
     return BackfillChanged(command.backfill)
 
 
-def undecided_from_ms(context: Context, job_row: bytes) -> int:
+def undecided_from_ms(context: ApplyContext, job_row: bytes) -> int:
     """The schedule itself has yet to decide what becomes of a job's ticks from this time on."""
     scheduled_for_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
     if job_row[rows.JOB_STATE] in (rows.JOB_WAITING, rows.JOB_PAUSED):
@@ -127,7 +127,7 @@ def _decoded(serialized: bytes) -> command_pb2.Profile:
 
 
 def _check_job(
-    context: Context,
+    context: ApplyContext,
     command: command_pb2.CreateBackfill,
     job_key: bytes,
     job_row: bytes,
@@ -156,7 +156,7 @@ def _check_job(
     context.catalog.check_room([command.profile])
 
 
-def _running(context: Context, job_key: bytes) -> int:
+def _running(context: ApplyContext, job_key: bytes) -> int:
     """The backfill of the job that is not done, 0 for none: no other than the newest can be that."""
     cursor = context.writer.cursor(context.tables.backfills)
     found = cursor.set_range(of_job(job_key, keys.MAX_ID))
@@ -179,14 +179,14 @@ def _fingerprint(command: command_pb2.CreateBackfill, priority: int) -> bytes:
     return keys.digest_key((keys.pack_ids(asked), keys.pack_small_id(priority)))[: idempotency.FINGERPRINT_BYTES]
 
 
-def _next_number(context: Context) -> int:
+def _next_number(context: ApplyContext) -> int:
     value = context.writer.get(context.tables.meta, keys.META_BACKFILLS)
     number = (keys.unpack_id(value) if value is not None else 0) + 1
     context.writer.put(context.tables.meta, keys.META_BACKFILLS, keys.pack_id(number))
     return number
 
 
-def _write_ticks(context: Context, number: int, ticks_ms: tuple[int, ...]) -> None:
+def _write_ticks(context: ApplyContext, number: int, ticks_ms: tuple[int, ...]) -> None:
     parts = [ticks_ms[at : at + CHUNK] for at in range(0, len(ticks_ms), CHUNK)]
     context.writer.put_many(
         context.tables.backfills,

@@ -9,14 +9,14 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.calendars import day_number
 from raftsched.model.errors import CalendarChanged, CalendarInUse, CalendarNotFound, InvalidField
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done
 from raftsched.store import keys, rows
 from raftsched.store.calendar_rows import unpack_calendar
 from raftsched.v1 import calendar_pb2
 
 
-def apply_put_calendar(context: Context, command: command_pb2.PutCalendar) -> Done:
+def apply_put_calendar(context: ApplyContext, command: command_pb2.PutCalendar) -> Done:
     """Raises InvalidField or CalendarChanged, having written nothing. Nothing if it is as it should be already."""
     calendar = _checked(command.calendar)
     key = keys.calendar(calendar.namespace, calendar.name)
@@ -31,7 +31,7 @@ def apply_put_calendar(context: Context, command: command_pb2.PutCalendar) -> Do
     return Done()
 
 
-def apply_delete_calendar(context: Context, command: command_pb2.DeleteCalendar) -> Done:
+def apply_delete_calendar(context: ApplyContext, command: command_pb2.DeleteCalendar) -> Done:
     """Raises CalendarNotFound, CalendarInUse or CalendarChanged, having written nothing."""
     key = keys.calendar(command.namespace, command.name)
     value = context.writer.get(context.tables.calendars, key) if len(key) <= keys.MAX_KEY_BYTES else None

@@ -3,7 +3,7 @@
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ImpossibleState, JobFinished, JobNotFound, JobRunning
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.context import Context, check_column
+from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import CancelNeedsWorker, JobCancelled
 from raftsched.state.rules import (
     catch_up,
@@ -22,7 +22,7 @@ from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2
 
 
-def apply_cancel_job(context: Context, command: command_pb2.CancelJob) -> JobCancelled | CancelNeedsWorker:
+def apply_cancel_job(context: ApplyContext, command: command_pb2.CancelJob) -> JobCancelled | CancelNeedsWorker:
     """Raises InvalidField, JobNotFound, JobRunning or JobFinished, having written nothing."""
     dropped: set[tuple[bytes, int]] = set()
     for block in command.dropped:
@@ -63,13 +63,13 @@ def apply_cancel_job(context: Context, command: command_pb2.CancelJob) -> JobCan
     return JobCancelled(command.job)
 
 
-def cancel_when_leased(context: Context, job_key: bytes) -> None:
+def cancel_when_leased(context: ApplyContext, job_key: bytes) -> None:
     """Whatever of the job is still to be leased is cancelled then, until removal.forget_cancelling."""
     context.writer.put(context.tables.meta, keys.META_CANCELLING + job_key, b"")
     context.cancelling.add(job_key)
 
 
-def _cancel_execution(context: Context, execution_key: bytes, execution_row: bytes) -> None:
+def _cancel_execution(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
     """Takes it from wherever it waits."""
     status = execution_row[rows.EXECUTION_STATUS]
     number = keys.unpack_id(execution_key)
@@ -85,14 +85,14 @@ def _cancel_execution(context: Context, execution_key: bytes, execution_row: byt
     end_as_cancelled(context, execution_key, execution_row)
 
 
-def end_as_cancelled(context: Context, execution_key: bytes, execution_row: bytes) -> None:
+def end_as_cancelled(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
     """Writes an execution that waits nowhere any more as CANCELLED."""
     value = rows.changed_execution(execution_row, status=CANCEL[execution_row[rows.EXECUTION_STATUS]], changed_ms=0)
     context.executions.put(execution_key, value)
     endings.one_ended(context, execution_key, value, ExecutionState.CANCELLED)
 
 
-def _stop_waiting(context: Context, number: int, job_row: bytes, job: rows.JobRow) -> None:
+def _stop_waiting(context: ApplyContext, number: int, job_row: bytes, job: rows.JobRow) -> None:
     """Removes the job from due or starved; occurrences that have passed are recorded as skipped."""
     job_key = keys.pack_id(number)
     tick_number, is_starved = None, False

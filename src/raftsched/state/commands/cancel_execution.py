@@ -3,7 +3,7 @@
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ExecutionFinished, ExecutionNotFound
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.results import CancelNeedsWorker, ExecutionCancelled, LeaseEnded
 from raftsched.state.rules import lease_blocks
 from raftsched.state.rules.lifecycle import IS_TERMINAL
@@ -16,7 +16,7 @@ _REASON = worker_pb2.CANCEL_REASON_REQUESTED
 
 
 def apply_cancel_execution(
-    context: Context, command: command_pb2.CancelExecution
+    context: ApplyContext, command: command_pb2.CancelExecution
 ) -> ExecutionCancelled | CancelNeedsWorker:
     """Raises ExecutionNotFound or ExecutionFinished, having written nothing.
 
@@ -45,7 +45,7 @@ def apply_cancel_execution(
     return ExecutionCancelled(command.execution)
 
 
-def _ask_to_stop(context: Context, execution_key: bytes, execution_row: bytes) -> None:
+def _ask_to_stop(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
     if not execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
         context.executions.put(execution_key, rows.changed_execution(execution_row, add_flags=rows.CANCEL_REQUESTED))
     session, token = keys.unpack_pair(execution_row[rows.EXECUTION_LEASE])

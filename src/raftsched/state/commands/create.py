@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.results import JobsCreated, KeyConflict
 from raftsched.state.rules import dependents, idempotency, workflows
@@ -25,7 +25,7 @@ from raftsched.state.rules.new_jobs import (
 from raftsched.store import keys
 
 
-def apply_create_jobs(context: Context, command: command_pb2.CreateJobs) -> JobsCreated | KeyConflict:
+def apply_create_jobs(context: ApplyContext, command: command_pb2.CreateJobs) -> JobsCreated | KeyConflict:
     """Raises InvalidField or NameTaken, having written nothing."""
     known = idempotency.find(context, command.key_namespace, command.key) if command.key else None
     if known is not None:
@@ -64,7 +64,7 @@ def apply_create_jobs(context: Context, command: command_pb2.CreateJobs) -> Jobs
 
 
 def _note_early(
-    context: Context,
+    context: ApplyContext,
     jobs: JobColumns,
     profiles: dict[int, Profile],
     schedules: Sequence[InternedSchedule | None],

@@ -3,7 +3,7 @@
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.results import CreatedEach, JobsCreated, KeyConflict
 from raftsched.state.rules import dependents, idempotency
 from raftsched.state.rules.idempotency import Known
@@ -12,7 +12,7 @@ from raftsched.state.rules.new_jobs import columns, intern_profiles, write_jobs
 from raftsched.store import keys
 
 
-def apply_create_each(context: Context, command: command_pb2.CreateEach) -> CreatedEach:
+def apply_create_each(context: ApplyContext, command: command_pb2.CreateEach) -> CreatedEach:
     """Raises InvalidField, having written nothing: then each can still be sent by itself."""
     create = command.create
     count = len(create.jobs)

@@ -6,14 +6,14 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ExecutionNotFound, IllegalTransition, InvalidField, NotDeadLetter
 from raftsched.model.limits import REPLAY_MAX_EXECUTIONS
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.context import Context, check_column
+from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import Done, Replayed
 from raftsched.state.rules import overlap, present_handler
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2
 
 
-def apply_replay_dead_letters(context: Context, command: command_pb2.ReplayDeadLetters) -> Replayed:
+def apply_replay_dead_letters(context: ApplyContext, command: command_pb2.ReplayDeadLetters) -> Replayed:
     """Raises InvalidField, ExecutionNotFound, NotDeadLetter or IllegalTransition, having written nothing."""
     asked = _asked(command.executions)
     found = dict(context.executions.get_many(asked))
@@ -34,7 +34,7 @@ def apply_replay_dead_letters(context: Context, command: command_pb2.ReplayDeadL
     return Replayed([successors[execution_key] for execution_key in asked])
 
 
-def apply_discard_dead_letters(context: Context, command: command_pb2.DiscardDeadLetters) -> Done:
+def apply_discard_dead_letters(context: ApplyContext, command: command_pb2.DiscardDeadLetters) -> Done:
     """Raises InvalidField, ExecutionNotFound or NotDeadLetter, having written nothing."""
     asked = _asked(command.executions)
     found = dict(context.executions.get_many(asked))
@@ -83,7 +83,11 @@ def _check(place: int, execution_key: bytes, found: dict[bytes, bytes], job_rows
 
 
 def _start(
-    context: Context, execution_key: bytes, execution_row: bytes, old: rows.ExecutionRow, job_rows: dict[bytes, bytes]
+    context: ApplyContext,
+    execution_key: bytes,
+    execution_row: bytes,
+    old: rows.ExecutionRow,
+    job_rows: dict[bytes, bytes],
 ) -> int:
     """The new execution, the newest of its job."""
     writer, tables = context.writer, context.tables
@@ -108,7 +112,7 @@ def _start(
 
 
 def _settle(
-    context: Context, execution_key: bytes, execution_row: bytes, old: rows.ExecutionRow, replayed_as: int
+    context: ApplyContext, execution_key: bytes, execution_row: bytes, old: rows.ExecutionRow, replayed_as: int
 ) -> None:
     """It waits no longer."""
     context.executions.put(execution_key, rows.changed_execution(execution_row, replayed_as=replayed_as))

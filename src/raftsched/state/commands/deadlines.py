@@ -5,7 +5,7 @@ from raftsched.model import levels
 from raftsched.model.retry import RUN_TIMEOUT_CLASS
 from raftsched.state.commands import delete, restamp, schedules, sessions
 from raftsched.state.commands.rewind.sweep import continue_rewind
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, LeaseEnded
 from raftsched.state.rules import backfill_steps, failures, lease_blocks, start_deadline
 from raftsched.state.rules.row_budget import Budget
@@ -21,7 +21,7 @@ ROWS_ASIDE = 1_000
 LOOK_AGAIN_MS = 500
 
 
-def next_deadline_ms(context: Context) -> int | None:
+def next_deadline_ms(context: ApplyContext) -> int | None:
     """When Tick has something to do; no session, and no run, ends before the floor that a new leader set."""
     times = []
     expiry_ms = _first_ms(context, keys.SESSION_EXPIRY)
@@ -44,7 +44,7 @@ def next_deadline_ms(context: Context) -> int | None:
     return min(times, default=None)
 
 
-def apply_tick(context: Context, command: command_pb2.Tick) -> Done:
+def apply_tick(context: ApplyContext, command: command_pb2.Tick) -> Done:
     """Ends at most `limit` deadlines, oldest first, and stamps at most as many starved jobs.
 
     Fewer when they are much work: the sessions and timeouts of workers that hold thousands of executions. Those wait
@@ -78,7 +78,7 @@ def apply_tick(context: Context, command: command_pb2.Tick) -> Done:
     return Done()
 
 
-def _end_run(context: Context, key: bytes) -> None:
+def _end_run(context: ApplyContext, key: bytes) -> None:
     """Fails what is left of a block whose run timeout is over."""
     _, _, session, token = keys.unpack_deadline(key)
     value = context.writer.get(context.tables.deadlines, key)
@@ -113,7 +113,7 @@ def _end_run(context: Context, key: bytes) -> None:
     context.effects.leases_ended.append(LeaseEnded(session, token, executions, worker_pb2.CANCEL_REASON_RUN_TIMEOUT))
 
 
-def _look_again(context: Context, session: int, token: int, timeout: bytes) -> None:
+def _look_again(context: ApplyContext, session: int, token: int, timeout: bytes) -> None:
     """Puts a run timeout off, to a millisecond that no other timeout of the block has."""
     again_ms, table = context.now_ms + LOOK_AGAIN_MS, context.tables.deadlines
     while context.writer.get(table, key := keys.deadline(keys.RUN_TIMEOUT, again_ms, session, token)) is not None:
@@ -121,7 +121,7 @@ def _look_again(context: Context, session: int, token: int, timeout: bytes) -> N
     context.writer.put(table, key, timeout)
 
 
-def _over(context: Context, kind: int, limit: int) -> list[bytes]:
+def _over(context: ApplyContext, kind: int, limit: int) -> list[bytes]:
     """Up to `limit` deadlines of a kind that have been reached, oldest first."""
     found: list[bytes] = []
     end = keys.deadline(kind, context.now_ms + 1, 0)
@@ -134,7 +134,7 @@ def _over(context: Context, kind: int, limit: int) -> list[bytes]:
     return found
 
 
-def _first_ms(context: Context, kind: int) -> int | None:
+def _first_ms(context: ApplyContext, kind: int) -> int | None:
     cursor = context.writer.cursor(context.tables.deadlines)
     if not cursor.set_range(bytes((kind,))):
         return None

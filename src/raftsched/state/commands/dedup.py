@@ -11,7 +11,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField, KeyNotOwned, LeaseOver
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, KeyClaimed
 from raftsched.state.rules import timed_keys
 from raftsched.store import keys, rows
@@ -20,7 +20,7 @@ from raftsched.store.dedup_rows import DedupRow
 _HELD = {int(ExecutionState.LEASED), int(ExecutionState.RUNNING)}
 
 
-def apply_claim_key(context: Context, command: command_pb2.ClaimKey) -> KeyClaimed:
+def apply_claim_key(context: ApplyContext, command: command_pb2.ClaimKey) -> KeyClaimed:
     """Raises InvalidField, or LeaseOver when the execution is not leased under that token, having written nothing."""
     if not 1 <= len(command.key) <= limits.DEDUP_KEY_MAX_LENGTH:
         raise InvalidField("is empty or too long", field="key")
@@ -38,7 +38,7 @@ def apply_claim_key(context: Context, command: command_pb2.ClaimKey) -> KeyClaim
     return KeyClaimed(True, False, b"", claim.token, expiry_ms)
 
 
-def apply_complete_key(context: Context, command: command_pb2.CompleteKey) -> Done:
+def apply_complete_key(context: ApplyContext, command: command_pb2.CompleteKey) -> Done:
     """Also when the lease is over: nobody has claimed the key since, so what was done was done once.
 
     Raises InvalidField, or KeyNotOwned, having written nothing.
@@ -56,7 +56,7 @@ def apply_complete_key(context: Context, command: command_pb2.CompleteKey) -> Do
     return Done()
 
 
-def forget_expired(context: Context, limit: int) -> int:
+def forget_expired(context: ApplyContext, limit: int) -> int:
     """Removes at most `limit` keys whose time is over; how many. While an owner is at it, it begins anew."""
     table, gone = context.tables.dedup, []
     for expiry in timed_keys.find_before(context, table, keys.dedup_expiry(context.now_ms, b""), limit):
@@ -71,12 +71,12 @@ def forget_expired(context: Context, limit: int) -> int:
     return len(gone)
 
 
-def next_expiry_ms(context: Context) -> int | None:
+def next_expiry_ms(context: ApplyContext) -> int | None:
     """When the next key's time is over; None when there is none."""
     return timed_keys.oldest_ms(context, context.tables.dedup)
 
 
-def _find(context: Context, key: bytes) -> DedupRow | None:
+def _find(context: ApplyContext, key: bytes) -> DedupRow | None:
     """The claim of a key whose time is not over, or whose owner is still at it."""
     value = context.writer.get(context.tables.dedup, key)
     if value is None:
@@ -85,7 +85,7 @@ def _find(context: Context, key: bytes) -> DedupRow | None:
     return row if row.expiry_ms > context.now_ms or _is_under_way(context, row) else None
 
 
-def _write(context: Context, key: bytes, row: DedupRow) -> None:
+def _write(context: ApplyContext, key: bytes, row: DedupRow) -> None:
     before = context.writer.get(context.tables.dedup, key)
     if before is not None:
         expiry = keys.dedup_expiry(DedupRow.unpack(before).expiry_ms, key)
@@ -94,18 +94,18 @@ def _write(context: Context, key: bytes, row: DedupRow) -> None:
     context.writer.put(context.tables.dedup, keys.dedup_expiry(row.expiry_ms, key), b"")
 
 
-def _is_anothers(context: Context, claim: DedupRow, command: command_pb2.ClaimKey) -> bool:
+def _is_anothers(context: ApplyContext, claim: DedupRow, command: command_pb2.ClaimKey) -> bool:
     """Whether the claim is of another lease that is not over."""
     if (claim.execution, claim.token) == (command.execution, command.token):
         return False
     return _is_held(context, claim.execution, claim.token)
 
 
-def _is_under_way(context: Context, claim: DedupRow) -> bool:
+def _is_under_way(context: ApplyContext, claim: DedupRow) -> bool:
     return not claim.completed and _is_held(context, claim.execution, claim.token)
 
 
-def _is_held(context: Context, execution: int, token: int) -> bool:
+def _is_held(context: ApplyContext, execution: int, token: int) -> bool:
     """Whether the execution is leased, or runs, under this token."""
     execution_row = context.executions.get(keys.pack_id(execution))
     if execution_row is None or execution_row[rows.EXECUTION_STATUS] not in _HELD:

@@ -4,7 +4,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import JobNotFound, JobStateForbids
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.cancel import apply_cancel_job, cancel_when_leased
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.results import JobChanged
 from raftsched.state.rules import backfills, removal, unfinished
 from raftsched.state.rules.lifecycle import IS_TERMINAL
@@ -21,7 +21,7 @@ _STATUS = rows.EXECUTION_STATUS
 _HELD = (ExecutionState.LEASED, ExecutionState.RUNNING)
 
 
-def apply_delete_job(context: Context, command: command_pb2.DeleteJob) -> JobChanged:
+def apply_delete_job(context: ApplyContext, command: command_pb2.DeleteJob) -> JobChanged:
     """Raises JobNotFound or JobStateForbids, having written nothing. Nothing if it is deleted already."""
     job_key = keys.pack_id(command.job)
     job_row = context.writer.get(context.tables.jobs, job_key)
@@ -49,12 +49,12 @@ def apply_delete_job(context: Context, command: command_pb2.DeleteJob) -> JobCha
     return JobChanged(command.job)
 
 
-def remove_more(context: Context, rest: bytes) -> None:
+def remove_more(context: ApplyContext, rest: bytes) -> None:
     """Goes on with what a deleted job has left behind, whose row in deadlines this is."""
     _remove_some(context, rest, STEP)
 
 
-def _remove_some(context: Context, rest: bytes, limit: int) -> bool:
+def _remove_some(context: ApplyContext, rest: bytes, limit: int) -> bool:
     """Removes up to `limit` executions that a deleted job has left behind, then the rest; whether that was all.
 
     The row `rest` of deadlines goes with the last.
@@ -93,7 +93,7 @@ def _is_over(job_row: bytes) -> bool:
     return job_row[rows.JOB_STATE] in (rows.JOB_FIRED, rows.JOB_COMPLETED)
 
 
-def _ended(context: Context, execution_key: bytes, execution_row: bytes) -> bytes:
+def _ended(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> bytes:
     """Its row, once it stands in no index any more."""
     if execution_row[_STATUS] not in IS_TERMINAL:
         # Behind more executions than were looked at.
@@ -108,7 +108,7 @@ def _ended(context: Context, execution_key: bytes, execution_row: bytes) -> byte
     return execution_row
 
 
-def _remove_skipped(context: Context, job_key: bytes) -> int:
+def _remove_skipped(context: ApplyContext, job_key: bytes) -> int:
     """How many there were."""
     cursor = context.writer.cursor(context.tables.skipped)
     found: list[bytes] = []

@@ -13,7 +13,7 @@ from operator import itemgetter
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ImpossibleState, InvalidField
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.context import Context, grouped
+from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.memory.catalog import Profile, Schedule
 from raftsched.state.memory.ticks import Timetable
 from raftsched.state.results import Fired
@@ -121,7 +121,7 @@ class _Step:
     passed_last_ms: int
 
 
-def apply_fire(context: Context, command: command_pb2.Fire) -> Fired:
+def apply_fire(context: ApplyContext, command: command_pb2.Fire) -> Fired:
     """Raises InvalidField, having written nothing."""
     shards = sorted(set(command.shards))
     if shards and shards[-1] >= keys.SHARDS:
@@ -149,7 +149,7 @@ def apply_fire(context: Context, command: command_pb2.Fire) -> Fired:
     return Fired(len(taken) - left, more)
 
 
-def _take_ahead(context: Context, column: bytes) -> Taken:
+def _take_ahead(context: ApplyContext, column: bytes) -> Taken:
     """Of what is named, what is due, in the order given."""
     if len(column) % keys.DUE_BYTES or len(column) > MAX_FIRED * keys.DUE_BYTES:
         raise InvalidField(f"is not a column of up to {MAX_FIRED} keys", field="ahead")
@@ -163,7 +163,7 @@ def _take_ahead(context: Context, column: bytes) -> Taken:
     return taken
 
 
-def _fire_singly(context: Context, jobs: Sequence[tuple[bytes, bytes, bytes]]) -> int:
+def _fire_singly(context: ApplyContext, jobs: Sequence[tuple[bytes, bytes, bytes]]) -> int:
     """Fires jobs one by one as far as one command may; the others are due as before, and this is how many."""
     jobs = sorted(jobs, key=lambda job: job[0][_DUE_MS])
     fired = fire_singly.fire_jobs(context, [job_key for _, job_key, _ in jobs], Budget(context.writer))
@@ -175,7 +175,7 @@ def _fire_singly(context: Context, jobs: Sequence[tuple[bytes, bytes, bytes]]) -
     return len(left)
 
 
-def _fire_jobs(context: Context, taken: Taken, batch: _Batch) -> None:
+def _fire_jobs(context: ApplyContext, taken: Taken, batch: _Batch) -> None:
     job_rows = context.writer.get_all(context.tables.jobs, taken.jobs)
     if {job_row[_STATE] for job_row in job_rows} != {rows.JOB_WAITING}:
         raise ImpossibleState("a job is in the due index though it does not wait")
@@ -239,7 +239,7 @@ def _fire_one_offs(lanes: Sequence[tuple[bytes, int]], jobs: _Jobs, batch: _Batc
     batch.job_values += _stamped(jobs.rows, _FIRED, execution_keys)
 
 
-def _fire_recurring(context: Context, profile: Profile, schedule: Schedule, jobs: _Jobs, batch: _Batch) -> None:
+def _fire_recurring(context: ApplyContext, profile: Profile, schedule: Schedule, jobs: _Jobs, batch: _Batch) -> None:
     timetable = context.ticks.timetable(schedule)
     busy = _busy_executions(context, jobs) if profile.skips_overlap else frozenset()
     for label, same_tick in jobs.by([job_row[_TICK] for job_row in jobs.rows]):
@@ -265,7 +265,7 @@ def _fire_recurring(context: Context, profile: Profile, schedule: Schedule, jobs
 
 
 def _steps(
-    context: Context, profile: Profile, timetable: Timetable, tick_ms: int, jobs: _Jobs
+    context: ApplyContext, profile: Profile, timetable: Timetable, tick_ms: int, jobs: _Jobs
 ) -> list[tuple[_Step | None, _Jobs]]:
     """How jobs that wait for this tick go on; None: each has to be looked at by itself.
 
@@ -286,7 +286,7 @@ def _steps(
     return [(step, jobs.some(numbers)) for step, numbers in steps.items()]
 
 
-def _on_time(context: Context, profile: Profile, timetable: Timetable, tick_ms: int) -> _Step | None:
+def _on_time(context: ApplyContext, profile: Profile, timetable: Timetable, tick_ms: int) -> _Step | None:
     """Fires this tick, unless it is late, or may be."""
     if profile.jitter_ms or catch_up.is_missed(tick_ms, context.now_ms):
         return None
@@ -303,7 +303,7 @@ def _catch_up(timetable: Timetable, tick_ms: int, until_ms: int) -> _Step | None
     return _Step(fire_ms, next_ms, missed, before_ms if missed else 0)
 
 
-def _busy_executions(context: Context, jobs: _Jobs) -> frozenset[bytes]:
+def _busy_executions(context: ApplyContext, jobs: _Jobs) -> frozenset[bytes]:
     """The newest executions of jobs that have one unfinished: the newest itself, where no more is kept track of."""
     newest = [job_row[_LAST] for job_row in jobs.rows if job_row[_LAST] != keys.NO_EXECUTION]
     found = context.executions.get_many(newest)
@@ -324,7 +324,7 @@ def _advance(profile: Profile, step: _Step, jobs: _Jobs, batch: _Batch) -> None:
     batch.job_values += _stamped(jobs.rows, state, execution_keys, following)
 
 
-def _skip(context: Context, timetable: Timetable, step: _Step, jobs: _Jobs, batch: _Batch) -> None:
+def _skip(context: ApplyContext, timetable: Timetable, step: _Step, jobs: _Jobs, batch: _Batch) -> None:
     """Passes the occurrence over, since the one before it is not finished."""
     reason = execution_pb2.SKIP_REASON_OVERLAP
     for job_key in jobs.keys:
@@ -380,7 +380,7 @@ def _wait(profile: Profile, schedule: Schedule, tick_ms: int, step: _Step, jobs:
         batch.due_ms += [step.next_ms] * len(numbers)
 
 
-def _write(context: Context, batch: _Batch) -> None:
+def _write(context: ApplyContext, batch: _Batch) -> None:
     writer, tables = context.writer, context.tables
     if batch.executions:
         context.executions.put_segments(batch.executions)

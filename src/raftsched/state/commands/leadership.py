@@ -3,12 +3,12 @@
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done
 from raftsched.store import keys, meta_rows
 
 
-def apply_leader_started(context: Context, command: command_pb2.LeaderStarted) -> Done:
+def apply_leader_started(context: ApplyContext, command: command_pb2.LeaderStarted) -> Done:
     """No session ends before now plus the grace. Raises InvalidField, having written nothing."""
     if not 0 <= command.session_grace_ms <= limits.HOUR_MS:
         raise InvalidField("is out of range", field="session_grace_ms")
@@ -19,13 +19,13 @@ def apply_leader_started(context: Context, command: command_pb2.LeaderStarted) -
     return Done()
 
 
-def apply_membership(context: Context, content: bytes) -> None:
+def apply_membership(context: ApplyContext, content: bytes) -> None:
     """Raft acts on it; here it is kept, so that it outlives the log and travels with snapshots."""
     context.membership = context.index, content
     context.writer.put(context.tables.meta, keys.META_MEMBERSHIP, meta_rows.pack_membership(context.index, content))
 
 
-def apply_assign_shards(context: Context, command: command_pb2.AssignShards) -> Done:
+def apply_assign_shards(context: ApplyContext, command: command_pb2.AssignShards) -> Done:
     """Raises InvalidField, having written nothing."""
     if len(command.owners) != keys.SHARDS:
         raise InvalidField(f"does not name {keys.SHARDS} owners", field="owners")

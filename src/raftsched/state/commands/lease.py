@@ -10,7 +10,7 @@ from raftsched.model.limits import SESSION_QUEUES_MAX
 from raftsched.model.suspicion import ALONE
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.cancel import end_as_cancelled
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ready import ReadyLanes
 from raftsched.state.memory.turns import Run
 from raftsched.state.results import Leased
@@ -28,10 +28,10 @@ _LEASED_TAIL = struct.Struct(">HQQQ")
 _PENDING = int(ExecutionState.PENDING)
 _LEASED = LEASE[_PENDING]
 # Of executions that have left the ready queue (keys, rows), those that may be leased; the others have been ended.
-Check = Callable[[Context, Sequence[bytes], Sequence[bytes]], tuple[list[bytes], list[bytes]]]
+Check = Callable[[ApplyContext, Sequence[bytes], Sequence[bytes]], tuple[list[bytes], list[bytes]]]
 
 
-def apply_lease(context: Context, command: command_pb2.Lease) -> Leased:
+def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
     """Empty when the session is not open or nothing is ready."""
     nothing = Leased(command.session, context.token, (), (), (), (), ())
     if command.session not in context.sessions:
@@ -55,7 +55,7 @@ def apply_lease(context: Context, command: command_pb2.Lease) -> Leased:
     return _told(context, command.session, taken)
 
 
-def leasable_from_ms(context: Context, session: int, queue: str) -> int | None:
+def leasable_from_ms(context: ApplyContext, session: int, queue: str) -> int | None:
     """When a Lease should ask for a queue's executions for this session: 0 for now, None if no time is known."""
     if session not in context.sessions:
         return None
@@ -66,7 +66,7 @@ def leasable_from_ms(context: Context, session: int, queue: str) -> int | None:
     return min((time_ms for time_ms in times_ms if time_ms is not None), default=None)
 
 
-def _offers(context: Context, session: int) -> list[tuple[ReadyLanes, int]]:
+def _offers(context: ApplyContext, session: int) -> list[tuple[ReadyLanes, int]]:
     """The ready queues that a session may take a block from, with the block's greatest size. Suspects go first."""
     if context.suspects.runs_alone(session):
         return []
@@ -74,7 +74,7 @@ def _offers(context: Context, session: int) -> list[tuple[ReadyLanes, int]]:
     return [*suspects, (context.ready, MAX_EXECUTIONS)]
 
 
-def _startable(context: Context, taken: list[Segment]) -> list[Segment]:
+def _startable(context: ApplyContext, taken: list[Segment]) -> list[Segment]:
     """Of what has left the ready queue, what may still be leased; the others are ended."""
     if context.cancelling:
         taken = _checked(context, taken, _without_cancelled)
@@ -87,7 +87,7 @@ def _startable(context: Context, taken: list[Segment]) -> list[Segment]:
 
 
 def _take(
-    context: Context, command: command_pb2.Lease, ready: ReadyLanes, queues: Sequence[int], limit: int
+    context: ApplyContext, command: command_pb2.Lease, ready: ReadyLanes, queues: Sequence[int], limit: int
 ) -> list[Segment]:
     """Takes up to `limit` executions out of the ready queue, or as many as their payloads together allow."""
     handlers, payload_bytes_limit = context.crews.handlers_of(command.session), command.payload_bytes_limit
@@ -104,14 +104,14 @@ def _take(
     return found
 
 
-def _fetch(context: Context, selected: Sequence[Run]) -> list[Segment]:
+def _fetch(context: ApplyContext, selected: Sequence[Run]) -> list[Segment]:
     found = context.executions.segments(selected)
     if any(one.status != _PENDING for one in found):
         raise ImpossibleState("an execution is in the ready queue though it is not PENDING")
     return found
 
 
-def _fitting(context: Context, found: Sequence[Segment], payload_bytes_limit: int) -> int:
+def _fitting(context: ApplyContext, found: Sequence[Segment], payload_bytes_limit: int) -> int:
     """How many of these, from the first on, have payloads, and upstreams, that together are within the limit."""
     fitting = columns.count(found)
     counts = upstreams.count_each(context, found) if upstreams.any_depends(context, found) else []
@@ -133,7 +133,7 @@ def _within(limit: int, sizes: Sequence[int]) -> int:
     return sum(1 for total in accumulate(sizes) if total <= limit) or 1
 
 
-def _checked(context: Context, taken: Sequence[Segment], check: Check) -> list[Segment]:
+def _checked(context: ApplyContext, taken: Sequence[Segment], check: Check) -> list[Segment]:
     execution_keys, execution_rows = columns.numbers(taken), columns.rows_of(taken)
     kept, _ = check(context, execution_keys, execution_rows)
     return (
@@ -144,7 +144,7 @@ def _checked(context: Context, taken: Sequence[Segment], check: Check) -> list[S
 
 
 def _without_cancelled(
-    context: Context, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]
+    context: ApplyContext, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]
 ) -> tuple[list[bytes], list[bytes]]:
     """Cancels the executions of jobs that were cancelled; returns the others."""
     kept: list[tuple[bytes, bytes]] = []
@@ -156,7 +156,7 @@ def _without_cancelled(
     return [execution_key for execution_key, _ in kept], [execution_row for _, execution_row in kept]
 
 
-def _write(context: Context, session: int, taken: Sequence[Segment]) -> None:
+def _write(context: ApplyContext, session: int, taken: Sequence[Segment]) -> None:
     leased = []
     for one in taken:
         tail = _LEASED_TAIL.pack(one.failures + 1, session, context.token, context.now_ms)
@@ -166,7 +166,7 @@ def _write(context: Context, session: int, taken: Sequence[Segment]) -> None:
     context.suspects.hold(session, taken[0].suspicion, columns.count(taken))
 
 
-def _told(context: Context, session: int, taken: Sequence[Segment]) -> Leased:
+def _told(context: ApplyContext, session: int, taken: Sequence[Segment]) -> Leased:
     """What the worker is told."""
     scheduled_for_ms: list[int] = []
     profiles: list[int] = []
@@ -191,7 +191,7 @@ def _told(context: Context, session: int, taken: Sequence[Segment]) -> Leased:
     )
 
 
-def _payloads(context: Context, taken: Sequence[Segment]) -> list[bytes]:
+def _payloads(context: ApplyContext, taken: Sequence[Segment]) -> list[bytes]:
     job_keys = keys.split_ids(columns.jobs(taken))
     by_job = dict(context.writer.get_many(context.tables.payloads, job_keys))
     payloads = [by_job.get(job_key, b"") for job_key in job_keys]

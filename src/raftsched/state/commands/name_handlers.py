@@ -4,12 +4,12 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.limits import HANDLER_MAX_LENGTH, SESSION_HANDLERS_MAX
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done
 from raftsched.store.handler_rows import HandlersRow
 
 
-def apply_name_handlers(context: Context, command: command_pb2.NameHandlers) -> Done:
+def apply_name_handlers(context: ApplyContext, command: command_pb2.NameHandlers) -> Done:
     """Adds to the handlers named before, so the order of a session's streams does not matter.
 
     Raises InvalidField, having written nothing.

@@ -5,7 +5,7 @@ from raftsched.model.errors import InvalidField, JobStateForbids
 from raftsched.model.limits import PAUSE_NOTE_MAX_LENGTH
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import schedules
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.results import JobChanged
 from raftsched.state.rules import catch_up, due_place, job_lookup, overlap, overlap_queue
@@ -17,7 +17,7 @@ _PAUSABLE = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_BLOCKED)
 _OVER = (rows.JOB_CANCELLED, rows.JOB_COMPLETED)
 
 
-def apply_pause_job(context: Context, command: command_pb2.PauseJob) -> JobChanged:
+def apply_pause_job(context: ApplyContext, command: command_pb2.PauseJob) -> JobChanged:
     """Raises InvalidField, JobNotFound or JobStateForbids, having written nothing.
 
     Of a job that is paused already, a note replaces the one that it has.
@@ -35,12 +35,12 @@ def apply_pause_job(context: Context, command: command_pb2.PauseJob) -> JobChang
     return JobChanged(command.job)
 
 
-def _has_queue(context: Context, job_key: bytes, job_row: bytes) -> bool:
+def _has_queue(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     """Whether occurrences wait for their turn though what they follow is gone."""
     return job_row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED and bool(overlap_queue.of_job(context, job_key, 1))
 
 
-def apply_resume_job(context: Context, command: command_pb2.ResumeJob) -> JobChanged:
+def apply_resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChanged:
     """Raises JobNotFound or JobStateForbids, having written nothing. Nothing if the job is not paused.
 
     Fire decides what of the missed occurrences runs.
@@ -68,7 +68,7 @@ def apply_resume_job(context: Context, command: command_pb2.ResumeJob) -> JobCha
     return JobChanged(command.job)
 
 
-def _let_go(context: Context, job_key: bytes, job_row: bytes) -> None:
+def _let_go(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     """Of a job that waits for others: what their ends meanwhile let run starts with this entry, or soon after."""
     context.writer.put(context.tables.jobs, job_key, rows.changed_job(job_row, state=rows.JOB_BLOCKED))
     for kind in (keys.EXTRA_PAUSE, keys.EXTRA_FAILURES_IN_A_ROW):
@@ -77,14 +77,14 @@ def _let_go(context: Context, job_key: bytes, job_row: bytes) -> None:
     context.graph.add(Work(WorkKind.JUDGE, keys.unpack_id(job_key)))
 
 
-def _is_over(context: Context, job_row: bytes) -> bool:
+def _is_over(context: ApplyContext, job_row: bytes) -> bool:
     if job_row[rows.JOB_STATE] != rows.JOB_FIRED:
         return job_row[rows.JOB_STATE] in _OVER
     execution_row = context.executions.get(job_row[rows.JOB_LAST_EXECUTION])
     return execution_row is None or execution_row[rows.EXECUTION_STATUS] in IS_TERMINAL
 
 
-def follow_failures(context: Context, ended: EndedExecutions, status: ExecutionState) -> None:
+def follow_failures(context: ApplyContext, ended: EndedExecutions, status: ExecutionState) -> None:
     """Pauses jobs that ask for it once so many of their executions in a row have become dead letters."""
     if status == ExecutionState.CANCELLED:
         return
@@ -96,7 +96,7 @@ def follow_failures(context: Context, ended: EndedExecutions, status: ExecutionS
             _count(context, execution_row[rows.EXECUTION_JOB], status)
 
 
-def _count(context: Context, job_key: bytes, status: ExecutionState) -> None:
+def _count(context: ApplyContext, job_key: bytes, status: ExecutionState) -> None:
     counted = keys.extra(job_key, keys.EXTRA_FAILURES_IN_A_ROW)
     if status == ExecutionState.SUCCEEDED:
         context.writer.delete(context.tables.extras, counted)
@@ -118,7 +118,7 @@ def _count(context: Context, job_key: bytes, status: ExecutionState) -> None:
         _pause(context, job_key, job_row, f"{failures} executions in a row became dead letters")
 
 
-def _pause(context: Context, job_key: bytes, job_row: bytes, note: str) -> None:
+def _pause(context: ApplyContext, job_key: bytes, job_row: bytes, note: str) -> None:
     # A job in starved stays there, so that it is given its next tick; only then is it known what it waits for.
     waits = job_row[rows.JOB_STATE] == rows.JOB_WAITING
     if waits:
@@ -132,14 +132,14 @@ def _pause(context: Context, job_key: bytes, job_row: bytes, note: str) -> None:
     context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_PAUSE), pause)
 
 
-def _note_again(context: Context, job_key: bytes, note: str) -> None:
+def _note_again(context: ApplyContext, job_key: bytes, note: str) -> None:
     key = keys.extra(job_key, keys.EXTRA_PAUSE)
     before = context.writer.get(context.tables.extras, key)
     if before is not None:
         context.writer.put(context.tables.extras, key, before[: rows.PAUSE.size] + note.encode())
 
 
-def remember_tick(context: Context, job_key: bytes, job_row: bytes, *, waits: bool) -> None:
+def remember_tick(context: ApplyContext, job_key: bytes, job_row: bytes, *, waits: bool) -> None:
     """Notes the number of the tick that a cron job waits for, by which those that pass meanwhile are counted."""
     if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
         return
@@ -156,7 +156,7 @@ def remember_tick(context: Context, job_key: bytes, job_row: bytes, *, waits: bo
         context.writer.put(context.tables.extras, extra, keys.pack_id(number))
 
 
-def _note_resumption(context: Context, job_key: bytes, job_row: bytes) -> None:
+def _note_resumption(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     """Leaves behind when it was paused, for as long as a missed occurrence is to be judged by that."""
     extra = keys.extra(job_key, keys.EXTRA_PAUSE)
     early_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).early_by(keys.unpack_id(job_key))

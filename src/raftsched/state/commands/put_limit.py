@@ -5,7 +5,7 @@ from dataclasses import replace
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.memory.limits import EXECUTION, handler_slot, level_at, queue_slot, tenant_slot
 from raftsched.state.results import Done, LimitStored
 from raftsched.store import keys, limit_rows
@@ -19,7 +19,7 @@ _SCOPES = {
 }
 
 
-def apply_put_limit(context: Context, command: command_pb2.PutLimit) -> LimitStored:
+def apply_put_limit(context: ApplyContext, command: command_pb2.PutLimit) -> LimitStored:
     """Raises InvalidField, having written nothing."""
     _check(command)
     key = keys.limit(command.scope, command.name)
@@ -49,7 +49,7 @@ def apply_put_limit(context: Context, command: command_pb2.PutLimit) -> LimitSto
     return LimitStored(row, context.limits.leased(slot))
 
 
-def apply_delete_limit(context: Context, command: command_pb2.DeleteLimit) -> Done:
+def apply_delete_limit(context: ApplyContext, command: command_pb2.DeleteLimit) -> Done:
     """Raises InvalidField, having written nothing."""
     _check_name(command.scope, command.name)
     value = context.writer.get(context.tables.limits, keys.limit(command.scope, command.name))

@@ -11,7 +11,7 @@ from itertools import islice, takewhile
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.commands import schedules
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ticks import Timetable
 from raftsched.state.results import Done
 from raftsched.state.rules import due, due_place
@@ -32,7 +32,7 @@ class _Moves:
     due_ms: list[int] = field(default_factory=list)
 
 
-def apply_replace_ticks(context: Context, command: command_pb2.ReplaceTicks) -> Done:
+def apply_replace_ticks(context: ApplyContext, command: command_pb2.ReplaceTicks) -> Done:
     """Void when the schedule is not in use, or its table does not follow from the rules that are to be replaced.
 
     Raises InvalidField, having written nothing.
@@ -60,12 +60,12 @@ def apply_replace_ticks(context: Context, command: command_pb2.ReplaceTicks) -> 
     return Done()
 
 
-def is_under_way(context: Context) -> bool:
+def is_under_way(context: ApplyContext) -> bool:
     """Whether jobs remain to be looked at."""
     return context.writer.get(context.tables.meta, keys.META_RESTAMPING) is not None
 
 
-def restamp_some(context: Context, limit: int) -> None:
+def restamp_some(context: ApplyContext, limit: int) -> None:
     """Looks at up to `limit` jobs; those that wait for a tick that has changed wait for their next one."""
     writer, tables = context.writer, context.tables
     place = writer.get(tables.meta, keys.META_RESTAMPING)
@@ -94,7 +94,7 @@ def restamp_some(context: Context, limit: int) -> None:
     due.put_jobs(context, moves.jobs, moves.due_ms, rows.DUE_TICK)
 
 
-def _changed(context: Context, schedules: Iterable[bytes]) -> dict[bytes, int]:
+def _changed(context: ApplyContext, schedules: Iterable[bytes]) -> dict[bytes, int]:
     """Those of these schedules whose ticks have changed, and since when.
 
     All that have may be a hundred thousand, after a new release of the tz database.
@@ -104,7 +104,7 @@ def _changed(context: Context, schedules: Iterable[bytes]) -> dict[bytes, int]:
     return {key[len(keys.META_RESTAMP_AFTER) :]: keys.unpack_id(value) for key, value in found}
 
 
-def _forget_changes(context: Context, limit: int) -> bool:
+def _forget_changes(context: ApplyContext, limit: int) -> bool:
     """Removes up to `limit` changes, all jobs having been looked at; whether these were the last."""
     cursor = context.writer.cursor(context.tables.meta)
     found: list[bytes] = []
@@ -117,7 +117,7 @@ def _forget_changes(context: Context, limit: int) -> bool:
 
 
 def _restamp(
-    context: Context, timetable: Timetable, job_key: bytes, job_row: bytes, after_ms: int, moves: _Moves
+    context: ApplyContext, timetable: Timetable, job_key: bytes, job_row: bytes, after_ms: int, moves: _Moves
 ) -> None:
     """The job waits for the first tick that it has not had."""
     waits_for_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
@@ -151,7 +151,7 @@ def _restamp(
     context.writer.put(context.tables.starved, job_row[rows.JOB_SCHEDULE] + job_key, b"")
 
 
-def _renumber(context: Context, timetable: Timetable, job_key: bytes, tick_ms: int) -> None:
+def _renumber(context: ApplyContext, timetable: Timetable, job_key: bytes, tick_ms: int) -> None:
     """A paused job knows the number of the tick that it waits for."""
     extra, number = keys.extra(job_key, keys.EXTRA_TICK_NUMBER), timetable.number(tick_ms)
     if number is not None and context.writer.get(context.tables.extras, extra) is not None:

@@ -16,7 +16,7 @@ from raftsched.model.limits import RETENTION_AGE_MAX_MS
 from raftsched.model.retention import RetentionSettings
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import dedup
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.results import Reclaimed
 from raftsched.state.rules import idempotency, ran_ahead
 from raftsched.state.rules.gaps import Gaps
@@ -64,7 +64,7 @@ class _Step:
     last: bytes = b""
 
 
-def apply_reclaim(context: Context, command: command_pb2.Reclaim) -> Reclaimed:
+def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclaimed:
     """Raises InvalidField, having written nothing."""
     for name in ("age_ms", "request_id_age_ms"):
         if not 0 <= getattr(command, name) <= RETENTION_AGE_MAX_MS:
@@ -100,7 +100,7 @@ def apply_reclaim(context: Context, command: command_pb2.Reclaim) -> Reclaimed:
     return Reclaimed(removed, done=False)
 
 
-def is_due(context: Context, settings: RetentionSettings, now_ms: int) -> bool:
+def is_due(context: ApplyContext, settings: RetentionSettings, now_ms: int) -> bool:
     """Whether a pass would find something, as far as a look at the oldest of everything tells; or one is under way."""
     if context.writer.get(context.tables.meta, keys.META_RECLAIM) is not None:
         return True
@@ -127,16 +127,16 @@ def is_due(context: Context, settings: RetentionSettings, now_ms: int) -> bool:
     return bool(age_ms and cursor.first() and _is_old_session(cursor.value(), now_ms - age_ms))
 
 
-def _position(context: Context, meta_key: bytes, first: _Phase) -> tuple[_Phase, bytes]:
+def _position(context: ApplyContext, meta_key: bytes, first: _Phase) -> tuple[_Phase, bytes]:
     value = context.writer.get(context.tables.meta, meta_key)
     return (_Phase(value[rows.RECLAIM_PHASE]), value[rows.RECLAIM_KEY]) if value is not None else (first, b"")
 
 
-def _go_on_at(context: Context, meta_key: bytes, phase: _Phase, key: bytes) -> None:
+def _go_on_at(context: ApplyContext, meta_key: bytes, phase: _Phase, key: bytes) -> None:
     context.writer.put(context.tables.meta, meta_key, bytes((phase,)) + key)
 
 
-def _remove_aside(context: Context, rules: _Rules, limit: int) -> int:
+def _remove_aside(context: ApplyContext, rules: _Rules, limit: int) -> int:
     """Goes round and round through what is no execution; how many rows were removed.
 
     A pass that looks at young executions, for jobs with rules of their own, takes days, or never ends.
@@ -149,12 +149,12 @@ def _remove_aside(context: Context, rules: _Rules, limit: int) -> int:
     return step.removed
 
 
-def _least_age_ms(context: Context, rules: _Rules) -> int:
+def _least_age_ms(context: ApplyContext, rules: _Rules) -> int:
     """What is younger is kept, whatever job it is of; 0: no age matters."""
     return min((age_ms for age_ms in (rules.age_ms, context.catalog.least_age_ms) if age_ms), default=0)
 
 
-def _horizon_ms(context: Context, rules: _Rules, now_ms: int) -> int:
+def _horizon_ms(context: ApplyContext, rules: _Rules, now_ms: int) -> int:
     """No execution that fired after this is removed."""
     if rules.executions or context.catalog.counts_executions:
         return now_ms
@@ -165,7 +165,7 @@ def _horizon_ms(context: Context, rules: _Rules, now_ms: int) -> int:
 # --- executions ---
 
 
-def _remove_old(context: Context, rules: _Rules, limit: int) -> _Step:
+def _remove_old(context: ApplyContext, rules: _Rules, limit: int) -> _Step:
     """Looks once at each execution that has come to the age by which most jobs go, wherever the pass is.
 
     For jobs with rules of their own a pass looks at younger ones too. Where more are fired meanwhile than it looks at,
@@ -180,11 +180,11 @@ def _remove_old(context: Context, rules: _Rules, limit: int) -> _Step:
     return step
 
 
-def _walk_executions(context: Context, rules: _Rules, start: bytes, limit: int) -> _Step:
+def _walk_executions(context: ApplyContext, rules: _Rules, start: bytes, limit: int) -> _Step:
     return _look_at_executions(context, rules, start, limit, _horizon_ms(context, rules, context.now_ms))
 
 
-def _look_at_executions(context: Context, rules: _Rules, start: bytes, limit: int, horizon_ms: int) -> _Step:
+def _look_at_executions(context: ApplyContext, rules: _Rules, start: bytes, limit: int, horizon_ms: int) -> _Step:
     """Ids ascend with the time they were fired, so the walk ends at the first that is too young."""
     execution_keys: list[bytes] = []
     execution_rows: list[bytes] = []
@@ -244,7 +244,12 @@ def _is_finished(execution_row: bytes) -> bool:
 
 
 def _is_past(
-    context: Context, rules: _Rules, oldest_kept: OldestKept, execution_key: bytes, execution_row: bytes, job_row: bytes
+    context: ApplyContext,
+    rules: _Rules,
+    oldest_kept: OldestKept,
+    execution_key: bytes,
+    execution_row: bytes,
+    job_row: bytes,
 ) -> bool:
     """Whether it is past its job's age, or not among the newest that are kept by number."""
     # What the job says now, not what it said when this execution was fired.
@@ -259,13 +264,13 @@ def _is_past(
     return keys.unpack_id(execution_key) < oldest_kept.of(execution_row[rows.EXECUTION_JOB], newest, keep)
 
 
-def _corrected_ms(context: Context, execution_key: bytes, time_ms: int) -> int:
+def _corrected_ms(context: ApplyContext, execution_key: bytes, time_ms: int) -> int:
     """An execution from a time when the clock was ahead ages from the rewind on, or it would hold up all later ones."""
     rewind = context.rewind
     return min(time_ms, rewind.to_ms) if keys.unpack_id(execution_key) <= rewind.last_execution else time_ms
 
 
-def _end_ms(context: Context, execution_key: bytes, execution_row: bytes) -> int:
+def _end_ms(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> int:
     """When it ended: as its worker says, but by no clock that is ahead, nor before it was leased or fired."""
     fired_ms, leased_ms, ended_ms = (keys.unpack_id(execution_row[piece]) for piece in (_FIRED, _LEASED, _ENDED))
     if keys.unpack_id(execution_key) <= context.rewind.last_execution:
@@ -282,7 +287,7 @@ def _is_closed(job_row: bytes) -> bool:
     return job_row[rows.JOB_STATE] in (rows.JOB_FIRED, rows.JOB_CANCELLED)
 
 
-def _must_wait(context: Context, execution_key: bytes, execution_row: bytes, job_row: bytes, gaps: Gaps) -> bool:
+def _must_wait(context: ApplyContext, execution_key: bytes, execution_row: bytes, job_row: bytes, gaps: Gaps) -> bool:
     """Of a job the oldest execution goes first, so that behind a gap there is nothing under way.
 
     Those of a job that goes on pass dead letters. A job that runs once, or is closed, goes with its newest one, and is
@@ -309,7 +314,7 @@ def _must_wait(context: Context, execution_key: bytes, execution_row: bytes, job
     return True
 
 
-def _passed_until(context: Context, passed: bytes, execution_key: bytes) -> bytes:
+def _passed_until(context: ApplyContext, passed: bytes, execution_key: bytes) -> bytes:
     """Where the pass before this one ended its search behind this execution; b"" if it did not make one."""
     value = context.writer.get(context.tables.extras, passed)
     return value[keys.ID_BYTES :] if value is not None and value.startswith(execution_key) else b""
@@ -318,7 +323,7 @@ def _passed_until(context: Context, passed: bytes, execution_key: bytes) -> byte
 # --- skipped ranges and sessions ---
 
 
-def _walk_skipped(context: Context, rules: _Rules, start: bytes, limit: int) -> _Step:
+def _walk_skipped(context: ApplyContext, rules: _Rules, start: bytes, limit: int) -> _Step:
     since: dict[bytes, int | None] = {}
     gone: list[bytes] = []
     looked_at = 0
@@ -337,13 +342,13 @@ def _walk_skipped(context: Context, rules: _Rules, start: bytes, limit: int) -> 
     return _finish(context, looked_at, gone, None)
 
 
-def _finish(context: Context, looked_at: int, gone: Sequence[bytes], following: bytes | None) -> _Step:
+def _finish(context: ApplyContext, looked_at: int, gone: Sequence[bytes], following: bytes | None) -> _Step:
     if gone:
         context.writer.delete_many(context.tables.skipped, gone)
     return _Step(max(1, looked_at), len(gone), following)
 
 
-def _skips_since_ms(context: Context, rules: _Rules, job_key: bytes) -> int | None:
+def _skips_since_ms(context: ApplyContext, rules: _Rules, job_key: bytes) -> int | None:
     """Skipped ranges of the job that end before this go; None when it is gone, and all go.
 
     Where executions are kept by number, ranges are kept as far back as these reach.
@@ -361,7 +366,7 @@ def _skips_since_ms(context: Context, rules: _Rules, job_key: bytes) -> int | No
     return since_ms
 
 
-def _walk_sessions(context: Context, rules: _Rules, start: bytes, limit: int) -> _Step:
+def _walk_sessions(context: ApplyContext, rules: _Rules, start: bytes, limit: int) -> _Step:
     gone: list[bytes] = []
     looked_at = 0
     following = None
@@ -387,7 +392,7 @@ def _is_old_session(value: bytes, before_ms: int) -> bool:
 # --- jobs that were cancelled, and have no executions to go with ---
 
 
-def _walk_jobs(context: Context, rules: _Rules, start: bytes, limit: int) -> _Step:
+def _walk_jobs(context: ApplyContext, rules: _Rules, start: bytes, limit: int) -> _Step:
     age_ms = _least_age_ms(context, rules)
     found = _old_cancelled(context, context.now_ms - age_ms, start, limit + 1) if age_ms else []
     following = found.pop() if len(found) > limit else None
@@ -405,7 +410,7 @@ def _walk_jobs(context: Context, rules: _Rules, start: bytes, limit: int) -> _St
     return _Step(max(1, len(found)), len(gone), following)
 
 
-def _old_cancelled(context: Context, before_ms: int, start: bytes, limit: int) -> list[bytes]:
+def _old_cancelled(context: ApplyContext, before_ms: int, start: bytes, limit: int) -> list[bytes]:
     """Keys of up to `limit` rows in deadlines of jobs that were cancelled until then, from `start` on, oldest first."""
     found: list[bytes] = []
     cursor = context.writer.cursor(context.tables.deadlines)

@@ -9,7 +9,7 @@ from itertools import islice
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
-from raftsched.state.context import Context, grouped
+from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.memory.catalog import Schedule
 from raftsched.state.results import Done
 from raftsched.state.rules import catch_up, completion, due
@@ -25,7 +25,7 @@ _PAUSED = bytes((rows.JOB_PAUSED,))
 _ALL_SHARDS = range(keys.SHARDS)
 
 
-def apply_extend_ticks(context: Context, command: command_pb2.ExtendTicks) -> Done:
+def apply_extend_ticks(context: ApplyContext, command: command_pb2.ExtendTicks) -> Done:
     """Void when the schedule is not in use, its table is final, does not end at `after_ms` or has other rules.
 
     Raises InvalidField, having written nothing.
@@ -50,25 +50,25 @@ def apply_extend_ticks(context: Context, command: command_pb2.ExtendTicks) -> Do
     return Done()
 
 
-def look_at_starved(context: Context, schedule: Schedule) -> None:
+def look_at_starved(context: ApplyContext, schedule: Schedule) -> None:
     """Its starved jobs may have a next tick now, or will never have one: stamp_some goes through them."""
     context.writer.put(context.tables.meta, keys.meta_stamping(schedule.id), keys.pack_id(0))
 
 
-def has_stampable(context: Context) -> bool:
+def has_stampable(context: ApplyContext) -> bool:
     """Whether starved jobs may have ticks now that they have not been given yet."""
     cursor = context.writer.cursor(context.tables.meta)
     return cursor.set_range(keys.META_STAMPING) and cursor.key().startswith(keys.META_STAMPING)
 
 
-def stamp_some(context: Context, limit: int) -> None:
+def stamp_some(context: ApplyContext, limit: int) -> None:
     """Gives up to `limit` starved jobs their next tick, or completes them."""
     cursor = context.writer.cursor(context.tables.meta)
     while limit and cursor.set_range(keys.META_STAMPING) and cursor.key().startswith(keys.META_STAMPING):
         limit -= _stamp(context, context.catalog.schedule(cursor.key()[len(keys.META_STAMPING) :]), limit)
 
 
-def _stamp(context: Context, schedule: Schedule, limit: int) -> int:
+def _stamp(context: ApplyContext, schedule: Schedule, limit: int) -> int:
     """Looks at up to `limit` of a schedule's starved jobs, from where the last look ended; how many it looked at."""
     writer, tables = context.writer, context.tables
     place = keys.meta_stamping(schedule.id)
@@ -89,7 +89,7 @@ def _stamp(context: Context, schedule: Schedule, limit: int) -> int:
     return max(len(found), 1)
 
 
-def _stamp_jobs(context: Context, schedule: Schedule, starved: list[bytes]) -> None:
+def _stamp_jobs(context: ApplyContext, schedule: Schedule, starved: list[bytes]) -> None:
     writer, tables = context.writer, context.tables
     timetable = context.ticks.timetable(schedule)
     found = writer.get_all(tables.jobs, [key[keys.STARVED_JOB] for key in starved])
@@ -123,7 +123,7 @@ def _stamp_jobs(context: Context, schedule: Schedule, starved: list[bytes]) -> N
         due.put_jobs(context, due_jobs, due_ms, rows.DUE_TICK)
 
 
-def _complete(context: Context, jobs: Sequence[tuple[bytes, bytes]]) -> None:
+def _complete(context: ApplyContext, jobs: Sequence[tuple[bytes, bytes]]) -> None:
     """Ends jobs that no tick comes for any more; those that are paused once they are resumed."""
     over = [(key, job_row) for key, job_row in jobs if job_row[rows.JOB_STATE] == rows.JOB_STARVED]
     if over:
@@ -132,7 +132,7 @@ def _complete(context: Context, jobs: Sequence[tuple[bytes, bytes]]) -> None:
         completion.complete(context, key[keys.STARVED_JOB], job_row)
 
 
-def _trim(context: Context, schedule: Schedule) -> None:
+def _trim(context: ApplyContext, schedule: Schedule) -> None:
     """Deletes the ticks that no job can need any more.
 
     A job that waits needs those from the one it waits for, and its row is due at most the longest jitter later. One

@@ -5,7 +5,7 @@ from dataclasses import replace
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
-from raftsched.state.context import Context, check_column
+from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import Done, LeaseEnded, Renewed, SessionOpened
 from raftsched.state.rules import failures, lease_blocks, missing_handlers
 from raftsched.state.rules.row_budget import Budget
@@ -13,7 +13,7 @@ from raftsched.store import keys, rows
 from raftsched.v1 import worker_pb2
 
 
-def apply_open_session(context: Context, command: command_pb2.OpenSession) -> SessionOpened:
+def apply_open_session(context: ApplyContext, command: command_pb2.OpenSession) -> SessionOpened:
     """Raises InvalidField, having written nothing."""
     if not 1 <= len(command.worker) <= limits.WORKER_NAME_MAX_LENGTH:
         raise InvalidField("is empty or too long", field="worker")
@@ -41,14 +41,14 @@ def apply_open_session(context: Context, command: command_pb2.OpenSession) -> Se
     return SessionOpened(session)
 
 
-def apply_close_session(context: Context, command: command_pb2.CloseSession) -> Done:
+def apply_close_session(context: ApplyContext, command: command_pb2.CloseSession) -> Done:
     """Nothing if it is over already. One that holds very much is over once Tick has ended the rest of its leases."""
     if command.session in context.sessions:
         end(context, command.session, Budget(context.writer), crashed=False)
     return Done()
 
 
-def apply_renew(context: Context, command: command_pb2.Renew) -> Renewed:
+def apply_renew(context: ApplyContext, command: command_pb2.Renew) -> Renewed:
     """Raises InvalidField, having written nothing."""
     for number, renewal in enumerate(command.sessions):
         check_column(renewal.held_tokens, f"sessions[{number}].held_tokens")
@@ -70,7 +70,7 @@ def apply_renew(context: Context, command: command_pb2.Renew) -> Renewed:
     return Renewed(lost)
 
 
-def end(context: Context, session: int, budget: Budget, *, crashed: bool = True) -> None:
+def end(context: ApplyContext, session: int, budget: Budget, *, crashed: bool = True) -> None:
     """Ends an open session; all it holds is PENDING again, or dead if it has lost too many leases.
 
     If it holds more than the budget allows, some of it is lost now, and the session expires at once: Tick goes on.
@@ -92,12 +92,12 @@ def end(context: Context, session: int, budget: Budget, *, crashed: bool = True)
     context.effects.sessions_ended.append(session)
 
 
-def _crashed_with(context: Context, session: int) -> int:
+def _crashed_with(context: ApplyContext, session: int) -> int:
     """See failures.lose. Level 1 knows no suspicion."""
     return lease_blocks.count_held(context, session) if context.level >= levels.LEVEL_2 else 0
 
 
-def _was_frozen(context: Context, row: rows.SessionRow) -> bool:
+def _was_frozen(context: ApplyContext, row: rows.SessionRow) -> bool:
     """Whether a worker was silent for nearly its whole session, by a held GIL for example, under one leader.
 
     Such a worker has stopped its handlers, which counts as a crash. An election is no fault of theirs.
@@ -108,13 +108,13 @@ def _was_frozen(context: Context, row: rows.SessionRow) -> bool:
     return started is None or keys.unpack_id(started) <= row.renewed_ms
 
 
-def _expire_now(context: Context, session: int) -> None:
+def _expire_now(context: ApplyContext, session: int) -> None:
     row = context.sessions[session]
     if row.expiry_ms > context.now_ms:
         _write(context, session, row, replace(row, expiry_ms=context.now_ms))
 
 
-def _renew(context: Context, renewal: command_pb2.RenewSession, row: rows.SessionRow) -> None:
+def _renew(context: ApplyContext, renewal: command_pb2.RenewSession, row: rows.SessionRow) -> None:
     renewed = replace(row, expiry_ms=context.now_ms + row.ttl_ms, heartbeat=max(row.heartbeat, renewal.sequence))
     if renewal.draining and context.level >= levels.LEVEL_2:
         renewed = replace(renewed, draining=True)
@@ -123,7 +123,7 @@ def _renew(context: Context, renewal: command_pb2.RenewSession, row: rows.Sessio
     _write(context, renewal.session, row, renewed)
 
 
-def _write(context: Context, session: int, before: rows.SessionRow, row: rows.SessionRow) -> None:
+def _write(context: ApplyContext, session: int, before: rows.SessionRow, row: rows.SessionRow) -> None:
     context.writer.delete(context.tables.deadlines, _expiry(session, before))
     context.writer.put(context.tables.deadlines, _expiry(session, row), b"")
     context.writer.put(context.tables.sessions, keys.pack_id(session), row.pack())
@@ -131,7 +131,7 @@ def _write(context: Context, session: int, before: rows.SessionRow, row: rows.Se
 
 
 def _take_back(
-    context: Context, renewal: command_pb2.RenewSession, leased_before_ms: int, budget: Budget, crashed_with: int
+    context: ApplyContext, renewal: command_pb2.RenewSession, leased_before_ms: int, budget: Budget, crashed_with: int
 ) -> None:
     """Blocks that the worker does not list and that had time to reach it never did: others get them.
 
@@ -148,7 +148,7 @@ def _take_back(
             context.effects.leases_ended += _lose_block(context, key, crashed_with)
 
 
-def _lose_block(context: Context, key: bytes, crashed_with: int) -> list[LeaseEnded]:
+def _lose_block(context: ApplyContext, key: bytes, crashed_with: int) -> list[LeaseEnded]:
     """Ends one lease block; what its worker may have to be told of it."""
     block = lease_blocks.find(context, key)
     if block is None:

@@ -3,13 +3,13 @@
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
 from raftsched.state.commands import sweep
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done
 from raftsched.store import keys
 from raftsched.store.formats import check_level, format_of_level
 
 
-def apply_set_level(context: Context, command: command_pb2.SetLevel) -> Done:
+def apply_set_level(context: ApplyContext, command: command_pb2.SetLevel) -> Done:
     """A level that is reached already changes nothing.
 
     Raises InvalidField, having written nothing, and OtherFormat, which stops a node that cannot run the level.
@@ -26,6 +26,6 @@ def apply_set_level(context: Context, command: command_pb2.SetLevel) -> Done:
     return Done()
 
 
-def _begin_level(context: Context) -> None:
+def _begin_level(context: ApplyContext) -> None:
     """Starts the migrations of the level just reached. Each goes on in bounded steps of later commands."""
     sweep.begin_level(context)

@@ -7,7 +7,7 @@ from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.context import Context, check_column, check_time, check_time_column
+from raftsched.state.context import ApplyContext, check_column, check_time, check_time_column
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.results import Settled
 from raftsched.state.rules import endings, failures, lease_blocks, missing_handlers, run_times, start_deadline
@@ -29,7 +29,7 @@ _PENDING = int(ExecutionState.PENDING)
 Settle = Callable[[int, Sequence[Segment]], bool]
 
 
-def apply_ack(context: Context, command: command_pb2.Ack) -> Settled:
+def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Settled:
     """Raises InvalidField, having written nothing."""
     for number, block in enumerate(command.blocks):
         field = f"blocks[{number}]"
@@ -73,7 +73,7 @@ def apply_ack(context: Context, command: command_pb2.Ack) -> Settled:
     return Settled(stale)
 
 
-def apply_started(context: Context, command: command_pb2.Started) -> Settled:
+def apply_started(context: ApplyContext, command: command_pb2.Started) -> Settled:
     """Raises InvalidField, having written nothing."""
     _check_blocks(command.blocks)
     check_time(command.started_ms, "started_ms")
@@ -94,7 +94,7 @@ def apply_started(context: Context, command: command_pb2.Started) -> Settled:
     return Settled(stale)
 
 
-def apply_release(context: Context, command: command_pb2.Release) -> Settled:
+def apply_release(context: ApplyContext, command: command_pb2.Release) -> Settled:
     """Raises InvalidField, having written nothing."""
     _check_blocks(command.blocks)
 
@@ -117,7 +117,7 @@ def apply_release(context: Context, command: command_pb2.Release) -> Settled:
     return Settled(stale)
 
 
-def _without_unwanted(context: Context, held: Sequence[Segment]) -> list[Segment]:
+def _without_unwanted(context: ApplyContext, held: Sequence[Segment]) -> list[Segment]:
     """Ends those that a caller wanted cancelled; the others."""
     kept = []
     for execution_key, execution_row in zip(columns.numbers(held), columns.rows_of(held), strict=True):
@@ -128,7 +128,7 @@ def _without_unwanted(context: Context, held: Sequence[Segment]) -> list[Segment
     return context.executions.segments(columns.runs(keys.unpack_ids(b"".join(kept))))
 
 
-def apply_fail(context: Context, command: command_pb2.Fail) -> Settled:
+def apply_fail(context: ApplyContext, command: command_pb2.Fail) -> Settled:
     """Raises InvalidField, having written nothing."""
     _check_total(len(command.failures))
     for place, failure in enumerate(command.failures):
@@ -168,7 +168,7 @@ def apply_fail(context: Context, command: command_pb2.Fail) -> Settled:
 
 
 def _release_refused(
-    context: Context, lease: bytes, failed: dict[bytes, command_pb2.FailedExecution], found: dict[bytes, bytes]
+    context: ApplyContext, lease: bytes, failed: dict[bytes, command_pb2.FailedExecution], found: dict[bytes, bytes]
 ) -> list[bytes]:
     """Takes back, unrun, the executions that a worker of 0.1.0 failed for want of a handler. Returns their keys."""
     refused = [
@@ -198,7 +198,7 @@ def _check_failure(failure: command_pb2.FailedExecution, field: str) -> None:
         raise InvalidField("holds too many names, or one that is too long", field=f"{field}.error_classes")
 
 
-def make_ready(context: Context, segments: Sequence[Segment]) -> None:
+def make_ready(context: ApplyContext, segments: Sequence[Segment]) -> None:
     """Puts executions of one block that have become PENDING into their ready queue."""
     lanes: dict[bytes, list[int]] = {}
     for one in segments:
@@ -230,7 +230,7 @@ def _check_results(results: Sequence[bytes], field: str, count: int) -> None:
         )
 
 
-def _keep_results(context: Context, execution_keys: Sequence[bytes], results: Sequence[bytes]) -> None:
+def _keep_results(context: ApplyContext, execution_keys: Sequence[bytes], results: Sequence[bytes]) -> None:
     kept = [(execution_key, result) for execution_key, result in zip(execution_keys, results, strict=True) if result]
     if kept:
         context.writer.put_many(context.tables.results, [key for key, _ in kept], [value for _, value in kept])
@@ -269,7 +269,7 @@ class _Places:
         return b"".join([column[at * width : (at + 1) * width] for at in places])
 
 
-def _settle(context: Context, token: int, places: _Places, settle: Settle, stale: list[int]) -> None:
+def _settle(context: ApplyContext, token: int, places: _Places, settle: Settle, stale: list[int]) -> None:
     """Calls `settle` with the executions that hold this token, once for each status and session.
 
     It says whether that status allows it; the executions it refuses, and all others, are added to `stale`.
@@ -295,6 +295,6 @@ def _of_runs(runs: Iterable[tuple[int, int]]) -> list[int]:
     return [number for first, count in runs for number in range(first, first + count)]
 
 
-def _end_lease(context: Context, held: Sequence[Segment]) -> None:
+def _end_lease(context: ApplyContext, held: Sequence[Segment]) -> None:
     """Takes executions of one block out of it."""
     lease_blocks.remove(context, held[0].state[columns.LEASE], columns.ids(held), held)

@@ -16,7 +16,7 @@ import lmdb
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.memory.limits import handler_slot, queue_slot, tenant_slot
 from raftsched.state.results import Reclaimed
 from raftsched.store import keys, rows, sweep_rows
@@ -67,12 +67,12 @@ class _Phase:
     """A walk through the keys of a table from the first of `span` to before the second."""
 
     table: str
-    visit: Callable[[Context, list[_Row], _Step], None]
+    visit: Callable[[ApplyContext, list[_Row], _Step], None]
     span: tuple[bytes, bytes] = _ANY_KEY
     removes: bool = False
 
 
-def apply_sweep(context: Context, command: command_pb2.Sweep) -> Reclaimed:
+def apply_sweep(context: ApplyContext, command: command_pb2.Sweep) -> Reclaimed:
     """Goes on with the sweep under way, or begins one if an interned row has lost a user since the last began."""
     marks = context.catalog.marks
     step = _Step(min(command.limit, MAX_WORK))
@@ -86,7 +86,7 @@ def apply_sweep(context: Context, command: command_pb2.Sweep) -> Reclaimed:
     return Reclaimed(step.removed, done=marks.position is None and marks.is_empty)
 
 
-def is_due(context: Context) -> bool:
+def is_due(context: ApplyContext) -> bool:
     """Whether Sweep has something to do."""
     marks = context.catalog.marks
     if marks.position is not None or not marks.is_empty:
@@ -94,13 +94,13 @@ def is_due(context: Context) -> bool:
     return context.level >= levels.LEVEL_2 and not marks.is_swept and context.writer.has_rows(context.tables.interned)
 
 
-def begin_level(context: Context) -> None:
+def begin_level(context: ApplyContext) -> None:
     """Spares a new cluster the first sweep, which finds the rows that were left behind at level 1."""
     if not context.writer.has_rows(context.tables.interned):
         context.catalog.marks.set_swept()
 
 
-def _advance(context: Context, position: SweepRow, step: _Step) -> SweepRow | None:
+def _advance(context: ApplyContext, position: SweepRow, step: _Step) -> SweepRow | None:
     phase = _PHASES[position.phase]
     if phase.removes or not _is_all_marked(context):
         found = _walk(context, getattr(context.tables, phase.table), position.first)
@@ -110,7 +110,7 @@ def _advance(context: Context, position: SweepRow, step: _Step) -> SweepRow | No
     return _beginning(context, position.phase + 1) if position.phase + 1 < len(_PHASES) else None
 
 
-def _beginning(context: Context, number: int) -> SweepRow:
+def _beginning(context: ApplyContext, number: int) -> SweepRow:
     """A phase ends at the last key that exists now, so that it ends however fast its table grows."""
     phase = _PHASES[number]
     table = getattr(context.tables, phase.table)
@@ -122,14 +122,14 @@ def _beginning(context: Context, number: int) -> SweepRow:
     return SweepRow(number, first, cursor.key() if has_rows else b"")
 
 
-def _walk(context: Context, table: lmdb._Database, first: bytes) -> Iterator[_Row]:
+def _walk(context: ApplyContext, table: lmdb._Database, first: bytes) -> Iterator[_Row]:
     if table is context.tables.executions:
         return context.executions.walk(first)
     cursor = context.writer.cursor(table)
     return cursor.iternext() if cursor.set_range(first) else iter(())
 
 
-def _is_all_marked(context: Context) -> bool:
+def _is_all_marked(context: ApplyContext) -> bool:
     """Millions of jobs often share a few profiles, which are found among the first."""
     marks, entries, tables = context.catalog.marks, context.writer.entries, context.tables
     return (marks.count(PROFILE), marks.count(SCHEDULE)) == (entries(tables.profiles), entries(tables.schedules))
@@ -138,26 +138,26 @@ def _is_all_marked(context: Context) -> bool:
 # --- marking ---
 
 
-def _mark_jobs(context: Context, found: list[_Row], _step: _Step) -> None:
+def _mark_jobs(context: ApplyContext, found: list[_Row], _step: _Step) -> None:
     for kind, column in ((PROFILE, rows.JOB_PROFILE), (SCHEDULE, rows.JOB_SCHEDULE)):
         context.catalog.marks.keep(kind, map(keys.unpack_small_id, {job_row[column] for _, job_row in found}))
 
 
-def _mark_backfills(context: Context, found: list[_Row], _step: _Step) -> None:
+def _mark_backfills(context: ApplyContext, found: list[_Row], _step: _Step) -> None:
     context.catalog.marks.keep(PROFILE, [BackfillRow.unpack(value).profile for _, value in found])
 
 
-def _mark_overlap_queues(context: Context, found: list[_Row], _step: _Step) -> None:
+def _mark_overlap_queues(context: ApplyContext, found: list[_Row], _step: _Step) -> None:
     waiting = (rows.WAITING.unpack_from(value) for key, value in found if key[keys.ID_BYTES] == keys.EXTRA_WAITING)
     context.catalog.marks.keep(PROFILE, [profile for _, _, profile in waiting])
 
 
-def _mark_executions(context: Context, found: list[_Row], _step: _Step) -> None:
+def _mark_executions(context: ApplyContext, found: list[_Row], _step: _Step) -> None:
     profile_keys = {execution_row[rows.EXECUTION_PROFILE] for _, execution_row in found}
     context.catalog.marks.keep(PROFILE, map(keys.unpack_small_id, profile_keys))
 
 
-def _mark_leases(context: Context, found: list[_Row], _step: _Step) -> None:
+def _mark_leases(context: ApplyContext, found: list[_Row], _step: _Step) -> None:
     tallies = (tally for _, value in found for tally in rows.LeaseRow.unpack(value).profiles)
     context.catalog.marks.keep(PROFILE, [profile for profile, _ in tallies])
 
@@ -165,7 +165,7 @@ def _mark_leases(context: Context, found: list[_Row], _step: _Step) -> None:
 # --- removing ---
 
 
-def _remove_profiles(context: Context, found: list[_Row], step: _Step) -> None:
+def _remove_profiles(context: ApplyContext, found: list[_Row], step: _Step) -> None:
     """Also marks the names of the profiles that stay."""
     catalog = context.catalog
     names = []
@@ -179,7 +179,7 @@ def _remove_profiles(context: Context, found: list[_Row], step: _Step) -> None:
         catalog.marks.keep(kind, {numbers[column] for numbers in names})
 
 
-def _remove_schedules(context: Context, found: list[_Row], step: _Step) -> None:
+def _remove_schedules(context: ApplyContext, found: list[_Row], step: _Step) -> None:
     """A long tick table takes several steps. A job that takes up the schedule between them brings a new table."""
     ticks_left = max(0, step.work_left) + _REMOVAL * len(found)
     for key, value in found:
@@ -197,7 +197,7 @@ def _remove_schedules(context: Context, found: list[_Row], step: _Step) -> None:
         step.removed += 1
 
 
-def _remove_names(context: Context, found: list[_Row], step: _Step) -> None:
+def _remove_names(context: ApplyContext, found: list[_Row], step: _Step) -> None:
     retired, queues = [], []
     for key, value in found:
         kind, number = keys.unpack_interned_text(key)
@@ -219,7 +219,7 @@ def _remove_names(context: Context, found: list[_Row], step: _Step) -> None:
         context.writer.put(context.tables.meta, sweep_rows.META_RETIRED, sweep_rows.with_retired(before, retired))
 
 
-def _remove_turns(context: Context, found: list[_Row], step: _Step) -> None:
+def _remove_turns(context: ApplyContext, found: list[_Row], step: _Step) -> None:
     """Removes the turns of queues and tenants that are gone."""
     for key, _ in found:
         prefix = key.removeprefix(keys.meta_turn(b""))

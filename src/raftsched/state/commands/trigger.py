@@ -3,7 +3,7 @@
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import IdempotencyConflict, InvalidField, JobStateForbids, OverlapRefused
 from raftsched.model.limits import PAYLOAD_MAX_BYTES, REQUEST_ID_MAX_LENGTH
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.results import Triggered
 from raftsched.state.rules import idempotency, job_lookup, overlap
 from raftsched.store import keys, rows
@@ -14,7 +14,7 @@ _NOT_IN = (rows.JOB_CANCELLED, rows.JOB_BLOCKED, rows.JOB_HELD, rows.JOB_UPSTREA
 _SECOND_MS = 1_000
 
 
-def apply_trigger_job(context: Context, command: command_pb2.TriggerJob) -> Triggered:
+def apply_trigger_job(context: ApplyContext, command: command_pb2.TriggerJob) -> Triggered:
     """Raises InvalidField, JobNotFound, IdempotencyConflict, JobStateForbids or OverlapRefused, having written nothing.
 
     A key that was used before answers with what was started then.
@@ -61,7 +61,7 @@ def _fingerprint(command: command_pb2.TriggerJob) -> bytes:
     return keys.digest_key((flags, command.payload))[: idempotency.FINGERPRINT_BYTES]
 
 
-def _free_time_ms(context: Context, job_key: bytes, job_row: bytes) -> int:
+def _free_time_ms(context: ApplyContext, job_key: bytes, job_row: bytes) -> int:
     """Now, or as soon after as the job has no other occurrence: handlers tell occurrences apart by their time."""
     last = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_LAST_TRIGGER))
     time_ms = context.now_ms if last is None else max(context.now_ms, keys.unpack_id(last) + 1)

@@ -4,7 +4,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import EtagMismatch, InvalidField, JobStateForbids, NameTaken
 from raftsched.model.schedule import next_interval_tick
 from raftsched.state.commands import pause, schedules
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.results import JobChanged
 from raftsched.state.rules import (
@@ -33,7 +33,7 @@ _NEVER_AGAIN = (rows.JOB_CANCELLED,)
 _NO_SCHEDULE = (rows.JOB_FIRED, rows.JOB_BLOCKED, rows.JOB_HELD, rows.JOB_UPSTREAM_FAILED)
 
 
-def apply_update_job(context: Context, command: command_pb2.UpdateJob) -> JobChanged:
+def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> JobChanged:
     """Raises InvalidField, JobNotFound, EtagMismatch, JobStateForbids or NameTaken, having written nothing."""
     settings = command.settings
     job_key, job_row = job_lookup.find(context, command.job)
@@ -78,7 +78,7 @@ def apply_update_job(context: Context, command: command_pb2.UpdateJob) -> JobCha
     return JobChanged(command.job)
 
 
-def apply_reschedule_job(context: Context, command: command_pb2.RescheduleJob) -> JobChanged:
+def apply_reschedule_job(context: ApplyContext, command: command_pb2.RescheduleJob) -> JobChanged:
     """Raises InvalidField, JobNotFound or JobStateForbids, having written nothing."""
     if not 0 <= command.due_ms < job_checks.MAX_DUE_MS:
         raise InvalidField("is out of range", field="run_at")
@@ -97,7 +97,9 @@ def apply_reschedule_job(context: Context, command: command_pb2.RescheduleJob) -
     return JobChanged(command.job)
 
 
-def _check(context: Context, command: command_pb2.UpdateJob, job_key: bytes, job_row: bytes) -> command_pb2.Profile:
+def _check(
+    context: ApplyContext, command: command_pb2.UpdateJob, job_key: bytes, job_row: bytes
+) -> command_pb2.Profile:
     """The profile that the job is to have."""
     settings = command.settings
     if len(settings.jobs) != 1 or len(settings.profiles) != 1 or len(settings.schedules) > 1:
@@ -127,11 +129,11 @@ def _check(context: Context, command: command_pb2.UpdateJob, job_key: bytes, job
     return message
 
 
-def _has_dependents(context: Context, job_key: bytes) -> bool:
+def _has_dependents(context: ApplyContext, job_key: bytes) -> bool:
     return context.writer.get(context.tables.edges, keys.edges_of(job_key)) is not None
 
 
-def _is_same_cron(context: Context, settings: command_pb2.CreateJobs, job_row: bytes) -> bool:
+def _is_same_cron(context: ApplyContext, settings: command_pb2.CreateJobs, job_row: bytes) -> bool:
     """The job then goes on to wait for what it waits for, be it between a tick and its jitter."""
     if not settings.schedules or job_row[rows.JOB_STATE] == rows.JOB_COMPLETED:
         return False
@@ -139,31 +141,31 @@ def _is_same_cron(context: Context, settings: command_pb2.CreateJobs, job_row: b
     return known == job_row[rows.JOB_SCHEDULE] and not _every_ms(context, job_row)
 
 
-def _check_name_is_free(context: Context, job_row: bytes, namespace: str) -> None:
+def _check_name_is_free(context: ApplyContext, job_row: bytes, namespace: str) -> None:
     """A job that was through, and is to run again, may have lost its name to another that has it still."""
     name = rows.JobRow.unpack(job_row).name
     if name and job_checks.name_holder(context, keys.job_name(namespace, name)):
         raise NameTaken(field="jobs[0].name")
 
 
-def _take_name(context: Context, job_key: bytes, job_row: bytes, namespace: str) -> None:
+def _take_name(context: ApplyContext, job_key: bytes, job_row: bytes, namespace: str) -> None:
     name = rows.JobRow.unpack(job_row).name
     if name:
         context.writer.put(context.tables.names, keys.job_name(namespace, name), job_key)
 
 
-def _payload(context: Context, job_key: bytes, job_row: bytes) -> bytes:
+def _payload(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
     if job_row[rows.JOB_PAYLOAD_BYTES] == rows.NO_PAYLOAD:
         return b""
     return context.writer.get_all(context.tables.payloads, [job_key])[0]
 
 
-def _every_ms(context: Context, job_row: bytes) -> int:
+def _every_ms(context: ApplyContext, job_row: bytes) -> int:
     schedule = job_row[rows.JOB_SCHEDULE]
     return context.catalog.schedule(schedule).every_ms if schedule != rows.NO_SCHEDULE else 0
 
 
-def _with_its_payload(context: Context, job_key: bytes, job_row: bytes) -> list[bytes]:
+def _with_its_payload(context: ApplyContext, job_key: bytes, job_row: bytes) -> list[bytes]:
     """The executions of a job that are not finished and have its payload, newest first."""
     found, _ = unfinished.under_way(context, job_key, job_row)
     return [
@@ -173,7 +175,7 @@ def _with_its_payload(context: Context, job_key: bytes, job_row: bytes) -> list[
     ]
 
 
-def _fire_what_is_due(context: Context, job_key: bytes, job_row: bytes) -> bytes:
+def _fire_what_is_due(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
     """Fires the ticks that have come or are due, also those that their jitter or catch-up still delays; the job's row.
 
     Of a paused job nothing fires: those that have passed are recorded as skipped.
@@ -195,16 +197,16 @@ def _fire_what_is_due(context: Context, job_key: bytes, job_row: bytes) -> bytes
     return job_row
 
 
-def _is_due(context: Context, job_key: bytes, job_row: bytes) -> bool:
+def _is_due(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     early_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).early_by(keys.unpack_id(job_key))
     return keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]) <= context.now_ms + early_ms
 
 
-def _has_come(context: Context, job_row: bytes) -> bool:
+def _has_come(context: ApplyContext, job_row: bytes) -> bool:
     return keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]) <= context.now_ms
 
 
-def _record_passed(context: Context, job_key: bytes, job_row: bytes) -> None:
+def _record_passed(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     is_paused = job_row[rows.JOB_STATE] == rows.JOB_PAUSED
     reason = execution_pb2.SKIP_REASON_PAUSED if is_paused else execution_pb2.SKIP_REASON_UPDATED
     first_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
@@ -216,7 +218,7 @@ def _record_passed(context: Context, job_key: bytes, job_row: bytes) -> None:
     skipped.record(context, timetable, job_key, reason, first_ms, last_ms, missed + 1)
 
 
-def _change_payload(context: Context, job_key: bytes, job_row: bytes, payload: bytes) -> bytes:
+def _change_payload(context: ApplyContext, job_key: bytes, job_row: bytes, payload: bytes) -> bytes:
     if payload:
         context.writer.put(context.tables.payloads, job_key, payload)
     elif job_row[rows.JOB_PAYLOAD_BYTES] != rows.NO_PAYLOAD:
@@ -225,7 +227,7 @@ def _change_payload(context: Context, job_key: bytes, job_row: bytes, payload: b
 
 
 def _change_profile(
-    context: Context, job_key: bytes, job_row: bytes, profile: Profile, *, is_rescheduled: bool
+    context: ApplyContext, job_key: bytes, job_row: bytes, profile: Profile, *, is_rescheduled: bool
 ) -> bytes:
     """Unless the schedule changes too, the due row goes where the jitter has it."""
     before = context.catalog.profile(job_row[rows.JOB_PROFILE])
@@ -265,7 +267,7 @@ def _jitter(profile: Profile) -> tuple[int, int]:
 
 
 def _change_tail(
-    context: Context, command: command_pb2.UpdateJob, job_key: bytes, job_row: bytes, profile: Profile
+    context: ApplyContext, command: command_pb2.UpdateJob, job_key: bytes, job_row: bytes, profile: Profile
 ) -> bytes:
     """Name and labels."""
     old = rows.JobRow.unpack(job_row).name
@@ -281,7 +283,7 @@ def _change_tail(
 
 
 def _change_schedule(
-    context: Context,
+    context: ApplyContext,
     settings: command_pb2.CreateJobs,
     job_key: bytes,
     job_row: bytes,
@@ -321,7 +323,7 @@ def _change_schedule(
         pause.remember_tick(context, job_key, changed, waits=state == rows.JOB_WAITING)
 
 
-def _leave_schedule(context: Context, job_key: bytes, job_row: bytes) -> None:
+def _leave_schedule(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     """Takes the job from wherever it waits for the next tick of its old schedule."""
     if job_row[rows.JOB_STATE] == rows.JOB_WAITING:
         due_place.remove(context, job_key, job_row)

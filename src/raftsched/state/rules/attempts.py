@@ -3,7 +3,7 @@
 A success is not written here: the execution's own row tells of its newest attempt.
 """
 
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.store import attempt_rows, keys, rows
 
 # Kept for each execution, the newest ones.
@@ -13,7 +13,7 @@ ERROR_MAX_BYTES = 1_024
 
 
 def record(
-    context: Context,
+    context: ApplyContext,
     execution_key: bytes,
     execution_row: bytes,
     outcome: int,
@@ -43,7 +43,7 @@ def record(
         context.writer.delete(context.tables.attempts, key)
 
 
-def _kept(context: Context, execution_key: bytes) -> list[bytes]:
+def _kept(context: ApplyContext, execution_key: bytes) -> list[bytes]:
     """Keys of the execution's attempts, oldest first."""
     found = []
     cursor = context.writer.cursor(context.tables.attempts)
@@ -55,7 +55,7 @@ def _kept(context: Context, execution_key: bytes) -> list[bytes]:
     return found
 
 
-def _worker(context: Context, session: int) -> str:
+def _worker(context: ApplyContext, session: int) -> str:
     """The worker's name, kept with the attempt since sessions are forgotten earlier."""
     row = context.sessions.get(session)
     if row is None:

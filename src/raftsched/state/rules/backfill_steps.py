@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from raftsched.model.limits import JITTER_MAX_MS
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.rules import overlap, unfinished
 from raftsched.state.rules.backfills import chunks, end, pass_over, pass_over_until
 from raftsched.store import keys, rows
@@ -18,7 +18,7 @@ _FIRED_ALL = int(backfill_pb2.BACKFILL_STATE_DONE)
 _CANCELLED = int(backfill_pb2.BACKFILL_STATE_CANCELLED)
 
 
-def step(context: Context, deadline: bytes) -> None:
+def step(context: ApplyContext, deadline: bytes) -> None:
     """One step of the backfill whose row in deadlines this is."""
     number = keys.unpack_deadline(deadline)[2]
     (value,) = context.writer.get_all(context.tables.backfills, [backfill_key(number)])
@@ -33,7 +33,7 @@ def step(context: Context, deadline: bytes) -> None:
         _fire(context, number, backfill, job_key, job_row)
 
 
-def _search(context: Context, number: int, backfill: BackfillRow, job_key: bytes) -> None:
+def _search(context: ApplyContext, number: int, backfill: BackfillRow, job_key: bytes) -> None:
     """Passes over the times that have an execution: none of those fired before the first of these times, but for what
     the job's jitter had it run early."""
     ran: set[int] = set()
@@ -62,7 +62,7 @@ def _search(context: Context, number: int, backfill: BackfillRow, job_key: bytes
     _plan(context, number, backfill, context.now_ms)
 
 
-def _fire(context: Context, number: int, backfill: BackfillRow, job_key: bytes, job_row: bytes) -> None:
+def _fire(context: ApplyContext, number: int, backfill: BackfillRow, job_key: bytes, job_row: bytes) -> None:
     found = chunks(context, number, 1)
     if not found:
         end(context, number, backfill, _FIRED_ALL)
@@ -85,7 +85,7 @@ def _fire(context: Context, number: int, backfill: BackfillRow, job_key: bytes, 
         end(context, number, backfill, _FIRED_ALL)
 
 
-def _must_wait(context: Context, job_key: bytes, job_row: bytes) -> bool:
+def _must_wait(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     """While the job is paused, or its overlap policy would skip, queue or replace anything."""
     if job_row[rows.JOB_STATE] == rows.JOB_PAUSED or overlap.is_refused(context, job_key, job_row):
         return True
@@ -95,7 +95,7 @@ def _must_wait(context: Context, job_key: bytes, job_row: bytes) -> bool:
     return bool(unfinished.of_job(context, job_key, 1))
 
 
-def _plan(context: Context, number: int, backfill: BackfillRow, next_ms: int) -> None:
+def _plan(context: ApplyContext, number: int, backfill: BackfillRow, next_ms: int) -> None:
     """Writes the row, with its next step at that time."""
     context.writer.delete(context.tables.deadlines, keys.deadline(keys.BACKFILL, backfill.next_ms, number))
     context.writer.put(context.tables.deadlines, keys.deadline(keys.BACKFILL, next_ms, number), b"")

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.store import keys
 from raftsched.store.backfill_rows import BackfillRow, backfill_key, id_of, of_job, ticks_key, ticks_of
 from raftsched.v1 import backfill_pb2
@@ -11,7 +11,7 @@ _RUNNING = int(backfill_pb2.BACKFILL_STATE_RUNNING)
 _CANCELLED = int(backfill_pb2.BACKFILL_STATE_CANCELLED)
 
 
-def end(context: Context, number: int, row: BackfillRow, state: int) -> None:
+def end(context: ApplyContext, number: int, row: BackfillRow, state: int) -> None:
     """It fires nothing more; what has fired goes on."""
     if row.state != _RUNNING:
         return
@@ -23,7 +23,7 @@ def end(context: Context, number: int, row: BackfillRow, state: int) -> None:
     context.writer.put(context.tables.backfills, backfill_key(number), ended.pack())
 
 
-def forget_some(context: Context, job_key: bytes, limit: int) -> int:
+def forget_some(context: ApplyContext, job_key: bytes, limit: int) -> int:
     """Removes up to `limit` backfills of a job that is deleted; how many."""
     writer, table = context.writer, context.tables.backfills
     cursor = writer.cursor(table)
@@ -43,7 +43,7 @@ def forget_some(context: Context, job_key: bytes, limit: int) -> int:
     return len(found)
 
 
-def chunks(context: Context, number: int, limit: int) -> list[tuple[bytes, bytes]]:
+def chunks(context: ApplyContext, number: int, limit: int) -> list[tuple[bytes, bytes]]:
     """Keys and columns of up to `limit` rows of a backfill's ticks, oldest first."""
     prefix = ticks_of(number)
     found: list[tuple[bytes, bytes]] = []
@@ -56,7 +56,7 @@ def chunks(context: Context, number: int, limit: int) -> list[tuple[bytes, bytes
     return found
 
 
-def pass_over(context: Context, number: int, ticks_ms: set[int]) -> int:
+def pass_over(context: ApplyContext, number: int, ticks_ms: set[int]) -> int:
     """Takes these times out of a backfill's list, as far as they are in it; how many were."""
     writer, table = context.writer, context.tables.backfills
     prefix = ticks_of(number)
@@ -81,7 +81,7 @@ def pass_over(context: Context, number: int, ticks_ms: set[int]) -> int:
     return gone
 
 
-def pass_over_until(context: Context, number: int, until_ms: int) -> int:
+def pass_over_until(context: ApplyContext, number: int, until_ms: int) -> int:
     """Takes all times up to that one out of a backfill's list; how many there were."""
     writer, table = context.writer, context.tables.backfills
     gone = 0

@@ -10,7 +10,7 @@ from raftsched.model.calendars import Calendar, CalendarUse, calendar_of
 from raftsched.model.errors import ImpossibleState, InvalidField
 from raftsched.model.recurrence import CronSchedule, Fold, Gap
 from raftsched.model.zones import TZDATA, ZoneData
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
 from raftsched.store.calendar_rows import calendar_record
 from raftsched.store.environment import View
@@ -20,7 +20,7 @@ from raftsched.v1 import job_pb2
 FindCalendar = Callable[[str, str], bytes | None]
 
 
-def check_calendars(context: Context, schedule: command_pb2.Schedule, field: str) -> None:
+def check_calendars(context: ApplyContext, schedule: command_pb2.Schedule, field: str) -> None:
     """Raises InvalidField unless all calendars that the schedule names are there."""
     for number, use in enumerate(schedule.calendars):
         key = keys.calendar(use.namespace, use.calendar)

@@ -7,7 +7,7 @@ An occurrence is missed when it fires more than a second after it was due. A job
 from dataclasses import dataclass
 
 from raftsched.model.limits import CATCH_UP_MAX, CATCH_UP_NONE_WINDOW_MS, MISSED_AFTER_MS, SECOND_MS
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.memory.ticks import Timetable
 from raftsched.store import keys, rows
@@ -31,7 +31,9 @@ class Plan:
     is_cut_off: bool
 
 
-def plan(context: Context, profile: Profile, timetable: Timetable, job_key: bytes, tick_ms: int, until_ms: int) -> Plan:
+def plan(
+    context: ApplyContext, profile: Profile, timetable: Timetable, job_key: bytes, tick_ms: int, until_ms: int
+) -> Plan:
     """`tick_ms` is the tick that the job waits for, `until_ms` the latest time of one that is due."""
     number = number_beside_table(context, timetable, job_key, tick_ms)
     latest_ms, before_ms, missed = timetable.latest(tick_ms, until_ms, number=number)
@@ -77,7 +79,7 @@ def is_missed(due_ms: int, now_ms: int) -> bool:
     return now_ms - due_ms > MISSED_AFTER_MS
 
 
-def keep_ticks(context: Context, job_key: bytes, job_row: bytes) -> None:
+def keep_ticks(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     """From now on the schedule's table keeps the ticks that the job may have to catch up with, though they are over."""
     if _kept(context.catalog.profile(job_row[rows.JOB_PROFILE])) == 1:
         return
@@ -86,14 +88,14 @@ def keep_ticks(context: Context, job_key: bytes, job_row: bytes) -> None:
         context.writer.put(context.tables.meta, key, b"")
 
 
-def needs_old_ticks(context: Context, schedule: int) -> bool:
+def needs_old_ticks(context: ApplyContext, schedule: int) -> bool:
     """Whether any job of the schedule is between keep_ticks and caught_up."""
     prefix = keys.META_KEEP_TICKS + keys.pack_small_id(schedule)
     cursor = context.writer.cursor(context.tables.meta)
     return cursor.set_range(prefix) and cursor.key().startswith(prefix)
 
 
-def caught_up(context: Context, job_key: bytes, job_row: bytes) -> None:
+def caught_up(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     """The job waits for a tick to come, or for none any more: nothing of the past is needed for it."""
     context.writer.delete(context.tables.meta, keys.META_KEEP_TICKS + job_row[rows.JOB_SCHEDULE] + job_key)
     context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_TICK_NUMBER))
@@ -116,7 +118,7 @@ def _never_after_pause(profile: Profile) -> bool:
     return profile.message.catch_up == job_pb2.CATCH_UP_POLICY_NONE
 
 
-def _was_paused(context: Context, profile: Profile, job_key: bytes, tick_ms: int) -> bool:
+def _was_paused(context: ApplyContext, profile: Profile, job_key: bytes, tick_ms: int) -> bool:
     """Whether the job's occurrence of that tick was due in its last pause."""
     pause = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_PAUSE))
     if pause is None:
@@ -125,7 +127,7 @@ def _was_paused(context: Context, profile: Profile, job_key: bytes, tick_ms: int
     return paused_ms <= profile.due_ms(keys.unpack_id(job_key), tick_ms) <= resumed_ms
 
 
-def number_beside_table(context: Context, timetable: Timetable, job_key: bytes, tick_ms: int) -> int | None:
+def number_beside_table(context: ApplyContext, timetable: Timetable, job_key: bytes, tick_ms: int) -> int | None:
     """The number of a tick that the table has forgotten since the job was paused."""
     if timetable.is_interval or timetable.number(tick_ms) is not None:
         return None

@@ -1,11 +1,11 @@
 """A recurring job that is through: it waits for nothing any more, and its name is free."""
 
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.rules import catch_up
 from raftsched.store import rows
 
 
-def complete(context: Context, job_key: bytes, job_row: bytes) -> bytes:
+def complete(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
     """For a recurring job that stands in neither due nor starved; its row as it is then written."""
     context.ticks.use(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]), -1)
     catch_up.caught_up(context, job_key, job_row)

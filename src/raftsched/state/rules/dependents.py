@@ -8,7 +8,7 @@ from raftsched.model import limits
 from raftsched.model.dag import Rule, ordered
 from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.context import Context, check_column
+from raftsched.state.context import ApplyContext, check_column
 from raftsched.store import keys, rows
 from raftsched.store.graph_rows import (
     EDGES_ONCE,
@@ -52,7 +52,9 @@ class Plan:
     upstreams: _Upstreams
 
 
-def check(context: Context, command: command_pb2.CreateJobs, profiles: Sequence[command_pb2.Profile]) -> Plan | None:
+def check(
+    context: ApplyContext, command: command_pb2.CreateJobs, profiles: Sequence[command_pb2.Profile]
+) -> Plan | None:
     """None when no job depends on another. Raises InvalidField, DependencyCycle or JobNotFound."""
     rules = {}
     of_profile = [profile.dependency_rule for profile in profiles]
@@ -83,7 +85,7 @@ def check(context: Context, command: command_pb2.CreateJobs, profiles: Sequence[
     return Plan(rules, outside, inside, recurring, upstreams)
 
 
-def write(context: Context, plan: Plan, first: int) -> None:
+def write(context: ApplyContext, plan: Plan, first: int) -> None:
     """Writes edges, headers and what has been counted already; `first` is the id of the command's first job."""
     writer, tables = context.writer, context.tables
     edges: list[bytes] = []
@@ -154,7 +156,7 @@ def _edges(
     return outside, inside
 
 
-def _find(context: Context, outside: dict[int, list[bytes]]) -> _Upstreams:
+def _find(context: ApplyContext, outside: dict[int, list[bytes]]) -> _Upstreams:
     """Looks up the jobs that exist already. Raises JobNotFound."""
     writer, tables = context.writer, context.tables
     wanted = list(dict.fromkeys(job_key for of_job in outside.values() for job_key in of_job))
@@ -188,7 +190,7 @@ def _find(context: Context, outside: dict[int, list[bytes]]) -> _Upstreams:
     return upstreams
 
 
-def _mark(context: Context, job_key: bytes, job_row: bytes) -> bytes:
+def _mark(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
     """Whether a job that nobody depended on so far runs once or by ticks."""
     if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
         return EDGES_RECURRING

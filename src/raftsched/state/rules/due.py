@@ -15,7 +15,7 @@ from itertools import accumulate, islice
 
 import lmdb
 
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
 
 # Rows read at once: little when a shard has few in a bucket, more as it turns out to have many.
@@ -51,11 +51,11 @@ class Taken:
             self.places += [key[keys.DUE_PLACE]] * count
 
 
-def put(context: Context, key: bytes, kind: bytes) -> None:
+def put(context: ApplyContext, key: bytes, kind: bytes) -> None:
     context.writer.put(context.tables.due, key, kind)
 
 
-def put_jobs(context: Context, jobs: Iterable[int], times_ms: Iterable[int], kind: bytes) -> None:
+def put_jobs(context: ApplyContext, jobs: Iterable[int], times_ms: Iterable[int], kind: bytes) -> None:
     """Jobs that are not in the index, each due at its time; those in order of id can share rows."""
     found: list[DueRow] = []
     first = following = at_ms = 0
@@ -77,12 +77,12 @@ def put_jobs(context: Context, jobs: Iterable[int], times_ms: Iterable[int], kin
         context.writer.put_many(context.tables.due, [key for key, _ in found], values)
 
 
-def remove(context: Context, key: bytes) -> bool:
+def remove(context: ApplyContext, key: bytes) -> bool:
     """Whether that was in the index."""
     return bool(remove_named(context, [key]))
 
 
-def remove_named(context: Context, named: Iterable[bytes]) -> dict[bytes, bytes]:
+def remove_named(context: ApplyContext, named: Iterable[bytes]) -> dict[bytes, bytes]:
     """Removes those of these keys that are in the index; the kind of each."""
     found: dict[bytes, bytes] = {}
     wanted, at = sorted(set(named)), 0
@@ -110,19 +110,19 @@ def remove_named(context: Context, named: Iterable[bytes]) -> dict[bytes, bytes]
     return found
 
 
-def is_there(context: Context, key: bytes) -> bool:
+def is_there(context: ApplyContext, key: bytes) -> bool:
     """Whether that is in the index."""
     return _row_of(context.writer.cursor(context.tables.due), key) is not None
 
 
-def next_due_ms(context: Context, shards: Sequence[int]) -> int | None:
+def next_due_ms(context: ApplyContext, shards: Sequence[int]) -> int | None:
     """When the earliest row of these shards is due."""
     cursor = context.writer.cursor(context.tables.due)
     heads = [due_ms for shard in shards if (due_ms := _head_ms(cursor, shard)) is not None]
     return min(heads, default=None)
 
 
-def take(context: Context, shards: Sequence[int], limit: int) -> tuple[Taken, bool]:
+def take(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[Taken, bool]:
     """Up to `limit` of what is due by the replicated clock, and whether more is."""
     cursor = context.writer.cursor(context.tables.due)
     now_ms = context.now_ms
@@ -154,7 +154,7 @@ def take(context: Context, shards: Sequence[int], limit: int) -> tuple[Taken, bo
     return taken, left < 0 or bool(heads)
 
 
-def look(context: Context, start: bytes, until_ms: int, limit: int) -> tuple[list[bytes], bytes | None]:
+def look(context: ApplyContext, start: bytes, until_ms: int, limit: int) -> tuple[list[bytes], bytes | None]:
     """Up to `limit` keys of the shard of `start`, from that key up to that time; and the shard's key after them."""
     shard = start[keys.DUE_SHARD]
     end = keys.due_until(int.from_bytes(shard, "big"), until_ms)
@@ -184,7 +184,7 @@ def stands_for(row: DueRow) -> list[bytes]:
     ]
 
 
-def _put_run(context: Context, first: int, end: int, due_ms: int, kind: bytes) -> None:
+def _put_run(context: ApplyContext, first: int, end: int, due_ms: int, kind: bytes) -> None:
     """Neighbours that share a row, up to before `end`; perhaps none."""
     if first < end:
         context.writer.put(context.tables.due, *_row(first, end - first, due_ms, kind))
@@ -214,7 +214,7 @@ def _count(value: bytes) -> int:
     return 1 if len(value) == 1 else value[rows.DUE_COUNT]
 
 
-def _cut(context: Context, row: DueRow, surplus: int) -> DueRow:
+def _cut(context: ApplyContext, row: DueRow, surplus: int) -> DueRow:
     """The row without its last ones, which are due as before."""
     key, value = row
     first, count = keys.unpack_id(key[keys.DUE_JOB]), value[rows.DUE_COUNT] - surplus

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.rules import due
 from raftsched.store import keys, rows
 
@@ -16,7 +16,7 @@ class DueLanes:
     following: bytes | None
 
 
-def look(context: Context, start: bytes, until_ms: int, limit: int) -> DueLanes:
+def look(context: ApplyContext, start: bytes, until_ms: int, limit: int) -> DueLanes:
     """Up to `limit` keys of the shard of the key `start`, from there up to that time. Changes nothing."""
     found, following = due.look(context, start, until_ms, limit)
     jobs = context.writer.get_many(context.tables.jobs, [key[keys.DUE_JOB] for key in found])

@@ -1,16 +1,16 @@
 """What follows the end of an execution: every way to end goes through here, and whoever must know is told."""
 
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
 
 
-def ended(context: Context, executions: EndedExecutions, status: ExecutionState) -> None:
+def ended(context: ApplyContext, executions: EndedExecutions, status: ExecutionState) -> None:
     """These executions have just become `status`, a terminal one, and their rows are written."""
     for follow in context.end_followers:
         follow(context, executions, status)
 
 
-def one_ended(context: Context, execution_key: bytes, execution_row: bytes, status: ExecutionState) -> None:
+def one_ended(context: ApplyContext, execution_key: bytes, execution_row: bytes, status: ExecutionState) -> None:
     """As ended, for one, by its key and row."""
     ended(context, EndedExecutions.one(execution_key, execution_row), status)

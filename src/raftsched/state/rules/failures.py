@@ -7,7 +7,7 @@ from raftsched.model import suspicion
 from raftsched.model.limits import ERROR_MAX_BYTES, MAX_LOST_LEASES
 from raftsched.model.retry import RUN_TIMEOUT_CLASS, backoff_ms, is_retryable
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.rules import attempts, due, endings
 from raftsched.state.rules.lifecycle import BURY, FAIL, LOSE, SNOOZE
@@ -46,7 +46,7 @@ def failed_already(execution_row: bytes) -> bool:
     return execution.status in _AFTER_FAILURE and 0 < execution.attempt <= execution.failures
 
 
-def fail(context: Context, execution_key: bytes, execution_row: bytes, failure: Failure) -> None:
+def fail(context: ApplyContext, execution_key: bytes, execution_row: bytes, failure: Failure) -> None:
     """Ends the attempt of a leased or running execution whose lease block it has left.
 
     It waits for its backoff, or becomes a dead letter: when the failure is permanent or of a class that is not
@@ -91,7 +91,7 @@ def fail(context: Context, execution_key: bytes, execution_row: bytes, failure: 
     _wait(context, execution_key, execution_row, FAIL[execution_row[_STATUS]], retry_ms, first_began_ms, failure.error)
 
 
-def snooze(context: Context, execution_key: bytes, execution_row: bytes, failure: Failure) -> None:
+def snooze(context: ApplyContext, execution_key: bytes, execution_row: bytes, failure: Failure) -> None:
     """Lets a leased or running execution, which has left its lease block, run again after `retry_after_ms`.
 
     That is no failure and uses no attempt; but after a failure a time that is too late for an attempt stays so.
@@ -126,14 +126,16 @@ def snooze(context: Context, execution_key: bytes, execution_row: bytes, failure
     )
 
 
-def may_end_by_timeout(context: Context, execution_row: bytes) -> bool:
+def may_end_by_timeout(context: ApplyContext, execution_row: bytes) -> bool:
     """Whether a run timeout of the present attempt may make the execution a dead letter."""
     settings = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).message
     is_last = rows.number_at(execution_row, rows.EXECUTION_FAILURES) + 1 >= settings.max_attempts
     return is_last or not is_retryable((RUN_TIMEOUT_CLASS,), settings.non_retryable_errors)
 
 
-def lose(context: Context, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes], crashed_with: int) -> None:
+def lose(
+    context: ApplyContext, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes], crashed_with: int
+) -> None:
     """Makes the executions of a lease block that is gone PENDING again.
 
     `crashed_with` counts all that their worker held when it died; 0: the loss raises no suspicion. An execution becomes
@@ -178,7 +180,7 @@ def lose(context: Context, execution_keys: Sequence[bytes], execution_rows: Sequ
 
 
 def without_late(
-    context: Context, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]
+    context: ApplyContext, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]
 ) -> tuple[list[bytes], list[bytes]]:
     """Of PENDING executions that have left the ready queue, those that may still begin; the others are dead letters."""
     kept_keys, kept = [], []
@@ -200,14 +202,14 @@ def without_late(
     return kept_keys, kept
 
 
-def _end_as_asked(context: Context, execution_key: bytes, execution_row: bytes, failure: Failure) -> None:
+def _end_as_asked(context: ApplyContext, execution_key: bytes, execution_row: bytes, failure: Failure) -> None:
     """An execution that a caller wanted cancelled has ended without success: it is not tried again."""
     _record(context, execution_key, execution_row, execution_pb2.ATTEMPT_OUTCOME_FAILED, failure)
     execution_row = rows.changed_execution(execution_row, started_ms=failure.started_ms)
     end_as_revoked(context, execution_key, execution_row, failure.ended_ms, error=failure.error)
 
 
-def _record(context: Context, execution_key: bytes, execution_row: bytes, outcome: int, failure: Failure) -> None:
+def _record(context: ApplyContext, execution_key: bytes, execution_row: bytes, outcome: int, failure: Failure) -> None:
     attempts.record(
         context,
         execution_key,
@@ -244,7 +246,7 @@ def _too_late(profile: Profile, error: str) -> str:
 
 
 def _wait(
-    context: Context,
+    context: ApplyContext,
     execution_key: bytes,
     execution_row: bytes,
     status: bytes,
@@ -267,7 +269,7 @@ def _wait(
 
 
 def _bury(
-    context: Context, execution_key: bytes, execution_row: bytes, namespace: int, first_began_ms: int, error: str
+    context: ApplyContext, execution_key: bytes, execution_row: bytes, namespace: int, first_began_ms: int, error: str
 ) -> None:
     """Writes a row that says DEAD_LETTER, and its entry in the dead letters."""
     status = BURY[execution_row[_STATUS]]

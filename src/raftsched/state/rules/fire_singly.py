@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.memory.ticks import Timetable
 from raftsched.state.rules import catch_up, completion, due_place, overlap, ran_ahead, skipped, start_deadline
@@ -16,12 +16,12 @@ from raftsched.v1 import execution_pb2, worker_pb2
 _OF_SCHEDULE = 0
 
 
-def fire_job(context: Context, job_key: bytes) -> None:
+def fire_job(context: ApplyContext, job_key: bytes) -> None:
     """As fire_jobs, for one."""
     fire_jobs(context, (job_key,), Budget(context.writer))
 
 
-def fire_jobs(context: Context, job_keys: Iterable[bytes], budget: Budget) -> int:
+def fire_jobs(context: ApplyContext, job_keys: Iterable[bytes], budget: Budget) -> int:
     """For jobs that wait, and whose due rows have been removed since their time has come.
 
     Ends when the budget is spent, after one at least; how many were fired.
@@ -45,7 +45,7 @@ def fire_jobs(context: Context, job_keys: Iterable[bytes], budget: Budget) -> in
     return fired
 
 
-def _fire_one_off(context: Context, profile: Profile, job_key: bytes, job_row: bytes) -> None:
+def _fire_one_off(context: ApplyContext, profile: Profile, job_key: bytes, job_row: bytes) -> None:
     scheduled_for_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
     job_row = rows.changed_job(job_row, state=rows.JOB_FIRED)
     if not start_deadline.is_over(context, profile, scheduled_for_ms, _OF_SCHEDULE):
@@ -59,7 +59,7 @@ def _fire_one_off(context: Context, profile: Profile, job_key: bytes, job_row: b
     start_deadline.record(context, job_key, job_row, scheduled_for_ms, _OF_SCHEDULE)
 
 
-def _fire_tick(context: Context, profile: Profile, timetable: Timetable, job_key: bytes, job_row: bytes) -> None:
+def _fire_tick(context: ApplyContext, profile: Profile, timetable: Timetable, job_key: bytes, job_row: bytes) -> None:
     tick_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
     jitter_ms = profile.jitter_of(keys.unpack_id(job_key))
     context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_PACED))
@@ -92,7 +92,7 @@ def _fire_tick(context: Context, profile: Profile, timetable: Timetable, job_key
 
 
 def _start(
-    context: Context,
+    context: ApplyContext,
     profile: Profile,
     timetable: Timetable,
     job_key: bytes,
@@ -122,7 +122,7 @@ def _start(
 
 
 def _wait_for_ticks(
-    context: Context, timetable: Timetable, job_key: bytes, job_row: bytes, plan: catch_up.Plan, tick_ms: int
+    context: ApplyContext, timetable: Timetable, job_key: bytes, job_row: bytes, plan: catch_up.Plan, tick_ms: int
 ) -> None:
     """The first tick that is not settled is found again once the table goes on."""
     fire_ms = plan.fire_ms
@@ -136,7 +136,7 @@ def _wait_for_ticks(
 
 
 def _wait(
-    context: Context,
+    context: ApplyContext,
     profile: Profile,
     timetable: Timetable,
     job_key: bytes,
@@ -164,17 +164,17 @@ def _wait(
         catch_up.caught_up(context, job_key, job_row)
 
 
-def _starve(context: Context, job_key: bytes, job_row: bytes, last_ms: int) -> None:
+def _starve(context: ApplyContext, job_key: bytes, job_row: bytes, last_ms: int) -> None:
     job_row = rows.changed_job(job_row, state=rows.JOB_STARVED, scheduled_for_ms=last_ms)
     context.writer.put(context.tables.jobs, job_key, job_row)
     context.writer.put(context.tables.starved, job_row[rows.JOB_SCHEDULE] + job_key, b"")
 
 
-def _runs(context: Context, job_key: bytes) -> int:
+def _runs(context: ApplyContext, job_key: bytes) -> int:
     value = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_RUNS))
     return keys.unpack_id(value) if value is not None else 0
 
 
-def _runs_are_through(context: Context, profile: Profile, job_key: bytes) -> bool:
+def _runs_are_through(context: ApplyContext, profile: Profile, job_key: bytes) -> bool:
     max_runs = profile.message.max_runs
     return bool(max_runs) and _runs(context, job_key) >= max_runs

@@ -4,7 +4,7 @@ An execution knows the one before. Where that is not kept any more but older one
 newest that is left when it is written. It may go later, and may then have such a row in turn.
 """
 
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
 from raftsched.store.executions import beyond_gap
 
@@ -13,7 +13,7 @@ from raftsched.store.executions import beyond_gap
 _HOPS = 1_000
 
 
-def newest_left(context: Context, job_key: bytes, newest: bytes) -> bytes:
+def newest_left(context: ApplyContext, job_key: bytes, newest: bytes) -> bytes:
     """The newest execution of a job that is kept, NO_EXECUTION if none is; `newest` is the one that its row names.
 
     The way there is removed: the row is to name what was found.
@@ -27,7 +27,7 @@ def newest_left(context: Context, job_key: bytes, newest: bytes) -> bytes:
 class Gaps:
     """What one command, which removes executions in order of id, leaves of the ways back to older ones."""
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: ApplyContext) -> None:
         self._context = context
         # Those that the command removes, with what is left before each.
         self._gone: dict[bytes, bytes] = {}

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 import lmdb
 
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.rules import instances, workflows
 from raftsched.store import keys, rows
@@ -29,7 +29,7 @@ _OUTCOMES = {
 }
 
 
-def follow(context: Context, ended: EndedExecutions, status: ExecutionState) -> None:
+def follow(context: ApplyContext, ended: EndedExecutions, status: ExecutionState) -> None:
     """These executions have ended: notes what is to be told. Returns at once where no job depends on another."""
     if not context.graph.has_edges:
         return
@@ -45,7 +45,7 @@ def follow(context: Context, ended: EndedExecutions, status: ExecutionState) -> 
 
 
 def _note_ends(
-    context: Context, items: Sequence[tuple[bytes, bytes]], marks: Mapping[bytes, bytes], status: ExecutionState
+    context: ApplyContext, items: Sequence[tuple[bytes, bytes]], marks: Mapping[bytes, bytes], status: ExecutionState
 ) -> None:
     """Downstream jobs are to be told of these."""
     # What an instance started may have begun long after the tick that began the instance.
@@ -73,7 +73,7 @@ def _note_ends(
         )
 
 
-def _close(context: Context, executions: EndedExecutions) -> None:
+def _close(context: ApplyContext, executions: EndedExecutions) -> None:
     """What started these executions need not be kept, once all upstreams have been counted."""
     profile = context.catalog.profile
     depending = {key for key in executions.profiles if profile(key).depends}
@@ -92,7 +92,7 @@ def _close(context: Context, executions: EndedExecutions) -> None:
             context.graph.add(Work(WorkKind.CLOSE, keys.unpack_id(job_key), instance))
 
 
-def cancelled(context: Context, job_key: bytes, newest_execution: bytes) -> None:
+def cancelled(context: ApplyContext, job_key: bytes, newest_execution: bytes) -> None:
     """The job has become CANCELLED: to those that wait for a run of it that is to come it counts as skipped."""
     if not context.graph.has_edges:
         return
@@ -103,7 +103,7 @@ def cancelled(context: Context, job_key: bytes, newest_execution: bytes) -> None
         _will_not_run_again(context, job_key)
 
 
-def removed(context: Context, job_key: bytes) -> None:
+def removed(context: ApplyContext, job_key: bytes) -> None:
     """The job is not there any more: what is kept of it goes, in steps."""
     if not context.graph.has_edges:
         return
@@ -112,12 +112,12 @@ def removed(context: Context, job_key: bytes) -> None:
     context.graph.add(Work(WorkKind.FORGET, keys.unpack_id(job_key)))
 
 
-def _will_not_run_again(context: Context, job_key: bytes) -> None:
+def _will_not_run_again(context: ApplyContext, job_key: bytes) -> None:
     if context.writer.get(context.tables.edges, keys.edges_of(job_key)) == EDGES_RECURRING:
         context.graph.add(Work(WorkKind.GONE, keys.unpack_id(job_key)))
 
 
-def advance(context: Context) -> None:
+def advance(context: ApplyContext) -> None:
     """Carries out a bounded part of the work list, oldest first. Call at the end of each entry."""
     left = MAX_STEPS
     while left > 0 and not context.graph.is_empty:
@@ -140,7 +140,7 @@ def advance(context: Context) -> None:
             context.graph.look_again()
 
 
-def _judge(context: Context, key: bytes, work: Work, limit: int) -> int:
+def _judge(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
     steps, seen_ms = instances.judge(context, keys.pack_id(work.job), work.told, limit)
     if seen_ms is None:
         context.graph.done(key)
@@ -149,7 +149,7 @@ def _judge(context: Context, key: bytes, work: Work, limit: int) -> int:
     return steps
 
 
-def _tell(context: Context, key: bytes, work: Work, limit: int) -> int:
+def _tell(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
     """Tells further downstream jobs, about `limit` at most; how much that was."""
     upstream = keys.pack_id(work.job)
     downstreams = _edges_after(context, upstream, work.told, limit + 1)
@@ -167,7 +167,7 @@ def _tell(context: Context, key: bytes, work: Work, limit: int) -> int:
     return steps
 
 
-def _edges_after(context: Context, upstream: bytes, told: int, limit: int) -> list[bytes]:
+def _edges_after(context: ApplyContext, upstream: bytes, told: int, limit: int) -> list[bytes]:
     """Keys of up to `limit` downstream jobs after `told`."""
     found: list[bytes] = []
     cursor = context.writer.cursor(context.tables.edges)
@@ -179,7 +179,7 @@ def _edges_after(context: Context, upstream: bytes, told: int, limit: int) -> li
     return found
 
 
-def _forget(context: Context, key: bytes, work: Work, limit: int) -> int:
+def _forget(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
     """Removes rows of a job that is gone; the last step removes the row of the work list."""
     job_key = keys.pack_id(work.job)
     writer, tables = context.writer, context.tables
@@ -209,7 +209,7 @@ def _forget(context: Context, key: bytes, work: Work, limit: int) -> int:
     return 1
 
 
-def _forget_workflow(context: Context, key: bytes, work: Work, limit: int) -> int:
+def _forget_workflow(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
     """Removes names of the nodes of a workflow of which no job is left."""
     gone = _with_prefix(context, context.tables.workflows, keys.pack_id(work.job), max(limit, 1))
     context.writer.delete_many(context.tables.workflows, gone)
@@ -218,7 +218,7 @@ def _forget_workflow(context: Context, key: bytes, work: Work, limit: int) -> in
     return len(gone)
 
 
-def _with_prefix(context: Context, table: lmdb._Database, prefix: bytes, limit: int) -> list[bytes]:
+def _with_prefix(context: ApplyContext, table: lmdb._Database, prefix: bytes, limit: int) -> list[bytes]:
     found: list[bytes] = []
     cursor = context.writer.cursor(table)
     if cursor.set_range(prefix):

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.rules import timed_keys
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
@@ -19,7 +19,7 @@ class Known:
     job_ids: range
 
 
-def find(context: Context, namespace: str, key: str) -> Known | None:
+def find(context: ApplyContext, namespace: str, key: str) -> Known | None:
     """The request that used this key first."""
     value = context.writer.get(context.tables.idempotency, keys.idempotency(namespace, key))
     if value is None:
@@ -28,13 +28,13 @@ def find(context: Context, namespace: str, key: str) -> Known | None:
     return Known(fingerprint, range(first, first + count))
 
 
-def remember(context: Context, namespace: str, key: str, fingerprint: bytes, first: int, count: int) -> None:
+def remember(context: ApplyContext, namespace: str, key: str, fingerprint: bytes, first: int, count: int) -> None:
     """The jobs from `first` on were created under this key."""
     value = rows.IDEMPOTENCY.pack(fingerprint, first, count, context.now_ms)
     put(context, keys.idempotency(namespace, key), value)
 
 
-def find_each(context: Context, wanted: Sequence[bytes]) -> dict[bytes, Known]:
+def find_each(context: ApplyContext, wanted: Sequence[bytes]) -> dict[bytes, Known]:
     """As `find`, by keys as the store has them: those that were used."""
     found = {}
     for key, value in context.writer.get_many(context.tables.idempotency, wanted):
@@ -43,7 +43,7 @@ def find_each(context: Context, wanted: Sequence[bytes]) -> dict[bytes, Known]:
     return found
 
 
-def remember_each(context: Context, own: Sequence[bytes], fingerprints: Sequence[bytes], first: int) -> None:
+def remember_each(context: ApplyContext, own: Sequence[bytes], fingerprints: Sequence[bytes], first: int) -> None:
     """As `remember`, of one job for each of these keys, which are as the store has them; `first` is the first's id."""
     now_ms = context.now_ms
     values = [rows.IDEMPOTENCY.pack(one, job, 1, now_ms) for job, one in enumerate(fingerprints, first)]
@@ -57,18 +57,18 @@ def first_asked_ms(view: View, namespace: str, key: str) -> int | None:
     return rows.IDEMPOTENCY.unpack(value)[3] if value is not None else None
 
 
-def put(context: Context, key: bytes, value: bytes) -> None:
+def put(context: ApplyContext, key: bytes, value: bytes) -> None:
     """A row for a key that has none, with the time it came, by which it is removed one day."""
     context.writer.put(context.tables.idempotency, key, value)
     context.writer.put(context.tables.idempotency, keys.idempotency_time(context.now_ms, key), b"")
 
 
-def forget_old(context: Context, before_ms: int, limit: int) -> int:
+def forget_old(context: ApplyContext, before_ms: int, limit: int) -> int:
     """Removes at most `limit` keys that came before then; how many."""
     end = keys.idempotency_time(max(before_ms, 0), b"")
     return timed_keys.remove_before(context, context.tables.idempotency, end, limit)
 
 
-def oldest_ms(context: Context) -> int | None:
+def oldest_ms(context: ApplyContext) -> int | None:
     """When the oldest key that is kept came; None when there is none."""
     return timed_keys.oldest_ms(context, context.tables.idempotency)

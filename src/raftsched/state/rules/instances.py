@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from raftsched.model.dag import Rule, Verdict
 from raftsched.model.dag import judge as judge_rule
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.rules import overlap
 from raftsched.store import keys, rows
 from raftsched.store.graph_rows import Ended, Instance, InstanceState, Kept, Outcome, Wait, Work, WorkKind
@@ -32,7 +32,7 @@ class _Waiting:
     wait: Wait
 
 
-def tell(context: Context, downstream: bytes, work: Work) -> int:
+def tell(context: ApplyContext, downstream: bytes, work: Work) -> int:
     """Counts how the upstream `work.job` ended, unless that has been counted, and does what follows; the steps taken.
 
     The newest execution of an upstream is the one that counts.
@@ -72,7 +72,7 @@ def tell(context: Context, downstream: bytes, work: Work) -> int:
     return steps + _judge(context, waiting, work.instance)
 
 
-def upstream_gone(context: Context, downstream: bytes, upstream: bytes) -> int:
+def upstream_gone(context: ApplyContext, downstream: bytes, upstream: bytes) -> int:
     """Counts a recurring upstream that will not run again as skipped in each instance that it has not ended in.
 
     Returns the steps taken. Without any other that recurs no instance begins any more, so the job will not run either.
@@ -95,7 +95,7 @@ def upstream_gone(context: Context, downstream: bytes, upstream: bytes) -> int:
     return 1 + len(found)
 
 
-def _end_if_none_recurs(context: Context, waiting: _Waiting) -> None:
+def _end_if_none_recurs(context: ApplyContext, waiting: _Waiting) -> None:
     wait = waiting.wait
     is_last = wait.recurring and len(wait.gone) // keys.ID_BYTES == wait.total - wait.once
     if is_last and waiting.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED:
@@ -104,7 +104,9 @@ def _end_if_none_recurs(context: Context, waiting: _Waiting) -> None:
             context.graph.add(Work(WorkKind.GONE, keys.unpack_id(waiting.job_key)))
 
 
-def _count_as_skipped(context: Context, waiting: _Waiting, instance: bytes, counts: Instance, upstream: bytes) -> int:
+def _count_as_skipped(
+    context: ApplyContext, waiting: _Waiting, instance: bytes, counts: Instance, upstream: bytes
+) -> int:
     """How many upstreams were added to the counts of the instance: none where this one has ended, or may yet."""
     writer, table = context.writer, context.tables.waits
     outcome = waiting.job_key + instance + upstream
@@ -115,7 +117,7 @@ def _count_as_skipped(context: Context, waiting: _Waiting, instance: bytes, coun
     return 1
 
 
-def _is_to_end(context: Context, upstream: bytes, instance: bytes) -> bool:
+def _is_to_end(context: ApplyContext, upstream: bytes, instance: bytes) -> bool:
     """Whether an instance of an upstream that waits for others itself is open, or its execution is under way."""
     value = context.writer.get(context.tables.waits, upstream + instance)
     if value is None or _load(context, upstream) is None:
@@ -126,7 +128,7 @@ def _is_to_end(context: Context, upstream: bytes, instance: bytes) -> bool:
     )
 
 
-def judge(context: Context, job_key: bytes, after_ms: int, limit: int) -> tuple[int, int | None]:
+def judge(context: ApplyContext, job_key: bytes, after_ms: int, limit: int) -> tuple[int, int | None]:
     """Sees which instances can start, about as many as take `limit` steps; the steps taken, and where to go on, None at
     the end. `after_ms`: where the call before ended."""
     waiting = _load(context, job_key)
@@ -144,7 +146,7 @@ def judge(context: Context, job_key: bytes, after_ms: int, limit: int) -> tuple[
     return 1, None
 
 
-def left_queue(context: Context, job_key: bytes, instance_ms: int, execution: int) -> int:
+def left_queue(context: ApplyContext, job_key: bytes, instance_ms: int, execution: int) -> int:
     """What an instance had started, and waited in the overlap queue, is that execution now, or skipped if 0; the steps
     taken."""
     waiting = _load(context, job_key)
@@ -156,7 +158,7 @@ def left_queue(context: Context, job_key: bytes, instance_ms: int, execution: in
     return 1
 
 
-def close(context: Context, job_key: bytes, instance_ms: int) -> int:
+def close(context: ApplyContext, job_key: bytes, instance_ms: int) -> int:
     """Forgets an instance of a recurring job that has run well, if all its upstreams were counted; the steps taken."""
     waiting = _load(context, job_key)
     if waiting is None or not instance_ms:
@@ -167,7 +169,7 @@ def close(context: Context, job_key: bytes, instance_ms: int) -> int:
     return _close_if_complete(context, waiting, instance_ms, Instance.unpack(value))
 
 
-def _load(context: Context, job_key: bytes) -> _Waiting | None:
+def _load(context: ApplyContext, job_key: bytes) -> _Waiting | None:
     """None when it is not there any more, or is cancelled."""
     value = context.writer.get(context.tables.waits, job_key)
     job_row = context.writer.get(context.tables.jobs, job_key)
@@ -176,12 +178,12 @@ def _load(context: Context, job_key: bytes) -> _Waiting | None:
     return _Waiting(job_key, job_row, Wait.unpack(value))
 
 
-def _counts(context: Context, waiting: _Waiting, instance: bytes) -> Instance:
+def _counts(context: ApplyContext, waiting: _Waiting, instance: bytes) -> Instance:
     value = context.writer.get(context.tables.waits, waiting.job_key + instance)
     return Instance.unpack(value) if value is not None else Instance()
 
 
-def _judge(context: Context, waiting: _Waiting, instance_ms: int) -> int:
+def _judge(context: ApplyContext, waiting: _Waiting, instance_ms: int) -> int:
     """Does what the counts of one instance say; what counts in all instances is looked at in each."""
     if not waiting.wait.recurring:
         counts = _counts(context, waiting, keys.NO_INSTANCE)
@@ -199,7 +201,7 @@ def _judge(context: Context, waiting: _Waiting, instance_ms: int) -> int:
     return len(found)
 
 
-def _instances(context: Context, waiting: _Waiting, limit: int | None = None, after_ms: int = 0) -> list[int]:
+def _instances(context: ApplyContext, waiting: _Waiting, limit: int | None = None, after_ms: int = 0) -> list[int]:
     """The scheduled times of the instances that are kept, oldest first, later than `after_ms`."""
     found: list[int] = []
     cursor = context.writer.cursor(context.tables.waits)
@@ -213,7 +215,7 @@ def _instances(context: Context, waiting: _Waiting, limit: int | None = None, af
     return found
 
 
-def _decide(context: Context, waiting: _Waiting, instance_ms: int, state: Instance, *counts: Instance) -> None:
+def _decide(context: ApplyContext, waiting: _Waiting, instance_ms: int, state: Instance, *counts: Instance) -> None:
     """`state` is the instance's row; `counts` together are its upstreams that have ended."""
     if state.state == InstanceState.FIRED:
         _close_if_complete(context, waiting, instance_ms, state)
@@ -241,7 +243,7 @@ def _decide(context: Context, waiting: _Waiting, instance_ms: int, state: Instan
         _start(context, waiting, instance_ms, state)
 
 
-def _start(context: Context, waiting: _Waiting, instance_ms: int, state: Instance) -> None:
+def _start(context: ApplyContext, waiting: _Waiting, instance_ms: int, state: Instance) -> None:
     """Once for an instance, since it is FIRED, or QUEUED, from then on."""
     job_row, scheduled_for_ms = waiting.job_row, instance_ms
     if not waiting.wait.recurring:
@@ -258,7 +260,7 @@ def _start(context: Context, waiting: _Waiting, instance_ms: int, state: Instanc
     _note_start(context, waiting, instance_ms, state, execution)
 
 
-def _note_start(context: Context, waiting: _Waiting, instance_ms: int, state: Instance, execution: int) -> None:
+def _note_start(context: ApplyContext, waiting: _Waiting, instance_ms: int, state: Instance, execution: int) -> None:
     """`execution`: 0 if the overlap policy had it skipped."""
     state.state, state.execution = InstanceState.FIRED, execution
     _save(context, waiting, instance_ms, state)
@@ -267,7 +269,7 @@ def _note_start(context: Context, waiting: _Waiting, instance_ms: int, state: In
         _close_if_complete(context, waiting, instance_ms, state)
 
 
-def _mark_unmet(context: Context, waiting: _Waiting, instance_ms: int, state: Instance) -> None:
+def _mark_unmet(context: ApplyContext, waiting: _Waiting, instance_ms: int, state: Instance) -> None:
     """The rule cannot be met: says so, to the jobs that wait for this one too."""
     if waiting.wait.recurring:
         _record_skipped(context, waiting, instance_ms)
@@ -276,7 +278,7 @@ def _mark_unmet(context: Context, waiting: _Waiting, instance_ms: int, state: In
     _pass_on(context, waiting, instance_ms, Ended.FAILED, state.opens_ms)
 
 
-def _revive(context: Context, waiting: _Waiting, instance_ms: int) -> None:
+def _revive(context: ApplyContext, waiting: _Waiting, instance_ms: int) -> None:
     """An upstream has succeeded after all: takes back what _mark_unmet said."""
     if waiting.wait.recurring:
         key = waiting.job_key + keys.pack_id(instance_ms)
@@ -288,22 +290,22 @@ def _revive(context: Context, waiting: _Waiting, instance_ms: int) -> None:
     _pass_on(context, waiting, instance_ms, Ended.NONE, 0)
 
 
-def _pass_on(context: Context, waiting: _Waiting, instance_ms: int, ended: Ended, opens_ms: int) -> None:
+def _pass_on(context: ApplyContext, waiting: _Waiting, instance_ms: int, ended: Ended, opens_ms: int) -> None:
     if context.writer.get(context.tables.edges, keys.edges_of(waiting.job_key)) is not None:
         job = keys.unpack_id(waiting.job_key)
         context.graph.add(Work(WorkKind.TELL, job, instance_ms, ended=ended, opens_ms=opens_ms))
 
 
-def _save(context: Context, waiting: _Waiting, instance_ms: int, state: Instance) -> None:
+def _save(context: ApplyContext, waiting: _Waiting, instance_ms: int, state: Instance) -> None:
     context.writer.put(context.tables.waits, waiting.job_key + keys.pack_id(instance_ms), state.pack())
 
 
-def _set_job_state(context: Context, waiting: _Waiting, state: int) -> None:
+def _set_job_state(context: ApplyContext, waiting: _Waiting, state: int) -> None:
     waiting.job_row = rows.changed_job(waiting.job_row, state=state)
     context.writer.put(context.tables.jobs, waiting.job_key, waiting.job_row)
 
 
-def _record_skipped(context: Context, waiting: _Waiting, instance_ms: int, reason: int = _REASON) -> bool:
+def _record_skipped(context: ApplyContext, waiting: _Waiting, instance_ms: int, reason: int = _REASON) -> bool:
     """Whether that was not on record yet."""
     key = waiting.job_key + keys.pack_id(instance_ms)
     if context.writer.get(context.tables.skipped, key) is not None:
@@ -315,7 +317,7 @@ def _record_skipped(context: Context, waiting: _Waiting, instance_ms: int, reaso
 # --- which instances are kept ---
 
 
-def _open(context: Context, waiting: _Waiting, instance_ms: int, opens_ms: int) -> bool:
+def _open(context: ApplyContext, waiting: _Waiting, instance_ms: int, opens_ms: int) -> bool:
     """Begins an instance; not one that may have been dropped already, since what it started might start twice.
 
     A tick that fired after the drop may begin one all the same, such as one that is caught up with, unless another
@@ -335,7 +337,7 @@ def _open(context: Context, waiting: _Waiting, instance_ms: int, opens_ms: int) 
     return True
 
 
-def _drop_oldest(context: Context, waiting: _Waiting, kept: Kept) -> None:
+def _drop_oldest(context: ApplyContext, waiting: _Waiting, kept: Kept) -> None:
     """Drops the oldest instances that are not under way until few enough are left, or many have been looked at."""
     found = _instances(context, waiting, _DROP_CANDIDATES, kept.passed_ms)
     for time_ms in found:
@@ -355,26 +357,26 @@ def _drop_oldest(context: Context, waiting: _Waiting, kept: Kept) -> None:
         kept.passed_ms = 0
 
 
-def _skip_dropped(context: Context, waiting: _Waiting, instance_ms: int, opens_ms: int) -> None:
+def _skip_dropped(context: ApplyContext, waiting: _Waiting, instance_ms: int, opens_ms: int) -> None:
     """An instance that is not kept does not run: says so, to the jobs that wait for this one too."""
     is_paused = waiting.job_row[rows.JOB_STATE] == rows.JOB_HELD
     if _record_skipped(context, waiting, instance_ms, execution_pb2.SKIP_REASON_PAUSED if is_paused else _REASON):
         _pass_on(context, waiting, instance_ms, Ended.SKIPPED, opens_ms)
 
 
-def _has_started(context: Context, waiting: _Waiting, instance_ms: int) -> bool:
+def _has_started(context: ApplyContext, waiting: _Waiting, instance_ms: int) -> bool:
     """Whether there is an execution of the job for that time."""
     prefix = keys.extra_beside(waiting.job_key, instance_ms, b"")
     cursor = context.writer.cursor(context.tables.extras)
     return bool(cursor.set_range(prefix)) and cursor.key().startswith(prefix)
 
 
-def _is_finished(context: Context, execution: int) -> bool:
+def _is_finished(context: ApplyContext, execution: int) -> bool:
     execution_row = context.executions.get(keys.pack_id(execution))
     return execution_row is None or execution_row[rows.EXECUTION_STATUS] in (*_ENDED_WELL, ExecutionState.DEAD_LETTER)
 
 
-def _close_if_complete(context: Context, waiting: _Waiting, instance_ms: int, state: Instance) -> int:
+def _close_if_complete(context: ApplyContext, waiting: _Waiting, instance_ms: int, state: Instance) -> int:
     """Forgets an instance of which nothing more is to be counted and nothing can be replayed."""
     wait = waiting.wait
     if not instance_ms or state.state != InstanceState.FIRED:
@@ -390,7 +392,7 @@ def _close_if_complete(context: Context, waiting: _Waiting, instance_ms: int, st
     return _remove(context, waiting, instance_ms)
 
 
-def _has_ended_well(context: Context, execution_row: bytes) -> bool:
+def _has_ended_well(context: ApplyContext, execution_row: bytes) -> bool:
     """By the execution itself, or the replay of it that came last."""
     execution = rows.ExecutionRow.unpack(execution_row)
     while execution.replayed_as:
@@ -401,7 +403,7 @@ def _has_ended_well(context: Context, execution_row: bytes) -> bool:
     return execution.status in _ENDED_WELL
 
 
-def _remove(context: Context, waiting: _Waiting, instance_ms: int) -> int:
+def _remove(context: ApplyContext, waiting: _Waiting, instance_ms: int) -> int:
     """Removes an instance's rows; how many."""
     prefix = waiting.job_key + keys.pack_id(instance_ms)
     gone: list[bytes] = []
@@ -415,10 +417,10 @@ def _remove(context: Context, waiting: _Waiting, instance_ms: int) -> int:
     return len(gone)
 
 
-def _kept(context: Context, waiting: _Waiting) -> Kept:
+def _kept(context: ApplyContext, waiting: _Waiting) -> Kept:
     value = context.writer.get(context.tables.waits, waiting.job_key + keys.LAST_ID)
     return Kept.unpack(value) if value is not None else Kept()
 
 
-def _save_kept(context: Context, waiting: _Waiting, kept: Kept) -> None:
+def _save_kept(context: ApplyContext, waiting: _Waiting, kept: Kept) -> None:
     context.writer.put(context.tables.waits, waiting.job_key + keys.LAST_ID, kept.pack())

@@ -9,7 +9,7 @@ from google.protobuf.message import DecodeError
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField, NameTaken
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.rules import calendars
 from raftsched.state.rules.lifecycle import IS_TERMINAL
 from raftsched.state.rules.new_jobs import JobColumns, Profiles
@@ -82,7 +82,7 @@ def _valid_profile(data: bytes) -> command_pb2.Profile:
     return profile
 
 
-def check_schedule(context: Context, number: int, new: command_pb2.NewSchedule) -> None:
+def check_schedule(context: ApplyContext, number: int, new: command_pb2.NewSchedule) -> None:
     """Raises InvalidField."""
     field = f"schedules[{number}]"
     try:
@@ -111,7 +111,7 @@ def check_ticks(ticks_ms: Sequence[int], field: str, *, after_ms: int) -> None:
         previous_ms = tick_ms
 
 
-def check_jobs(context: Context, jobs: JobColumns, command: command_pb2.CreateJobs, profiles: Profiles) -> _Names:
+def check_jobs(context: ApplyContext, jobs: JobColumns, command: command_pb2.CreateJobs, profiles: Profiles) -> _Names:
     """The names that are taken by this command, each with the number of its job in it.
 
     Raises InvalidField and NameTaken.
@@ -165,7 +165,7 @@ def _interval_end_ms(new: command_pb2.NewSchedule) -> int:
     return schedule.end_ms if schedule.every_ms and schedule.end_ms else keys.MAX_MS
 
 
-def name_holder(context: Context, name_key: bytes) -> int | None:
+def name_holder(context: ApplyContext, name_key: bytes) -> int | None:
     """The newest job of that name, if it is neither cancelled nor finished."""
     holder = context.writer.get(context.tables.names, name_key)
     if holder is None:

@@ -1,11 +1,11 @@
 """Finding the job that a command names."""
 
 from raftsched.model.errors import JobNotFound
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.store import keys
 
 
-def find(context: Context, job: int) -> tuple[bytes, bytes]:
+def find(context: ApplyContext, job: int) -> tuple[bytes, bytes]:
     """Key and row of a job. Raises JobNotFound."""
     job_key = keys.pack_id(job)
     job_row = context.writer.get(context.tables.jobs, job_key)

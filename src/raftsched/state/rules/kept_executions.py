@@ -6,13 +6,13 @@ in bounded steps, and what was found stands with the job: until then up to a fou
 
 import struct
 
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
 
 _ROW = struct.Struct(">QQQII")
 
 
-def oldest_kept(context: Context, job_key: bytes) -> int:
+def oldest_kept(context: ApplyContext, job_key: bytes) -> int:
     """What was found last for the job; 0: all are kept, or nobody has looked yet."""
     value = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_RETENTION))
     return keys.unpack_id(value[: keys.ID_BYTES]) if value is not None else 0
@@ -21,7 +21,7 @@ def oldest_kept(context: Context, job_key: bytes) -> int:
 class OldestKept:
     """For one command, which may look at `steps` executions for this."""
 
-    def __init__(self, context: Context, steps: int) -> None:
+    def __init__(self, context: ApplyContext, steps: int) -> None:
         self._context = context
         self._steps = steps
         # By job; 0: all are kept.

@@ -7,12 +7,12 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 
 from raftsched.model.errors import ImpossibleState
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
 from raftsched.store.execution_columns import Segment, runs, tally
 
 
-def add(context: Context, session: int, executions: bytes, profiles: Mapping[bytes, int]) -> None:
+def add(context: ApplyContext, session: int, executions: bytes, profiles: Mapping[bytes, int]) -> None:
     """A new block under the token of this command. `profiles`: how many have which, by its key."""
     tallies = [(context.catalog.profile(key), count) for key, count in profiles.items()]
     timeouts = tuple(sorted({profile.run_timeout_ms for profile, _ in tallies} - {0}))
@@ -26,13 +26,13 @@ def add(context: Context, session: int, executions: bytes, profiles: Mapping[byt
     context.limits.began(tallies, context.now_ms)
 
 
-def find(context: Context, key: bytes) -> rows.LeaseRow | None:
+def find(context: ApplyContext, key: bytes) -> rows.LeaseRow | None:
     """The block of a (session, token) key."""
     value = context.writer.get(context.tables.leases, key)
     return rows.LeaseRow.unpack(value) if value is not None else None
 
 
-def of_session(context: Context, session: int) -> list[bytes]:
+def of_session(context: ApplyContext, session: int) -> list[bytes]:
     """The keys of all blocks of a session, oldest first."""
     prefix = keys.pack_id(session)
     found = []
@@ -45,12 +45,12 @@ def of_session(context: Context, session: int) -> list[bytes]:
     return found
 
 
-def count_held(context: Context, session: int) -> int:
+def count_held(context: ApplyContext, session: int) -> int:
     """The executions in all blocks of a session."""
     return sum(len(_existing(context, key).executions) for key in of_session(context, session)) // keys.ID_BYTES
 
 
-def remove(context: Context, key: bytes, executions: bytes, found: Sequence[Segment] = ()) -> None:
+def remove(context: ApplyContext, key: bytes, executions: bytes, found: Sequence[Segment] = ()) -> None:
     """Takes executions (a column) out of a block that holds them; an empty block goes, with its deadlines.
 
     `found`, these executions, saves reading them when only a part of a block of several profiles goes.
@@ -83,7 +83,7 @@ def remove(context: Context, key: bytes, executions: bytes, found: Sequence[Segm
         context.writer.delete(context.tables.deadlines, deadline)
 
 
-def _existing(context: Context, key: bytes) -> rows.LeaseRow:
+def _existing(context: ApplyContext, key: bytes) -> rows.LeaseRow:
     """As find, of a block that an execution's row speaks of."""
     block = find(context, key)
     if block is None:
@@ -92,7 +92,7 @@ def _existing(context: Context, key: bytes) -> rows.LeaseRow:
 
 
 def _gone(
-    context: Context, block: rows.LeaseRow, executions: bytes, found: Sequence[Segment]
+    context: ApplyContext, block: rows.LeaseRow, executions: bytes, found: Sequence[Segment]
 ) -> Sequence[tuple[int, int]]:
     """How many of these executions of a block have which profile."""
     if len(block.profiles) == 1:

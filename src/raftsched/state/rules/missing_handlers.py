@@ -4,14 +4,14 @@ from collections.abc import Iterable
 
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.limits import SESSION_HANDLERS_MAX
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.store.handler_rows import HandlersRow
 
 # A worker may register a handler while it runs, so it is tried again after so long.
 REMEMBERED_MS = 300_000
 
 
-def remember(context: Context, session: int, names: Iterable[str]) -> bool:
+def remember(context: ApplyContext, session: int, names: Iterable[str]) -> bool:
     """Whether the session is leased these handlers no more. False if it has named its handlers, or lacks too many."""
     before = context.crews.row_of(session)
     handlers = HandlerSet(before.handlers.names.union(names), all_but=True)
@@ -22,7 +22,7 @@ def remember(context: Context, session: int, names: Iterable[str]) -> bool:
     return True
 
 
-def forget_if_old(context: Context, session: int) -> None:
+def forget_if_old(context: ApplyContext, session: int) -> None:
     until_ms = context.crews.row_of(session).until_ms
     # A time too far ahead dates from before a rewind of the clock.
     if until_ms and not 0 < until_ms - context.now_ms <= REMEMBERED_MS:

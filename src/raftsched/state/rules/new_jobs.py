@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile, Schedule
 from raftsched.state.rules import due
 from raftsched.store import keys, meta_rows, rows
@@ -70,7 +70,7 @@ def tick_table(rules: command_pb2.TickRules, *, is_final: bool = False) -> meta_
 
 
 def intern_profiles(
-    context: Context, jobs: JobColumns, command: command_pb2.CreateJobs, profiles: Profiles
+    context: ApplyContext, jobs: JobColumns, command: command_pb2.CreateJobs, profiles: Profiles
 ) -> dict[int, Profile]:
     """By their numbers in the command, those that jobs have."""
     used = sorted(set(jobs.profiles))
@@ -78,7 +78,7 @@ def intern_profiles(
 
 
 def intern_schedules(
-    context: Context, command: command_pb2.CreateJobs, jobs: JobColumns
+    context: ApplyContext, command: command_pb2.CreateJobs, jobs: JobColumns
 ) -> list[InternedSchedule | None]:
     """One for each schedule of the command; None where no job uses it."""
     counts = Counter(jobs.schedules)
@@ -100,7 +100,7 @@ def intern_schedules(
 
 
 def write_jobs(
-    context: Context,
+    context: ApplyContext,
     jobs: JobColumns,
     profiles: dict[int, Profile],
     schedules: list[InternedSchedule | None],

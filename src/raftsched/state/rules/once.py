@@ -8,7 +8,7 @@ not: it may be tried again.
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import IdempotencyConflict, InvalidField
 from raftsched.model.limits import REQUEST_ID_MAX_LENGTH
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.rules import idempotency
 from raftsched.store import keys
 from raftsched.store.environment import Reader
@@ -34,7 +34,7 @@ def check(once: command_pb2.Once) -> None:
         raise InvalidField(f"is not {idempotency.FINGERPRINT_BYTES} bytes", field="fingerprint")
 
 
-def remember(context: Context, once: command_pb2.Once) -> None:
+def remember(context: ApplyContext, once: command_pb2.Once) -> None:
     """The command has been carried out."""
     idempotency.put(context, _key(once), once.fingerprint)
 

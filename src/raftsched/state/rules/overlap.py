@@ -6,7 +6,7 @@ A replay starts in any case, since a person asked for it; like everything else i
 from dataclasses import dataclass
 
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.rules import overlap_queue, skipped, start_deadline, unfinished
@@ -41,7 +41,7 @@ class Start:
 
 
 def start(
-    context: Context,
+    context: ApplyContext,
     job_key: bytes,
     job_row: bytes,
     scheduled_for_ms: int,
@@ -75,7 +75,7 @@ def start(
     return Start(execution_key, queued=False, skipped=False, job_row=job_row)
 
 
-def is_refused(context: Context, job_key: bytes, job_row: bytes) -> bool:
+def is_refused(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     """Whether an occurrence that came now would be skipped, since others of the job are not finished or wait."""
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
     if settings.overlap == _SKIP:
@@ -87,7 +87,7 @@ def is_refused(context: Context, job_key: bytes, job_row: bytes) -> bool:
     return False
 
 
-def start_waiting(context: Context, job_key: bytes) -> None:
+def start_waiting(context: ApplyContext, job_key: bytes) -> None:
     """Starts the next occurrence of the job's overlap queue, if nothing of the job is unfinished and it is not paused.
 
     Those whose start deadline is over are recorded as skipped on the way.
@@ -118,7 +118,7 @@ def start_waiting(context: Context, job_key: bytes) -> None:
         return
 
 
-def drop_waiting(context: Context, job_key: bytes, job_row: bytes, reason: int) -> None:
+def drop_waiting(context: ApplyContext, job_key: bytes, job_row: bytes, reason: int) -> None:
     """Records what waits in the job's overlap queue as skipped for this reason."""
     for occurrence in overlap_queue.of_job(context, job_key):
         overlap_queue.remove(context, job_key, occurrence.place)
@@ -127,14 +127,14 @@ def drop_waiting(context: Context, job_key: bytes, job_row: bytes, reason: int) 
         _tell_instance(context, job_key, occurrence, 0)
 
 
-def _tell_instance(context: Context, job_key: bytes, occurrence: overlap_queue.Waiting, execution: int) -> None:
+def _tell_instance(context: ApplyContext, job_key: bytes, occurrence: overlap_queue.Waiting, execution: int) -> None:
     """Of a job that waits for others: what became of an occurrence of the queue, execution 0 if it was skipped."""
     if occurrence.cause == execution_pb2.EXECUTION_CAUSE_DEPENDENCY:
         job = keys.unpack_id(job_key)
         context.graph.add(Work(WorkKind.LEFT_QUEUE, job, occurrence.scheduled_for_ms, execution))
 
 
-def policy_changed(context: Context, job_key: bytes, before: bytes, job_row: bytes) -> None:
+def policy_changed(context: ApplyContext, job_key: bytes, before: bytes, job_row: bytes) -> None:
     """Call when a job's row, so far `before`, has come to name another profile: what is unfinished counts under the new
     policy too."""
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
@@ -163,7 +163,7 @@ def policy_changed(context: Context, job_key: bytes, before: bytes, job_row: byt
         unfinished.track(context, job_key)
 
 
-def follow_ends(context: Context, ended: EndedExecutions, _status: ExecutionState) -> None:
+def follow_ends(context: ApplyContext, ended: EndedExecutions, _status: ExecutionState) -> None:
     """What has ended is not unfinished any more; of the jobs with a queue the next one starts."""
     if not unfinished.any_tracked(context):
         return
@@ -183,18 +183,18 @@ def follow_ends(context: Context, ended: EndedExecutions, _status: ExecutionStat
             start_waiting(context, job_key)
 
 
-def _must_wait(context: Context, job_key: bytes) -> bool:
+def _must_wait(context: ApplyContext, job_key: bytes) -> bool:
     return bool(unfinished.of_job(context, job_key, 1) or overlap_queue.of_job(context, job_key, 1))
 
 
-def _is_unfinished(context: Context, execution_key: bytes) -> bool:
+def _is_unfinished(context: ApplyContext, execution_key: bytes) -> bool:
     if execution_key == keys.NO_EXECUTION:
         return False
     execution_row = context.executions.get(execution_key)
     return execution_row is not None and execution_row[rows.EXECUTION_STATUS] not in IS_TERMINAL
 
 
-def _replace(context: Context, job_key: bytes) -> bool:
+def _replace(context: ApplyContext, job_key: bytes) -> bool:
     """Cancels what is unfinished of the job; whether anything was."""
     execution_keys = unfinished.of_job(context, job_key, REPLACE_AT_ONCE)
     for execution_key in execution_keys:
@@ -204,7 +204,7 @@ def _replace(context: Context, job_key: bytes) -> bool:
 
 
 def _spawn(
-    context: Context,
+    context: ApplyContext,
     settings: Profile,
     job_key: bytes,
     job_row: bytes,
@@ -233,7 +233,7 @@ def _spawn(
     return execution_key, job_row
 
 
-def give_payload(context: Context, execution_key: bytes, payload: bytes) -> None:
+def give_payload(context: ApplyContext, execution_key: bytes, payload: bytes) -> None:
     """For an execution that has its job's: from now on it has this one, whatever becomes of the job's."""
     execution_row = context.executions.get_all([execution_key])[0]
     value = rows.changed_execution(execution_row, add_flags=rows.OWN_PAYLOAD, payload_bytes=len(payload))

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
 from raftsched.store.writer import has_so_many
 
@@ -27,7 +27,7 @@ class Waiting:
         return cls(place, scheduled_for_ms, cause & ~rows.OWN_PAYLOAD, own, payload)
 
 
-def of_job(context: Context, job_key: bytes, limit: int | None = None) -> list[Waiting]:
+def of_job(context: ApplyContext, job_key: bytes, limit: int | None = None) -> list[Waiting]:
     """Those of a job in their order, up to `limit`."""
     prefix = keys.extra(job_key, keys.EXTRA_WAITING)
     found: list[Waiting] = []
@@ -40,19 +40,24 @@ def of_job(context: Context, job_key: bytes, limit: int | None = None) -> list[W
     return found
 
 
-def holds(context: Context, job_key: bytes, count: int) -> bool:
+def holds(context: ApplyContext, job_key: bytes, count: int) -> bool:
     """Whether so many of a job wait, or more. Reads none of them: each may have a payload."""
     return has_so_many(context.writer, context.tables.extras, keys.extra(job_key, keys.EXTRA_WAITING), count)
 
 
-def find(context: Context, job_key: bytes, place: int) -> Waiting | None:
+def find(context: ApplyContext, job_key: bytes, place: int) -> Waiting | None:
     key = keys.extra_waiting(job_key, place)
     value = context.writer.get(context.tables.extras, key)
     return Waiting.unpack(key, value) if value is not None else None
 
 
 def add(
-    context: Context, job_key: bytes, scheduled_for_ms: int, cause: int, profile: bytes | None, payload: bytes | None
+    context: ApplyContext,
+    job_key: bytes,
+    scheduled_for_ms: int,
+    cause: int,
+    profile: bytes | None,
+    payload: bytes | None,
 ) -> int:
     """Puts an occurrence at the end; its place."""
     end = keys.after_prefix(keys.extra(job_key, keys.EXTRA_WAITING)) or b""
@@ -69,6 +74,6 @@ def add(
     return place
 
 
-def remove(context: Context, job_key: bytes, place: int) -> None:
+def remove(context: ApplyContext, job_key: bytes, place: int) -> None:
     context.writer.delete(context.tables.extras, keys.extra_waiting(job_key, place))
     context.catalog.marks.user_left()

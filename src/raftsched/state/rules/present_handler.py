@@ -3,7 +3,7 @@
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.rules import unfinished
 from raftsched.store import keys, rows
@@ -11,7 +11,7 @@ from raftsched.store import keys, rows
 _WAITING = (ExecutionState.PENDING, ExecutionState.FAILED, ExecutionState.SNOOZED)
 
 
-def profile_for(context: Context, job_row: bytes, execution_row: bytes) -> Profile:
+def profile_for(context: ApplyContext, job_row: bytes, execution_row: bytes) -> Profile:
     """The execution's profile with the job's handler and queue; its other settings stay."""
     profile_key = execution_row[rows.EXECUTION_PROFILE]
     own, present = context.catalog.profile(profile_key), context.catalog.profile(job_row[rows.JOB_PROFILE])
@@ -28,7 +28,7 @@ def profile_for(context: Context, job_row: bytes, execution_row: bytes) -> Profi
     return context.catalog.intern_profile(serialized, command_pb2.Profile.FromString(serialized))
 
 
-def move_stranded(context: Context, job_key: bytes, job_row: bytes) -> None:
+def move_stranded(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     """Has the waiting executions of an updated job follow it, if no worker can run them as they are."""
     if context.level < levels.LEVEL_2:
         return

@@ -7,14 +7,14 @@ like one that was started beside the schedule.
 from itertools import islice, takewhile
 
 from raftsched.model.limits import DAY_MS
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rewind_rows
 
 # A mark stays this long after its tick, for jobs that catch up after a pause.
 KEPT_MS = 30 * DAY_MS
 
 
-def note(context: Context, job_key: bytes, tick_ms: int, execution_key: bytes | None) -> None:
+def note(context: ApplyContext, job_key: bytes, tick_ms: int, execution_key: bytes | None) -> None:
     """Marks a tick, which has no execution while it waits in the overlap queue. The sweep stores `context.rewind`."""
     rewind = context.rewind
     rewind.ran_from_ms = min(rewind.ran_from_ms or tick_ms, tick_ms)
@@ -24,13 +24,13 @@ def note(context: Context, job_key: bytes, tick_ms: int, execution_key: bytes | 
         context.writer.put(context.tables.extras, keys.extra_beside(job_key, tick_ms, execution_key), b"")
 
 
-def has_run(context: Context, job_key: bytes, tick_ms: int) -> bool:
+def has_run(context: ApplyContext, job_key: bytes, tick_ms: int) -> bool:
     if not context.rewind.may_have_run(tick_ms):
         return False
     return context.writer.get(context.tables.meta, rewind_rows.ran_ahead(tick_ms, job_key)) is not None
 
 
-def any_has_run(context: Context, tick_ms: int) -> bool:
+def any_has_run(context: ApplyContext, tick_ms: int) -> bool:
     """Whether any job has had this tick."""
     if not context.rewind.may_have_run(tick_ms):
         return False
@@ -38,7 +38,7 @@ def any_has_run(context: Context, tick_ms: int) -> bool:
     return cursor.set_range(prefix) and cursor.key().startswith(prefix)
 
 
-def forget_old(context: Context, limit: int) -> int:
+def forget_old(context: ApplyContext, limit: int) -> int:
     """Removes up to `limit` marks whose time is over, and returns their number."""
     cursor = context.writer.cursor(context.tables.meta)
     if not context.rewind.epoch or not cursor.set_range(rewind_rows.META_RAN_AHEAD):

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 
 import lmdb
 
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.rules import backfills, graph
 from raftsched.store import keys, rows
 
@@ -15,7 +15,7 @@ _OF_EXECUTIONS = (keys.EXTRA_BESIDE, keys.EXTRA_GAP)
 _EXTRAS = tuple(bytes((kind,)) for kind in range(1, keys.EXTRA_LAST + 1) if kind not in _OF_EXECUTIONS)
 
 
-def remove_executions(context: Context, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]) -> None:
+def remove_executions(context: ApplyContext, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]) -> None:
     """Executions that have ended, in order of id, with their rows: attempts, results and payloads of their own go too.
 
     An execution that comes after one of them names it as the one before: there a history ends, or has a gap (gaps.py).
@@ -36,12 +36,12 @@ def remove_executions(context: Context, execution_keys: Sequence[bytes], executi
             context.writer.delete(context.tables.extras, keys.extra_beside(job_key, scheduled_for_ms, execution_key))
 
 
-def remove_closed_job(context: Context, job_key: bytes, job_row: bytes) -> None:
+def remove_closed_job(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     """As remove_closed_jobs, for one."""
     remove_closed_jobs(context, {job_key: job_row})
 
 
-def remove_closed_jobs(context: Context, jobs: Mapping[bytes, bytes]) -> None:
+def remove_closed_jobs(context: ApplyContext, jobs: Mapping[bytes, bytes]) -> None:
     """Jobs, with their rows, that have run their only time or are cancelled, and have no executions any more.
 
     What they skipped goes later: such rows are removed when their job is not found.
@@ -73,14 +73,14 @@ def remove_closed_jobs(context: Context, jobs: Mapping[bytes, bytes]) -> None:
         graph.removed(context, job_key)
 
 
-def forget_cancelling(context: Context, job_key: bytes) -> None:
+def forget_cancelling(context: ApplyContext, job_key: bytes) -> None:
     """Call when a job that was cancelled has no execution any more that could be leased."""
     if job_key in context.cancelling:
         context.writer.delete(context.tables.meta, keys.META_CANCELLING + job_key)
         context.cancelling.discard(job_key)
 
 
-def _free_name(context: Context, job_key: bytes, job_row: bytes) -> None:
+def _free_name(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     namespace = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace
     name = keys.job_name(namespace, rows.JobRow.unpack(job_row).name)
     # Another may have taken it since.
@@ -88,7 +88,7 @@ def _free_name(context: Context, job_key: bytes, job_row: bytes) -> None:
         context.writer.delete(context.tables.names, name)
 
 
-def _delete_runs(context: Context, table: lmdb._Database, ascending: Sequence[bytes]) -> None:
+def _delete_runs(context: ApplyContext, table: lmdb._Database, ascending: Sequence[bytes]) -> None:
     """Deletes rows that must exist, whose keys ascend; those that have no other between them in one go."""
     runs: list[list[bytes]] = []
     cursor = context.writer.cursor(table)
@@ -104,7 +104,7 @@ def _delete_runs(context: Context, table: lmdb._Database, ascending: Sequence[by
         context.writer.delete_neighbours(table, run)
 
 
-def _remove_prefixed(context: Context, table: lmdb._Database, prefixes: Sequence[bytes]) -> None:
+def _remove_prefixed(context: ApplyContext, table: lmdb._Database, prefixes: Sequence[bytes]) -> None:
     """Removes what begins with one of these, which ascend, from a table that has rows for few: one seek for each at
     most, and none beyond the table's last."""
     found: list[bytes] = []

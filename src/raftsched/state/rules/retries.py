@@ -3,12 +3,12 @@
 from collections.abc import Sequence
 
 from raftsched.model.errors import ImpossibleState
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.rules.lifecycle import RETRY
 from raftsched.store import keys, rows
 
 
-def make_retries_ready(context: Context, execution_keys: Sequence[bytes]) -> None:
+def make_retries_ready(context: ApplyContext, execution_keys: Sequence[bytes]) -> None:
     """The backoff of these executions is over: they are ready again."""
     execution_rows = context.executions.get_all(execution_keys)
     values = []

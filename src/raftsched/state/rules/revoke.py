@@ -2,7 +2,7 @@
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.results import LeaseEnded
 from raftsched.state.rules import due, endings, lease_blocks
 from raftsched.state.rules.lifecycle import RETRY, REVOKE
@@ -11,7 +11,7 @@ from raftsched.store import keys, rows
 _STATUS = rows.EXECUTION_STATUS
 
 
-def revoke(context: Context, execution_key: bytes, execution_row: bytes, reason: int) -> None:
+def revoke(context: ApplyContext, execution_key: bytes, execution_row: bytes, reason: int) -> None:
     """Cancels an execution that is not finished, by force.
 
     Nothing that its worker says under the old token counts any more; it is told so with `reason`, a value of
@@ -36,7 +36,7 @@ def revoke(context: Context, execution_key: bytes, execution_row: bytes, reason:
 
 
 def end_as_revoked(
-    context: Context, execution_key: bytes, execution_row: bytes, ended_ms: int | None = None, *, error: str = ""
+    context: ApplyContext, execution_key: bytes, execution_row: bytes, ended_ms: int | None = None, *, error: str = ""
 ) -> None:
     """Writes an execution that waits nowhere any more as CANCELLED.
 

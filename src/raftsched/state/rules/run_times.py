@@ -7,12 +7,12 @@ from itertools import chain
 from operator import le
 
 from raftsched.model import levels
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.store import keys
 from raftsched.store.execution_columns import ENDS, STARTS
 
 
-def bounded(context: Context, leased_ms: int, started_ms: int, ended_ms: int) -> tuple[int, int]:
+def bounded(context: ApplyContext, leased_ms: int, started_ms: int, ended_ms: int) -> tuple[int, int]:
     """The start and the end to record. A start of 0 is unknown, and stays so."""
     if context.level < levels.LEVEL_2:
         return started_ms, ended_ms
@@ -24,7 +24,7 @@ def bounded(context: Context, leased_ms: int, started_ms: int, ended_ms: int) ->
     return ended_ms - length_ms if started_ms else 0, ended_ms
 
 
-def bounded_column(context: Context, leased_ms: int, column: bytes) -> bytes:
+def bounded_column(context: ApplyContext, leased_ms: int, column: bytes) -> bytes:
     """Like `bounded`, for a column of starts and ends in turn."""
     if context.level < levels.LEVEL_2:
         return column

@@ -1,13 +1,13 @@
 """Occurrences that did not run, recorded with the reason, neighbours as one range."""
 
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ticks import Timetable
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2
 
 
 def record(
-    context: Context, timetable: Timetable, job_key: bytes, reason: int, first_ms: int, last_ms: int, count: int
+    context: ApplyContext, timetable: Timetable, job_key: bytes, reason: int, first_ms: int, last_ms: int, count: int
 ) -> None:
     """Records `count` occurrences of a job (its key) from `first_ms` to `last_ms`.
 
@@ -31,14 +31,14 @@ def record(
     context.writer.put(table, key, rows.SkippedRow(reason, count, last_ms).pack())
 
 
-def _scheduled_since_ms(context: Context, job_key: bytes) -> int:
+def _scheduled_since_ms(context: ApplyContext, job_key: bytes) -> int:
     """An earlier schedule's ticks, up to here, may be among those of this one; others of them ran."""
     since = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_SCHEDULED_SINCE))
     return keys.unpack_id(since) if since is not None else 0
 
 
 def record_one(
-    context: Context, job_key: bytes, job_row: bytes, reason: int, scheduled_for_ms: int, *, is_tick: bool
+    context: ApplyContext, job_key: bytes, job_row: bytes, reason: int, scheduled_for_ms: int, *, is_tick: bool
 ) -> None:
     """Records one occurrence; `job_row` is the job's row. `is_tick`: the time is one of its schedule."""
     if is_tick and job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
@@ -52,7 +52,7 @@ def record_one(
 
 
 def record_passed(
-    context: Context,
+    context: ApplyContext,
     timetable: Timetable,
     job_key: bytes,
     first_ms: int,

@@ -1,7 +1,7 @@
 """Starts one execution of a job beside its schedule: a replay, a trigger, a backfill, a dependency that is met."""
 
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.rules import ran_ahead
 from raftsched.state.rules.lifecycle import status
 from raftsched.store import keys, rows
@@ -10,7 +10,13 @@ _PENDING = status(ExecutionState.PENDING)
 
 
 def spawn(
-    context: Context, job_key: bytes, job_row: bytes, scheduled_for_ms: int, cause: int, *, profile: bytes | None = None
+    context: ApplyContext,
+    job_key: bytes,
+    job_row: bytes,
+    scheduled_for_ms: int,
+    cause: int,
+    *,
+    profile: bytes | None = None,
 ) -> tuple[bytes, bytes]:
     """A new PENDING execution, the newest of its job; its key, and the job's row as it was written.
 

@@ -1,6 +1,6 @@
 """Up to which time a job has had its ticks: also some that are still to come, if its jitter lies around them."""
 
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.rules import overlap_queue, ran_ahead
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2
@@ -14,7 +14,7 @@ _NOT_OF_SCHEDULE = (
 )
 
 
-def settled_until_ms(context: Context, job_key: bytes, job_row: bytes) -> int:
+def settled_until_ms(context: ApplyContext, job_key: bytes, job_row: bytes) -> int:
     """Now, or a later tick that the job (its key and row) has had already. What was due has been fired."""
     now_ms = context.now_ms
     scheduled_for_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
@@ -32,7 +32,7 @@ def settled_until_ms(context: Context, job_key: bytes, job_row: bytes) -> int:
     return max(until_ms, before_ms or 0)
 
 
-def last_had_ms(context: Context, job_key: bytes, job_row: bytes) -> int:
+def last_had_ms(context: ApplyContext, job_key: bytes, job_row: bytes) -> int:
     """The latest time up to which the job has had its ticks: created, given its schedule, queued, fired or skipped."""
     since = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_SCHEDULED_SINCE))
     queued = [
@@ -62,6 +62,6 @@ def last_had_ms(context: Context, job_key: bytes, job_row: bytes) -> int:
     return had_ms
 
 
-def _counts(context: Context, job_key: bytes, cause: int, time_ms: int) -> bool:
+def _counts(context: ApplyContext, job_key: bytes, cause: int, time_ms: int) -> bool:
     """Whether an occurrence shows that the job has had all ticks up to its time."""
     return cause not in _NOT_OF_SCHEDULE and not ran_ahead.has_run(context, job_key, time_ms)

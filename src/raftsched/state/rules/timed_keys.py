@@ -7,25 +7,25 @@ from collections.abc import Iterable
 
 import lmdb
 
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.store import keys
 
 
-def remove_before(context: Context, table: lmdb._Database, end: bytes, limit: int) -> int:
+def remove_before(context: ApplyContext, table: lmdb._Database, end: bytes, limit: int) -> int:
     """Removes at most `limit` keys whose row in the index sorts before `end`, oldest first; how many."""
     found = find_before(context, table, end, limit)
     remove(context, table, found)
     return len(found)
 
 
-def remove(context: Context, table: lmdb._Database, found: Iterable[bytes]) -> None:
+def remove(context: ApplyContext, table: lmdb._Database, found: Iterable[bytes]) -> None:
     """Removes the keys of these rows of the index, and the rows."""
     for key in found:
         context.writer.delete(table, key)
         context.writer.delete(table, key[keys.ID_BYTES :])
 
 
-def find_before(context: Context, table: lmdb._Database, end: bytes, limit: int) -> list[bytes]:
+def find_before(context: ApplyContext, table: lmdb._Database, end: bytes, limit: int) -> list[bytes]:
     """Up to `limit` rows of the index that sort before `end`, oldest first."""
     found: list[bytes] = []
     cursor = context.writer.cursor(table)
@@ -39,7 +39,7 @@ def find_before(context: Context, table: lmdb._Database, end: bytes, limit: int)
     return found
 
 
-def oldest_ms(context: Context, table: lmdb._Database) -> int | None:
+def oldest_ms(context: ApplyContext, table: lmdb._Database) -> int | None:
     """The earliest time in the index; None when it is empty."""
     cursor = context.writer.cursor(table)
     if cursor.first():

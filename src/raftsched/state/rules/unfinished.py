@@ -4,7 +4,7 @@ Those are the jobs whose overlap policy asks for it at every occurrence (Profile
 those of `context.tracked`. Of any other job with the policy SKIP only the newest execution can be unfinished.
 """
 
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.rules.lifecycle import IS_TERMINAL
 from raftsched.store import keys, rows
 from raftsched.store.writer import has_so_many
@@ -17,7 +17,7 @@ MAX_EXECUTIONS = 1_000
 Execution = tuple[bytes, bytes]
 
 
-def under_way(context: Context, job_key: bytes, job_row: bytes) -> tuple[list[Execution], bool]:
+def under_way(context: ApplyContext, job_key: bytes, job_row: bytes) -> tuple[list[Execution], bool]:
     """The executions of a job, whose row this is, that are not finished, newest first; whether there may be more.
 
     Only where any number may overlap, or might until the policy changed, the job's history has to be searched.
@@ -34,12 +34,12 @@ def under_way(context: Context, job_key: bytes, job_row: bytes) -> tuple[list[Ex
     return _search(context, job_row[rows.JOB_LAST_EXECUTION], MAX_EXECUTIONS)
 
 
-def leave_unsearched(context: Context, job_key: bytes) -> None:
+def leave_unsearched(context: ApplyContext, job_key: bytes) -> None:
     """More executions than were looked at may be under way of a job whose policy changes: `under_way` searches."""
     context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_UNSEARCHED), b"")
 
 
-def _search(context: Context, newest: bytes, limit: int) -> tuple[list[Execution], bool]:
+def _search(context: ApplyContext, newest: bytes, limit: int) -> tuple[list[Execution], bool]:
     found: list[Execution] = []
     execution_key = newest
     for _ in range(limit):
@@ -55,7 +55,7 @@ def _search(context: Context, newest: bytes, limit: int) -> tuple[list[Execution
     return found, execution_key != keys.NO_EXECUTION
 
 
-def of_job(context: Context, job_key: bytes, limit: int | None = None) -> list[bytes]:
+def of_job(context: ApplyContext, job_key: bytes, limit: int | None = None) -> list[bytes]:
     """Keys of the unfinished executions of a job that is kept track of, oldest first, up to `limit`."""
     found: list[bytes] = []
     cursor = context.writer.cursor(context.tables.unfinished)
@@ -67,33 +67,33 @@ def of_job(context: Context, job_key: bytes, limit: int | None = None) -> list[b
     return found
 
 
-def are_so_many(context: Context, job_key: bytes, count: int) -> bool:
+def are_so_many(context: ApplyContext, job_key: bytes, count: int) -> bool:
     """Whether so many executions of a job that is kept track of, or more, are unfinished."""
     return has_so_many(context.writer, context.tables.unfinished, job_key, count)
 
 
-def add(context: Context, job_key: bytes, execution_key: bytes) -> None:
+def add(context: ApplyContext, job_key: bytes, execution_key: bytes) -> None:
     context.writer.put(context.tables.unfinished, keys.unfinished(job_key, execution_key), b"")
 
 
-def remove(context: Context, job_key: bytes, execution_key: bytes) -> bool:
+def remove(context: ApplyContext, job_key: bytes, execution_key: bytes) -> bool:
     """Whether it stood there."""
     return context.writer.delete(context.tables.unfinished, keys.unfinished(job_key, execution_key))
 
 
-def track(context: Context, job_key: bytes) -> None:
+def track(context: ApplyContext, job_key: bytes) -> None:
     """From now on, until none of its executions is unfinished, this job is kept track of whatever its profile says."""
     if job_key not in context.tracked:
         context.writer.put(context.tables.meta, keys.META_TRACKED + job_key, b"")
         context.tracked.add(job_key)
 
 
-def untrack(context: Context, job_key: bytes) -> None:
+def untrack(context: ApplyContext, job_key: bytes) -> None:
     if job_key in context.tracked:
         context.writer.delete(context.tables.meta, keys.META_TRACKED + job_key)
         context.tracked.discard(job_key)
 
 
-def any_tracked(context: Context) -> bool:
+def any_tracked(context: ApplyContext) -> bool:
     """Whether any execution of any job stands here; costs next to nothing."""
     return context.writer.has_rows(context.tables.unfinished)

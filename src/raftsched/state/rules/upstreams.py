@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.results import Upstream
 from raftsched.store import keys, rows
 from raftsched.store.execution_columns import Segment, jobs, tally
@@ -14,12 +14,12 @@ MAX_AT_ONCE = 5_000
 BYTES_EACH = 64
 
 
-def any_depends(context: Context, found: Sequence[Segment]) -> bool:
+def any_depends(context: ApplyContext, found: Sequence[Segment]) -> bool:
     """Whether any of these executions may follow others."""
     return context.graph.has_edges and any(context.catalog.profile(profile).depends for profile in tally(found))
 
 
-def count_each(context: Context, found: Sequence[Segment]) -> list[int]:
+def count_each(context: ApplyContext, found: Sequence[Segment]) -> list[int]:
     """How many upstreams each of these executions has, or a little more."""
     job_keys = keys.split_ids(jobs(found))
     waits = dict(context.writer.get_many(context.tables.waits, dict.fromkeys(job_keys)))
@@ -27,7 +27,7 @@ def count_each(context: Context, found: Sequence[Segment]) -> list[int]:
 
 
 def of_executions(
-    context: Context, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]
+    context: ApplyContext, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]
 ) -> list[tuple[int, Sequence[Upstream]]]:
     """(id, upstreams) of those executions that follow others, the upstreams in the order of the job's request."""
     waits = dict(
@@ -43,7 +43,7 @@ def of_executions(
     return listed
 
 
-def _upstreams(context: Context, execution_row: bytes, wait: Wait) -> list[Upstream]:
+def _upstreams(context: ApplyContext, execution_row: bytes, wait: Wait) -> list[Upstream]:
     job_key = execution_row[rows.EXECUTION_JOB]
     upstreams = keys.split_ids(wait.upstreams)
     counted = [job_key + keys.NO_INSTANCE + upstream for upstream in upstreams]
@@ -61,7 +61,7 @@ def _upstreams(context: Context, execution_row: bytes, wait: Wait) -> list[Upstr
     ]
 
 
-def _node_names(context: Context, job_key: bytes, upstreams: Sequence[bytes]) -> dict[bytes, str]:
+def _node_names(context: ApplyContext, job_key: bytes, upstreams: Sequence[bytes]) -> dict[bytes, str]:
     workflow = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_WORKFLOW))
     if workflow is None:
         return {}

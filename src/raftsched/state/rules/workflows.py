@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
 
 
@@ -22,7 +22,7 @@ def check(command: command_pb2.CreateJobs) -> None:
         names.add(name)
 
 
-def write(context: Context, nodes: Sequence[str], first: int) -> None:
+def write(context: ApplyContext, nodes: Sequence[str], first: int) -> None:
     """The jobs from `first` on are the workflow of that id."""
     writer, tables = context.writer, context.tables
     workflow = keys.pack_id(first)
@@ -34,7 +34,7 @@ def write(context: Context, nodes: Sequence[str], first: int) -> None:
     writer.put_same(tables.extras, [keys.extra(job_key, keys.EXTRA_WORKFLOW) for job_key in job_keys], workflow)
 
 
-def job_removed(context: Context, job: int) -> int | None:
+def job_removed(context: ApplyContext, job: int) -> int | None:
     """Notes that a job is gone; the workflow that it was the last job of."""
     table = context.tables.workflows
     cursor = context.writer.cursor(table)

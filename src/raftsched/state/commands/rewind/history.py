@@ -5,7 +5,7 @@ chance. A long history takes several calls; `context.rewind` holds the position.
 """
 
 from raftsched.model.limits import SECOND_MS
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ticks import Timetable
 from raftsched.state.rules import overlap_queue, ran_ahead
 from raftsched.store import keys, rows
@@ -17,7 +17,7 @@ AT_ONCE = 200
 _OF_SCHEDULE = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE)
 
 
-def sort_out(context: Context, timetable: Timetable, job_key: bytes, job_row: bytes, after_ms: int) -> int | None:
+def sort_out(context: ApplyContext, timetable: Timetable, job_key: bytes, job_row: bytes, after_ms: int) -> int | None:
     """Readies the job for its ticks after `after_ms`. Returns its first tick ever, or None to ask for another call.
 
     The answer is 0 if that tick may lie before the rewind's target, and MAX_MS if the job has had none.
@@ -33,7 +33,7 @@ def sort_out(context: Context, timetable: Timetable, job_key: bytes, job_row: by
     return rewind.earliest_ms if is_done else None
 
 
-def newest_tick_ms(context: Context, job_row: bytes) -> int:
+def newest_tick_ms(context: ApplyContext, job_row: bytes) -> int:
     """The newest tick that has come and fired since the rewind, perhaps between two calls of `sort_out`; else 0."""
     execution_key = job_row[rows.JOB_LAST_EXECUTION]
     for _ in range(AT_ONCE):
@@ -48,14 +48,14 @@ def newest_tick_ms(context: Context, job_row: bytes) -> int:
     return 0
 
 
-def _is_ahead(context: Context, tick_ms: int) -> bool:
+def _is_ahead(context: ApplyContext, tick_ms: int) -> bool:
     """Notes a tick of the history, and tells whether it lies beyond the rewind's target."""
     rewind = context.rewind
     rewind.earliest_ms = min(rewind.earliest_ms, tick_ms) if tick_ms > rewind.to_ms else 0
     return tick_ms > rewind.to_ms
 
 
-def _mark_executions(context: Context, job_key: bytes) -> bool:
+def _mark_executions(context: ApplyContext, job_key: bytes) -> bool:
     rewind = context.rewind
     for _ in range(AT_ONCE):
         if not rewind.walk_at:
@@ -80,7 +80,7 @@ def _mark_executions(context: Context, job_key: bytes) -> bool:
     return not rewind.walk_at
 
 
-def _retract_skips(context: Context, timetable: Timetable, job_key: bytes, after_ms: int) -> bool:
+def _retract_skips(context: ApplyContext, timetable: Timetable, job_key: bytes, after_ms: int) -> bool:
     table = context.tables.skipped
     for _ in range(AT_ONCE):
         cursor = context.writer.cursor(table)

@@ -5,7 +5,7 @@ from dataclasses import replace
 from raftsched.model.schedule import next_interval_tick
 from raftsched.state.commands import pause, schedules
 from raftsched.state.commands.rewind import history
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Schedule
 from raftsched.state.memory.tick_rules import calendar_keys
 from raftsched.state.rules import due_place
@@ -19,20 +19,20 @@ _NOW_WITHIN_MS = 2_000
 _ROWS_PER_LOOK = 2
 
 
-def repair_schedule(context: Context, key: bytes, _value: bytes) -> None:
+def repair_schedule(context: ApplyContext, key: bytes, _value: bytes) -> None:
     """Drops a table's ticks beyond the rewind's target, since earlier ones may be missing. The leader refills it."""
     context.writer.written_rows += 1
     if context.ticks.rules.is_used(keys.unpack_small_id(key)):
         _cut_table(context, context.catalog.schedule(key))
 
 
-def _cut_table(context: Context, schedule: Schedule) -> None:
+def _cut_table(context: ApplyContext, schedule: Schedule) -> None:
     if not schedule.every_ms:
         rules = replace(context.ticks.rules.of(schedule.id), is_final=False)
         context.ticks.replace_after(schedule, context.rewind.to_ms, [], rules)
 
 
-def repair_job(context: Context, job_key: bytes, job_row: bytes) -> bool:
+def repair_job(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     """Returns True if the job needs another call."""
     state = job_row[rows.JOB_STATE]
     if state in (rows.JOB_FIRED, rows.JOB_CANCELLED):
@@ -46,7 +46,7 @@ def repair_job(context: Context, job_key: bytes, job_row: bytes) -> bool:
     return False
 
 
-def _repair_one_off(context: Context, job_key: bytes, job_row: bytes) -> None:
+def _repair_one_off(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     """A time that the caller named stays. A time that was counted from a wrong "now" moves."""
     created_ms = rows.number_at(job_row, rows.JOB_CREATED_MS)
     excess_ms = context.rewind.excess_ms(created_ms, context.now_ms)
@@ -65,7 +65,7 @@ def _repair_one_off(context: Context, job_key: bytes, job_row: bytes) -> None:
         due_place.put(context, job_key, moved)
 
 
-def _repair_dependent(context: Context, job_key: bytes) -> None:
+def _repair_dependent(context: ApplyContext, job_key: bytes) -> None:
     """Ticks that fire from now on are newer than every instance that was dropped."""
     key = job_key + keys.LAST_ID
     value = context.writer.get(context.tables.waits, key)
@@ -73,7 +73,7 @@ def _repair_dependent(context: Context, job_key: bytes) -> None:
         context.writer.put(context.tables.waits, key, replace(kept, dropped_ms=context.rewind.to_ms).pack())
 
 
-def _repair_series(context: Context, job_key: bytes, job_row: bytes) -> bool:
+def _repair_series(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     context.writer.written_rows += _ROWS_PER_LOOK
     schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
     if job_row[rows.JOB_STATE] == rows.JOB_COMPLETED and not _may_go_on(context, schedule, job_key, job_row):
@@ -97,7 +97,7 @@ def _repair_series(context: Context, job_key: bytes, job_row: bytes) -> bool:
     return False
 
 
-def _repair_stamps(context: Context, job_key: bytes, job_row: bytes) -> bytes:
+def _repair_stamps(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
     """Takes the times of the job's past events out of the future. Returns the job's row."""
     writer, extras, now_ms, to_ms = context.writer, context.tables.extras, context.now_ms, context.rewind.to_ms
     for kind in (keys.EXTRA_SCHEDULED_SINCE, keys.EXTRA_LAST_TRIGGER):
@@ -113,7 +113,7 @@ def _repair_stamps(context: Context, job_key: bytes, job_row: bytes) -> bytes:
     return job_row
 
 
-def _repair_backlog(context: Context, schedule: Schedule, job_key: bytes, job_row: bytes) -> None:
+def _repair_backlog(context: ApplyContext, schedule: Schedule, job_key: bytes, job_row: bytes) -> None:
     """The job is behind even by the corrected clock, and keeps its tick."""
     if job_row[rows.JOB_STATE] == rows.JOB_WAITING and _extra(context, job_key, keys.EXTRA_PACED):
         due_place.remove(context, job_key, job_row)
@@ -123,7 +123,7 @@ def _repair_backlog(context: Context, schedule: Schedule, job_key: bytes, job_ro
         context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_TICK_NUMBER))
 
 
-def _may_go_on(context: Context, schedule: Schedule, job_key: bytes, job_row: bytes) -> bool:
+def _may_go_on(context: ApplyContext, schedule: Schedule, job_key: bytes, job_row: bytes) -> bool:
     """Whether a completed job ended only because the clock was ahead, and still has its name and its calendars."""
     job, settings = rows.JobRow.unpack(job_row), context.catalog.profile(job_row[rows.JOB_PROFILE]).message
     return (
@@ -134,7 +134,7 @@ def _may_go_on(context: Context, schedule: Schedule, job_key: bytes, job_row: by
     )
 
 
-def _reopen(context: Context, schedule: Schedule, job_key: bytes, job_row: bytes) -> bytes:
+def _reopen(context: ApplyContext, schedule: Schedule, job_key: bytes, job_row: bytes) -> bytes:
     """Turns a completed job into one that has run out of ticks. Returns its row."""
     profile = context.catalog.profile(job_row[rows.JOB_PROFILE])
     if not context.ticks.use(schedule, 1):
@@ -149,7 +149,7 @@ def _reopen(context: Context, schedule: Schedule, job_key: bytes, job_row: bytes
     return job_row
 
 
-def _wait_after(context: Context, schedule: Schedule, job_key: bytes, job_row: bytes, after_ms: int) -> None:
+def _wait_after(context: ApplyContext, schedule: Schedule, job_key: bytes, job_row: bytes, after_ms: int) -> None:
     """Lets the job wait for its first tick after that time, or for the table to bring one. It never moves later."""
     state, tick_ms = job_row[rows.JOB_STATE], rows.number_at(job_row, rows.JOB_SCHEDULED_FOR)
     if tick_ms <= after_ms:
@@ -182,6 +182,6 @@ def _wait_after(context: Context, schedule: Schedule, job_key: bytes, job_row: b
         pause.remember_tick(context, job_key, job_row, waits=next_ms is not None)
 
 
-def _extra(context: Context, job_key: bytes, kind: int) -> int:
+def _extra(context: ApplyContext, job_key: bytes, kind: int) -> int:
     value = context.writer.get(context.tables.extras, keys.extra(job_key, kind))
     return keys.unpack_id(value) if value is not None else 0

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from itertools import islice
 
 from raftsched.state.commands.rewind import jobs, timers
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys, rewind_rows
 
@@ -24,7 +24,7 @@ class _Phase:
     """`repair` gets each row of the table with this prefix. It returns True if the row needs another call."""
 
     table: str
-    repair: Callable[[Context, bytes, bytes], bool | None]
+    repair: Callable[[ApplyContext, bytes, bytes], bool | None]
     prefix: bytes = b""
 
 
@@ -42,7 +42,7 @@ _PHASES = (
 )
 
 
-def begin_rewind(context: Context, to_ms: int) -> None:
+def begin_rewind(context: ApplyContext, to_ms: int) -> None:
     """Sets the clock back to that time."""
     before, state, by_ms = context.rewind, context.state, context.now_ms - to_ms
     context.rewind = replace(
@@ -61,7 +61,7 @@ def begin_rewind(context: Context, to_ms: int) -> None:
     _store(context)
 
 
-def continue_rewind(context: Context, limit: int) -> None:
+def continue_rewind(context: ApplyContext, limit: int) -> None:
     """Goes on with the sweep, if there is one."""
     rewind = context.rewind
     if not rewind.phase:
@@ -75,7 +75,7 @@ def continue_rewind(context: Context, limit: int) -> None:
     _store(context)
 
 
-def _repair_some(context: Context, limit: int, budget: Budget) -> int:
+def _repair_some(context: ApplyContext, limit: int, budget: Budget) -> int:
     """Repairs up to `limit` rows of the current phase. Returns the number of rows read."""
     rewind = context.rewind
     phase = _PHASES[rewind.phase - 1]
@@ -91,5 +91,5 @@ def _repair_some(context: Context, limit: int, budget: Budget) -> int:
     return len(found)
 
 
-def _store(context: Context) -> None:
+def _store(context: ApplyContext) -> None:
     context.writer.put(context.tables.meta, rewind_rows.META_REWIND, context.rewind.pack())

@@ -5,7 +5,7 @@ Every function takes one row, and leaves it alone unless the span began in what 
 
 from dataclasses import replace
 
-from raftsched.state.context import Context
+from raftsched.state.context import ApplyContext
 from raftsched.state.memory.limits import slot_of_row
 from raftsched.state.rules import backfill_steps, due
 from raftsched.store import keys, rows
@@ -22,7 +22,7 @@ _ATTEMPT_TIMES = (
 )
 
 
-def repair_session(context: Context, deadline: bytes, _value: bytes) -> None:
+def repair_session(context: ApplyContext, deadline: bytes, _value: bytes) -> None:
     """The session gets a whole time to live, which is never less than its worker counts on."""
     session = keys.unpack_deadline(deadline)[2]
     row = context.sessions[session]
@@ -33,7 +33,7 @@ def repair_session(context: Context, deadline: bytes, _value: bytes) -> None:
         context.writer.put(context.tables.sessions, keys.pack_id(session), row.pack())
 
 
-def repair_lease(context: Context, key: bytes, value: bytes) -> None:
+def repair_lease(context: ApplyContext, key: bytes, value: bytes) -> None:
     """Moves a lease block with its run timeouts and its executions."""
     block = rows.LeaseRow.unpack(value)
     excess_ms = context.rewind.excess_ms(block.leased_ms, context.now_ms)
@@ -51,7 +51,7 @@ def repair_lease(context: Context, key: bytes, value: bytes) -> None:
     context.writer.written_rows += len(moved)
 
 
-def repair_retry(context: Context, key: bytes, kind: bytes) -> None:
+def repair_retry(context: ApplyContext, key: bytes, kind: bytes) -> None:
     """Moves the end of a backoff or a snooze."""
     if kind != rows.DUE_RETRY:
         return
@@ -68,7 +68,7 @@ def repair_retry(context: Context, key: bytes, kind: bytes) -> None:
     context.executions.put(execution_key, rows.changed_execution(_moved(context, execution_row), changed_ms=retry_ms))
 
 
-def repair_limit(context: Context, key: bytes, value: bytes) -> None:
+def repair_limit(context: ApplyContext, key: bytes, value: bytes) -> None:
     """A rate's bucket fills again from now on."""
     row = LimitRow.unpack(value)
     if excess_ms := context.rewind.excess_ms(row.at_ms, context.now_ms):
@@ -77,12 +77,12 @@ def repair_limit(context: Context, key: bytes, value: bytes) -> None:
         context.limits_eased([slot])
 
 
-def repair_deletion(context: Context, deadline: bytes, _value: bytes) -> None:
+def repair_deletion(context: ApplyContext, deadline: bytes, _value: bytes) -> None:
     if keys.unpack_deadline(deadline)[1] > context.now_ms:
         _move_deadline(context, deadline, context.now_ms)
 
 
-def repair_backfill(context: Context, deadline: bytes, _value: bytes) -> None:
+def repair_backfill(context: ApplyContext, deadline: bytes, _value: bytes) -> None:
     key = backfill_key(keys.unpack_deadline(deadline)[2])
     row = BackfillRow.unpack(context.writer.get_all(context.tables.backfills, [key])[0])
     next_ms = context.now_ms + max(row.interval_ms, backfill_steps.WAIT_MS)
@@ -91,7 +91,7 @@ def repair_backfill(context: Context, deadline: bytes, _value: bytes) -> None:
         context.writer.put(context.tables.backfills, key, replace(row, next_ms=next_ms).pack())
 
 
-def repair_claim(context: Context, key: bytes, value: bytes) -> None:
+def repair_claim(context: ApplyContext, key: bytes, value: bytes) -> None:
     """A completed key is kept for its whole time from now on. Rows without a value are the index of expiries."""
     if not value:
         return
@@ -103,7 +103,7 @@ def repair_claim(context: Context, key: bytes, value: bytes) -> None:
         context.writer.put(context.tables.dedup, key, replace(claim, expiry_ms=expiry_ms).pack())
 
 
-def _move_deadline(context: Context, deadline: bytes, time_ms: int) -> None:
+def _move_deadline(context: ApplyContext, deadline: bytes, time_ms: int) -> None:
     """Does nothing if the deadline has been reached and removed."""
     value = context.writer.get(context.tables.deadlines, deadline)
     if value is not None:
@@ -112,7 +112,7 @@ def _move_deadline(context: Context, deadline: bytes, time_ms: int) -> None:
         context.writer.put(context.tables.deadlines, keys.deadline(kind, time_ms, *owner), value)
 
 
-def _moved(context: Context, execution_row: bytes) -> bytes:
+def _moved(context: ApplyContext, execution_row: bytes) -> bytes:
     row = bytearray(execution_row)
     for part in _ATTEMPT_TIMES:
         time_ms = rows.number_at(execution_row, part)
