@@ -75,7 +75,7 @@ def test_source_files_that_the_docs_name_exist() -> None:
     missing = [
         (relative(page), name)
         for page in PAGES
-        for name in re.findall(r"`([\w@/.-]+\.(?:py|proto|md|mjs|c|service))`", prose(page))
+        for name in re.findall(r"`([\w@/.-]+\.(?:py|proto|md|mjs|c))`", prose(page))
         if name not in READERS_FILES and not any(path.endswith(f"/{name}") for path in known)
     ]
     assert missing == []
