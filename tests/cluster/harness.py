@@ -45,6 +45,7 @@ class Cluster:
         log_keep_entries: int | None = None,
         drain_grace_s: int | None = None,
         disk_reserve: str | None = None,
+        verify_every: str | None = None,
         worker_app: str = WORKER_APP,
         breakable_links: bool = False,
         namespaces: bool = False,
@@ -73,6 +74,8 @@ class Cluster:
             self._settings["drain_grace"] = f"{drain_grace_s}s"
         if disk_reserve is not None:
             self._settings["disk_reserve"] = disk_reserve
+        if verify_every is not None:
+            self._settings["verify_every"] = verify_every
         self.nodes = {number: self._node(number) for number in self.addresses}
         # Nodes that were members once, and may still run.
         self.former_nodes: dict[int, Process] = {}

@@ -82,6 +82,8 @@ class Settings:
     has_services: bool = False
     # Whether sweeps follow each other at once, in steps so small that other commands come between them.
     sweeps_always: bool = False
+    # 0: the nodes never compare their whole content.
+    verify_every_ms: int = 0
 
     @classmethod
     def drawn(cls, seed: int, *, fault_s: float, mixed: bool = False, corrected: bool = False) -> "Settings":
@@ -110,6 +112,7 @@ class Settings:
             ahead_ms=rng.choice(AHEAD_MS) if corrected else 0,
             has_services=seed % 5 == 0,
             sweeps_always=rng.random() < 0.4,
+            verify_every_ms=rng.choice((0, 0, 25_000)),
         )
 
 
@@ -153,6 +156,7 @@ class Simulation:
             "log_keep_entries": settings.log_keep_entries,
             "session_ttl_ms": settings.session_ttl_ms,
             "retention": settings.retention,
+            "verify_every_ms": settings.verify_every_ms,
         }
         self.nodes = [
             SimNode(

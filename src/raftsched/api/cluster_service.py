@@ -87,6 +87,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
             oldest_due_time=optional_timestamp(oldest),
             health=cast("cluster_pb2.NodeHealth", known.health),
             cluster_id=known.cluster_id,
+            warnings=known.warnings,
             time_zone_database=database_version(),
             alarms=[
                 *_dead_letter_alarm(now.dead_letters, known.dead_letter_quota),

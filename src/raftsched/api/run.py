@@ -19,6 +19,7 @@ from raftsched.dispatch.worker_stream import WorkerSettings
 from raftsched.internal.v1 import command_pb2
 from raftsched.node.config import NodeConfig, TlsFiles
 from raftsched.node.core import Core
+from raftsched.node.status_warnings import warnings_of
 from raftsched.raft.peer_connection import PeerTls
 from raftsched.raft.tcp_peers import TcpPeers
 from raftsched.state.results import LeaseEnded
@@ -50,6 +51,8 @@ class Node:
     async def run(self) -> None:
         """Returns after a clean stop. Raises what made the node stop otherwise."""
         config = self._config
+        for warning in warnings_of(config):
+            logger.warning("%s", warning)
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._on_signal)

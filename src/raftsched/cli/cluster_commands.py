@@ -65,7 +65,10 @@ def status(connection: Connection) -> None:
     best = max((one.status for one in answers if one.status), key=_knowledge, default=first)
     best = _with_level_facts(best, answers)
     if connection.as_json:
-        of_cluster = _cluster_document(best) | {"alarms": document(_alarms(best, answers))}
+        of_cluster = _cluster_document(best) | {
+            "alarms": document(_alarms(best, answers)),
+            "warnings": _warnings(answers),
+        }
         print_json({"cluster": of_cluster, "nodes": [_node_document(one) for one in answers]})
     else:
         _print_status(best, answers)
@@ -109,6 +112,10 @@ def _alarms(best: ClusterStatus, answers: list[NodeAnswer]) -> list[Alarm]:
     return [*(alarm for alarm in best.alarms if alarm.kind != AlarmKind.DISK), *own]
 
 
+def _warnings(answers: list[NodeAnswer]) -> list[str]:
+    return [warning for one in answers if one.status for warning in one.status.warnings]
+
+
 def _cluster_document(best: ClusterStatus) -> dict[str, Any]:
     of_cluster: dict[str, Any] = document(best)
     return {key: value for key, value in of_cluster.items() if key not in _OF_ONE_NODE}
@@ -139,6 +146,7 @@ def _print_status(best: ClusterStatus, answers: list[NodeAnswer]) -> None:
             ("clock set back by", best.clock_set_back_by),
             ("tz database", best.time_zone_database),
             ("kept beside", _kept_text(best.kept)),
+            *(("WARNING", warning) for warning in _warnings(answers)),
             *(("ALARM", alarm.message) for alarm in _alarms(best, answers)),
         ]
     )

@@ -124,6 +124,7 @@ _PASSED_ON = (
     "upgrade_hold",
     "upgrade_alarm_after_ms",
     "disk_reserve_bytes",
+    "verify_every_ms",
 )
 
 _Reader = Callable[[str, Any, Path], dict[str, Any]]
@@ -241,6 +242,7 @@ _KEYS: dict[str, _Reader] = {
     "drain_grace": _duration,
     "log_keep_entries": _integer,
     "disk_reserve": _size,
+    "verify_every": _duration,
     "log_format": _choice(*LOG_FORMATS),
     "log_level": _choice(*LOG_LEVELS),
     "peers": _peers,

@@ -134,3 +134,5 @@ class ClusterStatus:
     # The time to which the replicated clock was last set back, and by how much.
     clock_set_back_time: datetime | None = None
     clock_set_back_by: timedelta | None = None
+    # A sentence for each risk of this node that is no alarm, such as listening without TLS.
+    warnings: tuple[str, ...] = ()

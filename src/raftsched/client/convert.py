@@ -266,6 +266,7 @@ def status_value(status: cluster_pb2.GetStatusResponse) -> cluster_values.Cluste
         level=status.level or 1,
         highest_level=status.highest_level or 1,
         level_held_back_by=tuple(status.level_held_back_by),
+        warnings=tuple(status.warnings),
         nodes=node_values(status.nodes),
         shard_owners=tuple(status.shard_owners),
         queues=tuple(

@@ -97,3 +97,5 @@ class ClusterView:
     full_disk: DiskView | None = None
     # None: nothing was verified since the node's start.
     verification: VerificationView | None = None
+    # A sentence for each risk of this node that is no alarm.
+    warnings: tuple[str, ...] = ()

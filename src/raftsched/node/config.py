@@ -50,6 +50,8 @@ class NodeConfig:
     upgrade_hold: bool = False
     # A member that cannot run the next level for so long raises an alarm.
     upgrade_alarm_after_ms: int = 3_600_000
+    # The interval at which the cluster verifies itself; 0: never. The leader's setting counts.
+    verify_every_ms: int = 7 * 24 * 3_600_000
     tls: TlsFiles | None = None
     # Where this node reaches others' ports for nodes, if that is not where everybody does, as behind a forwarded port.
     routes: dict[int, str] = field(default_factory=dict, hash=False)
@@ -68,6 +70,8 @@ class NodeConfig:
         _check_address(self.listen, "listen")
         if not 1_000 <= self.session_ttl_ms <= 3_600_000:
             raise InvalidField("must be 1 s to 1 h", field="session_ttl_ms")
+        if self.verify_every_ms and self.verify_every_ms < 1_000:
+            raise InvalidField('must be at least "1s", or "0s" for never', field="verify_every")
         if self.log_keep_entries < 16:
             raise InvalidField("must be at least 16", field="log_keep_entries")
 

@@ -25,8 +25,10 @@ from raftsched.node.disk_relief import DiskRelief
 from raftsched.node.disk_watch import DiskWatch, Measure
 from raftsched.node.divergence import DivergenceWatch
 from raftsched.node.reports import ReportSchedule
+from raftsched.node.status_warnings import warnings_of
 from raftsched.node.upgrade import Upgrade
 from raftsched.node.verification import Verifications
+from raftsched.node.verify_timer import VerifyTimer
 from raftsched.raft.background import InlineBackground
 from raftsched.raft.config import RaftConfig
 from raftsched.raft.log import RaftLog
@@ -159,6 +161,13 @@ class Engine:
             background=outside.verify_background,
             share=outside.verify_share,
         )
+        self._verify_timer = VerifyTimer(
+            every_ms=config.verify_every_ms,
+            machine=self.machine,
+            verifications=self._verifications,
+            submit=self.submit,
+            clock=self.clock,
+        )
         self._follow_clock()
         # Somewhere else in each life, whatever the clock says: entries of earlier ones may be applied again.
         first_request = 1 + outside.rng.getrandbits(REQUEST_BITS)
@@ -214,6 +223,7 @@ class Engine:
             waits.append(self._fire_pump.step())
             waits.append(self.lease_pump.step())
         if self.replica.is_leader:
+            self._verify_timer.step(now_s)
             waits.append(self._duties.step(self._live_nodes(now_s)))
         alarm_s = self._pending.step(now_s)
         waits.append(None if alarm_s is None else max(0.0, alarm_s - now_s))
@@ -450,6 +460,7 @@ class Engine:
             dead_letter_quota=self._config.retention.dead_letter_quota,
             full_disk=self.disk_watch.full_disk,
             verification=self._verifications.view(),
+            warnings=warnings_of(self._config, self._verifications.view()),
         )
 
     @property

@@ -119,6 +119,11 @@ class Verifications:
         return report_pb2.Verified(index=self._run.index, content_hash=self._run.found.content_hash)
 
     @property
+    def began_s(self) -> float | None:
+        """The start of the newest verification, by the monotonic clock; None: there was none since the node's start."""
+        return self._run.began_s if self._run is not None else None
+
+    @property
     def problem(self) -> str:
         """Why this node must not serve any more; empty when there is no reason."""
         return self._run.problem if self._run is not None and self._run.state in _DAMAGED else ""
@@ -160,7 +165,9 @@ class Verifications:
             raise error
         else:
             run.found = found
-        if run is self._run:
+        if run.state == cluster_pb2.VERIFICATION_STATE_CANCELLED and run.problem:
+            logger.warning("gave up verifying state and log: %s", run.problem, extra={"index": run.index})
+        elif run is self._run:
             self._judge()
             logger.info("verified state and log", extra={"index": run.index, "duration_ms": run.duration_ms})
 

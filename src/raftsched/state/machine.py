@@ -400,6 +400,10 @@ class Machine:
         """Whether Reclaim has something to do, as far as a quick look tells."""
         return retention.is_due(self._context, settings, now_ms)
 
+    def unverified_since_ms(self) -> int:
+        """The time of the last verification, or else of the rise to level 2; 0 at level 1."""
+        return int.from_bytes(self._context.writer.get(self._context.tables.meta, keys.META_UNVERIFIED_SINCE) or b"")
+
     def sweep_is_due(self) -> bool:
         """Whether profiles, schedules or names may have lost their last user."""
         return sweep.is_due(self._context)

@@ -406,6 +406,8 @@ META_FORMAT = b"format"
 # The first release that runs the level, from level 2 on: an older node names it when it refuses to start.
 META_LEVEL_RELEASE = b"level_release"
 META_STATE = b"state"
+# The time (u64) of the last verification, or else of the rise to level 2.
+META_UNVERIFIED_SINCE = b"unverified_since"
 # When the newest leader started u64, from level 2 on.
 META_LEADER_STARTED = b"leader_started"
 META_SHARD_OWNERS = b"shard_owners"

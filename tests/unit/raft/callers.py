@@ -8,9 +8,9 @@ from pathlib import Path
 
 from raftsched.api.run import peer_tls
 from raftsched.internal.v1 import peer_pb2
+from raftsched.model import levels
 from raftsched.node.config import TlsFiles
 from raftsched.raft.peer_connection import PeerConnection, PeerTls, peer_address
-from raftsched.version import VERSION
 from tests.cluster.processes import free_ports
 from tests.unit.raft.live import ENOUGH_S, LiveNode
 
@@ -21,9 +21,9 @@ def free_addresses(count: int) -> dict[int, str]:
 
 
 def call(address: str, first: peer_pb2.PeerMessage) -> PeerConnection:
-    """A connection to the node there, which begins with this message: of this version, unless it names another."""
+    """A connection to the node there, which begins with this message: of the oldest release, unless it names one."""
     if first.HasField("hello") and not first.hello.version:
-        first.hello.version = VERSION
+        first.hello.version = levels.RELEASE_OF_LEVEL[levels.LOWEST]
     connection = PeerConnection(socket.create_connection(peer_address(address)))
     connection.tell(first)
     return connection

@@ -1,12 +1,14 @@
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import VerificationStarted
+from raftsched.store import keys
 from tests.unit.state.support import Node, wrapped
 
 
-def test_a_verification_is_as_of_its_entry_and_writes_nothing(node: Node) -> None:
+def test_a_verification_is_as_of_its_entry_and_writes_only_its_time(node: Node) -> None:
     node.create(3)
     before = node.dump()
     assert node.do(command_pb2.Verify()) == VerificationStarted(node.machine.applied_index)
+    before["meta"] = sorted({**dict(before["meta"]), keys.META_UNVERIFIED_SINCE: keys.pack_id(node.now_ms)}.items())
     assert node.dump() == before
 
 

@@ -2,7 +2,7 @@
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
-from raftsched.state.commands import sweep
+from raftsched.state.commands import sweep, verify
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done
 from raftsched.store import keys
@@ -29,3 +29,4 @@ def apply_set_level(context: ApplyContext, command: command_pb2.SetLevel) -> Don
 def _begin_level(context: ApplyContext) -> None:
     """Starts the migrations of the level just reached. Each goes on in bounded steps of later commands."""
     sweep.begin_level(context)
+    verify.begin_interval(context)

@@ -1,0 +1,48 @@
+"""Has the leader start a verification at an interval, so that damage is found before a second node has some."""
+
+from raftsched.dispatch.ports import Clock, Submit
+from raftsched.internal.v1 import command_pb2
+from raftsched.node.verification import Verifications
+from raftsched.state.machine import Machine
+from raftsched.state.results import Result
+from raftsched.v1 import cluster_pb2
+
+LOOK_EVERY_S = 1.0
+# A new verification cancels the one under way, so slower nodes get this many times the leader's own duration.
+DURATIONS_BETWEEN = 3
+
+
+class VerifyTimer:
+    """Stepped at least once a second while this node leads. `every_ms` 0: never."""
+
+    def __init__(
+        self, *, every_ms: int, machine: Machine, verifications: Verifications, submit: Submit, clock: Clock
+    ) -> None:
+        self._every_ms = every_ms
+        self._machine = machine
+        self._verifications = verifications
+        self._submit = submit
+        self._clock = clock
+        self._started_s = self._look_at_s = clock.monotonic()
+
+    def step(self, now_s: float) -> None:
+        if not self._every_ms or now_s < self._look_at_s:
+            return
+        self._look_at_s = now_s + LOOK_EVERY_S
+        newest = self._verifications.view()
+        if newest is not None and newest.state == cluster_pb2.VERIFICATION_STATE_RUNNING:
+            return
+        if self._elapsed_ms(now_s) >= max(self._every_ms, DURATIONS_BETWEEN * newest.duration_ms if newest else 0):
+            self._look_at_s = float("inf")
+            self._submit(command_pb2.Command(verify=command_pb2.Verify()), 1, self._on_result)
+
+    def _elapsed_ms(self, now_s: float) -> float:
+        """The state keeps the interval's start through restarts, except at level 1."""
+        since_ms, now_ms = self._machine.unverified_since_ms(), self._clock.wall_ms()
+        # A start in the future was noted by clocks that have been corrected since.
+        if 0 < since_ms <= now_ms:
+            return now_ms - since_ms
+        return 1000 * (now_s - (self._verifications.began_s or self._started_s))
+
+    def _on_result(self, _result: Result) -> None:
+        self._look_at_s = self._clock.monotonic() + LOOK_EVERY_S

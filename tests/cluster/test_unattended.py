@@ -1,0 +1,35 @@
+"""Nodes verify themselves and warn of their open ports without being asked."""
+
+from contextlib import closing
+from pathlib import Path
+
+from raftsched.v1 import cluster_pb2
+from tests.cluster.commands import command
+from tests.cluster.harness import Cluster
+from tests.cluster.namespaces import require_namespaces
+from tests.cluster.processes import PATIENCE, until
+
+
+def test_nodes_on_a_network_warn_of_missing_tls_and_verify_again_and_again(tmp_path: Path) -> None:
+    require_namespaces()
+    with closing(Cluster(tmp_path, namespaces=True, verify_every="1s")) as cluster:
+        cluster.start()
+        addresses = cluster.addresses.values()
+        text = command("cluster", "status", nodes=addresses).output
+        warnings = command("--json", "cluster", "status", nodes=addresses).document["cluster"]["warnings"]
+        for (number, address), warning in zip(cluster.addresses.items(), warnings, strict=True):
+            assert f"node {number} listens on {address} without TLS" in warning
+            assert warning in text
+            assert warning in cluster.nodes[number].tail(10_000)
+
+        verified_at: dict[int, set[int]] = {number: set() for number in cluster.nodes}
+
+        def all_verified_twice() -> bool:
+            for number, indexes in verified_at.items():
+                request = cluster_pb2.GetVerificationRequest()
+                newest = cluster.node(number).cluster.GetVerification(request, timeout=10 * PATIENCE)
+                if newest.state == cluster_pb2.VERIFICATION_STATE_SAME:
+                    indexes.add(newest.index)
+            return all(len(indexes) >= 2 for indexes in verified_at.values())
+
+        until(all_verified_twice, "every node was found whole twice")

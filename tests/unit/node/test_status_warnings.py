@@ -1,0 +1,31 @@
+"""A node warns of an open port, and of a verification that it gave up."""
+
+from pathlib import Path
+
+import pytest
+
+from raftsched.dispatch.cluster_view import VerificationView
+from raftsched.node.config import NodeConfig, TlsFiles
+from raftsched.node.status_warnings import warnings_of
+from raftsched.v1 import cluster_pb2
+
+
+def config(host: str, tls: TlsFiles | None = None) -> NodeConfig:
+    return NodeConfig(node_id=2, data_dir=Path(), listen=f"{host}:7100", peers={2: "127.0.0.1:7100"}, tls=tls)
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "127.8.9.1", "[::1]", "[::ffff:127.0.0.1]", "localhost", "LocalHost."])
+def test_loopback_needs_no_tls(host: str) -> None:
+    assert not warnings_of(config(host))
+
+
+@pytest.mark.parametrize("host", ["0.0.0.0", "[::]", "*", "10.0.0.2", "[fe80::1%eth0]", "node2", "localhost.example"])
+def test_any_other_address_is_warned_of_unless_it_has_tls(host: str) -> None:
+    (warning,) = warnings_of(config(host))
+    assert f"node 2 listens on {host}:7100 without TLS" in warning
+    assert not warnings_of(config(host, TlsFiles(Path(), Path(), Path())))
+
+
+def test_a_verification_that_was_given_up_is_warned_of() -> None:
+    given_up = VerificationView(7, cluster_pb2.VERIFICATION_STATE_CANCELLED, "", 0, 0, 5, "no room", (), ())
+    assert warnings_of(config("localhost"), given_up) == ("node 2 could not finish its last verification: no room",)

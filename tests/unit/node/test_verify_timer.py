@@ -1,0 +1,67 @@
+"""A cluster verifies itself at its interval, also when its nodes restart more often than that."""
+
+import random
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.node.config import NodeConfig
+from raftsched.node.engine import Engine, Outside
+from raftsched.raft.background import InlineBackground
+from raftsched.v1 import cluster_pb2
+from tests.unit.dispatch.support import ManualClock
+from tests.unit.node.test_engine import Deaf
+from tests.unit.raft.support import MemoryTransport
+from tests.unit.state.support import START_MS
+
+
+@contextmanager
+def running(folder: Path, clock: ManualClock, **settings: Any) -> Iterator[Engine]:
+    config = NodeConfig(node_id=1, data_dir=folder, listen="127.0.0.1:7100", peers={1: "127.0.0.1:7100"}, **settings)
+    outside = Outside(clock, random.Random(1), MemoryTransport(), InlineBackground(), InlineBackground(), Deaf())
+    engine = Engine(config, outside)
+    try:
+        yield engine
+    finally:
+        engine.close(commit=True)
+
+
+def verifications_within(seconds: int, engine: Engine, clock: ManualClock) -> int:
+    """Lets that time pass, and counts the verifications that begin and find the node whole."""
+    before, found = engine.machine.applied_index, set()
+    for _ in range(4 * seconds):
+        clock.now_s += 0.25
+        clock.wall += 250
+        engine.step()
+        if (newest := engine.view().verification) and newest.index > before:
+            assert newest.state == cluster_pb2.VERIFICATION_STATE_SAME
+            found.add(newest.index)
+    return len(found)
+
+
+@pytest.mark.parametrize("is_at_level_1", [False, True])
+@pytest.mark.parametrize(("every_ms", "count"), [(60_000, 3), (0, 0)])
+def test_the_interval_is_kept(tmp_path: Path, is_at_level_1: bool, every_ms: int, count: int) -> None:
+    clock = ManualClock(wall=START_MS)
+    with running(tmp_path, clock, verify_every_ms=every_ms, upgrade_hold=is_at_level_1) as engine:
+        assert verifications_within(220, engine, clock) == count
+
+
+def test_restarts_neither_put_it_off_nor_bring_it_forward(tmp_path: Path) -> None:
+    clock, counts = ManualClock(wall=START_MS), []
+    for _ in range(4):
+        with running(tmp_path, clock, verify_every_ms=60_000) as engine:
+            counts.append(verifications_within(38, engine, clock))
+    assert counts == [0, 1, 0, 1]
+
+
+def test_a_verification_by_hand_begins_the_interval_anew(tmp_path: Path) -> None:
+    clock = ManualClock(wall=START_MS)
+    with running(tmp_path, clock, verify_every_ms=60_000) as engine:
+        assert verifications_within(40, engine, clock) == 0
+        engine.submit(command_pb2.Command(verify=command_pb2.Verify()), 1, lambda _result: None)
+        assert verifications_within(50, engine, clock) == 1
