@@ -1,12 +1,15 @@
 """Clocks of nodes and workers jump by an hour while jobs run: none early, none twice, and no silence."""
 
 from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 from pathlib import Path
 
 import pytest
 
+from raftsched.client import JobState, SyncClient
 from tests.cluster.clocks import Clock, require_clocks
+from tests.cluster.commands import command
 from tests.cluster.harness import Cluster, Machine
 from tests.cluster.ledger import Ledger
 from tests.cluster.load import finish, start_load, wait_progress
@@ -77,3 +80,31 @@ def test_a_clock_that_jumps_by_an_hour_does_no_harm(cluster: Cluster, clocks: di
     # No lease ended because of a clock.
     assert report.extra_runs == 0
     assert longest_silence_ms(ledger) < LONGEST_SILENCE_MS * PATIENCE
+
+
+@pytest.mark.soak
+def test_jobs_go_on_when_all_clocks_were_a_year_ahead(cluster: Cluster, clocks: dict[str, Clock]) -> None:
+    def set_all_off(seconds: int) -> None:
+        for clock in clocks.values():
+            clock.set_off(seconds)
+
+    with SyncClient([*cluster.addresses.values()]) as client:
+        tomorrow = datetime.now(UTC) + timedelta(days=1)
+
+        def has_ticked(job_id: int, *, is_ahead: bool) -> bool:
+            newest = next(client.executions(job_id), None)
+            return newest is not None and (newest.scheduled_for > tomorrow) == is_ahead
+
+        jobs = [client.create("h", every=timedelta(seconds=1), overlap="ALLOW").id]
+        set_all_off(365 * 24 * HOUR_S)
+        until(lambda: has_ticked(jobs[0], is_ahead=True), "the cluster follows the wrong clocks")
+        let_last("every node hears of the others' clocks", 2 * HEARD_S)
+        jobs.append(client.create("h", cron="* * * * * *", overlap="ALLOW").id)
+        until(lambda: has_ticked(jobs[1], is_ahead=True), "the cron job runs by the wrong clocks")
+        set_all_off(0)
+        later = client.create("h", run_at=tomorrow)
+        until(lambda: all(has_ticked(job, is_ahead=False) for job in jobs), "both schedules go on")
+        assert client.get(later.id).state is JobState.SCHEDULED
+    shown = command("cluster", "status", nodes=cluster.addresses.values()).output
+    assert "clock set back by" in shown
+    assert "ALARM" in shown

@@ -8,12 +8,15 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from functools import partial
 
+from raftsched.api.convert import create_jobs_command
 from raftsched.model.limits import HOUR_MS, MINUTE_MS, YEAR_MS
 from raftsched.model.schedule import ticks_after
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.machine import Machine
 from raftsched.state.rules.calendars import cron_schedule
 from raftsched.store import keys, rows
+from raftsched.v1 import job_pb2
+from raftsched.v1.execution_pb2 import SKIP_REASON_CATCH_UP
 from tests.sim.ledger import Ledger
 from tests.sim.node import SimNode
 from tests.sim.settlement import StateView
@@ -24,6 +27,14 @@ from tests.sim.witness import Witness
 AHEAD_MS = (50_000, 50_000, 5 * MINUTE_MS, HOUR_MS, YEAR_MS)
 # No backoff, session or jitter of a simulation is longer.
 _LONGEST_SPAN_MS = MINUTE_MS
+_POLICIES = (
+    {},
+    {"jitter_mode": job_pb2.JITTER_MODE_AROUND},
+    {"catch_up": job_pb2.CATCH_UP_POLICY_NONE},
+    {"catch_up": job_pb2.CATCH_UP_POLICY_ALL, "catch_up_limit": 5},
+    {"catch_up": job_pb2.CATCH_UP_POLICY_ALL, "catch_up_limit": 20, "catch_up_interval": {"seconds": 2}},
+)
+_OWN = {"made-by": "corrections"}
 
 
 class Corrections:
@@ -42,10 +53,30 @@ class Corrections:
         """A year's error is there from the start, since catching up with it would be all that the run does."""
         jumps = self._ahead_ms < YEAR_MS and rng.random() < 0.7
         wrong_s, right_s = rng.uniform(0.1, 0.3) * fault_s, rng.uniform(0.4, 0.55) * fault_s
+        for at_s in (wrong_s - 1, right_s - 5, right_s + 15):
+            self._timeline.after(int(max(0, at_s) * SECOND_US), partial(self._add_series, rng))
         for node in self._nodes:
             node.clock.offset_ms = 0 if jumps else self._ahead_ms
             for at_s, offset_ms in ((wrong_s, self._ahead_ms), (right_s, 0)):
                 self._timeline.after(int((at_s + rng.uniform(0, 4)) * SECOND_US), partial(self._set, node, offset_ms))
+
+    def _add_series(self, rng: random.Random) -> None:
+        """Adds a few jobs that tick often, of which clients make too few."""
+        jobs = [
+            job_pb2.Job(
+                handler="quick",
+                payload=b"series",
+                labels=_OWN,
+                overlap=rng.choice(job_pb2.OverlapPolicy.values()),
+                jitter={"seconds": 1},
+                **schedule,
+                **rng.choice(_POLICIES),
+            )
+            for schedule in ({"cron": {"expression": "*/4 * * * * *"}}, {"interval": {"every": {"seconds": 5}}})
+        ]
+        for engine in [node.live.engine for node in self._nodes if node.is_answering and node.leads]:
+            command = create_jobs_command(jobs, f"series {self._timeline.now_us}", engine.clock.wall_ms(), batch=True)
+            engine.submit(command, len(jobs), lambda _result: None)
 
     def _set(self, node: SimNode, offset_ms: int) -> None:
         node.clock.offset_ms = offset_ms
@@ -83,7 +114,9 @@ class Corrections:
             if not job_row.schedule or job_row.state not in (rows.JOB_WAITING, rows.JOB_STARVED):
                 continue
             skipped = ranges[job] + [(first_ms, last_ms) for first_ms, last_ms, _, _ in view.skipped(job)]
-            if any(last_ms > now_ms + _LONGEST_SPAN_MS for _, last_ms, _, _ in view.skipped(job)):
+            # Ticks that waited in an overlap queue may be skipped after the rewind, for other reasons.
+            passed_ms = [last_ms for _, last_ms, _, reason in view.skipped(job) if reason == SKIP_REASON_CATCH_UP]
+            if max(passed_ms, default=0) > now_ms + _LONGEST_SPAN_MS:
                 raise Violation(f"job {job} has skipped ticks that are still to come")
             for tick_ms in _passed_ticks(view, job, job_row):
                 checked += 1
@@ -104,8 +137,9 @@ def _passed_ticks(view: StateView, job: int, job_row: rows.JobRow) -> Sequence[i
         # Calendars change during the run.
         return ()
     if schedule.every_ms:
-        if began_ms > context.rewind.to_ms:
-            # Its client may have named a start by the old time, before the request got through.
+        has_ticked = any(row.job == job and not row.cause for row in view.executions().values())
+        if job_row.labels != _OWN and (since or not has_ticked):
+            # Its client may have named a start by the wrong time, which stays.
             return ()
         # An interval may start a little after its registration.
         after_ms = max(context.rewind.to_ms, began_ms + 15_000)

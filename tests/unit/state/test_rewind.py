@@ -36,6 +36,15 @@ def create(node: Node, **fields: Any) -> int:
     return node.want(JobsCreated, command).job_ids[0]
 
 
+def run_every(node: Node, job: int, minutes: int) -> None:
+    record = get_job(node.machine.view(), job)
+    assert record is not None
+    request = job_pb2.UpdateJobRequest(
+        job={"cron": {"expression": f"*/{minutes} * * * *"}}, update_mask={"paths": ["cron"]}
+    )
+    node.do(update_command(job_message(record), request, node.now_ms))
+
+
 def work(node: Node) -> None:
     """Does all that a leader and a worker have to do at this moment."""
     pump = TickPump(
@@ -106,10 +115,7 @@ def test_jobs_made_while_the_clock_was_ahead_go_on_also_after_a_pause_or_an_upda
     node.do(command_pb2.PauseJob(job=paused))
     node.rewind(ahead_ms)
     work(node)
-    record = get_job(node.machine.view(), updated)
-    assert record is not None
-    request = job_pb2.UpdateJobRequest(job={"cron": {"expression": "*/20 * * * *"}}, update_mask={"paths": ["cron"]})
-    node.do(update_command(job_message(record), request, node.now_ms))
+    run_every(node, updated, 20)
     node.do(command_pb2.ResumeJob(job=paused))
     run(node, 3)
     assert [steps_of(node, job)[1:] for job in (plain, paused, updated)] == [[2, 3, 4], [2, 3, 4], [2, 4]]
@@ -125,6 +131,21 @@ def test_a_schedule_keeps_its_start_and_is_reopened_if_it_ended_too_early(node: 
     node.rewind(YEAR_MS)
     run(node, 8)
     assert (steps_of(node, job), node.skipped(job), node.job(job).state) == ([5, 3, 4], [], rows.JOB_COMPLETED)
+
+
+@each_series
+def test_a_job_that_used_up_its_runs_early_stays_completed_and_takes_new_schedules(
+    node: Node, series: dict[str, Any]
+) -> None:
+    job = create(node, max_runs=1, **series)
+    node.advance(DAY_MS)
+    work(node)
+    node.rewind(DAY_MS)
+    work(node)
+    assert node.job(job).state == rows.JOB_COMPLETED
+    for minutes in (30, 20):
+        run_every(node, job, minutes)
+        assert node.job(job).scheduled_for_ms == START_MS + minutes * MINUTE_MS
 
 
 @each_error

@@ -56,9 +56,13 @@ def last_had_ms(context: ApplyContext, job_key: bytes, job_row: bytes) -> int:
             break
         execution_key = execution_row[rows.EXECUTION_PREVIOUS]
     cursor = context.writer.cursor(context.tables.skipped)
-    found_later = cursor.set_range(job_key + keys.pack_id(keys.MAX_ID))
+    end_ms = keys.MAX_ID
+    if context.now_ms < context.rewind.from_ms:
+        # Later ranges are about ticks that came due while the clock was ahead.
+        end_ms = context.now_ms + context.catalog.profile(job_row[rows.JOB_PROFILE]).early_ms + 1
+    found_later = cursor.set_range(job_key + keys.pack_id(end_ms))
     if (cursor.prev() if found_later else cursor.last()) and cursor.key()[: keys.ID_BYTES] == job_key:
-        had_ms = max(had_ms, rows.SkippedRow.unpack(cursor.value()).last_scheduled_for_ms)
+        had_ms = max(had_ms, min(end_ms - 1, rows.SkippedRow.unpack(cursor.value()).last_scheduled_for_ms))
     return had_ms
 
 

@@ -76,11 +76,11 @@ def _repair_dependent(context: ApplyContext, job_key: bytes) -> None:
 def _repair_series(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     context.writer.written_rows += _ROWS_PER_LOOK
     schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
-    if job_row[rows.JOB_STATE] == rows.JOB_COMPLETED and not _may_go_on(context, schedule, job_key, job_row):
-        return False
     if rows.number_at(job_row, rows.JOB_SCHEDULED_FOR) <= context.rewind.to_ms:
         _repair_backlog(context, schedule, job_key, _repair_stamps(context, job_key, job_row))
         return False
+    if job_row[rows.JOB_STATE] == rows.JOB_COMPLETED and not _may_go_on(context, schedule, job_key, job_row):
+        return _repair_completed(context, schedule, job_key, job_row)
     since_ms = max(rows.number_at(job_row, rows.JOB_CREATED_MS), _extra(context, job_key, keys.EXTRA_SCHEDULED_SINCE))
     began_ahead = since_ms > context.now_ms
     after_ms = max(context.rewind.to_ms, history.newest_tick_ms(context, job_row), 0 if began_ahead else since_ms)
@@ -94,6 +94,15 @@ def _repair_series(context: ApplyContext, job_key: bytes, job_row: bytes) -> boo
     if job_row[rows.JOB_STATE] == rows.JOB_COMPLETED:
         job_row = _reopen(context, schedule, job_key, job_row)
     _wait_after(context, schedule, job_key, job_row, after_ms)
+    return False
+
+
+def _repair_completed(context: ApplyContext, schedule: Schedule, job_key: bytes, job_row: bytes) -> bool:
+    """The job stays completed and keeps its skips. A new schedule may then begin at once."""
+    if history.sort_out(context, context.ticks.timetable(schedule), job_key, job_row, keys.MAX_MS) is None:
+        return True
+    job_row = rows.changed_job(_repair_stamps(context, job_key, job_row), scheduled_for_ms=context.rewind.to_ms)
+    context.writer.put(context.tables.jobs, job_key, job_row)
     return False
 
 
@@ -127,8 +136,7 @@ def _may_go_on(context: ApplyContext, schedule: Schedule, job_key: bytes, job_ro
     """Whether a completed job ended only because the clock was ahead, and still has its name and its calendars."""
     job, settings = rows.JobRow.unpack(job_row), context.catalog.profile(job_row[rows.JOB_PROFILE]).message
     return (
-        job.scheduled_for_ms > context.rewind.to_ms
-        and not 0 < settings.max_runs <= _extra(context, job_key, keys.EXTRA_RUNS)
+        not 0 < settings.max_runs <= _extra(context, job_key, keys.EXTRA_RUNS)
         and not (job.name and name_holder(context, keys.job_name(settings.namespace, job.name)))
         and all(context.writer.get(context.tables.calendars, key) for key in calendar_keys(schedule))
     )
