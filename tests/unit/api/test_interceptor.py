@@ -33,12 +33,27 @@ async def serving(
     job_pb2_grpc.add_JobServiceServicer_to_server(jobs, server)
     worker_pb2_grpc.add_WorkerServiceServicer_to_server(workers, server)
     port = server.add_insecure_port("127.0.0.1:0")
+    others = asyncio.all_tasks()
     await server.start()
     try:
         async with grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel:
             yield channel
     finally:
         await server.stop(0)
+        # `stop` does not wait for the tasks of calls, whose last events would then reach a closed loop.
+        if left := asyncio.all_tasks() - others:
+            _, stuck = await asyncio.wait(left, timeout=60)
+            assert not stuck
+
+
+def own_records(caplog: pytest.LogCaptureFixture) -> list[logging.LogRecord]:
+    """gRPC has one queue of events for a process. The running loop logs an error for each late event of a closed loop,
+    which any earlier test may have left."""
+    return [
+        record
+        for record in caplog.records
+        if not (record.name == "asyncio" and record.exc_info and str(record.exc_info[1]) == "Event loop is closed")
+    ]
 
 
 def raising(error: BaseException) -> GetJob:
@@ -181,7 +196,7 @@ async def test_a_call_that_its_caller_gave_up_is_cancelled_quietly(caplog: pytes
         await asyncio.wait_for(begun.wait(), 5)
         call.cancel()
         await asyncio.wait_for(ended.wait(), 5)
-    assert caplog.records == []
+    assert own_records(caplog) == []
 
 
 async def test_calls_beyond_the_limit_are_refused_and_those_under_way_answered() -> None:
@@ -253,4 +268,4 @@ async def test_writing_to_a_stream_whose_other_end_is_gone_is_no_incident(caplog
         await call.read()
         call.cancel()
         await asyncio.wait_for(ended.wait(), 5)
-    assert caplog.records == []
+    assert own_records(caplog) == []

@@ -67,12 +67,13 @@ async def result(future: "Future[object]") -> object:
 
 
 async def propose(node: LiveNode, payload: str = "") -> None:
-    """Again and again, as a waiter does: what crosses a change of leader may be lost."""
-    for _ in range(20):
-        future = node.propose(payload)
-        try:
-            await asyncio.wait_for(asyncio.wrap_future(future), 1)
-        except TimeoutError:
-            continue
-        return
-    raise TimeoutError
+    """Proposes once a second until any copy is applied, since a change of leader may lose a command."""
+    copies: list[asyncio.Future[None]] = []
+    try:
+        async with asyncio.timeout(ENOUGH_S):
+            while not any(copy.done() for copy in copies):
+                copies.append(asyncio.wrap_future(node.propose(payload)))
+                await asyncio.wait(copies, timeout=1, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        for copy in copies:
+            copy.cancel()

@@ -142,7 +142,7 @@ class LiveNode:
     def _on_effects(self, effects: Effects) -> None:
         for request, _ in effects.results:
             # A restarted node applies again what it had asked for before.
-            if (future := self._waiting.pop(request, None)) is not None and not future.done():
+            if (future := self._waiting.pop(request, None)) is not None and future.set_running_or_notify_cancel():
                 future.set_result(None)
 
     def call(self, function: Callable[[], T]) -> "Future[T]":

@@ -49,17 +49,17 @@ class Nodes:
         return found[0]
 
     async def change(self, ask: Callable[[LiveNode, Callable[[RaftschedError | None], None]], None]) -> None:
-        """Asks the leader until nothing is in the way."""
-        for _ in range(100):
-            future: Future[RaftschedError | None] = Future()
-            node = await self.leader()
-            node.call(lambda node=node, future=future: ask(node, future.set_result))
-            error = await asyncio.wait_for(asyncio.wrap_future(future), 2 * ENOUGH_S)
-            if error is None:
-                return
-            assert isinstance(error, NOT_NOW), error
-            await asyncio.sleep(0.02)
-        raise TimeoutError
+        """Asks the leader until nothing is in the way: the change before may still wait for a slow disk."""
+        async with asyncio.timeout(2 * ENOUGH_S):
+            while True:
+                future: Future[RaftschedError | None] = Future()
+                node = await self.leader()
+                node.call(lambda node=node, future=future: ask(node, future.set_result))
+                error = await asyncio.wrap_future(future)
+                if error is None:
+                    return
+                assert isinstance(error, NOT_NOW), error
+                await asyncio.sleep(0.02)
 
     async def add(self, number: int) -> None:
         address = self.addresses[number]
