@@ -12,21 +12,12 @@ from raftsched.node.engine import Engine, Outside
 from raftsched.raft.background import InlineBackground
 from raftsched.raft.log_records import checksum
 from raftsched.state.machine import Machine
-from raftsched.state.results import Leased, LeaseEnded, Result, SessionOpened
+from raftsched.state.results import Leased, Result, SessionOpened
 from raftsched.store.keys import pack_ids
 from raftsched.v1 import cluster_pb2, limit_pb2
+from tests.unit.node.listeners import Deaf
 from tests.unit.raft.support import MemoryTransport
 from tests.unit.state.support import QUEUE, create_command
-
-
-class Deaf:
-    """A listener that nobody stands behind."""
-
-    def lease_ended(self, ended: LeaseEnded) -> None:
-        pass
-
-    def session_ended(self, session: int) -> None:
-        pass
 
 
 class UncommittedMachine(Machine):

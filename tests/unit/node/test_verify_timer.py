@@ -14,7 +14,7 @@ from raftsched.node.engine import Engine, Outside
 from raftsched.raft.background import InlineBackground
 from raftsched.v1 import cluster_pb2
 from tests.unit.dispatch.support import ManualClock
-from tests.unit.node.test_engine import Deaf
+from tests.unit.node.listeners import Deaf
 from tests.unit.raft.support import MemoryTransport
 from tests.unit.state.support import START_MS
 

@@ -1,0 +1,13 @@
+"""A listener for engines that run without an event loop."""
+
+from raftsched.state.results import LeaseEnded
+
+
+class Deaf:
+    """A listener that nobody stands behind."""
+
+    def lease_ended(self, ended: LeaseEnded) -> None:
+        pass
+
+    def session_ended(self, session: int) -> None:
+        pass
