@@ -1,7 +1,5 @@
 """The functions a worker can run, by name, and how each is called."""
 
-import contextlib
-import functools
 import inspect
 import re
 import reprlib
@@ -12,6 +10,7 @@ from typing import Any
 
 from raftsched.client.errors import InvalidField
 from raftsched.client.failures import Report, ReportedFailure, cut
+from raftsched.client.worker.signatures import with_two_arguments
 
 # As the cluster takes it for jobs; see job.proto.
 _NAME = re.compile(r"[A-Za-z0-9_.:/-]{1,200}")
@@ -60,8 +59,8 @@ class HandlerRegistry:
     def check_name(self, name: str) -> None:
         """Raises InvalidField for a name that is taken or none."""
         if not isinstance(name, str) or not _NAME.fullmatch(name):
-            right = "1–200 characters of A–Z, a–z, 0–9, _ . : / and - are right"
-            raise InvalidField(f"{reprlib.repr(name)} is no name of a handler; {right}", field="name")
+            advice = "use 1–200 characters of A–Z, a–z, 0–9, _ . : / and -"
+            raise InvalidField(f"{reprlib.repr(name)} is no name of a handler; {advice}", field="name")
         if name in self._handlers:
             raise InvalidField(f"there is a handler {name!r} already", field="name")
 
@@ -69,9 +68,7 @@ class HandlerRegistry:
         """Raises InvalidField for a name that is taken or none, or a function that cannot run that way."""
         self.check_name(name)
         mode = _mode(function, process=process, inline=inline)
-        if not _takes_payload(function):
-            function = functools.partial(_without_payload, function)
-        self._handlers[name] = Handler(name, function, mode)
+        self._handlers[name] = Handler(name, with_two_arguments(function, is_async=mode is Mode.ASYNC), mode)
 
     def all_for(self, names: Iterable[str]) -> list[Handler]:
         """The handlers of these names, in order."""
@@ -85,39 +82,6 @@ class HandlerRegistry:
             raise ReportedFailure(Report(reason, retry_after_ms=_MISSING_SNOOZE_MS, snooze=True))
 
         return Handler(name, snooze, Mode.INLINE)
-
-
-def _without_payload(function: Callable[..., Any], context: object, _payload: bytes) -> Any:
-    return function(context)
-
-
-def _takes_payload(function: Callable[..., Any]) -> bool:
-    """Tells (context, payload) from (context). Raises InvalidField for a function that accepts neither."""
-    if not callable(function):
-        raise InvalidField(f"a handler is a function, not {reprlib.repr(function)}", field="function")
-    try:
-        outer = inspect.signature(function, follow_wrapped=False)
-        wrapped = inspect.unwrap(function, stop=_names_arguments)
-        if inspect.ismethod(function) and wrapped is not function:
-            wrapped = functools.partial(wrapped, function.__self__)
-        inner = inspect.signature(wrapped, follow_wrapped=False)
-    except ValueError:
-        # Some functions written in C have no signature.
-        return True
-    # A decorator may supply further arguments, so the outer signature decides when the inner one does not fit.
-    for signature in (inner, outer):
-        for arguments in (("context", "payload"), ("context",)):
-            with contextlib.suppress(TypeError):
-                signature.bind(*arguments)
-                return "payload" in arguments
-    name = getattr(function, "__name__", type(function).__name__)
-    raise InvalidField(f"a handler takes (context, payload) or (context), but {name} takes {outer}", field="function")
-
-
-def _names_arguments(wrapper: Callable[..., Any]) -> bool:
-    """False for a decorator's (*args, **kwargs), which passes its arguments on to the function that it wraps."""
-    kinds = [parameter.kind for parameter in inspect.signature(wrapper, follow_wrapped=False).parameters.values()]
-    return kinds != [inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD]
 
 
 def _mode(function: Callable[..., Any], *, process: bool, inline: bool) -> Mode:

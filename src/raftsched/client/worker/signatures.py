@@ -1,0 +1,84 @@
+"""Decides whether a handler gets (context, payload) or only (context)."""
+
+import functools
+import inspect
+import reprlib
+import traceback
+from collections.abc import Callable
+from typing import Any
+
+from raftsched.client.errors import InvalidField
+
+
+def with_two_arguments(function: Callable[..., Any], *, is_async: bool) -> Callable[..., Any]:
+    """Returns the handler as a function of (context, payload). Raises InvalidField if neither form fits."""
+    if not callable(function):
+        raise InvalidField(f"a handler is a function, not {reprlib.repr(function)}", field="function")
+    if hasattr(function, "__wrapped__"):
+        decorated = _Decorated(function)
+        return decorated.call_async if is_async else decorated.call
+    try:
+        signature = inspect.signature(function, follow_wrapped=False)
+    except ValueError:
+        # Some functions written in C have no signature.
+        return function
+    if _accepts(signature, "context", "payload"):
+        return function
+    if _accepts(signature, "context"):
+        return functools.partial(_without_payload, function)
+    name = getattr(function, "__name__", type(function).__name__)
+    raise InvalidField(
+        f"a handler takes (context, payload) or (context), but {name} takes {signature}", field="function"
+    )
+
+
+def _accepts(signature: inspect.Signature, *arguments: str) -> bool:
+    try:
+        signature.bind(*arguments)
+    except TypeError:
+        return False
+    return True
+
+
+def _without_payload(function: Callable[..., Any], context: object, _payload: bytes) -> Any:
+    return function(context)
+
+
+class _Decorated:
+    """A handler behind a decorator, which may pass its arguments on, consume them or add others.
+
+    No signature tells these cases apart. The decorator therefore gets both arguments until Python refuses to pass so
+    many to the handler. The handler's body has not begun at that point, so the call is repeated with the context alone.
+    """
+
+    def __init__(self, function: Callable[..., Any]) -> None:
+        self._function = function
+        self._takes_payload = True
+
+    def call(self, context: object, payload: bytes) -> Any:
+        if self._takes_payload:
+            try:
+                return self._function(context, payload)
+            except TypeError as error:
+                if not self._is_one_too_many(error):
+                    raise
+                self._takes_payload = False
+        return self._function(context)
+
+    async def call_async(self, context: object, payload: bytes) -> Any:
+        if self._takes_payload:
+            try:
+                return await self._function(context, payload)
+            except TypeError as error:
+                if not self._is_one_too_many(error):
+                    raise
+                self._takes_payload = False
+        return await self._function(context)
+
+    def _is_one_too_many(self, error: TypeError) -> bool:
+        """False for an error from the handler's body, whatever its text."""
+        handler = inspect.unwrap(self._function)
+        code = getattr(handler, "__code__", None)
+        if code is None or any(frame.f_code is code for frame, _ in traceback.walk_tb(error.__traceback__)):
+            return False
+        return str(error).startswith(f"{handler.__qualname__}() takes ")
