@@ -4,13 +4,16 @@ The client then counts from its own clock. A repeat must carry the same times as
 from the job that the request_id created.
 """
 
+import asyncio
+import contextlib
 import copy
-from collections.abc import Awaitable, Callable, Sequence
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from raftsched.client.convert_schedules import recurrence
-from raftsched.client.errors import IdempotencyConflict, JobNotFound, NodeTooOld
+from raftsched.client.errors import DeadlineExceeded, IdempotencyConflict, JobNotFound, NodeTooOld
 from raftsched.client.fields import set_time, span_value, time_value
 from raftsched.client.part import ClientPart
 from raftsched.v1 import job_pb2, workflow_pb2
@@ -22,11 +25,29 @@ _LONGEST_WAY = timedelta(minutes=1)
 
 async def create_on_any_release(client: ClientPart, send: Callable[[Any], Awaitable[Any]], request: Any) -> Any:
     """The answer to a request that creates a job, a batch or a workflow."""
+    began_s = time.monotonic()
     try:
         return await send(request)
     except NodeTooOld as refusal:
         if refusal.field.rpartition(".")[2] not in _DELAYS:
             raise
+    async with rest_of_timeout(client, began_s, request.request_id):
+        return await _create_with_times(client, send, request)
+
+
+@contextlib.asynccontextmanager
+async def rest_of_timeout(client: ClientPart, began_s: float, request_id: str) -> AsyncIterator[None]:
+    """Keeps the further requests of one call within that call's timeout. Raises DeadlineExceeded."""
+    try:
+        async with asyncio.timeout(began_s + client._timeout_s - time.monotonic()):
+            yield
+    except TimeoutError:
+        error = DeadlineExceeded()
+        error.request_id = request_id
+        raise error from None
+
+
+async def _create_with_times(client: ClientPart, send: Callable[[Any], Awaitable[Any]], request: Any) -> Any:
     try:
         return await send(with_times(request, datetime.now(UTC)))
     except IdempotencyConflict as conflict:

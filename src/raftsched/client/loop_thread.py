@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import functools
+import math
 import os
 import threading
 from collections.abc import Callable, Coroutine
@@ -32,16 +33,19 @@ class Call(Generic[T]):
         self._unanswered_looks = 0
         loop.call_soon_threadsafe(self._begin, coroutine, tasks)
 
-    def result(self, patience_s: float) -> T:
+    def result(self, patience_s: float, timeout_s: float = math.inf) -> T:
         """Waits for the coroutine, which keeps its own deadlines.
 
-        Raises DeadlineExceeded when the loop stands still for `patience_s`, and ClientClosed when it is closed.
+        Raises DeadlineExceeded when the loop stands still for `patience_s`, or for a second once the call's `timeout_s`
+        is over. Raises ClientClosed when the loop is closed.
         """
         try:
             while not self._done.wait(_LOOK_EVERY_S):
                 # Counted, not timed: a process that was frozen as a whole has not tried the loop.
                 self._unanswered_looks += 1
-                if self._unanswered_looks * _LOOK_EVERY_S >= max(patience_s, _LEAST_PATIENCE_S):
+                timeout_s -= _LOOK_EVERY_S
+                still_s = self._unanswered_looks * _LOOK_EVERY_S
+                if still_s >= _LEAST_PATIENCE_S and (still_s >= patience_s or timeout_s <= 0):
                     raise DeadlineExceeded("the client's thread does not run; a mutation may still be carried out")
                 self._soon(self._answer_look)
         except BaseException:

@@ -8,6 +8,7 @@ import threading
 import types
 import weakref
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator, Sequence
+from datetime import timedelta
 from types import TracebackType
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar, get_args
 
@@ -18,7 +19,8 @@ from raftsched.client.create_calls import ManyCreated, batches
 from raftsched.client.errors import ClientClosed, RaftschedError
 from raftsched.client.host import check_host
 from raftsched.client.loop_thread import LoopThread
-from raftsched.client.values import JobSpec
+from raftsched.client.values import Job, JobSpec, Triggered
+from raftsched.client.waiting import timeout_seconds
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -154,7 +156,6 @@ class SyncClient:
     create_workflow = _blocking_for_many(Client.create_workflow)
     workflow = _iterating(Client.workflow)
     get_result = _blocking(Client.get_result)
-    wait_result = _blocking(Client.wait_result)
     put_calendar = _blocking(Client.put_calendar)
     get_calendar = _blocking(Client.get_calendar)
     calendars = _iterating(Client.calendars)
@@ -170,6 +171,12 @@ class SyncClient:
             for batch in batches(specs, self.namespace):
                 self._run(created.add(batch))
         return created.ids
+
+    def wait_result(self, job: Job | Triggered | int, timeout: float | timedelta | None = None) -> bytes:
+        timeout_s = timeout_seconds(timeout)
+        return self._run(self._client.wait_result(job, timeout), timeout_s)
+
+    wait_result.__doc__ = Client.wait_result.__doc__
 
     @property
     def addresses(self) -> tuple[str, ...]:
@@ -211,7 +218,7 @@ class SyncClient:
             self._finalizer.atexit = False
         return self._thread
 
-    def _run(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    def _run(self, coroutine: Coroutine[Any, Any, T], timeout_s: float | None = None) -> T:
         try:
             check_host()
             with self._lock:
@@ -219,4 +226,4 @@ class SyncClient:
         except RaftschedError:
             coroutine.close()
             raise
-        return call.result(self._timeout_s)
+        return call.result(self._timeout_s, self._timeout_s if timeout_s is None else timeout_s)

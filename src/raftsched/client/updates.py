@@ -1,6 +1,7 @@
 """Turns the arguments of `update` into a request whose mask names exactly the given settings."""
 
 import dataclasses
+import time
 from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any, Final
@@ -9,7 +10,7 @@ from google.protobuf.field_mask_pb2 import FieldMask
 
 from raftsched.client.convert import job_message
 from raftsched.client.convert_schedules import recurrence
-from raftsched.client.delays import stored_job, with_times
+from raftsched.client.delays import rest_of_timeout, stored_job, with_times
 from raftsched.client.errors import EtagMismatch, IdempotencyConflict, InvalidField, NodeTooOld
 from raftsched.client.part import ClientPart
 from raftsched.client.values import JobSpec, Retention, RetryPolicy
@@ -73,19 +74,26 @@ def _check_names(values: Mapping[str, Any], kind: Any, prefix: str) -> None:
 
 async def update_on_any_release(client: ClientPart, request: job_pb2.UpdateJobRequest) -> job_pb2.Job:
     """Nodes of 0.1.0 take whole fields only. The client then merges the parts itself, guarded by the job's etag."""
+    began_s = time.monotonic()
     try:
         return await _send(client, request)
     except NodeTooOld:
         request = with_times(request, datetime.now(UTC))
     except IdempotencyConflict:
         # The first call with this request_id may have sent whole fields.
-        stored = await stored_job(client, request.job.id)
+        async with rest_of_timeout(client, began_s, request.request_id):
+            stored = await stored_job(client, request.job.id)
         if any("." in path for path in request.update_mask.paths) and _is_done(stored, _merged(stored, request)):
             return stored
         raise
     except InvalidField as refusal:
         if refusal.field != "update_mask" or "name the whole field" not in refusal.message:
             raise
+    async with rest_of_timeout(client, began_s, request.request_id):
+        return await _update_whole_fields(client, request)
+
+
+async def _update_whole_fields(client: ClientPart, request: job_pb2.UpdateJobRequest) -> job_pb2.Job:
     for _ in range(ROUNDS):
         stored = await stored_job(client, request.job.id)
         whole = _merged(stored, request)

@@ -6,7 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.client import CannotCallHere, DeadlineExceeded, SyncClient
+from raftsched.client import CannotCallHere, Client, DeadlineExceeded, NodeTooOld, SyncClient
+from raftsched.client.delays import create_on_any_release
+from raftsched.v1 import job_pb2
 
 from .programs import program
 from .scripted_jobs import JobsNode, hang
@@ -123,3 +125,27 @@ async def test_a_client_whose_thread_is_held_up_raises_and_recovers() -> None:
             assert (await asyncio.to_thread(client.status)).leader == 3
         assert refused.is_set()
         assert len(node.requests) == 1
+
+
+async def test_a_call_ends_with_its_own_timeout_however_patient_the_client_is_with_its_thread() -> None:
+    release = threading.Event()
+    async with JobsNode() as node:
+        with SyncClient([node.address], timeout_s=3_600) as client:
+            client._own_thread()._loop.call_soon_threadsafe(release.wait, 30)
+            with pytest.raises(DeadlineExceeded, match="does not run"):
+                await asyncio.to_thread(client.wait_result, 1, timeout=0.1)
+            release.set()
+
+
+async def test_a_second_request_for_an_older_node_gets_no_second_timeout() -> None:
+    async def send(request: job_pb2.CreateJobRequest) -> None:
+        if request.job.HasField("delay"):
+            raise NodeTooOld(field="job.delay")
+        await asyncio.sleep(30)
+
+    request = job_pb2.CreateJobRequest(request_id="r")
+    request.job.delay.FromSeconds(5)
+    async with JobsNode() as node, Client([node.address], timeout_s=0.01) as client:
+        with pytest.raises(DeadlineExceeded) as raised:
+            await create_on_any_release(client, send, request)
+    assert raised.value.request_id == "r"
