@@ -21,7 +21,7 @@ from raftsched.cli.crontab_jobs import (
     next_runs,
     plan,
 )
-from raftsched.cli.crontab_users import suspected_users
+from raftsched.cli.crontab_users import is_user, suspected_users, user_notes
 from raftsched.cli.failures import ERROR, EXIT_CODES_HELP, USAGE, Failure, reported
 from raftsched.cli.output import harmless, local_time, print_json, print_table, shortened
 from raftsched.cli.shell_handler import read_payload
@@ -156,7 +156,8 @@ def import_crontab(
         parsed = parse_crontab(content, system=user_column, dialect=dialect)
         notes += parsed.notes
         if system is None and not user_column:
-            _refuse_to_guess(parsed.entries)
+            _refuse_to_guess(parsed.entries, has_user=bool(user))
+            notes += [] if user else user_notes(parsed.entries)
     options = ImportOptions(
         source=name,
         namespace=namespace,
@@ -188,8 +189,9 @@ def import_crontab(
         raise SystemExit(ERROR)
 
 
-def _refuse_to_guess(entries: Sequence[Entry]) -> None:
-    if users := suspected_users(entries):
+def _refuse_to_guess(entries: Sequence[Entry], *, has_user: bool) -> None:
+    # --user speaks against a user column, so only a real user's name still raises the question.
+    if users := [word for word in suspected_users(entries) if not has_user or is_user(word)]:
         raise Failure(
             f"commands begin with a word that may name a user ({', '.join(users[:10])}): is that a user column?",
             exit_code=USAGE,

@@ -28,14 +28,17 @@ _VARIABLE_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*\Z")
 _ASSIGNMENT = re.compile(r"""\s*(?:"([^"]*)"|'([^']*)'|([^\s='"]+))\s*=\s*(.*)\Z""", re.DOTALL)
 USER_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*\$?\Z")
 _LIKE_A_SETTING = re.compile(r"""(?:(?:export|env|set)\s+)?["']?([^\W\d][^\s="']*)["']?\s*=|((?:CRON_)?TZ)\b""")
-_FIELD = r"(?:[0-9*?~][0-9*?~,/#LW-]*|(?:sun|mon|tue|wed|thu|fri|sat)(?:[-,#/][\w,#/-]+|L)?)"
+_WEEKDAY = r"(?:sun|mon|tue|wed|thu|fri|sat|(?:sun|mon|tues|wednes|thurs|fri|satur)day)"
+_FIELD = rf"(?:[0-9*?~](?:[0-9*?~,/#LW-]|(?<=[,-]){_WEEKDAY})*|{_WEEKDAY}(?:[-,#/][\w,#/-]+|L)?|(?-i:[HL]))"
 _EXTRA_FIELDS = re.compile(rf"{_FIELD}(\s+{_FIELD})?(?:\s|\Z)", re.IGNORECASE)
 _SETTING_BEFORE_SCHEDULE = re.compile(
     rf"""(\w+\s*=\s*(?:"[^"]*"|'[^']*'|(?!{_FIELD}\s)[^\s"']+))\s+(?:\w+=\S+\s+)*"""
     rf"(?:(?:{_FIELD}\s+){{3}}\S+\s+{_FIELD}|{'|'.join(_NICKNAMES)})\s+\S",
     re.IGNORECASE,
 )
-_ANACRON_LINE = re.compile(r"(?:[0-9]+|@\w+)\s+[0-9]+\s+(?!(?:LW?|H|W[0-9]+)\s)[A-Z_][\w.-]*\s+\S", re.IGNORECASE)
+_ANACRON_LINE = re.compile(
+    r"(?:[0-9]+|@\w+)\s+[0-9]+\s+(?!(?:LW?|L-[0-9]+|H|W[0-9]+)\s)[A-Z_][\w.-]*\s+\S", re.IGNORECASE
+)
 # cronie and the BSDs take these before the command: mail only on failure, do not log, do not overlap.
 _COMMAND_FLAGS = re.compile(r"(?:-[nqs]+\s+)+")
 # A lone carriage return may also be part of a command, as the argument of `tr -d`.
@@ -138,7 +141,9 @@ class _Reader:
         if "\0" in text:
             raise _Unreadable("the line contains a NUL byte")
         if in_front := _SETTING_BEFORE_SCHEDULE.match(text):
-            raise _Unreadable(f"{in_front[1]} belongs on a line of its own, before the schedule")
+            raise _Unreadable(
+                f"{in_front[1]} belongs on a line of its own, before the schedule; or quote the whole value"
+            )
         if assignment := _parse_assignment(text):
             name, value = assignment
             self._environment[name] = value
@@ -150,7 +155,7 @@ class _Reader:
 
     def _take_entry(self, number: int, text: str) -> list[str]:
         notes = ["the leading - (do not log) is left out; the worker logs every run"] if text[0] == "-" else []
-        expression, rest = _split_schedule(text.removeprefix("-").lstrip() or text)
+        expression, rest = _split_schedule(text.removeprefix("-").lstrip() or text, system=self._system)
         user = None
         if self._system:
             user, rest = _first_word(rest)
@@ -262,7 +267,7 @@ def _parse_assignment(text: str) -> tuple[str, str] | None:
     return name, value[1:end]
 
 
-def _split_schedule(text: str) -> tuple[str, str]:
+def _split_schedule(text: str, *, system: bool) -> tuple[str, str]:
     """(five-field expression, rest of the line)."""
     if _ANACRON_LINE.match(text):
         raise _Unreadable(
@@ -288,7 +293,9 @@ def _split_schedule(text: str) -> tuple[str, str]:
         raise _Unreadable(f"not a schedule, a setting or a comment: a line may not begin with {fields[0][:60]!r}")
     if len(fields) < 5:
         raise _Unreadable(f"a schedule has five fields, this line has {len(fields)}")
-    if extra := _EXTRA_FIELDS.match(rest):
+    if any(one.endswith(",") for one in fields):
+        raise _Unreadable("a blank ends a field; write lists without blanks, such as 1,3")
+    if (extra := _EXTRA_FIELDS.match(rest)) and not _begins_with_name(rest, system=system):
         six = " ".join((*fields, _first_word(rest)[0]))
         cause = "seven fields, with seconds and a year" if extra[1] else "six fields, with seconds first or a year last"
         raise _Unreadable(
@@ -296,6 +303,12 @@ def _split_schedule(text: str) -> tuple[str, str]:
             f'for seconds use: raftsched job create shell.run --cron "{six}"'
         )
     return " ".join(fields), rest
+
+
+def _begins_with_name(rest: str, *, system: bool) -> bool:
+    """Tells a user or a program named `mon` from a sixth field, which a user or a command would have to follow."""
+    word, after = _first_word(rest)
+    return word.isalpha() and (not after or after.startswith(tuple("/[(" if system else "-<>|&;")))
 
 
 def _first_word(text: str) -> tuple[str, str]:

@@ -10,8 +10,10 @@ from raftsched.cli.crontab_jobs import name_notes
 from raftsched.cli.main import main
 
 
-def dry_run(text: str) -> Result:
-    return CliRunner().invoke(main, ["crontab", "import", "-", "--dry-run", "--source", "s", "--tz", "UTC"], input=text)
+def dry_run(text: str, *options: str) -> Result:
+    return CliRunner().invoke(
+        main, ["crontab", "import", "-", "--dry-run", "--source", "s", "--tz", "UTC", *options], input=text
+    )
 
 
 @pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
@@ -26,7 +28,12 @@ def test_encoding_and_line_ends_change_nothing(encoding: str, line_end: str) -> 
     ("commands", "asks"),
     [
         (["root cd / && x", "shopapp /opt/poll"], True),
-        (["shopapp poll-shop"], True),
+        (["shopapp /opt/poll"], True),
+        (["wwwrun poll-shop"], True),
+        (["shopapp test -x /a && /a"], True),
+        (["myapp run", "myapp sync", "myapp /etc/my.conf", "myapp ~/docs/", "myapp /usr"], False),
+        (["npm test -- x", "go test -v"], False),
+        (["mon --check"], False),
         (["git [ -x /a ] && /a"], True),
         (["/opt/a", "root /opt/b"], True),
         (["shopapp php x.php", "node /srv/b"], True),
@@ -46,6 +53,8 @@ def test_a_user_column_is_noticed_though_its_users_are_unknown_here(commands: li
     [
         ("*/10 * * * * * * /a", '--cron "*/10 * * * * *"'),
         ("0 0 3 * * MON-FRI /a", "six fields"),
+        *((f"0 0 3 * * {weekday} /a", "six fields") for weekday in ("1,fri", "Monday", "H", "mon")),
+        ("0 9, 17 * * * /a", "without blanks"),
         ("0 3 * * * 2030 /a", "six fields"),
         ('CRON_TZ="Asia/Tokyo" # office\n0 3 * * * /a', "would run without CRON_TZ"),
         ("export PATH=/opt\n0 3 * * * a", "would run without PATH"),
@@ -67,6 +76,7 @@ def test_a_file_that_gives_no_job_fails_with_the_cause(text: str, cause: str) ->
     ("text", "note"),
     [
         ("0 1 * * * date +%F\n", "ends before its first %"),
+        ("0 1 * * * shopapp poll-shop\n", "if it is a user, give --system"),
         ("-*/15 * * * * /a\n", "leading -"),
         ("0 1 * * * -n /a\n", "option -n"),
         ("~ 0~5 * * * /a\n", "one fixed value"),
@@ -108,3 +118,9 @@ def test_files_that_cron_skips_do_not_come_alive_unnoticed() -> None:
         name_notes(Path("/etc/cron.d/shop.dpkg-old"), None)
     assert "may never have run" in name_notes(Path("/etc/cron.d/shop.cron"), None)[0].reason
     assert name_notes(Path("/etc/cron.d/shop"), None) == name_notes(Path("/srv/shop.cron"), None) == []
+
+
+def test_options_settle_whether_a_word_is_a_user() -> None:
+    assert dry_run("0 1 * * * shoptool /opt/shop\n", "--user", "ada").exit_code == 0
+    assert dry_run("0 1 * * * mon /opt/poll\n", "--system").exit_code == 0
+    assert dry_run("0 1 * * * root /opt/shop\n", "--user", "ada").exit_code == 2
