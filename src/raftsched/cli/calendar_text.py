@@ -40,6 +40,9 @@ _PART_OF_DATE = re.compile(rf"^\d|\d[-./]\d|\b{MONTH}\.? ?\d|\d {MONTH}")
 _DATE_TITLE = re.compile(r"\b(?:dates?|day|datum|tag|data|dato|fecha|jour|ds)\b|日")
 _START_TITLE = re.compile(r"\b(?:(?:dt)?starts?|begins?|beginn|from|first|von|début|debut|inicio)(?:date|datum)?\b")
 _END_TITLE = re.compile(r"\b(?:(?:dt)?ends?|ende|to|until|last(?! (?:mod|upd|cha))|bis|fin)(?:date|datum)?\b")
+_FLAG_TITLE = re.compile(r"holiday|feiertag|work|business|trading|\b(?:open|closed|off)\b")
+_FLAGS = ({"true", "false"}, {"yes", "no"}, {"y", "n"}, {"t", "f"}, {"1", "0"}, {"ja", "nein"})
+_LENGTH_TITLE = re.compile(r"\b(?:days|duration|length|tage|dauer)\b")
 
 
 @dataclass(frozen=True)
@@ -165,6 +168,9 @@ def _table_entries(
     ]
     if ends and not starts:
         starts = [at for at in dated if at not in ends]
+    if not options.date_column:
+        for at, title in enumerate(titles):
+            _check_column(title, {row[at].lower() for _, row in rows} - {""}, has_ends=bool(ends))
     if options.date_column:
         if _title(options.date_column) not in titles:
             raise ValueError(f"line {header + 1}: the header has no column {options.date_column!r}")
@@ -183,6 +189,15 @@ def _table_entries(
             # Cells with times stay in, so that a row for a few hours is refused and not taken for the whole day.
             cells = [cell for at, cell in enumerate(row) if not dated or at in dated or _is_time(cell)]
             yield number, "; ".join(cells) if dated else ", ".join(cells)
+
+
+def _check_column(title: str, cells: set[str], *, has_ends: bool) -> None:
+    """Refuses a table whose dates alone do not tell the closed days."""
+    otherwise = "or give --date-column to take one day from every row"
+    if _FLAG_TITLE.search(title) and cells in _FLAGS:
+        raise ValueError(f"the column {title[:30]!r} marks only some rows: remove the open days, {otherwise}")
+    if not has_ends and _LENGTH_TITLE.search(title) and any(re.match(r"[2-9]|1\d", cell) for cell in cells):
+        raise ValueError(f"the column {title[:30]!r} gives lengths: add a column named end, {otherwise}")
 
 
 def _is_time(cell: str) -> bool:

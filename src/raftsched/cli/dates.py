@@ -13,6 +13,7 @@ from raftsched.model import zones
 
 DATE_ORDERS = ("dmy", "mdy")
 
+_WEEKDAYS = ("Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday")
 _MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
 MONTH = (
     r"(?:jan(?:uary)?|feb(?:ruary)?|mar(?:ch)?|apr(?:il)?|may|june?|july?|aug(?:ust)?|sep(?:t|tember)?"
@@ -22,7 +23,7 @@ _DAY = r"\d\d?(?:st|nd|rd|th|\.)?"
 STAMP = re.compile(
     rf"""
     (?<![a-z0-9])
-    (?:(?:mon|tues?|wed(?:nes)?|thu(?:rs?)?|fri|sat(?:ur)?|sun)(?:day)?\.?,?[ ])?
+    (?:(?P<weekday>mon|tues?|wed(?:nes)?|thu(?:rs?)?|fri|sat(?:ur)?|sun)(?:day)?\.?,?[ ])?
     (?P<date>
         (?P<year_first>\d{{4}}(?:-\d\d?-|/\d\d?/|\.[ ]?\d\d?\.[ ]?|年\d\d?月)\d\d?日?)
       | (?P<iso>[12]\d{{3}}[01]\d[0-3]\d|\d{{4}}-?W\d\d(?:-?\d)?)
@@ -36,6 +37,7 @@ STAMP = re.compile(
             \d\d?(?:[:.]\d\d){{0,2}}[ ]?(?P<half>[ap])\.?m\b\.?
           | \d\d?[:.h]\d\d(?:[:.]\d\d(?:[.,]\d{{1,12}})?)?
           | (?:\d{{6}}(?:[.,]\d{{1,12}})?|\d{{4}}|\d\d)(?=$|[Z+/]|-\d\d:?\d\d\b)
+          | (?<=T)(?:\d\d){{1,3}}(?=-\d\d(?![-.]?\d))
         )
         (?:[ ]?(?P<zone>
             (?:UTC|GMT)?[+-](?:\d\d:?\d\d|\d\d?)(?![-.]?\d)|Z|UTC|GMT
@@ -102,17 +104,28 @@ def evident_order(stamps: Iterable[re.Match[str]]) -> str | None:
 
 def read_stamp(found: re.Match[str], order: str | None = None) -> Stamp:
     """Reads a match of STAMP. `order` is one of DATE_ORDERS, for dates that end with the year. Raises ValueError."""
-    if found["year_last"] and order is None and "." not in found["date"]:
+    if order is None and _depends_on_order(found):
         raise UnknownDateOrder(
             f"dates such as {found['date']!r} begin with the day in some countries and with the month in others: "
             "write YYYY-MM-DD"
         )
     try:
-        moment = datetime.combine(_date(found, order), time(), _zone(found["zone"])) + _since_midnight(found)
+        day = _date(found, order)
+        moment = datetime.combine(day, time(), _zone(found["zone"])) + _since_midnight(found)
     except (ValueError, OverflowError) as error:
         kind = "time" if found["time"] else "date (YYYY-MM-DD)"
         raise ValueError(f"{found[0][:60]!r} is not a {kind}: {error}") from None
+    weekday = _WEEKDAYS[day.weekday()]
+    if not weekday.lower().startswith((found["weekday"] or "").lower()):
+        raise ValueError(f"{found[0][:60]!r} contradicts itself: {day} is a {weekday}")
     return Stamp(found[0], moment, bool(found["time"]))
+
+
+def _depends_on_order(found: re.Match[str]) -> bool:
+    if not found["year_last"] or "." in found["date"]:
+        return False
+    first, second, _ = map(int, re.split("[-/]", found["date"]))
+    return first != second
 
 
 def _date(found: re.Match[str], order: str | None) -> date:

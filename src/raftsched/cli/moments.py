@@ -5,7 +5,7 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
 
-from raftsched.cli.dates import STAMP, Stamp, evident_order, plain, read_stamp
+from raftsched.cli.dates import MONTH, STAMP, Stamp, evident_order, plain, read_stamp
 from raftsched.model.durations import parse_duration_ms
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -13,6 +13,18 @@ _DAYS_AHEAD = {"yesterday": -1, "today": 0, "tomorrow": 1}
 _DAY_WORD = re.compile(r"\b(?:yesterday|today|tomorrow)\b", re.IGNORECASE)
 _LATER = re.compile(r"(?:in |(?:now ?)?\+ ?)(.+)|(.+) from now")
 _EARLIER = re.compile(r"(?:now ?)?- ?(.+)|(.+) ago")
+# Rewrites forms that are clear in a single time, though not within a calendar's line, into forms that STAMP reads.
+_RESPELLINGS = (
+    (r"\bnoon\b", "12:00"),
+    # 2030-01-31-09:30 and 20300131-0930
+    (r"^(\d{4}-\d\d-\d\d|\d{8})[-@/,:.](?=\d\d:?\d\d)", r"\1T"),
+    # 20300131T0930 +0100
+    (r"([T ](?:\d\d){1,3}) (Z|[+-]\d\d:?\d\d)$", r"\1\2"),
+    # An offset with seconds, or with the zone's abbreviation as Go prints it.
+    (r"([+-]\d\d:?\d\d)(?::00| (?-i:[A-Z]{3,5}))$", r"\1"),
+    # The output of date(1): Thu Jan 31 09:30:00 UTC 2030
+    (rf"^(\w+ {MONTH} \d\d?) (\d\d:.+) (\d{{4}})$", r"\1 \3 \2"),
+)
 
 
 def parse_moment_ms(text: str, zone: ZoneInfo | None, now_ms: int, zone_option: str = "--tz") -> int:
@@ -57,7 +69,9 @@ def _ahead_ms(text: str) -> int | None:
 
 
 def _stamp(text: str, zone: ZoneInfo | None, now: datetime) -> Stamp:
-    words = re.sub(r"(?i)\bnoon\b", "12:00", plain(text))
+    words = plain(text)
+    for pattern, replacement in _RESPELLINGS:
+        words = re.sub(pattern, replacement, words, flags=re.IGNORECASE)
     day_word = _DAY_WORD.search(words)
     if day_word:
         # The date stands in until the zone is known, which the text itself may name.

@@ -64,6 +64,7 @@ def test_many_forms_give_the_same_days(text: str) -> None:
     [
         "2030-12-24 12.30+01:00/2030-12-24 18.30+01:00",
         "24.12.2030 12:30 - 24.12.2030 18:30 Inventur",
+        "20301224T0630-05/20301224T1230-05",
         "2030-12-24 12:30-2030-12-24 18:30",
         "Subject,Start Date,Start Time,End Date,End Time\nx,2030-12-24,12:30 PM,2030-12-24,6:30 PM",
         ics("DTSTART:20301224T123000 DURATION:PT6H"),
@@ -108,6 +109,9 @@ def test_many_forms_give_the_same_window(text: str) -> None:
         ('date,name\n2030-12-24,"a\n2030-12-25,b', "line 2.*quotes"),
         ("start,end\n2030-12-24,26.12.", "line 2"),
         ("date,observed\n2030-12-24,2030-12-27", "--date-column"),
+        ("date,is_holiday\n2030-12-24,false\n2030-12-25,TRUE", "marks only some rows"),
+        ("Date;Days\n2030-12-24;3", "gives lengths"),
+        ("Monday, December 24, 2030", "is a Tuesday"),
         ("date,name\n", "has no date"),
         ("\ufeff\n", "is empty"),
         ("2030-12-26/2030-12-24", "before it begins"),
