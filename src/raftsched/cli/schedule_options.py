@@ -120,20 +120,22 @@ def moment(text: str, tz: ZoneInfo | None, flag: str) -> datetime:
 def time_or_delay(text: str, tz: ZoneInfo | None, flag: str) -> datetime | timedelta:
     """Like `parse_time_or_delay`, for an option. Raises BadParameter."""
     try:
-        return parse_time_or_delay(text, tz)
+        return parse_time_or_delay(text, tz, past_is_now=flag == "--run-at")
     except (ValueError, OverflowError) as error:
         raise click.BadParameter(str(error), param_hint=f"'{flag}'") from None
 
 
-def parse_time_or_delay(text: str, tz: ZoneInfo | None, zone_option: str = "--tz") -> datetime | timedelta:
+def parse_time_or_delay(
+    text: str, tz: ZoneInfo | None, zone_option: str = "--tz", *, past_is_now: bool = False
+) -> datetime | timedelta:
     """A time that moves with the clock ("now", "in 5m") comes as a delay, which is the same in every repeat.
 
-    Raises ValueError.
+    With `past_is_now`, "2h ago" is a delay of zero. Raises ValueError.
     """
     now_ms = wall_clock_ms()
     moment_ms = parse_moment_ms(text, tz, now_ms, zone_option)
-    if moment_ms >= now_ms and parse_moment_ms(text, tz, now_ms + 1) == moment_ms + 1:
-        return timedelta(milliseconds=moment_ms - now_ms)
+    if (past_is_now or moment_ms >= now_ms) and parse_moment_ms(text, tz, now_ms + 1) == moment_ms + 1:
+        return timedelta(milliseconds=max(0, moment_ms - now_ms))
     return datetime.fromtimestamp(moment_ms / 1000, UTC)
 
 

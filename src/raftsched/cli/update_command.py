@@ -12,14 +12,14 @@ from click.core import ParameterSource
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.failures import EXIT_CODES_HELP
 from raftsched.cli.help_sections import JobCommand
-from raftsched.cli.job_commands import create, job_facts
+from raftsched.cli.job_commands import create, find_id, job_facts
 from raftsched.cli.job_spec import chosen_retention, chosen_retry, job_spec, read_payload
 from raftsched.cli.output import cell, local_time, print_json, shortened
-from raftsched.cli.values import GIVEN, WholeNumber, Word
+from raftsched.cli.values import GIVEN, JobId, Word, parse_zone
 from raftsched.client import EtagMismatch, Job, JobSpec, Retention, RetryPolicy, SyncClient
 from raftsched.client.updates import ROUNDS
 
-# What `job create` takes and cannot be changed, or means something else here.
+# These options of `job create` cannot be changed, or mean something else here.
 _NOT_SHARED = ("handler", "namespace", "request_id", "nodes", "timeout_ms", "as_json", "depends_on", "rule")
 # All others are fields of JobSpec by their own names.
 FIELD_OF_OPTION = {
@@ -36,7 +36,7 @@ FIELD_OF_OPTION = {
     "max_elapsed": "retry",
     "no_retry_on": "retry",
 }
-# Those that stand for a part of their field, by its name there.
+# These options stand for a part of their field.
 PART_OF_OPTION = {
     "keep_for": "max_age",
     "keep_last": "max_executions",
@@ -52,7 +52,7 @@ PART_OF_OPTION = {
 # A job always has a schedule, so these cannot be unset.
 _SCHEDULES = ("run_at", "cron", "every")
 # Facts of `job get` that are no settings.
-_NO_SETTINGS = ("state", "next run", "last execution", "etag", "paused", "pause note")
+_NO_SETTINGS = ("state", "next run", "last execution", "etag", "paused", "pause note", "waits")
 # By the flag without its dashes.
 UNSETTABLE = {
     max(option.opts, key=len).lstrip("-"): str(option.name)
@@ -62,7 +62,8 @@ UNSETTABLE = {
 
 
 @click.command("update", cls=JobCommand, epilog=EXIT_CODES_HELP)
-@click.argument("job_id", type=WholeNumber(1))
+@click.argument("job_id", type=JobId(1), required=False)
+@click.option("--namespace", default="", help="Namespace in which --name finds the job.")
 @click.option("--handler", type=GIVEN, help="The function that a worker runs.")
 @click.option("--etag", default="", help="Fail if the job has changed since `job get` showed this etag.")
 @click.option(
@@ -74,7 +75,13 @@ UNSETTABLE = {
 )
 @connects
 def update(
-    connection: Connection, job_id: int, handler: str | None, etag: str, unset: tuple[str, ...], **options: Any
+    connection: Connection,
+    job_id: int | None,
+    namespace: str,
+    handler: str | None,
+    etag: str,
+    unset: tuple[str, ...],
+    **options: Any,
 ) -> None:
     """Change the settings that are given; all others stay. The options are those of `job create`.
 
@@ -82,14 +89,28 @@ def update(
     --label or --calendar, replaces its whole list. --unset takes a setting back to its default. A tick that is already
     due fires once under the old settings, and executions under way keep theirs.
 
+    Without JOB_ID, --name finds the job. With JOB_ID, --name renames it.
+
     \b
     Examples:
       raftsched job update 42 --cron "0 3 * * *"
-      raftsched job update 42 --tz Europe/Berlin --calendar holidays
+      raftsched job update --name nightly --tz Europe/Berlin --calendar holidays
       raftsched job update 42 --priority 7 --max-attempts 10 --etag 5f0c7d3a91b2e846
       raftsched job update 42 --unset start-deadline --unset jitter
     """
-    changes = _changes(options, _unset_options(unset))
+    dropped = _unset_options(unset)
+    is_found_by_name = job_id is None
+    if job_id is None:
+        with connection.client() as client:
+            job_id = find_id(client, None, options["name"] or None, namespace)
+    if "tz" not in dropped and options["tz"] is None and (options["start"] or options["end"]):
+        # The job keeps its zone, so times without an offset are read in that zone.
+        with connection.client() as client:
+            zone = client.get(job_id, linearizable=True).time_zone
+        options["tz"] = parse_zone(zone) if zone else None
+    changes = _changes(options, dropped)
+    if is_found_by_name:
+        del changes["name"]
     if handler is not None:
         changes["handler"] = handler
     if not changes:
@@ -173,7 +194,7 @@ def _default_of(kind: type[JobSpec | RetryPolicy | Retention], name: str) -> Any
 
 
 def _default_parts(kind: type[RetryPolicy | Retention], of: str, names: Sequence[str]) -> dict[str, Any]:
-    """Of the parts of a field those that are unset, with their defaults."""
+    """Returns the unset parts of a field, with their defaults."""
     parts = [PART_OF_OPTION[name] for name in names if FIELD_OF_OPTION.get(name) == of]
     return {part: _default_of(kind, part) for part in parts}
 

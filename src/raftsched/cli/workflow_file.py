@@ -146,7 +146,7 @@ def _value(name: str, type_name: str, value: Any, where: str, zone: ZoneInfo | N
         if "[str" in type_name and "Mapping" not in type_name:
             return _texts(value)
         if name in ("run_at", "start", "end"):
-            return parse_time_or_delay(str(value), zone, '"time_zone"')
+            return parse_time_or_delay(str(value), zone, '"time_zone"', past_is_now=name == "run_at")
         if "timedelta" in type_name:
             return timedelta(milliseconds=parse_duration_ms(str(value)))
     except ValueError as error:

@@ -88,6 +88,8 @@ class _Watch:
             self._execution_id = job.last_execution_id
         execution = await self._client.get_execution(self._execution_id, linearizable=True)
         self.seen = f"execution {execution.id} of job {execution.job_id} is {execution.state}"
+        if execution.wait_reason:
+            self.seen += f"; {execution.wait_reason}"
         if execution.state is ExecutionState.SUCCEEDED:
             return await self._client.get_result(execution.id)
         if execution.replayed_as is not None:

@@ -14,6 +14,7 @@ from tests.unit.cli.conftest import DEADLINE_S, CommandLine
     [
         (),
         ("--run-at", "in 5m"),
+        ("--run-at", "2h ago"),
         ("--every", "1h", "--start", "now"),
         ("--cron", "H 9 * * *", "--start", "now", "--end", "in 30d"),
     ],
@@ -57,3 +58,19 @@ async def test_waiting_ends_with_the_result_or_with_the_reason_why_there_is_none
     finally:
         app.stop()
         await serving
+
+
+def test_a_wait_that_times_out_tells_why_the_job_waits(cli: CommandLine) -> None:
+    with SyncClient([cli.nodes]) as client:
+        run = client.trigger(client.create("x", queue="misspelt", delay=3_600).id)
+        with pytest.raises(WaitTimeout, match=r"no worker.*misspelt"):
+            client.wait_result(run, timeout=1)
+
+
+def test_an_update_finds_a_job_by_name_and_reads_times_in_its_zone(cli: CommandLine) -> None:
+    named = ("--name", "in-tokyo", "--namespace", "east")
+    job = cli.document("job", "create", "x", *named, "--cron", "0 9 * * *", "--tz", "Asia/Tokyo")
+    changed = cli.document("job", "update", *named, "--end", "2090-01-01 12:00")
+    assert (changed["id"], changed["time_zone"], changed["end"][:16]) == (job["id"], "Asia/Tokyo", "2090-01-01T03:00")
+    assert cli.run("job", "update", *named).exit_code == cli.run("job", "update", "--priority", "1").exit_code == 2
+    assert cli.document("job", "update", str(job["id"]), "--name", "renamed")["name"] == "renamed"
