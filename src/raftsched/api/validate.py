@@ -71,7 +71,7 @@ def check_node_address(address: str, field: str = "address") -> None:
     """Where everybody reaches a node. Raises InvalidField."""
     host, _, port = address.rpartition(":")
     if not _HOST.fullmatch(host) or not (port.isascii() and port.isdigit()) or not 1 <= int(port) <= _PORT_MAX:
-        raise InvalidField("host:port is right", field=field)
+        raise InvalidField("must be host:port", field=field)
     if host in _WILDCARDS:
         raise InvalidField(f"{host} is not an address that others can connect to", field=field)
 

@@ -77,7 +77,7 @@ def _set_cron(cron: job_pb2.Cron, spec: values.JobSpec) -> None:
     if spec.fold is not FoldPolicy.UNSPECIFIED:
         assign(cron, "fold", f"FOLD_POLICY_{member_name(FoldPolicy, spec.fold, 'fold')}")
     if isinstance(spec.calendars, str) or not isinstance(spec.calendars, Iterable):
-        raise InvalidField("a sequence of calendars is right", field="calendars")
+        raise InvalidField("must be a sequence of calendars", field="calendars")
     for number, given in enumerate(spec.calendars):
         use = CalendarUse(given) if isinstance(given, str) else given
         require(use, CalendarUse, f"calendars[{number}]")

@@ -61,7 +61,7 @@ def extend(message: Message, field: str, items: Iterable[Any], path: str = "") -
     """Adds to a repeated field. Raises InvalidField, as assign."""
     path = path or field
     if isinstance(items, str | bytes) or not isinstance(items, Iterable):
-        raise InvalidField(f"a sequence is right, not {reprlib.repr(items)}", field=path)
+        raise InvalidField(f"must be a sequence, not {reprlib.repr(items)}", field=path)
     container = getattr(message, field)
     for number, item in enumerate(items):
         try:
@@ -73,7 +73,7 @@ def extend(message: Message, field: str, items: Iterable[Any], path: str = "") -
 def set_labels(message: Message, labels: Mapping[str, str]) -> None:
     """Raises InvalidField."""
     if not isinstance(labels, Mapping):
-        raise InvalidField(f"a mapping of strings to strings is right, not {reprlib.repr(labels)}", field="labels")
+        raise InvalidField(f"must be a mapping of strings to strings, not {reprlib.repr(labels)}", field="labels")
     container = getattr(message, "labels")  # noqa: B009
     for key, value in labels.items():
         if not isinstance(key, str):

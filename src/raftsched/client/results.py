@@ -26,8 +26,7 @@ def encode_result(result: object, what: str = "the handler returned") -> bytes:
             encoded = json.dumps(result, ensure_ascii=False, allow_nan=False).encode(errors="replace")
         except (TypeError, ValueError, RecursionError) as error:
             raise PlainFailure(
-                f"{what} a {type(result).__name__} that is not JSON ({error}): bytes, a str or what json.dumps takes"
-                " are right",
+                f"{what} a {type(result).__name__} that is not JSON ({error}): use bytes, a str or a JSON value",
                 permanent=True,
             ) from error
     if len(encoded) > MAX_RESULT_BYTES:

@@ -1,4 +1,4 @@
-"""Cron expressions: what is allowed in one, and the local times it stands for. Time zones are no matter here.
+"""Cron expressions: their syntax, and the local times that they stand for. Time zones play no part here.
 
 Five fields (minute, hour, day of month, month, day of week) or six, with seconds first. Each is a list of `*`, numbers,
 names (months and days of the week), ranges and steps. Days of the month also know `L` (the last), `15W` (the weekday
@@ -38,7 +38,7 @@ _NICKNAMES = {
 
 @dataclass(frozen=True, slots=True)
 class CronField:
-    """One field of an expression, and the numbers that are right in it."""
+    """One field of an expression, and the numbers that it allows."""
 
     title: str
     low: int
@@ -206,7 +206,7 @@ def normalized(expression: str) -> str:
 
 @lru_cache(maxsize=10_000)
 def parse_cron(expression: str) -> CronExpression:
-    """Raises InvalidField, field "expression", saying which part is wrong and what is right."""
+    """Raises InvalidField, field "expression", saying which part is wrong and what to write."""
     if len(expression) > CRON_MAX_LENGTH:
         raise _invalid(f"longer than {CRON_MAX_LENGTH} characters")
     text = expression.lower().strip()
@@ -218,11 +218,11 @@ def parse_cron(expression: str) -> CronExpression:
         raise _invalid("rate(…) is an interval, like @every 5m; it takes no time zone and no other expression")
     if text.startswith("@"):
         text = _expand_nickname(text)
+    if re.search(r"[,/-]\s+\w", text):
+        raise _invalid("a blank ends a field; write lists, ranges and steps without blanks, such as 9,17 or 1-5")
     parts = text.split()
     if len(parts) not in (5, 6):
-        raise _invalid(
-            f"{len(parts)} fields; five (minute hour day month weekday) are right, or six with seconds first"
-        )
+        raise _invalid(f"{len(parts)} fields; write five (minute hour day month weekday), or six with seconds first")
     second_text, minute_text, hour_text, day_text, month_text, weekday_text = (
         parts if len(parts) == 6 else ["0", *parts]
     )
@@ -286,7 +286,7 @@ def _expand_nickname(text: str) -> str:
         raise _invalid("@reboot is not a time; a cluster has no boot; use another expression, or run it once")
     if text.startswith("@every"):
         raise _invalid("@every stands alone: it is an interval, without a time zone or any other expression beside it")
-    raise _invalid(f"`{text}` is not a nickname; right are {', '.join(_NICKNAMES)}")
+    raise _invalid(f"`{text}` is not a nickname; write one of {', '.join(_NICKNAMES)}")
 
 
 def _parse_days(text: str) -> _Days:
@@ -370,7 +370,7 @@ def _explain(which: CronField, term: str) -> InvalidField:
     if hashed and hashed[1] == "r":
         return invalid_term(which, term, "a random time would differ at each look; use `jitter` to spread jobs")
     if hashed:
-        return invalid_term(which, term, "right are H, H/n, H(a-b) and H(a-b)/n, and only in the schedule of a job")
+        return invalid_term(which, term, "write H, H/n, H(a-b) or H(a-b)/n, and only in the schedule of a job")
     if which is _WEEKDAY and term == "l":
         return invalid_term(which, term, "say which day of the week is meant, such as 5L for the last Friday")
     if which is not _DAY and (term in ("w", "lw") or _NEAREST_WEEKDAY.fullmatch(term)):
@@ -380,5 +380,5 @@ def _explain(which: CronField, term: str) -> InvalidField:
     if which is not _WEEKDAY and "#" in term:
         return invalid_term(which, term, "# belongs to the day of week, such as 1#2 for the second Monday")
     return invalid_term(
-        which, term, f"not understood; right are *, numbers {which.allowed}, ranges a-b, steps */n, lists"
+        which, term, f"not understood; write *, numbers {which.allowed}, ranges a-b, steps */n or lists"
     )

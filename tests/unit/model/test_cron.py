@@ -60,8 +60,8 @@ def test_an_expression_means_these_times(expression: str, start: str, expected: 
     [
         ("", "empty; five fields (minute hour day month weekday) such as `0 2 * * *`, or six with seconds first"),
         ("   ", "empty; five fields (minute hour day month weekday) such as `0 2 * * *`, or six with seconds first"),
-        ("* * * *", "4 fields; five (minute hour day month weekday) are right, or six with seconds first"),
-        ("* * * * * * *", "7 fields; five (minute hour day month weekday) are right, or six with seconds first"),
+        ("* * * *", "4 fields; write five (minute hour day month weekday), or six with seconds first"),
+        ("* * * * * * *", "7 fields; write five (minute hour day month weekday), or six with seconds first"),
         ("60 * * * *", "minute `60`: 60 is not 0–59"),
         ("99 0 0 * * *", "second `99`: 99 is not 0–59"),
         ("* 24 * * *", "hour `24`: 24 is not 0–23"),
@@ -75,11 +75,15 @@ def test_an_expression_means_these_times(expression: str, start: str, expected: 
         ("10-5 * * * *", "minute `10-5`: the range ends before it begins; write 10-…,…-5"),
         ("*/0 * * * *", "minute `*/0`: a step is 1–60; for more use @every, such as @every 90m"),
         ("*/90 * * * *", "minute `*/90`: a step is 1–60; for more use @every, such as @every 90m"),
-        ("-5 * * * *", "minute `-5`: not understood; right are *, numbers 0–59, ranges a-b, steps */n, lists"),
-        ("1,,2 * * * *", "minute ``: not understood; right are *, numbers 0–59, ranges a-b, steps */n, lists"),
-        ("1.5 * * * *", "minute `1.5`: not understood; right are *, numbers 0–59, ranges a-b, steps */n, lists"),
+        ("-5 * * * *", "minute `-5`: not understood; write *, numbers 0–59, ranges a-b, steps */n or lists"),
+        *(
+            (text, "a blank ends a field; write lists, ranges and steps without blanks, such as 9,17 or 1-5")
+            for text in ("0 9, 17 * * *", "0 9 * * 1 - 5")
+        ),
+        ("1,,2 * * * *", "minute ``: not understood; write *, numbers 0–59, ranges a-b, steps */n or lists"),
+        ("1.5 * * * *", "minute `1.5`: not understood; write *, numbers 0–59, ranges a-b, steps */n or lists"),
         ("nan * * * *", "minute `nan`: nan is not 0–59"),
-        ("٣ * * * *", "minute `٣`: not understood; right are *, numbers 0–59, ranges a-b, steps */n, lists"),
+        ("٣ * * * *", "minute `٣`: not understood; write *, numbers 0–59, ranges a-b, steps */n or lists"),
         ("? * * * *", "minute `?`: ? may only stand alone as day of month or day of week; write *"),
         ("R * * * *", "minute `r`: a random time would differ at each look; use `jitter` to spread jobs"),
         ("0 R(0-5) * * *", "hour `r(0-5)`: a random time would differ at each look; use `jitter` to spread jobs"),
@@ -91,13 +95,13 @@ def test_an_expression_means_these_times(expression: str, start: str, expected: 
         ("0 0 * * 1#0", "day of week `1#0`: the number after # is 1–5"),
         ("0 0 * * L", "day of week `l`: say which day of the week is meant, such as 5L for the last Friday"),
         ("0 0 * * 9L", "day of week `9l`: 9 is not 0–7 or sun–sat"),
-        ("H 2 * * *", "minute `h`: right are H, H/n, H(a-b) and H(a-b)/n, and only in the schedule of a job"),
+        ("H 2 * * *", "minute `h`: write H, H/n, H(a-b) or H(a-b)/n, and only in the schedule of a job"),
         ("@every 5m", "@every stands alone: it is an interval, without a time zone or any other expression beside it"),
         ("@reboot", "@reboot is not a time; a cluster has no boot; use another expression, or run it once"),
         (
             "@fortnightly",
             "`@fortnightly` is not a nickname;"
-            " right are @hourly, @daily, @midnight, @weekly, @monthly, @yearly, @annually",
+            " write one of @hourly, @daily, @midnight, @weekly, @monthly, @yearly, @annually",
         ),
         (
             "0 0 31 2 *",

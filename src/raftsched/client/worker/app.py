@@ -292,7 +292,7 @@ class Worker:
 def _checked_queues(queues: Sequence[str]) -> tuple[str, ...]:
     """Raises InvalidField for a single name: each of its letters would be a queue, and nothing ever came."""
     if isinstance(queues, str):
-        raise InvalidField(f"a sequence of names is right, such as [{queues!r}]", field="queues")
+        raise InvalidField(f"must be a sequence of names, such as [{queues!r}]", field="queues")
     return tuple(queues)
 
 
