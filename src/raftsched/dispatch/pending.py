@@ -39,6 +39,8 @@ class PendingTable:
         self._first_request = first_request
         self._next_request = first_request
         self._propose = propose
+        # How often the replica has taken a command.
+        self.proposals = 0
         self._waiters: dict[int, _Waiter] = {}
         # (time, request): the earlier of a waiter's retry and deadline. Entries of finished waiters stay until first.
         self._alarms: list[tuple[float, int]] = []
@@ -107,6 +109,7 @@ class PendingTable:
         try:
             self._propose(waiter.data, waiter.ops)
             waiter.proposed = True
+            self.proposals += 1
         except RaftschedError as error:
             # A command that is too large, say, will never be taken; one that was taken before may be again.
             if not waiter.proposed:

@@ -213,6 +213,7 @@ class Engine:
         if self.disk_watch.step(self.replica.membership.voters, self.clock.monotonic()):
             self._reports.report_at_once()
         self._reports.send_overdue(self.clock.monotonic())
+        proposals = self._pending.proposals
         waits: list[float | None] = [LONGEST_WAIT_S, self.replica.tick()]
         self._follow_membership()
         self._follow_snapshots()
@@ -228,7 +229,8 @@ class Engine:
         alarm_s = self._pending.step(now_s)
         waits.append(None if alarm_s is None else max(0.0, alarm_s - now_s))
         waits.append(max(0.0, self._reports.next_overdue_s - now_s))
-        return min(wait for wait in waits if wait is not None)
+        # A command leaves with the replica's next tick, which must not wait for a timer.
+        return 0.0 if self._pending.proposals > proposals else min(wait for wait in waits if wait is not None)
 
     def submit(self, command: command_pb2.Command, ops: int, on_result: OnResult, *, timeout_s: float = 5.0) -> None:
         """Proposes `command` until it has a result; `on_result` is called once, from within a step or at once."""

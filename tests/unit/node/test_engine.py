@@ -234,3 +234,24 @@ def test_a_node_that_was_away_waits_for_a_leader_before_it_goes_by_what_it_knows
     monkeypatch.setattr(ClockToSet, "later_s", 20.0)
     assert not emptied.view().is_cut_off
     emptied.close(commit=False)
+
+
+def test_a_job_that_is_due_is_fired_and_leased_without_waiting_for_a_timer(tmp_path: Path) -> None:
+    engine = open_engine(tmp_path)
+    run_until(engine, lambda: all(engine.machine.shard_owners))
+    opened = answer_to(
+        engine, command_pb2.Command(open_session=command_pb2.OpenSession(worker="w", queues=[QUEUE], ttl_ms=60_000))
+    )
+    assert isinstance(opened, SessionOpened)
+    granted: list[Leased] = []
+    engine.lease_pump.open(1, opened.session, [QUEUE], granted.append)
+    engine.lease_pump.credit(1, 1)
+    engine.submit(
+        command_pb2.Command(create_jobs=create_command(due_ms=engine.machine.now_ms)), 1, lambda _result: None
+    )
+    # The leader's own commits would ask for the next step anyway; a follower's never do.
+    tick = engine.replica.tick
+    engine.replica.tick = lambda: max(tick(), 1.0)  # type: ignore[method-assign]
+    while not granted:
+        assert engine.step() == 0 or not len(engine.replica._queue)
+    engine.close(commit=True)
