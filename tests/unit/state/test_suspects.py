@@ -71,12 +71,16 @@ def test_a_culprit_whose_timeout_takes_it_off_the_dead_worker_frames_nobody(node
     assert [node.executions_of(job)[0].status for job in (culprit, bystander)] == [DEAD_LETTER, SUCCEEDED]
 
 
-def test_a_last_attempt_times_out_once_its_worker_proves_alive(node: Node) -> None:
+@pytest.mark.parametrize("rewinds", [False, True])
+def test_a_last_attempt_times_out_once_its_worker_proves_alive(node: Node, rewinds: bool) -> None:
     session = node.open_session()
     leased = node.run(session, 2, run_timeout_ms=2_000, max_attempts=1)
     node.advance(2_000)
     node.tick()
     assert node.state_of(1) == LEASED
+    if rewinds:
+        node.rewind(3_600_000)
+        node.tick()
     node.renew(session, leased.token)
     node.advance(500)
     node.tick()

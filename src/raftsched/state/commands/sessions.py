@@ -105,7 +105,7 @@ def _was_frozen(context: ApplyContext, row: rows.SessionRow) -> bool:
     if row.expiry_ms - context.now_ms > row.ttl_ms // 4:
         return False
     started = context.writer.get(context.tables.meta, keys.META_LEADER_STARTED)
-    return started is None or keys.unpack_id(started) <= row.renewed_ms
+    return started is None or not row.renewed_ms < keys.unpack_id(started) <= context.now_ms
 
 
 def _expire_now(context: ApplyContext, session: int) -> None:

@@ -43,7 +43,10 @@ def repair_lease(context: ApplyContext, key: bytes, value: bytes) -> None:
     context.writer.put(context.tables.leases, key, replace(block, leased_ms=leased_ms).pack())
     for timeout_ms in block.run_timeouts_ms:
         deadline = keys.deadline(keys.RUN_TIMEOUT, block.leased_ms + timeout_ms, *keys.unpack_pair(key))
-        _move_deadline(context, deadline, leased_ms + timeout_ms)
+        context.writer.delete(context.tables.deadlines, deadline)
+        # Also if it was reached: it may have been put off, by the wrong clock, until its worker is heard.
+        deadline = keys.deadline(keys.RUN_TIMEOUT, leased_ms + timeout_ms, *keys.unpack_pair(key))
+        context.writer.put(context.tables.deadlines, deadline, keys.pack_id(timeout_ms))
     execution_keys = sorted(keys.split_ids(block.executions))
     moved = [_moved(context, execution_row) for execution_row in context.executions.get_all(execution_keys)]
     context.executions.put_many(execution_keys, moved)
