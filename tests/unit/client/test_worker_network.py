@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftsched.client import Context, Worker
+from raftsched.client import Context, Worker, channels
 from raftsched.client.worker import session, streams
 from raftsched.v1.worker_pb2 import WorkerMessage
 
@@ -54,6 +54,33 @@ async def test_a_worker_replaces_its_only_stream_when_it_is_silent(monkeypatch: 
         cluster.renewing = True
         (entry,) = cluster.add("returns")
         await cluster.until(lambda: entry.state == "SUCCEEDED")
+        assert cluster.sessions == {1}
+
+
+@pytest.mark.parametrize("limit", ["session", "time to leave"])
+async def test_a_node_that_hangs_while_it_goes_away_is_given_up(monkeypatch: pytest.MonkeyPatch, limit: str) -> None:
+    monkeypatch.setattr(session, "_DANGER_SHARE", 0.01 if limit == "session" else 100)
+    monkeypatch.setattr(streams, "_LEAVE_TIMEOUT_S", 3_600 if limit == "session" else 0.2)
+    # A load balancer would answer the pings.
+    options = dict(channels.CHANNEL_OPTIONS) | {"grpc.http2.ping_timeout_ms": 3_600_000}
+    monkeypatch.setattr(channels, "CHANNEL_OPTIONS", tuple(options.items()))
+    leave = streams.NodeStream.leave
+
+    def hang_and_leave(stream: streams.NodeStream) -> None:
+        proxy.forget()
+        # The write of this message waits for the node's flow control.
+        stream.send(WorkerMessage(ack={"leases": [{"results": [bytes(16 << 20)]}]}))
+        leave(stream)
+
+    monkeypatch.setattr(streams.NodeStream, "leave", hang_and_leave)
+    async with (
+        ScriptedCluster() as cluster,
+        FaultyProxy(cluster.addresses[0]) as proxy,
+        serving(worker_at(proxy.address, [])),
+    ):
+        await cluster.until(lambda: cluster.all_messages("credit"))
+        cluster.connections[0].send(drain={})
+        await cluster.until(lambda: len(cluster.all_messages("hello")) > 1)
         assert cluster.sessions == {1}
 
 

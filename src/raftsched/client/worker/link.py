@@ -335,6 +335,8 @@ class Link:
         """Connects anew when handlers were registered meanwhile: nodes learn of them through Hello."""
         if self._handler_count != len(self._handlers):
             self._handler_count, self._handlers_changed_s = len(self._handlers), time.monotonic()
+            # A lease for a stream that is ending would reach nobody.
+            self._withdraw_credit()
             for stream in self._streams:
                 stream.leave()
 
@@ -404,6 +406,11 @@ class Link:
             answering = [stream for stream in streams if stream.unanswered_since_s is None] or streams
             self._heartbeat_turn += 1
             self._beat(session, answering[self._heartbeat_turn % len(answering)])
+        elif time.monotonic() >= session.in_danger_at_s:
+            # A node may hang while it goes away. Behind a load balancer, the same address leads to other nodes.
+            for stream in self._streams:
+                if stream.is_leaving:
+                    stream.abort()
 
     def _beat(self, session: Session, stream: NodeStream) -> None:
         if stream.unanswered_since_s is None:

@@ -32,7 +32,6 @@ _LONGEST_BACKOFF_S = 2.0
 _USEFUL_S = 2.0
 # The reason with which a node of another cluster refuses the session.
 _WRONG_CLUSTER = "WRONG_CLUSTER"
-_CONNECTING = (grpc.ChannelConnectivity.IDLE, grpc.ChannelConnectivity.CONNECTING)
 # The messages that a heartbeat overtakes. Release is not among them: the heartbeat's answer proves its arrival.
 _OVERTAKEN = frozenset({"ack", "fail", "goodbye"})
 
@@ -87,6 +86,7 @@ class NodeStream:
         self._wake = asyncio.Event()
         self._welcomed = False
         self._leaving = False
+        self._leave_timer: asyncio.TimerHandle | None = None
         self._ended = asyncio.Event()
         # Whether, and when, the newest attempt to connect was welcomed.
         self._was_welcomed = False
@@ -102,6 +102,11 @@ class NodeStream:
     def usable(self) -> bool:
         """Whether messages can be sent, and leases expected."""
         return self._welcomed and not self._leaving
+
+    @property
+    def is_leaving(self) -> bool:
+        """Whether the stream only waits for the node's last answers."""
+        return self._welcomed and self._leaving
 
     @property
     def queued(self) -> int:
@@ -134,6 +139,8 @@ class NodeStream:
 
     def leave(self) -> None:
         """Sends what is queued, then nothing more; the node ends the stream once it has answered."""
+        if self.usable:
+            self._leave_timer = asyncio.get_running_loop().call_later(_LEAVE_TIMEOUT_S, self.abort)
         self._leaving = True
         self._wake.set()
 
@@ -187,19 +194,16 @@ class NodeStream:
 
     async def _serve(self, channel: grpc.aio.Channel) -> None:
         self._was_welcomed = False
-        # A stream that still connects must not keep the others from opening the session.
-        while (state := channel.get_state(try_to_connect=True)) in _CONNECTING:
-            await channel.wait_for_state_change(state)
         connect: Any = channel.stream_stream(
             _METHOD, request_serializer=None, response_deserializer=worker_pb2.ServerMessage.FromString
         )
-        self._call = call = connect()
+        call = connect()
         writer: asyncio.Task[None] | None = None
         try:
-            if state is not grpc.ChannelConnectivity.READY:
-                # The read raises the cause.
-                async with asyncio.timeout(_WELCOME_TIMEOUT_S):
-                    await call.read()
+            # A stream that still connects must not keep the others from opening the session.
+            await call.wait_for_connection()
+            # Only now: cancelling the call would not end that wait.
+            self._call = call
             await self._shake_hands(call)
             writer = asyncio.create_task(self._write(call))
             while (message := await call.read()) is not _END_OF_STREAM:
@@ -256,14 +260,14 @@ class NodeStream:
                     await call.write(data)
                 if self._leaving:
                     await call.done_writing()
-                    await asyncio.sleep(_LEAVE_TIMEOUT_S)
-                    call.cancel()
                     return
 
     def _close(self) -> None:
         welcomed, self._welcomed = self._welcomed, False
         if welcomed and time.monotonic() - self._welcomed_s >= _USEFUL_S:
             self._backoff_s = _FIRST_BACKOFF_S
+        if self._leave_timer is not None:
+            self._leave_timer.cancel()
         self._call = None
         self._queue.clear()
         self.credit = CreditLine()
