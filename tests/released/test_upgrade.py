@@ -1,6 +1,7 @@
 """Nodes of the previous release and of today's code in one cluster: the way forward, the way back, and its end."""
 
 import json
+import shutil
 import subprocess
 from contextlib import closing
 from pathlib import Path
@@ -102,6 +103,33 @@ def test_the_old_release_is_kept_out_once_the_level_has_risen(cluster: MixedClus
     cluster.replace(3, NEW, kill=True)
     cluster.wait_level(HIGHEST)
     until(lambda: not alarms(cluster), "the alarm is over")
+
+
+@pytest.mark.parametrize("cluster", [{"nodes": 2}], indirect=True)
+def test_an_old_node_stops_before_a_rise_that_only_its_log_holds(
+    cluster: MixedCluster, old: str, tmp_path: Path
+) -> None:
+    node, state = cluster.nodes[2], cluster.data_dir(2) / "state"
+    cluster.install(2, old)
+    cluster.start()
+    node.kill()
+    shutil.copytree(state, tmp_path / "before")
+    cluster.replace(2, NEW, kill=True)
+    cluster.wait_level(HIGHEST)
+    with SyncClient([cluster.addresses[2]]) as client:
+        client.create("later", delay=3_600)
+    # A crash between the log's write and the state's commit leaves such a folder.
+    node.kill()
+    shutil.copytree(tmp_path / "before", state, dirs_exist_ok=True)
+
+    cluster.install(2, old)
+    ended = subprocess.run(node.command, capture_output=True, text=True, timeout=60, check=False)
+    assert ended.returncode != 0
+    assert "is of a kind that this version does not know: 03" in ended.stderr
+    cluster.replace(2, NEW, kill=True)
+    cluster.wait_level(HIGHEST)
+    cluster.wait_equal_digests()
+    cluster.operate("verify")
 
 
 @pytest.mark.parametrize("cluster", [{"nodes": 1}], indirect=True)

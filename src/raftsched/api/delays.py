@@ -35,6 +35,11 @@ class Bounds(NamedTuple):
 NO_BOUNDS = Bounds()
 
 
+def has_any(job: job_pb2.Job) -> bool:
+    """Whether some time of the job counts from now."""
+    return job.HasField("delay") or job.HasField("start_delay") or job.HasField("end_delay")
+
+
 def delay_ms(job: job_pb2.Job, field: str) -> int:
     """Raises InvalidField."""
     return validate.duration_ms(getattr(job, field), field, low_ms=0, high_ms=limits.HORIZON_MS)

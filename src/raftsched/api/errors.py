@@ -4,6 +4,7 @@ from google.protobuf import any_pb2
 from google.rpc import error_details_pb2, status_pb2
 
 from raftsched.model.errors import RaftschedError
+from raftsched.version import VERSION
 
 DOMAIN = "raftsched"
 # Status and details travel in HTTP/2 headers, percent- and base64-encoded; gRPC refuses more than 8 KiB of them.
@@ -19,6 +20,9 @@ def status_of(error: RaftschedError) -> status_pb2.Status:
     info = error_details_pb2.ErrorInfo(reason=error.reason, domain=DOMAIN)
     for key, value in list(error.metadata.items())[:METADATA_MAX_ITEMS]:
         info.metadata[key] = clipped(value, METADATA_VALUE_MAX_BYTES)
+    if "cron." in error.field:
+        # Releases read different forms of expressions. A refusal without this key comes from 0.1.0.
+        info.metadata["node_release"] = VERSION
     status = status_pb2.Status(code=int(error.code), message=message, details=[_packed(info)])
     if error.field:
         violation = error_details_pb2.BadRequest.FieldViolation(

@@ -23,7 +23,7 @@ def describes_jobs(view: View, jobs: Sequence[job_pb2.Job], job_ids: Sequence[in
     if len(jobs) != len(job_ids):
         return False
     # For a node of 0.1.0 the client has turned delays into times, by its own clock and possibly a few retries earlier.
-    slack_ms = limits.MINUTE_MS if level_of(view) < levels.LEVEL_2 else 0
+    slack_ms = limits.MINUTE_MS if _is_of_level_1(view, job_ids[0]) else 0
     for job, job_id in zip(jobs, job_ids, strict=True):
         record = get_job(view, job_id)
         if record is None or record.workflow != workflow or not _describes(job, record, slack_ms):
@@ -50,9 +50,18 @@ def describes_workflow(view: View, nodes: Sequence[workflow_pb2.WorkflowNode], j
     return describes_jobs(view, jobs, job_ids, workflow=workflow)
 
 
+def _is_of_level_1(view: View, job_id: int) -> bool:
+    last_id = int.from_bytes(view.get(view.tables.meta, keys.META_LAST_JOB_OF_LEVEL_1) or b"")
+    return level_of(view) < levels.LEVEL_2 or job_id <= last_id
+
+
 def _describes(job: job_pb2.Job, record: JobRecord, slack_ms: int) -> bool:
     stored = job_message(record)
     asked_ms = delays.counted_from_ms(job, stored)
+    if slack_ms and stored.HasField("interval") and record.row.last_execution and not job.HasField("end_delay"):
+        # The next tick, which stands for the start, has moved on.
+        every_ms = stored.interval.every.ToMilliseconds()
+        asked_ms -= round((asked_ms - record.row.created_ms) / every_ms) * every_ms
     if abs(asked_ms - record.row.created_ms) > slack_ms:
         return False
     timed = delays.with_times(job, asked_ms)

@@ -1,9 +1,11 @@
 """WorkflowService: registers workflows and shows how far their nodes are."""
 
 import asyncio
+import copy
 import uuid
 from collections.abc import Callable
 
+from raftsched.api import delays
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.creation import COMMAND_MAX_BYTES, creation_command
 from raftsched.api.grpc_types import RpcContext
@@ -14,6 +16,7 @@ from raftsched.api.unknown_fields import refuse_unknown_fields
 from raftsched.api.validate import check_id
 from raftsched.api.workflows import create_workflow_command
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import IdempotencyConflict, InvalidField, RaftschedError, WorkflowNotFound
 from raftsched.state.queries.workflows import list_nodes, workflow_size
 from raftsched.state.results import JobsCreated, KeyConflict
@@ -38,7 +41,14 @@ class WorkflowService(workflow_pb2_grpc.WorkflowServiceServicer):
 
         def convert(now_ms: int, find: FindCalendar) -> command_pb2.Command:
             refuse_unknown_fields(request)
-            return create_workflow_command(request.nodes, request_id, now_ms, find)
+            command = create_workflow_command(request.nodes, request_id, now_ms, find)
+            if self._core.machine.level < levels.LEVEL_2 and any(delays.has_any(node.job) for node in request.nodes):
+                # A node of 0.1.0 may get the repeat, with times for the delays. It compares only the fingerprint.
+                timed = copy.deepcopy(request)
+                for node in timed.nodes:
+                    node.job.CopyFrom(delays.with_times(node.job, now_ms))
+                return create_workflow_command(timed.nodes, request_id, now_ms, find)
+            return command
 
         jobs = [node.job for node in request.nodes]
         command = await creation_command(self._gate, context, convert, jobs, request.request_id, self._wall_ms())

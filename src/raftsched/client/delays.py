@@ -80,6 +80,9 @@ def with_times(request: Any, now: datetime) -> Any:
     for job in _jobs(timed):
         if job.HasField("delay"):
             set_time(job.run_at, now + span_value(job.delay), "delay")
+        if job.HasField("interval") and not span_value(job.start_delay):
+            # An interval counts from now by default, by the node's clock.
+            job.ClearField("start_delay")
         for bound, field in (("start", "start_delay"), ("end", "end_delay")):
             if job.HasField(field):
                 set_time(getattr(recurrence(job), bound), now + span_value(getattr(job, field)), bound)

@@ -16,6 +16,10 @@ from raftsched.v1 import job_pb2
 
 # Where gRPC carries google.rpc.Status.
 _DETAILS_KEY = "grpc-status-details-bin"
+_EXPRESSIONS = ("expression", "more_expressions", "exclude")
+_NEW_CRON_FORMS = (
+    " (this node runs 0.1.0; the forms of AWS and Quartz, ~, and names or units in full need raftsched 0.2.0 or later)"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -376,10 +380,13 @@ def _typed(code: grpc.StatusCode, message: str, details: Iterable[Any]) -> Rafts
             detail.Unpack(bad_request)
             violations.extend(FieldViolation(item.field, item.description) for item in bad_request.field_violations)
     cls = _BY_REASON.get(info.reason) or _BY_CODE.get(code, RaftschedError)
+    field = violations[0].field if violations else ""
+    if field.partition("cron.")[2].startswith(_EXPRESSIONS) and "node_release" not in info.metadata:
+        message += _NEW_CRON_FORMS
     return cls(
         message,
         reason=info.reason or cls.default_reason or code.name,
-        field=violations[0].field if violations else "",
+        field=field,
         metadata=dict(info.metadata),
         violations=violations,
         code=code,

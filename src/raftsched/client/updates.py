@@ -30,6 +30,8 @@ _PATHS = {
 _GROUPS = {"retry": RetryPolicy, "retention": Retention}
 # A job may change so often between a read and the update that is made from it.
 ROUNDS = 10
+# No job has this etag.
+_NO_ETAG = "none"
 
 
 def job_changes(changes: Mapping[str, Any]) -> tuple[job_pb2.Job, list[str]]:
@@ -82,9 +84,8 @@ async def update_on_any_release(client: ClientPart, request: job_pb2.UpdateJobRe
     except IdempotencyConflict:
         # The first call with this request_id may have sent whole fields.
         async with rest_of_timeout(client, began_s, request.request_id):
-            stored = await stored_job(client, request.job.id)
-        if any("." in path for path in request.update_mask.paths) and _is_done(stored, _merged(stored, request)):
-            return stored
+            if any("." in path for path in request.update_mask.paths) and (job := await _if_done(client, request)):
+                return job
         raise
     except InvalidField as refusal:
         if refusal.field != "update_mask" or "name the whole field" not in refusal.message:
@@ -95,22 +96,31 @@ async def update_on_any_release(client: ClientPart, request: job_pb2.UpdateJobRe
 
 async def _update_whole_fields(client: ClientPart, request: job_pb2.UpdateJobRequest) -> job_pb2.Job:
     for _ in range(ROUNDS):
-        stored = await stored_job(client, request.job.id)
-        whole = _merged(stored, request)
-        if _is_done(stored, whole):
-            return stored
         try:
-            return await _send(client, whole)
+            return await _send(client, _merged(await stored_job(client, request.job.id), request))
+        except IdempotencyConflict:
+            # The first call with this request_id carried another etag.
+            if job := await _if_done(client, request):
+                return job
+            raise
         except EtagMismatch:
             if request.etag:
                 raise
     raise EtagMismatch("Others keep changing the job; try again.")
 
 
-def _is_done(stored: job_pb2.Job, whole: job_pb2.UpdateJobRequest) -> bool:
-    is_same = all(getattr(whole.job, field) == getattr(stored, field) for field in whole.update_mask.paths)
-    # A completed job begins anew even with the same schedule.
-    return is_same and stored.state != job_pb2.JOB_STATE_COMPLETED
+async def _if_done(client: ClientPart, request: job_pb2.UpdateJobRequest) -> job_pb2.Job | None:
+    """The job, if it has the requested settings already. Changes nothing.
+
+    The node compares, since it rewrites expressions. It checks the etag only of an update that would change something.
+    """
+    probe = _merged(await stored_job(client, request.job.id), request)
+    probe.etag = _NO_ETAG
+    probe.ClearField("request_id")
+    try:
+        return await _send(client, probe)
+    except EtagMismatch:
+        return None
 
 
 async def _send(client: ClientPart, request: job_pb2.UpdateJobRequest) -> job_pb2.Job:

@@ -405,6 +405,8 @@ def workflow_node(workflow: int, position: int) -> bytes:
 META_FORMAT = b"format"
 # The first release that runs the level, from level 2 on: an older node names it when it refuses to start.
 META_LEVEL_RELEASE = b"level_release"
+# The id (u64) of the last job that was created at level 1; absent without such a job, and until the level rises.
+META_LAST_JOB_OF_LEVEL_1 = b"last_job_of_level_1"
 META_STATE = b"state"
 # The time (u64) of the last verification, or else of the rise to level 2.
 META_UNVERIFIED_SINCE = b"unverified_since"

@@ -30,3 +30,5 @@ def _begin_level(context: ApplyContext) -> None:
     """Starts the migrations of the level just reached. Each goes on in bounded steps of later commands."""
     sweep.begin_level(context)
     verify.begin_interval(context)
+    if context.state.jobs:
+        context.writer.put(context.tables.meta, keys.META_LAST_JOB_OF_LEVEL_1, keys.pack_id(context.state.jobs))

@@ -1,0 +1,232 @@
+"""Clients, workers and commands of one release with nodes of another, and requests that outlast an upgrade."""
+
+import asyncio
+import json
+from collections.abc import AsyncIterator, Iterator
+from contextlib import closing
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+
+from raftsched.client import (
+    Client,
+    Context,
+    IdempotencyConflict,
+    InvalidField,
+    JobFailed,
+    JobSpec,
+    Node,
+    NodeTooOld,
+    RetryPolicy,
+    WaitTimeout,
+    Worker,
+)
+from raftsched.client.channels import ChannelPool
+from raftsched.model.levels import HIGHEST
+from raftsched.v1 import job_pb2
+from tests.cluster.commands import command
+from tests.cluster.processes import until
+from tests.released.caller import order
+from tests.released.mixed import NEW, MixedCluster
+from tests.released.releases import PREVIOUS
+from tests.unit.api.create_forms import FORMS
+from tests.unit.api.partial_updates import HOUR, check_partial_updates
+from tests.unit.client.scripted_cluster import serving
+
+pytestmark = pytest.mark.cluster
+
+# Node 1 runs the previous release, and so keeps today's node 2 at its level.
+NODES = {"old": [1], "new at the old level": [2], "both": [1, 2]}
+NEW_CRON_FORMS = [
+    "cron(0 8 ? * 2-6 *)",
+    "0 12 * * ? *",
+    "0 15 10 ? * 6L *",
+    "0~30 4 * * *",
+    "0 9 * * Monday",
+    "rate(5 minutes)",
+    "@every 2 weeks",
+]
+WAIT_S = 60
+
+only_old = pytest.mark.parametrize("client", ["old"], indirect=True)
+one_node = pytest.mark.parametrize("cluster", [{"nodes": 1}], indirect=True)
+
+
+@pytest.fixture(scope="module")
+def mixed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MixedCluster]:
+    with closing(MixedCluster(tmp_path_factory.mktemp("mixed"), nodes=2)) as cluster:
+        cluster.install(1, PREVIOUS.python)
+        yield cluster.start()
+        cluster.wait_equal_digests()
+        cluster.operate("verify")
+
+
+@pytest.fixture(params=NODES)
+async def client(mixed: MixedCluster, request: pytest.FixtureRequest) -> AsyncIterator[Client]:
+    addresses = [mixed.addresses[number] for number in NODES[request.param]]
+    async with Client(addresses, namespace=request.param.split()[0]) as opened:
+        yield opened
+
+
+async def create_in_every_form(client: Client) -> list[list[int]]:
+    """The single creates start together, so the client gathers them."""
+
+    async def create(spec: JobSpec, key: str) -> list[int]:
+        return [
+            (await client.create_spec(spec, request_id=key)).id,
+            *await client.create_many([JobSpec("h"), spec], request_id=key),
+            (await client.create_workflow([Node("a", spec), Node("b", spec)], request_id=f"workflow {key}")).id,
+        ]
+
+    return await asyncio.gather(*(create(spec, str(number)) for number, spec in enumerate(FORMS)))
+
+
+async def test_a_repeated_create_gives_the_same_jobs(client: Client) -> None:
+    assert await create_in_every_form(client) == await create_in_every_form(client)
+    await client.create("h", delay=HOUR, request_id="r")
+    with pytest.raises(IdempotencyConflict):
+        await client.create("h", delay=2 * HOUR, request_id="r")
+
+
+@pytest.mark.parametrize("numbers", [(1, 2), (2, 1)])
+async def test_a_create_is_repeated_on_a_node_of_the_other_release(mixed: MixedCluster, numbers: tuple) -> None:
+    answers = []
+    for number in numbers:
+        async with Client([mixed.addresses[number]], namespace=f"first-on-{numbers[0]}") as client:
+            answers.append(await create_in_every_form(client))
+    assert answers[0] == answers[1]
+
+
+async def test_an_update_keeps_the_parts_that_it_does_not_name(client: Client) -> None:
+    await check_partial_updates(client)
+
+
+async def test_a_repeated_update_is_recognised_though_the_node_rewrote_its_expression(client: Client) -> None:
+    job = await client.create("h", cron="0 9 1 1 *", time_zone="Asia/Tokyo")
+    job = await client.update(job.id, cron="H  3 1 1 *", request_id="r")
+    for _ in range(2):
+        assert await client.update(job.id, cron="H  3 1 1 *", request_id="r") == job
+        with pytest.raises(IdempotencyConflict):
+            await client.update(job.id, cron="0 4 1 1 *", request_id="r")
+
+
+@only_old
+async def test_the_late_copy_of_an_update_that_changed_nothing_undoes_no_later_update(client: Client) -> None:
+    job = await client.create("h", cron="0 9 1 1 *")
+    await client.update(job.id, cron=job.cron, request_id="r")
+    later = await client.update(job.id, cron="0 10 1 1 *")
+    with pytest.raises(IdempotencyConflict):
+        await client.update(job.id, cron=job.cron, request_id="r")
+    assert await client.get(job.id) == later
+
+
+async def test_a_new_worker_runs_jobs_whose_results_are_awaited(client: Client) -> None:
+    queue = client.namespace
+    worker = Worker(client.addresses, queues=[queue], concurrency=4)
+
+    @worker.handler("echo")
+    async def echo(_context: Context, payload: bytes) -> bytes:
+        # Long enough for a full worker to withdraw its credit.
+        await asyncio.sleep(0.06)
+        return payload
+
+    once = {"queue": queue, "retry": RetryPolicy(max_attempts=1)}
+    async with serving(worker):
+        foreign = await client.create("of.another.service", **once)
+        payloads = [bytes([number]) * 40_000 for number in range(12)]
+        jobs = await asyncio.gather(*(client.create("echo", payload=one, delay=0.1, **once) for one in payloads))
+        assert [await client.wait_result(job, WAIT_S) for job in jobs] == payloads
+        with pytest.raises(JobFailed):
+            await client.wait_result(await client.create("echo", payload=bytes(70_000), **once), WAIT_S)
+        with pytest.raises(WaitTimeout):
+            await client.wait_result(foreign, 0)
+
+
+@only_old
+async def test_new_cron_forms_need_a_new_node_and_are_stored_in_the_old_form(
+    client: Client, mixed: MixedCluster
+) -> None:
+    refusals = await asyncio.gather(*(client.create("h", cron=form) for form in NEW_CRON_FORMS), return_exceptions=True)
+    async with Client([mixed.addresses[2]]) as new:
+        for form, refusal in zip(NEW_CRON_FORMS, refusals, strict=True):
+            assert isinstance(refusal, InvalidField), form
+            assert "raftsched 0.2.0" in str(refusal)
+            job = await new.create("h", cron=form)
+            stored = JobSpec("h", cron=job.cron, every=job.every)
+            ticks = await new.next_ticks(JobSpec("h", cron=form), after=job.create_time)
+            assert await client.next_ticks(stored, after=job.create_time) == ticks
+        with pytest.raises(InvalidField, match=r"raftsched 0\.2\.0"):
+            await client.update(job.id, cron=NEW_CRON_FORMS[0])
+        with pytest.raises(InvalidField) as mistake:
+            await new.create("h", cron="61 * * * *")
+        assert "raftsched" not in str(mistake.value)
+
+
+async def test_a_field_that_the_old_node_lacks_is_dropped_or_names_its_release(mixed: MixedCluster) -> None:
+    pool = ChannelPool([mixed.addresses[1]])
+
+    async def create(**fields: object) -> job_pb2.Job:
+        request = job_pb2.CreateJobRequest(job={"handler": "h", **fields})
+        return (await pool.call(lambda stubs: stubs.jobs.CreateJob, request, timeout_s=WAIT_S)).job
+
+    try:
+        assert (await create(run_at={}, wait_reason="copied from an answer")).id
+        with pytest.raises(NodeTooOld) as refusal:
+            await create(delay={"seconds": 5})
+    finally:
+        await pool.close()
+    assert (refusal.value.field, refusal.value.metadata["release"]) == ("job.delay", "0.2.0")
+
+
+@pytest.mark.parametrize("number", [1, 2])
+def test_new_commands_work_at_the_old_level(mixed: MixedCluster, number: int, tmp_path: Path) -> None:
+    nodes = [mixed.addresses[number]]
+
+    def job(*arguments: object) -> dict:
+        return command("--json", "job", *arguments, nodes=nodes).document
+
+    later = ("create", "h", "--run-at=in 5m", f"--request-id=later {number}")
+    assert job(*later)["id"] == job(*later)["id"]
+    series = job("create", "h", "--cron=0 9 * * *", "--tz=Asia/Tokyo")["id"]
+    assert job("update", series, "--cron=0 10 * * *")["time_zone"] == "Asia/Tokyo"
+    (tmp_path / "crontab").write_text("0~30 4 * * Monday /bin/true\n")
+    command("crontab", "import", tmp_path / "crontab", "--tz=UTC", nodes=nodes)
+    assert str(PREVIOUS) in command("cluster", "status", nodes=nodes).output
+
+
+@one_node
+async def test_a_create_is_repeated_after_the_level_has_risen(cluster: MixedCluster, old: str) -> None:
+    cluster.start_all(old)
+    async with Client([cluster.addresses[1]]) as client:
+        created = await create_in_every_form(client)
+        begun = JobSpec("h", every=HOUR, start=timedelta(seconds=2))
+        job = await client.create_spec(begun, request_id="begun")
+        cluster.replace(1, NEW)
+        cluster.wait_level(HIGHEST)
+        assert await create_in_every_form(client) == created
+        until(lambda: datetime.now(UTC) > job.next_run_time, "the first tick is due")
+        cluster.wait_caught_up()
+        assert (await client.create_spec(begun, request_id="begun")).id == job.id
+        # Jobs of the new level are compared exactly.
+        await client.create("h", delay=HOUR, request_id="r")
+        with pytest.raises(IdempotencyConflict):
+            await client.create("h", delay=HOUR + timedelta(seconds=30), request_id="r")
+
+
+@one_node
+def test_an_old_worker_and_old_commands_work_at_the_new_level(cluster: MixedCluster, old: str) -> None:
+    def old_command(*arguments: object) -> dict:
+        return json.loads(
+            PREVIOUS.run("-m", "raftsched.cli.main", "--json", *arguments, f"--node={cluster.addresses[1]}")
+        )
+
+    cluster.start_all(NEW)
+    cluster.wait_level(HIGHEST)
+    worker = cluster.start_worker("old", python=old)
+    payload = json.dumps(order("retried", failures=1))
+    job_id = old_command("job", "create", "record", "--cron=0 9 1 1 *", f"--payload={payload}")["id"]
+    assert old_command("job", "update", job_id, "--every=1s")["cron"] is None
+    until(lambda: any(run.completed and run.attempt == 2 for run in cluster.runs()), "a retry succeeds")
+    assert worker.terminate() == 0
+    assert "SUCCEEDED" in str(old_command("job", "history", job_id))
