@@ -75,7 +75,7 @@ async def create_in_every_form(client: Client) -> list[list[int]]:
     async def create(spec: JobSpec, key: str) -> list[int]:
         return [
             (await client.create_spec(spec, request_id=key)).id,
-            *await client.create_many([JobSpec("h"), spec], request_id=key),
+            *await client.create_many([spec, *FORMS], request_id=key),
             (await client.create_workflow([Node("a", spec), Node("b", spec)], request_id=f"workflow {key}")).id,
         ]
 

@@ -23,7 +23,7 @@ def describes_jobs(view: View, jobs: Sequence[job_pb2.Job], job_ids: Sequence[in
     if len(jobs) != len(job_ids):
         return False
     # For a node of 0.1.0 the client has turned delays into times, by its own clock and possibly a few retries earlier.
-    slack_ms = limits.MINUTE_MS if _is_of_level_1(view, job_ids[0]) else 0
+    slack_ms = limits.MINUTE_MS if any(map(delays.has_any, jobs)) and _is_of_level_1(view, job_ids[0]) else 0
     for job, job_id in zip(jobs, job_ids, strict=True):
         record = get_job(view, job_id)
         if record is None or record.workflow != workflow or not _describes(job, record, slack_ms):
@@ -58,7 +58,8 @@ def _is_of_level_1(view: View, job_id: int) -> bool:
 def _describes(job: job_pb2.Job, record: JobRecord, slack_ms: int) -> bool:
     stored = job_message(record)
     asked_ms = delays.counted_from_ms(job, stored)
-    if slack_ms and stored.HasField("interval") and record.row.last_execution and not job.HasField("end_delay"):
+    is_past_start = record.row.last_execution or not job.start_delay.ToMilliseconds()
+    if slack_ms and stored.HasField("interval") and is_past_start and not job.HasField("end_delay"):
         # The next tick, which stands for the start, has moved on.
         every_ms = stored.interval.every.ToMilliseconds()
         asked_ms -= round((asked_ms - record.row.created_ms) / every_ms) * every_ms
@@ -68,7 +69,9 @@ def _describes(job: job_pb2.Job, record: JobRecord, slack_ms: int) -> bool:
     if job_difference(stored, timed):
         return False
     if timed.HasField("run_at"):
-        return timestamp_ms(timed.run_at, "run_at") == record.row.scheduled_for_ms
+        run_at_ms = timestamp_ms(timed.run_at, "run_at")
+        # A time in the past means now. The delays of other jobs have kept the fingerprint from recognizing it.
+        return run_at_ms == record.row.scheduled_for_ms or (slack_ms > 0 and run_at_ms <= record.row.created_ms)
     if timed.interval.HasField("start"):
         return _may_be_first_tick(timestamp_ms(timed.interval.start, "start"), record)
     return True
