@@ -96,9 +96,18 @@ def _jobs(request: Any) -> Sequence[job_pb2.Job]:
     return request.jobs if isinstance(request, job_pb2.BatchCreateJobsRequest) else [request.job]
 
 
+def _counts_from_client(job: job_pb2.Job) -> bool:
+    """Whether `with_times` gives the job a time."""
+    has_start = bool(span_value(job.start_delay)) if job.HasField("interval") else job.HasField("start_delay")
+    return has_start or job.HasField("delay") or job.HasField("end_delay")
+
+
 async def _first_asked(client: ClientPart, request: Any, first_job_id: int) -> datetime | None:
     """The time that the first request counted from; None if its jobs do not fit this request."""
-    job_id, job = next(pair for pair in enumerate(_jobs(request), first_job_id) if any(map(pair[1].HasField, _DELAYS)))
+    counting = (pair for pair in enumerate(_jobs(request), first_job_id) if _counts_from_client(pair[1]))
+    job_id, job = next(counting, (0, None))
+    if job is None:
+        return None
     try:
         stored = await stored_job(client, job_id)
     except JobNotFound:
