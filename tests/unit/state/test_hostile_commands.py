@@ -28,6 +28,7 @@ OPERATIONS = [
 RANGES = {
     FieldDescriptor.TYPE_INT64: (-(1 << 63), (1 << 63) - 1),
     FieldDescriptor.TYPE_UINT64: (0, (1 << 64) - 1),
+    FieldDescriptor.TYPE_FIXED64: (0, (1 << 64) - 1),
     FieldDescriptor.TYPE_UINT32: (0, (1 << 32) - 1),
 }
 NUMBERS = [0, 1, 2, 3, 255, 65_536, (1 << 31) - 1, (1 << 32) - 1, 1 << 48, (1 << 63) - 1, (1 << 64) - 1, -1, -(1 << 63)]
@@ -175,7 +176,7 @@ class World:
         }
         if field.type in values:
             return values[field.type]()
-        low, high = RANGES[field.type]
+        low, high = RANGES[field.type] if field.enum_type is None else (0, len(field.enum_type.values))
         known = {"job": self._job(), "token": pick.choice(self.tokens), "session": self.sessions[-1]}
         likely = [known.get(field.name, 1), known.get(field.name, 2), self.node.now_ms if high > 1 << 40 else 3]
         return pick.choice(likely + [number for number in NUMBERS if low <= number <= high])
