@@ -390,7 +390,7 @@ class Node:
         watched = {(session, token) for kind, _, session, token in deadlines if kind == keys.RUN_TIMEOUT}
         for _, time_ms, session, token in timeouts - deadlines:
             # It is over, and was put off until its worker is heard.
-            assert time_ms <= self.machine.now_ms
+            assert time_ms <= max(self.machine.now_ms, self.machine.rewind.from_ms if self.machine.rewind.phase else 0)
             assert (session, token) in watched
 
     def _check_limits(self, executions: dict[int, rows.ExecutionRow]) -> None:

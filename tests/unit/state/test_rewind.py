@@ -22,6 +22,7 @@ from raftsched.store import keys, rewind_rows, rows
 from raftsched.v1 import job_pb2, limit_pb2
 from tests.unit.dispatch.support import ManualClock
 from tests.unit.state.support import FAILED, LEASED, MINUTE_MS, START_MS, Node, create_command, replayed
+from tests.unit.state.worker_support import open_with
 
 STEP_MS = 10 * MINUTE_MS
 SERIES = [{"cron": {"expression": "*/10 * * * *"}}, {"interval": {"every": Duration(seconds=600)}}]
@@ -195,6 +196,37 @@ def test_a_rate_neither_stalls_nor_gives_an_extra_burst(node: Node) -> None:
     assert not node.lease(session).executions
     node.advance(1_000)
     assert len(node.lease(session).executions) == 1
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_crew_that_once_waited_for_a_rate_leases_alike_with_and_without_a_restart(node: Node, restarts: bool) -> None:
+    node.advance(HOUR_MS)
+    node.do(command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_QUEUE, name="default", rate=1_000, burst=3))
+    for handler in "hi":
+        node.create(9, handler=handler)
+    node.fire()
+    waiting, other = open_with(node, "h"), open_with(node, "i")
+    assert [len(node.lease(waiting).executions) for _ in range(2)] == [3, 0]
+    node.advance(3_000)
+    assert node.lease(other, 1).executions
+    if restarts:
+        node.machine.commit()
+        node.reopen()
+    node.rewind(HOUR_MS)
+    assert len(node.lease(waiting).executions) == 2
+
+
+def test_a_run_timeout_that_the_wrong_clock_put_off_ends_on_time(node: Node) -> None:
+    session = node.open_session(ttl_ms=DAY_MS)
+    leased = node.run(session, run_timeout_ms=5_000, max_attempts=1)
+    node.advance(HOUR_MS)
+    node.tick()
+    node.rewind(HOUR_MS)
+    sweep(node)
+    node.advance(5_000)
+    node.renew(session, leased.token)
+    node.tick()
+    assert node.machine.counters.dead_letters == 1
 
 
 def test_retention_goes_on_and_a_tick_whose_execution_is_gone_does_not_run_again(node: Node) -> None:

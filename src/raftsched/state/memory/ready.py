@@ -176,6 +176,11 @@ class ReadyLanes:
                 if lanes.has_parked:
                     lanes.unpark(slot)
 
+    def unpark_refilled(self, now_ms: int) -> None:
+        """Brings back, for every crew, the lanes that waited for a time that has come."""
+        for lanes in self._crew_lanes:
+            lanes.unpark_refilled(now_ms)
+
     def leasable(self, queue: str, handlers: HandlerSet) -> int:
         """Executions of a queue and these handlers that are ready and that no limit is known to hold back."""
         number = self._queues.get(queue)

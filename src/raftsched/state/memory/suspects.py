@@ -83,6 +83,10 @@ class Suspects:
         for ready in self._ready.values():
             ready.limits_eased(slots)
 
+    def unpark_refilled(self, now_ms: int) -> None:
+        for ready in self._ready.values():
+            ready.unpark_refilled(now_ms)
+
     def hold(self, session: int, suspicion: int, count: int) -> None:
         """A session holds so many executions of that suspicion more, or fewer."""
         if not is_suspect(suspicion):

@@ -37,16 +37,16 @@ def repair_lease(context: ApplyContext, key: bytes, value: bytes) -> None:
     """Moves a lease block with its run timeouts and its executions."""
     block = rows.LeaseRow.unpack(value)
     excess_ms = context.rewind.excess_ms(block.leased_ms, context.now_ms)
-    if not excess_ms:
-        return
     leased_ms = _back(block.leased_ms, excess_ms)
-    context.writer.put(context.tables.leases, key, replace(block, leased_ms=leased_ms).pack())
     for timeout_ms in block.run_timeouts_ms:
         deadline = keys.deadline(keys.RUN_TIMEOUT, block.leased_ms + timeout_ms, *keys.unpack_pair(key))
         context.writer.delete(context.tables.deadlines, deadline)
         # Also if it was reached: it may have been put off, by the wrong clock, until its worker is heard.
         deadline = keys.deadline(keys.RUN_TIMEOUT, leased_ms + timeout_ms, *keys.unpack_pair(key))
         context.writer.put(context.tables.deadlines, deadline, keys.pack_id(timeout_ms))
+    if not excess_ms:
+        return
+    context.writer.put(context.tables.leases, key, replace(block, leased_ms=leased_ms).pack())
     execution_keys = sorted(keys.split_ids(block.executions))
     moved = [_moved(context, execution_row) for execution_row in context.executions.get_all(execution_keys)]
     context.executions.put_many(execution_keys, moved)
