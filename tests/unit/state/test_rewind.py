@@ -229,6 +229,32 @@ def test_a_run_timeout_that_the_wrong_clock_put_off_ends_on_time(node: Node) -> 
     assert node.machine.counters.dead_letters == 1
 
 
+@each_error
+@pytest.mark.parametrize("times_out", [False, True])
+def test_a_backoff_ends_on_time_if_the_clock_jumped_during_the_run(node: Node, ahead_ms: int, times_out: bool) -> None:
+    session = node.open_session()
+    leased = node.run(session, run_timeout_ms=5_000, initial_backoff_ms=MINUTE_MS)
+    node.advance(ahead_ms)
+    node.renew(session, leased.token)
+    if times_out:
+        node.tick()
+    else:
+        node.fail(leased.token, [1])
+    node.advance(10_000)
+    node.rewind(ahead_ms)
+    sweep(node)
+    assert node.execution(1).changed_ms == START_MS + MINUTE_MS
+
+
+def test_a_backoff_that_begins_just_after_a_rewind_keeps_its_length(node: Node) -> None:
+    node.advance(HOUR_MS)
+    leased = node.run(node.open_session(), initial_backoff_ms=MINUTE_MS)
+    node.rewind(HOUR_MS)
+    node.fail(leased.token, [1])
+    sweep(node)
+    assert node.execution(1).changed_ms == START_MS + MINUTE_MS
+
+
 def test_retention_goes_on_and_a_tick_whose_execution_is_gone_does_not_run_again(node: Node) -> None:
     node.advance(YEAR_MS)
     job = create(node, **SERIES[1])

@@ -9,7 +9,7 @@ from raftsched.model.retry import RUN_TIMEOUT_CLASS, backoff_ms, is_retryable
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
-from raftsched.state.rules import attempts, due, endings
+from raftsched.state.rules import attempts, due, endings, run_times
 from raftsched.state.rules.lifecycle import BURY, FAIL, LOSE, SNOOZE
 from raftsched.state.rules.revoke import end_as_revoked
 from raftsched.store import keys, rows
@@ -256,7 +256,7 @@ def _wait(
 ) -> None:
     """Writes a row that waits for `retry_ms`, and its entry in the due index. The attempt's end clears suspicion."""
     execution_row = rows.changed_execution(
-        execution_row,
+        run_times.before_backoff(context, execution_row),
         status=status,
         suspicion=suspicion.NONE,
         changed_ms=retry_ms,

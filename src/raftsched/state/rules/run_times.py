@@ -8,8 +8,11 @@ from operator import le
 
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
-from raftsched.store import keys
+from raftsched.store import keys, rows
 from raftsched.store.execution_columns import ENDS, STARTS
+
+# No smaller error of the clock leads to a rewind.
+_LATE_REPORT_MS = 30_000
 
 
 def bounded(context: ApplyContext, leased_ms: int, started_ms: int, ended_ms: int) -> tuple[int, int]:
@@ -22,6 +25,22 @@ def bounded(context: ApplyContext, leased_ms: int, started_ms: int, ended_ms: in
     length_ms = min(max(0, ended_ms - started_ms), now_ms - leased_ms) if started_ms else 0
     ended_ms = min(max(ended_ms, leased_ms + length_ms), now_ms)
     return ended_ms - length_ms if started_ms else 0, ended_ms
+
+
+def before_backoff(context: ApplyContext, execution_row: bytes) -> bytes:
+    """Moves a run that was reported very late up to now, when its backoff begins. The list of attempts keeps its times.
+
+    The clock may have jumped ahead since the run, and a rewind tells by the row's end which clock a backoff went by.
+    """
+    late_ms = context.now_ms - rows.number_at(execution_row, rows.EXECUTION_ENDED_MS)
+    if context.level < levels.LEVEL_2 or late_ms <= _LATE_REPORT_MS:
+        return execution_row
+    started_ms = rows.number_at(execution_row, rows.EXECUTION_STARTED_MS)
+    return rows.changed_execution(
+        execution_row,
+        started_ms=min(started_ms + late_ms, context.now_ms) if started_ms else 0,
+        ended_ms=context.now_ms,
+    )
 
 
 def bounded_column(context: ApplyContext, leased_ms: int, column: bytes) -> bytes:

@@ -65,7 +65,9 @@ def repair_retry(context: ApplyContext, key: bytes, kind: bytes) -> None:
     excess_ms = context.rewind.excess_ms(max(execution.leased_ms, execution.ended_ms), context.now_ms)
     if not excess_ms:
         return
-    retry_ms = max(context.now_ms, execution.changed_ms - excess_ms)
+    # A lease from before the rewind may have failed after it.
+    is_right = context.rewind.to_ms <= execution.ended_ms <= context.now_ms
+    retry_ms = execution.changed_ms if is_right else max(context.now_ms, execution.changed_ms - excess_ms)
     due.remove(context, key)
     due.put(context, keys.due(execution.job, retry_ms, keys.unpack_id(execution_key)), rows.DUE_RETRY)
     context.executions.put(execution_key, rows.changed_execution(_moved(context, execution_row), changed_ms=retry_ms))
