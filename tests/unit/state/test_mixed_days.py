@@ -1,0 +1,14 @@
+"""The features of level 2 in any mix: no node stops or diverges, no tick runs twice, and nothing is stuck or left."""
+
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from tests.unit.state.mixed_days import MixedDay
+
+
+@pytest.mark.parametrize("seed", [*range(8), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(8, 150))])
+def test_a_mixed_day(tmp_path: Path, seed: int) -> None:
+    with closing(MixedDay(tmp_path, seed)) as day:
+        day.run(300)
