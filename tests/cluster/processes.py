@@ -1,13 +1,15 @@
 """Child processes that tests start, stop, freeze and kill, and the one way tests wait."""
 
 import contextlib
+import functools
+import itertools
 import os
 import random
 import signal
 import socket
 import subprocess
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TypeVar
 
@@ -62,17 +64,18 @@ def free_ports(count: int) -> list[int]:
     They lie below the range from which the kernel gives ports to outgoing connections: any of those could get the
     port of a dead node before it restarts.
     """
-    # Test processes that run side by side draw from different ports.
+    free = (port for port in _candidate_ports() if _is_free(port) and _is_free(port + PEER_PORT_DISTANCE))
+    return list(itertools.islice(free, count))
+
+
+@functools.cache
+def _candidate_ports() -> Iterator[int]:
+    """This test process's share of the ports, in turn: a port that was just given out may not be bound yet."""
     processes = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
     own = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw")) % processes
-    ports: list[int] = []
-    while len(ports) < count:
-        port = random.randrange(
-            FIRST_EPHEMERAL_PORT - 2 * PEER_PORT_DISTANCE + own, FIRST_EPHEMERAL_PORT - PEER_PORT_DISTANCE, processes
-        )
-        if port not in ports and _is_free(port) and _is_free(port + PEER_PORT_DISTANCE):
-            ports.append(port)
-    return ports
+    ports = range(FIRST_EPHEMERAL_PORT - 2 * PEER_PORT_DISTANCE, FIRST_EPHEMERAL_PORT - PEER_PORT_DISTANCE)
+    share = ports[own::processes]
+    return itertools.cycle(random.SystemRandom().sample(share, len(share)))
 
 
 def _is_free(port: int) -> bool:

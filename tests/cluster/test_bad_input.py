@@ -40,7 +40,7 @@ def retry(**fields: object) -> Job:
 BAD_JOBS: list[tuple[str, Callable[[], Job], str]] = [
     ("cron that never comes", lambda: cron("0 0 31 2 *"), "job.cron.expression"),
     ("cron with a field too few", lambda: cron("* * * *"), "job.cron.expression"),
-    ("cron with too many fields", lambda: cron("* * * * * * *"), "job.cron.expression"),
+    ("cron with too many fields", lambda: cron("* * * * * * * *"), "job.cron.expression"),
     ("cron out of range", lambda: cron("61 * * * *"), "job.cron.expression"),
     ("cron at random", lambda: cron("R R * * *"), "job.cron.expression"),
     ("cron at reboot", lambda: cron("@reboot"), "job.cron.expression"),

@@ -91,7 +91,7 @@ def test_the_old_release_is_kept_out_once_the_level_has_risen(cluster: MixedClus
     node = cluster.nodes[3]
     assert node.terminate() == 0
     cluster.install(3, old)
-    assert "the folder is not damaged" in refusal_to_start(cluster, 3)
+    assert "this is no damage" in refusal_to_start(cluster, 3)
 
     cluster.empty_data_dir(3)
     node.start()

@@ -1,0 +1,19 @@
+import pytest
+
+from raftsched.model import levels
+from raftsched.model.errors import NodeTooOld
+from raftsched.model.levels import Release
+
+
+def test_nodes_talk_while_they_share_a_level() -> None:
+    old, new = Release("old", 1, 1), Release("new", 1, 2)
+    assert (old.meets(new), new.meets(old)) == (True, True)
+    risen = new.at_level(2)
+    assert (old.meets(risen), risen.meets(old), new.meets(risen)) == (False, False, True)
+
+
+def test_a_field_above_the_level_is_refused_with_the_release_that_it_needs() -> None:
+    levels.require(2, 2, field="job.new")
+    with pytest.raises(NodeTooOld, match=r"job\.new: needs level 2: raftsched 0\.2\.0 or later") as refused:
+        levels.require(2, 1, field="job.new")
+    assert refused.value.metadata == {"release": "0.2.0"}
