@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.state.machine import Machine
 from raftsched.state.results import Fired, Leased, Result
 from raftsched.store.environment import Store
@@ -41,13 +42,23 @@ CASES = {
 }
 
 
+def open_machine(directory: Path) -> Machine:
+    """A machine at the highest level, at which clusters run."""
+    machine = Machine(Store(directory), node_id=NODE)
+    for level in range(machine.level + 1, levels.HIGHEST + 1):
+        command = command_pb2.Command(set_level={"level": level, "release": levels.RELEASE_OF_LEVEL[level]})
+        entry = command_pb2.Entry(commands=[command.SerializeToString()]).SerializeToString()
+        machine.apply_entry(machine.applied_index + 1, max(1, machine.applied_term), entry)
+    return machine
+
+
 class Bench:
     """One machine, driven entry by entry; commits as a node under load does."""
 
     def __init__(self, directory: Path, commit_every: int) -> None:
-        self.machine = Machine(Store(directory), node_id=NODE)
+        self.machine = open_machine(directory)
         self._commit_every = commit_every
-        self._index = 0
+        self._index = self.machine.applied_index
         self._since_commit = 0
         self.now_ms = START_MS
         self.cpu_s: dict[str, float] = {}

@@ -6,14 +6,12 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from bench.apply_hot_path import NODE, QUEUE, START_MS
+from bench.apply_hot_path import NODE, QUEUE, START_MS, open_machine
 from raftsched.dispatch.fire_pump import FIRE_LIMIT
 from raftsched.dispatch.leader_duties import TICK_LIMIT
 from raftsched.dispatch.lease_pump import LEASE_LIMIT
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.machine import Machine
 from raftsched.state.results import Leased, Rejected, Result
-from raftsched.store.environment import Store
 from raftsched.v1 import job_pb2
 
 DAY_MS = 24 * 3_600_000
@@ -23,9 +21,9 @@ class Bench:
     """One machine, and what its commands took."""
 
     def __init__(self, directory: Path) -> None:
-        self.machine = Machine(Store(directory), node_id=NODE)
+        self.machine = open_machine(directory)
         self.now_ms = START_MS
-        self._index = 0
+        self._index = self.machine.applied_index
         # (seconds, rows written) of each entry since the last `measured`.
         self._spent: list[tuple[float, int]] = []
         # Of all of these.

@@ -3,13 +3,9 @@
 Times outside that span move into it together, so the run keeps the length that its worker measured.
 """
 
-from itertools import chain
-from operator import le
-
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
-from raftsched.store.execution_columns import ENDS, STARTS
 
 # No smaller error of the clock leads to a rewind.
 _LATE_REPORT_MS = 30_000
@@ -47,11 +43,9 @@ def bounded_column(context: ApplyContext, leased_ms: int, column: bytes) -> byte
     """Like `bounded`, for a column of starts and ends in turn."""
     if context.level < levels.LEVEL_2:
         return column
-    times = keys.unpack_ids(column)
-    starts, ends = times[STARTS], times[ENDS]
-    if leased_ms <= min(starts) and max(ends) <= context.now_ms and all(map(le, starts, ends)):
+    runs = keys.split(column, 2 * keys.ID_BYTES)
+    # Short runs share their times, so a thousand of them have only a few different ones.
+    moved = {run: keys.pack_ids(bounded(context, leased_ms, *keys.unpack_ids(run))) for run in set(runs)}
+    if all(run == new for run, new in moved.items()):
         return column
-    runs = list(zip(starts, ends, strict=True))
-    # Short runs share their times.
-    moved = {run: bounded(context, leased_ms, *run) for run in set(runs)}
-    return keys.pack_ids([*chain.from_iterable(map(moved.__getitem__, runs))])
+    return b"".join(map(moved.__getitem__, runs))
