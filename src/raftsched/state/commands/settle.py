@@ -56,12 +56,8 @@ def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Settled:
             if after is None:
                 return status == int(ExecutionState.SUCCEEDED)
             leased_ms = keys.unpack_id(held[0].state[columns.LEASED_MS])
-            ended = [
-                one.with_status(
-                    after, run_times.bounded_column(context, leased_ms, places.pick(one, times, columns.TIMES_BYTES))
-                )
-                for one in held
-            ]
+            recorded = run_times.bounded_column(context, leased_ms, times)
+            ended = [one.with_status(after, places.pick(one, recorded, columns.TIMES_BYTES)) for one in held]
             context.executions.put_segments(ended)
             _end_lease(context, held)
             if results:
