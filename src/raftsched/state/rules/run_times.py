@@ -3,10 +3,14 @@
 Times outside that span move into it together, so the run keeps the length that its worker measured.
 """
 
+import struct
+
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
-from raftsched.store import keys, rows
+from raftsched.store import rows
 
+# Start and end.
+_RUN = struct.Struct(">QQ")
 # No smaller error of the clock leads to a rewind.
 _LATE_REPORT_MS = 30_000
 
@@ -43,9 +47,9 @@ def bounded_column(context: ApplyContext, leased_ms: int, column: bytes) -> byte
     """Like `bounded`, for a column of starts and ends in turn."""
     if context.level < levels.LEVEL_2:
         return column
-    runs = keys.split(column, 2 * keys.ID_BYTES)
     # Short runs share their times, so a thousand of them have only a few different ones.
-    moved = {run: keys.pack_ids(bounded(context, leased_ms, *keys.unpack_ids(run))) for run in set(runs)}
-    if all(run == new for run, new in moved.items()):
+    runs, now_ms = set(_RUN.iter_unpack(column)), context.now_ms
+    if all(leased_ms <= started_ms <= ended_ms <= now_ms for started_ms, ended_ms in runs):
         return column
-    return b"".join(map(moved.__getitem__, runs))
+    moved = {run: _RUN.pack(*bounded(context, leased_ms, *run)) for run in runs}
+    return b"".join(map(moved.__getitem__, _RUN.iter_unpack(column)))
