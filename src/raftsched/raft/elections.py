@@ -11,7 +11,7 @@ logger = logging.getLogger(__name__)
 
 class Elections(ReplicaCore):
     def __init__(self, *args: Any) -> None:
-        # By voter, not counted: a vote that arrives twice is one vote. The value: whether that node has joined.
+        # By voter, not counted: a vote that arrives twice is one vote. The value: whether it counts for a majority.
         self._pre_votes: dict[int, bool] = {}
         self._votes: dict[int, bool] = {}
         self._has_told_who_is_missing = False
@@ -47,10 +47,13 @@ class Elections(ReplicaCore):
         then no log is longer than the winner's. So a cluster's first election needs every member, and two disks
         emptied together do not begin a new history while the third node is away. Nor does one, with a node that
         alone knows of a removal of the third which never was.
+
+        "All" includes learners. This node may have missed a learner's promotion, and the entries that the learner and
+        the emptied disk then committed together.
         """
         if sum(votes.values()) >= self._quorum or votes.keys() >= self._history.possible_voters(self.commit_index):
             return True
-        if len(votes) >= self._quorum and not self._has_told_who_is_missing:
+        if len(votes.keys() & self.membership.voters) >= self._quorum and not self._has_told_who_is_missing:
             self._has_told_who_is_missing = True
             logger.warning(
                 "waiting for every member: some that are here have never joined the cluster, or lost their log",
@@ -78,7 +81,7 @@ class Elections(ReplicaCore):
             last_term=self._log.last_term,
             transfer=transfer,
         )
-        for peer in sorted(self.membership.voters - {self.node_id}):
+        for peer in sorted(self.membership.members.keys() - {self.node_id}):
             # It tells of the log's end, and a real one of the vote for itself.
             self._send_when_durable(peer, vote_request=request)
 
@@ -100,7 +103,11 @@ class Elections(ReplicaCore):
         self._send_when_durable(
             peer,
             vote_reply=peer_pb2.VoteReply(
-                pre_vote=request.pre_vote, for_term=request.for_term, granted=granted, joined=self._log.joined
+                pre_vote=request.pre_vote,
+                for_term=request.for_term,
+                granted=granted,
+                joined=self._log.joined,
+                is_learner=self.node_id in self.membership.learners and not self._follows_live_leader(request),
             ),
         )
 
@@ -131,16 +138,20 @@ class Elections(ReplicaCore):
             self._SyncObj__raftElectionDeadline = min(self._SyncObj__raftElectionDeadline, soon_s)
 
     def _on_vote_reply(self, peer: int, reply: peer_pb2.VoteReply) -> None:
-        if not reply.granted or peer not in self.membership.voters:
+        membership = self.membership
+        # A learner that was never promoted has committed nothing, however long its log is.
+        agrees = reply.granted or (reply.is_learner and peer in membership.learners)
+        if not agrees or peer not in membership.members:
             return
+        counts = reply.joined and peer in membership.voters
         if reply.pre_vote:
             # Empty unless this node is asking now.
             if reply.for_term == self.term + 1 and self._pre_votes:
-                self._pre_votes[peer] = reply.joined
+                self._pre_votes[peer] = counts
                 if self._is_enough(self._pre_votes):
                     self._start_election(transfer=False)
         elif self._is_candidate and reply.for_term == self.term:
-            self._votes[peer] = reply.joined
+            self._votes[peer] = counts
             if self._is_enough(self._votes):
                 self._SyncObj__onBecomeLeader()
 

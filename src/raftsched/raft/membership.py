@@ -91,14 +91,14 @@ class MembershipHistory:
         return (membership for _, membership in self._kept)
 
     def possible_voters(self, commit_index: int) -> frozenset[int]:
-        """Of the newest membership that is committed, and of those after it: each may turn out to be the one."""
+        """The voters of the newest committed membership and of all after it, and learners that may vote by now."""
         following = [*(index for index, _ in self._kept[1:]), None]
         possible = [
             membership
             for (_, membership), next_index in zip(self._kept, following, strict=True)
             if next_index is None or next_index > commit_index
         ]
-        return frozenset().union(*(membership.voters for membership in possible))
+        return frozenset(self.current.learners).union(*(membership.voters for membership in possible))
 
     @property
     def index(self) -> int:

@@ -394,7 +394,7 @@ def test_votes_of_learners_elect_nobody(tmp_path: Path) -> None:
     solo.transport.take()
     solo.tick(after_s=5)
     asked = [to for to, message in solo.transport.sent if message.HasField("vote_request")]
-    assert asked == [2, 3]
+    assert asked == [2, 3, 4, 5]
     for learner in (4, 5):
         solo.vote(learner, pre_vote=True)
     assert solo.replica.term == 1

@@ -145,16 +145,18 @@ class VoteRequest(_message.Message):
     def __init__(self, pre_vote: _Optional[bool] = ..., for_term: _Optional[int] = ..., last_index: _Optional[int] = ..., last_term: _Optional[int] = ..., transfer: _Optional[bool] = ...) -> None: ...
 
 class VoteReply(_message.Message):
-    __slots__ = ("pre_vote", "for_term", "granted", "joined")
+    __slots__ = ("pre_vote", "for_term", "granted", "joined", "is_learner")
     PRE_VOTE_FIELD_NUMBER: _ClassVar[int]
     FOR_TERM_FIELD_NUMBER: _ClassVar[int]
     GRANTED_FIELD_NUMBER: _ClassVar[int]
     JOINED_FIELD_NUMBER: _ClassVar[int]
+    IS_LEARNER_FIELD_NUMBER: _ClassVar[int]
     pre_vote: bool
     for_term: int
     granted: bool
     joined: bool
-    def __init__(self, pre_vote: _Optional[bool] = ..., for_term: _Optional[int] = ..., granted: _Optional[bool] = ..., joined: _Optional[bool] = ...) -> None: ...
+    is_learner: bool
+    def __init__(self, pre_vote: _Optional[bool] = ..., for_term: _Optional[int] = ..., granted: _Optional[bool] = ..., joined: _Optional[bool] = ..., is_learner: _Optional[bool] = ...) -> None: ...
 
 class TimeoutNow(_message.Message):
     __slots__ = ()
