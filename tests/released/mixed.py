@@ -23,6 +23,11 @@ class MixedCluster(Cluster):
         config = self.folder / f"node-{number}.toml"
         self.nodes[number].command = [python, "-m", "raftsched.cli.main", "node", f"--config={config}", *options]
 
+    def configure(self, number: int, table: str) -> None:
+        """Adds a TOML table to the node's file."""
+        with (self.folder / f"node-{number}.toml").open("a") as settings:
+            settings.write(table)
+
     def start_all(self, python: str, *options: str) -> None:
         for number in self.nodes:
             self.install(number, python, *options)

@@ -16,6 +16,13 @@ from tests.released.releases import RELEASES, Released
 pytestmark = [pytest.mark.cluster, pytest.mark.parametrize("release", RELEASES, ids=str)]
 
 
+@pytest.fixture(autouse=True)
+def _keep_history(cluster: MixedCluster) -> None:
+    """The default retention would remove parts of the fixtures once they are 30 days old."""
+    for number in cluster.nodes:
+        cluster.configure(number, '[retention]\nmax_age = "3650d"\n')
+
+
 # The routes of breakable links lead to today's ports, whatever addresses the recorded membership has.
 @pytest.mark.parametrize("cluster", [{"breakable_links": True}], indirect=True)
 def test_data_folders_of_killed_nodes_open_whole(release: Released, cluster: MixedCluster, tmp_path: Path) -> None:

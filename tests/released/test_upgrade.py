@@ -144,8 +144,7 @@ def test_a_node_refuses_the_state_of_a_later_release_and_names_it(cluster: Mixed
 
 
 def test_status_shows_releases_and_a_node_that_stays_behind(cluster: MixedCluster, old: str, tmp_path: Path) -> None:
-    with (cluster.folder / "node-1.toml").open("a") as settings:
-        settings.write('[upgrade]\nalarm_after = "1s"\n')
+    cluster.configure(1, '[upgrade]\nalarm_after = "1s"\n')
     cluster.install(3, old)
     cluster.start()
     cluster.operate("transfer", 3)
