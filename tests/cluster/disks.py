@@ -24,16 +24,18 @@ EXT4_IOC_SHUTDOWN = 2 << 30 | 4 << 16 | ord("X") << 8 | 125
 NO_LOG_FLUSH = 2
 
 FILLER = "filler"
+_COMMANDS = ("mkfs.ext4", "mount", "umount", "losetup")
 
 
 class NoDisks(Exception):
     """This machine or user cannot have them; the message says why."""
 
 
-def _run(*command: str) -> None:
+def _run(*command: str) -> str:
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:
         raise NoDisks(f"{' '.join(command)}: {done.stderr.strip()}")
+    return done.stdout
 
 
 @functools.cache
@@ -41,7 +43,7 @@ def _objection() -> str:
     """Why there can be no such disks here; empty when there can."""
     if os.geteuid() != 0:
         return "mounting a disk needs root"
-    if missing := [command for command in ("mkfs.ext4", "mount", "umount") if shutil.which(command) is None]:
+    if missing := [command for command in _COMMANDS if shutil.which(command) is None]:
         return f"no {', '.join(missing)} here"
     with tempfile.TemporaryDirectory() as folder:
         try:
@@ -115,6 +117,11 @@ class Disk:
         if self._is_mounted:
             until(self._unmounted, f"{self.path} is unmounted")
             self._is_mounted = False
+            # `ip netns exec` in another test copies all mounts. Such a copy keeps the dead file system alive, and the
+            # next mount would get it again. Removing the mount point detaches the copies.
+            self.path.rmdir()
+            self.path.mkdir()
+            until(lambda: not _run("losetup", "--associated", str(self._image)), f"{self._image} is released")
 
     def _unmounted(self) -> bool:
         with contextlib.suppress(NoDisks):

@@ -1,6 +1,7 @@
 """All machines lose power under load: what was not synced is gone, what was accepted or confirmed is not."""
 
 import os
+import subprocess
 import threading
 from collections.abc import Iterator
 from pathlib import Path
@@ -65,6 +66,16 @@ def test_a_disk_that_loses_power_has_forgotten_what_was_not_synced(disks: dict[i
         disks[1].lose_power()
     disks[1].restore_power()
     assert file.read_bytes() == b"synced"
+
+
+def test_a_disk_comes_back_though_another_mount_namespace_has_a_copy_of_it(disks: dict[int, Disk]) -> None:
+    command = ["unshare", "--mount", "sh", "-c", "echo; exec cat"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as other:
+        assert other.stdout is not None
+        assert other.stdout.readline()
+        disks[1].lose_power()
+        disks[1].restore_power()
+        assert (disks[1].path / "file").write_bytes(b"again") == 5
 
 
 def test_every_job_runs_though_all_machines_lose_power_while_they_run(cluster: Cluster, disks: dict[int, Disk]) -> None:
