@@ -80,6 +80,18 @@ class JobState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     JOB_STATE_COMPLETED: _ClassVar[JobState]
     JOB_STATE_BLOCKED: _ClassVar[JobState]
     JOB_STATE_UPSTREAM_FAILED: _ClassVar[JobState]
+
+class ScheduleMarkKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    SCHEDULE_MARK_KIND_UNSPECIFIED: _ClassVar[ScheduleMarkKind]
+    SCHEDULE_MARK_KIND_CLOCK_CHANGE: _ClassVar[ScheduleMarkKind]
+    SCHEDULE_MARK_KIND_GAP_SHIFTED: _ClassVar[ScheduleMarkKind]
+    SCHEDULE_MARK_KIND_GAP_SKIPPED: _ClassVar[ScheduleMarkKind]
+    SCHEDULE_MARK_KIND_FOLD_ONCE: _ClassVar[ScheduleMarkKind]
+    SCHEDULE_MARK_KIND_FOLD_TWICE: _ClassVar[ScheduleMarkKind]
+    SCHEDULE_MARK_KIND_CALENDAR_MOVED: _ClassVar[ScheduleMarkKind]
+    SCHEDULE_MARK_KIND_CALENDAR_EXCLUDED: _ClassVar[ScheduleMarkKind]
+    SCHEDULE_MARK_KIND_EXCLUDED: _ClassVar[ScheduleMarkKind]
 JITTER_MODE_UNSPECIFIED: JitterMode
 JITTER_MODE_AFTER: JitterMode
 JITTER_MODE_AROUND: JitterMode
@@ -121,6 +133,15 @@ JOB_STATE_PAUSED: JobState
 JOB_STATE_COMPLETED: JobState
 JOB_STATE_BLOCKED: JobState
 JOB_STATE_UPSTREAM_FAILED: JobState
+SCHEDULE_MARK_KIND_UNSPECIFIED: ScheduleMarkKind
+SCHEDULE_MARK_KIND_CLOCK_CHANGE: ScheduleMarkKind
+SCHEDULE_MARK_KIND_GAP_SHIFTED: ScheduleMarkKind
+SCHEDULE_MARK_KIND_GAP_SKIPPED: ScheduleMarkKind
+SCHEDULE_MARK_KIND_FOLD_ONCE: ScheduleMarkKind
+SCHEDULE_MARK_KIND_FOLD_TWICE: ScheduleMarkKind
+SCHEDULE_MARK_KIND_CALENDAR_MOVED: ScheduleMarkKind
+SCHEDULE_MARK_KIND_CALENDAR_EXCLUDED: ScheduleMarkKind
+SCHEDULE_MARK_KIND_EXCLUDED: ScheduleMarkKind
 
 class Job(_message.Message):
     __slots__ = ("id", "namespace", "name", "handler", "payload", "content_type", "queue", "priority", "tenant", "labels", "run_at", "cron", "interval", "dependencies", "delay", "jitter", "retry", "run_timeout", "start_deadline", "overlap", "catch_up", "retention", "max_runs", "overlap_limit", "catch_up_window", "catch_up_limit", "catch_up_interval", "concurrency_key", "concurrency_limit", "pause_after_failures", "state", "create_time", "next_run_time", "last_execution_id", "cancel_time", "etag", "pause_note", "pause_time", "workflow_id", "wait_reason", "jitter_mode", "start_delay", "end_delay")
@@ -571,12 +592,34 @@ class PreviewScheduleRequest(_message.Message):
     def __init__(self, job: _Optional[_Union[Job, _Mapping]] = ..., after: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., count: _Optional[int] = ...) -> None: ...
 
 class PreviewScheduleResponse(_message.Message):
-    __slots__ = ("ticks", "index")
+    __slots__ = ("ticks", "index", "description", "marks", "marks_incomplete")
     TICKS_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
+    DESCRIPTION_FIELD_NUMBER: _ClassVar[int]
+    MARKS_FIELD_NUMBER: _ClassVar[int]
+    MARKS_INCOMPLETE_FIELD_NUMBER: _ClassVar[int]
     ticks: _containers.RepeatedCompositeFieldContainer[_timestamp_pb2.Timestamp]
     index: int
-    def __init__(self, ticks: _Optional[_Iterable[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]]] = ..., index: _Optional[int] = ...) -> None: ...
+    description: str
+    marks: _containers.RepeatedCompositeFieldContainer[ScheduleMark]
+    marks_incomplete: bool
+    def __init__(self, ticks: _Optional[_Iterable[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]]] = ..., index: _Optional[int] = ..., description: _Optional[str] = ..., marks: _Optional[_Iterable[_Union[ScheduleMark, _Mapping]]] = ..., marks_incomplete: _Optional[bool] = ...) -> None: ...
+
+class ScheduleMark(_message.Message):
+    __slots__ = ("kind", "time", "tick", "note", "cause", "count")
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    TIME_FIELD_NUMBER: _ClassVar[int]
+    TICK_FIELD_NUMBER: _ClassVar[int]
+    NOTE_FIELD_NUMBER: _ClassVar[int]
+    CAUSE_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    kind: ScheduleMarkKind
+    time: _timestamp_pb2.Timestamp
+    tick: _timestamp_pb2.Timestamp
+    note: str
+    cause: str
+    count: int
+    def __init__(self, kind: _Optional[_Union[ScheduleMarkKind, str]] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., tick: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., note: _Optional[str] = ..., cause: _Optional[str] = ..., count: _Optional[int] = ...) -> None: ...
 
 class DeleteJobResponse(_message.Message):
     __slots__ = ("index",)
