@@ -31,6 +31,15 @@ class NewField:
 # By the field's full name, such as "raftsched.v1.Job.name". A test keeps the table complete.
 NEW_FIELDS: dict[str, NewField] = {
     "raftsched.v1.Job.wait_reason": NewField("0.2.0", is_droppable=True),
+    "raftsched.v1.Job.last_run": NewField("0.2.0", is_droppable=True),
+    "raftsched.v1.Job.recent_runs": NewField("0.2.0", is_droppable=True),
+    "raftsched.v1.ListJobsRequest.recent_runs": NewField("0.2.0", is_droppable=True),
+    "raftsched.v1.ListJobsRequest.order": NewField("0.2.0"),
+    "raftsched.v1.JobFilter.name_contains": NewField("0.2.0"),
+    "raftsched.v1.JobFilter.last_outcomes": NewField("0.2.0"),
+    "raftsched.v1.ListExecutionsRequest.filter": NewField("0.2.0"),
+    "raftsched.v1.ListDeadLettersRequest.filter": NewField("0.2.0"),
+    "raftsched.v1.ListDeadLettersRequest.newest_first": NewField("0.2.0"),
     # delays.py turns these into times, all of a request from the same instant.
     "raftsched.v1.Job.delay": NewField("0.2.0"),
     "raftsched.v1.Job.start_delay": NewField("0.2.0"),

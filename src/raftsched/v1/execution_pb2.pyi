@@ -84,7 +84,7 @@ SKIP_REASON_UPDATED: SkipReason
 SKIP_REASON_UPSTREAM: SkipReason
 
 class Execution(_message.Message):
-    __slots__ = ("id", "job_id", "scheduled_for", "state", "attempt", "lost_leases", "fire_time", "lease_time", "start_time", "end_time", "token", "worker", "error", "retry_time", "replayed_as", "cause", "attempts", "cancel_requested", "discarded", "wait_reason")
+    __slots__ = ("id", "job_id", "scheduled_for", "state", "attempt", "lost_leases", "fire_time", "lease_time", "start_time", "end_time", "token", "worker", "error", "retry_time", "replayed_as", "cause", "attempts", "cancel_requested", "discarded", "wait_reason", "job_name", "namespace", "handler", "queue", "error_class", "failure_group", "change_time")
     ID_FIELD_NUMBER: _ClassVar[int]
     JOB_ID_FIELD_NUMBER: _ClassVar[int]
     SCHEDULED_FOR_FIELD_NUMBER: _ClassVar[int]
@@ -105,6 +105,13 @@ class Execution(_message.Message):
     CANCEL_REQUESTED_FIELD_NUMBER: _ClassVar[int]
     DISCARDED_FIELD_NUMBER: _ClassVar[int]
     WAIT_REASON_FIELD_NUMBER: _ClassVar[int]
+    JOB_NAME_FIELD_NUMBER: _ClassVar[int]
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    HANDLER_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
+    ERROR_CLASS_FIELD_NUMBER: _ClassVar[int]
+    FAILURE_GROUP_FIELD_NUMBER: _ClassVar[int]
+    CHANGE_TIME_FIELD_NUMBER: _ClassVar[int]
     id: int
     job_id: int
     scheduled_for: _timestamp_pb2.Timestamp
@@ -125,10 +132,56 @@ class Execution(_message.Message):
     cancel_requested: bool
     discarded: bool
     wait_reason: str
-    def __init__(self, id: _Optional[int] = ..., job_id: _Optional[int] = ..., scheduled_for: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., state: _Optional[_Union[ExecutionState, str]] = ..., attempt: _Optional[int] = ..., lost_leases: _Optional[int] = ..., fire_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., lease_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., start_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., token: _Optional[int] = ..., worker: _Optional[str] = ..., error: _Optional[str] = ..., retry_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., replayed_as: _Optional[int] = ..., cause: _Optional[_Union[ExecutionCause, str]] = ..., attempts: _Optional[_Iterable[_Union[Attempt, _Mapping]]] = ..., cancel_requested: _Optional[bool] = ..., discarded: _Optional[bool] = ..., wait_reason: _Optional[str] = ...) -> None: ...
+    job_name: str
+    namespace: str
+    handler: str
+    queue: str
+    error_class: str
+    failure_group: str
+    change_time: _timestamp_pb2.Timestamp
+    def __init__(self, id: _Optional[int] = ..., job_id: _Optional[int] = ..., scheduled_for: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., state: _Optional[_Union[ExecutionState, str]] = ..., attempt: _Optional[int] = ..., lost_leases: _Optional[int] = ..., fire_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., lease_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., start_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., token: _Optional[int] = ..., worker: _Optional[str] = ..., error: _Optional[str] = ..., retry_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., replayed_as: _Optional[int] = ..., cause: _Optional[_Union[ExecutionCause, str]] = ..., attempts: _Optional[_Iterable[_Union[Attempt, _Mapping]]] = ..., cancel_requested: _Optional[bool] = ..., discarded: _Optional[bool] = ..., wait_reason: _Optional[str] = ..., job_name: _Optional[str] = ..., namespace: _Optional[str] = ..., handler: _Optional[str] = ..., queue: _Optional[str] = ..., error_class: _Optional[str] = ..., failure_group: _Optional[str] = ..., change_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+
+class ExecutionFilter(_message.Message):
+    __slots__ = ("namespace", "states", "handler", "labels", "queue", "since", "until", "error_class", "error_contains", "failure_group", "job_id", "job_name", "name_contains", "unresolved")
+    class LabelsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    STATES_FIELD_NUMBER: _ClassVar[int]
+    HANDLER_FIELD_NUMBER: _ClassVar[int]
+    LABELS_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
+    SINCE_FIELD_NUMBER: _ClassVar[int]
+    UNTIL_FIELD_NUMBER: _ClassVar[int]
+    ERROR_CLASS_FIELD_NUMBER: _ClassVar[int]
+    ERROR_CONTAINS_FIELD_NUMBER: _ClassVar[int]
+    FAILURE_GROUP_FIELD_NUMBER: _ClassVar[int]
+    JOB_ID_FIELD_NUMBER: _ClassVar[int]
+    JOB_NAME_FIELD_NUMBER: _ClassVar[int]
+    NAME_CONTAINS_FIELD_NUMBER: _ClassVar[int]
+    UNRESOLVED_FIELD_NUMBER: _ClassVar[int]
+    namespace: str
+    states: _containers.RepeatedScalarFieldContainer[ExecutionState]
+    handler: str
+    labels: _containers.ScalarMap[str, str]
+    queue: str
+    since: _timestamp_pb2.Timestamp
+    until: _timestamp_pb2.Timestamp
+    error_class: str
+    error_contains: str
+    failure_group: str
+    job_id: int
+    job_name: str
+    name_contains: str
+    unresolved: bool
+    def __init__(self, namespace: _Optional[str] = ..., states: _Optional[_Iterable[_Union[ExecutionState, str]]] = ..., handler: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., queue: _Optional[str] = ..., since: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., until: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., error_class: _Optional[str] = ..., error_contains: _Optional[str] = ..., failure_group: _Optional[str] = ..., job_id: _Optional[int] = ..., job_name: _Optional[str] = ..., name_contains: _Optional[str] = ..., unresolved: _Optional[bool] = ...) -> None: ...
 
 class Attempt(_message.Message):
-    __slots__ = ("number", "worker", "lease_time", "start_time", "end_time", "outcome", "error", "error_class")
+    __slots__ = ("number", "worker", "lease_time", "start_time", "end_time", "outcome", "error", "error_class", "token")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     WORKER_FIELD_NUMBER: _ClassVar[int]
     LEASE_TIME_FIELD_NUMBER: _ClassVar[int]
@@ -137,6 +190,7 @@ class Attempt(_message.Message):
     OUTCOME_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
     ERROR_CLASS_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
     number: int
     worker: str
     lease_time: _timestamp_pb2.Timestamp
@@ -145,7 +199,8 @@ class Attempt(_message.Message):
     outcome: AttemptOutcome
     error: str
     error_class: str
-    def __init__(self, number: _Optional[int] = ..., worker: _Optional[str] = ..., lease_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., start_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., outcome: _Optional[_Union[AttemptOutcome, str]] = ..., error: _Optional[str] = ..., error_class: _Optional[str] = ...) -> None: ...
+    token: int
+    def __init__(self, number: _Optional[int] = ..., worker: _Optional[str] = ..., lease_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., start_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., outcome: _Optional[_Union[AttemptOutcome, str]] = ..., error: _Optional[str] = ..., error_class: _Optional[str] = ..., token: _Optional[int] = ...) -> None: ...
 
 class GetExecutionRequest(_message.Message):
     __slots__ = ("id", "read")
@@ -156,34 +211,40 @@ class GetExecutionRequest(_message.Message):
     def __init__(self, id: _Optional[int] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
 
 class GetExecutionResponse(_message.Message):
-    __slots__ = ("execution", "index")
+    __slots__ = ("execution", "index", "payload")
     EXECUTION_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
+    PAYLOAD_FIELD_NUMBER: _ClassVar[int]
     execution: Execution
     index: int
-    def __init__(self, execution: _Optional[_Union[Execution, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
+    payload: bytes
+    def __init__(self, execution: _Optional[_Union[Execution, _Mapping]] = ..., index: _Optional[int] = ..., payload: _Optional[bytes] = ...) -> None: ...
 
 class ListExecutionsRequest(_message.Message):
-    __slots__ = ("job_id", "page_size", "page_token", "read")
+    __slots__ = ("job_id", "page_size", "page_token", "read", "filter")
     JOB_ID_FIELD_NUMBER: _ClassVar[int]
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     READ_FIELD_NUMBER: _ClassVar[int]
+    FILTER_FIELD_NUMBER: _ClassVar[int]
     job_id: int
     page_size: int
     page_token: str
     read: _job_pb2.ReadOptions
-    def __init__(self, job_id: _Optional[int] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
+    filter: ExecutionFilter
+    def __init__(self, job_id: _Optional[int] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ..., filter: _Optional[_Union[ExecutionFilter, _Mapping]] = ...) -> None: ...
 
 class ListExecutionsResponse(_message.Message):
-    __slots__ = ("executions", "next_page_token", "index")
+    __slots__ = ("executions", "next_page_token", "index", "progress")
     EXECUTIONS_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
+    PROGRESS_FIELD_NUMBER: _ClassVar[int]
     executions: _containers.RepeatedCompositeFieldContainer[Execution]
     next_page_token: str
     index: int
-    def __init__(self, executions: _Optional[_Iterable[_Union[Execution, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ...) -> None: ...
+    progress: _job_pb2.SearchProgress
+    def __init__(self, executions: _Optional[_Iterable[_Union[Execution, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ..., progress: _Optional[_Union[_job_pb2.SearchProgress, _Mapping]] = ...) -> None: ...
 
 class SkippedOccurrence(_message.Message):
     __slots__ = ("scheduled_for", "reason", "count", "last_scheduled_for")
@@ -234,26 +295,78 @@ class DeadLetter(_message.Message):
     def __init__(self, execution: _Optional[_Union[Execution, _Mapping]] = ..., namespace: _Optional[str] = ..., handler: _Optional[str] = ..., job_name: _Optional[str] = ..., dead_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class ListDeadLettersRequest(_message.Message):
-    __slots__ = ("namespace", "page_size", "page_token", "read")
+    __slots__ = ("namespace", "page_size", "page_token", "read", "filter", "newest_first")
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     READ_FIELD_NUMBER: _ClassVar[int]
+    FILTER_FIELD_NUMBER: _ClassVar[int]
+    NEWEST_FIRST_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     page_size: int
     page_token: str
     read: _job_pb2.ReadOptions
-    def __init__(self, namespace: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
+    filter: ExecutionFilter
+    newest_first: bool
+    def __init__(self, namespace: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ..., filter: _Optional[_Union[ExecutionFilter, _Mapping]] = ..., newest_first: _Optional[bool] = ...) -> None: ...
 
 class ListDeadLettersResponse(_message.Message):
-    __slots__ = ("dead_letters", "next_page_token", "index")
+    __slots__ = ("dead_letters", "next_page_token", "index", "progress")
     DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
+    PROGRESS_FIELD_NUMBER: _ClassVar[int]
     dead_letters: _containers.RepeatedCompositeFieldContainer[DeadLetter]
     next_page_token: str
     index: int
-    def __init__(self, dead_letters: _Optional[_Iterable[_Union[DeadLetter, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ...) -> None: ...
+    progress: _job_pb2.SearchProgress
+    def __init__(self, dead_letters: _Optional[_Iterable[_Union[DeadLetter, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ..., progress: _Optional[_Union[_job_pb2.SearchProgress, _Mapping]] = ...) -> None: ...
+
+class FailureGroup(_message.Message):
+    __slots__ = ("id", "error_class", "pattern", "count", "dead_letters", "first_time", "last_time", "example", "handlers")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    ERROR_CLASS_FIELD_NUMBER: _ClassVar[int]
+    PATTERN_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
+    FIRST_TIME_FIELD_NUMBER: _ClassVar[int]
+    LAST_TIME_FIELD_NUMBER: _ClassVar[int]
+    EXAMPLE_FIELD_NUMBER: _ClassVar[int]
+    HANDLERS_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    error_class: str
+    pattern: str
+    count: int
+    dead_letters: int
+    first_time: _timestamp_pb2.Timestamp
+    last_time: _timestamp_pb2.Timestamp
+    example: Execution
+    handlers: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, id: _Optional[str] = ..., error_class: _Optional[str] = ..., pattern: _Optional[str] = ..., count: _Optional[int] = ..., dead_letters: _Optional[int] = ..., first_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., last_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., example: _Optional[_Union[Execution, _Mapping]] = ..., handlers: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class ListFailureGroupsRequest(_message.Message):
+    __slots__ = ("filter", "page_size", "page_token", "read")
+    FILTER_FIELD_NUMBER: _ClassVar[int]
+    PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
+    PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    READ_FIELD_NUMBER: _ClassVar[int]
+    filter: ExecutionFilter
+    page_size: int
+    page_token: str
+    read: _job_pb2.ReadOptions
+    def __init__(self, filter: _Optional[_Union[ExecutionFilter, _Mapping]] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
+
+class ListFailureGroupsResponse(_message.Message):
+    __slots__ = ("groups", "next_page_token", "index", "progress")
+    GROUPS_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    PROGRESS_FIELD_NUMBER: _ClassVar[int]
+    groups: _containers.RepeatedCompositeFieldContainer[FailureGroup]
+    next_page_token: str
+    index: int
+    progress: _job_pb2.SearchProgress
+    def __init__(self, groups: _Optional[_Iterable[_Union[FailureGroup, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ..., progress: _Optional[_Union[_job_pb2.SearchProgress, _Mapping]] = ...) -> None: ...
 
 class ReplayDeadLettersRequest(_message.Message):
     __slots__ = ("execution_ids", "request_id")
@@ -318,14 +431,16 @@ class Occurrence(_message.Message):
     def __init__(self, scheduled_for: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., last_scheduled_for: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., count: _Optional[int] = ..., execution: _Optional[_Union[Execution, _Mapping]] = ..., skipped: _Optional[_Union[SkipReason, str]] = ..., queued: _Optional[bool] = ...) -> None: ...
 
 class ListOccurrencesResponse(_message.Message):
-    __slots__ = ("occurrences", "next_page_token", "index")
+    __slots__ = ("occurrences", "next_page_token", "index", "progress")
     OCCURRENCES_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
+    PROGRESS_FIELD_NUMBER: _ClassVar[int]
     occurrences: _containers.RepeatedCompositeFieldContainer[Occurrence]
     next_page_token: str
     index: int
-    def __init__(self, occurrences: _Optional[_Iterable[_Union[Occurrence, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ...) -> None: ...
+    progress: _job_pb2.SearchProgress
+    def __init__(self, occurrences: _Optional[_Iterable[_Union[Occurrence, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ..., progress: _Optional[_Union[_job_pb2.SearchProgress, _Mapping]] = ...) -> None: ...
 
 class CancelExecutionRequest(_message.Message):
     __slots__ = ("id", "request_id")

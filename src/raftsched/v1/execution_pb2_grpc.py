@@ -70,6 +70,11 @@ class ExecutionServiceStub:
                 request_serializer=raftsched_dot_v1_dot_execution__pb2.ListDeadLettersRequest.SerializeToString,
                 response_deserializer=raftsched_dot_v1_dot_execution__pb2.ListDeadLettersResponse.FromString,
                 _registered_method=True)
+        self.ListFailureGroups = channel.unary_unary(
+                '/raftsched.v1.ExecutionService/ListFailureGroups',
+                request_serializer=raftsched_dot_v1_dot_execution__pb2.ListFailureGroupsRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_execution__pb2.ListFailureGroupsResponse.FromString,
+                _registered_method=True)
         self.ReplayDeadLetters = channel.unary_unary(
                 '/raftsched.v1.ExecutionService/ReplayDeadLetters',
                 request_serializer=raftsched_dot_v1_dot_execution__pb2.ReplayDeadLettersRequest.SerializeToString,
@@ -93,7 +98,8 @@ class ExecutionServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ListExecutions(self, request, context):
-        """Lists the executions of one job, newest first.
+        """Lists the executions of one job, or those of all jobs that match a filter, newest first (by id). Pages neither
+        repeat nor miss an execution that matches throughout. With a filter, a page may be short; see SearchProgress.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -130,7 +136,16 @@ class ExecutionServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ListDeadLetters(self, request, context):
-        """Lists the dead letters that were neither replayed nor discarded, oldest first.
+        """Lists the dead letters that were neither replayed nor discarded, in the order in which they died. With a filter, a
+        page may be short; see SearchProgress.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListFailureGroups(self, request, context):
+        """Counts failed executions by their kind of error, from the newest back. Each page counts another stretch of
+        executions, so add up the groups of equal id over all pages.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -188,6 +203,11 @@ def add_ExecutionServiceServicer_to_server(servicer, server):
                     servicer.ListDeadLetters,
                     request_deserializer=raftsched_dot_v1_dot_execution__pb2.ListDeadLettersRequest.FromString,
                     response_serializer=raftsched_dot_v1_dot_execution__pb2.ListDeadLettersResponse.SerializeToString,
+            ),
+            'ListFailureGroups': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListFailureGroups,
+                    request_deserializer=raftsched_dot_v1_dot_execution__pb2.ListFailureGroupsRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_execution__pb2.ListFailureGroupsResponse.SerializeToString,
             ),
             'ReplayDeadLetters': grpc.unary_unary_rpc_method_handler(
                     servicer.ReplayDeadLetters,
@@ -390,6 +410,33 @@ class ExecutionService:
             '/raftsched.v1.ExecutionService/ListDeadLetters',
             raftsched_dot_v1_dot_execution__pb2.ListDeadLettersRequest.SerializeToString,
             raftsched_dot_v1_dot_execution__pb2.ListDeadLettersResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListFailureGroups(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.ExecutionService/ListFailureGroups',
+            raftsched_dot_v1_dot_execution__pb2.ListFailureGroupsRequest.SerializeToString,
+            raftsched_dot_v1_dot_execution__pb2.ListFailureGroupsResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -81,6 +81,26 @@ class JobState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     JOB_STATE_BLOCKED: _ClassVar[JobState]
     JOB_STATE_UPSTREAM_FAILED: _ClassVar[JobState]
 
+class RunOutcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    RUN_OUTCOME_UNSPECIFIED: _ClassVar[RunOutcome]
+    RUN_OUTCOME_PENDING: _ClassVar[RunOutcome]
+    RUN_OUTCOME_LEASED: _ClassVar[RunOutcome]
+    RUN_OUTCOME_RUNNING: _ClassVar[RunOutcome]
+    RUN_OUTCOME_SUCCEEDED: _ClassVar[RunOutcome]
+    RUN_OUTCOME_FAILED: _ClassVar[RunOutcome]
+    RUN_OUTCOME_DEAD_LETTER: _ClassVar[RunOutcome]
+    RUN_OUTCOME_CANCELLED: _ClassVar[RunOutcome]
+    RUN_OUTCOME_SNOOZED: _ClassVar[RunOutcome]
+    RUN_OUTCOME_SKIPPED: _ClassVar[RunOutcome]
+
+class JobOrder(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    JOB_ORDER_UNSPECIFIED: _ClassVar[JobOrder]
+    JOB_ORDER_OLDEST: _ClassVar[JobOrder]
+    JOB_ORDER_NEWEST: _ClassVar[JobOrder]
+    JOB_ORDER_NEXT_RUN: _ClassVar[JobOrder]
+
 class ScheduleMarkKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     SCHEDULE_MARK_KIND_UNSPECIFIED: _ClassVar[ScheduleMarkKind]
@@ -133,6 +153,20 @@ JOB_STATE_PAUSED: JobState
 JOB_STATE_COMPLETED: JobState
 JOB_STATE_BLOCKED: JobState
 JOB_STATE_UPSTREAM_FAILED: JobState
+RUN_OUTCOME_UNSPECIFIED: RunOutcome
+RUN_OUTCOME_PENDING: RunOutcome
+RUN_OUTCOME_LEASED: RunOutcome
+RUN_OUTCOME_RUNNING: RunOutcome
+RUN_OUTCOME_SUCCEEDED: RunOutcome
+RUN_OUTCOME_FAILED: RunOutcome
+RUN_OUTCOME_DEAD_LETTER: RunOutcome
+RUN_OUTCOME_CANCELLED: RunOutcome
+RUN_OUTCOME_SNOOZED: RunOutcome
+RUN_OUTCOME_SKIPPED: RunOutcome
+JOB_ORDER_UNSPECIFIED: JobOrder
+JOB_ORDER_OLDEST: JobOrder
+JOB_ORDER_NEWEST: JobOrder
+JOB_ORDER_NEXT_RUN: JobOrder
 SCHEDULE_MARK_KIND_UNSPECIFIED: ScheduleMarkKind
 SCHEDULE_MARK_KIND_CLOCK_CHANGE: ScheduleMarkKind
 SCHEDULE_MARK_KIND_GAP_SHIFTED: ScheduleMarkKind
@@ -144,7 +178,7 @@ SCHEDULE_MARK_KIND_CALENDAR_EXCLUDED: ScheduleMarkKind
 SCHEDULE_MARK_KIND_EXCLUDED: ScheduleMarkKind
 
 class Job(_message.Message):
-    __slots__ = ("id", "namespace", "name", "handler", "payload", "content_type", "queue", "priority", "tenant", "labels", "run_at", "cron", "interval", "dependencies", "delay", "jitter", "retry", "run_timeout", "start_deadline", "overlap", "catch_up", "retention", "max_runs", "overlap_limit", "catch_up_window", "catch_up_limit", "catch_up_interval", "concurrency_key", "concurrency_limit", "pause_after_failures", "state", "create_time", "next_run_time", "last_execution_id", "cancel_time", "etag", "pause_note", "pause_time", "workflow_id", "wait_reason", "jitter_mode", "start_delay", "end_delay")
+    __slots__ = ("id", "namespace", "name", "handler", "payload", "content_type", "queue", "priority", "tenant", "labels", "run_at", "cron", "interval", "dependencies", "delay", "jitter", "retry", "run_timeout", "start_deadline", "overlap", "catch_up", "retention", "max_runs", "overlap_limit", "catch_up_window", "catch_up_limit", "catch_up_interval", "concurrency_key", "concurrency_limit", "pause_after_failures", "state", "create_time", "next_run_time", "last_execution_id", "cancel_time", "etag", "pause_note", "pause_time", "workflow_id", "wait_reason", "last_run", "recent_runs", "jitter_mode", "start_delay", "end_delay")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -192,6 +226,8 @@ class Job(_message.Message):
     PAUSE_TIME_FIELD_NUMBER: _ClassVar[int]
     WORKFLOW_ID_FIELD_NUMBER: _ClassVar[int]
     WAIT_REASON_FIELD_NUMBER: _ClassVar[int]
+    LAST_RUN_FIELD_NUMBER: _ClassVar[int]
+    RECENT_RUNS_FIELD_NUMBER: _ClassVar[int]
     JITTER_MODE_FIELD_NUMBER: _ClassVar[int]
     START_DELAY_FIELD_NUMBER: _ClassVar[int]
     END_DELAY_FIELD_NUMBER: _ClassVar[int]
@@ -235,10 +271,12 @@ class Job(_message.Message):
     pause_time: _timestamp_pb2.Timestamp
     workflow_id: int
     wait_reason: str
+    last_run: Run
+    recent_runs: _containers.RepeatedCompositeFieldContainer[Run]
     jitter_mode: JitterMode
     start_delay: _duration_pb2.Duration
     end_delay: _duration_pb2.Duration
-    def __init__(self, id: _Optional[int] = ..., namespace: _Optional[str] = ..., name: _Optional[str] = ..., handler: _Optional[str] = ..., payload: _Optional[bytes] = ..., content_type: _Optional[str] = ..., queue: _Optional[str] = ..., priority: _Optional[int] = ..., tenant: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., run_at: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., cron: _Optional[_Union[Cron, _Mapping]] = ..., interval: _Optional[_Union[Interval, _Mapping]] = ..., dependencies: _Optional[_Union[Dependencies, _Mapping]] = ..., delay: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., jitter: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., retry: _Optional[_Union[RetryPolicy, _Mapping]] = ..., run_timeout: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., start_deadline: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., overlap: _Optional[_Union[OverlapPolicy, str]] = ..., catch_up: _Optional[_Union[CatchUpPolicy, str]] = ..., retention: _Optional[_Union[Retention, _Mapping]] = ..., max_runs: _Optional[int] = ..., overlap_limit: _Optional[int] = ..., catch_up_window: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., catch_up_limit: _Optional[int] = ..., catch_up_interval: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., concurrency_key: _Optional[str] = ..., concurrency_limit: _Optional[int] = ..., pause_after_failures: _Optional[int] = ..., state: _Optional[_Union[JobState, str]] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., next_run_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., last_execution_id: _Optional[int] = ..., cancel_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., etag: _Optional[str] = ..., pause_note: _Optional[str] = ..., pause_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., workflow_id: _Optional[int] = ..., wait_reason: _Optional[str] = ..., jitter_mode: _Optional[_Union[JitterMode, str]] = ..., start_delay: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., end_delay: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., namespace: _Optional[str] = ..., name: _Optional[str] = ..., handler: _Optional[str] = ..., payload: _Optional[bytes] = ..., content_type: _Optional[str] = ..., queue: _Optional[str] = ..., priority: _Optional[int] = ..., tenant: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., run_at: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., cron: _Optional[_Union[Cron, _Mapping]] = ..., interval: _Optional[_Union[Interval, _Mapping]] = ..., dependencies: _Optional[_Union[Dependencies, _Mapping]] = ..., delay: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., jitter: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., retry: _Optional[_Union[RetryPolicy, _Mapping]] = ..., run_timeout: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., start_deadline: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., overlap: _Optional[_Union[OverlapPolicy, str]] = ..., catch_up: _Optional[_Union[CatchUpPolicy, str]] = ..., retention: _Optional[_Union[Retention, _Mapping]] = ..., max_runs: _Optional[int] = ..., overlap_limit: _Optional[int] = ..., catch_up_window: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., catch_up_limit: _Optional[int] = ..., catch_up_interval: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., concurrency_key: _Optional[str] = ..., concurrency_limit: _Optional[int] = ..., pause_after_failures: _Optional[int] = ..., state: _Optional[_Union[JobState, str]] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., next_run_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., last_execution_id: _Optional[int] = ..., cancel_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., etag: _Optional[str] = ..., pause_note: _Optional[str] = ..., pause_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., workflow_id: _Optional[int] = ..., wait_reason: _Optional[str] = ..., last_run: _Optional[_Union[Run, _Mapping]] = ..., recent_runs: _Optional[_Iterable[_Union[Run, _Mapping]]] = ..., jitter_mode: _Optional[_Union[JitterMode, str]] = ..., start_delay: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., end_delay: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class Cron(_message.Message):
     __slots__ = ("expression", "time_zone", "more_expressions", "exclude", "gap", "fold", "start", "end", "calendars")
@@ -315,6 +353,28 @@ class Retention(_message.Message):
     max_age: _duration_pb2.Duration
     max_executions: int
     def __init__(self, max_age: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_executions: _Optional[int] = ...) -> None: ...
+
+class Run(_message.Message):
+    __slots__ = ("scheduled_for", "outcome", "execution_id", "attempt", "start_time", "end_time", "error", "skip_reason", "skip_count")
+    SCHEDULED_FOR_FIELD_NUMBER: _ClassVar[int]
+    OUTCOME_FIELD_NUMBER: _ClassVar[int]
+    EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
+    ATTEMPT_FIELD_NUMBER: _ClassVar[int]
+    START_TIME_FIELD_NUMBER: _ClassVar[int]
+    END_TIME_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    SKIP_REASON_FIELD_NUMBER: _ClassVar[int]
+    SKIP_COUNT_FIELD_NUMBER: _ClassVar[int]
+    scheduled_for: _timestamp_pb2.Timestamp
+    outcome: RunOutcome
+    execution_id: int
+    attempt: int
+    start_time: _timestamp_pb2.Timestamp
+    end_time: _timestamp_pb2.Timestamp
+    error: str
+    skip_reason: str
+    skip_count: int
+    def __init__(self, scheduled_for: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., outcome: _Optional[_Union[RunOutcome, str]] = ..., execution_id: _Optional[int] = ..., attempt: _Optional[int] = ..., start_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., error: _Optional[str] = ..., skip_reason: _Optional[str] = ..., skip_count: _Optional[int] = ...) -> None: ...
 
 class CreateJobRequest(_message.Message):
     __slots__ = ("job", "request_id")
@@ -417,19 +477,29 @@ class GetJobResponse(_message.Message):
     def __init__(self, job: _Optional[_Union[Job, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
 
 class ListJobsRequest(_message.Message):
-    __slots__ = ("filter", "page_size", "page_token", "read")
+    __slots__ = ("filter", "page_size", "page_token", "read", "order", "recent_runs")
     FILTER_FIELD_NUMBER: _ClassVar[int]
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     READ_FIELD_NUMBER: _ClassVar[int]
+    ORDER_FIELD_NUMBER: _ClassVar[int]
+    RECENT_RUNS_FIELD_NUMBER: _ClassVar[int]
     filter: JobFilter
     page_size: int
     page_token: str
     read: ReadOptions
-    def __init__(self, filter: _Optional[_Union[JobFilter, _Mapping]] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[ReadOptions, _Mapping]] = ...) -> None: ...
+    order: JobOrder
+    recent_runs: int
+    def __init__(self, filter: _Optional[_Union[JobFilter, _Mapping]] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[ReadOptions, _Mapping]] = ..., order: _Optional[_Union[JobOrder, str]] = ..., recent_runs: _Optional[int] = ...) -> None: ...
+
+class SearchProgress(_message.Message):
+    __slots__ = ("fraction",)
+    FRACTION_FIELD_NUMBER: _ClassVar[int]
+    fraction: float
+    def __init__(self, fraction: _Optional[float] = ...) -> None: ...
 
 class JobFilter(_message.Message):
-    __slots__ = ("namespace", "state", "handler", "labels", "queue")
+    __slots__ = ("namespace", "state", "handler", "labels", "queue", "name_contains", "last_outcomes")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -442,22 +512,28 @@ class JobFilter(_message.Message):
     HANDLER_FIELD_NUMBER: _ClassVar[int]
     LABELS_FIELD_NUMBER: _ClassVar[int]
     QUEUE_FIELD_NUMBER: _ClassVar[int]
+    NAME_CONTAINS_FIELD_NUMBER: _ClassVar[int]
+    LAST_OUTCOMES_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     state: JobState
     handler: str
     labels: _containers.ScalarMap[str, str]
     queue: str
-    def __init__(self, namespace: _Optional[str] = ..., state: _Optional[_Union[JobState, str]] = ..., handler: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., queue: _Optional[str] = ...) -> None: ...
+    name_contains: str
+    last_outcomes: _containers.RepeatedScalarFieldContainer[RunOutcome]
+    def __init__(self, namespace: _Optional[str] = ..., state: _Optional[_Union[JobState, str]] = ..., handler: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., queue: _Optional[str] = ..., name_contains: _Optional[str] = ..., last_outcomes: _Optional[_Iterable[_Union[RunOutcome, str]]] = ...) -> None: ...
 
 class ListJobsResponse(_message.Message):
-    __slots__ = ("jobs", "next_page_token", "index")
+    __slots__ = ("jobs", "next_page_token", "index", "progress")
     JOBS_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
+    PROGRESS_FIELD_NUMBER: _ClassVar[int]
     jobs: _containers.RepeatedCompositeFieldContainer[Job]
     next_page_token: str
     index: int
-    def __init__(self, jobs: _Optional[_Iterable[_Union[Job, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ...) -> None: ...
+    progress: SearchProgress
+    def __init__(self, jobs: _Optional[_Iterable[_Union[Job, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ..., progress: _Optional[_Union[SearchProgress, _Mapping]] = ...) -> None: ...
 
 class CancelJobRequest(_message.Message):
     __slots__ = ("id", "request_id")

@@ -143,8 +143,7 @@ class JobServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def ListJobs(self, request, context):
-        """Lists jobs in order of id. A page may hold fewer items than asked for, even none, and still have a
-        next_page_token: a page is bounded by rows examined as well as by items found.
+        """Lists the jobs that match a filter. A page may be short; see SearchProgress.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
