@@ -23,6 +23,12 @@ class CallContext:
     def peer(self) -> str:
         return "simulated"
 
+    def invocation_metadata(self) -> tuple[tuple[str, str], ...]:
+        return ()
+
+    def auth_context(self) -> dict[str, list[bytes]]:
+        return {}
+
 
 class StreamContext:
     """A worker's stream as its node's service sees it."""

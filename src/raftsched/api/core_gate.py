@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
+from raftsched.api.callers import caller_of
 from raftsched.api.grpc_types import RpcContext
 from raftsched.api.ports import Core, Look
 from raftsched.api.shared_barrier import SharedBarrier
@@ -72,6 +73,7 @@ class CoreGate:
         """As `submit_and_read` of each at once, on its own; what was refused is Rejected, and has nothing read. Whether
         they are welcome is to be asked before."""
         self._refuse_if_diverged()
+        self._sign(commands, context)
         answers = await self._core.submit_many(commands, remaining_s(context), read)
         self._answered([result for result, _ in answers])
         return answers
@@ -83,11 +85,18 @@ class CoreGate:
         (refusal,) = await self.refusals([command], context)
         if refusal is not None:
             raise refusal
+        self._sign([command], context)
         result = await self._core.submit(command, ops, max(remaining_s(context), at_least_s), look)
         self._answered([result])
         if isinstance(result, Rejected):
             raise result.error
         return result
+
+    def _sign(self, commands: Sequence[command_pb2.Command], context: RpcContext) -> None:
+        """Adds the caller to each command."""
+        caller = caller_of(context)
+        for command in commands:
+            command.audit.caller.CopyFrom(caller)
 
     async def refusals(
         self, commands: Sequence[command_pb2.Command], context: RpcContext

@@ -36,6 +36,8 @@ class Client(
         namespace: The namespace of calls that name none.
         timeout_s: A call is retried on other nodes until one answers or this time has passed.
         credentials: TLS credentials. Without them, connections are not encrypted.
+        caller: The name that the audit trail shows for this client's changes, marked as its own statement. The default
+            is RAFTSCHED_CALLER, or else user@host. An empty name states nothing.
 
     Many methods share these arguments:
         request_id: Makes a change happen once, however often it is sent. The client makes up an id for its own retries.
@@ -55,8 +57,9 @@ class Client(
         *,
         timeout_s: float = 30.0,
         credentials: grpc.ChannelCredentials | None = None,
+        caller: str | None = None,
     ) -> None:
-        self._pool = ChannelPool(chosen_addresses(addresses), credentials)
+        self._pool = ChannelPool(chosen_addresses(addresses), credentials, caller)
         self.namespace = namespace
         self._timeout_s = checked_timeout(timeout_s)
         self._creates = GatheredCreates(self._pool, timeout_s)

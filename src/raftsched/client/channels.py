@@ -10,11 +10,13 @@ import logging
 import random
 import time
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any
 
 import grpc
 import grpc.aio
 
+from raftsched.client.caller import caller_metadata
 from raftsched.client.compatibility import ask_any_release
 from raftsched.client.errors import (
     ClientClosed,
@@ -172,8 +174,11 @@ class _Node:
 class ChannelPool:
     """Channels to the nodes at `addresses` ("host:port"), opened when first used, on the running event loop."""
 
-    def __init__(self, addresses: Sequence[str], credentials: grpc.ChannelCredentials | None = None) -> None:
+    def __init__(
+        self, addresses: Sequence[str], credentials: grpc.ChannelCredentials | None = None, caller: str | None = None
+    ) -> None:
         self._credentials = credentials
+        self._metadata = caller_metadata(caller)
         self._nodes = [_Node(address) for address in checked_addresses(addresses)]
         # Processes that start together should not all begin with the same node.
         self._next = random.randrange(len(self._nodes))
@@ -296,7 +301,9 @@ class ChannelPool:
         connection.calls += 1
         asked_s = time.monotonic()
         try:
-            answer = await ask_any_release(method(connection.stubs), request, timeout_s)
+            answer = await ask_any_release(
+                partial(method(connection.stubs), metadata=self._metadata), request, timeout_s
+            )
         except grpc.aio.AioRpcError as failure:
             if failure.code() is not grpc.StatusCode.DEADLINE_EXCEEDED:
                 connection.answered()

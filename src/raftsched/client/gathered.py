@@ -156,7 +156,7 @@ class GatheredCreates:
                     asked.answer.set_result(None)
             self._end(call)
 
-    async def _ask(self, stubs: Stubs, together: list[_Asked], **options: float) -> None:
+    async def _ask(self, stubs: Stubs, together: list[_Asked], **options: object) -> None:
         """Asks one node for what has no answer yet. Raises a retryable error if some of it has none afterwards."""
         left = [asked for asked in together if not asked.answer.done()]
         if not left:

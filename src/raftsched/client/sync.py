@@ -113,8 +113,9 @@ class SyncClient:
         *,
         timeout_s: float = 30.0,
         credentials: grpc.ChannelCredentials | None = None,
+        caller: str | None = None,
     ) -> None:
-        self._client = _PageByPage(addresses, namespace, timeout_s=timeout_s, credentials=credentials)
+        self._client = _PageByPage(addresses, namespace, timeout_s=timeout_s, credentials=credentials, caller=caller)
         self._timeout_s = timeout_s
         # Reentrant, because a signal handler or a finalizer may make a call in the middle of another.
         self._lock = threading.RLock()

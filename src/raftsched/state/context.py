@@ -23,6 +23,7 @@ from raftsched.store.environment import Store, level_of
 from raftsched.store.executions import Executions
 from raftsched.store.rewind_rows import META_REWIND, RewindRow
 from raftsched.store.writer import Writer
+from raftsched.v1 import audit_pb2
 
 T = TypeVar("T")
 
@@ -66,6 +67,8 @@ class ApplyContext:
         self.effects = Effects()
         # Whether this node asked for the command that is being applied.
         self.is_own = False
+        # The caller of that command; empty for the commands of nodes and workers.
+        self.caller = audit_pb2.Caller()
         # Told of executions that have ended, see endings.py.
         self.end_followers: Sequence[Callable[[ApplyContext, EndedExecutions, ExecutionState], None]] = ()
 

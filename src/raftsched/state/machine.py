@@ -238,6 +238,7 @@ class Machine:
             return
         name = command.WhichOneof("op")
         context.is_own = command.origin == self._node_id and command.request != 0
+        context.caller = command.audit.caller
         if command.request and (command.origin, command.request) in context.refusals:
             # A second copy: its caller has been told.
             return
