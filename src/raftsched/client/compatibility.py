@@ -44,6 +44,7 @@ NEW_FIELDS: dict[str, NewField] = {
     "raftsched.v1.Job.delay": NewField("0.2.0"),
     "raftsched.v1.Job.start_delay": NewField("0.2.0"),
     "raftsched.v1.Job.end_delay": NewField("0.2.0"),
+    "raftsched.v1.GetWorkflowRequest.name": NewField("0.2.0"),
 }
 
 

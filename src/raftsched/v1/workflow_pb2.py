@@ -22,26 +22,72 @@ _runtime_version.ValidateProtobufRuntimeVersion(
 _sym_db = _symbol_database.Default()
 
 
+from google.protobuf import timestamp_pb2 as google_dot_protobuf_dot_timestamp__pb2
+from raftsched.v1 import execution_pb2 as raftsched_dot_v1_dot_execution__pb2
 from raftsched.v1 import job_pb2 as raftsched_dot_v1_dot_job__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1braftsched/v1/workflow.proto\x12\x0craftsched.v1\x1a\x16raftsched/v1/job.proto\"|\n\x0cWorkflowNode\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x1e\n\x03job\x18\x02 \x01(\x0b\x32\x11.raftsched.v1.Job\x12\x12\n\ndepends_on\x18\x03 \x03(\t\x12*\n\x04rule\x18\x04 \x01(\x0e\x32\x1c.raftsched.v1.DependencyRule\"j\n\x15\x43reateWorkflowRequest\x12)\n\x05nodes\x18\x01 \x03(\x0b\x32\x1a.raftsched.v1.WorkflowNode\x12\x17\n\nrequest_id\x18\x02 \x01(\tH\x00\x88\x01\x01\x42\r\n\x0b_request_id\"^\n\x16\x43reateWorkflowResponse\x12\x13\n\x0bworkflow_id\x18\x01 \x01(\x04\x12\x0f\n\x07job_ids\x18\x02 \x03(\x04\x12\x0f\n\x07\x65xisted\x18\x03 \x01(\x08\x12\r\n\x05index\x18\x04 \x01(\x04\"p\n\x12GetWorkflowRequest\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12\'\n\x04read\x18\x04 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"t\n\x13GetWorkflowResponse\x12\n\n\x02id\x18\x01 \x01(\x04\x12)\n\x05nodes\x18\x02 \x03(\x0b\x32\x1a.raftsched.v1.WorkflowNode\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t\x12\r\n\x05index\x18\x04 \x01(\x04\x32\xc2\x01\n\x0fWorkflowService\x12[\n\x0e\x43reateWorkflow\x12#.raftsched.v1.CreateWorkflowRequest\x1a$.raftsched.v1.CreateWorkflowResponse\x12R\n\x0bGetWorkflow\x12 .raftsched.v1.GetWorkflowRequest\x1a!.raftsched.v1.GetWorkflowResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1braftsched/v1/workflow.proto\x12\x0craftsched.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1craftsched/v1/execution.proto\x1a\x16raftsched/v1/job.proto\"|\n\x0cWorkflowNode\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x1e\n\x03job\x18\x02 \x01(\x0b\x32\x11.raftsched.v1.Job\x12\x12\n\ndepends_on\x18\x03 \x03(\t\x12*\n\x04rule\x18\x04 \x01(\x0e\x32\x1c.raftsched.v1.DependencyRule\"j\n\x15\x43reateWorkflowRequest\x12)\n\x05nodes\x18\x01 \x03(\x0b\x32\x1a.raftsched.v1.WorkflowNode\x12\x17\n\nrequest_id\x18\x02 \x01(\tH\x00\x88\x01\x01\x42\r\n\x0b_request_id\"^\n\x16\x43reateWorkflowResponse\x12\x13\n\x0bworkflow_id\x18\x01 \x01(\x04\x12\x0f\n\x07job_ids\x18\x02 \x03(\x04\x12\x0f\n\x07\x65xisted\x18\x03 \x01(\x08\x12\r\n\x05index\x18\x04 \x01(\x04\"\x95\x01\n\x12GetWorkflowRequest\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12\'\n\x04read\x18\x04 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\x12#\n\x04name\x18\x05 \x01(\x0b\x32\x15.raftsched.v1.JobName\"t\n\x13GetWorkflowResponse\x12\n\n\x02id\x18\x01 \x01(\x04\x12)\n\x05nodes\x18\x02 \x03(\x0b\x32\x1a.raftsched.v1.WorkflowNode\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t\x12\r\n\x05index\x18\x04 \x01(\x04\"\xa1\x03\n\x08Workflow\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\x13\n\x0b\x61pplication\x18\x04 \x01(\t\x12*\n\x05state\x18\x05 \x01(\x0e\x32\x1b.raftsched.v1.WorkflowState\x12\x12\n\nnode_count\x18\x06 \x01(\r\x12\x12\n\nfirst_node\x18\x07 \x01(\t\x12\"\n\x04\x63ron\x18\x08 \x01(\x0b\x32\x12.raftsched.v1.CronH\x00\x12*\n\x08interval\x18\t \x01(\x0b\x32\x16.raftsched.v1.IntervalH\x00\x12/\n\x0b\x63reate_time\x18\n \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x31\n\rnext_run_time\x18\x0b \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12+\n\x08last_run\x18\x0c \x01(\x0b\x32\x19.raftsched.v1.WorkflowRun\x12\x12\n\npause_note\x18\r \x01(\tB\n\n\x08schedule\"\x88\x02\n\x0bWorkflowRun\x12\x31\n\rscheduled_for\x18\x01 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12%\n\x05state\x18\x02 \x01(\x0e\x32\x16.raftsched.v1.RunState\x12+\n\x06\x63ounts\x18\x03 \x03(\x0b\x32\x1b.raftsched.v1.RunStateCount\x12\x14\n\x0c\x66\x61iled_nodes\x18\x04 \x03(\t\x12.\n\nstart_time\x18\x05 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12,\n\x08\x65nd_time\x18\x06 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\"E\n\rRunStateCount\x12%\n\x05state\x18\x01 \x01(\x0e\x32\x16.raftsched.v1.RunState\x12\r\n\x05\x63ount\x18\x02 \x01(\r\"\xfa\x01\n\x07NodeRun\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06job_id\x18\x02 \x01(\x04\x12\x0f\n\x07handler\x18\x03 \x01(\t\x12\x12\n\ndepends_on\x18\x04 \x03(\t\x12*\n\x04rule\x18\x05 \x01(\x0e\x32\x1c.raftsched.v1.DependencyRule\x12%\n\x05state\x18\x06 \x01(\x0e\x32\x16.raftsched.v1.RunState\x12*\n\texecution\x18\x07 \x01(\x0b\x32\x17.raftsched.v1.Execution\x12-\n\x0bskip_reason\x18\x08 \x01(\x0e\x32\x18.raftsched.v1.SkipReason\"\xb5\x01\n\x14ListWorkflowsRequest\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12*\n\x05state\x18\x02 \x01(\x0e\x32\x1b.raftsched.v1.WorkflowState\x12\x0e\n\x06search\x18\x03 \x01(\t\x12\x11\n\tpage_size\x18\x04 \x01(\r\x12\x12\n\npage_token\x18\x05 \x01(\t\x12\'\n\x04read\x18\x06 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"j\n\x15ListWorkflowsResponse\x12)\n\tworkflows\x18\x01 \x03(\x0b\x32\x16.raftsched.v1.Workflow\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\x12\r\n\x05index\x18\x03 \x01(\x04\"\xcb\x01\n\x15GetWorkflowRunRequest\x12\n\n\x02id\x18\x01 \x01(\x04\x12#\n\x04name\x18\x02 \x01(\x0b\x32\x15.raftsched.v1.JobName\x12\x31\n\rscheduled_for\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x11\n\tpage_size\x18\x04 \x01(\r\x12\x12\n\npage_token\x18\x05 \x01(\t\x12\'\n\x04read\x18\x06 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"\xb8\x01\n\x16GetWorkflowRunResponse\x12(\n\x08workflow\x18\x01 \x01(\x0b\x32\x16.raftsched.v1.Workflow\x12&\n\x03run\x18\x02 \x01(\x0b\x32\x19.raftsched.v1.WorkflowRun\x12$\n\x05nodes\x18\x03 \x03(\x0b\x32\x15.raftsched.v1.NodeRun\x12\x17\n\x0fnext_page_token\x18\x04 \x01(\t\x12\r\n\x05index\x18\x05 \x01(\x04\"\x9a\x01\n\x17ListWorkflowRunsRequest\x12\n\n\x02id\x18\x01 \x01(\x04\x12#\n\x04name\x18\x02 \x01(\x0b\x32\x15.raftsched.v1.JobName\x12\x11\n\tpage_size\x18\x03 \x01(\r\x12\x12\n\npage_token\x18\x04 \x01(\t\x12\'\n\x04read\x18\x05 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"k\n\x18ListWorkflowRunsResponse\x12\'\n\x04runs\x18\x01 \x03(\x0b\x32\x19.raftsched.v1.WorkflowRun\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\x12\r\n\x05index\x18\x03 \x01(\x04\"}\n\x14PauseWorkflowRequest\x12\n\n\x02id\x18\x01 \x01(\x04\x12#\n\x04name\x18\x02 \x01(\x0b\x32\x15.raftsched.v1.JobName\x12\x17\n\nrequest_id\x18\x03 \x01(\tH\x00\x88\x01\x01\x12\x0c\n\x04note\x18\x04 \x01(\tB\r\n\x0b_request_id\"P\n\x15PauseWorkflowResponse\x12(\n\x08workflow\x18\x01 \x01(\x0b\x32\x16.raftsched.v1.Workflow\x12\r\n\x05index\x18\x02 \x01(\x04\"p\n\x15ResumeWorkflowRequest\x12\n\n\x02id\x18\x01 \x01(\x04\x12#\n\x04name\x18\x02 \x01(\x0b\x32\x15.raftsched.v1.JobName\x12\x17\n\nrequest_id\x18\x03 \x01(\tH\x00\x88\x01\x01\x42\r\n\x0b_request_id\"Q\n\x16ResumeWorkflowResponse\x12(\n\x08workflow\x18\x01 \x01(\x0b\x32\x16.raftsched.v1.Workflow\x12\r\n\x05index\x18\x02 \x01(\x04\"p\n\x15\x43\x61ncelWorkflowRequest\x12\n\n\x02id\x18\x01 \x01(\x04\x12#\n\x04name\x18\x02 \x01(\x0b\x32\x15.raftsched.v1.JobName\x12\x17\n\nrequest_id\x18\x03 \x01(\tH\x00\x88\x01\x01\x42\r\n\x0b_request_id\"Q\n\x16\x43\x61ncelWorkflowResponse\x12(\n\x08workflow\x18\x01 \x01(\x0b\x32\x16.raftsched.v1.Workflow\x12\r\n\x05index\x18\x02 \x01(\x04\"p\n\x15\x44\x65leteWorkflowRequest\x12\n\n\x02id\x18\x01 \x01(\x04\x12#\n\x04name\x18\x02 \x01(\x0b\x32\x15.raftsched.v1.JobName\x12\x17\n\nrequest_id\x18\x03 \x01(\tH\x00\x88\x01\x01\x42\r\n\x0b_request_id\"\'\n\x16\x44\x65leteWorkflowResponse\x12\r\n\x05index\x18\x01 \x01(\x04\"\x89\x01\n\x16TriggerWorkflowRequest\x12\n\n\x02id\x18\x01 \x01(\x04\x12#\n\x04name\x18\x02 \x01(\x0b\x32\x15.raftsched.v1.JobName\x12\x17\n\nrequest_id\x18\x03 \x01(\tH\x00\x88\x01\x01\x12\x16\n\x0eignore_overlap\x18\x04 \x01(\x08\x42\r\n\x0b_request_id\"g\n\x17TriggerWorkflowResponse\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x31\n\rscheduled_for\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\r\n\x05index\x18\x03 \x01(\x04*\xbf\x01\n\rWorkflowState\x12\x1e\n\x1aWORKFLOW_STATE_UNSPECIFIED\x10\x00\x12\x1c\n\x18WORKFLOW_STATE_SCHEDULED\x10\x01\x12\x19\n\x15WORKFLOW_STATE_ACTIVE\x10\x02\x12\x19\n\x15WORKFLOW_STATE_PAUSED\x10\x03\x12\x1c\n\x18WORKFLOW_STATE_COMPLETED\x10\x04\x12\x1c\n\x18WORKFLOW_STATE_CANCELLED\x10\x05*\xaf\x02\n\x08RunState\x12\x19\n\x15RUN_STATE_UNSPECIFIED\x10\x00\x12\x15\n\x11RUN_STATE_WAITING\x10\x01\x12\x15\n\x11RUN_STATE_PENDING\x10\x02\x12\x15\n\x11RUN_STATE_RUNNING\x10\x03\x12\x16\n\x12RUN_STATE_RETRYING\x10\x04\x12\x17\n\x13RUN_STATE_SUCCEEDED\x10\x05\x12\x14\n\x10RUN_STATE_FAILED\x10\x06\x12\x1d\n\x19RUN_STATE_UPSTREAM_FAILED\x10\x07\x12\x15\n\x11RUN_STATE_SKIPPED\x10\x08\x12\x17\n\x13RUN_STATE_CANCELLED\x10\t\x12\x14\n\x10RUN_STATE_PAUSED\x10\n\x12\x17\n\x13RUN_STATE_NO_RECORD\x10\x0b\x32\xad\x07\n\x0fWorkflowService\x12[\n\x0e\x43reateWorkflow\x12#.raftsched.v1.CreateWorkflowRequest\x1a$.raftsched.v1.CreateWorkflowResponse\x12R\n\x0bGetWorkflow\x12 .raftsched.v1.GetWorkflowRequest\x1a!.raftsched.v1.GetWorkflowResponse\x12X\n\rListWorkflows\x12\".raftsched.v1.ListWorkflowsRequest\x1a#.raftsched.v1.ListWorkflowsResponse\x12[\n\x0eGetWorkflowRun\x12#.raftsched.v1.GetWorkflowRunRequest\x1a$.raftsched.v1.GetWorkflowRunResponse\x12\x61\n\x10ListWorkflowRuns\x12%.raftsched.v1.ListWorkflowRunsRequest\x1a&.raftsched.v1.ListWorkflowRunsResponse\x12X\n\rPauseWorkflow\x12\".raftsched.v1.PauseWorkflowRequest\x1a#.raftsched.v1.PauseWorkflowResponse\x12[\n\x0eResumeWorkflow\x12#.raftsched.v1.ResumeWorkflowRequest\x1a$.raftsched.v1.ResumeWorkflowResponse\x12[\n\x0e\x43\x61ncelWorkflow\x12#.raftsched.v1.CancelWorkflowRequest\x1a$.raftsched.v1.CancelWorkflowResponse\x12[\n\x0e\x44\x65leteWorkflow\x12#.raftsched.v1.DeleteWorkflowRequest\x1a$.raftsched.v1.DeleteWorkflowResponse\x12^\n\x0fTriggerWorkflow\x12$.raftsched.v1.TriggerWorkflowRequest\x1a%.raftsched.v1.TriggerWorkflowResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'raftsched.v1.workflow_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_WORKFLOWNODE']._serialized_start=69
-  _globals['_WORKFLOWNODE']._serialized_end=193
-  _globals['_CREATEWORKFLOWREQUEST']._serialized_start=195
-  _globals['_CREATEWORKFLOWREQUEST']._serialized_end=301
-  _globals['_CREATEWORKFLOWRESPONSE']._serialized_start=303
-  _globals['_CREATEWORKFLOWRESPONSE']._serialized_end=397
-  _globals['_GETWORKFLOWREQUEST']._serialized_start=399
-  _globals['_GETWORKFLOWREQUEST']._serialized_end=511
-  _globals['_GETWORKFLOWRESPONSE']._serialized_start=513
-  _globals['_GETWORKFLOWRESPONSE']._serialized_end=629
-  _globals['_WORKFLOWSERVICE']._serialized_start=632
-  _globals['_WORKFLOWSERVICE']._serialized_end=826
+  _globals['_WORKFLOWSTATE']._serialized_start=3698
+  _globals['_WORKFLOWSTATE']._serialized_end=3889
+  _globals['_RUNSTATE']._serialized_start=3892
+  _globals['_RUNSTATE']._serialized_end=4195
+  _globals['_WORKFLOWNODE']._serialized_start=132
+  _globals['_WORKFLOWNODE']._serialized_end=256
+  _globals['_CREATEWORKFLOWREQUEST']._serialized_start=258
+  _globals['_CREATEWORKFLOWREQUEST']._serialized_end=364
+  _globals['_CREATEWORKFLOWRESPONSE']._serialized_start=366
+  _globals['_CREATEWORKFLOWRESPONSE']._serialized_end=460
+  _globals['_GETWORKFLOWREQUEST']._serialized_start=463
+  _globals['_GETWORKFLOWREQUEST']._serialized_end=612
+  _globals['_GETWORKFLOWRESPONSE']._serialized_start=614
+  _globals['_GETWORKFLOWRESPONSE']._serialized_end=730
+  _globals['_WORKFLOW']._serialized_start=733
+  _globals['_WORKFLOW']._serialized_end=1150
+  _globals['_WORKFLOWRUN']._serialized_start=1153
+  _globals['_WORKFLOWRUN']._serialized_end=1417
+  _globals['_RUNSTATECOUNT']._serialized_start=1419
+  _globals['_RUNSTATECOUNT']._serialized_end=1488
+  _globals['_NODERUN']._serialized_start=1491
+  _globals['_NODERUN']._serialized_end=1741
+  _globals['_LISTWORKFLOWSREQUEST']._serialized_start=1744
+  _globals['_LISTWORKFLOWSREQUEST']._serialized_end=1925
+  _globals['_LISTWORKFLOWSRESPONSE']._serialized_start=1927
+  _globals['_LISTWORKFLOWSRESPONSE']._serialized_end=2033
+  _globals['_GETWORKFLOWRUNREQUEST']._serialized_start=2036
+  _globals['_GETWORKFLOWRUNREQUEST']._serialized_end=2239
+  _globals['_GETWORKFLOWRUNRESPONSE']._serialized_start=2242
+  _globals['_GETWORKFLOWRUNRESPONSE']._serialized_end=2426
+  _globals['_LISTWORKFLOWRUNSREQUEST']._serialized_start=2429
+  _globals['_LISTWORKFLOWRUNSREQUEST']._serialized_end=2583
+  _globals['_LISTWORKFLOWRUNSRESPONSE']._serialized_start=2585
+  _globals['_LISTWORKFLOWRUNSRESPONSE']._serialized_end=2692
+  _globals['_PAUSEWORKFLOWREQUEST']._serialized_start=2694
+  _globals['_PAUSEWORKFLOWREQUEST']._serialized_end=2819
+  _globals['_PAUSEWORKFLOWRESPONSE']._serialized_start=2821
+  _globals['_PAUSEWORKFLOWRESPONSE']._serialized_end=2901
+  _globals['_RESUMEWORKFLOWREQUEST']._serialized_start=2903
+  _globals['_RESUMEWORKFLOWREQUEST']._serialized_end=3015
+  _globals['_RESUMEWORKFLOWRESPONSE']._serialized_start=3017
+  _globals['_RESUMEWORKFLOWRESPONSE']._serialized_end=3098
+  _globals['_CANCELWORKFLOWREQUEST']._serialized_start=3100
+  _globals['_CANCELWORKFLOWREQUEST']._serialized_end=3212
+  _globals['_CANCELWORKFLOWRESPONSE']._serialized_start=3214
+  _globals['_CANCELWORKFLOWRESPONSE']._serialized_end=3295
+  _globals['_DELETEWORKFLOWREQUEST']._serialized_start=3297
+  _globals['_DELETEWORKFLOWREQUEST']._serialized_end=3409
+  _globals['_DELETEWORKFLOWRESPONSE']._serialized_start=3411
+  _globals['_DELETEWORKFLOWRESPONSE']._serialized_end=3450
+  _globals['_TRIGGERWORKFLOWREQUEST']._serialized_start=3453
+  _globals['_TRIGGERWORKFLOWREQUEST']._serialized_end=3590
+  _globals['_TRIGGERWORKFLOWRESPONSE']._serialized_start=3592
+  _globals['_TRIGGERWORKFLOWRESPONSE']._serialized_end=3695
+  _globals['_WORKFLOWSERVICE']._serialized_start=4198
+  _globals['_WORKFLOWSERVICE']._serialized_end=5139
 # @@protoc_insertion_point(module_scope)

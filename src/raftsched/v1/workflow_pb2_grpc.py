@@ -45,6 +45,46 @@ class WorkflowServiceStub:
                 request_serializer=raftsched_dot_v1_dot_workflow__pb2.GetWorkflowRequest.SerializeToString,
                 response_deserializer=raftsched_dot_v1_dot_workflow__pb2.GetWorkflowResponse.FromString,
                 _registered_method=True)
+        self.ListWorkflows = channel.unary_unary(
+                '/raftsched.v1.WorkflowService/ListWorkflows',
+                request_serializer=raftsched_dot_v1_dot_workflow__pb2.ListWorkflowsRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_workflow__pb2.ListWorkflowsResponse.FromString,
+                _registered_method=True)
+        self.GetWorkflowRun = channel.unary_unary(
+                '/raftsched.v1.WorkflowService/GetWorkflowRun',
+                request_serializer=raftsched_dot_v1_dot_workflow__pb2.GetWorkflowRunRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_workflow__pb2.GetWorkflowRunResponse.FromString,
+                _registered_method=True)
+        self.ListWorkflowRuns = channel.unary_unary(
+                '/raftsched.v1.WorkflowService/ListWorkflowRuns',
+                request_serializer=raftsched_dot_v1_dot_workflow__pb2.ListWorkflowRunsRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_workflow__pb2.ListWorkflowRunsResponse.FromString,
+                _registered_method=True)
+        self.PauseWorkflow = channel.unary_unary(
+                '/raftsched.v1.WorkflowService/PauseWorkflow',
+                request_serializer=raftsched_dot_v1_dot_workflow__pb2.PauseWorkflowRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_workflow__pb2.PauseWorkflowResponse.FromString,
+                _registered_method=True)
+        self.ResumeWorkflow = channel.unary_unary(
+                '/raftsched.v1.WorkflowService/ResumeWorkflow',
+                request_serializer=raftsched_dot_v1_dot_workflow__pb2.ResumeWorkflowRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_workflow__pb2.ResumeWorkflowResponse.FromString,
+                _registered_method=True)
+        self.CancelWorkflow = channel.unary_unary(
+                '/raftsched.v1.WorkflowService/CancelWorkflow',
+                request_serializer=raftsched_dot_v1_dot_workflow__pb2.CancelWorkflowRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_workflow__pb2.CancelWorkflowResponse.FromString,
+                _registered_method=True)
+        self.DeleteWorkflow = channel.unary_unary(
+                '/raftsched.v1.WorkflowService/DeleteWorkflow',
+                request_serializer=raftsched_dot_v1_dot_workflow__pb2.DeleteWorkflowRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_workflow__pb2.DeleteWorkflowResponse.FromString,
+                _registered_method=True)
+        self.TriggerWorkflow = channel.unary_unary(
+                '/raftsched.v1.WorkflowService/TriggerWorkflow',
+                request_serializer=raftsched_dot_v1_dot_workflow__pb2.TriggerWorkflowRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_workflow__pb2.TriggerWorkflowResponse.FromString,
+                _registered_method=True)
 
 
 class WorkflowServiceServicer:
@@ -66,6 +106,65 @@ class WorkflowServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListWorkflows(self, request, context):
+        """The calls below exist since 0.2.0. ApplyService.EnsureWorkflow names and replaces workflows.
+
+        Lists workflows, newest first. A page may be short, even empty, and still have a next_page_token.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetWorkflowRun(self, request, context):
+        """Returns the graph, with each node's state in the run for one tick.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListWorkflowRuns(self, request, context):
+        """Lists a workflow's runs, newest first. The pages of a large workflow are short.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def PauseWorkflow(self, request, context):
+        """Pauses every node that is still to run. Executions under way go on.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ResumeWorkflow(self, request, context):
+        """Resumes every paused node.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def CancelWorkflow(self, request, context):
+        """Cancels every node and its unfinished executions. Running handlers lose their leases and are told to stop.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def DeleteWorkflow(self, request, context):
+        """Cancels a workflow, and removes its jobs with their history.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def TriggerWorkflow(self, request, context):
+        """Starts a run of a recurring workflow now, beside its schedule. In a one-off workflow, the roots that have not fired
+        come due now. FAILED_PRECONDITION if the workflow is paused or has no root to start.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_WorkflowServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -78,6 +177,46 @@ def add_WorkflowServiceServicer_to_server(servicer, server):
                     servicer.GetWorkflow,
                     request_deserializer=raftsched_dot_v1_dot_workflow__pb2.GetWorkflowRequest.FromString,
                     response_serializer=raftsched_dot_v1_dot_workflow__pb2.GetWorkflowResponse.SerializeToString,
+            ),
+            'ListWorkflows': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListWorkflows,
+                    request_deserializer=raftsched_dot_v1_dot_workflow__pb2.ListWorkflowsRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_workflow__pb2.ListWorkflowsResponse.SerializeToString,
+            ),
+            'GetWorkflowRun': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetWorkflowRun,
+                    request_deserializer=raftsched_dot_v1_dot_workflow__pb2.GetWorkflowRunRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_workflow__pb2.GetWorkflowRunResponse.SerializeToString,
+            ),
+            'ListWorkflowRuns': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListWorkflowRuns,
+                    request_deserializer=raftsched_dot_v1_dot_workflow__pb2.ListWorkflowRunsRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_workflow__pb2.ListWorkflowRunsResponse.SerializeToString,
+            ),
+            'PauseWorkflow': grpc.unary_unary_rpc_method_handler(
+                    servicer.PauseWorkflow,
+                    request_deserializer=raftsched_dot_v1_dot_workflow__pb2.PauseWorkflowRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_workflow__pb2.PauseWorkflowResponse.SerializeToString,
+            ),
+            'ResumeWorkflow': grpc.unary_unary_rpc_method_handler(
+                    servicer.ResumeWorkflow,
+                    request_deserializer=raftsched_dot_v1_dot_workflow__pb2.ResumeWorkflowRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_workflow__pb2.ResumeWorkflowResponse.SerializeToString,
+            ),
+            'CancelWorkflow': grpc.unary_unary_rpc_method_handler(
+                    servicer.CancelWorkflow,
+                    request_deserializer=raftsched_dot_v1_dot_workflow__pb2.CancelWorkflowRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_workflow__pb2.CancelWorkflowResponse.SerializeToString,
+            ),
+            'DeleteWorkflow': grpc.unary_unary_rpc_method_handler(
+                    servicer.DeleteWorkflow,
+                    request_deserializer=raftsched_dot_v1_dot_workflow__pb2.DeleteWorkflowRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_workflow__pb2.DeleteWorkflowResponse.SerializeToString,
+            ),
+            'TriggerWorkflow': grpc.unary_unary_rpc_method_handler(
+                    servicer.TriggerWorkflow,
+                    request_deserializer=raftsched_dot_v1_dot_workflow__pb2.TriggerWorkflowRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_workflow__pb2.TriggerWorkflowResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -135,6 +274,222 @@ class WorkflowService:
             '/raftsched.v1.WorkflowService/GetWorkflow',
             raftsched_dot_v1_dot_workflow__pb2.GetWorkflowRequest.SerializeToString,
             raftsched_dot_v1_dot_workflow__pb2.GetWorkflowResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListWorkflows(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.WorkflowService/ListWorkflows',
+            raftsched_dot_v1_dot_workflow__pb2.ListWorkflowsRequest.SerializeToString,
+            raftsched_dot_v1_dot_workflow__pb2.ListWorkflowsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetWorkflowRun(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.WorkflowService/GetWorkflowRun',
+            raftsched_dot_v1_dot_workflow__pb2.GetWorkflowRunRequest.SerializeToString,
+            raftsched_dot_v1_dot_workflow__pb2.GetWorkflowRunResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListWorkflowRuns(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.WorkflowService/ListWorkflowRuns',
+            raftsched_dot_v1_dot_workflow__pb2.ListWorkflowRunsRequest.SerializeToString,
+            raftsched_dot_v1_dot_workflow__pb2.ListWorkflowRunsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PauseWorkflow(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.WorkflowService/PauseWorkflow',
+            raftsched_dot_v1_dot_workflow__pb2.PauseWorkflowRequest.SerializeToString,
+            raftsched_dot_v1_dot_workflow__pb2.PauseWorkflowResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ResumeWorkflow(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.WorkflowService/ResumeWorkflow',
+            raftsched_dot_v1_dot_workflow__pb2.ResumeWorkflowRequest.SerializeToString,
+            raftsched_dot_v1_dot_workflow__pb2.ResumeWorkflowResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def CancelWorkflow(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.WorkflowService/CancelWorkflow',
+            raftsched_dot_v1_dot_workflow__pb2.CancelWorkflowRequest.SerializeToString,
+            raftsched_dot_v1_dot_workflow__pb2.CancelWorkflowResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DeleteWorkflow(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.WorkflowService/DeleteWorkflow',
+            raftsched_dot_v1_dot_workflow__pb2.DeleteWorkflowRequest.SerializeToString,
+            raftsched_dot_v1_dot_workflow__pb2.DeleteWorkflowResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def TriggerWorkflow(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.WorkflowService/TriggerWorkflow',
+            raftsched_dot_v1_dot_workflow__pb2.TriggerWorkflowRequest.SerializeToString,
+            raftsched_dot_v1_dot_workflow__pb2.TriggerWorkflowResponse.FromString,
             options,
             channel_credentials,
             insecure,
