@@ -334,7 +334,7 @@ def test_the_changelog_and_the_package_agree_on_the_version() -> None:
     assert version in headings[:2]
 
 
-@pytest.mark.parametrize("script", [".ci/run", "tests/run", "cluster/demo"])
+@pytest.mark.parametrize("script", [".ci/run", ".ci/tools", "tests/run", "cluster/demo"])
 def test_scripts_can_be_run_and_parse(script: str) -> None:
     path = ROOT / script
     assert path.stat().st_mode & 0o111, f"{script} is not executable"

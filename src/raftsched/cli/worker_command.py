@@ -1,4 +1,4 @@
-"""`raftsched worker`: runs the handlers of an application, or shell commands."""
+"""`raftsched worker`: runs the handlers of an application, shell commands, or requests to a URL."""
 
 import importlib
 import logging
@@ -21,11 +21,31 @@ from raftsched.client.worker.logs import print_at_once
 
 # Commands are processes: a machine runs fewer of them at once than coroutines.
 _SHELL_CONCURRENCY = 10
+_HEADERS_VARIABLE = "RAFTSCHED_HTTP_HEADERS"
+_HTTP_TIMEOUT_MS = 600_000
 
 
 @click.command("worker")
 @click.argument("application", required=False, metavar="[MODULE:APP]")
 @click.option("--shell", is_flag=True, help="Run the shell commands that jobs carry; read the warning above first.")
+@click.option("--http", "url", metavar="URL", help="Post each execution to this URL.")
+@click.option(
+    "--handler", "handlers", multiple=True, help="With --http: a handler to serve; repeat for several.  [default: all]"
+)
+@click.option(
+    "--http-header",
+    "headers",
+    multiple=True,
+    metavar="'NAME: VALUE'",
+    help=f"A header for each request; repeat for several. Put secrets in {_HEADERS_VARIABLE}, one header a line.",
+)
+@click.option(
+    "--http-timeout",
+    "timeout_ms",
+    type=DURATION,
+    metavar="DURATION",
+    help="Time to wait for an answer, for jobs without a run timeout.  [default: 10m]",
+)
 @node_option
 @click.option(
     "--queue", "queues", multiple=True, help="A queue to serve; repeat for several.  [default: the application's]"
@@ -33,7 +53,7 @@ _SHELL_CONCURRENCY = 10
 @click.option(
     "--concurrency",
     type=WholeNumber(1),
-    help="Number of handlers that run at once.  [default: the application's; --shell: 10]",
+    help="Number of handlers that run at once.  [default: the application's; --shell: 10; --http: 100]",
 )
 @click.option("--name", default="", help="Name of the worker in lists and logs.  [default: host and process id]")
 @click.option(
@@ -48,6 +68,10 @@ _SHELL_CONCURRENCY = 10
 def worker(
     application: str | None,
     shell: bool,
+    url: str | None,
+    handlers: tuple[str, ...],
+    headers: tuple[str, ...],
+    timeout_ms: int | None,
     nodes: tuple[str, ...],
     queues: tuple[str, ...],
     concurrency: int | None,
@@ -71,23 +95,32 @@ def worker(
     non-zero exit status fails the attempt, with the end of the output as the error. A cancel, a timeout or a lost lease
     kills the command and its child processes.
 
+    With --http the worker posts each payload to URL. A 2xx answer completes the execution, a 5xx answer or none retries
+    it, and a 4xx answer fails it for good. See docs/http-handlers.md.
+
     \b
     Examples:
       raftsched worker mail:app
       raftsched worker mail:app --node 10.0.0.1:7100 --node 10.0.0.2:7100 --queue mail --concurrency 500
       raftsched worker --shell --queue shell
+      raftsched worker --http http://localhost:8000/jobs --queue web
 
     \b
     Exit codes: 0 stopped as told, 1 the cluster refused it or it failed, 2 wrong usage.
     """
     with reported(as_json=False):
-        if bool(application) == shell:
-            raise Failure("give either MODULE:APP or --shell", exit_code=USAGE)
+        if bool(application) + shell + (url is not None) != 1:
+            raise Failure("give either MODULE:APP or --shell or --http URL", exit_code=USAGE)
+        if url is None and (handlers or headers or timeout_ms is not None):
+            raise Failure("--handler, --http-header and --http-timeout go with --http URL", exit_code=USAGE)
         connection = chosen_connection(nodes)
         print_at_once()
         # Before the import, so that the application can choose another level.
         logging.root.setLevel(log_level.upper())
-        app = _shell_worker(connection) if shell else _load(application or "")
+        if url is not None:
+            app = _http_worker(connection, url, handlers, headers, timeout_ms)
+        else:
+            app = _shell_worker(connection) if shell else _load(application or "")
         if connection.nodes:
             app.addresses = connection.nodes
         if connection.tls:
@@ -98,9 +131,8 @@ def worker(
         app.grace = app.grace if grace_ms is None else timedelta(milliseconds=grace_ms)
         add_worker_logging(_if_given("log_format", log_format), _if_given("log_level", log_level), app.name)
         if log_format != "json":
-            click.echo(
-                f"worker {app.name} serves {', '.join(app.queues)} with {', '.join(app.handler_names)}", err=True
-            )
+            served = ", ".join(app.handler_names) or "any handler"
+            click.echo(f"worker {app.name} serves {', '.join(app.queues)} with {served}", err=True)
         if shell:
             _warn(app)
         with bounded_exit(app.grace.total_seconds()):
@@ -132,7 +164,7 @@ def _load(application: str) -> Worker:
     if not isinstance(app, Worker):
         what = "has nothing of that name" if app is None else f"is a {type(app).__name__}"
         raise Failure(f"{application} is not a raftsched.client.Worker: it {what}", exit_code=USAGE)
-    if not app.handler_names:
+    if not app.has_handlers:
         raise Failure(f"{application} has no handlers", exit_code=USAGE)
     return app
 
@@ -143,6 +175,21 @@ def _shell_worker(connection: Connection) -> Worker:
     app = Worker(connection.addresses, concurrency=_SHELL_CONCURRENCY)
     app.handler(SHELL_HANDLER)(run_shell)
     return app
+
+
+def _http_worker(
+    connection: Connection, url: str, handlers: tuple[str, ...], headers: tuple[str, ...], timeout_ms: int | None
+) -> Worker:
+    # Other workers start faster without aiohttp.
+    from raftsched.cli.http_worker import HttpWorker
+
+    return HttpWorker(
+        connection.addresses,
+        url,
+        handlers=handlers,
+        headers=(*headers, os.environ.get(_HEADERS_VARIABLE, "")),
+        timeout_s=(_HTTP_TIMEOUT_MS if timeout_ms is None else timeout_ms) / 1000,
+    )
 
 
 def _warn(app: Worker) -> None:

@@ -118,6 +118,11 @@ class Worker:
         return self._handlers.names
 
     @property
+    def has_handlers(self) -> bool:
+        """Whether a handler or a fallback is registered."""
+        return bool(self._handlers)
+
+    @property
     def stopping(self) -> bool:
         """True from a request to stop until the worker has ended."""
         return self._stopping
@@ -163,6 +168,16 @@ class Worker:
             return function
 
         return register
+
+    def fallback(self, function: F) -> F:
+        """Registers the decorated function for every name without a handler; `context.handler` tells the name.
+
+        The worker is then leased all executions of its queues. Raises InvalidField, and RuntimeError while it serves.
+        """
+        if self._loop is not None:
+            raise RuntimeError("register the fallback before the worker serves")
+        self._handlers.set_fallback(function)
+        return function
 
     def run(self) -> None:
         """Serves until SIGTERM or SIGINT, then lets handlers end; a second signal does not wait for them.

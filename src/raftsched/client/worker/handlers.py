@@ -43,18 +43,24 @@ class HandlerRegistry:
 
     def __init__(self) -> None:
         self._handlers: dict[str, Handler] = {}
+        self._fallback: Handler | None = None
 
     def __len__(self) -> int:
-        return len(self._handlers)
+        return len(self._handlers) + (self._fallback is not None)
 
     @property
     def names(self) -> tuple[str, ...]:
         return tuple(sorted(self._handlers))
 
     @property
+    def wanted(self) -> tuple[str, ...]:
+        """The names for Hello, where none stands for any handler."""
+        return () if self._fallback else self.names
+
+    @property
     def all_in_processes(self) -> bool:
         """Whether there are handlers, and each runs in a process."""
-        return bool(self._handlers) and all(handler.mode is Mode.PROCESS for handler in self._handlers.values())
+        return bool(self.wanted) and all(handler.mode is Mode.PROCESS for handler in self._handlers.values())
 
     def check_name(self, name: str) -> None:
         """Raises InvalidField for a name that is taken or none."""
@@ -70,9 +76,16 @@ class HandlerRegistry:
         mode = _mode(function, process=process, inline=inline)
         self._handlers[name] = Handler(name, with_two_arguments(function, is_async=mode is Mode.ASYNC), mode)
 
+    def set_fallback(self, function: Callable[..., Any]) -> None:
+        """Raises InvalidField if there is a fallback already, or the function cannot be a handler."""
+        if self._fallback is not None:
+            raise InvalidField("this worker has a fallback already", field="function")
+        mode = _mode(function, process=False, inline=False)
+        self._fallback = Handler("*", with_two_arguments(function, is_async=mode is Mode.ASYNC), mode)
+
     def all_for(self, names: Iterable[str]) -> list[Handler]:
         """The handlers of these names, in order."""
-        return [self._handlers.get(name) or self._missing(name) for name in names]
+        return [self._handlers.get(name) or self._fallback or self._missing(name) for name in names]
 
     def _missing(self, name: str) -> Handler:
         known = ", ".join(self.names) or "none"

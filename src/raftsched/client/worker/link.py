@@ -159,7 +159,7 @@ class Link:
             worker=self._name,
             session=self.session.id if self.session else 0,
             queues=self._queues,
-            handlers=self._handlers.names,
+            handlers=self._handlers.wanted,
             cluster_id=self._cluster_id,
             sends_receipts=True,
         )
