@@ -15,6 +15,8 @@ from google.rpc import error_details_pb2, status_pb2
 from raftsched.v1 import job_pb2
 
 # Where gRPC carries google.rpc.Status.
+# The last release that added methods.
+_NEWEST_CALLS = "0.2.0"
 _DETAILS_KEY = "grpc-status-details-bin"
 _EXPRESSIONS = ("expression", "more_expressions", "exclude")
 _NEW_CRON_FORMS = (
@@ -380,6 +382,10 @@ def _typed(code: grpc.StatusCode, message: str, details: Iterable[Any]) -> Rafts
             detail.Unpack(bad_request)
             violations.extend(FieldViolation(item.field, item.description) for item in bad_request.field_violations)
     cls = _BY_REASON.get(info.reason) or _BY_CODE.get(code, RaftschedError)
+    if code is grpc.StatusCode.UNIMPLEMENTED and not info.reason:
+        # gRPC itself answers so for a method that the node's release lacks.
+        needed = f"This call needs raftsched {_NEWEST_CALLS} or later on the nodes ({message})"
+        return NodeTooOld(needed, metadata={"release": _NEWEST_CALLS}, code=code)
     field = violations[0].field if violations else ""
     if field.partition("cron.")[2].startswith(_EXPRESSIONS) and "node_release" not in info.metadata:
         message += _NEW_CRON_FORMS

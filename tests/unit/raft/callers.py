@@ -37,11 +37,11 @@ def has_hung_up(connected: socket.socket) -> bool:
         return True
 
 
-def make_certificate(folder: Path, names: str, signed_by: Path | None = None) -> Path:
+def make_certificate(folder: Path, names: str, signed_by: Path | None = None, *, days: int = 2) -> Path:
     """In a new folder, for these subject alternative names; signed by that folder's, else by itself."""
     folder.mkdir()
     command = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
-    command += ["-subj", f"/CN={folder.name}", "-addext", f"subjectAltName={names}", "-days", "2"]
+    command += ["-subj", f"/CN={folder.name}", "-addext", f"subjectAltName={names}", "-days", str(days)]
     command += ["-keyout", str(folder / "key.pem"), "-out", str(folder / "certificate.pem")]
     if signed_by is not None:
         command += ["-CA", str(signed_by / "certificate.pem"), "-CAkey", str(signed_by / "key.pem")]
