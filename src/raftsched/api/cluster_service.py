@@ -4,7 +4,6 @@ import asyncio
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import aclosing
-from functools import partial
 from heapq import nlargest
 from itertools import chain, islice
 from typing import cast
@@ -12,6 +11,7 @@ from typing import cast
 from raftsched.api.backup import Backups
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.grpc_types import RpcContext
+from raftsched.api.membership import change_member, transfer
 from raftsched.api.messages import optional_duration, optional_timestamp, timestamp
 from raftsched.api.unknown_fields import refuse_unknown_fields
 from raftsched.api.validate import check_node_address, check_node_id
@@ -164,7 +164,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
         refuse_unknown_fields(request)
         check_node_id(request.id)
         check_node_address(request.address)
-        await self._gate.change(partial(self._core.add_node, request.id, request.address), context)
+        await change_member(self._gate, request, context)
         return cluster_pb2.AddNodeResponse(nodes=_nodes(await self._core.status()))
 
     async def RemoveNode(
@@ -172,9 +172,9 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
     ) -> cluster_pb2.RemoveNodeResponse:
         refuse_unknown_fields(request)
         check_node_id(request.id)
-        await self._gate.change(partial(self._core.remove_node, request.id), context)
+        is_removed = await change_member(self._gate, request, context)
         # If this node is the one, it may never hear of it in full.
-        left = [node for node in _nodes(await self._core.status()) if node.id != request.id]
+        left = [node for node in _nodes(await self._core.status()) if node.id != request.id or not is_removed]
         return cluster_pb2.RemoveNodeResponse(nodes=left)
 
     async def TransferLeadership(
@@ -183,8 +183,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
         refuse_unknown_fields(request)
         if request.to:
             check_node_id(request.to, "to")
-        await self._gate.change(partial(self._core.transfer_leadership, request.to or None), context)
-        return cluster_pb2.TransferLeadershipResponse(leader=(await self._core.status()).leader_id or 0)
+        return cluster_pb2.TransferLeadershipResponse(leader=await transfer(self._gate, request, context))
 
 
 def _dead_letter_alarm(dead_letters: int, quota: int) -> list[cluster_pb2.Alarm]:

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
+from raftsched.api.audit.actions import sign
 from raftsched.api.callers import caller_of
 from raftsched.api.grpc_types import RpcContext
 from raftsched.api.ports import Core, Look
@@ -93,10 +94,9 @@ class CoreGate:
         return result
 
     def _sign(self, commands: Sequence[command_pb2.Command], context: RpcContext) -> None:
-        """Adds the caller to each command."""
         caller = caller_of(context)
         for command in commands:
-            command.audit.caller.CopyFrom(caller)
+            sign(command, caller, self._core.store)
 
     async def refusals(
         self, commands: Sequence[command_pb2.Command], context: RpcContext

@@ -30,6 +30,9 @@ class Listing(IntEnum):
     LIMITS = 8
     WORKFLOW = 5
     OCCURRENCES = 6
+    AUDIT = 14
+    BULK_ACTIONS = 15
+    BULK_PREVIEW = 16
     CALENDARS = 20
     BACKFILLS = 30
 

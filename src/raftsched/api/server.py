@@ -10,6 +10,7 @@ import grpc
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection
 
+from raftsched.api.audit.service import AuditService
 from raftsched.api.backfill_service import BackfillService
 from raftsched.api.calendar_service import CalendarService
 from raftsched.api.cluster_service import ClusterService
@@ -22,6 +23,8 @@ from raftsched.api.limit_service import LimitService
 from raftsched.api.ports import Core
 from raftsched.api.workflow_service import WorkflowService
 from raftsched.v1 import (
+    audit_pb2,
+    audit_pb2_grpc,
     backfill_pb2,
     backfill_pb2_grpc,
     calendar_pb2,
@@ -161,6 +164,7 @@ def _public_services(core: Core, wall_ms: Callable[[], int]) -> tuple[Service, .
         (workflow_pb2, workflow_pb2_grpc.add_WorkflowServiceServicer_to_server, WorkflowService(gate, wall_ms)),
         (calendar_pb2, calendar_pb2_grpc.add_CalendarServiceServicer_to_server, CalendarService(gate)),
         (cluster_pb2, cluster_pb2_grpc.add_ClusterServiceServicer_to_server, ClusterService(gate)),
+        (audit_pb2, audit_pb2_grpc.add_AuditServiceServicer_to_server, AuditService(gate)),
         (dedup_pb2, dedup_pb2_grpc.add_DedupServiceServicer_to_server, DedupService(gate)),
         (backfill_pb2, backfill_pb2_grpc.add_BackfillServiceServicer_to_server, BackfillService(gate, wall_ms)),
         (limit_pb2, limit_pb2_grpc.add_LimitServiceServicer_to_server, LimitService(gate)),

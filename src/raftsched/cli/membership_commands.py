@@ -7,16 +7,20 @@ import click
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.failures import EXIT_CODES_HELP
 from raftsched.cli.output import document, print_json, print_table
-from raftsched.cli.values import PEER, WholeNumber
+from raftsched.cli.values import GIVEN, PEER, WholeNumber
 from raftsched.client import NodeRole, NodeStatus
 
 _NODE_ID = WholeNumber(1, 65_535)
+_request_id = click.option(
+    "--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: repeated commands make the change once."
+)
 
 
 @click.command("add", epilog=EXIT_CODES_HELP)
 @click.argument("node", type=PEER, metavar="ID=HOST:PORT")
+@_request_id
 @connects
-def add(connection: Connection, node: tuple[int, str]) -> None:
+def add(connection: Connection, node: tuple[int, str], request_id: str | None) -> None:
     """Add a node to the cluster.
 
     Give the node a number that no other node ever had, and an address that all other nodes can reach. Start the node
@@ -31,16 +35,19 @@ def add(connection: Connection, node: tuple[int, str]) -> None:
     """
     node_id, address = node
     with connection.client() as client:
-        nodes = client.add_node(node_id, address)
+        nodes = client.add_node(node_id, address, request_id=request_id)
     is_learner = any(one.id == node_id and one.role == NodeRole.LEARNER for one in nodes)
     told = "is added; it votes once it has caught up" if is_learner else "is a member"
+    if all(one.id != node_id for one in nodes):
+        told = "was added by this request, and has been removed since"
     _answer(connection, nodes, f"node {node_id} {told}", "connected")
 
 
 @click.command("remove", epilog=EXIT_CODES_HELP)
 @click.argument("node_id", type=_NODE_ID, metavar="ID")
+@_request_id
 @connects
-def remove(connection: Connection, node_id: int) -> None:
+def remove(connection: Connection, node_id: int, request_id: str | None) -> None:
     """Remove a node from the cluster, whether it runs or not.
 
     A leader hands over first. The command is refused if too few of the remaining nodes are connected. The removed node
@@ -52,14 +59,18 @@ def remove(connection: Connection, node_id: int) -> None:
     """
     with connection.client() as client:
         was_member = any(one.id == node_id for one in client.status(linearizable=True).nodes)
-        nodes = client.remove_node(node_id)
-    _answer(connection, nodes, f"node {node_id} is {'no member any more' if was_member else 'not a member'}")
+        nodes = client.remove_node(node_id, request_id=request_id)
+    told = "is no member any more" if was_member else "is not a member"
+    if any(one.id == node_id for one in nodes):
+        told = "was removed by this request, and has been added again since"
+    _answer(connection, nodes, f"node {node_id} {told}")
 
 
 @click.command("transfer", epilog=EXIT_CODES_HELP)
 @click.argument("to", type=_NODE_ID, required=False, metavar="[ID]")
+@_request_id
 @connects
-def transfer(connection: Connection, to: int | None) -> None:
+def transfer(connection: Connection, to: int | None, request_id: str | None) -> None:
     """Hand the leadership to another node.
 
     Without a number, the node with the most complete log becomes the leader.
@@ -69,7 +80,7 @@ def transfer(connection: Connection, to: int | None) -> None:
       raftsched cluster transfer 3
     """
     with connection.client() as client:
-        leader = client.transfer_leadership(to)
+        leader = client.transfer_leadership(to, request_id=request_id)
     if connection.as_json:
         print_json({"leader": leader})
     else:

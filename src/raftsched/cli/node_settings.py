@@ -195,12 +195,18 @@ def _tls(key: str, value: Any, folder: Path) -> dict[str, Any]:
 
 
 def _retention(key: str, value: Any, folder: Path) -> dict[str, Any]:
-    _check_table(key, value, ("max_age", "max_executions", "request_ids", "dead_letter_quota"))
+    _check_table(
+        key, value, ("max_age", "max_executions", "request_ids", "dead_letter_quota", "audit_age", "audit_records")
+    )
     settings: dict[str, int] = {}
-    for part, field in (("max_age", "age_ms"), ("request_ids", "request_id_age_ms")):
+    for part, field in (("max_age", "age_ms"), ("request_ids", "request_id_age_ms"), ("audit_age", "audit_age_ms")):
         if part in value:
             settings[field] = _duration(f"{key}.{part}", value[part], folder)[f"{key}.{part}_ms"]
-    for part, field in (("max_executions", "executions"), ("dead_letter_quota", "dead_letter_quota")):
+    for part, field in (
+        ("max_executions", "executions"),
+        ("dead_letter_quota", "dead_letter_quota"),
+        ("audit_records", "audit_records"),
+    ):
         if part in value:
             settings[field] = _integer(f"{key}.{part}", value[part], folder)[f"{key}.{part}"]
     return {key: settings}

@@ -14,6 +14,7 @@
 """
 
 from raftsched.client.async_client import Client
+from raftsched.client.audit import AuditChange, AuditRecord, Caller, CallerProof
 from raftsched.client.backfills import Backfill, BackfillPreview, BackfillState
 from raftsched.client.cluster_values import (
     Alarm,
@@ -112,6 +113,8 @@ __all__ = [
     "AlarmKind",
     "Attempt",
     "AttemptOutcome",
+    "AuditChange",
+    "AuditRecord",
     "Backfill",
     "BackfillNotFound",
     "BackfillPreview",
@@ -122,6 +125,8 @@ __all__ = [
     "CalendarNotFound",
     "CalendarRule",
     "CalendarUse",
+    "Caller",
+    "CallerProof",
     "CannotCallHere",
     "CatchUpPolicy",
     "Client",

@@ -7,6 +7,7 @@ from typing import Any, Self, TypeVar
 import grpc
 
 from raftsched.client.addresses import chosen_addresses
+from raftsched.client.audit import AuditCalls
 from raftsched.client.backfill_calls import BackfillCalls
 from raftsched.client.calendar_calls import CalendarCalls
 from raftsched.client.channels import ChannelPool, Stubs, checked_timeout
@@ -26,7 +27,16 @@ M = TypeVar("M")
 
 
 class Client(
-    JobCalls, ExecutionCalls, ClusterCalls, BackfillCalls, CreateCalls, CalendarCalls, KeyCalls, LimitCalls, WaitCalls
+    JobCalls,
+    ExecutionCalls,
+    ClusterCalls,
+    AuditCalls,
+    BackfillCalls,
+    CreateCalls,
+    CalendarCalls,
+    KeyCalls,
+    LimitCalls,
+    WaitCalls,
 ):
     """The asyncio client of a cluster. Use it as an async context manager, or close it.
 
@@ -89,7 +99,7 @@ class Client(
 
     async def _call(self, method: Callable[[Stubs], Any], request: Any) -> Any:
         answer = await self._pool.call(method, request, timeout_s=self._timeout_s)
-        self._index = max(self._index, answer.index)
+        self._index = max(self._index, getattr(answer, "index", 0))
         return answer
 
     async def _mutate(self, method: Callable[[Stubs], Any], request: Any) -> Any:

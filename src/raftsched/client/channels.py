@@ -31,7 +31,9 @@ from raftsched.client.errors import (
 )
 from raftsched.client.host import check_host, note_channel
 from raftsched.client.network import CHANNEL_OPTIONS, explained, no_node_answers, was_never_sent
+from raftsched.v1.audit_pb2_grpc import AuditServiceStub
 from raftsched.v1.backfill_pb2_grpc import BackfillServiceStub
+from raftsched.v1.bulk_pb2_grpc import BulkServiceStub
 from raftsched.v1.calendar_pb2_grpc import CalendarServiceStub
 from raftsched.v1.cluster_pb2_grpc import ClusterServiceStub
 from raftsched.v1.dedup_pb2_grpc import DedupServiceStub
@@ -115,7 +117,19 @@ def open_channel(address: str, credentials: grpc.ChannelCredentials | None) -> g
 class Stubs:
     """The unary services of one node."""
 
-    __slots__ = ("backfills", "calendars", "channel", "cluster", "dedup", "executions", "jobs", "limits", "workflows")
+    __slots__ = (
+        "audit",
+        "backfills",
+        "bulk",
+        "calendars",
+        "channel",
+        "cluster",
+        "dedup",
+        "executions",
+        "jobs",
+        "limits",
+        "workflows",
+    )
 
     def __init__(self, channel: grpc.aio.Channel) -> None:
         self.channel = channel
@@ -124,6 +138,8 @@ class Stubs:
         self.cluster: Any = ClusterServiceStub(channel)
         self.calendars: Any = CalendarServiceStub(channel)
         self.workflows: Any = WorkflowServiceStub(channel)
+        self.audit: Any = AuditServiceStub(channel)
+        self.bulk: Any = BulkServiceStub(channel)
         self.dedup: Any = DedupServiceStub(channel)
         self.limits: Any = LimitServiceStub(channel)
         self.backfills: Any = BackfillServiceStub(channel)

@@ -24,38 +24,36 @@ class ClusterCalls(ClientPart):
         )
         return convert.status_value(answer)
 
-    async def add_node(self, node_id: int, address: str) -> Sequence[NodeStatus]:
+    async def add_node(self, node_id: int, address: str, *, request_id: str | None = None) -> Sequence[NodeStatus]:
         """Adds a node to the cluster; returns its nodes. The new one is a learner until it has caught up.
 
         Repeating it changes nothing. The errors have the reasons MEMBER_EXISTS (with another address),
         MEMBERSHIP_CHANGE_IN_PROGRESS, LEADER_NOT_READY.
         """
-        request = build(cluster_pb2.AddNodeRequest, id=node_id, address=address)
-        answer: cluster_pb2.AddNodeResponse = await self._pool.call(
-            lambda stubs: stubs.cluster.AddNode, request, timeout_s=self._timeout_s
+        request = build(
+            cluster_pb2.AddNodeRequest, id=node_id, address=address, request_id=convert.request_id(request_id)
         )
+        answer: cluster_pb2.AddNodeResponse = await self._mutate(lambda stubs: stubs.cluster.AddNode, request)
         return convert.node_values(answer.nodes)
 
-    async def remove_node(self, node_id: int) -> Sequence[NodeStatus]:
+    async def remove_node(self, node_id: int, *, request_id: str | None = None) -> Sequence[NodeStatus]:
         """Removes a node from the cluster, and returns the remaining nodes. Safe to repeat.
 
         Errors have the reasons of `add_node`, QUORUM_AT_RISK, or CANNOT_LEAD if the node leads and no other node can.
         """
-        answer: cluster_pb2.RemoveNodeResponse = await self._pool.call(
+        answer: cluster_pb2.RemoveNodeResponse = await self._mutate(
             lambda stubs: stubs.cluster.RemoveNode,
-            build(cluster_pb2.RemoveNodeRequest, id=node_id),
-            timeout_s=self._timeout_s,
+            build(cluster_pb2.RemoveNodeRequest, id=node_id, request_id=convert.request_id(request_id)),
         )
         return convert.node_values(answer.nodes)
 
-    async def transfer_leadership(self, to: int | None = None) -> int:
+    async def transfer_leadership(self, to: int | None = None, *, request_id: str | None = None) -> int:
         """Moves leadership to node `to`, or by default to any other node. Returns the new leader.
 
         Errors have the reasons NODE_NOT_FOUND and CANNOT_LEAD.
         """
-        answer: cluster_pb2.TransferLeadershipResponse = await self._pool.call(
+        answer: cluster_pb2.TransferLeadershipResponse = await self._mutate(
             lambda stubs: stubs.cluster.TransferLeadership,
-            build(cluster_pb2.TransferLeadershipRequest, to=to or 0),
-            timeout_s=self._timeout_s,
+            build(cluster_pb2.TransferLeadershipRequest, to=to or 0, request_id=convert.request_id(request_id)),
         )
         return answer.leader

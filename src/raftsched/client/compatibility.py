@@ -40,6 +40,9 @@ NEW_FIELDS: dict[str, NewField] = {
     "raftsched.v1.ListExecutionsRequest.filter": NewField("0.2.0"),
     "raftsched.v1.ListDeadLettersRequest.filter": NewField("0.2.0"),
     "raftsched.v1.ListDeadLettersRequest.newest_first": NewField("0.2.0"),
+    "raftsched.v1.AddNodeRequest.request_id": NewField("0.2.0", is_droppable=True),
+    "raftsched.v1.RemoveNodeRequest.request_id": NewField("0.2.0", is_droppable=True),
+    "raftsched.v1.TransferLeadershipRequest.request_id": NewField("0.2.0", is_droppable=True),
     # delays.py turns these into times, all of a request from the same instant.
     "raftsched.v1.Job.delay": NewField("0.2.0"),
     "raftsched.v1.Job.start_delay": NewField("0.2.0"),

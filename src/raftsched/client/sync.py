@@ -144,6 +144,7 @@ class SyncClient:
     dead_letters = _iterating(Client.dead_letters)
     replay = _blocking_for_many(Client.replay)
     discard = _blocking_for_many(Client.discard)
+    audit = _iterating(Client.audit)
     claim_key = _blocking(Client.claim_key)
     complete_key = _blocking(Client.complete_key)
     preview_backfill = _blocking(Client.preview_backfill)

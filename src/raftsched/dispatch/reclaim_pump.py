@@ -72,6 +72,8 @@ class ReclaimPump:
             age_ms=self._settings.age_ms,
             executions=self._settings.executions,
             request_id_age_ms=self._settings.request_id_age_ms,
+            audit_age_ms=self._settings.audit_age_ms,
+            audit_records=self._settings.audit_records,
         )
         self._submit(command_pb2.Command(reclaim=reclaim), LIMIT, self._on_result)
         return None

@@ -9,6 +9,9 @@ DEFAULT_AGE_MS = 30 * DAY_MS
 # A request is repeated within minutes; who repeats it a week later is told as much as anyone needs.
 DEFAULT_REQUEST_ID_AGE_MS = 7 * DAY_MS
 DEFAULT_DEAD_LETTER_QUOTA = 100_000
+DEFAULT_AUDIT_AGE_MS = 365 * DAY_MS
+DEFAULT_AUDIT_RECORDS = 1_000_000
+AUDIT_RECORDS_MAX = 10**12
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,13 +26,19 @@ class RetentionSettings:
     request_id_age_ms: int = DEFAULT_REQUEST_ID_AGE_MS
     # More raise an alarm: none is ever dropped. 0: never.
     dead_letter_quota: int = DEFAULT_DEAD_LETTER_QUOTA
+    # The age of audit records; 0: for ever.
+    audit_age_ms: int = DEFAULT_AUDIT_AGE_MS
+    # The most audit records of one-offs' creates, and the most of all other changes; 0: any number.
+    audit_records: int = DEFAULT_AUDIT_RECORDS
 
     def __post_init__(self) -> None:
-        for name in ("age_ms", "request_id_age_ms"):
+        for name in ("age_ms", "request_id_age_ms", "audit_age_ms"):
             age_ms = getattr(self, name)
             if age_ms and not RETENTION_AGE_MIN_MS <= age_ms <= RETENTION_AGE_MAX_MS:
                 raise InvalidField("must be 1 s to 10 years, or 0", field=f"retention.{name}")
         if not 0 <= self.executions <= RETENTION_EXECUTIONS_MAX:
             raise InvalidField(f"must be at most {RETENTION_EXECUTIONS_MAX:,}", field="retention.executions")
+        if not 0 <= self.audit_records <= AUDIT_RECORDS_MAX:
+            raise InvalidField(f"must be 0 to {AUDIT_RECORDS_MAX:,}", field="retention.audit_records")
         if self.dead_letter_quota < 0:
             raise InvalidField("must not be negative", field="retention.dead_letter_quota")

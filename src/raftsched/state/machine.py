@@ -10,6 +10,7 @@ from __future__ import annotations
 import struct
 from collections import ChainMap
 from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +22,7 @@ from raftsched.model.errors import ClockUnsure, ImpossibleState, InvalidField, O
 from raftsched.model.handler_sets import ANY_HANDLER, HandlerSet
 from raftsched.model.retention import RetentionSettings
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.commands import deadlines, dedup, retention, sweep
+from raftsched.state.commands import announce, deadlines, dedup, retention, sweep
 from raftsched.state.commands.backfill import apply_cancel_backfill, apply_create_backfill
 from raftsched.state.commands.calendars import apply_delete_calendar, apply_put_calendar
 from raftsched.state.commands.cancel import apply_cancel_job
@@ -52,7 +53,7 @@ from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.memory.refusals import is_refusal
 from raftsched.state.memory.ticks import ScheduleNeed
 from raftsched.state.results import CancelNeedsWorker, Effects, Rejected, Repeated, Result
-from raftsched.state.rules import due, due_lanes, graph, once, overlap
+from raftsched.state.rules import audit, due, due_lanes, graph, once, overlap
 from raftsched.store import keys, meta_rows, rows
 from raftsched.store.environment import DAMAGE, Store, View
 from raftsched.store.rewind_rows import RewindRow
@@ -102,6 +103,8 @@ _APPLY: dict[str, _Apply] = {
 # Commands that are new at a level, or have another function from that level on.
 _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
     levels.LEVEL_2: {
+        "announce_member": announce.apply_announce_member,
+        "note_transfer": announce.apply_note_transfer,
         "name_handlers": apply_name_handlers,
         "relay_cancel": apply_relay_cancel,
         "sweep": sweep.apply_sweep,
@@ -225,6 +228,7 @@ class Machine:
             begin_rewind(self._context, decoded.now_ms)
         if decoded.membership:
             apply_membership(self._context, decoded.membership)
+            announce.record_fulfilled(self._context, self._context.index << TOKEN_POSITION_BITS)
         # No leader makes such an entry; what has no token of its own is not carried out.
         self._context.state.unintelligible += max(0, len(decoded.commands) - MAX_COMMANDS)
         return decoded.commands[:MAX_COMMANDS]
@@ -249,6 +253,8 @@ class Machine:
                 raise InvalidField("names no operation of this level", field="op")
             if name in _DATED and command.clock_epoch < context.rewind.epoch:
                 raise ClockUnsure("The cluster's clock was set back while the request was on its way; try again.")
+            if command.audit.action and context.level >= levels.LEVEL_2:
+                apply = partial(audit.apply_recorded, command, apply)
             if command.HasField("once"):
                 result = _apply_once(context, apply, name, command)
             else:

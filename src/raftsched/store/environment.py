@@ -46,6 +46,8 @@ DAMAGE = (
 _SYSTEM_ERRORS = (lmdb.Error, lmdb.DiskError, lmdb.MapFullError, lmdb.MemoryError, lmdb.ReadonlyError)
 STAGED_NAME = "data.mdb.new"
 
+Table = lmdb._Database
+
 
 @dataclass(frozen=True, slots=True)
 class Tables:
@@ -88,6 +90,10 @@ class Tables:
     session_handlers: lmdb._Database
     crew_turns: lmdb._Database
     suspects: lmdb._Database
+    audit: lmdb._Database
+    audit_creates: lmdb._Database
+    audit_links: lmdb._Database
+    bulk_actions: lmdb._Database
 
 
 TABLE_NAMES = tuple(field.name for field in fields(Tables))

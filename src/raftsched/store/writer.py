@@ -12,7 +12,7 @@ from itertools import islice, repeat
 import lmdb
 
 from raftsched.model.errors import ImpossibleState
-from raftsched.store.environment import TABLE_NAMES, Store, Tables
+from raftsched.store.environment import TABLE_NAMES, Store, Tables, View
 
 DIGEST_BYTES = 16
 
@@ -63,6 +63,10 @@ class Writer:
     def cursor(self, table: lmdb._Database) -> lmdb.Cursor[bytes]:
         """For reading."""
         return self._store.write.cursor(table)
+
+    def view(self) -> View:
+        """For queries on the state so far."""
+        return View(self._store.write, self.tables)
 
     def put(self, table: lmdb._Database, key: bytes, value: bytes) -> None:
         self._store.write.put(key, value, db=table)

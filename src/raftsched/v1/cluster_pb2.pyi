@@ -257,12 +257,14 @@ class BackupResponse(_message.Message):
     def __init__(self, data: _Optional[bytes] = ...) -> None: ...
 
 class AddNodeRequest(_message.Message):
-    __slots__ = ("id", "address")
+    __slots__ = ("id", "address", "request_id")
     ID_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     id: int
     address: str
-    def __init__(self, id: _Optional[int] = ..., address: _Optional[str] = ...) -> None: ...
+    request_id: str
+    def __init__(self, id: _Optional[int] = ..., address: _Optional[str] = ..., request_id: _Optional[str] = ...) -> None: ...
 
 class AddNodeResponse(_message.Message):
     __slots__ = ("nodes",)
@@ -271,10 +273,12 @@ class AddNodeResponse(_message.Message):
     def __init__(self, nodes: _Optional[_Iterable[_Union[Node, _Mapping]]] = ...) -> None: ...
 
 class RemoveNodeRequest(_message.Message):
-    __slots__ = ("id",)
+    __slots__ = ("id", "request_id")
     ID_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     id: int
-    def __init__(self, id: _Optional[int] = ...) -> None: ...
+    request_id: str
+    def __init__(self, id: _Optional[int] = ..., request_id: _Optional[str] = ...) -> None: ...
 
 class RemoveNodeResponse(_message.Message):
     __slots__ = ("nodes",)
@@ -283,10 +287,12 @@ class RemoveNodeResponse(_message.Message):
     def __init__(self, nodes: _Optional[_Iterable[_Union[Node, _Mapping]]] = ...) -> None: ...
 
 class TransferLeadershipRequest(_message.Message):
-    __slots__ = ("to",)
+    __slots__ = ("to", "request_id")
     TO_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     to: int
-    def __init__(self, to: _Optional[int] = ...) -> None: ...
+    request_id: str
+    def __init__(self, to: _Optional[int] = ..., request_id: _Optional[str] = ...) -> None: ...
 
 class TransferLeadershipResponse(_message.Message):
     __slots__ = ("leader",)

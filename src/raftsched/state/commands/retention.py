@@ -18,7 +18,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import dedup
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Reclaimed
-from raftsched.state.rules import idempotency, ran_ahead
+from raftsched.state.rules import audit, idempotency, ran_ahead
 from raftsched.state.rules.gaps import Gaps
 from raftsched.state.rules.kept_executions import OldestKept, oldest_kept
 from raftsched.state.rules.lifecycle import IS_TERMINAL
@@ -76,6 +76,7 @@ def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclai
         before_ms = context.now_ms - command.request_id_age_ms
         removed += idempotency.forget_old(context, before_ms, max(0, limit - removed))
     removed += ran_ahead.forget_old(context, max(0, limit - removed))
+    removed += audit.forget_old(context, command.audit_age_ms, command.audit_records, limit - removed)
     # The sweep after a rewind reads the histories, to find the ticks that have run.
     left = 0 if context.rewind.phase else limit - removed
     if rules.age_ms and left > 0:
@@ -103,6 +104,8 @@ def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclai
 def is_due(context: ApplyContext, settings: RetentionSettings, now_ms: int) -> bool:
     """Whether a pass would find something, as far as a look at the oldest of everything tells; or one is under way."""
     if context.writer.get(context.tables.meta, keys.META_RECLAIM) is not None:
+        return True
+    if audit.has_old(context, settings.audit_age_ms, settings.audit_records):
         return True
     expiry_ms = dedup.next_expiry_ms(context)
     if expiry_ms is not None and expiry_ms < now_ms:

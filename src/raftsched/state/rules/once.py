@@ -24,6 +24,11 @@ def was_carried_out(reader: Reader, once: command_pb2.Once) -> bool:
     return known is not None
 
 
+def is_taken(reader: Reader, once: command_pb2.Once) -> bool:
+    """Whether any request about the same thing has used the key."""
+    return reader.get(reader.tables.idempotency, _key(once)) is not None
+
+
 def check(once: command_pb2.Once) -> None:
     """Raises InvalidField."""
     if not 1 <= len(once.key) <= REQUEST_ID_MAX_LENGTH:

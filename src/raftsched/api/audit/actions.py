@@ -1,0 +1,114 @@
+"""The table of audited commands: the action's name for each, and the function that describes it.
+
+The proposer writes the description, so its wording may change without a new level. The state machine adds the time, the
+jobs and their names (state/rules/audit.py).
+"""
+
+from collections.abc import Callable
+from typing import Any
+
+from raftsched.api.audit.changes import arguments, differences, fields_of, job_differences
+from raftsched.api.messages import timestamp
+from raftsched.internal.v1 import command_pb2
+from raftsched.state.queries.jobs import get_job
+from raftsched.store import keys
+from raftsched.store.calendar_rows import unpack_calendar
+from raftsched.store.environment import Store
+from raftsched.v1 import calendar_pb2, limit_pb2
+from raftsched.v1.audit_pb2 import AuditRecord, Caller
+
+Describe = Callable[[Any, Store], AuditRecord]
+
+
+def sign(command: command_pb2.Command, caller: Caller, store: Store) -> None:
+    """Adds the caller to a command, and a description if it is audited."""
+    name = command.WhichOneof("op")
+    if name is not None and name in ACTIONS:
+        action, describe = ACTIONS[name]
+        record = command.audit
+        record.CopyFrom(describe(getattr(command, name), store))
+        record.action = record.action or action
+    command.audit.caller.CopyFrom(caller)
+
+
+def _showing(*fields: str, name: str = "") -> Describe:
+    """Describes a command by some of its fields. `name` is the field that names the changed thing."""
+    return lambda operation, _store: AuditRecord(
+        namespace=getattr(operation, "namespace", ""),
+        name=str(getattr(operation, name)) if name else "",
+        changes=arguments(**{field: getattr(operation, field) for field in fields}),
+    )
+
+
+def _create(create: command_pb2.CreateJobs, _store: Store) -> AuditRecord:
+    namespaces = {command_pb2.Profile.FromString(profile).namespace for profile in create.profiles}
+    return AuditRecord(
+        action="workflow.create" if create.nodes else "",
+        namespace=namespaces.pop() if len(namespaces) == 1 else "",
+        name=create.jobs[0].name if len(create.jobs) == 1 else "",
+    )
+
+
+def _update(update: command_pb2.UpdateJob, store: Store) -> AuditRecord:
+    with store.read() as view:
+        stored = get_job(view, update.job)
+    return AuditRecord(changes=job_differences(stored, update) if stored is not None else ())
+
+
+def _reschedule(reschedule: command_pb2.RescheduleJob, _store: Store) -> AuditRecord:
+    return AuditRecord(changes=arguments(run_at=timestamp(reschedule.due_ms)))
+
+
+def _dead_letters(named: command_pb2.ReplayDeadLetters | command_pb2.DiscardDeadLetters, _store: Store) -> AuditRecord:
+    return AuditRecord(changes=arguments(executions=list(keys.unpack_ids(named.executions))))
+
+
+def _backfill(backfill: command_pb2.CreateBackfill, _store: Store) -> AuditRecord:
+    return AuditRecord(changes=arguments(start=timestamp(backfill.start_ms), end=timestamp(backfill.end_ms)))
+
+
+def _calendar(put: command_pb2.PutCalendar, store: Store) -> AuditRecord:
+    new = calendar_pb2.Calendar.FromString(put.calendar)
+    with store.read() as view:
+        _, stored = unpack_calendar(view.get(view.tables.calendars, keys.calendar(new.namespace, new.name)))
+    old = calendar_pb2.Calendar.FromString(stored)
+    before, after = set(old.dates), set(new.dates)
+    dates = arguments(dates_added=sorted(after - before), dates_removed=sorted(before - after))
+    others = differences(old, new, "namespace", "name", "dates")
+    return AuditRecord(namespace=new.namespace, name=new.name, changes=[*dates, *others])
+
+
+def _limit(limit: command_pb2.PutLimit | command_pb2.DeleteLimit, _store: Store) -> AuditRecord:
+    scope = limit_pb2.LimitScope.Name(limit.scope).removeprefix("LIMIT_SCOPE_")
+    given = arguments(scope=scope, rate_per_second=getattr(limit, "rate", 0) / 1000)
+    return AuditRecord(name=limit.name, changes=[*given, *fields_of(limit, "scope", "name", "rate")])
+
+
+# By the name of the command's field in Command.op. Changes of the cluster itself are described in api/membership.py.
+ACTIONS: dict[str, tuple[str, Describe]] = {
+    "create_jobs": ("job.create", _create),
+    "create_each": ("job.create", lambda each, store: _create(each.create, store)),
+    "update_job": ("job.update", _update),
+    "reschedule_job": ("job.reschedule", _reschedule),
+    "pause_job": ("job.pause", _showing("note")),
+    "resume_job": ("job.resume", _showing()),
+    "trigger_job": ("job.trigger", _showing("payload", "ignore_overlap")),
+    "cancel_job": ("job.cancel", _showing()),
+    "delete_job": ("job.delete", _showing()),
+    "cancel_execution": ("execution.cancel", _showing("execution")),
+    "replay_dead_letters": ("dead_letter.replay", _dead_letters),
+    "discard_dead_letters": ("dead_letter.discard", _dead_letters),
+    "create_backfill": ("backfill.create", _backfill),
+    "cancel_backfill": ("backfill.cancel", _showing("backfill")),
+    "put_calendar": ("calendar.put", _calendar),
+    "delete_calendar": ("calendar.delete", _showing(name="name")),
+    "put_limit": ("limit.put", _limit),
+    "delete_limit": ("limit.delete", _limit),
+}
+ACTION_NAMES = {
+    *(action for action, _ in ACTIONS.values()),
+    "workflow.create",
+    "node.add",
+    "node.remove",
+    "node.lead",
+}

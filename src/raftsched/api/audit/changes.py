@@ -1,0 +1,95 @@
+"""Puts the arguments of a call, and the settings that it changes, into words."""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from typing import Any
+
+from google.protobuf.descriptor import FieldDescriptor
+from google.protobuf.duration_pb2 import Duration
+from google.protobuf.message import Message
+from google.protobuf.timestamp_pb2 import Timestamp
+
+from raftsched.api.messages import job_message
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.durations import format_duration
+from raftsched.state.queries.jobs import JobRecord
+from raftsched.v1.audit_pb2 import AuditChange
+
+TEXT_MAX_LENGTH = 500
+_LISTED_ITEMS = 100
+
+
+def arguments(**given: object) -> list[AuditChange]:
+    """One line for each argument that is not empty."""
+    return [AuditChange(field=field, after=_text(value)) for field, value in given.items() if value]
+
+
+def fields_of(message: Message, *without: str) -> list[AuditChange]:
+    """One line for each field that is set."""
+    return [AuditChange(field=path, after=_text(value)) for path, value in _leaves(message) if path not in without]
+
+
+def differences(before: Message, after: Message, *without: str) -> list[AuditChange]:
+    """One line for each field that differs, by its path such as "retry.max_attempts"."""
+    old, new = dict(_leaves(before)), dict(_leaves(after))
+    return [
+        AuditChange(field=path, before=_text(old.get(path, "")), after=_text(new.get(path, "")))
+        for path in sorted(old.keys() | new.keys())
+        if path not in without and old.get(path) != new.get(path)
+    ]
+
+
+def job_differences(stored: JobRecord, update: command_pb2.UpdateJob) -> list[AuditChange]:
+    """The settings that an update changes. Its etag makes sure that it meets the job as it is stored now."""
+    if not update.HasField("settings"):
+        return []
+    (new,) = update.settings.jobs
+    row = replace(stored.row, labels=dict(new.labels), name=new.name if update.changes_name else stored.row.name)
+    schedule = stored.schedule
+    if update.changes_schedule:
+        row = replace(row, scheduled_for_ms=new.due_ms)
+        schedule = next((command_pb2.Schedule.FromString(one.schedule) for one in update.settings.schedules), None)
+    profile = command_pb2.Profile.FromString(update.settings.profiles[0])
+    payload = new.payload if update.changes_payload else stored.payload
+    updated = replace(stored, row=row, profile=profile, schedule=schedule, payload=payload)
+    return differences(job_message(stored), job_message(updated), "next_run_time")
+
+
+def _leaves(message: Message, prefix: str = "") -> Iterator[tuple[str, Any]]:
+    for field, value in message.ListFields():
+        path = prefix + field.name
+        if isinstance(value, Mapping):
+            yield from ((f"{path}.{key}", value[key]) for key in sorted(value))
+        elif field.is_repeated:
+            yield path, [_named(field, item) for item in value]
+        elif isinstance(value, Message) and not isinstance(value, Timestamp | Duration):
+            yield from _leaves(value, f"{path}.")
+        else:
+            yield path, _named(field, value)
+
+
+def _named(field: FieldDescriptor, value: Any) -> Any:
+    """The short name of an enum's value; other values stay."""
+    if field.enum_type is None or value not in field.enum_type.values_by_number:
+        return value
+    prefix = field.enum_type.values[0].name.removesuffix("UNSPECIFIED")
+    return field.enum_type.values_by_number[value].name.removeprefix(prefix)
+
+
+def _text(value: object) -> str:
+    match value:
+        case bytes():
+            text = f"{len(value):,} bytes"
+        case bool():
+            text = str(value).lower()
+        case Timestamp():
+            text = value.ToJsonString()
+        case Duration():
+            text = format_duration(value.ToMilliseconds())
+        case Message():
+            text = " ".join(f"{path}={_text(item)}" for path, item in _leaves(value))
+        case list() | tuple():
+            text = ", ".join(map(_text, value[:_LISTED_ITEMS])) + ("…" if len(value) > _LISTED_ITEMS else "")
+        case _:
+            text = str(value)
+    return text if len(text) <= TEXT_MAX_LENGTH else text[: TEXT_MAX_LENGTH - 1] + "…"

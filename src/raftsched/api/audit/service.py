@@ -1,0 +1,66 @@
+"""AuditService: lists who changed what."""
+
+from dataclasses import replace
+
+from raftsched.api.audit.actions import ACTION_NAMES
+from raftsched.api.callers import NAME_MAX_BYTES
+from raftsched.api.canonical import canonical_bytes
+from raftsched.api.core_gate import CoreGate
+from raftsched.api.grpc_types import RpcContext
+from raftsched.api.paging import Listing, Paging
+from raftsched.api.unknown_fields import refuse_unknown_fields
+from raftsched.api.validate import check_job_name, check_namespace, check_text, timestamp_ms
+from raftsched.model.errors import InvalidField
+from raftsched.state.queries.audit import Wanted, list_records
+from raftsched.state.queries.jobs import DEFAULT_NAME, find_job_by_name
+from raftsched.store import keys
+from raftsched.v1 import audit_pb2, audit_pb2_grpc
+
+
+class AuditService(audit_pb2_grpc.AuditServiceServicer):
+    """One per server."""
+
+    def __init__(self, gate: CoreGate) -> None:
+        self._gate = gate
+
+    async def ListAuditRecords(
+        self, request: audit_pb2.ListAuditRecordsRequest, context: RpcContext
+    ) -> audit_pb2.ListAuditRecordsResponse:
+        refuse_unknown_fields(request)
+        wanted = _wanted(request.filter)
+        paging = Paging(request, Listing.AUDIT, canonical_bytes(request.filter))
+        await self._gate.wait_readable(request.read, context)
+        with self._gate.core.store.read() as view:
+            if wanted.name and (job := find_job_by_name(view, wanted.namespace, wanted.name)):
+                wanted = replace(wanted, job=job.id, namespace="", name="")
+            page = list_records(view, wanted, below=paging.position or keys.MAX_ID, limit=paging.limit)
+            return audit_pb2.ListAuditRecordsResponse(
+                records=page.records,
+                next_page_token=paging.token(page.last.id if page.last else None),
+                searched_to=page.last.time if page.last else None,
+                index=view.state().applied_index,
+            )
+
+
+def _wanted(given: audit_pb2.AuditFilter) -> Wanted:
+    if given.job_name:
+        check_job_name(given.job_name, "filter.job_name")
+        if given.job_id:
+            raise InvalidField("contradicts job_id; set only one of them", field="filter.job_name")
+    if given.namespace:
+        check_namespace(given.namespace, "filter.namespace")
+    check_text(given.caller, NAME_MAX_BYTES, "filter.caller")
+    _check_action(given.action)
+    start_ms = timestamp_ms(given.start, "filter.start") if given.HasField("start") else 0
+    end_ms = timestamp_ms(given.end, "filter.end") if given.HasField("end") else keys.MAX_MS
+    if end_ms < start_ms:
+        raise InvalidField("lies before the start", field="filter.end")
+    namespace = "" if given.job_id else given.namespace or (DEFAULT_NAME if given.job_name else "")
+    return Wanted(given.job_id, namespace, given.job_name, given.caller, given.action, start_ms, end_ms)
+
+
+def _check_action(action: str) -> None:
+    kinds = {name.partition(".")[0] for name in ACTION_NAMES}
+    if action and action not in ACTION_NAMES | kinds:
+        related = {name for name in ACTION_NAMES if name.partition(".")[0] == action.partition(".")[0]}
+        raise InvalidField(f"is unknown; use one of {', '.join(sorted(related or kinds))}", field="filter.action")

@@ -1,0 +1,84 @@
+"""AnnounceMember and NoteTransfer: give the changes that Raft makes an audit record and a request_id.
+
+A membership entry carries no command. The caller's node therefore announces the change first, and the entry that
+fulfils the announcement records it, even if that node is gone by then.
+"""
+
+from itertools import takewhile
+
+from google.protobuf.message import DecodeError
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import limits
+from raftsched.model.errors import TooManyRequests
+from raftsched.state.context import ApplyContext
+from raftsched.state.results import Done, Repeated
+from raftsched.state.rules import audit, once
+from raftsched.store import audit_rows
+
+# Raft makes or refuses a change within seconds. Later announcements remove the ones that it has refused.
+KEPT_MS = limits.MINUTE_MS
+MOST_ANNOUNCED = 1_000
+
+
+def apply_announce_member(context: ApplyContext, command: command_pb2.AnnounceMember) -> Done | Repeated:
+    """Raises InvalidField, IdempotencyConflict or TooManyRequests, having written nothing."""
+    if command.HasField("once"):
+        once.check(command.once)
+        if once.was_carried_out(context.writer, command.once):
+            return Repeated()
+    if _is_fulfilled(command, _membership(context) or command.known):
+        _remember(context, command)
+        return Done()
+    waiting = _waiting(context)
+    stale = [key for key, one in waiting if abs(context.now_ms - one.time_ms) > KEPT_MS]
+    if len(waiting) - len(stale) >= MOST_ANNOUNCED:
+        raise TooManyRequests()
+    context.writer.delete_many(context.tables.meta, stale)
+    command.time_ms = context.now_ms
+    command.ClearField("known")
+    key = audit_rows.announced(command.node, command.address)
+    context.writer.put(context.tables.meta, key, command.SerializeToString())
+    return Done()
+
+
+def apply_note_transfer(context: ApplyContext, command: command_pb2.NoteTransfer) -> Done:
+    audit.add(context, context.token, command.record)
+    return Done()
+
+
+def record_fulfilled(context: ApplyContext, record_id: int) -> None:
+    """Records the announced change that the new membership makes. Raft changes one member at a time."""
+    membership = _membership(context)
+    for key, command in _waiting(context):
+        if membership is not None and _is_fulfilled(command, membership):
+            context.writer.delete(context.tables.meta, key)
+            audit.add(context, record_id, command.record)
+            _remember(context, command)
+
+
+def _is_fulfilled(command: command_pb2.AnnounceMember, membership: command_pb2.Membership) -> bool:
+    return next((one.address for one in membership.members if one.node == command.node), "") == command.address
+
+
+def _membership(context: ApplyContext) -> command_pb2.Membership | None:
+    """None while the cluster has the members that it began with."""
+    _, content = context.membership
+    try:
+        return command_pb2.Membership.FromString(content) if content else None
+    except DecodeError:
+        # Raft judges such an entry; the state only keeps it.
+        return None
+
+
+def _remember(context: ApplyContext, command: command_pb2.AnnounceMember) -> None:
+    if command.HasField("once") and not once.is_taken(context.writer, command.once):
+        once.remember(context, command.once)
+
+
+def _waiting(context: ApplyContext) -> list[tuple[bytes, command_pb2.AnnounceMember]]:
+    cursor = context.writer.cursor(context.tables.meta)
+    if not cursor.set_range(audit_rows.META_ANNOUNCED):
+        return []
+    found = takewhile(lambda item: item[0].startswith(audit_rows.META_ANNOUNCED), cursor.iternext())
+    return [(key, command_pb2.AnnounceMember.FromString(value)) for key, value in found]

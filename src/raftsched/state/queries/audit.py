@@ -1,0 +1,132 @@
+"""Reads the audit trail, newest first."""
+
+import heapq
+from bisect import bisect_left
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from itertools import takewhile
+
+from raftsched.state.queries.pages import PAGE_MAX_BYTES
+from raftsched.store import audit_rows, keys
+from raftsched.store.audit_rows import Head
+from raftsched.store.environment import Table, View
+from raftsched.v1 import audit_pb2
+
+# The work of one page, a few milliseconds. A glance at a row counts 1.
+MAX_COST = 3_000
+_DECODING_COST = 3
+
+_Rows = Iterator[tuple[bytes, bytes]]
+
+
+@dataclass(frozen=True, slots=True)
+class Wanted:
+    """See raftsched.v1.AuditFilter. `name` is matched with the name in a record."""
+
+    job: int = 0
+    namespace: str = ""
+    name: str = ""
+    caller: str = ""
+    action: str = ""
+    start_ms: int = 0
+    end_ms: int = keys.MAX_MS
+
+    def matches(self, record: audit_pb2.AuditRecord) -> bool:
+        return (
+            self.namespace in ("", record.namespace)
+            and (not self.name or (self.name == record.name and record.job_count == 1))
+            and self.action in ("", record.action, record.action.partition(".")[0])
+            and (not self.caller or self._is_caller(record.caller.name) or self._is_caller(record.caller.stated_name))
+        )
+
+    def _is_caller(self, name: str) -> bool:
+        return self.caller in (name, name.partition("@")[0]) or f"CN={self.caller}" in name.split(",")
+
+
+@dataclass(frozen=True, slots=True)
+class AuditPage:
+    """`last` is the last record that was looked at; None if no other follows."""
+
+    records: list[audit_pb2.AuditRecord]
+    last: audit_pb2.AuditRecord | None
+
+
+def list_records(view: View, wanted: Wanted, *, below: int = keys.MAX_ID, limit: int) -> AuditPage:
+    """Up to `limit` matching records with ids under `below`."""
+    tables = (view.tables.audit, view.tables.audit_creates)
+    if wanted.job:
+        walks = [_linked(view, wanted.job, below), *(_creation(view, table, wanted.job, below) for table in tables)]
+    else:
+        walks = [_in_time(view, table, wanted, below) for table in tables]
+    # A row without these bytes need not be decoded.
+    needle = (wanted.name or wanted.caller or wanted.action or wanted.namespace).encode()
+    records: list[audit_pb2.AuditRecord] = []
+    cost = size_bytes = 0
+    walk = heapq.merge(*walks, reverse=True)
+    for key, row in walk:
+        cost += 1
+        if needle in row and wanted.start_ms <= audit_rows.head_of(row).time_ms < wanted.end_ms:
+            cost += _DECODING_COST
+            if wanted.matches(record := audit_rows.unpack(key, row)):
+                records.append(record)
+                size_bytes += len(row)
+        if len(records) == limit or cost >= MAX_COST or size_bytes >= PAGE_MAX_BYTES:
+            return AuditPage(records, audit_rows.unpack(key, row) if next(walk, None) else None)
+    return AuditPage(records, None)
+
+
+def last_pause(view: View, job: int, paused_ms: int) -> audit_pb2.AuditRecord | None:
+    """The record of the call that paused a job at that time. None if the job paused itself, or the record is gone."""
+    for record in list_records(view, Wanted(job=job, end_ms=paused_ms + 1), limit=100).records:
+        deed = record.action.partition(".")[2]
+        if deed.startswith(("pause", "resume")):
+            return record if deed.startswith("pause") else None
+    return None
+
+
+def _linked(view: View, job: int, below: int) -> _Rows:
+    subject = audit_rows.job_subject(job)
+    links = _backwards(view, view.tables.audit_links, subject + keys.pack_id(below))
+    for link, _ in takewhile(lambda item: item[0].startswith(subject), links):
+        yield from view.get_many(view.tables.audit, [link.removeprefix(subject)])
+
+
+def _creation(view: View, table: Table, job: int, below: int) -> _Rows:
+    cursor = view.cursor(table)
+    if cursor.set_range(_boundary(view, table, lambda head: head.jobs >= job)):
+        head = audit_rows.head_of(cursor.value())
+        if head.jobs - head.created < job and keys.unpack_id(cursor.key()) < below:
+            yield cursor.item()
+
+
+def _in_time(view: View, table: Table, wanted: Wanted, below: int) -> _Rows:
+    """Jumps over the records outside the range. After a rewind of the clock, the range may have come twice."""
+    walk = _backwards(view, table, keys.pack_id(below))
+    while item := next(walk, None):
+        head = audit_rows.head_of(item[1])
+        if wanted.start_ms <= head.time_ms < wanted.end_ms:
+            yield item
+        else:
+            walk = _before(view, table, head.epoch, wanted.end_ms if head.time_ms >= wanted.end_ms else 0)
+
+
+def _before(view: View, table: Table, epoch: int, time_ms: int) -> _Rows:
+    return _backwards(view, table, _boundary(view, table, lambda head: (head.epoch, head.time_ms) >= (epoch, time_ms)))
+
+
+def _boundary(view: View, table: Table, is_beyond: Callable[[Head], bool]) -> bytes:
+    """The least key from which on `is_beyond` holds for all records."""
+    cursor = view.cursor(table)
+    end = keys.unpack_id(cursor.key()) + 1 if cursor.last() else 0
+
+    def holds_from(record_id: int) -> bool:
+        cursor.set_range(keys.pack_id(record_id))
+        return is_beyond(audit_rows.head_of(cursor.value()))
+
+    return keys.pack_id(bisect_left(range(end), True, key=holds_from))
+
+
+def _backwards(view: View, table: Table, below: bytes) -> _Rows:
+    cursor = view.cursor(table)
+    if cursor.prev() if cursor.set_range(below) else cursor.last():
+        yield from cursor.iterprev()
