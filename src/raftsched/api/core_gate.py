@@ -9,6 +9,7 @@ from raftsched.api.callers import caller_of
 from raftsched.api.grpc_types import RpcContext
 from raftsched.api.ports import Core, Look
 from raftsched.api.shared_barrier import SharedBarrier
+from raftsched.api.trace_context import trace_of
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import NodeDiverged, NotAMember, OutcomeUnknown, RaftschedError, ReadTimeout
 from raftsched.state.results import Rejected, Result
@@ -95,7 +96,9 @@ class CoreGate:
 
     def _sign(self, commands: Sequence[command_pb2.Command], context: RpcContext) -> None:
         caller = caller_of(context)
+        trace = trace_of(context)
         for command in commands:
+            command.trace = trace
             sign(command, caller, self._core.store)
 
     async def refusals(

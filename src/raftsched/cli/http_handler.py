@@ -81,6 +81,7 @@ def _headers_of(context: Context) -> dict[str, str]:
     return {
         "Content-Type": context.content_type or "application/octet-stream",
         "Idempotency-Key": context.idempotency_key,
+        **context.trace_headers,
         **{f"Raftsched-{name}": quote(str(value), safe="/:") for name, value in values.items() if value},
     }
 

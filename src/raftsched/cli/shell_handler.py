@@ -63,6 +63,7 @@ async def run_shell(context: Context, payload: bytes) -> bytes:
     log.info("shell command begins", extra={**about, "command": shell.command})
     environment = {
         **shell.env,
+        **{name.upper(): value for name, value in context.trace_headers.items()},
         "RAFTSCHED_JOB_ID": str(context.job_id),
         "RAFTSCHED_EXECUTION_ID": str(context.execution_id),
         "RAFTSCHED_ATTEMPT": str(context.attempt),

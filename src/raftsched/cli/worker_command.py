@@ -16,7 +16,7 @@ from raftsched.cli.shell_handler import SHELL_HANDLER, run_shell
 from raftsched.cli.values import DURATION, WholeNumber, Word
 from raftsched.cli.worker_exit import bounded_exit
 from raftsched.cli.worker_logging import add_worker_logging
-from raftsched.client import Worker
+from raftsched.client import Worker, enable_tracing
 from raftsched.client.worker.logs import print_at_once
 
 # Commands are processes: a machine runs fewer of them at once than coroutines.
@@ -63,6 +63,7 @@ _HTTP_TIMEOUT_MS = 600_000
     metavar="DURATION",
     help="Time that handlers get to finish when the worker stops.  [default: the application's]",
 )
+@click.option("--trace", is_flag=True, help="Export a span for each attempt; see docs/traces.md.")
 @click.option("--log-format", type=Word(LOG_FORMATS), default="text", show_default=True, help="Format of log lines.")
 @click.option("--log-level", type=Word(LOG_LEVELS), default="info", show_default=True, help="Lowest level to log.")
 def worker(
@@ -77,6 +78,7 @@ def worker(
     concurrency: int | None,
     name: str,
     grace_ms: int | None,
+    trace: bool,
     log_format: str,
     log_level: str,
 ) -> None:
@@ -121,6 +123,8 @@ def worker(
             app = _http_worker(connection, url, handlers, headers, timeout_ms)
         else:
             app = _shell_worker(connection) if shell else _load(application or "")
+        if trace:
+            _trace()
         if connection.nodes:
             app.addresses = connection.nodes
         if connection.tls:
@@ -137,6 +141,13 @@ def worker(
             _warn(app)
         with bounded_exit(app.grace.total_seconds()):
             app.run()
+
+
+def _trace() -> None:
+    try:
+        enable_tracing(export=True)
+    except ImportError as error:
+        raise Failure(f"--trace: {error}", exit_code=USAGE) from error
 
 
 def _if_given(option: str, value: str) -> str | None:

@@ -77,6 +77,7 @@ from raftsched.client.failures import PlainFailure
 from raftsched.client.outcomes import PermanentError, RetryAfter, Snooze
 from raftsched.client.schedules import Calendar, CalendarRule, CalendarUse, FoldPolicy, GapPolicy
 from raftsched.client.sync import SyncClient
+from raftsched.client.tracing import enable_tracing
 from raftsched.client.values import (
     Attempt,
     AttemptOutcome,
@@ -212,4 +213,5 @@ __all__ = [
     "WorkerStatus",
     "Workflow",
     "WorkflowNotFound",
+    "enable_tracing",
 ]

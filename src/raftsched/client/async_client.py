@@ -1,11 +1,13 @@
 """The asyncio client: its connections and the index that its reads wait for. The `*_calls.py` files add its calls."""
 
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from contextlib import nullcontext
 from types import TracebackType
 from typing import Any, Self, TypeVar
 
 import grpc
 
+from raftsched.client import tracing
 from raftsched.client.addresses import chosen_addresses
 from raftsched.client.audit import AuditCalls
 from raftsched.client.backfill_calls import BackfillCalls
@@ -104,12 +106,17 @@ class Client(
 
     async def _mutate(self, method: Callable[[Stubs], Any], request: Any) -> Any:
         try:
-            return await self._call(method, request)
+            with tracing.spans.call(request) if tracing.spans else nullcontext():
+                return await self._call(method, request)
         except RaftschedError as error:
             self._refused(error, request.request_id)
             raise
 
     async def _create(self, request: job_pb2.CreateJobRequest) -> job_pb2.CreateJobResponse:
+        if tracing.spans is not None:
+            # A call carries one trace context, so traced creates are not gathered.
+            single: job_pb2.CreateJobResponse = await self._mutate(lambda stubs: stubs.jobs.CreateJob, request)
+            return single
         try:
             answer = await self._creates.create(request)
         except RaftschedError as error:

@@ -20,6 +20,7 @@ class Block:
         self.received_ms = received_ms
         self.calls: Calls | None = None
         self._upstreams: dict[int, Sequence[worker_pb2.UpstreamExecution]] | None = None
+        self._traces: dict[int, worker_pb2.TraceContext] | None = None
 
     def require_calls(self) -> Calls:
         """Returns the handlers' way to the cluster. Raises RuntimeError for a block that no worker holds."""
@@ -29,6 +30,19 @@ class Block:
 
     def kind(self, index: int) -> worker_pb2.JobKind:
         return self.batch.kinds[self.kind_indexes[index] if self.kind_indexes else 0]
+
+    def trace(self, index: int) -> worker_pb2.TraceContext | None:
+        """The trace context of the call that led to this execution, without the others that share it."""
+        if self._traces is None:
+            self._traces = {number: found for found in self.batch.traces for number in found.execution_ids}
+        if (found := self._traces.get(self.ids[index])) is None:
+            return None
+        return worker_pb2.TraceContext(
+            execution_ids=[self.ids[index]],
+            traceparent=found.traceparent,
+            tracestate=found.tracestate,
+            is_link=found.is_link,
+        )
 
     def single(self, index: int) -> worker_pb2.LeaseBatch:
         """A batch of that one execution, to hand to another process."""
@@ -41,6 +55,7 @@ class Block:
             attempts=[batch.attempts[index]] if batch.attempts else [],
             kinds=[self.kind(index)],
             payloads=[self.payloads[index]] if self.payloads else [],
+            traces=[trace] if (trace := self.trace(index)) else [],
             upstreams=[found for found in batch.upstreams if found.execution_id == self.ids[index]],
         )
 

@@ -16,6 +16,7 @@ from typing import Any
 import grpc
 import grpc.aio
 
+from raftsched.client import tracing
 from raftsched.client.caller import caller_metadata
 from raftsched.client.compatibility import ask_any_release
 from raftsched.client.errors import (
@@ -316,10 +317,9 @@ class ChannelPool:
         connection = node.open(self._credentials)
         connection.calls += 1
         asked_s = time.monotonic()
+        metadata = (*self._metadata, *tracing.trace_headers().items())
         try:
-            answer = await ask_any_release(
-                partial(method(connection.stubs), metadata=self._metadata), request, timeout_s
-            )
+            answer = await ask_any_release(partial(method(connection.stubs), metadata=metadata), request, timeout_s)
         except grpc.aio.AioRpcError as failure:
             if failure.code() is not grpc.StatusCode.DEADLINE_EXCEEDED:
                 connection.answered()

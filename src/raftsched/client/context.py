@@ -10,6 +10,7 @@ from typing import Any
 from raftsched.client.async_client import Client
 from raftsched.client.block import Block
 from raftsched.client.dedup import Calls, Dedup
+from raftsched.client.tracing import trace_headers
 from raftsched.client.values import Upstream
 from raftsched.v1 import worker_pb2
 
@@ -163,6 +164,15 @@ class Context:
         """The time at which the attempt times out, by this machine's clock; None without a run timeout."""
         timeout_ms = self._kind.run_timeout_ms
         return _EPOCH + timedelta(milliseconds=self._block.received_ms + timeout_ms) if timeout_ms else None
+
+    @property
+    def trace_headers(self) -> dict[str, str]:
+        """The W3C headers for requests made by this run: of the current span, or else of the creating call."""
+        origin = self._block.trace(self._index)
+        if (current := trace_headers()) or origin is None or origin.is_link:
+            return current
+        headers = {"traceparent": origin.traceparent, "tracestate": origin.tracestate}
+        return {name: value for name, value in headers.items() if value}
 
     @property
     def namespace(self) -> str:

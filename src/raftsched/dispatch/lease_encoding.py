@@ -13,6 +13,7 @@ def lease_batch(leased: Leased) -> worker_pb2.LeaseBatch:
         job_ids=leased.jobs,
         scheduled_for_ms=leased.scheduled_for_ms,
         payloads=leased.payloads,
+        traces=leased.traces,
     )
     distinct = dict.fromkeys(leased.profiles)
     batch.kinds.extend(job_kind(leased.settings[profile_id]) for profile_id in distinct)

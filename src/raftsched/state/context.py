@@ -65,6 +65,8 @@ class ApplyContext:
         self.index = 0
         self.now_ms = self.state.now_ms
         self.effects = Effects()
+        # The trace context of the command that is being applied; see rules/traces.py.
+        self.trace = ""
         # Whether this node asked for the command that is being applied.
         self.is_own = False
         # The caller of that command; empty for the commands of nodes and workers.

@@ -241,6 +241,7 @@ class Machine:
             context.state.unintelligible += 1
             return
         name = command.WhichOneof("op")
+        context.trace = command.trace
         context.is_own = command.origin == self._node_id and command.request != 0
         context.caller = command.audit.caller
         if command.request and (command.origin, command.request) in context.refusals:

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import RaftschedError
 from raftsched.store.limit_rows import LimitRow
+from raftsched.v1 import worker_pb2
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,6 +141,7 @@ class Leased:
     upstreams: Sequence[tuple[int, Sequence[Upstream]]] = ()
     # The profiles by their ids: the store may have lost them by the time that the block is sent.
     settings: Mapping[int, command_pb2.Profile] = field(default_factory=dict)
+    traces: Sequence[worker_pb2.TraceContext] = ()
 
 
 @dataclass(frozen=True, slots=True)

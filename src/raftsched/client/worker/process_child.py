@@ -38,6 +38,8 @@ class Run:
     received_ms: int
     started_ms: int
     loggers: Sequence[LoggerSetting]
+    # Makes the attempt's span the current one; None while traces are off.
+    join_trace: Callable[[], None] | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,6 +161,8 @@ def _outcome(run: Run, pipe: _Pipe) -> Outcome:
     variables = contextvars.copy_context()
     variables.run(current_execution.set, context)
     try:
+        if run.join_trace is not None:
+            variables.run(run.join_trace)
         result = encode_result(variables.run(run.function, context, context.payload))
     except BaseException as error:  # noqa: BLE001 - whatever a handler raises is its failure
         if pipe.in_fork:

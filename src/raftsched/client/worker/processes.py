@@ -12,6 +12,7 @@ from multiprocessing.connection import Connection
 from multiprocessing.process import BaseProcess
 from typing import Any
 
+from raftsched.client import tracing
 from raftsched.client.context import Context
 from raftsched.client.failures import PlainFailure, ReportedFailure
 from raftsched.client.worker.logs import flush_output
@@ -109,7 +110,7 @@ class _Child:
         loggers = () if context.handler in self._handlers_run else logger_settings()
         batch = block.single(index).SerializeToString()
         try:
-            connection.send(Run(function, batch, block.received_ms, context.started_ms, loggers))
+            connection.send(Run(function, batch, block.received_ms, context.started_ms, loggers, tracing.hand_over()))
             while not isinstance(message := self._receive(connection), Outcome):
                 if isinstance(message, Logged):
                     message.write()

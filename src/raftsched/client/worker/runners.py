@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
+from raftsched.client import tracing
 from raftsched.client.context import Context, StopReason, log_fields
 from raftsched.client.failures import RUN_TIMEOUT_CLASS, PlainFailure, Report, as_raised, report_of
 from raftsched.client.results import encode_result
@@ -343,12 +344,15 @@ class RunnerPool:
             try:
                 if blockers:
                     self._refuse_blocker(context)
-                if mode is ASYNC:
+                if tracing.spans is not None:
+                    with tracing.spans.attempt(block.single(index)):
+                        returned: object = encode_result(await self._call(handler, context))
+                elif mode is ASYNC:
                     returned = await handler.function(context, block.payloads[index] if block.payloads else b"")
                 elif mode is INLINE:
                     returned = handler.function(context, block.payloads[index] if block.payloads else b"")
                 else:
-                    returned = await self._run_elsewhere(handler, context)
+                    returned = await self._call(handler, context)
                 if returned is not None:
                     result = encode_result(returned)
             except BaseException as raised:  # noqa: BLE001 - whatever a handler raises is its failure, SystemExit too
@@ -392,10 +396,13 @@ class RunnerPool:
                 f" belongs in a plain function, which runs in a thread. It was at:\n{where}"
             )
 
-    async def _run_elsewhere(self, handler: Handler, context: Context) -> object:
+    async def _call(self, handler: Handler, context: Context) -> object:
         if handler.mode is Mode.THREAD:
             return await self._threads.run(handler.function, context, context.payload)
-        return await self._processes.run(handler.function, context)
+        if handler.mode is Mode.PROCESS:
+            return await self._processes.run(handler.function, context)
+        returned = handler.function(context, context.payload)
+        return await returned if handler.mode is Mode.ASYNC else returned
 
     def _failed(self, runner: _Runner, context: Context, error: BaseException, ended_ms: int) -> None:
         block, index = runner.block, runner.index

@@ -14,7 +14,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ready import ReadyLanes
 from raftsched.state.memory.turns import Run
 from raftsched.state.results import Leased
-from raftsched.state.rules import failures, lease_blocks, start_deadline, upstreams
+from raftsched.state.rules import failures, lease_blocks, start_deadline, traces, upstreams
 from raftsched.state.rules.lifecycle import LEASE
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import execution_columns as columns
@@ -186,6 +186,7 @@ def _told(context: ApplyContext, session: int, taken: Sequence[Segment]) -> Leas
         attempts=attempts,
         profiles=profiles,
         settings={number: context.catalog.profile(keys.pack_small_id(number)).message for number in set(profiles)},
+        traces=traces.of_block(context, taken),
         payloads=_payloads(context, taken) if columns.have_payloads(taken) else (),
         upstreams=upstreams.of_executions(context, columns.numbers(taken), columns.rows_of(taken)) if depends else (),
     )

@@ -5,8 +5,8 @@ from raftsched.model.errors import IdempotencyConflict, InvalidField, JobStateFo
 from raftsched.model.limits import PAYLOAD_MAX_BYTES, REQUEST_ID_MAX_LENGTH
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Triggered
-from raftsched.state.rules import idempotency, job_lookup, overlap
-from raftsched.store import keys, rows
+from raftsched.state.rules import idempotency, job_lookup, overlap, traces
+from raftsched.store import keys, rows, trace_rows
 from raftsched.v1 import execution_pb2
 
 # No execution of such a job is ever to begin, or only when those it depends on let it.
@@ -49,6 +49,8 @@ def apply_trigger_job(context: ApplyContext, command: command_pb2.TriggerJob) ->
     context.writer.put(
         context.tables.extras, keys.extra(job_key, keys.EXTRA_LAST_TRIGGER), keys.pack_id(scheduled_for_ms)
     )
+    if started.execution_key is not None:
+        traces.keep(context, trace_rows.OF_EXECUTION, [started.execution_key])
     execution = keys.unpack_id(started.execution_key) if started.execution_key is not None else 0
     if command.key:
         row = rows.TRIGGERED.pack(fingerprint, execution, scheduled_for_ms, started.skipped)

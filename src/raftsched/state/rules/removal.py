@@ -5,8 +5,8 @@ from collections.abc import Mapping, Sequence
 import lmdb
 
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules import backfills, graph
-from raftsched.store import keys, rows
+from raftsched.state.rules import backfills, graph, traces
+from raftsched.store import keys, rows, trace_rows
 
 # Backfills that go with their job; each is some hundred rows at most, and hardly any job has had more.
 BACKFILLS_AT_ONCE = 20
@@ -24,6 +24,7 @@ def remove_executions(context: ApplyContext, execution_keys: Sequence[bytes], ex
     context.executions.delete(execution_keys)
     for table in (context.tables.attempts, context.tables.results, context.tables.execution_payloads):
         _remove_prefixed(context, table, execution_keys)
+    traces.forget(context, trace_rows.OF_EXECUTION, execution_keys)
     rewind = context.rewind
     for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
         if execution_row[rows.EXECUTION_CAUSE] or (
@@ -51,6 +52,7 @@ def remove_closed_jobs(context: ApplyContext, jobs: Mapping[bytes, bytes]) -> No
     _delete_runs(context, context.tables.jobs, job_keys)
     _remove_prefixed(context, context.tables.payloads, job_keys)
     _remove_prefixed(context, context.tables.extras, [job_key + kind for job_key in job_keys for kind in _EXTRAS])
+    traces.forget(context, trace_rows.OF_JOB, job_keys)
     if context.writer.has_rows(context.tables.backfills):
         for job_key in job_keys:
             if backfills.forget_some(context, job_key, BACKFILLS_AT_ONCE) == BACKFILLS_AT_ONCE:

@@ -1,0 +1,99 @@
+"""Makes the OpenTelemetry spans of calls and attempts. Only tracing.py imports this module."""
+
+from collections.abc import Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager
+
+from opentelemetry import context as otel_context
+from opentelemetry import trace
+from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
+
+from raftsched.client.failures import report_of
+from raftsched.v1 import worker_pb2
+
+_W3C = TraceContextTextMapPropagator()
+
+
+class Spans:
+    """With `exports`, sets up a provider unless the application has done so."""
+
+    def __init__(self, *, exports: bool) -> None:
+        self.exports = exports
+        if exports and isinstance(trace.get_tracer_provider(), trace.ProxyTracerProvider):
+            _export_over_otlp()
+        self._tracer = trace.get_tracer("raftsched")
+
+    def headers(self) -> dict[str, str]:
+        headers: dict[str, str] = {}
+        _W3C.inject(headers)
+        return headers
+
+    def adopt(self, headers: Mapping[str, str]) -> None:
+        """Makes another process's span the current one."""
+        otel_context.attach(_W3C.extract(headers))
+
+    def call(self, request: object) -> AbstractContextManager[object]:
+        """The span of a changing call, over all its retries."""
+        return self._tracer.start_as_current_span(
+            type(request).__name__.removesuffix("Request"),
+            kind=trace.SpanKind.PRODUCER,
+            attributes={"messaging.system": "raftsched", "messaging.operation.type": "send"},
+        )
+
+    @contextmanager
+    def attempt(self, batch: worker_pb2.LeaseBatch) -> Iterator[None]:
+        """The span of a handler's run. `batch` holds only its execution."""
+        origin = batch.traces[0] if batch.traces else worker_pb2.TraceContext()
+        caller = _W3C.extract({"traceparent": origin.traceparent, "tracestate": origin.tracestate})
+        with self._tracer.start_as_current_span(
+            f"run {batch.kinds[0].handler}",
+            context=otel_context.Context() if origin.is_link else caller,
+            kind=trace.SpanKind.CONSUMER,
+            attributes=_attributes(batch),
+            links=[trace.Link(trace.get_current_span(caller).get_span_context())] if origin.is_link else [],
+            record_exception=False,
+            set_status_on_exception=False,
+        ) as span:
+            try:
+                yield
+            except BaseException as error:
+                _record(span, error)
+                raise
+
+
+def _attributes(batch: worker_pb2.LeaseBatch) -> dict[str, str | int]:
+    kind = batch.kinds[0]
+    return {
+        "messaging.system": "raftsched",
+        "messaging.operation.type": "process",
+        "messaging.destination.name": kind.queue,
+        "messaging.message.id": str(batch.execution_ids[0]),
+        "raftsched.namespace": kind.namespace,
+        "raftsched.job_id": str(batch.job_ids[0]),
+        "raftsched.attempt": batch.attempts[0] if batch.attempts else 1,
+        "raftsched.token": str(batch.token),
+    }
+
+
+def _record(span: trace.Span, error: BaseException) -> None:
+    """Records the failure as the cluster gets it, which also covers handlers in processes."""
+    report = report_of(error)
+    if report.snooze:
+        span.add_event("snoozed", {"raftsched.delay_ms": report.retry_after_ms})
+        return
+    name, message = next(iter(report.classes), type(error).__name__), report.error.partition("\n")[0]
+    span.set_attribute("error.type", name)
+    span.set_status(trace.StatusCode.ERROR, message)
+    span.add_event(
+        "exception", {"exception.type": name, "exception.message": message, "exception.stacktrace": report.error}
+    )
+
+
+def _export_over_otlp() -> None:
+    # An application with a provider of its own needs only the API.
+    from opentelemetry.exporter.otlp.proto.grpc.trace_exporter import OTLPSpanExporter
+    from opentelemetry.sdk.trace import TracerProvider
+    from opentelemetry.sdk.trace.export import BatchSpanProcessor
+
+    provider = TracerProvider()
+    provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter()))
+    trace.set_tracer_provider(provider)

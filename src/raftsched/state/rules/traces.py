@@ -1,0 +1,62 @@
+"""Carries a caller's trace context from the command that makes work to the leases of that work."""
+
+from collections.abc import Sequence
+
+from raftsched.model import levels
+from raftsched.state.context import ApplyContext
+from raftsched.store import execution_columns as columns
+from raftsched.store import keys, rows
+from raftsched.store.trace_rows import OF_EXECUTION, OF_JOB
+from raftsched.v1 import worker_pb2
+
+
+def keep(context: ApplyContext, kind: bytes, new_keys: Sequence[bytes]) -> None:
+    """Stores the command's trace context, if it has one, for new jobs or executions in order of id."""
+    if context.trace and context.level >= levels.LEVEL_2:
+        context.writer.put_same(context.tables.traces, [kind + key for key in new_keys], context.trace.encode())
+
+
+def forget(context: ApplyContext, kind: bytes, gone_keys: Sequence[bytes]) -> None:
+    if context.writer.has_rows(context.tables.traces) and (found := _find(context, kind, gone_keys)):
+        context.writer.delete_many(context.tables.traces, [kind + key for key in found])
+
+
+def of_block(context: ApplyContext, leased: Sequence[columns.Segment]) -> list[worker_pb2.TraceContext]:
+    """Each trace context of these executions once."""
+    if not context.writer.has_rows(context.tables.traces):
+        return []
+    execution_keys = columns.numbers(leased)
+    of_triggers = _find(context, OF_EXECUTION, execution_keys)
+    of_jobs = _find(context, OF_JOB, keys.split_ids(columns.jobs(leased)))
+    if not of_triggers and not of_jobs:
+        return []
+    job_rows = context.writer.get_many(context.tables.jobs, list(of_jobs))
+    recurring = {job_key for job_key, job_row in job_rows if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE}
+    groups: dict[tuple[bytes, bool], list[int]] = {}
+    for execution_key, execution_row in zip(execution_keys, columns.rows_of(leased), strict=True):
+        job_key = execution_row[rows.EXECUTION_JOB]
+        if execution_key in of_triggers:
+            group = of_triggers[execution_key], False
+        elif job_key in of_jobs:
+            group = (
+                of_jobs[job_key],
+                job_key in recurring or execution_row[rows.EXECUTION_PREVIOUS] != keys.NO_EXECUTION,
+            )
+        else:
+            continue
+        groups.setdefault(group, []).append(keys.unpack_id(execution_key))
+    return [_message(trace, ids, is_link=is_link) for (trace, is_link), ids in groups.items()]
+
+
+def _find(context: ApplyContext, kind: bytes, wanted: Sequence[bytes]) -> dict[bytes, bytes]:
+    """One seek rules out a block without traces, so traced jobs do not slow down the others."""
+    cursor = context.writer.cursor(context.tables.traces)
+    if not wanted or not cursor.set_range(kind + min(wanted)) or cursor.key() > kind + max(wanted):
+        return {}
+    found = context.writer.get_many(context.tables.traces, [kind + key for key in wanted])
+    return {key[keys.AFTER_KIND]: trace for key, trace in found}
+
+
+def _message(trace: bytes, execution_ids: Sequence[int], *, is_link: bool) -> worker_pb2.TraceContext:
+    parent, _, state = trace.decode().partition(" ")
+    return worker_pb2.TraceContext(execution_ids=execution_ids, traceparent=parent, tracestate=state, is_link=is_link)
