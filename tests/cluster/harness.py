@@ -186,6 +186,11 @@ class Cluster:
     def status(self, number: int) -> cluster_pb2.GetStatusResponse | None:
         return self.node(number).status() if self.nodes[number].answers else None
 
+    def http_url(self, number: int) -> str:
+        """The URL of a running node's HTTP port, without a slash at the end."""
+        status = until(lambda: self.status(number), f"node {number} answers")
+        return next(node.http_url for node in status.nodes if node.id == number)
+
     def statuses(self) -> dict[int, cluster_pb2.GetStatusResponse]:
         """Of the nodes that answer. Raises AssertionError when two ever had different states at one index."""
         answers = {number: status for number in self.nodes if (status := self.status(number)) is not None}

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TypeVar
 
+from raftsched.node.http_settings import DEFAULT_PORT_DISTANCE
 from raftsched.raft.peer_connection import PEER_PORT_DISTANCE
 
 T = TypeVar("T")
@@ -59,12 +60,13 @@ def now_ms() -> int:
 
 def free_ports(count: int) -> list[int]:
     """Distinct ports of 127.0.0.1 that were free a moment ago, and stay so while the node that has one is dead; and so
-    are those where such nodes meet each other.
+    are those where such nodes meet each other and serve HTTP.
 
     They lie below the range from which the kernel gives ports to outgoing connections: any of those could get the
     port of a dead node before it restarts.
     """
-    free = (port for port in _candidate_ports() if _is_free(port) and _is_free(port + PEER_PORT_DISTANCE))
+    distances = (0, DEFAULT_PORT_DISTANCE, PEER_PORT_DISTANCE)
+    free = (port for port in _candidate_ports() if all(_is_free(port + distance) for distance in distances))
     return list(itertools.islice(free, count))
 
 
@@ -74,7 +76,8 @@ def _candidate_ports() -> Iterator[int]:
     processes = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
     own = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw")) % processes
     ports = range(FIRST_EPHEMERAL_PORT - 2 * PEER_PORT_DISTANCE, FIRST_EPHEMERAL_PORT - PEER_PORT_DISTANCE)
-    share = ports[own::processes]
+    # Every other thousand is left to the HTTP ports.
+    share = [port for port in ports[own::processes] if port // DEFAULT_PORT_DISTANCE % 2 == 0]
     return itertools.cycle(random.SystemRandom().sample(share, len(share)))
 
 

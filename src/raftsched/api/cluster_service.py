@@ -215,6 +215,7 @@ def _nodes(known: ClusterView) -> list[cluster_pb2.Node]:
             id=peer.node_id,
             address=peer.address,
             connected=peer.connected,
+            http_url=peer.http_url,
             match_index=peer.match_index,
             role=cluster_pb2.NODE_ROLE_VOTER if peer.is_voter else cluster_pb2.NODE_ROLE_LEARNER,
             version=release.name if (release := known.level.releases.get(peer.node_id)) else "",

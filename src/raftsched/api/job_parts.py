@@ -10,7 +10,7 @@ from raftsched.v1 import job_pb2
 
 _SERIES = ("cron", "interval")
 _BOUNDS: set[Literal["start", "end"]] = {"start", "end"}
-_PARTS = {
+PARTS = {
     "cron": job_pb2.Cron.DESCRIPTOR.fields_by_name,
     "interval": job_pb2.Interval.DESCRIPTOR.fields_by_name,
     "retry": job_pb2.RetryPolicy.DESCRIPTOR.fields_by_name,
@@ -26,13 +26,13 @@ def with_whole_fields(
     named: dict[str, set[str]] = {}
     for path in request.update_mask.paths:
         field, _, part = path.partition(".")
-        if not part or field not in _PARTS:
+        if not part or field not in PARTS:
             whole.update_mask.paths.append(path)
-        elif part in _PARTS[field]:
+        elif part in PARTS[field]:
             named.setdefault(field, set()).add(part)
         else:
             raise InvalidField(
-                f"{field} has no part {part[:64]}; it has {', '.join(_PARTS[field])}", field="update_mask"
+                f"{field} has no part {part[:64]}; it has {', '.join(PARTS[field])}", field="update_mask"
             )
     if named.keys() >= set(_SERIES):
         raise InvalidField("cron and interval exclude each other", field="update_mask")

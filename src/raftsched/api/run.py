@@ -8,10 +8,13 @@ import signal
 import ssl
 import sys
 from collections.abc import Callable
+from dataclasses import replace
 
 import grpc
 import lmdb
 
+from raftsched.api.http.listener import open_listener
+from raftsched.api.http.server import HttpServer
 from raftsched.api.server import ApiServer, Service
 from raftsched.api.worker_service import WorkerService
 from raftsched.dispatch.worker_hub import WorkerHub
@@ -50,7 +53,8 @@ class Node:
 
     async def run(self) -> None:
         """Returns after a clean stop. Raises what made the node stop otherwise."""
-        config = self._config
+        listener = open_listener(self._config)
+        config = replace(self._config, http=replace(self._config.http, url=listener.url if listener else ""))
         for warning in warnings_of(config):
             logger.warning("%s", warning)
         loop = asyncio.get_running_loop()
@@ -89,14 +93,19 @@ class Node:
             credentials=_server_credentials(config.tls),
             wall_ms=self._core.wall_ms,
         )
+        http = HttpServer(self._core, server, config, listener) if listener else None
         try:
             await server.start()
+            if http:
+                await http.start()
             peers.start()
             health = asyncio.create_task(self._follow_health(server))
             await self._wait_for_end()
             health.cancel()
-            await self._drain(server, peers)
+            await self._drain(server, http, peers)
         finally:
+            if http:
+                await http.stop()
             peers.stop()
             await self._core.stop()
             await server.drain(0)
@@ -123,7 +132,7 @@ class Node:
             await server.set_serving(self._core.health == cluster_pb2.NODE_HEALTH_SERVING)
             await self._health_changed.wait()
 
-    async def _drain(self, server: ApiServer, peers: TcpPeers) -> None:
+    async def _drain(self, server: ApiServer, http: HttpServer | None, peers: TcpPeers) -> None:
         """Leadership and workers go to other nodes, calls under way are answered, then the peers are let go."""
         if self._core_gone.is_set():
             return
@@ -134,6 +143,8 @@ class Node:
         if not self._core.is_alone:
             await self._until(lambda: not self._core.is_leader, HAND_OVER_S)
         await self._until(lambda: self._hub.stream_count == 0, self._config.drain_grace_s)
+        if http:
+            http.drain()
         refusing = asyncio.create_task(server.drain(self._config.drain_grace_s))
         await self._until(lambda: server.calls_under_way == 0, self._config.drain_grace_s)
         peers.stop()

@@ -103,17 +103,17 @@ class ApiServer:
         self._credentials = credentials
         self._serving: bool | None = None
         self._health = health.aio.HealthServicer()  # type: ignore[attr-defined]
-        self._interceptor = CallInterceptor()
+        self.interceptor = CallInterceptor()
         self._server = grpc.aio.server(
-            interceptors=[self._interceptor], options=SERVER_OPTIONS, maximum_concurrent_rpcs=MAX_RPCS
+            interceptors=[self.interceptor], options=SERVER_OPTIONS, maximum_concurrent_rpcs=MAX_RPCS
         )
-        all_services = (*_public_services(core, wall_ms), *services)
-        for service in all_services:
+        self.services = (*_public_services(core, wall_ms), *services)
+        for service in self.services:
             service.add_to(self._server)
-        self._health_names = ("", *(service.full_name for service in all_services))
+        self._health_names = ("", *(service.full_name for service in self.services))
         health_pb2_grpc.add_HealthServicer_to_server(self._health, self._server)
         reflection.enable_server_reflection(
-            [*(service.full_name for service in all_services), health.SERVICE_NAME, reflection.SERVICE_NAME],
+            [*(service.full_name for service in self.services), health.SERVICE_NAME, reflection.SERVICE_NAME],
             self._server,
         )
 
@@ -145,7 +145,7 @@ class ApiServer:
     @property
     def calls_under_way(self) -> int:
         """Unary calls of the public services."""
-        return self._interceptor.calls
+        return self.interceptor.calls
 
     async def drain(self, grace_s: float) -> None:
         """Says NOT_SERVING, takes no new calls, lets those under way end within `grace_s`, cancels the rest.

@@ -136,6 +136,7 @@ def _print_status(best: ClusterStatus, answers: list[NodeAnswer]) -> None:
             ("quorum", _quorum_text(best)),
             ("level", best.level),
             *(("held back", obstacle) for obstacle in best.level_held_back_by),
+            *((f"HTTP of node {one.id}", one.http_url) for one in best.nodes if one.http_url),
             ("jobs", best.jobs),
             ("executions", best.executions),
             ("dead letters", best.dead_letters),

@@ -118,6 +118,8 @@ def _start(cluster: LocalCluster, application: str | None, shell: bool, stop: th
         cluster.start_worker("shell worker", ["--shell", "--name", "dev-shell", "--queue", "shell"])
     for worker in cluster.workers:
         click.echo(f"{worker.name}   process {worker.pid}   log {worker.log_path}")
+    if urls := cluster.http_urls():
+        click.echo(f"dashboard and REST API   {'   '.join(urls)}")
     nodes = " ".join(cluster.addresses.values())
     click.echo(
         f"the cluster is up; node {cluster.leader()} leads. For other terminals:\n\n"

@@ -107,6 +107,11 @@ class LocalCluster:
         answers = {number: self.status(number) for number in self.nodes}
         return {number: answer for number, answer in answers.items() if answer is not None}
 
+    def http_urls(self) -> list[str]:
+        """The URL of each node that answers and has an HTTP port."""
+        own = (node for number, answer in self.statuses().items() for node in answer.nodes if node.id == number)
+        return [node.http_url for node in own if node.http_url]
+
     def leader(self) -> int | None:
         """The leader that a majority of all nodes agrees on."""
         named = [answer.leader for answer in self.statuses().values() if answer.has_quorum and answer.leader]

@@ -7,6 +7,7 @@ import click
 
 from raftsched.cli.data_folder import claimed
 from raftsched.cli.failures import USAGE, Failure, reported
+from raftsched.cli.http_options import http_options
 from raftsched.cli.node_settings import (
     LOG_FORMATS,
     LOG_LEVELS,
@@ -72,6 +73,7 @@ _PATH = HomePath(path_type=Path)
 @click.option("--tls-certificate", type=_PATH, help="PEM file: this node's certificate.")
 @click.option("--tls-key", type=_PATH, help="PEM file with the certificate's private key.")
 @click.option("--tls-authority", type=_PATH, help="PEM file: the authority that signs every node and client.")
+@http_options
 @click.option("--log-format", type=Word(LOG_FORMATS), help="Format of log lines.  [default: text]")
 @click.option("--log-level", type=Word(LOG_LEVELS), help="Lowest level to log.  [default: info]")
 def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options: Any) -> None:

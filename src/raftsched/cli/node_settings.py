@@ -5,6 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from raftsched.cli.http_options import http_settings
 from raftsched.cli.text_files import decoded, has_undecoded, read_file, with_unix_line_ends
 from raftsched.cli.values import home_path, parse_address, parse_size, usual_word
 from raftsched.model.durations import parse_duration_ms
@@ -54,7 +55,7 @@ def read_settings_file(path: Path) -> dict[str, Any]:
 
 def combine(given: Mapping[str, Any], from_file: Mapping[str, Any]) -> dict[str, Any]:
     """Lays the settings of the command line and the environment, unless None or empty, over those of the file."""
-    return {**from_file, **{name: value for name, value in given.items() if value is not None and value != {}}}
+    return {**from_file, **{name: value for name, value in given.items() if value not in (None, {}, ())}}
 
 
 def node_config(settings: Mapping[str, Any]) -> NodeConfig:
@@ -75,6 +76,7 @@ def node_config(settings: Mapping[str, Any]) -> NodeConfig:
             peers=dict(sorted(peers.items())),
             cluster_id=settings.get("cluster_id", DEFAULT_CLUSTER_ID),
             tls=_tls_files(settings),
+            http=http_settings(settings),
             retention=RetentionSettings(**settings.get("retention", {})),
             **{name: settings[name] for name in _PASSED_ON if name in settings},
         )
@@ -194,6 +196,23 @@ def _tls(key: str, value: Any, folder: Path) -> dict[str, Any]:
     return settings
 
 
+def _flag(key: str, value: Any, _folder: Path) -> dict[str, Any]:
+    if not isinstance(value, bool):
+        raise ValueError(f"{key} must be true or false, without quotes, not {value!r}")
+    return {key: value}
+
+
+def _texts(key: str, value: Any, folder: Path) -> dict[str, Any]:
+    return {key: [_text(key, one, folder)[key] for one in (value if isinstance(value, list) else [value])]}
+
+
+def _http(key: str, value: Any, folder: Path) -> dict[str, Any]:
+    readers: dict[str, _Reader] = {"listen": _text, "url": _text, "hosts": _texts, "insecure": _flag}
+    readers |= dict.fromkeys(("certificate", "key", "read_token_file", "write_token_file"), _path)
+    _check_table(key, value, [*readers])
+    return {f"http_{part}": readers[part](f"{key}.{part}", one, folder)[f"{key}.{part}"] for part, one in value.items()}
+
+
 def _retention(key: str, value: Any, folder: Path) -> dict[str, Any]:
     _check_table(
         key, value, ("max_age", "max_executions", "request_ids", "dead_letter_quota", "audit_age", "audit_records")
@@ -214,9 +233,7 @@ def _retention(key: str, value: Any, folder: Path) -> dict[str, Any]:
 
 def _upgrade(key: str, value: Any, folder: Path) -> dict[str, Any]:
     _check_table(key, value, ("hold", "alarm_after"))
-    settings = {"upgrade_hold": value.get("hold", False)}
-    if not isinstance(settings["upgrade_hold"], bool):
-        raise ValueError(f"{key}.hold must be true or false, without quotes, not {value['hold']!r}")
+    settings = {"upgrade_hold": _flag(f"{key}.hold", value.get("hold", False), folder)[f"{key}.hold"]}
     if "alarm_after" in value:
         name = f"{key}.alarm_after"
         settings["upgrade_alarm_after_ms"] = _duration(name, value["alarm_after"], folder)[f"{name}_ms"]
@@ -254,6 +271,7 @@ _KEYS: dict[str, _Reader] = {
     "peers": _peers,
     "routes": _peers,
     "tls": _tls,
+    "http": _http,
     "upgrade": _upgrade,
     "retention": _retention,
 }

@@ -37,6 +37,8 @@ class NodeStatus:
     role: NodeRole
     # The release of the node; empty where the answering node does not know it.
     version: str = ""
+    # The URL of the node's REST API and dashboard; empty if it has none, or the answering node does not know it.
+    http_url: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -339,6 +339,7 @@ def node_values(nodes: Iterable[cluster_pb2.Node]) -> tuple[cluster_values.NodeS
             match_index=node.match_index,
             role=enum_value(cluster_values.NodeRole, cluster_pb2.NodeRole.Name, node.role, "NODE_ROLE_"),
             version=node.version,
+            http_url=node.http_url,
         )
         for node in nodes
     )

@@ -18,6 +18,7 @@ class PeerView:
     connected: bool
     match_index: int
     is_voter: bool = True
+    http_url: str = ""
 
 
 @dataclass(frozen=True, slots=True)

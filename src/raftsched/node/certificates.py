@@ -27,6 +27,8 @@ def certificate_expiries(config: NodeConfig) -> tuple[CertificateExpiry, ...]:
         names = {one.issuer for one in chain}
         if issuers := [one for one in _read(config.tls.authority) if one.subject in names]:
             found.append(CertificateExpiry("authority", config.tls.authority, max(one.expires_ms for one in issuers)))
+    if config.http.certificate is not None and (chain := _read(config.http.certificate)):
+        found.append(CertificateExpiry("http", config.http.certificate, min(one.expires_ms for one in chain)))
     return tuple(found)
 
 

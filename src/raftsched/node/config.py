@@ -5,6 +5,7 @@ from pathlib import Path
 
 from raftsched.model.errors import InvalidField
 from raftsched.model.retention import RetentionSettings
+from raftsched.node.http_settings import HttpSettings
 from raftsched.raft.peer_connection import NO_PORT, split_address
 
 DEFAULT_CLUSTER_ID = "raftsched"
@@ -55,6 +56,7 @@ class NodeConfig:
     tls: TlsFiles | None = None
     # Where this node reaches others' ports for nodes, if that is not where everybody does, as behind a forwarded port.
     routes: dict[int, str] = field(default_factory=dict, hash=False)
+    http: HttpSettings = field(default_factory=HttpSettings)
 
     def __post_init__(self) -> None:
         if not 1 <= self.node_id <= 65_535:

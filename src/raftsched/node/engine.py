@@ -16,7 +16,7 @@ from raftsched.dispatch.lease_pump import LeasePump
 from raftsched.dispatch.pending import OnResult, PendingTable
 from raftsched.internal.v1 import command_pb2, report_pb2
 from raftsched.model.errors import NodeDiverged, NodeDraining, NoQuorum
-from raftsched.model.levels import Release
+from raftsched.model.levels import LEVEL_2, Release
 from raftsched.node import damage_note
 from raftsched.node.clock_keeper import ClockKeeper
 from raftsched.node.cluster_clock import ClusterClock
@@ -118,6 +118,7 @@ class Engine:
         # Members that have told of themselves.
         self._peers: dict[int, _Peer] = {}
         # What this node found when it last verified its state.
+        self._http_urls = {config.node_id: config.http.url}
         self._verified: report_pb2.Verified | None = None
         self._was_leader = False
         self._leader_seen: int | None = None
@@ -258,6 +259,7 @@ class Engine:
     def _on_report(self, node_id: int, data: bytes) -> None:
         """What a peer told of itself."""
         report = report_pb2.NodeReport.FromString(data)
+        self._http_urls[node_id] = report.http_url
         if node_id not in self.replica.membership.voters:
             # What is not a majority's does not count, and who is behind cannot dispatch.
             return
@@ -367,6 +369,7 @@ class Engine:
             worker_credit=min(self._dispatch_capacity, MAX_REPORTED_CREDIT),
             wall_ms=self.clock.own_wall_ms,
             verified=self._verified,
+            http_url=self._config.http.url if self.machine.level >= LEVEL_2 else "",
             little_room=self.disk_watch.little_room,
         ).SerializeToString()
 
@@ -450,6 +453,7 @@ class Engine:
                     connected=node_id == self._config.node_id or node_id in connected,
                     match_index=matches.get(node_id, 0),
                     is_voter=member.is_voter,
+                    http_url=self._http_urls.get(node_id, ""),
                 )
                 for node_id, member in replica.membership.members.items()
             ),

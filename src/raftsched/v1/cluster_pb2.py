@@ -27,21 +27,21 @@ from google.protobuf import timestamp_pb2 as google_dot_protobuf_dot_timestamp__
 from raftsched.v1 import job_pb2 as raftsched_dot_v1_dot_job__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1araftsched/v1/cluster.proto\x12\x0craftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16raftsched/v1/job.proto\";\n\x10GetStatusRequest\x12\'\n\x04read\x18\x01 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"\xfc\x06\n\x11GetStatusResponse\x12\x0c\n\x04node\x18\x01 \x01(\r\x12\x0e\n\x06leader\x18\x02 \x01(\r\x12\x12\n\nhas_quorum\x18\x03 \x01(\x08\x12\x0c\n\x04term\x18\x04 \x01(\x04\x12\x14\n\x0c\x63ommit_index\x18\x05 \x01(\x04\x12\x15\n\rapplied_index\x18\x06 \x01(\x04\x12\x17\n\x0f\x66irst_log_index\x18\x07 \x01(\x04\x12\x14\n\x0cstate_digest\x18\x08 \x01(\t\x12\x34\n\x10replicated_clock\x18\t \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0f\n\x07version\x18\n \x01(\t\x12!\n\x05nodes\x18\x0b \x03(\x0b\x32\x12.raftsched.v1.Node\x12\x14\n\x0cshard_owners\x18\x0c \x03(\r\x12#\n\x06queues\x18\r \x03(\x0b\x32\x13.raftsched.v1.Queue\x12%\n\x07workers\x18\x0e \x03(\x0b\x32\x14.raftsched.v1.Worker\x12\x0c\n\x04jobs\x18\x0f \x01(\x04\x12\x12\n\nexecutions\x18\x10 \x01(\x04\x12\x14\n\x0c\x64\x65\x61\x64_letters\x18\x11 \x01(\x04\x12\x33\n\x0foldest_due_time\x18\x12 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12(\n\x06health\x18\x13 \x01(\x0e\x32\x18.raftsched.v1.NodeHealth\x12\x12\n\ncluster_id\x18\x14 \x01(\t\x12\x1a\n\x12time_zone_database\x18\x15 \x01(\t\x12#\n\x06\x61larms\x18\x16 \x03(\x0b\x32\x13.raftsched.v1.Alarm\x12 \n\x04kept\x18\x17 \x01(\x0b\x32\x12.raftsched.v1.Kept\x12\r\n\x05level\x18\x18 \x01(\r\x12\x15\n\rhighest_level\x18\x19 \x01(\r\x12\x1a\n\x12level_held_back_by\x18\x1a \x03(\t\x12\x10\n\x08warnings\x18\x1b \x03(\t\x12.\n\x0b\x63lock_ahead\x18\x1e \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x37\n\x13\x63lock_set_back_time\x18\x1f \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x34\n\x11\x63lock_set_back_by\x18  \x01(\x0b\x32\x19.google.protobuf.Duration\"?\n\x05\x41larm\x12%\n\x04kind\x18\x01 \x01(\x0e\x32\x17.raftsched.v1.AlarmKind\x12\x0f\n\x07message\x18\x02 \x01(\t\"k\n\x04Kept\x12\x16\n\x0eskipped_ranges\x18\x01 \x01(\x04\x12\x10\n\x08\x61ttempts\x18\x02 \x01(\x04\x12\x13\n\x0brequest_ids\x18\x03 \x01(\x04\x12\x12\n\ndedup_keys\x18\x04 \x01(\x04\x12\x10\n\x08sessions\x18\x05 \x01(\x04\"\x82\x01\n\x04Node\x12\n\n\x02id\x18\x01 \x01(\r\x12\x0f\n\x07\x61\x64\x64ress\x18\x02 \x01(\t\x12\x11\n\tconnected\x18\x03 \x01(\x08\x12\x13\n\x0bmatch_index\x18\x04 \x01(\x04\x12$\n\x04role\x18\x05 \x01(\x0e\x32\x16.raftsched.v1.NodeRole\x12\x0f\n\x07version\x18\x06 \x01(\t\"5\n\x05Queue\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05ready\x18\x02 \x01(\x04\x12\x0f\n\x07workers\x18\x03 \x01(\r\"\x9c\x01\n\x06Worker\x12\x0f\n\x07session\x18\x01 \x01(\x04\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0e\n\x06queues\x18\x03 \x03(\t\x12\x0e\n\x06leased\x18\x04 \x01(\x04\x12/\n\x0b\x65xpire_time\x18\x05 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x10\n\x08handlers\x18\x06 \x03(\t\x12\x10\n\x08\x64raining\x18\x07 \x01(\x08\"\x1a\n\x18StartVerificationRequest\"*\n\x19StartVerificationResponse\x12\r\n\x05index\x18\x01 \x01(\x04\"\x18\n\x16GetVerificationRequest\"\xe8\x01\n\x17GetVerificationResponse\x12\x0c\n\x04node\x18\x01 \x01(\r\x12\r\n\x05index\x18\x02 \x01(\x04\x12.\n\x05state\x18\x03 \x01(\x0e\x32\x1f.raftsched.v1.VerificationState\x12\x14\n\x0c\x63ontent_hash\x18\x04 \x01(\t\x12\x12\n\nstate_rows\x18\x05 \x01(\x04\x12\x13\n\x0blog_entries\x18\x06 \x01(\x04\x12\x13\n\x0b\x64uration_ms\x18\x07 \x01(\x03\x12\x0f\n\x07problem\x18\x08 \x01(\t\x12\x0c\n\x04same\x18\t \x03(\r\x12\r\n\x05other\x18\n \x03(\r\"\'\n\rBackupRequest\x12\x16\n\x0ewithout_quorum\x18\x01 \x01(\x08\"\x1e\n\x0e\x42\x61\x63kupResponse\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\"U\n\x0e\x41\x64\x64NodeRequest\x12\n\n\x02id\x18\x01 \x01(\r\x12\x0f\n\x07\x61\x64\x64ress\x18\x02 \x01(\t\x12\x17\n\nrequest_id\x18\x03 \x01(\tH\x00\x88\x01\x01\x42\r\n\x0b_request_id\"4\n\x0f\x41\x64\x64NodeResponse\x12!\n\x05nodes\x18\x01 \x03(\x0b\x32\x12.raftsched.v1.Node\"G\n\x11RemoveNodeRequest\x12\n\n\x02id\x18\x01 \x01(\r\x12\x17\n\nrequest_id\x18\x02 \x01(\tH\x00\x88\x01\x01\x42\r\n\x0b_request_id\"7\n\x12RemoveNodeResponse\x12!\n\x05nodes\x18\x01 \x03(\x0b\x32\x12.raftsched.v1.Node\"O\n\x19TransferLeadershipRequest\x12\n\n\x02to\x18\x01 \x01(\r\x12\x17\n\nrequest_id\x18\x02 \x01(\tH\x00\x88\x01\x01\x42\r\n\x0b_request_id\",\n\x1aTransferLeadershipResponse\x12\x0e\n\x06leader\x18\x01 \x01(\r*\xa7\x01\n\tAlarmKind\x12\x1a\n\x16\x41LARM_KIND_UNSPECIFIED\x10\x00\x12\x1b\n\x17\x41LARM_KIND_DEAD_LETTERS\x10\x01\x12\x13\n\x0f\x41LARM_KIND_DISK\x10\x02\x12\x1a\n\x16\x41LARM_KIND_NO_NEW_WORK\x10\x03\x12\x1a\n\x16\x41LARM_KIND_NODE_BEHIND\x10\x04\x12\x14\n\x10\x41LARM_KIND_CLOCK\x10\x08*\xc8\x01\n\nNodeHealth\x12\x1b\n\x17NODE_HEALTH_UNSPECIFIED\x10\x00\x12\x17\n\x13NODE_HEALTH_SERVING\x10\x01\x12\x19\n\x15NODE_HEALTH_NO_QUORUM\x10\x02\x12\x18\n\x14NODE_HEALTH_DRAINING\x10\x03\x12\x18\n\x14NODE_HEALTH_DIVERGED\x10\x04\x12\x1c\n\x18NODE_HEALTH_NOT_A_MEMBER\x10\x05\x12\x17\n\x13NODE_HEALTH_JOINING\x10\x06*Q\n\x08NodeRole\x12\x19\n\x15NODE_ROLE_UNSPECIFIED\x10\x00\x12\x13\n\x0fNODE_ROLE_VOTER\x10\x01\x12\x15\n\x11NODE_ROLE_LEARNER\x10\x02*\xf4\x01\n\x11VerificationState\x12\"\n\x1eVERIFICATION_STATE_UNSPECIFIED\x10\x00\x12\x1e\n\x1aVERIFICATION_STATE_RUNNING\x10\x01\x12\x1c\n\x18VERIFICATION_STATE_ALONE\x10\x02\x12\x1b\n\x17VERIFICATION_STATE_SAME\x10\x03\x12\x1e\n\x1aVERIFICATION_STATE_DIFFERS\x10\x04\x12\x1e\n\x1aVERIFICATION_STATE_DAMAGED\x10\x05\x12 \n\x1cVERIFICATION_STATE_CANCELLED\x10\x06\x32\xed\x04\n\x0e\x43lusterService\x12L\n\tGetStatus\x12\x1e.raftsched.v1.GetStatusRequest\x1a\x1f.raftsched.v1.GetStatusResponse\x12\x64\n\x11StartVerification\x12&.raftsched.v1.StartVerificationRequest\x1a\'.raftsched.v1.StartVerificationResponse\x12^\n\x0fGetVerification\x12$.raftsched.v1.GetVerificationRequest\x1a%.raftsched.v1.GetVerificationResponse\x12\x45\n\x06\x42\x61\x63kup\x12\x1b.raftsched.v1.BackupRequest\x1a\x1c.raftsched.v1.BackupResponse0\x01\x12\x46\n\x07\x41\x64\x64Node\x12\x1c.raftsched.v1.AddNodeRequest\x1a\x1d.raftsched.v1.AddNodeResponse\x12O\n\nRemoveNode\x12\x1f.raftsched.v1.RemoveNodeRequest\x1a .raftsched.v1.RemoveNodeResponse\x12g\n\x12TransferLeadership\x12\'.raftsched.v1.TransferLeadershipRequest\x1a(.raftsched.v1.TransferLeadershipResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1araftsched/v1/cluster.proto\x12\x0craftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16raftsched/v1/job.proto\";\n\x10GetStatusRequest\x12\'\n\x04read\x18\x01 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"\xfc\x06\n\x11GetStatusResponse\x12\x0c\n\x04node\x18\x01 \x01(\r\x12\x0e\n\x06leader\x18\x02 \x01(\r\x12\x12\n\nhas_quorum\x18\x03 \x01(\x08\x12\x0c\n\x04term\x18\x04 \x01(\x04\x12\x14\n\x0c\x63ommit_index\x18\x05 \x01(\x04\x12\x15\n\rapplied_index\x18\x06 \x01(\x04\x12\x17\n\x0f\x66irst_log_index\x18\x07 \x01(\x04\x12\x14\n\x0cstate_digest\x18\x08 \x01(\t\x12\x34\n\x10replicated_clock\x18\t \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0f\n\x07version\x18\n \x01(\t\x12!\n\x05nodes\x18\x0b \x03(\x0b\x32\x12.raftsched.v1.Node\x12\x14\n\x0cshard_owners\x18\x0c \x03(\r\x12#\n\x06queues\x18\r \x03(\x0b\x32\x13.raftsched.v1.Queue\x12%\n\x07workers\x18\x0e \x03(\x0b\x32\x14.raftsched.v1.Worker\x12\x0c\n\x04jobs\x18\x0f \x01(\x04\x12\x12\n\nexecutions\x18\x10 \x01(\x04\x12\x14\n\x0c\x64\x65\x61\x64_letters\x18\x11 \x01(\x04\x12\x33\n\x0foldest_due_time\x18\x12 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12(\n\x06health\x18\x13 \x01(\x0e\x32\x18.raftsched.v1.NodeHealth\x12\x12\n\ncluster_id\x18\x14 \x01(\t\x12\x1a\n\x12time_zone_database\x18\x15 \x01(\t\x12#\n\x06\x61larms\x18\x16 \x03(\x0b\x32\x13.raftsched.v1.Alarm\x12 \n\x04kept\x18\x17 \x01(\x0b\x32\x12.raftsched.v1.Kept\x12\r\n\x05level\x18\x18 \x01(\r\x12\x15\n\rhighest_level\x18\x19 \x01(\r\x12\x1a\n\x12level_held_back_by\x18\x1a \x03(\t\x12\x10\n\x08warnings\x18\x1b \x03(\t\x12.\n\x0b\x63lock_ahead\x18\x1e \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x37\n\x13\x63lock_set_back_time\x18\x1f \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x34\n\x11\x63lock_set_back_by\x18  \x01(\x0b\x32\x19.google.protobuf.Duration\"?\n\x05\x41larm\x12%\n\x04kind\x18\x01 \x01(\x0e\x32\x17.raftsched.v1.AlarmKind\x12\x0f\n\x07message\x18\x02 \x01(\t\"k\n\x04Kept\x12\x16\n\x0eskipped_ranges\x18\x01 \x01(\x04\x12\x10\n\x08\x61ttempts\x18\x02 \x01(\x04\x12\x13\n\x0brequest_ids\x18\x03 \x01(\x04\x12\x12\n\ndedup_keys\x18\x04 \x01(\x04\x12\x10\n\x08sessions\x18\x05 \x01(\x04\"\x94\x01\n\x04Node\x12\n\n\x02id\x18\x01 \x01(\r\x12\x0f\n\x07\x61\x64\x64ress\x18\x02 \x01(\t\x12\x11\n\tconnected\x18\x03 \x01(\x08\x12\x13\n\x0bmatch_index\x18\x04 \x01(\x04\x12$\n\x04role\x18\x05 \x01(\x0e\x32\x16.raftsched.v1.NodeRole\x12\x0f\n\x07version\x18\x06 \x01(\t\x12\x10\n\x08http_url\x18\x07 \x01(\t\"5\n\x05Queue\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05ready\x18\x02 \x01(\x04\x12\x0f\n\x07workers\x18\x03 \x01(\r\"\x9c\x01\n\x06Worker\x12\x0f\n\x07session\x18\x01 \x01(\x04\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0e\n\x06queues\x18\x03 \x03(\t\x12\x0e\n\x06leased\x18\x04 \x01(\x04\x12/\n\x0b\x65xpire_time\x18\x05 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x10\n\x08handlers\x18\x06 \x03(\t\x12\x10\n\x08\x64raining\x18\x07 \x01(\x08\"\x1a\n\x18StartVerificationRequest\"*\n\x19StartVerificationResponse\x12\r\n\x05index\x18\x01 \x01(\x04\"\x18\n\x16GetVerificationRequest\"\xe8\x01\n\x17GetVerificationResponse\x12\x0c\n\x04node\x18\x01 \x01(\r\x12\r\n\x05index\x18\x02 \x01(\x04\x12.\n\x05state\x18\x03 \x01(\x0e\x32\x1f.raftsched.v1.VerificationState\x12\x14\n\x0c\x63ontent_hash\x18\x04 \x01(\t\x12\x12\n\nstate_rows\x18\x05 \x01(\x04\x12\x13\n\x0blog_entries\x18\x06 \x01(\x04\x12\x13\n\x0b\x64uration_ms\x18\x07 \x01(\x03\x12\x0f\n\x07problem\x18\x08 \x01(\t\x12\x0c\n\x04same\x18\t \x03(\r\x12\r\n\x05other\x18\n \x03(\r\"\'\n\rBackupRequest\x12\x16\n\x0ewithout_quorum\x18\x01 \x01(\x08\"\x1e\n\x0e\x42\x61\x63kupResponse\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\"U\n\x0e\x41\x64\x64NodeRequest\x12\n\n\x02id\x18\x01 \x01(\r\x12\x0f\n\x07\x61\x64\x64ress\x18\x02 \x01(\t\x12\x17\n\nrequest_id\x18\x03 \x01(\tH\x00\x88\x01\x01\x42\r\n\x0b_request_id\"4\n\x0f\x41\x64\x64NodeResponse\x12!\n\x05nodes\x18\x01 \x03(\x0b\x32\x12.raftsched.v1.Node\"G\n\x11RemoveNodeRequest\x12\n\n\x02id\x18\x01 \x01(\r\x12\x17\n\nrequest_id\x18\x02 \x01(\tH\x00\x88\x01\x01\x42\r\n\x0b_request_id\"7\n\x12RemoveNodeResponse\x12!\n\x05nodes\x18\x01 \x03(\x0b\x32\x12.raftsched.v1.Node\"O\n\x19TransferLeadershipRequest\x12\n\n\x02to\x18\x01 \x01(\r\x12\x17\n\nrequest_id\x18\x02 \x01(\tH\x00\x88\x01\x01\x42\r\n\x0b_request_id\",\n\x1aTransferLeadershipResponse\x12\x0e\n\x06leader\x18\x01 \x01(\r*\xa7\x01\n\tAlarmKind\x12\x1a\n\x16\x41LARM_KIND_UNSPECIFIED\x10\x00\x12\x1b\n\x17\x41LARM_KIND_DEAD_LETTERS\x10\x01\x12\x13\n\x0f\x41LARM_KIND_DISK\x10\x02\x12\x1a\n\x16\x41LARM_KIND_NO_NEW_WORK\x10\x03\x12\x1a\n\x16\x41LARM_KIND_NODE_BEHIND\x10\x04\x12\x14\n\x10\x41LARM_KIND_CLOCK\x10\x08*\xc8\x01\n\nNodeHealth\x12\x1b\n\x17NODE_HEALTH_UNSPECIFIED\x10\x00\x12\x17\n\x13NODE_HEALTH_SERVING\x10\x01\x12\x19\n\x15NODE_HEALTH_NO_QUORUM\x10\x02\x12\x18\n\x14NODE_HEALTH_DRAINING\x10\x03\x12\x18\n\x14NODE_HEALTH_DIVERGED\x10\x04\x12\x1c\n\x18NODE_HEALTH_NOT_A_MEMBER\x10\x05\x12\x17\n\x13NODE_HEALTH_JOINING\x10\x06*Q\n\x08NodeRole\x12\x19\n\x15NODE_ROLE_UNSPECIFIED\x10\x00\x12\x13\n\x0fNODE_ROLE_VOTER\x10\x01\x12\x15\n\x11NODE_ROLE_LEARNER\x10\x02*\xf4\x01\n\x11VerificationState\x12\"\n\x1eVERIFICATION_STATE_UNSPECIFIED\x10\x00\x12\x1e\n\x1aVERIFICATION_STATE_RUNNING\x10\x01\x12\x1c\n\x18VERIFICATION_STATE_ALONE\x10\x02\x12\x1b\n\x17VERIFICATION_STATE_SAME\x10\x03\x12\x1e\n\x1aVERIFICATION_STATE_DIFFERS\x10\x04\x12\x1e\n\x1aVERIFICATION_STATE_DAMAGED\x10\x05\x12 \n\x1cVERIFICATION_STATE_CANCELLED\x10\x06\x32\xed\x04\n\x0e\x43lusterService\x12L\n\tGetStatus\x12\x1e.raftsched.v1.GetStatusRequest\x1a\x1f.raftsched.v1.GetStatusResponse\x12\x64\n\x11StartVerification\x12&.raftsched.v1.StartVerificationRequest\x1a\'.raftsched.v1.StartVerificationResponse\x12^\n\x0fGetVerification\x12$.raftsched.v1.GetVerificationRequest\x1a%.raftsched.v1.GetVerificationResponse\x12\x45\n\x06\x42\x61\x63kup\x12\x1b.raftsched.v1.BackupRequest\x1a\x1c.raftsched.v1.BackupResponse0\x01\x12\x46\n\x07\x41\x64\x64Node\x12\x1c.raftsched.v1.AddNodeRequest\x1a\x1d.raftsched.v1.AddNodeResponse\x12O\n\nRemoveNode\x12\x1f.raftsched.v1.RemoveNodeRequest\x1a .raftsched.v1.RemoveNodeResponse\x12g\n\x12TransferLeadership\x12\'.raftsched.v1.TransferLeadershipRequest\x1a(.raftsched.v1.TransferLeadershipResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'raftsched.v1.cluster_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_ALARMKIND']._serialized_start=2415
-  _globals['_ALARMKIND']._serialized_end=2582
-  _globals['_NODEHEALTH']._serialized_start=2585
-  _globals['_NODEHEALTH']._serialized_end=2785
-  _globals['_NODEROLE']._serialized_start=2787
-  _globals['_NODEROLE']._serialized_end=2868
-  _globals['_VERIFICATIONSTATE']._serialized_start=2871
-  _globals['_VERIFICATIONSTATE']._serialized_end=3115
+  _globals['_ALARMKIND']._serialized_start=2433
+  _globals['_ALARMKIND']._serialized_end=2600
+  _globals['_NODEHEALTH']._serialized_start=2603
+  _globals['_NODEHEALTH']._serialized_end=2803
+  _globals['_NODEROLE']._serialized_start=2805
+  _globals['_NODEROLE']._serialized_end=2886
+  _globals['_VERIFICATIONSTATE']._serialized_start=2889
+  _globals['_VERIFICATIONSTATE']._serialized_end=3133
   _globals['_GETSTATUSREQUEST']._serialized_start=133
   _globals['_GETSTATUSREQUEST']._serialized_end=192
   _globals['_GETSTATUSRESPONSE']._serialized_start=195
@@ -51,35 +51,35 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_KEPT']._serialized_start=1154
   _globals['_KEPT']._serialized_end=1261
   _globals['_NODE']._serialized_start=1264
-  _globals['_NODE']._serialized_end=1394
-  _globals['_QUEUE']._serialized_start=1396
-  _globals['_QUEUE']._serialized_end=1449
-  _globals['_WORKER']._serialized_start=1452
-  _globals['_WORKER']._serialized_end=1608
-  _globals['_STARTVERIFICATIONREQUEST']._serialized_start=1610
-  _globals['_STARTVERIFICATIONREQUEST']._serialized_end=1636
-  _globals['_STARTVERIFICATIONRESPONSE']._serialized_start=1638
-  _globals['_STARTVERIFICATIONRESPONSE']._serialized_end=1680
-  _globals['_GETVERIFICATIONREQUEST']._serialized_start=1682
-  _globals['_GETVERIFICATIONREQUEST']._serialized_end=1706
-  _globals['_GETVERIFICATIONRESPONSE']._serialized_start=1709
-  _globals['_GETVERIFICATIONRESPONSE']._serialized_end=1941
-  _globals['_BACKUPREQUEST']._serialized_start=1943
-  _globals['_BACKUPREQUEST']._serialized_end=1982
-  _globals['_BACKUPRESPONSE']._serialized_start=1984
-  _globals['_BACKUPRESPONSE']._serialized_end=2014
-  _globals['_ADDNODEREQUEST']._serialized_start=2016
-  _globals['_ADDNODEREQUEST']._serialized_end=2101
-  _globals['_ADDNODERESPONSE']._serialized_start=2103
-  _globals['_ADDNODERESPONSE']._serialized_end=2155
-  _globals['_REMOVENODEREQUEST']._serialized_start=2157
-  _globals['_REMOVENODEREQUEST']._serialized_end=2228
-  _globals['_REMOVENODERESPONSE']._serialized_start=2230
-  _globals['_REMOVENODERESPONSE']._serialized_end=2285
-  _globals['_TRANSFERLEADERSHIPREQUEST']._serialized_start=2287
-  _globals['_TRANSFERLEADERSHIPREQUEST']._serialized_end=2366
-  _globals['_TRANSFERLEADERSHIPRESPONSE']._serialized_start=2368
-  _globals['_TRANSFERLEADERSHIPRESPONSE']._serialized_end=2412
-  _globals['_CLUSTERSERVICE']._serialized_start=3118
-  _globals['_CLUSTERSERVICE']._serialized_end=3739
+  _globals['_NODE']._serialized_end=1412
+  _globals['_QUEUE']._serialized_start=1414
+  _globals['_QUEUE']._serialized_end=1467
+  _globals['_WORKER']._serialized_start=1470
+  _globals['_WORKER']._serialized_end=1626
+  _globals['_STARTVERIFICATIONREQUEST']._serialized_start=1628
+  _globals['_STARTVERIFICATIONREQUEST']._serialized_end=1654
+  _globals['_STARTVERIFICATIONRESPONSE']._serialized_start=1656
+  _globals['_STARTVERIFICATIONRESPONSE']._serialized_end=1698
+  _globals['_GETVERIFICATIONREQUEST']._serialized_start=1700
+  _globals['_GETVERIFICATIONREQUEST']._serialized_end=1724
+  _globals['_GETVERIFICATIONRESPONSE']._serialized_start=1727
+  _globals['_GETVERIFICATIONRESPONSE']._serialized_end=1959
+  _globals['_BACKUPREQUEST']._serialized_start=1961
+  _globals['_BACKUPREQUEST']._serialized_end=2000
+  _globals['_BACKUPRESPONSE']._serialized_start=2002
+  _globals['_BACKUPRESPONSE']._serialized_end=2032
+  _globals['_ADDNODEREQUEST']._serialized_start=2034
+  _globals['_ADDNODEREQUEST']._serialized_end=2119
+  _globals['_ADDNODERESPONSE']._serialized_start=2121
+  _globals['_ADDNODERESPONSE']._serialized_end=2173
+  _globals['_REMOVENODEREQUEST']._serialized_start=2175
+  _globals['_REMOVENODEREQUEST']._serialized_end=2246
+  _globals['_REMOVENODERESPONSE']._serialized_start=2248
+  _globals['_REMOVENODERESPONSE']._serialized_end=2303
+  _globals['_TRANSFERLEADERSHIPREQUEST']._serialized_start=2305
+  _globals['_TRANSFERLEADERSHIPREQUEST']._serialized_end=2384
+  _globals['_TRANSFERLEADERSHIPRESPONSE']._serialized_start=2386
+  _globals['_TRANSFERLEADERSHIPRESPONSE']._serialized_end=2430
+  _globals['_CLUSTERSERVICE']._serialized_start=3136
+  _globals['_CLUSTERSERVICE']._serialized_end=3757
 # @@protoc_insertion_point(module_scope)

@@ -163,20 +163,22 @@ class Kept(_message.Message):
     def __init__(self, skipped_ranges: _Optional[int] = ..., attempts: _Optional[int] = ..., request_ids: _Optional[int] = ..., dedup_keys: _Optional[int] = ..., sessions: _Optional[int] = ...) -> None: ...
 
 class Node(_message.Message):
-    __slots__ = ("id", "address", "connected", "match_index", "role", "version")
+    __slots__ = ("id", "address", "connected", "match_index", "role", "version", "http_url")
     ID_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
     CONNECTED_FIELD_NUMBER: _ClassVar[int]
     MATCH_INDEX_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
+    HTTP_URL_FIELD_NUMBER: _ClassVar[int]
     id: int
     address: str
     connected: bool
     match_index: int
     role: NodeRole
     version: str
-    def __init__(self, id: _Optional[int] = ..., address: _Optional[str] = ..., connected: _Optional[bool] = ..., match_index: _Optional[int] = ..., role: _Optional[_Union[NodeRole, str]] = ..., version: _Optional[str] = ...) -> None: ...
+    http_url: str
+    def __init__(self, id: _Optional[int] = ..., address: _Optional[str] = ..., connected: _Optional[bool] = ..., match_index: _Optional[int] = ..., role: _Optional[_Union[NodeRole, str]] = ..., version: _Optional[str] = ..., http_url: _Optional[str] = ...) -> None: ...
 
 class Queue(_message.Message):
     __slots__ = ("name", "ready", "workers")
