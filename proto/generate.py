@@ -1,9 +1,12 @@
 """Regenerates the gRPC stubs in src/ from the .proto files here: `python proto/generate.py [TARGET_DIR]`."""
 
 import sys
+import tempfile
+from collections.abc import Iterator
 from pathlib import Path
 
 import grpc_tools
+from google.protobuf import descriptor_pb2
 from grpc_tools import protoc
 
 PROTO_DIR = Path(__file__).resolve().parent
@@ -11,18 +14,41 @@ SRC_DIR = PROTO_DIR.parent / "src"
 
 
 def generate(target_dir: Path) -> None:
-    """Writes *_pb2.py, *_pb2.pyi and *_pb2_grpc.py below target_dir, in the packages' folders."""
+    """Writes *_pb2.py, *_pb2.pyi, *_pb2_grpc.py and *_pb2_comments.py below target_dir, in the packages' folders."""
     target_dir.mkdir(parents=True, exist_ok=True)
     sources = sorted(str(path.relative_to(PROTO_DIR)) for path in PROTO_DIR.rglob("*.proto"))
     includes = Path(grpc_tools.__file__).parent / "_proto"
     arguments = ["protoc", f"-I{PROTO_DIR}", f"-I{includes}"]
     arguments += [f"--{kind}={target_dir}" for kind in ("python_out", "pyi_out", "grpc_python_out")]
-    if protoc.main(arguments + sources) != 0:
-        raise SystemExit("protoc failed; its message is above")
+    with tempfile.NamedTemporaryFile() as described:
+        if protoc.main([*arguments, "--include_source_info", f"--descriptor_set_out={described.name}", *sources]) != 0:
+            raise SystemExit("protoc failed; its message is above")
+        for file in descriptor_pb2.FileDescriptorSet.FromString(described.read()).file:
+            if file.package == "raftsched.v1":
+                _write_comments(file, target_dir)
     # protoc writes a service file for each .proto, also for those that have no service.
     for path in target_dir.rglob("*_pb2_grpc.py"):
         if "def add_" not in path.read_text():
             path.unlink()
+
+
+def _write_comments(file: descriptor_pb2.FileDescriptorProto, target_dir: Path) -> None:
+    """The stubs lack the comments, which the OpenAPI document needs."""
+    entries = "".join(f"    {name!r}: {text!r},\n" for name, text in _comments(file))
+    source = f"# Generated from {file.name} by proto/generate.py. DO NOT EDIT!\nCOMMENTS = {{\n{entries}}}\n"
+    (target_dir / file.name.replace(".proto", "_pb2_comments.py")).write_text(source, encoding="utf-8")
+
+
+def _comments(file: descriptor_pb2.FileDescriptorProto) -> Iterator[tuple[str, str]]:
+    """Yields the full name of each element that has a comment, with that comment."""
+    for location in file.source_code_info.location:
+        # The path to an element alternates between the number of a list and a position in that list.
+        if location.leading_comments and len(location.path) % 2 == 0:
+            element, name = file, file.package
+            for number, position in zip(location.path[::2], location.path[1::2], strict=True):
+                element = getattr(element, element.DESCRIPTOR.fields_by_number[number].name)[position]
+                name += f".{element.name}"
+            yield name, "\n\n".join(" ".join(part.split()) for part in location.leading_comments.split("\n\n"))
 
 
 if __name__ == "__main__":

@@ -18,7 +18,7 @@ from raftsched.v1 import job_pb2
 
 _SCHEDULES = ("run_at", "cron", "interval")
 _FIXED = ("namespace", "dependencies", "schedule")
-_OUTPUT_ONLY = (
+OUTPUT_ONLY = (
     "id",
     "state",
     "create_time",
@@ -120,7 +120,7 @@ def _checked_names(request: job_pb2.UpdateJobRequest) -> list[str]:
     if not names:
         raise InvalidField("empty; name the fields of the job that should change", field="update_mask")
     for name in names:
-        if name in _OUTPUT_ONLY:
+        if name in OUTPUT_ONLY:
             raise InvalidField(f"{name} is set by the server only", field="update_mask")
         if name in ("delay", "start_delay", "end_delay"):
             raise InvalidField(f"{name} is input only; name the time that it sets, such as run_at", field="update_mask")
@@ -154,7 +154,7 @@ def _is_same_interval(stored: job_pb2.Job, wanted: job_pb2.Job) -> bool:
 def _settings_of(stored: job_pb2.Job) -> job_pb2.Job:
     settings = job_pb2.Job()
     settings.CopyFrom(stored)
-    for name in _OUTPUT_ONLY:
+    for name in OUTPUT_ONLY:
         settings.ClearField(name)
     return settings
 

@@ -1,0 +1,96 @@
+"""Receives the bodies of requests within bounds of size, time and memory."""
+
+import asyncio
+import codecs
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Any
+
+from aiohttp import web
+from aiohttp.http import HttpProcessingError
+
+from raftsched.api.http.mapping import json_text
+from raftsched.api.http.mapping.shapes import is_json
+from raftsched.api.http.problems import Problem, problem_of_error
+from raftsched.model.errors import TooManyRequests
+
+# Room for the largest payload with every character escaped, and for the largest batch in base64.
+MAX_BYTES = 2 << 20
+MAX_BATCH_BYTES = 32 << 20
+# A parsed value takes up to a hundred bytes, however short its text is.
+MAX_VALUES = 1_000_000
+# All bodies together. Small bodies are always taken, since the number of connections bounds them.
+MAX_HELD_BYTES = 64 << 20
+SMALL_BYTES = 16 << 10
+# A body may pause for this long, and must otherwise keep up this rate.
+PATIENCE_S = 10.0
+MIN_BYTES_PER_S = 10_000
+# `curl -d` sends this type unless told otherwise. Forms of other sites are refused by their origin.
+_CURL_DEFAULT = "application/x-www-form-urlencoded"
+
+
+class Bodies:
+    """One per server."""
+
+    def __init__(self) -> None:
+        self._held_bytes = 0
+
+    @asynccontextmanager
+    async def receive(self, request: web.Request, max_bytes: int) -> AsyncIterator[bytes]:
+        """Yields the body, which counts as held until the block ends. Raises Problem."""
+        if request.body_exists:
+            _check_headers(request)
+            _check_size(request.content_length or 0, max_bytes)
+        loop = asyncio.get_running_loop()
+        deadline_s = loop.time() + PATIENCE_S
+        received, size = bytearray(), 0
+        try:
+            while piece := await _next_piece(request, deadline_s):
+                deadline_s = min(deadline_s + len(piece) / MIN_BYTES_PER_S, loop.time() + PATIENCE_S)
+                size += len(piece)
+                self._held_bytes += len(piece)
+                _check_size(size, max_bytes)
+                if size > SMALL_BYTES and self._held_bytes > MAX_HELD_BYTES:
+                    raise problem_of_error(TooManyRequests("This node holds too many large requests; try again."))
+                received += piece
+            body = bytes(received)
+            received.clear()
+            yield body
+        finally:
+            received.clear()
+            self._held_bytes -= size
+
+
+def parse_body(body: bytes) -> Any:
+    """An empty body stands for an empty object. Raises Problem."""
+    if len(body) > MAX_VALUES and sum(map(body.count, (b",", b"[", b"{"))) > MAX_VALUES:
+        raise Problem("BODY_TOO_LARGE", f"The body has more than {MAX_VALUES:,} commas and brackets; send it in parts.")
+    try:
+        return json_text.parse(body.removeprefix(codecs.BOM_UTF8) or b"{}")
+    except ValueError as error:
+        raise Problem("MALFORMED_REQUEST", f"The body cannot be read as JSON: {error}.") from None
+
+
+async def _next_piece(request: web.Request, deadline_s: float) -> bytes:
+    try:
+        async with asyncio.timeout_at(deadline_s):
+            return await request.content.readany()
+    except TimeoutError:
+        # A broken body ends its connection after the answer.
+        request.content.set_exception(web.RequestPayloadError())
+        raise Problem("BODY_TOO_SLOW", "The rest of the body did not arrive in time; nothing was changed.") from None
+    except (web.RequestPayloadError, HttpProcessingError, ConnectionError):
+        raise Problem("MALFORMED_REQUEST", "The body is cut off or badly chunked; nothing was changed.") from None
+
+
+def _check_headers(request: web.Request) -> None:
+    if request.headers.get("Content-Encoding", "identity").lower() != "identity":
+        raise Problem("UNSUPPORTED_MEDIA_TYPE", "Send the body uncompressed.", headers={"Accept-Encoding": "identity"})
+    content_type = request.headers.get("Content-Type", _CURL_DEFAULT)
+    if content_type != _CURL_DEFAULT and not is_json(content_type):
+        raise Problem("UNSUPPORTED_MEDIA_TYPE", "Send the body as JSON, with Content-Type: application/json.")
+
+
+def _check_size(size: int, max_bytes: int) -> None:
+    if size > max_bytes:
+        raise Problem("BODY_TOO_LARGE", f"The body is larger than {max_bytes >> 20} MiB, the limit for this call.")

@@ -1,0 +1,106 @@
+"""Calls the node's gRPC services from inside its process, through the interceptor that gRPC calls pass."""
+
+import inspect
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass
+from typing import Any, NamedTuple, NoReturn, cast
+from urllib.parse import quote
+
+import grpc
+from aiohttp import web
+from google.protobuf.descriptor import MethodDescriptor
+from google.protobuf.message import Message
+from google.rpc import status_pb2
+
+from raftsched.api.callers import CALLER_KEY, TOKEN_PROPERTY
+from raftsched.api.grpc_types import Handler
+from raftsched.api.http.problems import problem_of_status
+from raftsched.api.server import ApiServer
+
+Metadata = Sequence[tuple[str, str | bytes]]
+_TRACE_KEYS = ("traceparent", "tracestate")
+
+
+@dataclass(slots=True)
+class CallContext:
+    """The part of gRPC's ServicerContext that the services use."""
+
+    address: str
+    metadata: Metadata
+    # The name of the token that the caller showed, for the audit; empty without tokens.
+    token: str
+    # Takes each answer of a stream.
+    receiver: Callable[[Any], Awaitable[None]] | None = None
+
+    def peer(self) -> str:
+        return self.address
+
+    def time_remaining(self) -> None:
+        """HTTP has no deadlines, so the services' own bounds apply."""
+
+    def invocation_metadata(self) -> Metadata:
+        return self.metadata
+
+    def auth_context(self) -> Mapping[str, Iterable[bytes]]:
+        return {TOKEN_PROPERTY: [self.token.encode()]}
+
+    async def send_initial_metadata(self, _metadata: Metadata) -> None:
+        """The headers wait for the first answer, so that a refusal before it still gets its status."""
+
+    async def write(self, answer: object) -> None:
+        assert self.receiver is not None
+        await self.receiver(answer)
+
+    async def abort(self, _code: grpc.StatusCode, _details: str, trailing_metadata: Metadata) -> NoReturn:
+        raise problem_of_status(status_pb2.Status.FromString(dict(trailing_metadata)["grpc-status-details-bin"]))
+
+
+def context_of(request: web.Request, token: str) -> CallContext:
+    """Passes on the caller's stated name, and the trace that the request belongs to."""
+    metadata = [(key, text) for key in _TRACE_KEYS if (text := request.headers.get(key)) and text.isascii()]
+    if name := request.headers.get(CALLER_KEY):
+        metadata.append((CALLER_KEY, quote(name, safe="%", errors="replace")))
+    return CallContext(request.remote or "", metadata, token)
+
+
+class _CallDetails(NamedTuple):
+    method: str
+    invocation_metadata: Metadata
+
+
+class LocalCalls:
+    """Services register here as they do with a gRPC server."""
+
+    def __init__(self, server: ApiServer) -> None:
+        self._interceptor = server.interceptor
+        self._handlers: dict[str, Handler] = {}
+        for service in server.services:
+            service.add_to(cast("grpc.aio.Server", self))
+
+    def add_registered_method_handlers(self, service: str, handlers: Mapping[str, Handler]) -> None:
+        self._handlers |= {f"/{service}/{name}": handler for name, handler in handlers.items()}
+
+    def add_generic_rpc_handlers(self, _handlers: object) -> None:
+        """Generated code registers every handler in both ways."""
+
+    async def call(self, method: MethodDescriptor, request: Message, context: CallContext) -> Any:
+        """Returns the answer, or writes the answers of a stream to the context. Raises Problem."""
+        details = cast("grpc.HandlerCallDetails", _CallDetails(grpc_path(method), context.metadata))
+        handler: Any = await self._interceptor.intercept_service(self._handler_for, details)
+        # The interceptor measures a request by its bytes.
+        admitted = handler.request_deserializer(request.SerializeToString())
+        running = (handler.unary_unary or handler.unary_stream)(admitted, context)
+        if not inspect.isasyncgen(running):
+            return await running
+        async with aclosing(running) as answers:
+            async for answer in answers:
+                await context.write(answer)
+        return None
+
+    async def _handler_for(self, details: grpc.HandlerCallDetails) -> Handler:
+        return self._handlers[details.method]
+
+
+def grpc_path(method: MethodDescriptor) -> str:
+    return f"/{method.containing_service.full_name}/{method.name}"

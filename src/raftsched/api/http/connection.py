@@ -1,0 +1,110 @@
+"""One caller's connection. It adds bounds to aiohttp's, and answers even a request that is cut off or is not HTTP."""
+
+import asyncio
+
+from aiohttp import StreamReader, web
+from aiohttp.http import HttpProcessingError
+
+from raftsched.api.http.problems import Problem
+
+# Half of the usual 1,024 file descriptors: the store, peers and workers need the rest.
+MAX_CONNECTIONS = 512
+# The wait for a request's headers. Load balancers keep idle connections for 60 s, and should be the first to close.
+IDLE_S = 75.0
+# A caller that reads nothing of an answer for this long is dropped.
+UNREAD_S = 60.0
+# A caller that has closed its sending side may still be reading, or may be gone.
+HALF_CLOSED_S = 2.0
+_READ_BUFFER_BYTES = 1 << 16
+
+
+class Connection(web.RequestHandler):
+    """The server's middleware calls `begin` for each request."""
+
+    def __init__(self, server: web.Server) -> None:
+        super().__init__(
+            server,
+            loop=asyncio.get_running_loop(),
+            keepalive_timeout=IDLE_S,
+            access_log=None,  # type: ignore[arg-type]
+            read_bufsize=_READ_BUFFER_BYTES,
+            auto_decompress=False,
+        )
+        self._server = server
+        # The body of the request that is being handled.
+        self._body: StreamReader | None = None
+        self._owes_answer = False
+        self._half_closed = False
+        self._unread_timer: asyncio.TimerHandle | None = None
+
+    def begin(self, request: web.BaseRequest) -> None:
+        self._body = request.content
+        self._end_body_if_cut_off()
+
+    def abort(self) -> None:
+        """Closes at once, which cancels the handler."""
+        if self.transport is not None:
+            self.transport.abort()
+            self.force_close()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        connections = [one for one in self._server.connections if isinstance(one, Connection) and one.connected]
+        if len(connections) > MAX_CONNECTIONS:
+            # The oldest connection without a whole request makes room, so that idlers cannot lock out probes.
+            next(one for one in connections if one._body is None or not one._body.is_eof()).abort()
+
+    def data_received(self, data: bytes) -> None:
+        self._owes_answer |= bool(data)
+        super().data_received(data)
+
+    def eof_received(self) -> bool:  # type: ignore[override]
+        """Returns True to keep the connection open for an answer, which asyncio cannot do with TLS."""
+        if not self._owes_answer or self.ssl_context is not None:
+            return False
+        self._half_closed = True
+        self._end_body_if_cut_off()
+        asyncio.get_running_loop().call_later(HALF_CLOSED_S, self.abort)
+        return True
+
+    def pause_writing(self) -> None:
+        super().pause_writing()
+        if self.transport is not None:
+            self._unread_timer = asyncio.get_running_loop().call_later(UNREAD_S, self.transport.abort)
+
+    def resume_writing(self) -> None:
+        super().resume_writing()
+        if self._unread_timer is not None:
+            self._unread_timer.cancel()
+
+    async def finish_response(
+        self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
+    ) -> tuple[web.StreamResponse, bool]:
+        is_last = self._half_closed or request.content.exception() is not None
+        if is_last:
+            resp.force_close()
+        try:
+            return await super().finish_response(request, resp, start_time)
+        finally:
+            self._body, self._owes_answer = None, False
+            if is_last:
+                self.force_close()
+
+    def handle_error(
+        self, request: web.BaseRequest, status: int = 500, exc: BaseException | None = None, message: str | None = None
+    ) -> web.StreamResponse:
+        if not isinstance(exc, HttpProcessingError):
+            return super().handle_error(request, status, exc, message)
+        cause = exc.message.partition("\n")[0].rstrip(":")[:100]
+        response = Problem("MALFORMED_REQUEST", f"The request is not valid HTTP/1.1: {cause}").response()
+        response.force_close()
+        return response
+
+    def _end_body_if_cut_off(self) -> None:
+        if self._half_closed and self._body is not None and not self._body.is_eof():
+            self._body.set_exception(web.RequestPayloadError())
+
+
+def connection_of(request: web.BaseRequest) -> Connection:
+    assert isinstance(request.protocol, Connection)
+    return request.protocol

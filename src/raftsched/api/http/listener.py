@@ -1,0 +1,75 @@
+"""Opens the socket of the HTTP port. A node does that first, because it tells its peers the address."""
+
+import logging
+import socket
+import ssl
+from dataclasses import dataclass
+from urllib.parse import urlsplit
+
+from raftsched.node.config import NodeConfig
+from raftsched.node.http_settings import DEFAULT_PORT_DISTANCE, OFF, origin_of
+from raftsched.raft.peer_connection import peer_address, split_address
+
+log = logging.getLogger(__name__)
+
+_LOOPBACK = "127.0.0.1"
+
+
+@dataclass(frozen=True, slots=True)
+class Listener:
+    """`url` is where browsers reach the port, and `names` are the host names that it answers to."""
+
+    socket: socket.socket
+    tls: ssl.SSLContext | None
+    url: str
+    names: frozenset[str]
+
+
+def open_listener(config: NodeConfig) -> Listener | None:
+    """Returns None if the port is switched off. Raises OSError."""
+    settings = config.http
+    if settings.listen == OFF:
+        return None
+    tls = _tls_context(config)
+    opened = _bind(*split_address(settings.listen)) if settings.listen else _bind_default(config)
+    own_host = split_address(config.peers[config.node_id])[0]
+    bound_host, port = opened.getsockname()[:2]
+    host = own_host if bound_host in ("0.0.0.0", "::") else split_address(settings.listen)[0] or bound_host
+    authority = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    url = origin_of(settings.url or f"{'https' if tls else 'http'}://{authority}")
+    names = (own_host, host, socket.gethostname(), urlsplit(url).hostname or host, *settings.hosts)
+    return Listener(opened, tls, url, frozenset(name.lower().removesuffix(".") for name in names))
+
+
+def _bind_default(config: NodeConfig) -> socket.socket:
+    """Nobody asked for this port, so it must keep neither this node nor another member from starting."""
+    port = split_address(config.listen)[1] + DEFAULT_PORT_DISTANCE
+    of_members = {split(address)[1] for address in config.peers.values() for split in (split_address, peer_address)}
+    if port in of_members or port > 65_535:
+        return _bind(_LOOPBACK, 0)
+    try:
+        return _bind(_LOOPBACK, port)
+    except OSError as error:
+        log.warning("%s; taking a free port instead, since --http-listen names none", error)
+        return _bind(_LOOPBACK, 0)
+
+
+def _bind(host: str, port: int) -> socket.socket:
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    try:
+        return socket.create_server(("" if host == "*" else host, port), family=family, dualstack_ipv6=host == "::")
+    except (OSError, ValueError) as error:
+        raise OSError(f"cannot listen for HTTP on {host}:{port}: {error}") from error
+
+
+def _tls_context(config: NodeConfig) -> ssl.SSLContext | None:
+    certificate, key = config.http.certificate, config.http.key
+    if certificate is None:
+        return None
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    try:
+        # Without a password, OpenSSL would ask the terminal for that of an encrypted key.
+        context.load_cert_chain(certificate, key, password="")
+    except OSError as error:
+        raise OSError(f"{certificate} and {key} are not a certificate and its unencrypted key: {error}") from error
+    return context

@@ -1,0 +1,87 @@
+"""Reads and writes JSON strictly, within bounds, and without changing the digits of a payload's numbers."""
+
+import json
+from collections import Counter
+from dataclasses import dataclass
+from typing import Any, NoReturn
+
+MAX_DEPTH = 200
+
+
+@dataclass(frozen=True, slots=True)
+class ExactNumber:
+    """A number that a float would round or spell differently, such as 19.90."""
+
+    text: str
+
+
+def parse(data: bytes) -> Any:
+    """Raises ValueError with a phrase that says why the data is not acceptable."""
+    too_deep = ValueError(f"nested more than {MAX_DEPTH} levels deep")
+    try:
+        value = _DECODER.decode(data.decode())
+    except RecursionError:
+        raise too_deep from None
+    except UnicodeDecodeError as error:
+        raise ValueError(f"byte {error.start} is not UTF-8") from None
+    if data.count(b"[") + data.count(b"{") > MAX_DEPTH and _depth(value) > MAX_DEPTH:
+        raise too_deep
+    return value
+
+
+def serialize(value: Any, *, split_levels: int = 0) -> bytes:
+    """Returns compact UTF-8. Other threads get a turn between the values of the outer `split_levels`."""
+    # A lone surrogate becomes the escape that it was read from.
+    return _text(value, split_levels).encode(errors="backslashreplace")
+
+
+def _text(value: Any, split_levels: int) -> str:
+    if isinstance(value, ExactNumber):
+        return value.text
+    if not isinstance(value, dict | list):
+        return _ENCODER.encode(value)
+    if not split_levels:
+        try:
+            return _ENCODER.encode(value)
+        except TypeError:
+            # The value holds an ExactNumber, which the library cannot write.
+            split_levels = 2 * MAX_DEPTH
+    if isinstance(value, list):
+        return "[" + ",".join([_text(item, split_levels - 1) for item in value]) + "]"
+    return "{" + ",".join([f"{_text(key, 0)}:{_text(item, split_levels - 1)}" for key, item in value.items()]) + "}"
+
+
+def _depth(value: Any) -> int:
+    depth, level = 0, [value]
+    while containers := [one for one in level if isinstance(one, (dict, list))]:
+        depth += 1
+        level = [item for one in containers for item in (one.values() if isinstance(one, dict) else one)]
+    return depth
+
+
+def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    members = dict(pairs)
+    if len(members) < len(pairs):
+        ((key, _),) = Counter(key for key, _ in pairs).most_common(1)
+        raise ValueError(f"the key {key[:60]!r} comes twice in one object")
+    return members
+
+
+def _fraction(text: str) -> float | ExactNumber:
+    return number if repr(number := float(text)) == text else ExactNumber(text)
+
+
+def _whole(text: str) -> int | ExactNumber:
+    # Converting digits takes quadratic time.
+    return int(text) if len(text) <= 40 else ExactNumber(text)
+
+
+def _constant(text: str) -> NoReturn:
+    raise ValueError(f"JSON has no {text}")
+
+
+# The hooks are Python functions, so a long parse on a thread lets the event loop run.
+_DECODER = json.JSONDecoder(
+    object_pairs_hook=_object, parse_float=_fraction, parse_int=_whole, parse_constant=_constant
+)
+_ENCODER = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), check_circular=False)

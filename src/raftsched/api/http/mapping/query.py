@@ -1,0 +1,45 @@
+"""Reads the parameters of a URL as the JSON document that they stand for."""
+
+from collections.abc import Iterable, Mapping
+from functools import cache
+from typing import Any
+
+from raftsched.api.http.mapping.reading import unknown_key
+from raftsched.api.http.mapping.scalars import TEXT, Field, scalar_of
+from raftsched.api.http.mapping.shapes import keys_of, map_value
+from raftsched.api.http.problems import invalid
+
+
+@cache
+def parameters_of(message_type: Any) -> Mapping[str, Field]:
+    """The field of each parameter. Dots separate the keys of nested objects."""
+    found = {}
+    for key, (*_, field) in keys_of(message_type).items():
+        if scalar_of(field) or map_value(field):
+            found[key] = field
+        elif not field.is_repeated:
+            found |= {f"{key}.{name}": inner for name, inner in parameters_of(field.message_type).items()}
+    return found
+
+
+def query_document(known: Mapping[str, Field], parameters: Iterable[tuple[str, str]]) -> dict[str, Any]:
+    """Lists repeat their parameter, and so do maps, with "key=value" each time. Raises Problem."""
+    document: dict[str, Any] = {}
+    for name, text in parameters:
+        if (field := known.get(name)) is None:
+            raise invalid((name,), unknown_key(name, known) if known else "this call takes its input in the body")
+        if not text and field.type != field.TYPE_BOOL:
+            continue
+        *outer, key = name.split(".")
+        target = document
+        for part in outer:
+            target = target.setdefault(part, {})
+        if map_value(field):
+            label, equals, value = text.partition("=")
+            if not equals or target.setdefault(key, {}).setdefault(label, value) != value:
+                raise invalid((name,), f"write {name}=KEY=VALUE, once for each key")
+        elif field.is_repeated:
+            target.setdefault(key, []).extend([text] if scalar_of(field) is TEXT else text.split(","))
+        elif target.setdefault(key, text) != text:
+            raise invalid((name,), "takes only one value")
+    return document

@@ -1,0 +1,134 @@
+"""Fills a request message from JSON. Every function raises Problem with the place of the first wrong value."""
+
+from collections.abc import Iterable, Mapping
+from difflib import get_close_matches
+from typing import Any
+
+from raftsched.api.http.mapping import json_text
+from raftsched.api.http.mapping.scalars import BASE64, TEXT, Field, Scalar, scalar_of
+from raftsched.api.http.mapping.shapes import JOB_TYPES, is_bytes, is_json, keys_of, map_value, shape_of
+from raftsched.api.http.problems import Place, invalid
+
+# Answers hold these keys beside a resource's own. They are ignored, so that an answer can be edited and sent back.
+_ONLY_IN_ANSWERS = {"index", "existed", "recent_executions"}
+# The services have lower limits. This bound only keeps "{}," from growing into a message a million times.
+MAX_OBJECTS_IN_LIST = 100_000
+
+
+def read_into(message: Any, document: Any, place: Place = ()) -> None:
+    """Sets the fields that the document names. A null leaves its field unset."""
+    if not isinstance(document, dict):
+        raise invalid(place, "must be an object" if place else "The body must be a JSON object.")
+    message_type = message.DESCRIPTOR
+    known, shape = keys_of(message_type), shape_of(message_type)
+    is_job = message_type.name == "Job"
+    inner: dict[str, dict[str, Any]] = {}
+    for key, value in document.items():
+        if key in shape.members:
+            if value is not None:
+                set_path(message, shape.members[key], value, (*place, key))
+        elif key in known:
+            inner.setdefault(known[key][0].name, {})[key] = value
+        elif key == "type" and "cron_expr" in known:
+            if not is_job:
+                inner.setdefault("job", {})[key] = value
+        elif key not in _ONLY_IN_ANSWERS or not (is_job or shape.flattened):
+            raise invalid((*place, key), unknown_key(key, known))
+    for name, part in inner.items():
+        getattr(message, name).SetInParent()
+        read_into(getattr(message, name), part, place)
+    if is_job:
+        _check_type(message, document.get("type"), (*place, "type"))
+        _settle_content_type(message, document, place)
+
+
+def set_path(message: Any, path: tuple[Field, ...], value: Any, place: Place) -> None:
+    """Sets the last field of the path. A field that has two spellings may be set twice, but only to the same value."""
+    if value == [] and path[-1].is_repeated:
+        return
+    field, *deeper = path
+    if field.containing_oneof and (rival := message.WhichOneof(field.containing_oneof.name)) not in (None, field.name):
+        raise invalid(place, f"cannot be combined with {rival}; give only one of them")
+    if deeper:
+        set_path(getattr(message, field.name), tuple(deeper), value, place)
+    elif map_value(field):
+        _set_map(getattr(message, field.name), field, value, place)
+    elif field.is_repeated:
+        _set_list(getattr(message, field.name), field, value, place)
+    elif (scalar := scalar_of(field)) is None:
+        getattr(message, field.name).SetInParent()
+        read_into(getattr(message, field.name), value, place)
+    elif field.message_type:
+        getattr(message, field.name).CopyFrom(_read(scalar, value, place))
+    else:
+        wanted = _bytes(value, place) if is_bytes(field) else _read(scalar, value, place)
+        _check_same(getattr(message, field.name), wanted, place)
+        setattr(message, field.name, wanted)
+
+
+def unknown_key(key: str, known: Iterable[str]) -> str:
+    if similar := get_close_matches(key[:60], known, 1):
+        return f"is not known; did you mean {similar[0]}?"
+    return f"is not known; the choices are {', '.join(known) or 'none'}"
+
+
+def _set_map(target: Any, field: Field, value: Any, place: Place) -> None:
+    if not isinstance(value, dict):
+        raise invalid(place, "must be an object")
+    scalar = scalar_of(map_value(field))
+    assert scalar is not None, "the maps of requests hold single values"
+    for key, item in value.items():
+        target[_read(TEXT, key, place)] = _read(scalar, item, (*place, key))
+
+
+def _set_list(target: Any, field: Field, value: Any, place: Place) -> None:
+    if not isinstance(value, list):
+        raise invalid(place, "must be an array")
+    if scalar := scalar_of(field):
+        wanted = [_read(scalar, item, (*place, position)) for position, item in enumerate(value)]
+        _check_same([*target], wanted, place)
+        if not target:
+            target.extend(wanted)
+        return
+    if len(value) > MAX_OBJECTS_IN_LIST:
+        raise invalid(place, f"{len(value):,} items are too many for one request")
+    for position, item in enumerate(value):
+        read_into(target.add(), item, (*place, position))
+
+
+def _read(scalar: Scalar, value: Any, place: Place) -> Any:
+    try:
+        return scalar.read(value)
+    except ValueError as error:
+        raise invalid(place, str(error)) from None
+
+
+def _bytes(value: Any, place: Place) -> Any:
+    key = str(place[-1])
+    if key.endswith("_base64"):
+        return _read(BASE64, value, place)
+    return _read(TEXT, value, place).encode() if key.endswith("_text") else json_text.serialize(value)
+
+
+def _check_same(before: Any, wanted: Any, place: Place) -> None:
+    if before and before != wanted:
+        raise invalid(place, "another part of the request gives this field a different value; give it only once")
+
+
+def _check_type(job: Any, given: Any, place: Place) -> None:
+    schedule = job.WhichOneof("schedule")
+    if given not in (None, *JOB_TYPES.values()):
+        raise invalid(place, "must be one_off or recurring")
+    # A job with dependencies recurs if an upstream does.
+    if given not in (None, JOB_TYPES[schedule]) and schedule != "dependencies":
+        needs = "cron_expr, cron or interval" if given == "recurring" else "run_at, delay or depends_on"
+        raise invalid(place, f"a {given} job needs {needs}" + (f", not {schedule}" if schedule else ""))
+
+
+def _settle_content_type(job: Any, document: Mapping[str, Any], place: Place) -> None:
+    if document.get("payload") is not None:
+        job.content_type = job.content_type or "application/json"
+        if not is_json(job.content_type):
+            raise invalid((*place, "payload"), "is only for JSON content types; use payload_text or payload_base64")
+    elif document.get("payload_text") is not None:
+        job.content_type = job.content_type or "text/plain; charset=utf-8"

@@ -1,0 +1,67 @@
+"""Turns an answer into JSON. Every key is always there, except for the unused forms of a bytes field."""
+
+from collections.abc import Callable
+from contextlib import suppress
+from functools import cache
+from typing import Any
+
+from raftsched.api.http.mapping import json_text
+from raftsched.api.http.mapping.scalars import BASE64, Field, scalar_of
+from raftsched.api.http.mapping.shapes import JOB_TYPES, is_bytes, is_json, map_value, place_of, shape_of
+from raftsched.api.http.problems import problem_of_status
+from raftsched.v1 import job_pb2
+
+_Getter = Callable[[Any], Any]
+
+
+def document_of(message: Any) -> dict[str, Any]:
+    if isinstance(message, job_pb2.CreateError):
+        problem = problem_of_status(message)
+        problem.place = place_of(job_pb2.CreateJobRequest.DESCRIPTOR, problem.field, None)
+        return problem.document()
+    document: dict[str, Any] = {}
+    for field in shape_of(message.DESCRIPTOR).flattened:
+        document |= document_of(getattr(message, field.name))
+    for key, get in _getters(message.DESCRIPTOR).items():
+        value = get(message)
+        if isinstance(value, bytes):
+            document |= _forms(key, value, getattr(message, "content_type", ""))
+        else:
+            document[key] = value
+    if isinstance(message, job_pb2.Job):
+        document["type"] = JOB_TYPES[message.WhichOneof("schedule")]
+    return document
+
+
+@cache
+def _getters(message_type: Any) -> dict[str, _Getter]:
+    members = shape_of(message_type).members.items()
+    return {key: _getter(*path) for key, path in members if not is_bytes(path[-1]) or key == path[-1].name}
+
+
+def _getter(field: Field, *deeper: Field) -> _Getter:
+    name = field.name
+    scalar = scalar_of(map_value(field) or field)
+    write = _getter(*deeper) if deeper else bytes if is_bytes(field) else scalar.write if scalar else document_of
+    if map_value(field):
+        return lambda message: {str(key): write(value) for key, value in sorted(getattr(message, name).items())}
+    if field.is_repeated:
+        return lambda message: [write(value) for value in getattr(message, name)]
+    if field.has_presence:
+        return lambda message: write(getattr(message, name)) if message.HasField(name) else None
+    return lambda message: write(getattr(message, name))
+
+
+def _forms(key: str, data: bytes, content_type: str) -> dict[str, Any]:
+    """Data without a content type, such as a result, counts as JSON if it parses."""
+    if not data:
+        return {key: None}
+    if not content_type or is_json(content_type):
+        with suppress(ValueError):
+            # A null stands for no data, so the text "null" takes the other forms.
+            if (value := json_text.parse(data)) is not None:
+                return {key: value}
+    forms = {f"{key}_base64": BASE64.write(data)}
+    with suppress(UnicodeDecodeError):
+        forms[f"{key}_text"] = data.decode()
+    return forms

@@ -1,0 +1,124 @@
+"""Builds the message of an RPC from the path, query, headers and body of an HTTP request."""
+
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any
+
+from aiohttp import web
+from google.protobuf.message_factory import GetMessageClass
+
+from raftsched.api.http.bodies import parse_body
+from raftsched.api.http.mapping.query import query_document
+from raftsched.api.http.mapping.reading import read_into, set_path
+from raftsched.api.http.mapping.shapes import fields_along, keys_of, place_of
+from raftsched.api.http.problems import Problem, invalid
+from raftsched.api.http.route import HEADER_OF_FIELD, Route
+from raftsched.api.job_parts import PARTS
+from raftsched.v1 import job_pb2
+
+
+def request_message(route: Route, request: web.Request, variables: Mapping[str, str], body: bytes) -> Any:
+    """Raises Problem."""
+    message = GetMessageClass(route.method.input_type)()
+    document = parse_body(body)
+    if document and not route.has_body:
+        raise Problem("MALFORMED_REQUEST", f"{route.verb} takes its input in the URL, not in a body.")
+    read_into(message, document)
+    with _written_as("parameter"):
+        _read_query(message, route, request)
+        for name, text in variables.items():
+            if name != route.id_or_name or is_id(text):
+                set_path(message, route.variables[name], text, (name,))
+            elif route.name_field:
+                named = {"namespace": request.query.get("namespace"), "name": text}
+                set_path(message, (route.name_field,), named, (name,))
+    with _written_as("header"):
+        _read_headers(message, route, request)
+    if isinstance(message, job_pb2.UpdateJobRequest):
+        message.update_mask.paths.extend(_changed_fields(document))
+    return message
+
+
+def locate(problem: Problem, route: Route, request: web.Request, body: bytes) -> None:
+    """Points a service's refusal of a field at the part of the HTTP request that the field came from."""
+    in_path = {".".join(field.name for field in path): name for name, path in route.variables.items()}
+    if route.name_field:
+        in_path |= {
+            f"{route.name_field.name}.name": route.id_or_name,
+            f"{route.name_field.name}.namespace": "namespace",
+        }
+    if (header := HEADER_OF_FIELD.get(problem.field)) and header in request.headers:
+        problem.source, problem.place = "header", (header,)
+    elif problem.field in in_path:
+        problem.source, problem.place = "parameter", (in_path[problem.field],)
+    elif problem.field not in ("update_mask", "request"):
+        problem.source = "pointer" if route.has_body else "parameter"
+        problem.place = place_of(route.method.input_type, problem.field, parse_body(body))
+
+
+def is_id(text: str) -> bool:
+    return re.fullmatch(r"(job_)?[0-9]+", text) is not None
+
+
+def wanted_etags(request: web.Request) -> list[str]:
+    """The tags of If-Match; none if any will do. Proxies that compress an answer mark its tag as weak."""
+    header = request.headers.get("If-Match", "*")
+    return [] if header == "*" else [_unquoted(tag.strip().removeprefix("W/")) for tag in header.split(",")]
+
+
+def _read_query(message: Any, route: Route, request: web.Request) -> None:
+    parameters = [*request.query.items()]
+    path = keys_of(message.DESCRIPTOR).get("namespace")
+    if "namespace" in request.query and "namespace" not in route.parameters and (path or route.id_or_name):
+        # The namespace belongs to a name in the path, so calls with a body take it from the URL too.
+        parameters.remove(("namespace", request.query["namespace"]))
+        if path and not route.id_or_name:
+            set_path(message, path, request.query["namespace"], ("namespace",))
+    read_into(message, query_document(route.parameters, parameters))
+
+
+def _read_headers(message: Any, route: Route, request: web.Request) -> None:
+    if route.takes("after_index") and (last := request.headers.get("Last-Event-ID")):
+        # A browser that reconnects sends its first URL again.
+        message.ClearField("after_index")
+        set_path(message, fields_along(message.DESCRIPTOR, "after_index"), last, ("Last-Event-ID",))
+    header = HEADER_OF_FIELD["request_id"]
+    for key in map(_unquoted, request.headers.getall(header, ())):
+        if route.takes("request_id"):
+            set_path(message, fields_along(message.DESCRIPTOR, "request_id"), key, (header,))
+        elif isinstance(message, job_pb2.BulkCreateJobsRequest):
+            for position, one in enumerate(message.requests):
+                if not one.HasField("request_id"):
+                    set_path(one, fields_along(one.DESCRIPTOR, "request_id"), key and f"{key}/{position}", (header,))
+
+
+def _changed_fields(document: Mapping[str, Any]) -> list[str]:
+    """A PATCH changes the fields that its body names, and only the named parts of a field that has parts."""
+    known = keys_of(job_pb2.Job.DESCRIPTOR)
+    paths = []
+    for key, value in document.items():
+        if key in PARTS and value is not None:
+            paths += [f"{key}.{part}" for part in value]
+        elif key in known and key not in ("job_id", "etag"):
+            paths.append(".".join(field.name for field in known[key]))
+    if "payload" in paths:
+        paths.append("content_type")
+    if not paths:
+        raise invalid((), 'The body names no field to change; send for example {"priority": 5}.')
+    return sorted(set(paths))
+
+
+def _unquoted(text: str) -> str:
+    """Reads a string of a structured header (RFC 8941), or the same without quotes."""
+    quoted = re.fullmatch(r'"(.*)"', text)
+    return re.sub(r'\\(["\\])', r"\1", quoted[1]) if quoted else text
+
+
+@contextmanager
+def _written_as(source: str) -> Iterator[None]:
+    try:
+        yield
+    except Problem as problem:
+        problem.source = source
+        raise

@@ -1,0 +1,97 @@
+"""One row of the REST table, and what follows from it."""
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import cached_property
+from importlib import import_module
+from typing import Any
+
+from raftsched.api.http.mapping.query import parameters_of
+from raftsched.api.http.mapping.scalars import Field
+from raftsched.api.http.mapping.shapes import fields_along, keys_of
+
+_VARIABLE = re.compile(r"\{(\w+)(?:=([\w.]+))?\}")
+# The headers that stand for a field of the request.
+HEADER_OF_FIELD = {"request_id": "Idempotency-Key", "etag": "If-Match", "after_index": "Last-Event-ID"}
+
+
+@dataclass(frozen=True)
+class Route:
+    """In `template`, "{job_id=id}" is a variable that sets the request's field `id`; "{name}" sets `name`."""
+
+    verb: str
+    template: str
+    # "Job.PauseJob" is that method of JobService in job.proto.
+    rpc: str
+    # For a call that answers 201: the path of the new resource, with keys of the answer in braces; "" if it has none.
+    creates: str | None = None
+    # Set where the verb misleads: a POST that only reads, or a GET that reveals secrets.
+    role: str = ""
+    # Tells apart the routes of one RPC in the OpenAPI document.
+    name: str = ""
+
+    @property
+    def needs_write_role(self) -> bool:
+        return self.role == "write" if self.role else self.verb != "GET"
+
+    @property
+    def has_body(self) -> bool:
+        return self.verb not in ("GET", "DELETE")
+
+    @property
+    def status(self) -> int:
+        return 200 if self.creates is None else 201
+
+    @cached_property
+    def method(self) -> Any:
+        """The descriptor of the RPC."""
+        service, name = self.rpc.split(".")
+        file = import_module(f"raftsched.v1.{service.lower()}_pb2").DESCRIPTOR
+        return file.services_by_name[f"{service}Service"].methods_by_name[name]
+
+    @cached_property
+    def path(self) -> str:
+        """The template as callers see it."""
+        return _VARIABLE.sub(r"{\1}", self.template)
+
+    @cached_property
+    def pattern(self) -> re.Pattern[str]:
+        """Matches a path that is still percent-encoded, so that names may hold slashes and colons."""
+        return re.compile(_VARIABLE.sub(r"(?P<\1>[^/:]+)", self.template) + "/?")
+
+    @cached_property
+    def variables(self) -> Mapping[str, tuple[Field, ...]]:
+        """The path of fields that each variable sets."""
+        found = _VARIABLE.findall(self.template)
+        return {name: fields_along(self.method.input_type, target or name) for name, target in found}
+
+    @cached_property
+    def parameters(self) -> Mapping[str, Field]:
+        """The fields that the query may set."""
+        if self.has_body:
+            return {}
+        everything = parameters_of(self.method.input_type)
+        return {name: field for name, field in everything.items() if name.partition(".")[0] not in self.keys_in_path}
+
+    @cached_property
+    def keys_in_path(self) -> set[str]:
+        """The keys of the request that the path sets or rules out."""
+        taken = [self.name_field]
+        for *_, field in self.variables.values():
+            taken += field.containing_oneof.fields if field.containing_oneof else [field]
+        return {key for key, path in keys_of(self.method.input_type).items() if path[-1] in taken}
+
+    @cached_property
+    def id_or_name(self) -> str:
+        """The variable that takes a name as well as an id; empty if there is none."""
+        return next((name for name in self.variables if name in ("job_id", "workflow_id")), "")
+
+    @cached_property
+    def name_field(self) -> Field | None:
+        """The field for such a name, if the RPC looks up names itself."""
+        fields = self.method.input_type.fields if self.id_or_name else ()
+        return next((field for field in fields if field.message_type and field.message_type.name == "JobName"), None)
+
+    def takes(self, field_name: str) -> bool:
+        return field_name in self.method.input_type.fields_by_name

@@ -1,0 +1,124 @@
+"""The REST table: the verb and path of every RPC."""
+
+from urllib.parse import unquote
+
+from raftsched.api.http.problems import Problem
+from raftsched.api.http.route import Route
+
+GET_JOB = Route("GET", "/api/jobs/{job_id=id}", "Job.GetJob")
+LIST_EXECUTIONS = Route("GET", "/api/jobs/{job_id}/executions", "Execution.ListExecutions")
+BACKUP = Route("GET", "/api/backup", "Cluster.Backup", role="write")
+EVENTS = Route("GET", "/api/events", "Event.WatchEvents")
+
+ROUTES = (
+    Route("POST", "/api/jobs", "Job.CreateJob", creates="/api/jobs/{job_id}"),
+    Route("POST", "/api/jobs:batch-create", "Job.BatchCreateJobs", creates=""),
+    Route("POST", "/api/jobs:bulk-create", "Job.BulkCreateJobs"),
+    Route("GET", "/api/jobs", "Job.ListJobs"),
+    GET_JOB,
+    Route("PATCH", "/api/jobs/{job_id=job.id}", "Job.UpdateJob"),
+    Route("DELETE", "/api/jobs/{job_id=id}", "Job.CancelJob"),
+    Route("POST", "/api/jobs/{job_id=id}:pause", "Job.PauseJob"),
+    Route("POST", "/api/jobs/{job_id=id}:resume", "Job.ResumeJob"),
+    Route("POST", "/api/jobs/{job_id=id}:trigger", "Job.TriggerJob"),
+    Route("POST", "/api/jobs/{job_id=id}:reschedule", "Job.RescheduleJob"),
+    Route("POST", "/api/jobs/{job_id=id}:delete", "Job.DeleteJob"),
+    Route("POST", "/api/schedules:preview", "Job.PreviewSchedule", role="read"),
+    Route("POST", "/api/schedules:compare", "Forecast.CompareSchedules", role="read"),
+    Route("GET", "/api/clock-changes", "Forecast.ListClockChanges"),
+    Route("GET", "/api/load", "Forecast.GetLoad"),
+    Route("GET", "/api/jobs/{job_id}/explanation", "Explain.Explain", name="ExplainJob"),
+    Route("GET", "/api/executions/{execution_id}/explanation", "Explain.Explain", name="ExplainExecution"),
+    Route("GET", "/api/queues/{name=queue}/explanation", "Explain.Explain", name="ExplainQueue"),
+    Route("GET", "/api/executions", "Execution.ListExecutions", name="ListAllExecutions"),
+    LIST_EXECUTIONS,
+    Route("GET", "/api/jobs/{job_id}/occurrences", "Execution.ListOccurrences"),
+    Route("GET", "/api/jobs/{job_id}/skipped", "Execution.ListSkippedOccurrences"),
+    Route("GET", "/api/executions/{execution_id=id}", "Execution.GetExecution"),
+    Route("GET", "/api/executions/{execution_id}/result", "Execution.GetResult"),
+    Route("POST", "/api/executions/{execution_id=id}:cancel", "Execution.CancelExecution"),
+    Route("GET", "/api/dead-letter", "Execution.ListDeadLetters"),
+    Route("POST", "/api/dead-letter:replay", "Execution.ReplayDeadLetters"),
+    Route("POST", "/api/dead-letter:discard", "Execution.DiscardDeadLetters"),
+    Route("GET", "/api/failure-groups", "Execution.ListFailureGroups"),
+    Route("POST", "/api/bulk-actions:preview", "Bulk.PreviewBulkAction", role="read"),
+    Route("POST", "/api/bulk-actions", "Bulk.CreateBulkAction", creates="/api/bulk-actions/{id}"),
+    Route("GET", "/api/bulk-actions", "Bulk.ListBulkActions"),
+    Route("GET", "/api/bulk-actions/{id}", "Bulk.GetBulkAction"),
+    Route("POST", "/api/bulk-actions/{id}:cancel", "Bulk.CancelBulkAction"),
+    Route("GET", "/api/queues", "Queue.ListQueues"),
+    Route("GET", "/api/queues/{name}", "Queue.GetQueue"),
+    Route("POST", "/api/queues/{name}:pause", "Queue.PauseQueue"),
+    Route("POST", "/api/queues/{name}:resume", "Queue.ResumeQueue"),
+    Route("GET", "/api/workers", "Queue.ListWorkers"),
+    Route("GET", "/api/workflows", "Workflow.ListWorkflows"),
+    Route("POST", "/api/workflows", "Workflow.CreateWorkflow", creates="/api/workflows/{workflow_id}"),
+    Route("GET", "/api/workflows/{workflow_id=id}", "Workflow.GetWorkflow"),
+    Route("GET", "/api/workflows/{workflow_id=id}/run", "Workflow.GetWorkflowRun"),
+    Route("GET", "/api/workflows/{workflow_id=id}/runs", "Workflow.ListWorkflowRuns"),
+    Route("DELETE", "/api/workflows/{workflow_id=id}", "Workflow.CancelWorkflow"),
+    Route("POST", "/api/workflows/{workflow_id=id}:pause", "Workflow.PauseWorkflow"),
+    Route("POST", "/api/workflows/{workflow_id=id}:resume", "Workflow.ResumeWorkflow"),
+    Route("POST", "/api/workflows/{workflow_id=id}:trigger", "Workflow.TriggerWorkflow"),
+    Route("POST", "/api/workflows/{workflow_id=id}:delete", "Workflow.DeleteWorkflow"),
+    Route("GET", "/api/backfills:preview", "Backfill.PreviewBackfill"),
+    Route("POST", "/api/backfills", "Backfill.CreateBackfill", creates="/api/backfills/{id}"),
+    Route("GET", "/api/backfills", "Backfill.ListBackfills"),
+    Route("GET", "/api/backfills/{id}", "Backfill.GetBackfill"),
+    Route("POST", "/api/backfills/{id}:cancel", "Backfill.CancelBackfill"),
+    Route("GET", "/api/calendars", "Calendar.ListCalendars"),
+    Route("GET", "/api/calendars/{name}", "Calendar.GetCalendar"),
+    Route("PUT", "/api/calendars/{name=calendar.name}", "Calendar.PutCalendar"),
+    Route("DELETE", "/api/calendars/{name}", "Calendar.DeleteCalendar"),
+    Route("GET", "/api/limits", "Limit.ListLimits"),
+    Route("PUT", "/api/limits/{scope=limit.scope}/{name=limit.name}", "Limit.PutLimit"),
+    Route("DELETE", "/api/limits/{scope}/{name}", "Limit.DeleteLimit"),
+    Route("POST", "/api/jobs:ensure", "Apply.EnsureJob"),
+    Route("POST", "/api/workflows:ensure", "Apply.EnsureWorkflow"),
+    Route("POST", "/api/calendars:ensure", "Apply.EnsureCalendar"),
+    Route("POST", "/api/limits:ensure", "Apply.EnsureLimit"),
+    Route("POST", "/api/apply", "Apply.Apply"),
+    Route("GET", "/api/alerts", "Alert.ListAlerts"),
+    Route("GET", "/api/alert-rules", "Alert.ListAlertRules"),
+    Route("PUT", "/api/alert-rules/{name=rule.name}", "Alert.PutAlertRule"),
+    Route("DELETE", "/api/alert-rules/{name}", "Alert.DeleteAlertRule"),
+    Route("GET", "/api/alert-channels", "Alert.ListAlertChannels"),
+    Route("PUT", "/api/alert-channels/{name=channel.name}", "Alert.PutAlertChannel"),
+    Route("DELETE", "/api/alert-channels/{name}", "Alert.DeleteAlertChannel"),
+    Route("POST", "/api/alert-channels/{name}:test", "Alert.TestAlertChannel"),
+    Route("GET", "/api/alert-channels/{name=channel}/deliveries", "Alert.ListAlertDeliveries"),
+    Route("GET", "/api/audit", "Audit.ListAuditRecords"),
+    EVENTS,
+    Route("POST", "/api/dedup-keys:claim", "Dedup.Claim"),
+    Route("POST", "/api/dedup-keys:complete", "Dedup.Complete"),
+    Route("GET", "/api/status", "Cluster.GetStatus"),
+    Route("POST", "/api/verification", "Cluster.StartVerification"),
+    Route("GET", "/api/verification", "Cluster.GetVerification"),
+    BACKUP,
+    Route("PUT", "/api/nodes/{id}", "Cluster.AddNode"),
+    Route("DELETE", "/api/nodes/{id}", "Cluster.RemoveNode"),
+    Route("POST", "/api/leader:transfer", "Cluster.TransferLeadership"),
+)
+
+# The RPCs without a route, and why.
+EXCLUDED = {"Worker.Connect": "A worker's session is a stream in both directions, which HTTP/1.1 cannot carry."}
+
+
+def find_route(verb: str, raw_path: str) -> tuple[Route, dict[str, str]]:
+    """Returns the route and the values of its variables. Raises Problem."""
+    allowed = []
+    for route in ROUTES:
+        if match := route.pattern.fullmatch(raw_path):
+            if route.verb == verb or (verb == "HEAD" and route.verb == "GET" and not route.method.server_streaming):
+                return route, {name: unquote(text) for name, text in match.groupdict().items()}
+            allowed.append(route.verb)
+    raise method_not_allowed(allowed) if allowed else path_not_found()
+
+
+def path_not_found() -> Problem:
+    return Problem("PATH_NOT_FOUND", "There is nothing at this path. /api/openapi.json lists the calls.")
+
+
+def method_not_allowed(allowed: list[str]) -> Problem:
+    verbs = ", ".join(allowed)
+    return Problem("METHOD_NOT_ALLOWED", f"This path takes only {verbs}.", headers={"Allow": verbs})

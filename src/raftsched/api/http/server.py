@@ -1,0 +1,158 @@
+"""The HTTP server of one node: its paths, the checks that every request passes, and how it starts and stops."""
+
+import asyncio
+import logging
+import traceback
+import uuid
+from functools import partial
+
+from aiohttp import web
+from aiohttp.typedefs import Handler
+
+from raftsched.api.http import sites
+from raftsched.api.http.access import Access
+from raftsched.api.http.calls import LocalCalls
+from raftsched.api.http.connection import Connection, connection_of
+from raftsched.api.http.listener import Listener
+from raftsched.api.http.openapi.document import document_bytes
+from raftsched.api.http.problems import Problem, problem_of_error
+from raftsched.api.http.routes import method_not_allowed, path_not_found
+from raftsched.api.http.transcoder import Transcoder
+from raftsched.api.interceptor import access_log
+from raftsched.api.ports import Core
+from raftsched.api.server import ApiServer
+from raftsched.model.errors import NodeDiverged, NodeDraining, NoQuorum, NotAMember, RaftschedError
+from raftsched.node.config import NodeConfig
+from raftsched.v1 import cluster_pb2
+
+log = logging.getLogger(__name__)
+
+# Paths that begin like this need a token, and are closed to other sites. The rest holds no data of the cluster.
+GUARDED = ("/api/", "/metrics")
+# Load balancers send any Host.
+PROBES = ("/healthz", "/readyz")
+TLS_HANDSHAKE_S = 5.0
+# For answers that are on their way when the server stops.
+LAST_ANSWERS_S = 0.5
+
+_MEMBER_ORIGIN = web.RequestKey("member_origin", str)
+_NOT_READY: dict[int, RaftschedError] = {
+    cluster_pb2.NODE_HEALTH_DRAINING: NodeDraining(),
+    cluster_pb2.NODE_HEALTH_DIVERGED: NodeDiverged(),
+    cluster_pb2.NODE_HEALTH_NOT_A_MEMBER: NotAMember(),
+    cluster_pb2.NODE_HEALTH_JOINING: NotAMember("This node is still catching up with the others; use another."),
+}
+
+
+class HttpServer:
+    """Lives on the event loop of the gRPC server whose services it calls."""
+
+    def __init__(self, core: Core, grpc_server: ApiServer, config: NodeConfig, listener: Listener) -> None:
+        self._core = core
+        self._listener = listener
+        self._access = Access(config.http, grpc_needs_certificates=config.tls is not None)
+        self._transcoder = Transcoder(LocalCalls(grpc_server), self._access)
+        self._runner = web.AppRunner(self._application(), handler_cancellation=True, shutdown_timeout=LAST_ANSWERS_S)
+        self._accepting: asyncio.Server | None = None
+        self._draining = False
+
+    def _application(self) -> web.Application:
+        application = web.Application(middlewares=[self._answer])
+        application.on_response_prepare.append(_add_headers)
+        router = application.router
+        router.add_get("/healthz", self._alive)
+        router.add_get("/readyz", self._ready)
+        router.add_get("/api/access", self._own_access)
+        router.add_get("/api/openapi.json", _openapi)
+        router.add_route("*", r"/api/{call:(?!access$|openapi\.json$)[\s\S]*}", self._transcoder.handle)
+        return application
+
+    async def start(self) -> None:
+        await self._runner.setup()
+        assert self._runner.server is not None
+        self._accepting = await asyncio.get_running_loop().create_server(
+            partial(Connection, self._runner.server),
+            sock=self._listener.socket,
+            ssl=self._listener.tls,
+            ssl_handshake_timeout=TLS_HANDSHAKE_S if self._listener.tls else None,
+        )
+        log.info("serving HTTP at %s", self._listener.url, extra={"url": self._listener.url})
+
+    def drain(self) -> None:
+        """Refuses new calls. Calls under way go on, and probes are still answered."""
+        self._draining = True
+
+    async def stop(self) -> None:
+        if self._accepting is not None:
+            self._accepting.close()
+            await self._runner.cleanup()
+        self._transcoder.close()
+
+    @web.middleware
+    async def _answer(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        connection_of(request).begin(request)
+        try:
+            return await self._admit(request, handler)
+        except Problem as problem:
+            # The frames hold the body, in a cycle that would wait for the garbage collector.
+            traceback.clear_frames(problem.__traceback__)
+            return _refusal(request, problem)
+        except RaftschedError as error:
+            return _refusal(request, problem_of_error(error))
+        except web.HTTPNotFound:
+            return _refusal(request, path_not_found())
+        except web.HTTPMethodNotAllowed as error:
+            return _refusal(request, method_not_allowed(sorted(error.allowed_methods)))
+        except web.HTTPException:
+            raise
+        except Exception:
+            error_id = uuid.uuid4().hex
+            log.exception("unexpected error %s in %r", error_id, request.path, extra={"error_id": error_id})
+            return problem_of_error(RaftschedError(f"Internal error {error_id}.")).response()
+
+    async def _admit(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        if request.path not in PROBES:
+            sites.check_host(request, self._listener.names)
+        if not request.path.startswith(GUARDED) or request.path == "/api/openapi.json":
+            return await handler(request)
+        if sites.is_from_another_site(request, self._listener.url):
+            origin = request.headers.get("Origin")
+            if origin is None or origin not in await sites.member_origins(self._core):
+                raise Problem("CROSS_SITE_REQUEST", "Only pages that the cluster's own nodes serve may call this API.")
+            request[_MEMBER_ORIGIN] = origin
+            if request.method == "OPTIONS":
+                return web.Response(status=204, headers=sites.PREFLIGHT_HEADERS)
+        self._access.role_of(request)
+        if self._draining:
+            raise NodeDraining()
+        return await handler(request)
+
+    async def _alive(self, _request: web.Request) -> web.Response:
+        return web.json_response({"status": "ALIVE"})
+
+    async def _ready(self, _request: web.Request) -> web.Response:
+        if (health := self._core.health) == cluster_pb2.NODE_HEALTH_SERVING:
+            return web.json_response({"status": "SERVING"})
+        return problem_of_error(_NOT_READY.get(health, NoQuorum())).response()
+
+    async def _own_access(self, request: web.Request) -> web.Response:
+        return web.json_response({"role": self._access.role_of(request), "tokens": self._access.has_tokens})
+
+
+async def _openapi(_request: web.Request) -> web.Response:
+    return web.Response(body=await asyncio.to_thread(document_bytes), content_type="application/json")
+
+
+def _refusal(request: web.Request, problem: Problem) -> web.Response:
+    # The interceptor logs the refusals of the services, but never sees a request that is denied access.
+    level = logging.INFO if problem.status in (401, 403) else logging.DEBUG
+    extra = {"peer": request.remote, "reason": problem.reason}
+    access_log.log(level, "%s %.200r %d", request.method, request.path, problem.status, extra=extra)
+    return problem.response()
+
+
+async def _add_headers(request: web.Request, response: web.StreamResponse) -> None:
+    response.headers.setdefault("Cache-Control", "no-store")
+    response.headers.update({"X-Content-Type-Options": "nosniff", "Server": "raftsched"})
+    if origin := request.get(_MEMBER_ORIGIN):
+        response.headers.update(sites.cors_headers(origin))

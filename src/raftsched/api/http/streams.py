@@ -1,0 +1,99 @@
+"""The RPCs that answer with a stream: the backup as a download, and the change feed as server-sent events."""
+
+import asyncio
+from collections.abc import Mapping
+from concurrent.futures import Executor
+from typing import Any
+
+from aiohttp import web
+
+from raftsched.api.http.calls import CallContext, LocalCalls
+from raftsched.api.http.connection import MAX_CONNECTIONS, connection_of
+from raftsched.api.http.mapping import json_text
+from raftsched.api.http.mapping.writing import document_of
+from raftsched.api.http.problems import Problem
+from raftsched.api.http.routes import BACKUP, EVENTS
+from raftsched.model.errors import TooManyRequests
+from raftsched.v1 import event_pb2
+
+# Streams never end, so they must leave connections for calls.
+MAX_EVENT_STREAMS = MAX_CONNECTIONS // 2
+_SHARED_BATCHES = 16
+
+
+class _Stream:
+    """A response whose headers go out with its first data."""
+
+    def __init__(self, request: web.Request, headers: Mapping[str, str]) -> None:
+        self._request = request
+        self.response = web.StreamResponse(headers=headers)
+
+    async def send(self, data: bytes) -> None:
+        try:
+            await self.response.prepare(self._request)
+            await self.response.write(data)
+        except ConnectionError:
+            # The services know a caller that went away by their cancellation.
+            self._request.task.cancel()
+        # A write to a fast reader never waits, and would keep the event loop to itself.
+        await asyncio.sleep(0)
+
+
+async def send_backup(
+    calls: LocalCalls, request: web.Request, message: Any, context: CallContext
+) -> web.StreamResponse:
+    """Raises Problem before the first byte. A later failure breaks the connection, so that the download fails."""
+    disposition = 'attachment; filename="raftsched.backup"'
+    stream = _Stream(request, {"Content-Type": "application/octet-stream", "Content-Disposition": disposition})
+    context.receiver = lambda piece: stream.send(piece.data)
+    try:
+        await calls.call(BACKUP.method, message, context)
+    except Problem:
+        if not stream.response.prepared:
+            raise
+        connection_of(request).abort()
+    return stream.response
+
+
+class EventStreams:
+    """One per server. The feed gives the same batch to streams with equal filters, and it is converted only once."""
+
+    def __init__(self, calls: LocalCalls, thread: Executor) -> None:
+        self._calls = calls
+        self._thread = thread
+        self._open = 0
+        # By the identity of the batch, which is kept so that no other object gets that identity.
+        self._converted: dict[int, tuple[event_pb2.WatchEventsResponse, asyncio.Future[bytes]]] = {}
+
+    async def send(self, request: web.Request, message: Any, context: CallContext) -> web.StreamResponse:
+        """Raises Problem or TooManyRequests before the first batch. A later failure ends the stream as an event."""
+        if self._open >= MAX_EVENT_STREAMS:
+            raise TooManyRequests(f"This node already serves {MAX_EVENT_STREAMS} event streams; use another.")
+        # The second header keeps nginx from holding events back.
+        stream = _Stream(request, {"Content-Type": "text/event-stream", "X-Accel-Buffering": "no"})
+
+        async def send_batch(batch: event_pb2.WatchEventsResponse) -> None:
+            await stream.send(await self._shared_event(batch) if batch.events else _event(batch))
+
+        context.receiver = send_batch
+        self._open += 1
+        try:
+            await self._calls.call(EVENTS.method, message, context)
+        except Problem as problem:
+            if not stream.response.prepared:
+                raise
+            await stream.send(b"event: problem\ndata: %b\n\n" % json_text.serialize(problem.document()))
+        finally:
+            self._open -= 1
+        return stream.response
+
+    async def _shared_event(self, batch: event_pb2.WatchEventsResponse) -> bytes:
+        if id(batch) not in self._converted:
+            if len(self._converted) >= _SHARED_BATCHES:
+                del self._converted[next(iter(self._converted))]
+            self._converted[id(batch)] = batch, asyncio.wrap_future(self._thread.submit(_event, batch))
+        return await asyncio.shield(self._converted[id(batch)][1])
+
+
+def _event(batch: event_pb2.WatchEventsResponse) -> bytes:
+    return b"id: %d\ndata: %b\n\n" % (batch.index, json_text.serialize(document_of(batch), split_levels=2))

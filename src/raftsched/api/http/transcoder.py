@@ -1,0 +1,129 @@
+"""Serves every row of the REST table: HTTP request -> message -> the gRPC service -> JSON."""
+
+import asyncio
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from functools import partial
+from typing import Any, TypeVar
+
+from aiohttp import web
+
+from raftsched.api.http import bodies
+from raftsched.api.http.access import Access
+from raftsched.api.http.calls import LocalCalls, context_of, grpc_path
+from raftsched.api.http.jobs import JobCalls
+from raftsched.api.http.mapping import json_text
+from raftsched.api.http.mapping.reading import set_path
+from raftsched.api.http.mapping.writing import document_of
+from raftsched.api.http.problems import Problem
+from raftsched.api.http.requests import is_id, locate, request_message, wanted_etags
+from raftsched.api.http.route import Route
+from raftsched.api.http.routes import BACKUP, EVENTS, GET_JOB, find_route
+from raftsched.api.http.streams import EventStreams, send_backup
+from raftsched.api.interceptor import MAX_REQUEST_BYTES
+from raftsched.v1 import job_pb2
+
+T = TypeVar("T")
+
+# Converting this much takes a millisecond or two. Anything larger leaves the event loop.
+THREAD_FROM_BYTES = 4096
+
+
+class Transcoder:
+    """One per server."""
+
+    def __init__(self, calls: LocalCalls, access: Access) -> None:
+        self._calls = calls
+        self._access = access
+        self._bodies = bodies.Bodies()
+        self._under_way: set[object] = set()
+        # One thread each: only one large document is in memory at a time, and a large batch delays no list.
+        self._reader = ThreadPoolExecutor(1, "http-reader")
+        self._writer = ThreadPoolExecutor(1, "http-writer")
+        self._events = EventStreams(calls, self._writer)
+
+    def close(self) -> None:
+        for thread in (self._reader, self._writer):
+            thread.shutdown(wait=False, cancel_futures=True)
+
+    async def handle(self, request: web.Request) -> web.StreamResponse:
+        """Raises Problem."""
+        route, variables = find_route(request.method, request.rel_url.raw_path)
+        if route.needs_write_role:
+            self._access.require_write(request)
+        max_bytes = bodies.MAX_BATCH_BYTES if grpc_path(route.method) in MAX_REQUEST_BYTES else bodies.MAX_BYTES
+        async with self._bodies.receive(request, max_bytes) as body:
+            try:
+                return await self._serve(route, request, variables, body)
+            except Problem as problem:
+                if problem.field:
+                    await _convert(self._reader, len(body), partial(locate, problem, route, request, body))
+                raise
+
+    async def _serve(
+        self, route: Route, request: web.Request, variables: dict[str, str], body: bytes
+    ) -> web.StreamResponse:
+        context = context_of(request, self._access.role_of(request) if self._access.has_tokens else "")
+        jobs = JobCalls(self._calls, context)
+        message = await _convert(self._reader, len(body), partial(request_message, route, request, variables, body))
+        if job := variables.get("job_id"):
+            await _settle_job(jobs, job, route, request, message)
+        if route is BACKUP:
+            return await send_backup(self._calls, request, message, context)
+        if route is EVENTS:
+            return await self._events.send(request, message, context)
+        with self._alone(request, body):
+            answer = await self._calls.call(route.method, message, context)
+        recent = await jobs.recent_executions(answer.job.id) if route is GET_JOB else None
+        return await _convert(self._writer, answer.ByteSize(), partial(_response, route, request, answer, recent))
+
+    @contextmanager
+    def _alone(self, request: web.Request, body: bytes) -> Iterator[None]:
+        """Refuses the copy of a request that this node is still working on. A copy at another node waits instead."""
+        key = request.headers.get("Idempotency-Key") if request.method != "GET" else None
+        identity = (key.strip('"'), request.method, request.raw_path, body) if key else object()
+        if identity in self._under_way:
+            detail = "The first request with this Idempotency-Key is still under way; repeat it in a moment."
+            raise Problem("REQUEST_UNDER_WAY", detail, headers={"Retry-After": "1"})
+        self._under_way.add(identity)
+        try:
+            yield
+        finally:
+            self._under_way.remove(identity)
+
+
+async def _settle_job(jobs: JobCalls, job: str, route: Route, request: web.Request, message: Any) -> None:
+    """Looks up the job that the path names, and checks If-Match."""
+    etags = wanted_etags(request)
+    if route.name_field and not etags:
+        return
+    if is_id(job):
+        job_id = int(job.removeprefix("job_"))
+    else:
+        read = message.read if route.takes("read") else job_pb2.ReadOptions(linearizable=True)
+        job_id = await jobs.id_of(request.query.get("namespace", ""), job, read)
+        if route.name_field:
+            message.ClearField(route.name_field.name)
+        set_path(message, route.variables["job_id"], job_id, ("job_id",))
+    if etags:
+        await jobs.require_etag(message, job_id, etags)
+
+
+async def _convert(thread: ThreadPoolExecutor, size_bytes: int, work: Callable[[], T]) -> T:
+    return work() if size_bytes < THREAD_FROM_BYTES else await asyncio.wrap_future(thread.submit(work))
+
+
+def _response(route: Route, request: web.Request, answer: Any, recent: Sequence[Any] | None) -> web.Response:
+    document = document_of(answer)
+    if recent is not None:
+        document["recent_executions"] = [*map(document_of, recent)]
+    headers = {}
+    if route.creates:
+        headers["Location"] = route.creates.format_map(document)
+    if etag := document.get("etag"):
+        headers["ETag"] = f'"{etag}"'
+    if (cursor := document.get("next_cursor")) and not route.has_body:
+        headers["Link"] = f'<{request.rel_url.update_query(cursor=cursor)}>; rel="next"'
+    body = json_text.serialize(document, split_levels=2 if answer.ByteSize() >= THREAD_FROM_BYTES else 0)
+    return web.Response(status=route.status, body=body + b"\n", content_type="application/json", headers=headers)

@@ -1,0 +1,52 @@
+"""The HTTP ports of real nodes: one API on every member, and the way to another member when a node dies."""
+
+import json
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from http.client import HTTPConnection, HTTPResponse
+from typing import Any
+
+from tests.cluster.harness import Cluster
+from tests.cluster.processes import until
+
+
+@contextmanager
+def opened(url: str, line: str, body: Any = None, **headers: str) -> Iterator[HTTPResponse]:
+    verb, path = line.split()
+    with closing(HTTPConnection(url.removeprefix("http://"), timeout=60)) as connection:
+        named = {name.replace("_", "-"): text for name, text in headers.items()}
+        connection.request(verb, path, body and json.dumps(body), named)
+        with connection.getresponse() as response:
+            yield response
+
+
+def call(url: str, line: str, body: Any = None, **headers: str) -> Any:
+    """Repeats the call while the node is unavailable, as callers should."""
+
+    def attempt() -> Any:
+        with opened(url, line, body, **headers) as response:
+            answer = json.load(response)
+            assert response.status in (200, 201, 503, 504), answer
+            return response.status < 500 and answer
+
+    return until(attempt, f"{line} is answered")
+
+
+def known_urls(url: str) -> dict[int, str]:
+    return {node["id"]: node["http_url"] for node in call(url, "GET /api/status")["nodes"]}
+
+
+def test_a_page_continues_with_another_member_when_its_node_dies(cluster: Cluster) -> None:
+    urls = {number: cluster.http_url(number) for number in cluster.nodes}
+    until(lambda: all(known_urls(url) == urls for url in urls.values()), "every node knows every URL")
+    job = {"handler": "report", "delay": "1d"}
+    created = call(urls[1], "POST /api/jobs", job, idempotency_key="first")
+    cluster.nodes[1].kill()
+
+    path = f"/api/jobs/{created['job_id']}"
+    assert call(urls[2], f"GET {path}?min_index={created['index']}")["status"] == "SCHEDULED"
+    assert call(urls[3], "POST /api/jobs", job, idempotency_key="first")["job_id"] == created["job_id"]
+    with opened(urls[2], f"OPTIONS {path}", origin=urls[1], sec_fetch_site="same-site") as response:
+        assert (response.status, response.headers["Access-Control-Allow-Origin"]) == (204, urls[1])
+    assert call(urls[2], f"DELETE {path}", origin=urls[1], sec_fetch_site="same-site")["status"] == "CANCELLED"
+    cluster.nodes[1].start()

@@ -1,0 +1,93 @@
+"""The HTTP port of a node in this process, and a client for it."""
+
+import asyncio
+import io
+import json
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+from yarl import URL
+
+from raftsched.api.http.listener import open_listener
+from raftsched.api.http.server import HttpServer
+from raftsched.node.config import NodeConfig, TlsFiles
+from raftsched.node.http_settings import HttpSettings
+from tests.unit.api.support import Api
+
+NIGHTLY = {"handler": "reports.nightly", "cron_expr": "0 2 * * *"}
+AT_ONCE = {"handler": "mail.send", "delay": "0s"}
+
+
+@dataclass
+class Answer:
+    status: int
+    headers: Mapping[str, str]
+    body: bytes
+
+    @property
+    def json(self) -> Any:
+        return json.loads(self.body)
+
+    @property
+    def refusal(self) -> tuple[int, str]:
+        assert self.headers["Content-Type"] == "application/problem+json", self.body
+        assert self.json["status"] == self.status
+        return self.status, self.json["reason"]
+
+
+class Http:
+    def __init__(self, api: Api, server: HttpServer, url: str, session: aiohttp.ClientSession) -> None:
+        self.core = api.core
+        self.server = server
+        self.url = url
+        self.session = session
+
+    async def send(self, line: str, body: Any = None, **headers: str) -> Answer:
+        """Sends a line such as "GET /api/jobs". A body of bytes goes as it is, and `if_match=` is If-Match."""
+        verb, path = line.split()
+        data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
+        named = {name.replace("_", "-"): text for name, text in {"content_type": "application/json", **headers}.items()}
+        url = URL(self.url + path, encoded=True)
+        async with self.session.request(verb, url, data=data and io.BytesIO(data), headers=named) as response:
+            return Answer(response.status, response.headers, await response.read())
+
+    async def ok(self, line: str, body: Any = None, **headers: str) -> Any:
+        answer = await self.send(line, body, **headers)
+        assert answer.status in (200, 201), answer.body
+        return answer.json
+
+    @asynccontextmanager
+    async def raw(self, data: bytes) -> AsyncIterator[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
+        """A connection that has sent these bytes."""
+        reader, writer = await asyncio.open_connection("127.0.0.1", URL(self.url).port)
+        try:
+            writer.write(data)
+            async with asyncio.timeout(60):
+                yield reader, writer
+        finally:
+            writer.transport.abort()
+
+
+async def read_answer(reader: asyncio.StreamReader) -> Answer:
+    first, *lines = (await reader.readuntil(b"\r\n\r\n")).decode().strip().splitlines()
+    headers = dict(line.split(": ", 1) for line in lines)
+    return Answer(int(first.split()[1]), headers, await reader.readexactly(int(headers["Content-Length"])))
+
+
+@asynccontextmanager
+async def serving_http(api: Api, *, tls: TlsFiles | None = None, **settings: Any) -> AsyncIterator[Http]:
+    http = HttpSettings(listen="127.0.0.1:0", **settings)
+    config = NodeConfig(1, Path("unused"), api.address, {1: api.address}, tls=tls, http=http)
+    listener = open_listener(config)
+    assert listener is not None
+    server = HttpServer(api.core, api.server, config, listener)
+    await server.start()
+    try:
+        async with aiohttp.ClientSession() as session:
+            yield Http(api, server, listener.url, session)
+    finally:
+        await server.stop()
