@@ -4,11 +4,11 @@ import asyncio
 from collections.abc import Sequence
 
 from raftsched.api.core_gate import CoreGate
+from raftsched.api.execution_listing import DeadLetterListing, ExecutionListing, FailureListing
 from raftsched.api.grpc_types import RpcContext
 from raftsched.api.left_out import uses_excluding_calendars, with_left_out
 from raftsched.api.messages import (
     attempt_message,
-    dead_letter_message,
     execution_message,
     occurrence_message,
     skipped_message,
@@ -17,21 +17,19 @@ from raftsched.api.once import once
 from raftsched.api.paging import Listing, Paging
 from raftsched.api.unknown_fields import refuse_unknown_fields
 from raftsched.api.unstoppable import DROP_TIMEOUT_S, Unstoppable
-from raftsched.api.validate import check_id, check_namespace, check_request_id, timestamp_ms
+from raftsched.api.validate import check_id, check_request_id, timestamp_ms
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ExecutionNotFound, InvalidField, JobNotFound
 from raftsched.model.limits import REPLAY_MAX_EXECUTIONS
 from raftsched.state.queries.executions import (
-    DeadLetterPosition,
     ExecutionRecord,
     attempts_of,
     get_execution,
     get_result,
-    list_dead_letters,
-    list_executions,
     list_skipped,
+    own_payload,
 )
-from raftsched.state.queries.jobs import DEFAULT_NAME, JobRecord, get_job
+from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.state.queries.occurrences import OccurrencePosition, list_occurrences
 from raftsched.state.queries.waiting import execution_wait_reason
 from raftsched.state.results import CancelNeedsWorker, Replayed
@@ -60,24 +58,17 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
                 raise ExecutionNotFound(execution_id=str(request.id))
             execution = self._explained(view, record)
             execution.attempts.extend(map(attempt_message, attempts_of(view, record)))
-            return execution_pb2.GetExecutionResponse(execution=execution, index=_index(view))
+            return execution_pb2.GetExecutionResponse(
+                execution=execution, payload=own_payload(view, record), index=_index(view)
+            )
 
     async def ListExecutions(
         self, request: execution_pb2.ListExecutionsRequest, context: RpcContext
     ) -> execution_pb2.ListExecutionsResponse:
         refuse_unknown_fields(request)
-        check_id(request.job_id, "job_id")
-        paging = Paging(request, Listing.EXECUTIONS, keys.pack_id(request.job_id))
+        listing = ExecutionListing(request)
         await self._gate.wait_readable(request.read, context)
-        with self._core.store.read() as view:
-            job = _job(view, request.job_id)
-            newest = paging.position if paging.position is not None else job.row.last_execution
-            page = list_executions(view, request.job_id, newest=newest, limit=paging.limit)
-            return execution_pb2.ListExecutionsResponse(
-                next_page_token=paging.token(page.next),
-                executions=[self._explained(view, record) for record in page.items],
-                index=_index(view),
-            )
+        return await listing.answer(self._core.store, self._explained)
 
     def _explained(self, view: View, record: ExecutionRecord) -> execution_pb2.Execution:
         execution = execution_message(record)
@@ -139,18 +130,17 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
         self, request: execution_pb2.ListDeadLettersRequest, context: RpcContext
     ) -> execution_pb2.ListDeadLettersResponse:
         refuse_unknown_fields(request)
-        namespace = request.namespace or DEFAULT_NAME
-        check_namespace(namespace)
-        paging = Paging(request, Listing.DEAD_LETTERS, namespace.encode())
-        after = DeadLetterPosition(*paging.pair) if paging.pair else None
+        listing = DeadLetterListing(request)
         await self._gate.wait_readable(request.read, context)
-        with self._core.store.read() as view:
-            page = list_dead_letters(view, namespace, after=after, limit=paging.limit)
-            return execution_pb2.ListDeadLettersResponse(
-                dead_letters=map(dead_letter_message, page.items),
-                next_page_token=paging.token(page.next),
-                index=_index(view),
-            )
+        return await listing.answer(self._core.store)
+
+    async def ListFailureGroups(
+        self, request: execution_pb2.ListFailureGroupsRequest, context: RpcContext
+    ) -> execution_pb2.ListFailureGroupsResponse:
+        refuse_unknown_fields(request)
+        listing = FailureListing(request)
+        await self._gate.wait_readable(request.read, context)
+        return await listing.answer(self._core.store)
 
     async def CancelExecution(
         self, request: execution_pb2.CancelExecutionRequest, context: RpcContext

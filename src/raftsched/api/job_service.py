@@ -8,7 +8,6 @@ from functools import partial
 from time import monotonic
 from typing import TypeVar
 
-from raftsched.api.canonical import canonical_bytes
 from raftsched.api.convert import job_difference
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.creation import THREAD_FROM_JOBS, as_one, converted, creation_command, is_plain
@@ -16,16 +15,15 @@ from raftsched.api.errors import status_of
 from raftsched.api.grpc_types import RpcContext
 from raftsched.api.interceptor import log_refusal
 from raftsched.api.job_lifecycle import JobLifecycle, found, outside_batch
-from raftsched.api.job_listing import list_page
+from raftsched.api.job_listing import JobListing
 from raftsched.api.messages import job_message, timestamp
 from raftsched.api.once import once
-from raftsched.api.paging import Listing, Paging
 from raftsched.api.recurrence import calendars_for, leaves_out, no_calendar, uses_calendars
 from raftsched.api.repeats import describes_jobs
 from raftsched.api.schedule_preview import DEFAULT_TICKS, MAX_TICKS, coming_ticks
 from raftsched.api.unknown_fields import refuse_own_unknown_fields, refuse_unknown_fields
 from raftsched.api.unstoppable import DROP_TIMEOUT_S, Unstoppable
-from raftsched.api.validate import check_id, check_job_filter, check_job_name, check_namespace, timestamp_ms
+from raftsched.api.validate import check_id, check_job_name, check_namespace, timestamp_ms
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import (
     IdempotencyConflict,
@@ -35,7 +33,7 @@ from raftsched.model.errors import (
     RaftschedError,
 )
 from raftsched.model.limits import BATCH_MAX_JOBS, BULK_MAX_REQUESTS
-from raftsched.state.queries.jobs import DEFAULT_NAME, JobFilter, JobRecord, find_job_by_name, get_job
+from raftsched.state.queries.jobs import DEFAULT_NAME, JobRecord, find_job_by_name, get_job
 from raftsched.state.queries.waiting import job_wait_reason
 from raftsched.state.results import CancelNeedsWorker, CreatedEach, JobsCreated, KeyConflict, Rejected, Result
 from raftsched.store import keys
@@ -119,16 +117,9 @@ class JobService(JobLifecycle):
 
     async def ListJobs(self, request: job_pb2.ListJobsRequest, context: RpcContext) -> job_pb2.ListJobsResponse:
         refuse_unknown_fields(request)
-        paging = Paging(request, Listing.JOBS, canonical_bytes(request.filter))
-        check_job_filter(request.filter)
+        listing = JobListing(request)
         await self._gate.wait_readable(request.read, context)
-        after_id = paging.position or 0
-        page = await list_page(self._core.store, _job_filter(request.filter), after_id=after_id, limit=paging.limit)
-        return job_pb2.ListJobsResponse(
-            jobs=map(job_message, page.items),
-            next_page_token=paging.token(page.next),
-            index=page.index,
-        )
+        return await listing.answer(self._core.store)
 
     async def PreviewSchedule(
         self, request: job_pb2.PreviewScheduleRequest, context: RpcContext
@@ -347,13 +338,3 @@ def _look_up(view: View, request: job_pb2.GetJobRequest) -> JobRecord:
         return found(get_job(view, request.id), job_id=str(request.id))
     namespace = request.name.namespace or DEFAULT_NAME
     return found(find_job_by_name(view, namespace, request.name.name), namespace=namespace, name=request.name.name)
-
-
-def _job_filter(given: job_pb2.JobFilter) -> JobFilter:
-    return JobFilter(
-        namespace=given.namespace,
-        state=given.state,
-        handler=given.handler,
-        queue=given.queue,
-        labels=dict(given.labels),
-    )

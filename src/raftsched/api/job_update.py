@@ -28,6 +28,8 @@ OUTPUT_ONLY = (
     "etag",
     "pause_note",
     "wait_reason",
+    "last_run",
+    "recent_runs",
     "pause_time",
     "workflow_id",
 )

@@ -7,10 +7,12 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.api.setting_table import answer_from_table
 from raftsched.internal.v1 import command_pb2
+from raftsched.model.failure_groups import LINE_MAX_LENGTH, main_line
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.queries.executions import DeadLetterRecord, ExecutionRecord, SkippedRecord
+from raftsched.state.queries.executions import ExecutionRecord, SkippedRecord
 from raftsched.state.queries.jobs import JobRecord
 from raftsched.state.queries.occurrences import OccurrenceRecord
+from raftsched.state.queries.search.steps import Found
 from raftsched.state.queries.workflows import NodeRecord
 from raftsched.store import attempt_rows, keys, rows
 from raftsched.v1 import execution_pb2, job_pb2, workflow_pb2
@@ -82,7 +84,30 @@ def job_message(record: JobRecord) -> job_pb2.Job:
         _describe_recurrence(job, profile, schedule)
     if record.waits:
         job.next_run_time.CopyFrom(timestamp(row.scheduled_for_ms))
+    if record.last_execution_row is not None:
+        job.last_run.CopyFrom(run_message((row.last_execution, record.last_execution_row)))
     return job
+
+
+def run_message(run: Found | rows.SkippedRow) -> job_pb2.Run:
+    if isinstance(run, rows.SkippedRow):
+        return job_pb2.Run(
+            scheduled_for=timestamp(run.last_scheduled_for_ms),
+            outcome=job_pb2.RUN_OUTCOME_SKIPPED,
+            skip_reason=execution_pb2.SkipReason.Name(run.reason).removeprefix("SKIP_REASON_").lower(),
+            skip_count=run.count,
+        )
+    execution, execution_row = run
+    row = rows.ExecutionRow.unpack(execution_row)
+    return job_pb2.Run(
+        scheduled_for=timestamp(row.scheduled_for_ms),
+        outcome=cast("job_pb2.RunOutcome", row.status),
+        execution_id=execution,
+        attempt=row.attempt,
+        start_time=optional_timestamp(row.started_ms),
+        end_time=optional_timestamp(row.ended_ms),
+        error=main_line(row.error)[:LINE_MAX_LENGTH],
+    )
 
 
 def node_message(record: NodeRecord) -> workflow_pb2.WorkflowNode:
@@ -114,6 +139,13 @@ def execution_message(record: ExecutionRecord) -> execution_pb2.Execution:
         discarded=row.replayed_as == rows.DISCARDED,
         cause=cast("execution_pb2.ExecutionCause", row.cause or execution_pb2.EXECUTION_CAUSE_SCHEDULE),
         cancel_requested=row.cancel_requested,
+        job_name=record.job_name,
+        namespace=record.profile.namespace,
+        handler=record.profile.handler,
+        queue=record.profile.queue,
+        error_class=record.failure.error_class if record.failure else "",
+        failure_group=record.failure.id if record.failure else "",
+        change_time=timestamp(record.change_ms),
     )
 
 
@@ -127,6 +159,7 @@ def attempt_message(row: attempt_rows.AttemptRow) -> execution_pb2.Attempt:
         outcome=cast("execution_pb2.AttemptOutcome", row.outcome),
         error=row.error,
         error_class=row.error_class,
+        token=row.token,
     )
 
 
@@ -154,13 +187,13 @@ def occurrence_message(record: OccurrenceRecord) -> execution_pb2.Occurrence:
     return occurrence
 
 
-def dead_letter_message(record: DeadLetterRecord) -> execution_pb2.DeadLetter:
+def dead_letter_message(record: ExecutionRecord) -> execution_pb2.DeadLetter:
     return execution_pb2.DeadLetter(
-        execution=execution_message(record.execution),
+        execution=execution_message(record),
         namespace=record.profile.namespace,
         handler=record.profile.handler,
         job_name=record.job_name,
-        dead_time=timestamp(record.dead_ms),
+        dead_time=timestamp(record.change_ms),
     )
 
 

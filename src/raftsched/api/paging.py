@@ -27,6 +27,10 @@ class Listing(IntEnum):
     EXECUTIONS = 2
     SKIPPED = 3
     DEAD_LETTERS = 4
+    NEWEST_JOBS = 11
+    JOBS_BY_NEXT_RUN = 12
+    NEWEST_DEAD_LETTERS = 13
+    FAILURE_GROUPS = 14
     LIMITS = 8
     WORKFLOW = 5
     OCCURRENCES = 6

@@ -10,7 +10,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField, ProtocolViolation
-from raftsched.v1 import job_pb2, worker_pb2
+from raftsched.v1 import worker_pb2
 
 _NAMESPACE = re.compile(rf"[a-z0-9-]{{1,{limits.NAMESPACE_MAX_LENGTH}}}")
 _QUEUE = re.compile(rf"[a-z0-9._-]{{1,{limits.QUEUE_MAX_LENGTH}}}")
@@ -137,23 +137,6 @@ def check_job_name(name: str, field: str = "name") -> None:
     if not name:
         raise InvalidField(f"empty; 1–{limits.NAME_MAX_LENGTH} characters are allowed", field=field)
     check_text(name, limits.NAME_MAX_LENGTH, field)
-
-
-def check_job_filter(wanted: job_pb2.JobFilter) -> None:
-    """Raises InvalidField for what no job can have, since that would look like an empty answer."""
-    if wanted.namespace:
-        check_namespace(wanted.namespace, "filter.namespace")
-    if wanted.handler:
-        check_handler(wanted.handler, "filter.handler")
-    if wanted.queue:
-        check_queue(wanted.queue, "filter.queue")
-    if wanted.state not in job_pb2.JobState.values():
-        names = ", ".join(name for name in job_pb2.JobState.keys()[1:])
-        raise InvalidField(f"{wanted.state} is not a state; the states are {names}", field="filter.state")
-    if len(wanted.labels) > limits.LABELS_MAX_COUNT:
-        raise InvalidField(f"at most {limits.LABELS_MAX_COUNT} labels are allowed", field="filter.labels")
-    for key, value in wanted.labels.items():
-        check_label(key, value, "filter.labels")
 
 
 def check_hello(hello: worker_pb2.Hello) -> None:

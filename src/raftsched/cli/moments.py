@@ -11,6 +11,7 @@ from raftsched.model.durations import parse_duration_ms
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _DAYS_AHEAD = {"yesterday": -1, "today": 0, "tomorrow": 1}
 _DAY_WORD = re.compile(r"\b(?:yesterday|today|tomorrow)\b", re.IGNORECASE)
+_TIME_OF_DAY = re.compile(r"\d\d?(?::\d\d){1,2}|\d\d?(?::\d\d)? ?[ap]m")
 _LATER = re.compile(r"(?:in |(?:now ?)?\+ ?)(.+)|(.+) from now")
 _EARLIER = re.compile(r"(?:now ?)?- ?(.+)|(.+) ago")
 # Rewrites forms that are clear in a single time, though not within a calendar's line, into forms that STAMP reads.
@@ -42,6 +43,19 @@ def parse_moment_ms(text: str, zone: ZoneInfo | None, now_ms: int, zone_option: 
         except OverflowError:
             raise ValueError(f"{text!r} is not within the years 1 to 9999 of UTC") from None
     return (moment - _EPOCH) // timedelta(milliseconds=1)
+
+
+def parse_past_ms(text: str, zone: ZoneInfo | None, now_ms: int) -> int:
+    """Works like parse_moment_ms, but "12h" means 12 hours ago, and "22:00" means the last time it was 22:00."""
+    words = plain(text).lower()
+    if _TIME_OF_DAY.fullmatch(words):
+        today_ms = parse_moment_ms(f"today {words}", zone, now_ms)
+        return today_ms if today_ms <= now_ms else parse_moment_ms(f"yesterday {words}", zone, now_ms)
+    if words in _DAYS_AHEAD:
+        text = f"{words} 00:00"
+    elif (_ahead_ms(text) or 0) > 0 and not _LATER.fullmatch(words):
+        text = f"{words} ago"
+    return parse_moment_ms(text, zone, now_ms)
 
 
 def is_relative(text: str) -> bool:

@@ -23,6 +23,8 @@ class AttemptRow:
     worker: str
     error_class: str
     error: str
+    # Stored in the key.
+    token: int = 0
 
     @classmethod
     def unpack(cls, value: bytes) -> "AttemptRow":

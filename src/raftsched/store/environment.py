@@ -95,6 +95,7 @@ class Tables:
     audit_creates: lmdb._Database
     audit_links: lmdb._Database
     bulk_actions: lmdb._Database
+    execution_index: lmdb._Database
 
 
 TABLE_NAMES = tuple(field.name for field in fields(Tables))

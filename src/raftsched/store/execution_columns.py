@@ -34,6 +34,7 @@ _PAYLOAD_BYTES = slice(9, 12)
 _PROFILE = slice(12, 16)
 _SCHEDULED_AND_PROFILE = struct.Struct(">Q4xI")
 # In a state.
+_FIRED_MS = slice(0, 8)
 _FAILURES = slice(8, 10)
 _SUSPICION_AT = 10
 _FAILURES_AND_LOST_LEASES = slice(8, 12)
@@ -141,6 +142,11 @@ class Segment:
     @property
     def suspicion(self) -> int:
         return self.state[_SUSPICION_AT]
+
+    def span_ms(self) -> tuple[int, int]:
+        """Bounds on the latest time that each of these executions has recorded."""
+        earliest_ms = int.from_bytes(max(self.state[_FIRED_MS], self.state[LEASED_MS]))
+        return earliest_ms, max(earliest_ms, *keys.unpack_ids(self.times))
 
     def scheduled_and_profiles(self) -> tuple[list[int], list[int]]:
         """scheduled_for_ms and the profile of each."""

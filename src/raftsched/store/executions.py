@@ -13,10 +13,12 @@ from typing import Protocol
 
 import lmdb
 
+from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState
 from raftsched.store import execution_columns as columns
-from raftsched.store import keys
-from raftsched.store.environment import Reader, Tables
+from raftsched.store import execution_index, keys
+from raftsched.store.cursors import seek_back
+from raftsched.store.environment import Reader, Tables, level_of
 from raftsched.store.execution_columns import CHUNK_BITS, Segment
 from raftsched.store.writer import Writer
 
@@ -55,7 +57,23 @@ class ExecutionReader:
         if row is not None:
             return row
         wanted = keys.unpack_id(number)
-        return next((row for one in self._in_columns([(wanted, wanted + 1)]) for row in one.rows()), None)
+        chunk = wanted >> CHUNK_BITS
+        for one in columns.unpack(chunk, self._reads.get(self._columns, keys.pack_id(chunk)) or b""):
+            if one.first <= wanted < one.end:
+                return one.part(wanted, wanted + 1).rows()[0]
+        return None
+
+    def newest_until(self, execution: int) -> int:
+        """The newest id that exists, up to this one; 0 if there is none."""
+        cursor = self._reads.cursor(self._rows)
+        newest = keys.unpack_id(cursor.key()) if seek_back(cursor, keys.pack_id(execution)) else 0
+        cursor = self._reads.cursor(self._columns)
+        if seek_back(cursor, keys.pack_id(execution >> CHUNK_BITS)):
+            for key, value in cursor.iterprev():
+                for one in reversed(columns.unpack(keys.unpack_id(key), value)):
+                    if one.first <= execution:
+                        return max(newest, min(one.end - 1, execution))
+        return newest
 
     def get_many(self, numbers: Iterable[bytes]) -> list[tuple[bytes, bytes]]:
         """(key, row) of those that exist, in the order asked for."""
@@ -157,6 +175,8 @@ class Executions(ExecutionReader):
     def __init__(self, writer: Writer) -> None:
         super().__init__(writer)
         self._writer = writer
+        # Whether writes keep execution_index.py up to date.
+        self.is_indexed = level_of(writer) >= levels.LEVEL_2
 
     def put(self, number: bytes, row: bytes) -> None:
         self.put_segments([columns.of_row(keys.unpack_id(number), row)])
@@ -173,11 +193,15 @@ class Executions(ExecutionReader):
         """New ones, or others in place of what there is; given in order of id."""
         pieces = columns.joined(columns.within_chunks(segments))
         self._replace(pieces, [(one.first, one.end) for one in pieces])
+        if self.is_indexed:
+            execution_index.note(self._writer, segments if len(segments) < len(pieces) else pieces)
 
     def delete(self, numbers: Sequence[bytes]) -> None:
         """Removes executions that must exist, given in order of id."""
         runs = columns.runs(keys.unpack_ids(b"".join(numbers)))
         self._replace((), [span for first, count in runs for span in columns.chunk_spans(first, first + count)])
+        if self.is_indexed:
+            execution_index.forget(self._writer, [(first, first + count) for first, count in runs], self.newest_until)
         meta = self._writer.tables.meta
         before = self._writer.get(meta, keys.META_REMOVED)
         removed = len(numbers) + (keys.unpack_id(before) if before is not None else 0)

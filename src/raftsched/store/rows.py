@@ -228,6 +228,10 @@ class JobRow:
         )
 
 
+def job_name(job_row: bytes) -> str:
+    return job_row[JOB.size : JOB.size + int.from_bytes(job_row[JOB_NAME_BYTES])].decode()
+
+
 def pack_job_tail(name: str, labels: Iterable[tuple[str, str]]) -> bytes:
     """Name and labels: what follows the head, which holds the name's length."""
     parts = [name.encode()]

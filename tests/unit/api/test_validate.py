@@ -8,11 +8,11 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from hypothesis import given
 from hypothesis import strategies as st
 
+from raftsched.api.filters import check_job_filter
 from raftsched.api.messages import duration, timestamp
 from raftsched.api.validate import (
     check_hello,
     check_id,
-    check_job_filter,
     check_job_name,
     duration_ms,
     span_text,

@@ -21,6 +21,7 @@ from raftsched.store.writer import Writer
 from raftsched.v1 import job_pb2
 from tests.unit.levels import raise_level
 from tests.unit.state.interned import check_interned
+from tests.unit.state.search_support import check_index
 
 START_MS = 1_800_000_000_000
 MINUTE_MS = 60_000
@@ -295,6 +296,7 @@ class Node:
         jobs = {keys.unpack_id(key): rows.JobRow.unpack(value) for key, value in self.table("jobs")}
         executions = {keys.unpack_id(key): rows.ExecutionRow.unpack(value) for key, value in self.table("executions")}
         check_interned(self.table)
+        check_index(self.machine.view())
         self._check_due(jobs, executions)
         self._check_ready(executions)
         self._check_leases(executions)

@@ -8,12 +8,14 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.limits import DAY_MS
 from raftsched.state.commands import delete as deleting
 from raftsched.state.commands import retention
-from raftsched.state.queries.executions import list_executions
 from raftsched.state.queries.occurrences import OccurrencePosition, list_occurrences
+from raftsched.state.queries.search import executions as search
 from raftsched.state.results import JobCancelled, Replayed
 from raftsched.store import keys
 from raftsched.store.environment import TABLE_NAMES
 from raftsched.v1 import job_pb2
+from raftsched.v1.execution_pb2 import ExecutionFilter
+from tests.unit.state.search_support import all_pages
 from tests.unit.state.support import CANCELLED, DEAD_LETTER, MINUTE_MS, Node, minutely
 
 ALLOW = job_pb2.OVERLAP_POLICY_ALLOW
@@ -56,14 +58,8 @@ def gaps(node: Node) -> dict[int, int]:
 
 def listed(node: Node, job: int = 1, limit: int = 1_000) -> list[int]:
     node.machine.commit()
-    found: list[int] = []
-    position: int | None = node.job(job).last_execution
-    with node.store.read() as view:
-        while position is not None:
-            page = list_executions(view, job, newest=position, limit=limit)
-            found += [item.id for item in page.items]
-            position = page.next
-    return found
+    view, wanted = node.machine.view(), ExecutionFilter(job_id=job)
+    return all_pages(lambda link: search.of_job(view, wanted, link), node.job(job).last_execution, limit)
 
 
 def left(node: Node) -> set[str]:

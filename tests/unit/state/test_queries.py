@@ -6,12 +6,16 @@ from pathlib import Path
 
 import pytest
 
+from raftsched.api.filters import resolved_job_filter
 from raftsched.model.errors import StoreCorrupt, UnknownName
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.queries.jobs import JobFilter, find_job_by_name, get_job, list_jobs
+from raftsched.state.queries.jobs import find_job_by_name, get_job
+from raftsched.state.queries.search.jobs import by_id
 from raftsched.store import keys, rows
 from raftsched.v1 import job_pb2
+from raftsched.v1.job_pb2 import JobFilter
 from tests.unit.state.queries_support import Rows
+from tests.unit.state.search_support import page_of
 
 
 @pytest.fixture
@@ -21,12 +25,9 @@ def state(tmp_path: Path) -> Iterator[Rows]:
     state.store.close()
 
 
-def ids(
-    state: Rows, wanted: JobFilter | None = None, *, after_id: int = 0, limit: int = 1_000, max_examined: int = 20_000
-) -> list[int]:
+def ids(state: Rows, wanted: JobFilter | None = None, *, after_id: int = 0, limit: int = 1_000) -> list[int]:
     with state.store.read() as view:
-        page = list_jobs(view, wanted or JobFilter(), after_id=after_id, limit=limit, max_examined=max_examined)
-    return [job.id for job in page.items]
+        return page_of(by_id(view, wanted or JobFilter(), after_id), limit)[0]
 
 
 def job_state(state: Rows, job: int) -> int:
@@ -142,12 +143,14 @@ def test_every_condition_of_a_filter_must_hold(state: Rows) -> None:
 def test_a_name_that_no_job_ever_had_is_an_error(state: Rows, wanted: JobFilter, field: str) -> None:
     state.add_job(state.add_profile())
     with state.store.read() as view, pytest.raises(UnknownName) as caught:
-        list_jobs(view, wanted, after_id=0, limit=1, max_examined=1)
+        resolved_job_filter(view, wanted)
     assert caught.value.field == field
 
 
 def test_the_names_that_every_cluster_has_are_known_before_any_job(state: Rows) -> None:
-    assert ids(state, JobFilter(namespace="default", queue="default")) == []
+    with state.store.read() as view:
+        wanted = resolved_job_filter(view, JobFilter(namespace="default", queue="default"))
+    assert ids(state, wanted) == []
 
 
 def test_a_page_ends_after_so_many_rows_even_without_a_match(state: Rows) -> None:
@@ -157,23 +160,8 @@ def test_a_page_ends_after_so_many_rows_even_without_a_match(state: Rows) -> Non
     job = state.add_job(rare)
     wanted = JobFilter(handler="rare")
     with state.store.read() as view:
-        first = list_jobs(view, wanted, after_id=0, limit=10, max_examined=40)
-        assert (first.items, first.next, first.examined) == ([], 40, 40)
-        assert first.next is not None
-        second = list_jobs(view, wanted, after_id=first.next, limit=10, max_examined=40)
-    assert ([record.id for record in second.items], second.next) == ([job], None)
-
-
-def test_a_page_holds_so_many_bytes_but_one_job_at_least(state: Rows) -> None:
-    profile = state.add_profile()
-    for _ in range(3):
-        state.add_job(profile, payload=bytes(1_000))
-    with state.store.read() as view:
-        pages = [
-            list_jobs(view, JobFilter(), after_id=after, limit=10, max_examined=100, max_bytes=size)
-            for after, size in ((0, 10), (0, 2_500), (2, 10))
-        ]
-    assert [([job.id for job in page.items], page.next) for page in pages] == [([1], 1), ([1, 2], 2), ([3], None)]
+        assert page_of(by_id(view, wanted, 0), max_cost=40) == ([], 50)
+        assert page_of(by_id(view, wanted, 50), max_cost=40) == ([job], None)
 
 
 def test_the_last_full_page_says_that_it_is_the_last(state: Rows) -> None:
@@ -181,8 +169,8 @@ def test_the_last_full_page_says_that_it_is_the_last(state: Rows) -> None:
     for _ in range(10):
         state.add_job(profile)
     with state.store.read() as view:
-        assert list_jobs(view, JobFilter(), after_id=0, limit=10, max_examined=10).next is None
-        assert list_jobs(view, JobFilter(), after_id=0, limit=9, max_examined=10).next == 9
+        assert page_of(by_id(view, JobFilter(), 0), 10, 10)[1] is None
+        assert page_of(by_id(view, JobFilter(), 0), 9, 10)[1] == 9
 
 
 def test_jobs_that_stay_are_listed_once_while_others_come_and_go(state: Rows) -> None:
@@ -194,11 +182,8 @@ def test_jobs_that_stay_are_listed_once_while_others_come_and_go(state: Rows) ->
     position: int | None = 0
     while position is not None:
         with state.store.read() as view:
-            page = list_jobs(
-                view, JobFilter(), after_id=position, limit=rng.randint(1, 20), max_examined=rng.randint(1, 30)
-            )
-        seen += [job.id for job in page.items]
-        position = page.next
+            found, position = page_of(by_id(view, JobFilter(), position), rng.randint(1, 20), rng.randint(1, 30))
+        seen += found
         if len(seen) < 300:
             state.add_job(profile)
         for job in rng.sample(sorted(leaving), min(3, len(leaving))):

@@ -5,18 +5,17 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.model.errors import UnknownName
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import (
-    DeadLetterPosition,
     get_execution,
-    list_dead_letters,
-    list_executions,
     list_skipped,
 )
+from raftsched.state.queries.search import executions as search
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2
+from raftsched.v1.execution_pb2 import ExecutionFilter
 from tests.unit.state.queries_support import Rows
+from tests.unit.state.search_support import page_of
 
 
 @pytest.fixture
@@ -28,8 +27,7 @@ def state(tmp_path: Path) -> Iterator[Rows]:
 
 def history(state: Rows, job: int, newest: int, *, limit: int = 10) -> tuple[list[int], int | None]:
     with state.store.read() as view:
-        page = list_executions(view, job, newest=newest, limit=limit)
-    return [record.id for record in page.items], page.next
+        return page_of(search.of_job(view, ExecutionFilter(job_id=job), newest), limit)
 
 
 def add_history(state: Rows, job: int, profile: int, count: int) -> list[int]:
@@ -89,16 +87,6 @@ def test_an_execution_of_another_job_is_not_in_the_history(state: Rows) -> None:
     assert history(state, job, foreign) == ([], None)
 
 
-def test_long_error_texts_make_a_page_short(state: Rows) -> None:
-    profile = state.add_profile()
-    job = state.add_job(profile)
-    first = state.add_execution(job, profile, error="e" * 1_000)
-    second = state.add_execution(job, profile, previous=first, error="e" * 1_000)
-    with state.store.read() as view:
-        page = list_executions(view, job, newest=second, limit=10, max_bytes=1_500)
-    assert ([record.id for record in page.items], page.next) == ([second], first)
-
-
 def test_skipped_ranges_come_oldest_first_and_of_this_job_only(state: Rows) -> None:
     profile = state.add_profile()
     before, job, after = (state.add_job(profile) for _ in range(3))
@@ -117,10 +105,11 @@ def test_skipped_ranges_come_oldest_first_and_of_this_job_only(state: Rows) -> N
         assert list_skipped(view, 99, after_ms=None, limit=2).items == []
 
 
-def dead_letters(state: Rows, namespace: str, **options: object) -> tuple[list[int], DeadLetterPosition | None]:
+def dead_letters(
+    state: Rows, namespace: str, after: tuple[int, int] | None = None, limit: int = 10
+) -> tuple[list[int], tuple[int, int] | None]:
     with state.store.read() as view:
-        page = list_dead_letters(view, namespace, **{"after": None, "limit": 10, **options})  # type: ignore[arg-type]
-    return [record.execution.id for record in page.items], page.next
+        return page_of(search.dead_letters(view, ExecutionFilter(namespace=namespace), after or (0, 0)), limit)
 
 
 def test_dead_letters_come_in_the_order_of_their_death(state: Rows) -> None:
@@ -133,9 +122,10 @@ def test_dead_letters_come_in_the_order_of_their_death(state: Rows) -> None:
         state.add_dead_letter("default", dead_ms, execution)
     assert dead_letters(state, "default") == ([executions[1], executions[2], executions[3], executions[0]], None)
     with state.store.read() as view:
-        record = list_dead_letters(view, "default", after=None, limit=1).items[0]
-    assert (record.job_name, record.profile.handler, record.dead_ms) == ("newsletter", "mail.send", 100)
-    assert record.execution.row.error == "no such host"
+        record = get_execution(view, executions[1])
+    assert record is not None
+    assert (record.job_name, record.profile.handler) == ("newsletter", "mail.send")
+    assert record.row.error == "no such host"
 
 
 def test_pages_of_dead_letters_go_on_after_the_last_even_if_it_was_replayed(state: Rows) -> None:
@@ -145,7 +135,7 @@ def test_pages_of_dead_letters_go_on_after_the_last_even_if_it_was_replayed(stat
     for execution in executions:
         state.add_dead_letter("default", 100, execution)
     first, position = dead_letters(state, "default", limit=2)
-    assert (first, position) == (executions[:2], DeadLetterPosition(100, executions[1]))
+    assert (first, position) == (executions[:2], (100, executions[1]))
     namespace = state.add_name(keys.NAMESPACE, "default")
     state.store.write.delete(keys.dead_letter(namespace, 100, executions[1]), db=state.store.tables.dead_letters)
     state.store.commit()
@@ -159,6 +149,3 @@ def test_dead_letters_stay_in_their_namespace(state: Rows) -> None:
         state.add_dead_letter(namespace, 100, state.add_execution(job, profile, status=ExecutionState.DEAD_LETTER))
     assert dead_letters(state, "b") == ([2], None)
     assert dead_letters(state, "default") == ([], None)
-    with pytest.raises(UnknownName) as caught:
-        dead_letters(state, "d")
-    assert caught.value.field == "namespace"

@@ -10,11 +10,13 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ExecutionNotFound, IllegalTransition, InvalidField
 from raftsched.model.limits import DAY_MS, REPLAY_MAX_EXECUTIONS, YEAR_MS
 from raftsched.model.retention import RetentionSettings
-from raftsched.state.queries.executions import list_dead_letters, list_executions
+from raftsched.state.queries.search import executions as search
 from raftsched.state.results import JobCancelled, JobsCreated, Replayed
 from raftsched.store import keys, rows
 from raftsched.v1 import job_pb2
+from raftsched.v1.execution_pb2 import ExecutionFilter
 from tests.unit.state.retention_support import LONG_MS, TICKS, kept, run_minutes, succeed_all
+from tests.unit.state.search_support import all_pages, page_of
 from tests.unit.state.support import (
     CANCELLED,
     DEAD_LETTER,
@@ -162,8 +164,8 @@ def test_a_recurring_job_keeps_what_is_young_and_goes_on(node: Node, session: in
     # Its history ends there, for readers too.
     node.machine.commit()
     with node.store.read() as view:
-        page = list_executions(view, job, newest=50, limit=100)
-    assert ([record.id for record in page.items], page.next) == (list(range(50, 30, -1)), None)
+        page = page_of(search.of_job(view, ExecutionFilter(job_id=job), 50))
+    assert page == (list(range(50, 30, -1)), None)
     run_minutes(node, session, 2)
     assert kept(node)[-1] == 52
 
@@ -422,16 +424,9 @@ def test_fifty_thousand_dead_letters_stay_and_are_all_replayed_in_batches(many: 
     later(node, YEAR_MS)
     assert node.reclaim_all(limit=5_000, **AGE, executions=1) == 0
     assert node.machine.counters.dead_letters == total
-    found: list[int] = []
     node.machine.commit()
     with node.store.read() as view:
-        position = None
-        while True:
-            page = list_dead_letters(view, "default", after=position, limit=1_000)
-            found += [letter.execution.id for letter in page.items]
-            position = page.next
-            if position is None:
-                break
+        found = all_pages(lambda after: search.dead_letters(view, ExecutionFilter(namespace="default"), after), (0, 0))
     assert sorted(found) == list(range(1, total + 1))
     successors: set[int] = set()
     for first in range(0, total, REPLAY_MAX_EXECUTIONS):

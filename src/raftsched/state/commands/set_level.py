@@ -5,6 +5,7 @@ from raftsched.model.errors import InvalidField
 from raftsched.state.commands import sweep, verify
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done
+from raftsched.state.rules import indexing
 from raftsched.store import keys
 from raftsched.store.formats import check_level, format_of_level
 
@@ -29,6 +30,7 @@ def apply_set_level(context: ApplyContext, command: command_pb2.SetLevel) -> Don
 def _begin_level(context: ApplyContext) -> None:
     """Starts the migrations of the level just reached. Each goes on in bounded steps of later commands."""
     sweep.begin_level(context)
+    indexing.begin_level(context)
     verify.begin_interval(context)
     if context.state.jobs:
         context.writer.put(context.tables.meta, keys.META_LAST_JOB_OF_LEVEL_1, keys.pack_id(context.state.jobs))

@@ -1,17 +1,11 @@
-"""Reads of jobs: one by id or name, and lists in order of id. Each call works on one view and changes nothing.
+"""Reads of one job, by id or name. Each call works on one view and changes nothing."""
 
-Lists continue after the last row they looked at, so that a page neither repeats nor misses a row because others came
-or went meanwhile. They end early when they have examined or gathered enough; `Page.next` then says where to go on.
-"""
-
-from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import lru_cache
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import StoreCorrupt, UnknownName
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.queries.pages import PAGE_MAX_BYTES, Page
 from raftsched.store import keys, rows, sweep_rows
 from raftsched.store.environment import View
 from raftsched.store.etag import etag_of
@@ -46,6 +40,7 @@ class JobRecord:
     etag: str = ""
     # About what it takes in an answer.
     size_bytes: int = 0
+    last_execution_row: bytes | None = None
 
     @property
     def waits(self) -> bool:
@@ -53,63 +48,16 @@ class JobRecord:
         return self.row.state == rows.JOB_WAITING
 
 
-@dataclass(frozen=True, slots=True)
-class JobFilter:
-    """Empty or 0: any. `state` is a value of raftsched.v1.JobState."""
-
-    namespace: str = ""
-    state: int = 0
-    handler: str = ""
-    queue: str = ""
-    labels: Mapping[str, str] | None = None
-
-
 def get_job(view: View, job: int) -> JobRecord | None:
     """The job with this id."""
     job_row = view.get(view.tables.jobs, keys.pack_id(job))
-    return _record(view, job, job_row) if job_row is not None else None
+    return job_record(view, job, job_row) if job_row is not None else None
 
 
 def find_job_by_name(view: View, namespace: str, name: str) -> JobRecord | None:
     """The newest job that took this name, whatever became of it."""
     job_key = view.get(view.tables.names, keys.job_name(namespace, name))
     return get_job(view, keys.unpack_id(job_key)) if job_key is not None else None
-
-
-def list_jobs(
-    view: View,
-    wanted: JobFilter,
-    *,
-    after_id: int,
-    limit: int,
-    max_examined: int,
-    max_bytes: int = PAGE_MAX_BYTES,
-) -> Page[JobRecord, int]:
-    """Jobs above `after_id` that match, at most `limit` (≥ 1), out of at most `max_examined` rows (≥ 1).
-
-    Raises UnknownName for a namespace or queue that no job ever had; whether a handler is known says
-    handlers.py. One item is given even if it is larger than `max_bytes`.
-    """
-    profiles = _ProfileMatch(view, wanted)
-    items: list[JobRecord] = []
-    examined = size_bytes = 0
-    last_id = after_id
-    cursor = view.cursor(view.tables.jobs)
-    if after_id >= keys.MAX_ID or not cursor.set_range(keys.pack_id(after_id + 1)):
-        return Page(items, None, 0, 0)
-    for job_key, job_row in cursor.iternext():
-        if len(items) == limit or examined == max_examined:
-            return Page(items, last_id, examined, size_bytes)
-        job = keys.unpack_id(job_key)
-        if profiles.matches(job_row[rows.JOB_PROFILE]) and _matches(view, job_row, wanted):
-            record = _record(view, job, job_row)
-            if items and size_bytes + record.size_bytes > max_bytes:
-                return Page(items, last_id, examined, size_bytes)
-            items.append(record)
-            size_bytes += record.size_bytes
-        last_id = job
-        examined += 1
-    return Page(items, None, examined, size_bytes)
 
 
 def derived_state(view: View, job_row: bytes) -> int:
@@ -139,16 +87,13 @@ def get_profile(view: View, profile: bytes) -> command_pb2.Profile:
     return _decoded_profile(_profile_row(view, profile)[rows.PROFILE.size :])
 
 
-def _matches(view: View, job_row: bytes, wanted: JobFilter) -> bool:
-    if wanted.state and derived_state(view, job_row) != wanted.state:
-        return False
-    if wanted.labels:
-        labels = rows.JobRow.unpack(job_row).labels
-        return all(labels.get(key) == value for key, value in wanted.labels.items())
-    return True
+def last_execution_row(view: View, job_row: bytes) -> bytes | None:
+    """The row of the job's newest execution, if that is still kept."""
+    execution_key = job_row[rows.JOB_LAST_EXECUTION]
+    return ExecutionReader(view).get(execution_key) if execution_key != keys.NO_EXECUTION else None
 
 
-def _record(view: View, job: int, job_row: bytes) -> JobRecord:
+def job_record(view: View, job: int, job_row: bytes) -> JobRecord:
     row = rows.JobRow.unpack(job_row)
     payload = view.get(view.tables.payloads, keys.pack_id(job)) if row.payload_bytes else b""
     schedule = None
@@ -175,6 +120,7 @@ def _record(view: View, job: int, job_row: bytes) -> JobRecord:
         note,
         wait,
         keys.unpack_id(workflow) if workflow is not None else 0,
+        last_execution_row=last_execution_row(view, job_row),
         etag=etag_of(job_row, payload, schedule.every_ms if schedule is not None else 0),
         size_bytes=len(job_row) + len(payload) + shared_bytes + (len(wait.upstreams) if wait is not None else 0),
     )
@@ -211,35 +157,6 @@ def _decoded_profile(serialized: bytes) -> command_pb2.Profile:
 @lru_cache(maxsize=4_096)
 def _decoded_schedule(serialized: bytes) -> command_pb2.Schedule:
     return command_pb2.Schedule.FromString(serialized)
-
-
-class _ProfileMatch:
-    """Which profiles match the parts of a filter that jobs share, each looked at once."""
-
-    def __init__(self, view: View, wanted: JobFilter) -> None:
-        self._view = view
-        self._handler = wanted.handler
-        self._namespace = interned_id(view, keys.NAMESPACE, wanted.namespace, "filter.namespace")
-        self._queue = interned_id(view, keys.QUEUE, wanted.queue, "filter.queue")
-        self._any = not (wanted.namespace or wanted.queue or wanted.handler)
-        self._known: dict[bytes, bool] = {}
-
-    def matches(self, profile: bytes) -> bool:
-        if self._any:
-            return True
-        known = self._known.get(profile)
-        if known is None:
-            known = self._known[profile] = self._look(profile)
-        return known
-
-    def _look(self, profile: bytes) -> bool:
-        row = _profile_row(self._view, profile)
-        namespace, queue, *_ = rows.PROFILE.unpack_from(row)
-        if self._namespace is not None and namespace != self._namespace:
-            return False
-        if self._queue is not None and queue != self._queue:
-            return False
-        return not self._handler or _decoded_profile(row[rows.PROFILE.size :]).handler == self._handler
 
 
 # Names that exist before any job uses them, because a job that names none gets them. Their id may not be given yet.

@@ -1,0 +1,73 @@
+"""Gathers one page of a search. The event loop gets its turn between slices, so a search never delays heartbeats."""
+
+import asyncio
+from collections.abc import Callable, Iterable
+from typing import Generic, TypeVar
+
+from google.protobuf.message import Message
+
+from raftsched.state.queries.pages import PAGE_MAX_BYTES, Position
+from raftsched.state.queries.search.steps import Step
+from raftsched.store.environment import Store, View
+from raftsched.v1 import job_pb2
+
+Item = TypeVar("Item", bound=Message)
+
+# Slices and pages end by their cost, or by the clock when the machine is busy or the disk is cold.
+SLICE_COST = 2_000
+SLICE_S = 0.002
+PAGE_MAX_COST = 30_000
+PAGE_S = 0.03
+# The clock ends no page before this cost, so short searches give whole answers on any machine.
+PAGE_LEAST_COST = 8_000
+
+
+class SearchPage(Generic[Item, Position]):
+    """`make` turns a match into an item, or returns None to add none. `match_cost` is the extra work of that."""
+
+    def __init__(
+        self,
+        walk: Callable[[View, Position], Iterable[Step[Position]]],
+        make: Callable[[View, int, bytes], Item | None],
+        *,
+        limit: int,
+        match_cost: int = 0,
+    ) -> None:
+        self._walk, self._make, self._limit, self._match_cost = walk, make, limit, match_cost
+        self._clock = asyncio.get_running_loop().time
+        self._end_s = self._clock() + PAGE_S
+        self._cost = self._size_bytes = 0
+        self.items: list[Item] = []
+
+    async def fill(self, store: Store, position: Position) -> Position | None:
+        """Gathers `items`, and returns the position of the next page; None after the last."""
+        while True:
+            with store.read() as view:
+                following = self._slice(view, position)
+            if following is None or self._is_full() or (self._cost >= PAGE_LEAST_COST and self._clock() >= self._end_s):
+                return following
+            position = following
+            await asyncio.sleep(0)
+
+    def _slice(self, view: View, start: Position) -> Position | None:
+        end_cost, end_s = self._cost + SLICE_COST, self._clock() + SLICE_S
+        is_over = False
+        for position, cost, found in self._walk(view, start):
+            if is_over:
+                return position
+            self._cost += cost
+            if found is not None:
+                self._cost += self._match_cost
+                if (item := self._make(view, *found)) is not None:
+                    self.items.append(item)
+                    self._size_bytes += item.ByteSize()
+            is_over = self._is_full() or self._cost >= end_cost or self._clock() >= end_s
+        return None
+
+    def _is_full(self) -> bool:
+        return len(self.items) == self._limit or self._size_bytes >= PAGE_MAX_BYTES or self._cost >= PAGE_MAX_COST
+
+
+def progress(start: int, reached: float, end: int) -> job_pb2.SearchProgress:
+    """The progress of a walk between two ids or times, in either direction."""
+    return job_pb2.SearchProgress(fraction=min(max((reached - start) / (end - start), 0), 1) if end != start else 0)

@@ -1,0 +1,51 @@
+"""Decides which errors are similar: those of one class whose main lines differ only in numbers, ids and addresses.
+
+Bulk actions match by group inside the state machine, so a change to these rules needs a new level.
+"""
+
+import re
+from functools import lru_cache
+from hashlib import blake2b
+from typing import NamedTuple
+
+GROUP_ID_LENGTH = 12
+LINE_MAX_LENGTH = 200
+# More than is kept, so that the length of an id does not move the cut.
+_READ_LENGTH = 2 * LINE_MAX_LENGTH
+_BLANKS = " \t\r\n"
+_VARYING = re.compile(
+    r"""(?<![a-z0-9]) (?:
+        (?P<code> (?:status|code|errno|error|http) [ :=]{1,2} \d{1,5} \b )  # 404 and 503 are different failures.
+        | [0-9a-f]{8} (?:-[0-9a-f]{4}){3} -[0-9a-f]{12}
+        | [\w.+-]{1,64}+ @ [\w.-]+
+        | [a-z]*+ \d [a-z0-9]*
+        | [a-f]{8,} \b
+    )""",
+    re.ASCII | re.IGNORECASE | re.VERBOSE,
+)
+# Dates, decimals and IP addresses.
+_JOINED = re.compile(r"\*(?:[-+:., ]\*)+")
+
+
+class FailureGroup(NamedTuple):
+    id: str
+    error_class: str
+    pattern: str
+
+
+def main_line(error: str) -> str:
+    """The first line. If that only introduces output or a traceback, the last line is added."""
+    first, _, rest = error.strip(_BLANKS).partition("\n")
+    first = first.rstrip(_BLANKS)
+    return first + " " + rest.rpartition("\n")[2].lstrip(_BLANKS) if rest and first.endswith(":") else first
+
+
+def group_of(error_class: str, error: str) -> FailureGroup:
+    return _group(error_class, main_line(error).removeprefix(f"{error_class}: ")[:_READ_LENGTH])
+
+
+@lru_cache(maxsize=1_024)
+def _group(error_class: str, line: str) -> FailureGroup:
+    pattern = _JOINED.sub("*", _VARYING.sub(lambda found: found["code"] or "*", line))[:LINE_MAX_LENGTH]
+    digest = blake2b(f"{error_class}\n{pattern}".encode(), digest_size=GROUP_ID_LENGTH // 2)
+    return FailureGroup(digest.hexdigest(), error_class, pattern)

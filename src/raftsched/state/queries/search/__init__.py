@@ -1,0 +1,1 @@
+"""Searches by filter, for lists and bulk actions. They depend on the store alone, and can stop and resume anywhere."""

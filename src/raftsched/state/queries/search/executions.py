@@ -1,0 +1,166 @@
+"""Walks through the executions that match a filter: those of all jobs, those of one job, or the dead letters."""
+
+from collections.abc import Iterator
+from itertools import islice
+
+from raftsched.model.errors import StoreCorrupt
+from raftsched.state.queries.search.matchers import LOOKUP_COST, ExecutionMatcher
+from raftsched.state.queries.search.steps import STEP_COST, Step
+from raftsched.store import execution_index, keys, rows
+from raftsched.store.cursors import end_keys, rows_beyond
+from raftsched.store.environment import View
+from raftsched.store.executions import ExecutionReader, Run, beyond_gap
+from raftsched.v1.execution_pb2 import ExecutionFilter
+
+# Neighbours that are read at once; a divisor of the index's blocks.
+_WINDOW = 128
+_WINDOW_COST = 15
+# The links of a job's history that are followed in search of the start of a walk.
+_LINKS_TRIED = 100
+
+
+def newest_first(
+    view: View, wanted: ExecutionFilter, newest_id: int, *, only_failed: bool = False
+) -> Iterator[Step[int]]:
+    """Starts at `newest_id`, which need not exist. With `only_failed`, executions that never failed may be left out."""
+    if wanted.job_id and (link := _link_until(view, wanted.job_id, newest_id)) is not None:
+        return of_job(view, wanted, link)
+    return _Search(view, ExecutionMatcher(view, wanted, needs_error=only_failed)).walk(newest_id)
+
+
+def of_job(view: View, wanted: ExecutionFilter, link: int) -> Iterator[Step[int]]:
+    """Follows the history of the filter's job, starting at one of its executions."""
+    matcher = ExecutionMatcher(view, wanted)
+    for execution, execution_row, previous in chain(view, wanted.job_id, link):
+        matcher.cost += LOOKUP_COST
+        if execution_row is not None and matcher.matches(execution, execution_row):
+            yield Step(execution, matcher.take_cost(), (execution, execution_row))
+        elif matcher.cost >= STEP_COST:
+            yield Step(previous, matcher.take_cost())
+
+
+def chain(view: View, job: int, link: int) -> Iterator[tuple[int, bytes | None, int]]:
+    """Each link of a job's history: the id, the row unless it was removed, and the id before it."""
+    reader, job_key = ExecutionReader(view), keys.pack_id(job)
+    while link:
+        execution_row = reader.get(keys.pack_id(link))
+        if execution_row is None:
+            previous = keys.unpack_id(beyond_gap(view, job_key, keys.pack_id(link)))
+        elif execution_row[rows.EXECUTION_JOB] == job_key:
+            previous = rows.number_at(execution_row, rows.EXECUTION_PREVIOUS)
+        else:
+            return
+        yield link, execution_row, previous
+        link = previous
+
+
+def dead_letters(
+    view: View, wanted: ExecutionFilter, after: tuple[int, int], *, backwards: bool = False
+) -> Iterator[Step[tuple[int, int]]]:
+    """The unresolved dead letters of the filter's namespace in the order of their death, beyond a time and an id."""
+    namespace_key = view.get(view.tables.interned, keys.interned(keys.NAMESPACE, wanted.namespace))
+    if namespace_key is None:
+        return
+    matcher, reader = ExecutionMatcher(view, wanted), ExecutionReader(view)
+    namespace = keys.unpack_small_id(namespace_key)
+    after = min(after, (matcher.until_ms, 0)) if backwards else max(after, (matcher.since_ms, 0))
+    start = keys.dead_letter(namespace, *after)
+    for key, _ in rows_beyond(view.cursor(view.tables.dead_letters), start, backwards=backwards):
+        owner, dead_ms, execution = keys.unpack_dead_letter(key)
+        if owner != namespace or not matcher.overlaps(dead_ms, dead_ms):
+            return
+        execution_row = reader.get(keys.pack_id(execution))
+        if execution_row is None:
+            raise StoreCorrupt(f"execution {execution} is a dead letter and missing")
+        matcher.cost += LOOKUP_COST
+        if matcher.matches(execution, execution_row):
+            before = execution + 1 if backwards else execution - 1
+            yield Step((dead_ms, before), matcher.take_cost(), (execution, execution_row))
+        elif matcher.cost >= STEP_COST:
+            yield Step((dead_ms, execution), matcher.take_cost())
+
+
+def dead_span_ms(view: View, namespace: int) -> tuple[int, int]:
+    """The times of a namespace's oldest and newest dead letter."""
+    ends = end_keys(view.cursor(view.tables.dead_letters), keys.pack_small_id(namespace))
+    times_ms = [dead_ms for _, dead_ms, _ in map(keys.unpack_dead_letter, ends)]
+    return min(times_ms, default=0), max(times_ms, default=0)
+
+
+def _link_until(view: View, job: int, newest_id: int) -> int | None:
+    """The newest link of a job's history up to that id; 0 if there is none, and None if it is hard to find."""
+    execution_row = ExecutionReader(view).get(keys.pack_id(newest_id))
+    if execution_row is not None and rows.number_at(execution_row, rows.EXECUTION_JOB) == job:
+        return newest_id
+    job_row = view.get(view.tables.jobs, keys.pack_id(job)) or b""
+    links = chain(view, job, rows.number_at(job_row, rows.JOB_LAST_EXECUTION))
+    for link, _, _ in islice(links, _LINKS_TRIED):
+        if link <= newest_id:
+            return link
+    return None if next(links, None) else 0
+
+
+class _Search:
+    """Reads only the executions that the index cannot rule out. Executions that are not indexed yet are all read."""
+
+    def __init__(self, view: View, matcher: ExecutionMatcher) -> None:
+        self._view = view
+        self._reader = ExecutionReader(view)
+        self._matcher = matcher
+        self._kinds = self._matcher.kinds()
+        self._unindexed = execution_index.unindexed_until(view)
+
+    def walk(self, newest: int) -> Iterator[Step[int]]:
+        matcher = self._matcher
+        while newest > 0:
+            runs, newest = self._candidates(newest)
+            if runs:
+                yield from self._matches(runs)
+            if newest > 0 and matcher.cost >= STEP_COST:
+                yield Step(newest, matcher.take_cost())
+
+    def _matches(self, runs: list[Run]) -> Iterator[Step[int]]:
+        matcher = self._matcher
+        for segment in filter(matcher.may_match, reversed(self._reader.find(runs))):
+            for execution, execution_row in reversed(list(enumerate(segment.rows(), segment.first))):
+                if matcher.matches(execution, execution_row):
+                    yield Step(execution, matcher.take_cost(), (execution, execution_row))
+                elif matcher.cost >= STEP_COST:
+                    yield Step(execution - 1, matcher.take_cost())
+
+    def _candidates(self, newest: int) -> tuple[list[Run], int]:
+        """The next executions to read, up to `newest`, and the id to go on at after them."""
+        is_indexed = newest > self._unindexed
+        if is_indexed and self._matcher.is_timed:
+            self._matcher.cost += LOOKUP_COST
+            for bits in execution_index.SPAN_BITS:
+                span = execution_index.span_ms(self._view, bits, newest)
+                if span is not None and not self._matcher.overlaps(*span):
+                    return [], max((newest >> bits << bits) - 1, self._unindexed)
+        self._matcher.cost += _WINDOW_COST
+        if is_indexed and self._kinds is not None:
+            return self._of_kinds(self._kinds, newest)
+        newest = self._reader.newest_until(newest)
+        first = newest - newest % _WINDOW
+        return [(first, newest + 1 - first)], first - 1
+
+    def _of_kinds(self, kinds: list[int], newest: int) -> tuple[list[Run], int]:
+        base, bits = execution_index.nearest_block(self._view, kinds, newest)
+        if newest - base < bits.bit_length():
+            bits &= (2 << newest - base) - 1
+        newest = base + bits.bit_length() - 1
+        if not bits or newest <= self._unindexed:
+            return [], max(newest, self._unindexed)
+        first = max(newest - newest % _WINDOW, self._unindexed + 1)
+        older = bits & (1 << first - base) - 1
+        return _runs(first, bits >> first - base), max(base + older.bit_length() - 1, self._unindexed)
+
+
+def _runs(first: int, bits: int) -> list[Run]:
+    """The runs of set bits, as ids. The lowest bit stands for `first`."""
+    runs = []
+    for ones in f"{bits:b}"[::-1].split("0"):
+        if ones:
+            runs.append((first, len(ones)))
+        first += len(ones) + 1
+    return runs

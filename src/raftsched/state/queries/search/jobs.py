@@ -1,0 +1,78 @@
+"""Walks through the jobs that match a filter, by id or by their next run."""
+
+from collections.abc import Iterator
+from heapq import merge
+
+from raftsched.state.queries.search.matchers import LOOKUP_COST, JobMatcher
+from raftsched.state.queries.search.steps import STEP_COST, Step
+from raftsched.state.rules import due
+from raftsched.store import keys, rows
+from raftsched.store.cursors import end_keys, rows_beyond
+from raftsched.store.environment import View
+from raftsched.v1 import job_pb2
+
+# The due time, in a position, of jobs without a next run.
+NEVER_MS = keys.MAX_ID
+# Stands for all retries of a shard at one time. They follow the jobs of that time in the due index.
+_RETRIES = keys.MAX_ID
+
+
+def by_id(view: View, wanted: job_pb2.JobFilter, after_id: int, *, newest_first: bool = False) -> Iterator[Step[int]]:
+    """Starts beyond `after_id`: 0 for all jobs, or MAX_ID with `newest_first`."""
+    matcher = JobMatcher(view, wanted)
+    for job_key, job_row in rows_beyond(view.cursor(view.tables.jobs), keys.pack_id(after_id), backwards=newest_first):
+        if matcher.matches(job_row):
+            job = keys.unpack_id(job_key)
+            yield Step(job + 1 if newest_first else job - 1, matcher.take_cost(), (job, job_row))
+        elif matcher.cost >= STEP_COST:
+            yield Step(keys.unpack_id(job_key), matcher.take_cost())
+
+
+def by_next_run(view: View, wanted: job_pb2.JobFilter, after: tuple[int, int]) -> Iterator[Step[tuple[int, int]]]:
+    """Starts after a due time and an id. Jobs without a next run come last."""
+    after_ms, after_id = after
+    if after_ms != NEVER_MS and wanted.state in (job_pb2.JOB_STATE_UNSPECIFIED, job_pb2.JOB_STATE_SCHEDULED):
+        yield from _waiting(view, JobMatcher(view, wanted), after)
+    for position, cost, found in by_id(view, wanted, after_id if after_ms == NEVER_MS else 0):
+        job, job_row = found or (position, None)
+        if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_WAITING:
+            yield Step((NEVER_MS, job), cost)
+        else:
+            yield Step((NEVER_MS, position), cost, found)
+
+
+def due_span_ms(view: View) -> tuple[int, int]:
+    """The earliest and the latest due time."""
+    cursor = view.cursor(view.tables.due)
+    times_ms = [keys.due_ms_of(key) for shard in range(keys.SHARDS) for key in end_keys(cursor, keys.due_shard(shard))]
+    return min(times_ms, default=0), max(times_ms, default=0)
+
+
+def _waiting(view: View, matcher: JobMatcher, after: tuple[int, int]) -> Iterator[Step[tuple[int, int]]]:
+    for due_ms, job in merge(*(_due_in(view, shard, after) for shard in range(keys.SHARDS))):
+        matcher.cost += LOOKUP_COST
+        job_row = view.get(view.tables.jobs, keys.pack_id(job))
+        if job_row is not None and matcher.matches(job_row):
+            yield Step((due_ms, job - 1), matcher.take_cost(), (job, job_row))
+        elif matcher.cost >= STEP_COST:
+            yield Step((due_ms, job), matcher.take_cost())
+
+
+def _due_in(view: View, shard: int, after: tuple[int, int]) -> Iterator[tuple[int, int]]:
+    """The due times and ids of a shard's jobs."""
+    after_ms, after_id = after
+    cursor = view.cursor(view.tables.due)
+    # Neighbours share a row, which has the key of the first.
+    first_key = keys.pack_id(after_id - after_id % keys.NEIGHBOURS)
+    has_row = cursor.set_range(keys.due_from(shard, after_ms)[: keys.DUE_JOB.start] + first_key)
+    while has_row and cursor.key().startswith(keys.due_shard(shard)):
+        due_ms = keys.due_ms_of(cursor.key())
+        if cursor.value() == rows.DUE_RETRY:
+            jobs = range(_RETRIES, _RETRIES + 1)
+            has_row = cursor.set_range(keys.due_until(shard, due_ms))
+        else:
+            jobs = due.jobs_of(cursor.item())
+            has_row = cursor.next()
+        for job in jobs:
+            if (due_ms, job) > after:
+                yield due_ms, job

@@ -1,0 +1,173 @@
+"""Decides whether a job or an execution matches a filter, and counts the work of deciding."""
+
+from google.protobuf.timestamp_pb2 import Timestamp
+
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.queries.failures import error_of, failure_of
+from raftsched.state.queries.jobs import derived_state, get_profile, last_execution_row
+from raftsched.store import execution_columns, execution_index, keys, rows
+from raftsched.store.environment import View
+from raftsched.v1 import execution_pb2, job_pb2
+
+# The costs of looking up a row, of decoding one, and of finding an error's group.
+LOOKUP_COST = 3
+DECODE_COST = 6
+FAILURE_COST = 15
+# Replicas may run Pythons with different Unicode tables. Latin, Greek and Cyrillic letters fold alike in all of them.
+_FOLDED = {code: chr(code).casefold() for code in (*range(0x530), *range(0x1E00, 0x1F00))}
+_OF_FIRED = (
+    job_pb2.JOB_STATE_ACTIVE,
+    job_pb2.JOB_STATE_SUCCEEDED,
+    job_pb2.JOB_STATE_DEAD_LETTER,
+    job_pb2.JOB_STATE_CANCELLED,
+)
+
+
+class _Matcher:
+    """The conditions that both filters have. Valid while nothing is written."""
+
+    def __init__(self, view: View, wanted: job_pb2.JobFilter | execution_pb2.ExecutionFilter) -> None:
+        # The work since `take_cost`. Walks add their own.
+        self.cost = 0
+        self._view = view
+        self._names = {field: name for field in ("namespace", "queue", "handler") if (name := getattr(wanted, field))}
+        self._profiles: dict[bytes, bool] = {}
+        self._name_part = _folded(wanted.name_contains)
+        self._labels = dict(wanted.labels)
+        self._packed_labels = [rows.pack_job_tail("", [pair]) for pair in self._labels.items()]
+        self._needs_tail = bool(self._name_part or self._labels)
+
+    def take_cost(self) -> int:
+        cost, self.cost = self.cost, 0
+        return cost
+
+    def _profile_matches(self, profile: bytes) -> bool:
+        known = self._profiles.get(profile)
+        if known is None:
+            self.cost += LOOKUP_COST
+            settings = get_profile(self._view, profile)
+            known = all(getattr(settings, field) == name for field, name in self._names.items())
+            self._profiles[profile] = known
+        return known
+
+    def _tail_matches(self, job_row: bytes) -> bool:
+        """Checks the name and the labels."""
+        for packed in self._packed_labels:
+            if packed not in job_row:
+                return False
+        if self._name_part and self._name_part not in _folded(rows.job_name(job_row)):
+            return False
+        if not self._labels:
+            return True
+        self.cost += LOOKUP_COST
+        return self._labels.items() <= rows.JobRow.unpack(job_row).labels.items()
+
+
+class JobMatcher(_Matcher):
+    def __init__(self, view: View, wanted: job_pb2.JobFilter) -> None:
+        super().__init__(view, wanted)
+        self._state = wanted.state
+        self._last_outcomes = frozenset(wanted.last_outcomes)
+
+    def matches(self, job_row: bytes) -> bool:
+        self.cost += 1
+        return (
+            (not self._needs_tail or self._tail_matches(job_row))
+            and (not self._names or self._profile_matches(job_row[rows.JOB_PROFILE]))
+            and (not self._state or self._state_matches(job_row))
+            and (not self._last_outcomes or self._outcome_matches(job_row))
+        )
+
+    def _state_matches(self, job_row: bytes) -> bool:
+        if job_row[rows.JOB_STATE] == rows.JOB_FIRED:
+            if self._state not in _OF_FIRED:
+                return False
+            self.cost += DECODE_COST
+        return derived_state(self._view, job_row) == self._state
+
+    def _outcome_matches(self, job_row: bytes) -> bool:
+        self.cost += DECODE_COST
+        execution_row = last_execution_row(self._view, job_row)
+        return execution_row is not None and execution_row[rows.EXECUTION_STATUS] in self._last_outcomes
+
+
+class ExecutionMatcher(_Matcher):
+    """The filter's `job_name` must have been resolved to `job_id`."""
+
+    def __init__(self, view: View, wanted: execution_pb2.ExecutionFilter, *, needs_error: bool = False) -> None:
+        super().__init__(view, wanted)
+        self._wanted = wanted
+        self._states = frozenset(map(int, wanted.states or ExecutionState))
+        self._job_key = keys.pack_id(wanted.job_id) if wanted.job_id else b""
+        self._error_part = _folded(wanted.error_contains)
+        self._needs_error = needs_error or bool(wanted.error_class or wanted.error_contains or wanted.failure_group)
+        self.is_timed = wanted.HasField("since") or wanted.HasField("until")
+        self.since_ms = _bound_ms(wanted.since)
+        self.until_ms = _bound_ms(wanted.until) if wanted.HasField("until") else keys.MAX_MS
+
+    def kinds(self) -> list[int] | None:
+        """The kinds under which the index has every match; None if plain successes can match."""
+        if ExecutionState.SUCCEEDED in self._states and not self._needs_error:
+            return None
+        kinds = [kind for kind in execution_index.KINDS if kind in self._states]
+        if ExecutionState.DEAD_LETTER in self._states and not self._wanted.unresolved:
+            kinds.append(execution_index.SETTLED)
+        return kinds
+
+    def overlaps(self, earliest_ms: int, latest_ms: int) -> bool:
+        return self.since_ms <= latest_ms and earliest_ms < self.until_ms
+
+    def may_match(self, segment: execution_columns.Segment) -> bool:
+        """False if the columns alone rule out all of these executions."""
+        self.cost += LOOKUP_COST
+        if segment.status not in self._states or self._job_key not in segment.jobs:
+            return False
+        if segment.count == 1:
+            return True
+        if self._needs_error or (self.is_timed and not self.overlaps(*segment.span_ms())):
+            return False
+        self.cost += DECODE_COST
+        return not self._names or any(map(self._profile_matches, execution_columns.tally([segment])))
+
+    def matches(self, execution: int, execution_row: bytes) -> bool:
+        self.cost += 1
+        return (
+            execution_row[rows.EXECUTION_STATUS] in self._states
+            and execution_row.startswith(self._job_key)
+            and not (self._wanted.unresolved and execution_index.is_settled(execution_row))
+            and (not self.is_timed or self.since_ms <= execution_index.change_ms(execution_row) < self.until_ms)
+            and (not self._names or self._profile_matches(execution_row[rows.EXECUTION_PROFILE]))
+            and (not self._needs_tail or self._job_matches(execution_row[rows.EXECUTION_JOB]))
+            and (not self._needs_error or self._error_matches(execution, execution_row))
+        )
+
+    def _job_matches(self, job_key: bytes) -> bool:
+        self.cost += LOOKUP_COST
+        job_row = self._view.get(self._view.tables.jobs, job_key)
+        return job_row is not None and self._tail_matches(job_row)
+
+    def _error_matches(self, execution: int, execution_row: bytes) -> bool:
+        if self._error_part:
+            error = error_of(execution_row)
+            self.cost += len(error) // (1_000 if error.isascii() else 20)
+            if self._error_part not in _folded(error):
+                return False
+        error_class, group = self._wanted.error_class, self._wanted.failure_group
+        if not error_class and not group:
+            return True
+        self.cost += FAILURE_COST
+        failure = failure_of(self._view, execution, execution_row)
+        return (
+            failure is not None
+            and group in ("", failure.id)
+            and (not error_class or f".{failure.error_class}".endswith(f".{error_class}"))
+        )
+
+
+def _folded(text: str) -> str:
+    return text.lower() if text.isascii() else text.translate(_FOLDED)
+
+
+def _bound_ms(bound: Timestamp) -> int:
+    """Rounds up, since stored times are whole milliseconds."""
+    return min(max(bound.seconds * 1_000 - -bound.nanos // 1_000_000, 0), keys.MAX_MS)

@@ -1,0 +1,35 @@
+"""A search is a walk of small steps, so its caller decides how much work to do at once."""
+
+from collections.abc import Iterable
+from typing import Generic, NamedTuple
+
+from raftsched.state.queries.pages import Page, Position
+
+# The id and the row of a job or an execution.
+Found = tuple[int, bytes]
+# A walk that finds nothing yields a step after this much work. A cost of 1 is about a microsecond.
+STEP_COST = 40
+
+
+class Step(NamedTuple, Generic[Position]):
+    """A walk that starts at `position` yields this step's match, if it has one, and all later matches."""
+
+    position: Position
+    # The work since the step before.
+    cost: int
+    found: Found | None = None
+
+
+def take(walk: Iterable[Step[Position]], *, limit: int, max_cost: int) -> Page[Found, Position]:
+    """Up to `limit` matches for about `max_cost`; both are at least 1. The page's `examined` is the cost."""
+    items: list[Found] = []
+    cost = 0
+    following = None
+    for step in walk:
+        if len(items) == limit or cost >= max_cost:
+            following = step.position
+            break
+        cost += step.cost
+        if step.found is not None:
+            items.append(step.found)
+    return Page(items, following, cost, sum(len(row) for _, row in items))

@@ -1,0 +1,166 @@
+"""Summaries of neighbouring executions, with which a search passes millions of them unread. Kept from level 2 on.
+
+    (kind u8, id >> 10 u64) -> a bit for each execution of that kind, the lowest id in the lowest bit
+    (128 + bits u8, id >> bits u64) -> a span: earliest_ms u64, latest_ms u64
+
+A kind is a state, with two exceptions: settled dead letters have their own, and plain successes have none. The bits are
+exact. A span holds the `change_ms` of all its executions; it only grows, and goes with the last of them.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable, Iterable, Iterator
+from functools import lru_cache
+
+from raftsched.model import levels
+from raftsched.model.transitions import ExecutionState
+from raftsched.store import keys, rows
+from raftsched.store.cursors import seek_back
+from raftsched.store.environment import Reader, View, level_of
+from raftsched.store.execution_columns import Segment
+from raftsched.store.writer import Writer
+
+BLOCK_BITS = 10
+# 100 million executions make 382 wide spans of 256 blocks each.
+SPAN_BITS = (18, BLOCK_BITS)
+# The kind of dead letters that were replayed or discarded.
+SETTLED = 9
+KINDS = (*map(int, ExecutionState), SETTLED)
+# meta: the newest execution (u64) of level 1 that may still be missing here.
+META_UNINDEXED = b"unindexed_executions"
+
+_BLOCK = 1 << BLOCK_BITS
+_KEY = struct.Struct(">BQ")
+_SPAN = struct.Struct(">QQ")
+_SPAN_TAG = 128
+_SUCCEEDED, _DEAD_LETTER = int(ExecutionState.SUCCEEDED), int(ExecutionState.DEAD_LETTER)
+
+
+def change_ms(execution_row: bytes) -> int:
+    """The time of an execution's latest event; see Execution.change_time."""
+    if execution_row[rows.EXECUTION_STATUS] == _DEAD_LETTER:
+        return rows.number_at(execution_row, rows.EXECUTION_CHANGED_MS)
+    return int.from_bytes(
+        max(
+            execution_row[rows.EXECUTION_FIRED_MS],
+            execution_row[rows.EXECUTION_LEASED_MS],
+            execution_row[rows.EXECUTION_STARTED_MS],
+            execution_row[rows.EXECUTION_ENDED_MS],
+        )
+    )
+
+
+def is_settled(execution_row: bytes) -> bool:
+    """Whether the execution is a dead letter that was replayed or discarded."""
+    return any(execution_row[rows.EXECUTION_REPLAYED_AS])
+
+
+def unindexed_until(reader: Reader) -> int:
+    """The index is complete only above this id."""
+    if level_of(reader) < levels.LEVEL_2:
+        return keys.MAX_ID
+    return int.from_bytes(reader.get(reader.tables.meta, META_UNINDEXED) or b"")
+
+
+def span_ms(view: View, bits: int, execution: int) -> tuple[int, int] | None:
+    """The span of the executions whose ids differ from this id only in the last `bits`; None if there are none."""
+    value = view.get(view.tables.execution_index, _span_key(bits, execution))
+    return None if value is None else _SPAN.unpack(value)
+
+
+def nearest_block(view: View, kinds: Iterable[int], execution: int) -> tuple[int, int]:
+    """The first id and the bits of the newest block with any of these kinds, up to the execution's; else (0, 0)."""
+    cursor = view.cursor(view.tables.execution_index)
+    found = {0: 0}
+    for kind in kinds:
+        if seek_back(cursor, _KEY.pack(kind, execution >> BLOCK_BITS)):
+            its_kind, block = _KEY.unpack(cursor.key())
+            if its_kind == kind:
+                found[block] = found.get(block, 0) | int.from_bytes(cursor.value())
+    block = max(found)
+    return block << BLOCK_BITS, found[block]
+
+
+def note(writer: Writer, segments: Iterable[Segment]) -> None:
+    """Records the present state of these executions."""
+    kinds: dict[int, dict[int, int]] = {}
+    times_ms: dict[int, list[int]] = {}
+    for one in segments:
+        kind, span = _summary(one)
+        for block, bits in _blocks(one.first, one.end):
+            by_kind = kinds.setdefault(block, {})
+            by_kind[kind] = by_kind.get(kind, 0) | bits
+            times_ms.setdefault(block, []).extend(span)
+    spans: dict[bytes, list[int]] = {}
+    for block, its_ms in times_ms.items():
+        for bits in SPAN_BITS:
+            spans.setdefault(_span_key(bits, block << BLOCK_BITS), []).extend(its_ms)
+    _write(writer, kinds, spans)
+
+
+def forget(writer: Writer, ranges: Iterable[tuple[int, int]], newest_until: Callable[[int], int]) -> None:
+    """Drops executions that were removed. `newest_until` finds the newest id that is left, up to a given id."""
+    gone: dict[int, int] = {}
+    for first, end in ranges:
+        for block, bits in _blocks(first, end):
+            gone[block] = gone.get(block, 0) | bits
+    _write(writer, {block: {0: bits} for block, bits in gone.items()}, {})
+    for block in gone:
+        for span_bits in reversed(SPAN_BITS):
+            first = block << BLOCK_BITS >> span_bits << span_bits
+            if newest_until(first + (1 << span_bits) - 1) >= max(first, 1):
+                break
+            writer.delete(writer.tables.execution_index, _span_key(span_bits, first))
+
+
+def _summary(one: Segment) -> tuple[int, tuple[int, int]]:
+    """The kind of a segment, 0 for none, and bounds on its change times."""
+    status = one.status
+    if not one.extra:
+        return 0 if status == _SUCCEEDED else status, one.span_ms()
+    (execution_row,) = one.rows()
+    time_ms = change_ms(execution_row)
+    return SETTLED if is_settled(execution_row) else status, (time_ms, time_ms)
+
+
+def _blocks(first: int, end: int) -> Iterator[tuple[int, int]]:
+    """Each block of a range of ids, with the range's bits in it."""
+    while first < end:
+        block, place = divmod(first, _BLOCK)
+        count = min(end - first, _BLOCK - place)
+        yield block, (1 << count) - 1 << place
+        first += count
+
+
+def _write(writer: Writer, kinds: dict[int, dict[int, int]], spans: dict[bytes, list[int]]) -> None:
+    """Moves bits to their kinds, block by block, and widens spans to hold these times."""
+    table = writer.tables.execution_index
+    stored = dict(writer.get_many(table, [*spans, *(key for block in kinds for key in _kind_keys(block))]))
+    values: dict[bytes, bytes] = {}
+    emptied = []
+    for block, by_kind in kinds.items():
+        unchanged = ~sum(by_kind.values())
+        for kind, key in zip(KINDS, _kind_keys(block), strict=True):
+            if key not in stored and kind not in by_kind:
+                continue
+            if bits := int.from_bytes(stored.get(key, b"")) & unchanged | by_kind.get(kind, 0):
+                values[key] = bits.to_bytes(_BLOCK // 8)
+            else:
+                emptied.append(key)
+    for key, times_ms in spans.items():
+        held_ms = [*times_ms, *keys.unpack_ids(stored.get(key, b""))]
+        values[key] = _SPAN.pack(min(held_ms), max(held_ms))
+    if changed := [key for key, value in values.items() if value != stored.get(key)]:
+        writer.put_many(table, changed, [values[key] for key in changed])
+    if emptied:
+        writer.delete_many(table, emptied)
+
+
+@lru_cache(maxsize=256)
+def _kind_keys(block: int) -> tuple[bytes, ...]:
+    return tuple(_KEY.pack(kind, block) for kind in KINDS)
+
+
+def _span_key(bits: int, execution: int) -> bytes:
+    return _KEY.pack(_SPAN_TAG + bits, execution >> bits)
