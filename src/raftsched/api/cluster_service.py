@@ -80,7 +80,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
             nodes=_nodes(known),
             shard_owners=machine.shard_owners,
             queues=queues,
-            workers=_workers(workers, machine),
+            workers=worker_messages(workers, machine),
             jobs=now.jobs,
             executions=now.executions,
             dead_letters=now.dead_letters,
@@ -233,7 +233,8 @@ def _queues(used: list[str], ready: dict[str, int], workers: list[WorkerRecord])
     return [cluster_pb2.Queue(name=name, ready=ready.get(name, 0), workers=served[name]) for name in sorted(shown)]
 
 
-def _workers(workers: Sequence[WorkerRecord], machine: Machine) -> Iterator[cluster_pb2.Worker]:
+def worker_messages(workers: Sequence[WorkerRecord], machine: Machine) -> Iterator[cluster_pb2.Worker]:
+    """The workers, with their handlers until these fill the answer."""
     room = MOST_HANDLER_BYTES
     for worker in workers:
         message, handlers = _worker(worker), machine.handlers_of(worker.session)

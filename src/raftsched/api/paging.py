@@ -38,6 +38,9 @@ class Listing(IntEnum):
     BULK_ACTIONS = 15
     BULK_PREVIEW = 16
     CALENDARS = 20
+    QUEUES = 24
+    WORKERS = 25
+    CLOCK_CHANGES = 26
     BACKFILLS = 30
 
 

@@ -21,6 +21,7 @@ from raftsched.api.interceptor import CallInterceptor
 from raftsched.api.job_service import JobService
 from raftsched.api.limit_service import LimitService
 from raftsched.api.ports import Core
+from raftsched.api.queue_service import QueueService
 from raftsched.api.workflow_service import WorkflowService
 from raftsched.v1 import (
     audit_pb2,
@@ -39,6 +40,8 @@ from raftsched.v1 import (
     job_pb2_grpc,
     limit_pb2,
     limit_pb2_grpc,
+    queue_pb2,
+    queue_pb2_grpc,
     workflow_pb2,
     workflow_pb2_grpc,
 )
@@ -165,6 +168,7 @@ def _public_services(core: Core, wall_ms: Callable[[], int]) -> tuple[Service, .
         (calendar_pb2, calendar_pb2_grpc.add_CalendarServiceServicer_to_server, CalendarService(gate)),
         (cluster_pb2, cluster_pb2_grpc.add_ClusterServiceServicer_to_server, ClusterService(gate)),
         (audit_pb2, audit_pb2_grpc.add_AuditServiceServicer_to_server, AuditService(gate)),
+        (queue_pb2, queue_pb2_grpc.add_QueueServiceServicer_to_server, QueueService(gate, wall_ms)),
         (dedup_pb2, dedup_pb2_grpc.add_DedupServiceServicer_to_server, DedupService(gate)),
         (backfill_pb2, backfill_pb2_grpc.add_BackfillServiceServicer_to_server, BackfillService(gate, wall_ms)),
         (limit_pb2, limit_pb2_grpc.add_LimitServiceServicer_to_server, LimitService(gate)),

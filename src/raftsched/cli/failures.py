@@ -51,6 +51,7 @@ _EXIT_CODES: tuple[tuple[type[errors.RaftschedError], int], ...] = (
 _EXIT_CODES_BY_REASON = {
     "MEMBER_EXISTS": CONFLICT,
     "NODE_NOT_FOUND": NOT_FOUND,
+    "QUEUE_NOT_FOUND": NOT_FOUND,
     "CALENDAR_NOT_FOUND": NOT_FOUND,
     "CALENDAR_IN_USE": CONFLICT,
     "CALENDAR_CHANGED": CONFLICT,
@@ -81,6 +82,7 @@ _ADVICE = {
     "UNKNOWN_NODE": "name a node of the workflow in depends_on",
     "NO_RESULT": "see the execution's state with: raftsched execution get EXECUTION",
     "WORKFLOW_NOT_FOUND": "see the ids with: raftsched job get JOB",
+    "QUEUE_NOT_FOUND": "see the names with: raftsched queue list",
     "CALENDAR_NOT_FOUND": "see the names with: raftsched calendar list",
     "CALENDAR_IN_USE": "cancel or update the jobs whose schedule uses it: raftsched job list",
     "CALENDAR_CHANGED": "repeat the command",

@@ -208,6 +208,12 @@ class UnknownNode(InvalidField):
     default_reason = "UNKNOWN_NODE"
 
 
+class QueueNotFound(RaftschedError):
+    """There is no such queue."""
+
+    default_reason = "QUEUE_NOT_FOUND"
+
+
 class CalendarNotFound(RaftschedError):
     """There is no such calendar."""
 
@@ -330,6 +336,7 @@ _BY_REASON: dict[str, type[RaftschedError]] = {
         OverlapRefused,
         BackfillNotFound,
         CalendarNotFound,
+        QueueNotFound,
         CalendarInUse,
         NotDeadLetter,
         NoResult,

@@ -100,6 +100,13 @@ class WorkflowNotFound(RaftschedError):
     reason = "WORKFLOW_NOT_FOUND"
 
 
+class QueueNotFound(RaftschedError):
+    """There is no such queue."""
+
+    code = Code.NOT_FOUND
+    reason = "QUEUE_NOT_FOUND"
+
+
 class UnknownName(RaftschedError):
     """No job of this cluster has ever used that name."""
 

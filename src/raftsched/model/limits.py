@@ -38,6 +38,7 @@ RESULT_MAX_BYTES = 64 * 1024
 
 # Why a job is paused: a sentence or two for whoever finds it so.
 PAUSE_NOTE_MAX_LENGTH = 500
+PAUSED_QUEUES_MAX = 100_000
 
 # A job that may fail more often in a row is never paused for it.
 PAUSE_AFTER_FAILURES_MAX = 10_000

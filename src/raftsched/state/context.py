@@ -13,6 +13,7 @@ from raftsched.state.memory.crews import Crews
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.memory.graph_inbox import GraphWork
 from raftsched.state.memory.limits import Limits
+from raftsched.state.memory.queues import Queues
 from raftsched.state.memory.ready import ReadyLanes
 from raftsched.state.memory.refusals import Refusals
 from raftsched.state.memory.suspects import Suspects
@@ -44,9 +45,10 @@ class ApplyContext:
         self.catalog = Catalog(self.writer, self.state)
         self.sessions = self._load_sessions()
         self.crews = Crews(self.writer, self.sessions)
-        self.ready = ReadyLanes(self.writer, self.catalog, self.crews)
-        self.suspects = Suspects(self.writer, self.catalog, self.crews, self.sessions, self.executions)
         self.limits = Limits(self.writer, self.catalog)
+        self.queues: Queues = Queues(self.writer, self.catalog, self.crews, self.limits, self)
+        self.ready = ReadyLanes(self.writer, self.catalog, self.queues)
+        self.suspects = Suspects(self.writer, self.catalog, self.queues, self.sessions, self.executions)
         self.ticks = TickTables(self.writer, self.catalog)
         self.graph = GraphWork(self.writer)
         self.refusals = Refusals(self.writer)

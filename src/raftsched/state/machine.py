@@ -36,6 +36,7 @@ from raftsched.state.commands.leadership import apply_assign_shards, apply_leade
 from raftsched.state.commands.lease import apply_lease, leasable_from_ms
 from raftsched.state.commands.name_handlers import apply_name_handlers
 from raftsched.state.commands.pause import apply_pause_job, apply_resume_job, follow_failures
+from raftsched.state.commands.pause_queue import apply_pause_queue, apply_resume_queue
 from raftsched.state.commands.put_limit import apply_delete_limit, apply_put_limit
 from raftsched.state.commands.relay_cancel import apply_relay_cancel
 from raftsched.state.commands.restamp import apply_replace_ticks
@@ -106,6 +107,8 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
         "announce_member": announce.apply_announce_member,
         "note_transfer": announce.apply_note_transfer,
         "name_handlers": apply_name_handlers,
+        "pause_queue": apply_pause_queue,
+        "resume_queue": apply_resume_queue,
         "relay_cancel": apply_relay_cancel,
         "sweep": sweep.apply_sweep,
     },
@@ -182,6 +185,7 @@ class Machine:
         with_suspects = {queue: count + ready.get(queue, 0) for queue, count in context.suspects.by_queue().items()}
         self.ready_by_queue = ChainMap(with_suspects, ready) if with_suspects else ready
         self.shard_owners = context.shard_owners
+        self.queues = context.queues
         self.sessions = context.sessions
         self.membership = context.membership
 

@@ -96,6 +96,7 @@ class Tables:
     audit_links: lmdb._Database
     bulk_actions: lmdb._Database
     execution_index: lmdb._Database
+    queue_pauses: lmdb._Database
 
 
 TABLE_NAMES = tuple(field.name for field in fields(Tables))

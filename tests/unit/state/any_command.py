@@ -150,6 +150,10 @@ class AnyCommand(AnyOrder):
             put = command_pb2.PutLimit(scope=scope, name=name, concurrency=concurrency, rate=rate, weight=weight)
             self.node.do(put)
 
+    @rule(queue=st.sampled_from(QUEUES), pauses=st.booleans())
+    def pause_queue(self, queue: str, pauses: bool) -> None:
+        self.node.do(command_pb2.PauseQueue(queue=queue) if pauses else command_pb2.ResumeQueue(queue=queue))
+
     # --- workers ---
 
     @precondition(lambda self: self.blocks)
@@ -253,6 +257,8 @@ class AnyCommand(AnyOrder):
     def finish(self) -> None:
         """With a worker that does its work, and nobody who holds it up, everything comes to an end."""
         node = self.node
+        for queue in QUEUES:
+            node.do(command_pb2.ResumeQueue(queue=queue))
         for scope in limit_pb2.LimitScope.values():
             for name in ("a", "t", "h", "slow"):
                 node.do(command_pb2.DeleteLimit(scope=scope, name=name))

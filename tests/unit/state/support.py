@@ -17,11 +17,13 @@ from raftsched.state.rules import due
 from raftsched.store import keys, limit_rows, rows
 from raftsched.store.environment import TABLE_NAMES, Store
 from raftsched.store.executions import Executions
+from raftsched.store.queue_rows import RUN_COUNT
 from raftsched.store.writer import Writer
 from raftsched.v1 import job_pb2
 from tests.unit.levels import raise_level
 from tests.unit.state.interned import check_interned
 from tests.unit.state.search_support import check_index
+from tests.unit.state.queue_stats import check_queue_stats
 
 START_MS = 1_800_000_000_000
 MINUTE_MS = 60_000
@@ -297,6 +299,7 @@ class Node:
         executions = {keys.unpack_id(key): rows.ExecutionRow.unpack(value) for key, value in self.table("executions")}
         check_interned(self.table)
         check_index(self.machine.view())
+        check_queue_stats(self.machine)
         self._check_due(jobs, executions)
         self._check_ready(executions)
         self._check_leases(executions)
@@ -359,7 +362,7 @@ class Node:
         counts: dict[str, int] = {}
         ordinary = [(0, key, value) for key, value in self.table("ready")]
         for suspicion, key, value in ordinary + [(key[0], key[1:], value) for key, value in self.table("suspects")]:
-            first, count = keys.unpack_id(key[keys.RUN_FIRST]), keys.unpack_small_id(value)
+            first, count = keys.unpack_id(key[keys.RUN_FIRST]), keys.unpack_small_id(value[RUN_COUNT])
             assert count > 0
             for execution in range(first, first + count):
                 settings = self.machine.profile(executions[execution].profile)

@@ -36,7 +36,8 @@ def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
     nothing = Leased(command.session, context.token, (), (), (), (), ())
     if command.session not in context.sessions:
         return nothing
-    queues = [context.catalog.find_queue(name) for name in command.queues[:SESSION_QUEUES_MAX]]
+    names = [name for name in command.queues[:SESSION_QUEUES_MAX] if name not in context.queues.pauses]
+    queues = map(context.catalog.find_queue, names)
     asked = list(dict.fromkeys(queue for queue in queues if queue is not None))
     budget = Budget(context.writer)
     taken: list[Segment] = []

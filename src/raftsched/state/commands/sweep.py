@@ -212,6 +212,7 @@ def _remove_names(context: ApplyContext, found: list[_Row], step: _Step) -> None
         if kind == keys.QUEUE:
             queues.append(name)
     if queues:
+        context.queues.forget(queues)
         context.ready.forget_queues(queues)
         context.suspects.forget_queues(queues)
     if retired:

@@ -11,7 +11,7 @@ _ANY = HandlersRow(ANY_HANDLER)
 
 
 class Crews:
-    """Used on the core thread; `serving` may be called from any."""
+    """Used on the core thread; the methods that only read may be called from any."""
 
     def __init__(self, writer: Writer, sessions: Mapping[int, rows.SessionRow]) -> None:
         self._writer = writer
@@ -34,6 +34,18 @@ class Crews:
 
     def members(self, queue: str, handlers: HandlerSet) -> Collection[int]:
         return self._members.get(queue, {}).get(handlers, ())
+
+    def count(self, queue: str) -> int:
+        """The number of sessions that serve a queue."""
+        return sum(map(len, list(self._members.get(queue, {}).values())))
+
+    def sessions_of(self, queue: str, handler: str = "") -> list[int]:
+        """The sessions that serve a queue, and have the handler if one is given."""
+        found: list[int] = []
+        for handlers in self.serving(queue):
+            if not handler or handler in handlers:
+                found += self.members(queue, handlers)
+        return found
 
     def row_of(self, session: int) -> HandlersRow:
         return self._rows.get(session, _ANY)

@@ -19,9 +19,14 @@ class EndedExecutions:
         return cls([of_row(keys.unpack_id(execution_key), execution_row)])
 
     @cached_property
+    def tally(self) -> dict[bytes, int]:
+        """The number of executions by the key of their profile."""
+        return tally(self._segments)
+
+    @cached_property
     def profiles(self) -> frozenset[bytes]:
         """The keys of the profiles that they have."""
-        return frozenset(tally(self._segments))
+        return frozenset(self.tally)
 
     @cached_property
     def items(self) -> list[tuple[bytes, bytes]]:

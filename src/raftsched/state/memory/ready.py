@@ -12,11 +12,13 @@ from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.memory.catalog import Catalog
 from raftsched.state.memory.crew_lanes import CrewLanes
 from raftsched.state.memory.crew_turns import CrewTurns
-from raftsched.state.memory.crews import Crews
 from raftsched.state.memory.lanes import Lanes
 from raftsched.state.memory.limits import Limits
+from raftsched.state.memory.queues import Queues
 from raftsched.state.memory.turns import Run, Selection, Selector, take_in_order
-from raftsched.store import keys
+from raftsched.store import keys, rows
+from raftsched.store.executions import ExecutionReader
+from raftsched.store.queue_rows import RUN_COUNT, RUN_READY_MS
 from raftsched.store.writer import Writer
 
 # Turns kept in memory; when there are more, all are forgotten and read anew.
@@ -29,7 +31,7 @@ class ReadyLanes:
     With a `suspicion` it is the queue of such suspects. They have had their turn, so no turns are kept for them.
     """
 
-    def __init__(self, writer: Writer, catalog: Catalog, crews: Crews, suspicion: int = 0) -> None:
+    def __init__(self, writer: Writer, catalog: Catalog, queues: Queues, suspicion: int = 0) -> None:
         self._writer = writer
         self.suspicion = suspicion
         self._table = writer.tables.suspects if suspicion else writer.tables.ready
@@ -37,29 +39,43 @@ class ReadyLanes:
         self._head = bytes((suspicion,)) if suspicion else b""
         self._meta = writer.tables.meta
         self._catalog = catalog
-        self._crews = crews
+        self._board = queues
+        self._crews = queues.crews
         self._lanes = Lanes()
-        self._crew_lanes = CrewLanes(self._lanes, catalog, crews)
+        self._crew_lanes = CrewLanes(self._lanes, catalog, queues.crews)
         self._crew_turns = None if suspicion else CrewTurns(writer)
         # The rows keys.meta_turn that were read or written, by prefix.
         self._turns: dict[bytes, bytes | None] = {}
         self.by_queue: dict[str, int] = {}
         # By name.
         self._queues: dict[str, bytes] = {}
-        self._count(
-            (key[len(self._head) : -keys.ID_BYTES], keys.unpack_small_id(value))
-            for key, value in writer.cursor(self._table)
-            if key.startswith(self._head)
-        )
+        self._count(self._load())
+
+    def _load(self) -> Iterator[tuple[bytes, int]]:
+        """Yields the lane and count of each stored run, and notes its age."""
+        undated_lane, fired_ms = b"", 0
+        for key, value in self._writer.cursor(self._table):
+            if not key.startswith(self._head):
+                continue
+            lane, count = key[len(self._head) : -keys.ID_BYTES], keys.unpack_small_id(value[RUN_COUNT])
+            ready_ms = int.from_bytes(value[RUN_READY_MS])
+            if not ready_ms and lane != undated_lane:
+                # Runs of level 1 store no time. The firing of the lane's first execution stands in for it.
+                (execution_row,) = ExecutionReader(self._writer).get_all([key[keys.RUN_FIRST]])
+                undated_lane, fired_ms = lane, rows.number_at(execution_row, rows.EXECUTION_FIRED_MS)
+            self._board.add_ready(keys.lane_queue(lane), ready_ms or fired_ms, count)
+            yield lane, count
 
     def add_runs(self, runs: Sequence[tuple[bytes, int, int]]) -> None:
         """(lane, first id, count) each."""
+        stamp = self._board.stamp()
         self._writer.put_many(
             self._table,
             [self._head + lane + keys.pack_id(first) for lane, first, _ in runs],
-            [keys.pack_small_id(count) for _, _, count in runs],
+            [keys.pack_small_id(count) + stamp for _, _, count in runs],
         )
-        self._count([(lane, count) for lane, _, count in runs])
+        for queue, count in self._count([(lane, count) for lane, _, count in runs]).items():
+            self._board.became_ready(keys.lane_queue(queue), count)
 
     def add(self, by_lane: dict[bytes, list[int]]) -> None:
         """Executions of any order in each lane."""
@@ -74,6 +90,7 @@ class ReadyLanes:
         partial = {queue: handlers for queue, lanes in seen.items() if lanes is not self._lanes}
         for lanes in seen.values():
             lanes.unpark_refilled(now_ms)
+        stamps: dict[int, bytes] = {}
 
         def next_run(lane: bytes, first: int) -> Run | None:
             prefix = self._head + lane
@@ -82,7 +99,9 @@ class ReadyLanes:
             key, value = cursor.item()
             if not key.startswith(prefix):
                 return None
-            return keys.unpack_id(key[keys.RUN_FIRST]), keys.unpack_small_id(value)
+            first = int.from_bytes(key[keys.RUN_FIRST])
+            stamps[first] = value[RUN_READY_MS]
+            return first, int.from_bytes(value[RUN_COUNT])
 
         def read_turn(prefix: bytes) -> bytes | None:
             if self._crew_turns is None:
@@ -95,22 +114,29 @@ class ReadyLanes:
             selection = take_in_order([lane for lane in sole if lane], limit, next_run)
         else:
             selection = Selector(limits, now_ms, next_run, read_turn).select(seen, limit)
-        selection.partial = partial
+        selection.partial, selection.stamps = partial, stamps
         return selection
 
     def take(self, selection: Selection) -> None:
         """Removes what was selected."""
         gone: list[bytes] = []
         rest: dict[bytes, bytes] = {}
+        # By queue and stamp.
+        taken: dict[tuple[bytes, bytes], int] = {}
         for pick in selection.picks:
-            left = pick.amount
+            left, queue = pick.amount, pick.lane[: keys.QUEUE_BYTES]
             for first, count in pick.runs:
                 if left <= 0:
                     break
                 gone.append(self._head + pick.lane + keys.pack_id(first))
+                stamp = selection.stamps[first]
+                taken[queue, stamp] = taken.get((queue, stamp), 0) + count
                 if count > left:
-                    rest[self._head + pick.lane + keys.pack_id(first + left)] = keys.pack_small_id(count - left)
+                    taken[queue, stamp] -= count - left
+                    rest[self._head + pick.lane + keys.pack_id(first + left)] = keys.pack_small_id(count - left) + stamp
                 left -= count
+        for (queue, stamp), count in taken.items():
+            self._board.remove_ready(keys.lane_queue(queue), int.from_bytes(stamp), count)
         if gone:
             self._writer.delete_many(self._table, gone)
         if rest:
@@ -144,14 +170,16 @@ class ReadyLanes:
         found = cursor.set_range(self._head + lane + keys.pack_id(execution + 1))
         if not (cursor.prev() if found else cursor.last()) or not cursor.key().startswith(self._head + lane):
             raise ImpossibleState(f"execution {execution} is PENDING but not in the ready queue")
-        key, count = cursor.key(), keys.unpack_small_id(cursor.value())
+        key, value = cursor.item()
+        count, stamp = keys.unpack_small_id(value[RUN_COUNT]), value[RUN_READY_MS]
         first = keys.unpack_id(key[keys.RUN_FIRST])
         if execution >= first + count:
             raise ImpossibleState(f"execution {execution} is PENDING but not in the ready queue")
         self._writer.delete(self._table, key)
         for part, size in ((first, execution - first), (execution + 1, first + count - execution - 1)):
             if size:
-                self._writer.put(self._table, self._head + lane + keys.pack_id(part), keys.pack_small_id(size))
+                self._writer.put(self._table, self._head + lane + keys.pack_id(part), keys.pack_small_id(size) + stamp)
+        self._board.remove_ready(keys.lane_queue(lane), int.from_bytes(stamp), 1)
         self._count([(lane, -1)])
         self._forget_crew_turns([lane])
 
@@ -182,8 +210,8 @@ class ReadyLanes:
             lanes.unpark_refilled(now_ms)
 
     def leasable(self, queue: str, handlers: HandlerSet) -> int:
-        """Executions of a queue and these handlers that are ready and that no limit is known to hold back."""
-        number = self._queues.get(queue)
+        """Executions of a queue and these handlers that are ready and that no pause or limit is known to hold back."""
+        number = self._unless_paused(queue)
         return self._crew_lanes.seen_by(number, handlers).open_count(number) if number is not None else 0
 
     def leasable_from_ms(self, queue: str, handlers: HandlerSet) -> int | None:
@@ -206,8 +234,11 @@ class ReadyLanes:
 
     def refill_ms(self, queue: str, handlers: HandlerSet) -> int | None:
         """When a rate that holds executions of the queue back lets the next one through; None: none does."""
-        number = self._queues.get(queue)
+        number = self._unless_paused(queue)
         return self._crew_lanes.seen_by(number, handlers).refill_ms(number) if number is not None else None
+
+    def _unless_paused(self, queue: str) -> bytes | None:
+        return None if queue in self._board.pauses else self._queues.get(queue)
 
     def _turn(self, prefix: bytes) -> bytes | None:
         try:
@@ -218,8 +249,8 @@ class ReadyLanes:
             turn = self._turns[prefix] = self._writer.get(self._meta, keys.meta_turn(prefix))
             return turn
 
-    def _count(self, changes: Iterable[tuple[bytes, int]]) -> None:
-        """So many executions more, or fewer, are ready in these lanes."""
+    def _count(self, changes: Iterable[tuple[bytes, int]]) -> dict[bytes, int]:
+        """So many executions more, or fewer, are ready in these lanes. Returns the sums by queue."""
         by_queue: dict[bytes, int] = {}
         for lane, count in changes:
             self._crew_lanes.change(lane, count)
@@ -236,6 +267,7 @@ class ReadyLanes:
         if new:
             # A new dict, since other threads may be walking through this one; once, for there may be very many queues.
             self.by_queue = {**self.by_queue, **new}
+        return by_queue
 
 
 def _runs(ids: Sequence[int]) -> Iterator[Run]:

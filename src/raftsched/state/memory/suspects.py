@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.suspicion import ALONE, group_size, is_suspect
 from raftsched.state.memory.catalog import Catalog
-from raftsched.state.memory.crews import Crews
+from raftsched.state.memory.queues import Queues
 from raftsched.state.memory.ready import ReadyLanes
 from raftsched.store import keys, rows
 from raftsched.store.executions import Executions
@@ -28,13 +28,14 @@ class Suspects:
         self,
         writer: Writer,
         catalog: Catalog,
-        crews: Crews,
+        queues: Queues,
         sessions: Mapping[int, rows.SessionRow],
         executions: Executions,
     ) -> None:
         self._writer = writer
         self._catalog = catalog
-        self._crews = crews
+        self._queues = queues
+        self._crews = queues.crews
         self._sessions = sessions
         # By suspicion.
         self._ready: dict[int, ReadyLanes] = {}
@@ -57,7 +58,7 @@ class Suspects:
     def ready(self, suspicion: int) -> ReadyLanes:
         """The ready queue of one suspicion."""
         if suspicion not in self._ready:
-            self._ready[suspicion] = ReadyLanes(self._writer, self._catalog, self._crews, suspicion)
+            self._ready[suspicion] = ReadyLanes(self._writer, self._catalog, self._queues, suspicion)
         return self._ready[suspicion]
 
     def by_queue(self) -> dict[str, int]:

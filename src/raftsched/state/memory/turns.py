@@ -75,6 +75,8 @@ class Selection:
     turns: dict[bytes, bytes] = field(default_factory=dict)
     # The queues that the worker can run only a part of, with its handlers: their turns are its crew's own.
     partial: dict[bytes, HandlerSet] = field(default_factory=dict)
+    # The stored time of each run, by its first execution.
+    stamps: dict[int, bytes] = field(default_factory=dict)
 
     def runs(self) -> list[Run]:
         """What is leased: of one priority the oldest first, whatever its lane. What follows each other is one run, and

@@ -93,14 +93,15 @@ def list_workers(view: View) -> list[WorkerRecord]:
             if not key.startswith(prefix):
                 break
             sessions.append(keys.unpack_deadline(key)[2])
-    workers = []
-    for session in sorted(set(sessions)):
-        value = view.get(view.tables.sessions, keys.pack_id(session))
-        if value is not None:
-            row = rows.SessionRow.unpack(value)
-            if row.open:
-                workers.append(WorkerRecord(session, row, _leased(view, session)))
-    return workers
+    return [worker for session in sorted(set(sessions)) if (worker := get_worker(view, session)) is not None]
+
+
+def get_worker(view: View, session: int) -> WorkerRecord | None:
+    """The worker of an open session."""
+    value = view.get(view.tables.sessions, keys.pack_id(session))
+    if value is None or not (row := rows.SessionRow.unpack(value)).open:
+        return None
+    return WorkerRecord(session, row, _leased(view, session))
 
 
 def _leased(view: View, session: int) -> int:

@@ -3,10 +3,13 @@
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
+from raftsched.state.memory.queue_meters import Flow
 
 
 def ended(context: ApplyContext, executions: EndedExecutions, status: ExecutionState) -> None:
     """These executions have just become `status`, a terminal one, and their rows are written."""
+    if status == ExecutionState.SUCCEEDED:
+        context.queues.count_block(Flow.SUCCEEDED, executions.tally)
     for follow in context.end_followers:
         follow(context, executions, status)
 

@@ -9,6 +9,7 @@ from raftsched.model.retry import RUN_TIMEOUT_CLASS, backoff_ms, is_retryable
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
+from raftsched.state.memory.queue_meters import Flow
 from raftsched.state.rules import attempts, due, endings, run_times
 from raftsched.state.rules.lifecycle import BURY, FAIL, LOSE, SNOOZE
 from raftsched.state.rules.revoke import end_as_revoked
@@ -56,6 +57,7 @@ def fail(context: ApplyContext, execution_key: bytes, execution_row: bytes, fail
         _end_as_asked(context, execution_key, execution_row, failure)
         return
     profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
+    context.queues.count(Flow.FAILED, profile.queue, 1)
     settings = profile.message
     failures = rows.number_at(execution_row, rows.EXECUTION_FAILURES) + 1
     timed_out = RUN_TIMEOUT_CLASS in failure.classes

@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.state.context import ApplyContext
+from raftsched.state.memory.queue_meters import Flow
 from raftsched.store import keys, rows
 from raftsched.store.execution_columns import Segment, runs, tally
 
@@ -23,6 +24,7 @@ def add(context: ApplyContext, session: int, executions: bytes, profiles: Mappin
         key = keys.deadline(keys.RUN_TIMEOUT, context.now_ms + timeout_ms, session, context.token)
         context.writer.put(context.tables.deadlines, key, keys.pack_id(timeout_ms))
     context.state.leased += len(executions) // keys.ID_BYTES
+    context.queues.count_block(Flow.LEASED, profiles)
     context.limits.began(tallies, context.now_ms)
 
 

@@ -1,0 +1,153 @@
+"""The pauses and statistics of all queues. Commands keep them current, so a read touches neither store nor core."""
+
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple, Protocol
+
+from raftsched.model import levels
+from raftsched.state.memory.catalog import Catalog
+from raftsched.state.memory.crews import Crews
+from raftsched.state.memory.limits import Limits, queue_slot
+from raftsched.state.memory.queue_meters import Flow, Rates, ReadyAges
+from raftsched.store import keys, rows
+from raftsched.store.environment import Reader
+from raftsched.store.queue_rows import QueuePauseRow
+from raftsched.store.rewind_rows import RewindRow
+from raftsched.store.writer import Writer
+
+
+class Present(Protocol):
+    """The clock and level of the entry that is being applied."""
+
+    now_ms: int
+    level: int
+    rewind: RewindRow
+
+
+class QueueStats(NamedTuple):
+    """One queue at one moment. `oldest_ready_age_ms` is right to a second, and 0 if nothing is ready."""
+
+    name: str
+    ready: int
+    running: int
+    workers: int
+    oldest_ready_age_ms: int
+    pause: QueuePauseRow | None
+
+
+class Queues:
+    """The core thread changes it, and any thread may read it. Other threads copy a dict before they walk through it."""
+
+    def __init__(self, writer: Writer, catalog: Catalog, crews: Crews, limits: Limits, present: Present) -> None:
+        self._writer = writer
+        self._catalog = catalog
+        self._present = present
+        self.crews = crews
+        self.limits = limits
+        self.pauses = {
+            key.decode(): QueuePauseRow.unpack(value) for key, value in writer.cursor(writer.tables.queue_pauses)
+        }
+        # The time at which the oldest ready execution became ready, for each queue that has one.
+        self.ready_since_ms: dict[str, int] = {}
+        self.total_ready = 0
+        self.total_rates = Rates()
+        self._ages: dict[str, ReadyAges] = {}
+        self._rates: dict[str, Rates] = {}
+        # The interned numbers of queues that may have leases.
+        self._numbers: dict[str, int] = {}
+        for _, value in writer.cursor(writer.tables.leases):
+            for number, _ in rows.LeaseRow.unpack(value).profiles:
+                profile = catalog.profile(keys.pack_small_id(number))
+                self._numbers[profile.message.queue] = profile.queue
+
+    # --- reading ---
+
+    def exists(self, reader: Reader, name: str) -> bool:
+        """Whether a job, an execution, a limit, a pause or a worker names the queue. The default always exists."""
+        key = keys.interned(keys.QUEUE, name)
+        if not name or len(key) > keys.MAX_KEY_BYTES:
+            return False
+        is_named = name == "default" or name in self.pauses or name in self.crews.queues
+        return is_named or reader.get(reader.tables.interned, key) is not None
+
+    def stats(self, name: str, now_ms: int) -> QueueStats:
+        """All zero for an unknown queue. Pass the node's clock: the replicated clock stands still while idle."""
+        ages, since_ms = self._ages.get(name), self.ready_since_ms.get(name, 0)
+        if since_ms > self._present.now_ms:
+            since_ms = self._present.rewind.to_ms
+        return QueueStats(
+            name,
+            ages.count if ages is not None else 0,
+            self.limits.leased(queue_slot(self._numbers.get(name, 0))),
+            self.crews.count(name),
+            max(0, now_ms - since_ms) if since_ms else 0,
+            self.pauses.get(name),
+        )
+
+    def rates(self, name: str, now_ms: int) -> list[float]:
+        """A queue's events a second, by Flow."""
+        return self._rates.get(name, Rates()).per_s(now_ms)
+
+    def longest_waiting(self) -> list[str]:
+        """The queues with ready executions, oldest first."""
+        since_ms = self.ready_since_ms.copy()
+        return sorted(since_ms, key=since_ms.__getitem__)
+
+    # --- changing ---
+
+    def pause(self, name: str, row: QueuePauseRow) -> None:
+        self.pauses[name] = row
+        self._writer.put(self._writer.tables.queue_pauses, name.encode(), row.pack())
+
+    def resume(self, name: str) -> None:
+        if self.pauses.pop(name, None) is not None:
+            self._writer.delete(self._writer.tables.queue_pauses, name.encode())
+
+    def stamp(self) -> bytes:
+        """The time that a new ready run stores; empty at level 1."""
+        return keys.pack_id(self._present.now_ms) if self._present.level >= levels.LEVEL_2 else b""
+
+    def became_ready(self, queue: int, count: int) -> None:
+        self.add_ready(queue, self._present.now_ms, count)
+        self.count(Flow.READY, queue, count)
+
+    def add_ready(self, queue: int, ready_ms: int, count: int) -> None:
+        name = self._catalog.queue_name(queue)
+        ages = self._ages.get(name)
+        if ages is None:
+            ages = self._ages[name] = ReadyAges()
+            self._numbers[name] = queue
+        ages.add(ready_ms, count)
+        self.ready_since_ms[name] = ages.oldest_ms
+        self.total_ready += count
+
+    def remove_ready(self, queue: int, ready_ms: int, count: int) -> None:
+        name = self._catalog.queue_name(queue)
+        ages = self._ages[name]
+        ages.remove(ready_ms, count)
+        self.total_ready -= count
+        if ages.count:
+            self.ready_since_ms[name] = ages.oldest_ms
+        else:
+            del self._ages[name], self.ready_since_ms[name]
+
+    def count(self, flow: Flow, queue: int, count: int) -> None:
+        name = self._catalog.queue_name(queue)
+        if name not in self._rates:
+            self._rates[name] = Rates()
+        self._rates[name].count(flow, count, self._present.now_ms)
+        self.total_rates.count(flow, count, self._present.now_ms)
+
+    def count_block(self, flow: Flow, profiles: Mapping[bytes, int]) -> None:
+        """Counts executions that are tallied by the keys of their profiles."""
+        by_queue: dict[int, int] = {}
+        for key, count in profiles.items():
+            queue = self._catalog.profile(key).queue
+            by_queue[queue] = by_queue.get(queue, 0) + count
+        for queue, count in by_queue.items():
+            self.count(flow, queue, count)
+
+    def forget(self, names: Iterable[str]) -> None:
+        """Forgets the statistics of queues whose names were removed. A pause stays."""
+        for name in names:
+            self._rates.pop(name, None)
+            self._numbers.pop(name, None)

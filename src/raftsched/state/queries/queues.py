@@ -1,0 +1,43 @@
+"""Lists queues in order of name."""
+
+from collections.abc import Iterator
+from heapq import merge, nsmallest
+from itertools import groupby, takewhile
+
+from raftsched.state.memory.queues import Queues, QueueStats
+from raftsched.state.queries.pages import Page
+from raftsched.store import keys
+from raftsched.store.environment import View
+
+# The most names that one page looks at.
+MAX_EXAMINED = 10_000
+
+
+def list_queues(
+    view: View, queues: Queues, now_ms: int, *, prefix: str, busy: bool, after: str, limit: int
+) -> Page[QueueStats, str]:
+    """Up to `limit` queues whose names follow `after`. With `busy`, idle queues that are not paused are left out."""
+    start = max(prefix, after + "\0")
+    without_jobs = (name for name in [*queues.pauses, *queues.crews.queues] if name >= start)
+    # A name may come twice: paused and served.
+    merged = merge(_interned(view, start), nsmallest(2 * (MAX_EXAMINED if busy else limit) + 1, without_jobs))
+    items: list[QueueStats] = []
+    examined = 0
+    for name, _ in groupby(takewhile(lambda name: name.startswith(prefix), merged)):
+        if len(items) == limit or examined == MAX_EXAMINED:
+            return Page(items, after, examined, 0)
+        stats = queues.stats(name, now_ms)
+        if not busy or stats.ready or stats.running or stats.pause:
+            items.append(stats)
+        after = name
+        examined += 1
+    return Page(items, None, examined, 0)
+
+
+def _interned(view: View, start: str) -> Iterator[str]:
+    cursor = view.cursor(view.tables.interned)
+    if cursor.set_range(keys.interned(keys.QUEUE, start)[: keys.MAX_KEY_BYTES]):
+        for key in cursor.iternext(values=False):
+            if key[keys.KIND] != keys.QUEUE:
+                return
+            yield key[keys.AFTER_KIND].decode()
