@@ -22,8 +22,8 @@ from raftsched.store.writer import Writer
 from raftsched.v1 import job_pb2
 from tests.unit.levels import raise_level
 from tests.unit.state.interned import check_interned
-from tests.unit.state.search_support import check_index
 from tests.unit.state.queue_stats import check_queue_stats
+from tests.unit.state.search_support import check_index
 
 START_MS = 1_800_000_000_000
 MINUTE_MS = 60_000

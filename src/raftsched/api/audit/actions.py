@@ -102,6 +102,8 @@ ACTIONS: dict[str, tuple[str, Describe]] = {
     "cancel_backfill": ("backfill.cancel", _showing("backfill")),
     "put_calendar": ("calendar.put", _calendar),
     "delete_calendar": ("calendar.delete", _showing(name="name")),
+    "pause_queue": ("queue.pause", _showing("note", name="queue")),
+    "resume_queue": ("queue.resume", _showing(name="queue")),
     "put_limit": ("limit.put", _limit),
     "delete_limit": ("limit.delete", _limit),
 }

@@ -5,6 +5,7 @@ from dataclasses import replace
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField, QueueNotFound
 from raftsched.model.limits import PAUSE_NOTE_MAX_LENGTH, PAUSED_QUEUES_MAX
+from raftsched.model.phrases import caller_name
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done
 from raftsched.store.queue_rows import QueuePauseRow
@@ -18,7 +19,7 @@ def apply_pause_queue(context: ApplyContext, command: command_pb2.PauseQueue) ->
     if len(command.note) > PAUSE_NOTE_MAX_LENGTH:
         raise InvalidField(f"is longer than {PAUSE_NOTE_MAX_LENGTH} characters", field="note")
     _check_exists(context, command.queue)
-    row = QueuePauseRow(context.now_ms, command.paused_by[:PAUSE_NOTE_MAX_LENGTH], command.note)
+    row = QueuePauseRow(context.now_ms, caller_name(context.caller)[:PAUSE_NOTE_MAX_LENGTH], command.note)
     before = context.queues.pauses.get(command.queue)
     if before is None:
         if len(context.queues.pauses) >= PAUSED_QUEUES_MAX:

@@ -1,0 +1,54 @@
+"""Parts of English sentences: lists, counts, times, spans and callers."""
+
+from collections.abc import Iterable
+from datetime import datetime
+
+from raftsched.model.durations import format_duration
+from raftsched.model.limits import DAY_MS, HOUR_MS, SECOND_MS
+from raftsched.model.zones import TICKS_END_MS, zone
+from raftsched.v1 import audit_pb2
+
+# Numbered as in cron.
+WEEKDAYS = ("Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday")
+
+
+def listed(items: Iterable[str], word: str = "and") -> str:
+    """Joins one or more items: "a, b and c"."""
+    *first, last = items
+    return f"{', '.join(first)} {word} {last}" if first else last
+
+
+def counted(count: int, noun: str) -> str:
+    """Returns "1 job" or "2,000 jobs"."""
+    return f"{count:,} {noun}{'' if count == 1 else 's'}"
+
+
+def sentence(text: str) -> str:
+    """The text with a capital letter and one full stop."""
+    return text[:1].upper() + text[1:].removesuffix(".") + "." if text else ""
+
+
+def time_of_day(wall_s: int) -> str:
+    """Returns "02:30", with seconds if there are any."""
+    return f"{wall_s // 3600 % 24:02}:{wall_s // 60 % 60:02}:{wall_s % 60:02}".removesuffix(":00")
+
+
+def moment(time_ms: int, time_zone: str) -> str:
+    """Returns "Sun 2027-03-28 03:00 CEST"."""
+    # Some zones cannot show the last hours of the year 9999.
+    local = datetime.fromtimestamp(time_ms // 1000, zone(time_zone if time_ms < TICKS_END_MS else "UTC"))
+    return f"{WEEKDAYS[local.isoweekday() % 7][:3]} {local.date()} {str(local.time()).removesuffix(':00')} {local:%Z}"
+
+
+def rough_span(span_ms: int) -> str:
+    """A duration in at most two units: "3h20m"."""
+    unit_ms = HOUR_MS if span_ms >= DAY_MS else 60 * SECOND_MS if span_ms >= HOUR_MS else SECOND_MS
+    return format_duration(max(0, span_ms - span_ms % unit_ms))
+
+
+def caller_name(caller: audit_pb2.Caller) -> str:
+    """The caller's name, marked if it is only the client's own statement; empty for an anonymous caller."""
+    if caller.proof == audit_pb2.CALLER_PROOF_STATED:
+        return f"{caller.name} (stated)"
+    proven = f"token {caller.name}" if caller.proof == audit_pb2.CALLER_PROOF_TOKEN else caller.name
+    return f"{caller.stated_name} (stated, with {proven})" if caller.stated_name else proven
