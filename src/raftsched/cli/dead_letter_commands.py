@@ -1,14 +1,13 @@
 """`raftsched dead-letter`: shows executions that ran out of attempts, and starts them again or discards them."""
 
 from collections.abc import Sequence
-from itertools import islice
 from typing import Any
 
 import click
 
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.failures import ERROR, EXIT_CODES_HELP
-from raftsched.cli.output import print_json, print_table, shortened
+from raftsched.cli.output import print_json, print_table
 from raftsched.cli.values import WholeNumber
 from raftsched.client import Execution, JobNotFound, JobState, RaftschedError, SyncClient
 from raftsched.client.execution_calls import BATCH_REPLAYS
@@ -20,44 +19,6 @@ _REFUSALS = ("ILLEGAL_TRANSITION", "NOT_DEAD_LETTER", "EXECUTION_NOT_FOUND")
 @click.group("dead-letter", epilog=EXIT_CODES_HELP)
 def dead_letter() -> None:
     """List, replay and discard executions that failed for good."""
-
-
-@dead_letter.command("list", epilog=EXIT_CODES_HELP)
-@click.option("--namespace", default="", help="Namespace to work in.  [default: default]")
-@click.option("--limit", type=WholeNumber(1), default=100, show_default=True, help="Maximum number of rows.")
-@connects
-def list_dead_letters(connection: Connection, namespace: str, limit: int) -> None:
-    """List dead letters, oldest first.
-
-    \b
-    Examples:
-      raftsched dead-letter list
-      raftsched dead-letter list --limit 1000 --json
-    """
-    with connection.client() as client:
-        found = list(islice(client.dead_letters(namespace=namespace, linearizable=True), limit + 1))
-    more = len(found) > limit
-    if connection.as_json:
-        print_json({"dead_letters": found[:limit], "more": more})
-        return
-    print_table(
-        ("execution", "job", "name", "handler", "attempts", "dead since", "error"),
-        (
-            (
-                one.execution.id,
-                one.execution.job_id,
-                one.job_name,
-                one.handler,
-                one.execution.attempt,
-                one.dead_time,
-                shortened(one.execution.error),
-            )
-            for one in found[:limit]
-        ),
-        empty="there are no dead letters",
-    )
-    if more:
-        click.echo(f"there are more than {limit}: see --limit")
 
 
 @dead_letter.command("replay", epilog=EXIT_CODES_HELP)

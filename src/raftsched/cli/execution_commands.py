@@ -26,7 +26,7 @@ class _Result:
 
 @click.group("execution", epilog=EXIT_CODES_HELP)
 def execution() -> None:
-    """Inspect and cancel single executions.
+    """List, inspect and cancel executions.
 
     Use `raftsched job history` to list the executions of a job.
     """
@@ -110,6 +110,8 @@ def _facts(found: Execution) -> list[tuple[str, Any]]:
     return [
         ("id", found.id),
         ("job", found.job_id),
+        ("job name", found.job_name),
+        ("handler", found.handler),
         ("state", found.state),
         ("waits", found.wait_reason),
         ("cancel requested", "yes" if found.cancel_requested else None),
@@ -125,6 +127,8 @@ def _facts(found: Execution) -> list[tuple[str, Any]]:
         ("token", found.token or None),
         ("replayed as", found.replayed_as),
         ("discarded", "yes" if found.discarded else None),
+        ("payload", found.payload),
+        ("failure group", found.failure_group),
         ("last error", found.error),
     ]
 

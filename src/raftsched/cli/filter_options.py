@@ -1,7 +1,7 @@
 """The options that choose jobs and executions. A command gets those that were given as one argument, `where`."""
 
 import functools
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from datetime import datetime, timedelta
 from typing import Any
 from zoneinfo import ZoneInfo
@@ -9,6 +9,7 @@ from zoneinfo import ZoneInfo
 import click
 
 from raftsched.cli.moments import parse_past_ms
+from raftsched.cli.output import document
 from raftsched.cli.values import GIVEN, PAIR, ZONE, any_of, local_zone_name, parse_zone, wall_clock_ms
 from raftsched.client import ExecutionState, JobState
 from raftsched.client.fields import EPOCH
@@ -76,6 +77,16 @@ def dead_letter_filter_options(function: Command) -> Command:
 
 def execution_filter_options(function: Command) -> Command:
     return _with_options(function, _EXECUTIONS)
+
+
+def as_options(where: Mapping[str, Any]) -> list[str]:
+    """The options that choose the same dead letters, at any later time."""
+    words: list[str] = []
+    for name, value in where.items():
+        flag, _ = _DEAD_LETTERS[name]
+        for text in map("=".join, value.items()) if name == "labels" else [str(document(value))]:
+            words += (flag, text)
+    return words
 
 
 def id_or_name(text: str) -> int | str:

@@ -15,14 +15,12 @@ from raftsched.cli.output import local_time, print_facts, print_json, print_tabl
 from raftsched.cli.schedule_options import (
     schedule_facts,
     schedule_options,
-    schedule_summary,
     schedule_text,
 )
-from raftsched.cli.values import DURATION, GIVEN, PAIR, JobId, WholeNumber, Word, any_of
+from raftsched.cli.values import DURATION, GIVEN, PAIR, JobId, WholeNumber, Word
 from raftsched.client import (
     Backoff,
     Job,
-    JobState,
     SkippedOccurrence,
     SyncClient,
     Unavailable,
@@ -222,64 +220,6 @@ def create(
     click.echo(f", next run {local_time(created.next_run_time)}" if created.next_run_time else "")
 
 
-@job.command("list", epilog=EXIT_CODES_HELP)
-@click.option("--namespace", default="", help="Namespace to work in.  [default: default]")
-@click.option("--state", type=any_of(JobState), help="List only jobs in this state.")
-@click.option("--handler", default="", help="List only jobs with this handler.")
-@click.option("--queue", default="", help="List only jobs of this queue.")
-@click.option(
-    "--label",
-    "labels",
-    type=PAIR,
-    multiple=True,
-    metavar="KEY=VALUE",
-    help="List only jobs with this label; repeat to require several.",
-)
-@click.option("--limit", type=WholeNumber(1), default=100, show_default=True, help="Maximum number of rows.")
-@connects
-def list_jobs(
-    connection: Connection,
-    namespace: str,
-    state: str | None,
-    handler: str,
-    queue: str,
-    labels: tuple[tuple[str, str], ...],
-    limit: int,
-) -> None:
-    """List the jobs of a namespace, oldest first.
-
-    \b
-    Examples:
-      raftsched job list --state dead_letter
-      raftsched job list --label team=billing --limit 1000 --json
-    """
-    with connection.client() as client:
-        found = client.list(
-            namespace=namespace,
-            state=JobState(state.upper()) if state else None,
-            handler=handler,
-            queue=queue,
-            labels=dict(labels),
-            page_size=min(limit + 1, 1_000),
-            linearizable=True,
-        )
-        jobs = list(islice(found, limit + 1))
-    more = len(jobs) > limit
-    if connection.as_json:
-        print_json({"jobs": jobs[:limit], "more": more})
-        return
-    print_table(
-        ("id", "state", "handler", "schedule", "next run", "name", "labels"),
-        (
-            (one.id, one.state, one.handler, schedule_summary(one), one.next_run_time, one.name, one.labels)
-            for one in jobs[:limit]
-        ),
-        empty="no job matches",
-    )
-    if more:
-        click.echo(f"there are more than {limit}: see --limit")
-
-
 @job.command("get", epilog=EXIT_CODES_HELP)
 @click.argument("job_id", type=JobId(1), required=False)
 @click.option("--name", type=GIVEN, help="Find the job by its name instead of its id.")
@@ -423,6 +363,8 @@ def job_facts(job: Job) -> list[tuple[str, Any]]:
         ("registered", job.create_time),
         ("cancelled", job.cancel_time),
         ("last execution", job.last_execution_id),
+        ("last outcome", job.last_run and job.last_run.outcome),
+        ("last error", job.last_run and job.last_run.error),
         ("etag", job.etag),
         ("content type", job.content_type),
         ("payload", job.payload),

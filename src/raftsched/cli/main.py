@@ -16,10 +16,12 @@ from raftsched.cli.demo_command import demo
 from raftsched.cli.dev_command import dev
 from raftsched.cli.execution_commands import execution
 from raftsched.cli.failures import EXIT_CODES_TABLE
+from raftsched.cli.failures_command import failures
 from raftsched.cli.input_warnings import print_warnings
 from raftsched.cli.job_commands import job
 from raftsched.cli.lifecycle_commands import delete, pause, reschedule, resume, trigger
 from raftsched.cli.limit_commands import limit
+from raftsched.cli.list_commands import list_dead_letters, list_executions, list_jobs
 from raftsched.cli.membership_commands import add, remove, transfer
 from raftsched.cli.node_command import node
 from raftsched.cli.occurrence_commands import occurrences
@@ -94,6 +96,7 @@ for command in (
     job,
     workflow,
     execution,
+    failures,
     backfill,
     schedule,
     calendar,
@@ -107,6 +110,9 @@ for command in (
     main.add_command(command)
 for command in (delete, pause, resume, reschedule, trigger, update, occurrences):
     job.add_command(command)
+job.add_command(list_jobs)
+execution.add_command(list_executions)
+dead_letter.add_command(list_dead_letters)
 for command in (add, remove, transfer, verify, backup):
     cluster.add_command(command)
 

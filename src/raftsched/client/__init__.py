@@ -75,8 +75,11 @@ from raftsched.client.errors import (
     WorkflowNotFound,
 )
 from raftsched.client.failures import PlainFailure
+from raftsched.client.filters import DeadLetterFilter, ExecutionFilter, JobFilter
 from raftsched.client.outcomes import PermanentError, RetryAfter, Snooze
+from raftsched.client.runs import Run, RunOutcome
 from raftsched.client.schedules import Calendar, CalendarRule, CalendarUse, FoldPolicy, GapPolicy
+from raftsched.client.search_calls import FailureGroup, Failures, JobOrder
 from raftsched.client.sync import SyncClient
 from raftsched.client.tracing import enable_tracing
 from raftsched.client.values import (
@@ -136,6 +139,7 @@ __all__ = [
     "ClusterStatus",
     "Context",
     "DeadLetter",
+    "DeadLetterFilter",
     "DeadlineExceeded",
     "Dedup",
     "DependencyCycle",
@@ -144,10 +148,13 @@ __all__ = [
     "EtagMismatch",
     "Execution",
     "ExecutionCause",
+    "ExecutionFilter",
     "ExecutionFinished",
     "ExecutionNotFound",
     "ExecutionState",
     "ExecutionStopped",
+    "FailureGroup",
+    "Failures",
     "FieldViolation",
     "FoldPolicy",
     "ForkedWhileOpen",
@@ -158,8 +165,10 @@ __all__ = [
     "JitterMode",
     "Job",
     "JobFailed",
+    "JobFilter",
     "JobFinished",
     "JobNotFound",
+    "JobOrder",
     "JobRunning",
     "JobSpec",
     "JobState",
@@ -199,6 +208,8 @@ __all__ = [
     "Retention",
     "RetryAfter",
     "RetryPolicy",
+    "Run",
+    "RunOutcome",
     "SkipReason",
     "SkippedOccurrence",
     "Snooze",

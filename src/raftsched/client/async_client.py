@@ -21,6 +21,7 @@ from raftsched.client.gathered import GatheredCreates
 from raftsched.client.job_calls import JobCalls
 from raftsched.client.key_calls import KeyCalls
 from raftsched.client.limit_calls import LimitCalls
+from raftsched.client.search_calls import SearchCalls
 from raftsched.client.waiting import WaitCalls
 from raftsched.v1 import job_pb2
 
@@ -30,6 +31,7 @@ M = TypeVar("M")
 
 class Client(
     JobCalls,
+    SearchCalls,
     ExecutionCalls,
     ClusterCalls,
     AuditCalls,

@@ -23,6 +23,7 @@ from raftsched.client.fields import (
     within,
 )
 from raftsched.client.plain_settings import plain_settings, set_plain_settings
+from raftsched.client.runs import run_value
 from raftsched.client.schedules import CalendarRule, CalendarUse, FoldPolicy, GapPolicy
 from raftsched.v1 import cluster_pb2, dedup_pb2, execution_pb2, job_pb2, limit_pb2, workflow_pb2
 
@@ -67,10 +68,6 @@ def request_id(given: str | None) -> str:
     return uuid.uuid4().hex if given is None else given
 
 
-def set_job_state(job_filter: job_pb2.JobFilter, state: values.JobState) -> None:
-    assign(job_filter, "state", f"JOB_STATE_{member_name(values.JobState, state, 'state')}")
-
-
 def job_value(job: job_pb2.Job, *, existed: bool = False) -> values.Job:
     schedule = job.WhichOneof("schedule")
     return values.Job(
@@ -109,6 +106,8 @@ def job_value(job: job_pb2.Job, *, existed: bool = False) -> values.Job:
         workflow_id=job.workflow_id or None,
         pause_note=job.pause_note,
         wait_reason=job.wait_reason,
+        last_run=run_value(job.last_run) if job.HasField("last_run") else None,
+        recent_runs=tuple(map(run_value, job.recent_runs)),
         pause_time=optional_time(job, "pause_time"),
         retention=values.Retention(
             max_age=span_value(job.retention.max_age) if job.retention.HasField("max_age") else None,
@@ -173,6 +172,13 @@ def execution_value(execution: execution_pb2.Execution) -> values.Execution:
         cause=enum_value(values.ExecutionCause, execution_pb2.ExecutionCause.Name, execution.cause, "EXECUTION_CAUSE_"),
         cancel_requested=execution.cancel_requested,
         wait_reason=execution.wait_reason,
+        job_name=execution.job_name,
+        namespace=execution.namespace,
+        handler=execution.handler,
+        queue=execution.queue,
+        error_class=execution.error_class,
+        failure_group=execution.failure_group,
+        change_time=optional_time(execution, "change_time"),
         discarded=execution.discarded,
         attempts=tuple(map(_attempt, execution.attempts)),
     )
@@ -190,6 +196,7 @@ def _attempt(attempt: execution_pb2.Attempt) -> values.Attempt:
         ),
         error=attempt.error,
         error_class=attempt.error_class,
+        token=attempt.token,
     )
 
 

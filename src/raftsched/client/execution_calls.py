@@ -1,13 +1,13 @@
 """The client's calls that read and change executions, occurrences and dead letters."""
 
 from collections.abc import AsyncIterator, Iterable, Sequence
+from dataclasses import replace
 from datetime import datetime
 
 from raftsched.client import convert
 from raftsched.client.fields import build, counted_from, extend, set_time
 from raftsched.client.part import ClientPart
 from raftsched.client.values import (
-    DeadLetter,
     Execution,
     Occurrence,
     SkippedOccurrence,
@@ -27,7 +27,8 @@ class ExecutionCalls(ClientPart):
         answer: execution_pb2.GetExecutionResponse = await self._call(
             lambda stubs: stubs.executions.GetExecution, request
         )
-        return convert.execution_value(answer.execution)
+        payload = answer.payload if answer.HasField("payload") else None
+        return replace(convert.execution_value(answer.execution), payload=payload)
 
     async def cancel_execution(self, execution_id: int, *, request_id: str | None = None) -> Execution:
         """Cancels one execution and returns it.
@@ -88,21 +89,6 @@ class ExecutionCalls(ClientPart):
             linearizable,
             lambda page: page.occurrences,
             convert.occurrence_value,
-        )
-
-    def dead_letters(
-        self, *, namespace: str = "", page_size: int = 0, linearizable: bool = False
-    ) -> AsyncIterator[DeadLetter]:
-        """The dead letters of a namespace that were neither replayed nor discarded, oldest first."""
-        request = build(
-            execution_pb2.ListDeadLettersRequest, namespace=namespace or self.namespace, page_size=page_size
-        )
-        return self._pages(
-            lambda stubs: stubs.executions.ListDeadLetters,
-            request,
-            linearizable,
-            lambda page: page.dead_letters,
-            convert.dead_letter_value,
         )
 
     async def replay(self, execution_ids: Iterable[int], *, request_id: str | None = None) -> Sequence[int]:

@@ -10,11 +10,10 @@ from raftsched.client.values import ExecutionState, JobState
 from raftsched.v1 import execution_pb2, job_pb2
 
 ALL_NAMESPACES = "*"
+States = ExecutionState | Iterable[ExecutionState]
 
 
 class _SharedFilter(TypedDict, total=False):
-    # The client's namespace when empty; "*" stands for all.
-    namespace: str
     handler: str
     queue: str
     # Every pair must be on the job.
@@ -26,13 +25,15 @@ class _SharedFilter(TypedDict, total=False):
 class JobFilter(_SharedFilter, total=False):
     """A job must match every argument that is given."""
 
+    # The client's namespace when empty; "*" stands for all.
+    namespace: str
     state: JobState | None
     # The state of the job's newest execution, or several to choose from.
-    last_outcome: ExecutionState | Iterable[ExecutionState] | None
+    last_outcome: States | None
 
 
-class DeadLetterFilter(_SharedFilter, total=False):
-    """A dead letter must match every argument that is given."""
+class FailureConditions(_SharedFilter, total=False):
+    """The arguments of DeadLetterFilter apart from the namespace."""
 
     # An id or a name.
     job: int | str | None
@@ -45,10 +46,17 @@ class DeadLetterFilter(_SharedFilter, total=False):
     failure_group: str
 
 
+class DeadLetterFilter(FailureConditions, total=False):
+    """A dead letter must match every argument that is given."""
+
+    # The client's namespace when empty; "*" stands for all.
+    namespace: str
+
+
 class ExecutionFilter(DeadLetterFilter, total=False):
     """An execution must match every argument that is given."""
 
-    state: ExecutionState | Iterable[ExecutionState] | None
+    state: States | None
     # Leaves out dead letters that were replayed or discarded.
     unresolved: bool
 

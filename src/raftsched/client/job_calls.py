@@ -1,16 +1,14 @@
 """The client's calls that read and change registered jobs."""
 
-from collections.abc import AsyncIterator, Mapping
 from datetime import datetime
 from typing import Any
 
 from raftsched.client import convert
-from raftsched.client.fields import assign, build, set_labels, set_time, within
+from raftsched.client.fields import assign, build, set_time, within
 from raftsched.client.part import ClientPart
 from raftsched.client.updates import job_changes, update_on_any_release
 from raftsched.client.values import (
     Job,
-    JobState,
     Triggered,
 )
 from raftsched.v1 import job_pb2
@@ -34,27 +32,6 @@ class JobCalls(ClientPart):
         )
         answer: job_pb2.GetJobResponse = await self._call(lambda stubs: stubs.jobs.GetJob, request)
         return convert.job_value(answer.job)
-
-    def list(
-        self,
-        *,
-        namespace: str = "",
-        state: JobState | None = None,
-        handler: str = "",
-        labels: Mapping[str, str] | None = None,
-        queue: str = "",
-        page_size: int = 0,
-        linearizable: bool = False,
-    ) -> AsyncIterator[Job]:
-        """The jobs that match all given filters, in order of id. Pages are fetched as they are consumed."""
-        job_filter = build(job_pb2.JobFilter, namespace=namespace or self.namespace, handler=handler, queue=queue)
-        set_labels(job_filter, labels or {})
-        if state is not None:
-            convert.set_job_state(job_filter, state)
-        request = build(job_pb2.ListJobsRequest, filter=job_filter, page_size=page_size)
-        return self._pages(
-            lambda stubs: stubs.jobs.ListJobs, request, linearizable, lambda page: page.jobs, convert.job_value
-        )
 
     async def cancel(self, job_id: int, *, request_id: str | None = None) -> Job:
         """Cancels the job and returns it; harmless when repeated.

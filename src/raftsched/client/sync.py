@@ -139,6 +139,8 @@ class SyncClient:
     get_execution = _blocking(Client.get_execution)
     cancel_execution = _blocking(Client.cancel_execution)
     executions = _iterating(Client.executions)
+    find_executions = _iterating(Client.find_executions)
+    failures = _blocking(Client.failures)
     skipped = _iterating(Client.skipped)
     occurrences = _iterating(Client.occurrences)
     dead_letters = _iterating(Client.dead_letters)

@@ -13,6 +13,7 @@ from raftsched.client.policies import JitterMode as JitterMode
 from raftsched.client.policies import OverlapPolicy as OverlapPolicy
 from raftsched.client.policies import Retention as Retention
 from raftsched.client.policies import RetryPolicy as RetryPolicy
+from raftsched.client.runs import Run
 from raftsched.client.schedules import CalendarUse, FoldPolicy, GapPolicy
 
 
@@ -239,6 +240,9 @@ class Job:
     pause_time: datetime | None = None
     # In the answers of get and get_by_name: the wait_reason of its newest occurrence that is due.
     wait_reason: str = field(default="", compare=False)
+    # The newest execution; and the history that `list` was asked for, newest first.
+    last_run: Run | None = field(default=None, compare=False)
+    recent_runs: tuple[Run, ...] = field(default=(), compare=False)
     # JobSpec explains the remaining settings.
     end: datetime | None = None
     more_crons: tuple[str, ...] = ()
@@ -269,6 +273,8 @@ class Attempt:
     outcome: AttemptOutcome
     error: str
     error_class: str
+    # The fencing token of its lease.
+    token: int = field(default=0, compare=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -302,6 +308,17 @@ class Execution:
     discarded: bool = False
     # The reason why it stays PENDING, such as "no worker serves the queue mail"; empty while it waits for its turn.
     wait_reason: str = field(default="", compare=False)
+    job_name: str = field(default="", compare=False)
+    namespace: str = field(default="", compare=False)
+    handler: str = field(default="", compare=False)
+    queue: str = field(default="", compare=False)
+    error_class: str = field(default="", compare=False)
+    # Executions with similar errors share this id; see Client.failures.
+    failure_group: str = field(default="", compare=False)
+    # The time of its latest event, which the filters `since` and `until` go by.
+    change_time: datetime | None = field(default=None, compare=False)
+    # In the answer of get_execution: the payload that a trigger gave it in place of the job's.
+    payload: bytes | None = field(default=None, compare=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
