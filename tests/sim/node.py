@@ -406,7 +406,7 @@ class SimNode:
         """What this leader takes as answered by a follower."""
         progress = self.live.engine.replica._progress.get(peer)
         # None: it is no member.
-        return (0, 0) if progress is None else (progress.match, progress.answered_round)
+        return (0, 0) if progress is None else (self.replica.match_indexes[peer], progress.answered_round)
 
     def take_stream(self, connection: Connection) -> None:
         """A worker's stream."""

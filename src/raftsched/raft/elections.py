@@ -1,170 +1,152 @@
-"""Elections: who may ask for votes, who may give one, and what a pre-vote spares a healthy leader."""
+"""The pre-vote that comes before pysyncobj's election, and the way of votes to and from the library."""
 
 import logging
-from typing import Any
+import math
+import random
+from collections.abc import Callable, Set
 
 from raftsched.internal.v1 import peer_pb2
-from raftsched.raft.replica_core import ReplicaCore
+from raftsched.model.errors import ImpossibleState
+from raftsched.raft import guards, wire
+from raftsched.raft.shared import Shared
 
 logger = logging.getLogger(__name__)
 
 
-class Elections(ReplicaCore):
-    def __init__(self, *args: Any) -> None:
-        # By voter, not counted: a vote that arrives twice is one vote. The value: whether it counts for a majority.
+class Elections:
+    def __init__(self, shared: Shared, rng: random.Random, needs_snapshot: Callable[[], bool]) -> None:
+        self._config, self._clock, self._log = shared.config, shared.clock, shared.log
+        self._consensus, self._wire, self._roster = shared.consensus, shared.wire, shared.roster
+        self._rng, self._needs_snapshot = rng, needs_snapshot
+        # The nodes that agree, each with whether it has joined. There are pre-votes only while this node asks.
         self._pre_votes: dict[int, bool] = {}
         self._votes: dict[int, bool] = {}
+        # The votes that the library has been given.
+        self._counted: set[int] = set()
         self._has_told_who_is_missing = False
-        # False keeps this node from asking for votes: the node around it knows a reason why it should not lead.
+        # See the properties of Replica.
         self.may_lead = True
-        # True has it stand all the same when a candidate lacked entries that it has: perhaps nobody else can be
-        # elected. The node around it then has it hand over.
         self.may_stand_in = False
+        # A candidate lacked entries that this node has.
         self._is_missed = False
-        super().__init__(*args)
+        # When a leader was last heard, and when the connection to a leader last broke.
+        self.leader_heard_s = self._leader_lost_s = -math.inf
 
-    def _tick_election(self, now_s: float) -> None:
-        if self.is_leader or now_s < self._SyncObj__raftElectionDeadline:
-            return
-        self._reset_election_deadline()
+    # --- the leader, seen from a follower ---------------------------------------------------------------------------
+
+    def hear_leader(self, peer: int, term: int) -> None:
+        """`peer` leads `term`, which is at least this node's. The library gets the message next."""
+        if term == self._consensus.term and self._consensus.leader_id not in (None, peer):
+            raise ImpossibleState(f"nodes {self._consensus.leader_id} and {peer} both lead term {term}")
+        self.leader_heard_s = self._clock.monotonic()
+        self._roster.is_refused = False
+        self._pre_votes.clear()
+
+    def on_role_changed(self) -> None:
+        self._pre_votes.clear()
+        self._is_missed = self._is_missed and self._consensus.leader_id is None
+
+    def on_disconnected(self, peer: int) -> None:
+        """The leader's process may have ended. If only the connection broke, the others refuse the pre-vote."""
+        if peer == self._consensus.leader_id:
+            self._leader_lost_s = self._clock.monotonic()
+            wait_s = self._rng.random() * self._config.leader_lost_max_ms / 1000
+            self._consensus.hasten_election(self._leader_lost_s + wait_s)
+
+    def _hears_leader(self) -> bool:
+        alive_since_s = self._clock.monotonic() - self._config.election_timeout_min_ms / 1000
+        is_heard = self.leader_heard_s > max(alive_since_s, self._leader_lost_s)
+        return self._consensus.is_leader or (self._consensus.leader_id is not None and is_heard)
+
+    # --- the candidate ----------------------------------------------------------------------------------------------
+
+    def on_timeout(self) -> None:
+        self._consensus.restart_election_timer()
         may_stand = self.may_lead or (self.may_stand_in and self._is_missed)
         self._is_missed = False
-        # A node that cannot apply what is committed could not lead.
-        if self._needs_snapshot or not may_stand or not self._is_voter:
-            return
-        if self.leader_id is not None or self._is_candidate:
-            self._become_follower(self.term, None, "election timeout")
-        self._pre_votes = {self.node_id: self._log.joined}
-        self._ask_for_votes(pre_vote=True, for_term=self.term + 1, transfer=False)
-        if self._is_enough(self._pre_votes):
-            self._start_election(transfer=False)
+        if may_stand and self._can_lead():
+            self._consensus.forget_leader("election timeout")
+            self._begin_pre_vote()
 
-    def _is_enough(self, votes: dict[int, bool]) -> bool:
-        """Whether these elect a leader that has everything committed.
+    def on_timeout_now(self, peer: int, term: int) -> None:
+        if self.may_lead and self._can_lead():
+            self._consensus.receive(peer, wire.timeout_now(term))
+            if self._consensus.is_asked_to_take_over():
+                logger.info("taking over leadership on request", extra={"term": term, "leader": peer})
+                self._stand(transfer=True)
 
-        A majority, of nodes that have joined: a disk that came back empty may have held entries that count as
-        committed, and with its vote a node without them could win. Where that does not suffice, the votes of all:
-        then no log is longer than the winner's. So a cluster's first election needs every member, and two disks
-        emptied together do not begin a new history while the third node is away. Nor does one, with a node that
-        alone knows of a removal of the third which never was.
+    def _can_lead(self) -> bool:
+        return self._roster.is_voter and not self._needs_snapshot() and not self._consensus.is_leader
 
-        "All" includes learners. This node may have missed a learner's promotion, and the entries that the learner and
-        the emptied disk then committed together.
-        """
-        if sum(votes.values()) >= self._quorum or votes.keys() >= self._history.possible_voters(self.commit_index):
-            return True
-        if len(votes.keys() & self.membership.voters) >= self._quorum and not self._has_told_who_is_missing:
+    def _begin_pre_vote(self) -> None:
+        """Asks whether an election could be won, so that a node that is cut off does not raise its term."""
+        self._pre_votes = {}
+        self._ask_members(self._request(self._consensus.term + 1, pre_vote=True))
+        self._take_pre_vote(self._config.node_id, self._log.joined)
+
+    def _take_pre_vote(self, node: int, has_joined: bool) -> None:
+        self._pre_votes[node] = has_joined
+        membership = self._roster.membership
+        if len(self._trusted(self._pre_votes)) >= membership.quorum:
+            self._stand()
+        elif len(self._pre_votes.keys() & membership.voters) >= membership.quorum and not self._has_told_who_is_missing:
             self._has_told_who_is_missing = True
             logger.warning(
                 "waiting for every member: some that are here have never joined the cluster, or lost their log",
-                extra={"not_joined": sorted(node for node, joined in votes.items() if not joined)},
+                extra={"not_joined": sorted(node for node, joined in self._pre_votes.items() if not joined)},
             )
-        return False
 
-    def _start_election(self, *, transfer: bool) -> None:
-        self._pre_votes.clear()
-        self._SyncObj__setCurrentTerm(self.term + 1, self.node_id)
-        self._set_role_candidate()
-        self._on_leader_changed()
-        self._reset_election_deadline()
-        logger.info("asking for votes", extra={"term": self.term, "last_index": self._log.last_index})
-        self._votes = {self.node_id: self._log.joined}
-        self._ask_for_votes(pre_vote=False, for_term=self.term, transfer=transfer)
-        if self._is_enough(self._votes):
-            self._SyncObj__onBecomeLeader()
+    def _stand(self, *, transfer: bool = False) -> None:
+        # The library writes no request for a sole voter, whose learners are asked all the same.
+        request = self._consensus.stand() or self._request(self._consensus.term, pre_vote=False)
+        request.transfer = transfer
+        self._ask_members(request)
+        self._votes, self._counted = {}, set()
+        self._take_vote(self._config.node_id, self._log.joined)
 
-    def _ask_for_votes(self, *, pre_vote: bool, for_term: int, transfer: bool) -> None:
-        request = peer_pb2.VoteRequest(
-            pre_vote=pre_vote,
-            for_term=for_term,
-            last_index=self._log.last_index,
-            last_term=self._log.last_term,
-            transfer=transfer,
-        )
-        for peer in sorted(self.membership.members.keys() - {self.node_id}):
-            # It tells of the log's end, and a real one of the vote for itself.
-            self._send_when_durable(peer, vote_request=request)
+    def _take_vote(self, node: int, has_joined: bool) -> None:
+        self._votes[node] = has_joined
+        for voter in sorted(guards.uncounted_votes(self._trusted(self._votes), self._counted)):
+            self._counted.add(voter)
+            self._consensus.receive(voter, wire.response_vote(self._consensus.term))
 
-    def _on_vote_request(self, peer: int, request: peer_pb2.VoteRequest) -> None:
-        granted = self._would_vote(request)
-        if not request.pre_vote:
-            if request.for_term > self.term and not self._follows_live_leader(request):
-                self._become_follower(request.for_term, None, f"node {peer} asks for votes")
-            granted = (
-                granted
-                and request.for_term == self.term
-                and not self.is_leader
-                and self._SyncObj__votedForNodeId in (None, peer)
-            )
-            if granted:
-                self._SyncObj__setCurrentTerm(self.term, peer)
-                self._reset_election_deadline()
-                logger.info("voted", extra={"term": self.term, "candidate": peer})
-        self._send_when_durable(
-            peer,
-            vote_reply=peer_pb2.VoteReply(
-                pre_vote=request.pre_vote,
-                for_term=request.for_term,
-                granted=granted,
-                joined=self._log.joined,
-                is_learner=self.node_id in self.membership.learners and not self._follows_live_leader(request),
-            ),
-        )
+    def _trusted(self, votes: dict[int, bool]) -> Set[int]:
+        everyone = self._roster.history.possible_voters(self._log.commit_index)
+        return guards.trusted_votes(votes, everyone) & self._roster.membership.voters
 
-    def _would_vote(self, request: peer_pb2.VoteRequest) -> bool:
-        log = self._log
-        if request.for_term < self.term or (request.pre_vote and request.for_term == self.term):
-            return False
-        if self._follows_live_leader(request):
-            return False
-        if (request.last_term, request.last_index) >= (log.last_term, log.last_index):
-            return True
-        self._is_missed = True
-        return False
+    def _request(self, term: int, *, pre_vote: bool) -> peer_pb2.VoteRequest:
+        last_index, last_term = self._log.last_index, self._log.last_term
+        return peer_pb2.VoteRequest(pre_vote=pre_vote, for_term=term, last_index=last_index, last_term=last_term)
 
-    def _follows_live_leader(self, request: peer_pb2.VoteRequest) -> bool:
-        """A node that is cut off and returns must not depose a leader that a majority hears."""
-        if request.transfer:
-            return False
-        alive_since = self._clock.monotonic() - self._config.election_timeout_min_ms / 1000
-        is_heard = self._leader_heard_s > max(alive_since, self._leader_lost_s)
-        return self.is_leader or (self.leader_id is not None and is_heard)
+    def _ask_members(self, request: peer_pb2.VoteRequest) -> None:
+        for peer in self._roster.peers:
+            self._wire.tell_when_durable(peer, vote_request=request)
 
-    def _on_disconnected(self, peer: int) -> None:
-        """The leader's process may have ended. If only the connection broke, the others refuse the pre-vote."""
-        if peer == self.leader_id:
-            self._leader_lost_s = self._clock.monotonic()
-            soon_s = self._leader_lost_s + self._rng.random() * self._config.leader_lost_max_ms / 1000
-            self._SyncObj__raftElectionDeadline = min(self._SyncObj__raftElectionDeadline, soon_s)
-
-    def _on_vote_reply(self, peer: int, reply: peer_pb2.VoteReply) -> None:
-        membership = self.membership
+    def on_vote_reply(self, peer: int, reply: peer_pb2.VoteReply) -> None:
+        membership, term = self._roster.membership, self._consensus.term
         # A learner that was never promoted has committed nothing, however long its log is.
         agrees = reply.granted or (reply.is_learner and peer in membership.learners)
         if not agrees or peer not in membership.members:
             return
-        counts = reply.joined and peer in membership.voters
         if reply.pre_vote:
-            # Empty unless this node is asking now.
-            if reply.for_term == self.term + 1 and self._pre_votes:
-                self._pre_votes[peer] = counts
-                if self._is_enough(self._pre_votes):
-                    self._start_election(transfer=False)
-        elif self._is_candidate and reply.for_term == self.term:
-            self._votes[peer] = counts
-            if self._is_enough(self._votes):
-                self._SyncObj__onBecomeLeader()
+            if reply.for_term == term + 1 and self._pre_votes:
+                self._take_pre_vote(peer, reply.joined)
+        elif self._consensus.is_candidate and reply.for_term == term:
+            self._take_vote(peer, reply.joined)
 
-    def _on_timeout_now(self, peer: int) -> None:
-        can_lead = self.may_lead and self._is_voter and not self._needs_snapshot
-        if peer == self.leader_id and not self.is_leader and can_lead:
-            logger.info("taking over leadership on request", extra={"term": self.term, "leader": peer})
-            self._start_election(transfer=True)
+    # --- the voter --------------------------------------------------------------------------------------------------
 
-    def _become_follower(self, term: int, leader: int | None, reason: str) -> None:
-        self._pre_votes.clear()
-        self._is_missed = self._is_missed and leader is None
-        super()._become_follower(term, leader, reason)
-
-    def _SyncObj__onBecomeLeader(self) -> None:
-        raise NotImplementedError
+    def on_vote_request(self, peer: int, request: peer_pb2.VoteRequest) -> None:
+        """Refusals are sent too, unlike in the library: they tell the candidate this node's term."""
+        reply = peer_pb2.VoteReply(pre_vote=request.pre_vote, for_term=request.for_term, joined=self._log.joined)
+        if not guards.disturbs_leader(request, hears_leader=self._hears_leader()):
+            reply.is_learner = self._config.node_id in self._roster.membership.learners
+            is_new = request.for_term > self._consensus.term
+            is_behind = (request.last_term, request.last_index) < (self._log.last_term, self._log.last_index)
+            self._is_missed |= is_new and is_behind
+            if request.pre_vote:
+                reply.granted = is_new and not is_behind
+            elif self._consensus.vote(peer, wire.request_vote(request.for_term, request.last_index, request.last_term)):
+                reply.granted = True
+                logger.info("voted", extra={"term": request.for_term, "candidate": peer})
+        self._wire.tell_when_durable(peer, vote_reply=reply)

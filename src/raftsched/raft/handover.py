@@ -1,67 +1,62 @@
-"""How a leader hands over to another node: it stops proposing, waits until that node has everything, and asks it."""
+"""A leader's handover: it stops proposing, and pysyncobj asks the chosen voter once that voter has every entry."""
 
 import logging
-from typing import Any
 
-from raftsched.internal.v1 import peer_pb2
-from raftsched.raft.replication import Replication
+from raftsched.raft.shared import Shared
 
 logger = logging.getLogger(__name__)
 
 
-class Handover(Replication):
-    def __init__(self, *args: Any) -> None:
-        self._transfer_to: int | None = None
-        self._transfer_until_s = 0.0
-        # Who was asked and did not take over: their clocks are off, say.
+class Handover:
+    def __init__(self, shared: Shared) -> None:
+        self._clock, self._roster = shared.clock, shared.roster
+        self._consensus, self._wire = shared.consensus, shared.wire
+        self._timeout_s = shared.config.election_timeout_max_ms / 1000
+        self.target: int | None = None
+        self._until_s = 0.0
+        # Voters that were asked and did not take over: their clocks are off, say.
         self._unfit: set[int] = set()
-        super().__init__(*args)
 
-    def transfer_leadership(self, target: int | None) -> bool:
-        """Asks `target`, or the most advanced follower, to take over. False when there is nobody who could.
-        Who did not take over is chosen again only after all others.
-
-        Until the target has everything nothing is proposed. After an election timeout this node goes on leading, or, if
-        it may not, leaves it to whoever is elected: who was asked may not lead either. Not while that one still lacks
-        entries: it would get them from nobody else, and without them it could not be elected.
-        """
-        if not self.is_leader:
+    def begin(self, target: int | None) -> bool:
+        """A voter that did not take over is chosen again only after all others."""
+        if not self._consensus.is_leader:
             return False
-        if self._transfer_to is not None and target in (None, self._transfer_to):
-            # Asking again does not make it longer.
+        if self.target is not None and target in (None, self.target):
+            # Asking again does not extend the time.
             return True
-        candidates = self.connected_ids & self._progress.keys() & self.membership.voters
+        candidates = self._wire.connected.intersection(self._roster.peers, self._roster.membership.voters)
         if target is None and candidates:
             if not candidates - self._unfit:
                 self._unfit.clear()
-            target = max(candidates - self._unfit, key=lambda peer: (self._progress[peer].match, -peer))
+            target = max(candidates - self._unfit, key=lambda peer: (self._consensus.match_index[peer], -peer))
         if target not in candidates:
             return False
-        self._transfer_to = target
-        self._transfer_until_s = self._clock.monotonic() + self._config.election_timeout_max_ms / 1000
-        logger.info("handing over leadership", extra={"to": target, "term": self.term})
+        self.target, self._until_s = target, self._clock.monotonic() + self._timeout_s
+        logger.info("handing over leadership", extra={"to": target, "term": self._consensus.term})
         return True
 
-    def step_down(self) -> None:
-        """Gives up leadership at once, and leaves the next election to the others."""
-        if self.is_leader:
-            self._become_follower(self.term, None, "asked to")
-            self._SyncObj__raftElectionDeadline += self._config.election_timeout_max_ms / 1000
+    def step(self, now_s: float, *, may_lead: bool) -> None:
+        """After an election timeout the leader goes on, or steps down if it may not lead.
 
-    def _hand_over(self, now_s: float) -> None:
-        if self._transfer_to is None:
+        It stays while the target lacks entries: the target could neither get them elsewhere nor win without them.
+        """
+        if self.target is None:
             return
-        progress = self._progress[self._transfer_to]
-        if now_s >= self._transfer_until_s:
-            logger.warning("leadership was not taken over", extra={"by": self._transfer_to, "term": self.term})
-            self._unfit.add(self._transfer_to)
-            self._transfer_to = None
-            if not self.may_lead and progress.match == self._log.last_index:
+        request = self._consensus.ask_to_take_over(self.target)
+        if now_s >= self._until_s:
+            logger.warning("leadership was not taken over", extra={"by": self.target, "term": self._consensus.term})
+            self._unfit.add(self.target)
+            self.target = None
+            if not may_lead and request is not None:
                 self.step_down()
-        elif progress.match == self._log.last_index:
-            self._send(self._transfer_to, timeout_now=peer_pb2.TimeoutNow())
+        elif request is not None:
+            self._wire.post(self.target, request)
 
-    def _on_leadership_lost(self) -> None:
-        super()._on_leadership_lost()
-        self._transfer_to = None
+    def step_down(self) -> None:
+        if self._consensus.is_leader:
+            self._consensus.forget_leader("asked to")
+            self._consensus.restart_election_timer(extra_s=self._timeout_s)
+
+    def on_leadership_lost(self) -> None:
+        self.target = None
         self._unfit.clear()

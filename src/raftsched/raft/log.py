@@ -6,10 +6,8 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import overload
 
 import lmdb
-from pysyncobj.journal import Journal
 
 from raftsched.model.errors import ImpossibleState, OtherFormat, StoreCorrupt
 from raftsched.raft import log_records as records
@@ -27,7 +25,7 @@ from raftsched.store.structure import check_end, check_structure
 LMDB_MAJOR = 0
 
 
-class RaftLog(Journal):  # type: ignore[misc]
+class RaftLog:
     """Indexes run from base_index + 1 to last_index; up to base_index the log has been compacted away.
 
     One thread owns it. What it is told changes what it answers at once; `flush` sends all changes so far to the
@@ -442,50 +440,10 @@ class RaftLog(Journal):  # type: ignore[misc]
             self._background.close()
             self._env.close()
 
-    # --- pysyncobj's Journal: positions count from the first entry -------------------------------------------------
-
-    def add(self, command: bytes, idx: int, term: int) -> None:
-        self.append(idx, term, command)
-
-    def clear(self) -> None:
-        self.reset(0, 0)
-
-    def deleteEntriesFrom(self, entryFrom: int) -> None:
-        self.truncate_from(self.first_index + entryFrom)
-
-    def deleteEntriesTo(self, entryTo: int) -> None:
-        self.compact_to(self._state.base_index + entryTo)
-
     def __len__(self) -> int:
         return len(self._sizes)
 
-    @overload
-    def __getitem__(self, item: int) -> tuple[bytes, int, int]: ...
-
-    @overload
-    def __getitem__(self, item: slice) -> list[tuple[bytes, int, int]]: ...
-
-    def __getitem__(self, item: int | slice) -> tuple[bytes, int, int] | list[tuple[bytes, int, int]]:
-        if isinstance(item, slice):
-            return [self[position] for position in range(*item.indices(len(self)))]
-        index = range(self.first_index, self._last_index + 1)[item]
-        entry = self.entry(index)
-        return entry.command, index, entry.term
-
-    def setRaftCommitIndex(self, raftCommitIndex: int) -> None:
-        self.set_commit_index(raftCommitIndex)
-
-    def getRaftCommitIndex(self) -> int:
-        return self.commit_index
-
-    def setCurrentTerm(self, term: int, votedForNodeId: int | None) -> None:
-        self.set_term(term, votedForNodeId or 0)
-
-    def getCurrentTerm(self) -> int:
-        return self.term
-
-    def getVotedForNodeId(self) -> int | None:
-        return self.vote or None
-
-    def _destroy(self) -> None:
-        self.close()
+    def __getitem__(self, positions: slice) -> list[tuple[bytes, int, int]]:
+        """Command, index and term of each entry. Positions count from the first entry."""
+        entries = {index: self.entry(index) for index in range(self.first_index, self._last_index + 1)[positions]}
+        return [(entry.command, index, entry.term) for index, entry in entries.items()]

@@ -70,15 +70,29 @@ class Background(Protocol):
         ...
 
 
-class PeerNode(Node):  # type: ignore[misc]
-    """A member of the cluster as pysyncobj wants it; the id is the node's number."""
+class PeerNode(int, Node):  # type: ignore[misc]
+    """A member as pysyncobj wants it. It equals its number, so the library's tables can be read by number."""
 
     def __init__(self, number: int) -> None:
-        super().__init__(number)
+        Node.__init__(self, number)
         self.number = number
 
     def __str__(self) -> str:
-        return str(self.id)
+        return str(self.number)
+
+
+class Serializer(Protocol):
+    """The calls that pysyncobj makes for snapshots, in its spelling."""
+
+    def getTransmissionData(self, node: PeerNode) -> tuple[peer_pb2.SnapshotChunk, bool, bool] | None:
+        """The next chunk for a node, whether it is the first, and whether it is the last. None: no chunk is ready."""
+        ...
+
+    def cancelTransmisstion(self, node: PeerNode) -> None: ...
+
+    def setTransmissionData(self, data: tuple[int, peer_pb2.SnapshotChunk]) -> bool:
+        """Takes a leader's chunk. True would have the library load the snapshot."""
+        ...
 
 
 class PeerTransport(Transport):  # type: ignore[misc]

@@ -1,16 +1,20 @@
-"""What the leader knows of one follower, and what it may send to it next."""
+"""Flow control for one follower. pysyncobj keeps the next index and the match index."""
 
 from collections import deque
 from dataclasses import dataclass, field
 from enum import Enum
 
+from raftsched.internal.v1 import peer_pb2
+
 JUDGED_EVERY_S = 60.0
+# A follower that lacks no more entries has caught up: a loaded leader has so many on the way.
+CAUGHT_UP_ENTRIES = 16
 
 
 class Mode(Enum):
     # Where the logs agree is not known: one message, then wait for the answer.
     PROBE = "probe"
-    # They agree up to `match`: keep sending, a window ahead.
+    # The logs agree: keep sending, a window ahead.
     REPLICATE = "replicate"
     # The follower needs entries that the log no longer has.
     SNAPSHOT = "snapshot"
@@ -34,12 +38,6 @@ class Refill:
 
 @dataclass(slots=True)
 class Progress:
-    """`match`: on the follower's disk for certain. `next`: the next entry to send."""
-
-    next: int
-    # When its last answer of this term came.
-    heard_s: float
-    match: int = 0
     mode: Mode = Mode.PROBE
     # The probe has been sent; what comes next waits for its answer, or for the answer to a heartbeat.
     probing: bool = False
@@ -50,12 +48,15 @@ class Progress:
     told_commit: int = 0
     told_round: int = 0
     answered_round: int = 0
-    # What this follower wants to know of as soon as it is committed: the newest entry with a command of its own; and
-    # its newest command that waits for an entry, by its number in the queue (0: none).
+    # The follower is told at once when these are committed: the newest entry with a command of its own, and its newest
+    # command that waits for an entry, by its number in the queue (0: none).
     awaited_index: int = 0
     awaited_command: int = 0
     # It was given a snapshot and has not caught up since.
     refill: Refill | None = None
+    # The latest time from a message to its answer; and the message being timed, by its last index and its departure.
+    round_trip_s: float | None = None
+    timed: tuple[int, float] | None = None
 
     def may_send(self, window_bytes: int) -> bool:
         if self.mode is Mode.PROBE:
@@ -68,44 +69,36 @@ class Progress:
         if self.mode is Mode.PROBE:
             self.probing = True
             return
-        # Optimistic: a loss is noticed by the follower's refusal of what comes after it.
-        self.next = last + 1
         self.in_flight.append((last, size))
         self.in_flight_bytes += size
 
-    def accepted(self, match: int) -> bool:
-        """The follower has everything up to `match`. Whether that is news.
+    def told(self, append: peer_pb2.AppendEntries, now_s: float) -> None:
+        """A message has left, with or without entries."""
+        last = append.prev_index + len(append.entries)
+        if last >= append.commit_index:
+            self.told_commit = append.commit_index
+        if not append.notice:
+            self.told_round = append.round
+            self.timed = self.timed or (last, now_s)
 
-        Neither number ever moves back here: an answer to an earlier message says nothing against a later one.
-        """
+    def wants_notice(self, commit_index: int, *, is_due: bool) -> bool:
+        """Whether the commit index is worth a message of its own."""
+        return (
+            self.told_commit < commit_index
+            and (is_due or self.told_commit < self.awaited_index <= commit_index)
+            and self.mode is Mode.REPLICATE
+        )
+
+    def accepted(self, match: int, now_s: float) -> None:
+        """The follower has everything up to `match`."""
         while self.in_flight and self.in_flight[0][0] <= match:
             self.in_flight_bytes -= self.in_flight.popleft()[1]
-        news = match > self.match
-        self.match = max(self.match, match)
-        self.next = max(self.next, match + 1)
-        if self.mode is Mode.PROBE:
-            self.mode = Mode.REPLICATE
-            self.probing = False
-        return news
+        if self.timed is not None and self.timed[0] <= match:
+            self.round_trip_s, self.timed = now_s - self.timed[1], None
+        self.mode, self.probing = Mode.REPLICATE, False
 
-    def refused(self, prev: int, hint: int, last: int) -> None:
-        """The logs differ at `prev`, where a message began; they may agree at `hint`. `last`: the follower's end.
-
-        Of several messages that began at one place only the first refusal counts: each one would have everything
-        that follows sent once more.
-        """
-        if last < self.match:
-            # It has lost what it had on disk. Counting it for those entries would be a lie.
-            self.match = 0
-        elif prev <= self.match or (self.mode is Mode.PROBE and prev != self.next - 1):
-            return
-        # The hint tells only of what the follower knows to be committed, which may be less than is known to match.
-        self.probe(max(hint, self.match) + 1)
-
-    def probe(self, next_index: int | None = None) -> None:
-        """Back to one message at a time, from `next_index` or the first entry not known to match."""
-        self.mode = Mode.PROBE
-        self.probing = False
-        self.next = self.match + 1 if next_index is None else next_index
+    def probe(self) -> None:
+        """Goes back to one message at a time."""
+        self.mode, self.probing, self.timed = Mode.PROBE, False, None
         self.in_flight.clear()
         self.in_flight_bytes = 0

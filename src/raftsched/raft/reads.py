@@ -40,6 +40,9 @@ class ReadBarriers:
         asked = self._asked[2] if self._asked else []
         return len(self._new) + len(in_round) + len(asked) + len(self._applying)
 
+    def __bool__(self) -> bool:
+        return bool(self._new or self._applying or self._in_round or self._asked)
+
     @property
     def wants_round(self) -> bool:
         return bool(self._new) and self._in_round is None
@@ -116,8 +119,6 @@ class ReadBarriers:
             read.done(max(read_index, index))
 
     def expire(self, now_s: float) -> None:
-        if not (self._new or self._in_round or self._asked or self._applying):
-            return
         if self._asked is not None and now_s - self._asked[1] >= self._ask_again_s:
             self.leader_changed()
         # All have the same timeout, so those that came first are over first.

@@ -1,331 +1,198 @@
-"""Replication: the leader's side and the follower's side of AppendEntries, and how far the log is committed."""
+"""Carries pysyncobj's entries and answers between nodes, through the guards and at a pace that followers can keep."""
 
 import logging
-from collections.abc import Callable, Collection
-from operator import attrgetter
-from typing import Any
+import math
+from collections.abc import Collection
 
-from raftsched.internal.v1 import command_pb2, peer_pb2
+from raftsched.internal.v1 import peer_pb2
 from raftsched.model.errors import ImpossibleState
-from raftsched.raft.elections import Elections
+from raftsched.raft import guards, wire
 from raftsched.raft.log_records import checksum
 from raftsched.raft.progress import Mode, Progress
-from raftsched.raft.replica_core import MEMBERSHIP, NO_OP, REGULAR, entry_now_ms
+from raftsched.raft.shared import Shared
 
 logger = logging.getLogger(__name__)
 
+HEARD_FROM_LEADER = "heard from the leader"
 
-class Replication(Elections):
-    def __init__(self, *args: Any) -> None:
-        self._progress: dict[int, Progress] = {}
-        self._heartbeat_at_s = 0.0
-        # When followers are told of what is committed though nothing else is sent to them; infinite: they know.
-        self._notice_at_s = float("inf")
-        # Where this leader's own entries begin; what is committed from there on is all that ever was.
-        self._no_op_index = 0
-        # The replicated clock of the newest entry in the log.
-        self._last_now_ms = 0
-        # Counts the times this leader asked whether it still leads.
-        self._round = 0
-        super().__init__(*args)
 
-    # --- the leader's side ----------------------------------------------------------------------------------------
+class Replication:
+    def __init__(self, shared: Shared) -> None:
+        self._config, self._clock, self._log = shared.config, shared.clock, shared.log
+        self._consensus, self._wire, self._roster = shared.consensus, shared.wire, shared.roster
+        self._next, self._match = shared.consensus.next_index, shared.consensus.match_index
+        # Empty unless this node leads.
+        self.progress: dict[int, Progress] = {}
+        # The time to tell followers of a new commit index that no other message has carried.
+        self.notice_at_s = math.inf
+        # Counts the times this leader has asked whether it still leads, for the read barrier.
+        self.round = 0
 
-    def _SyncObj__onBecomeLeader(self) -> None:
-        now_s, last = self._clock.monotonic(), self._log.last_index
-        self._set_role_leader()
-        self._votes.clear()
-        self._progress = {peer: Progress(next=last + 1, heard_s=now_s) for peer in self._peer_ids}
-        self._heartbeat_at_s = now_s
-        self._round = 0
-        # The log's last entry has the replicated clock; without entries, the state has it.
-        self._last_now_ms = self._machine.now_ms
-        if last > self._log.base_index:
-            self._last_now_ms = entry_now_ms(self._log.entry(last).command)
-        # Entries of earlier terms are committed only along with one of this term.
-        self._no_op_index = last + 1
-        if self._history.index == 0:
-            # A cluster's first leader, whose settings become everybody's membership.
-            self._append(MEMBERSHIP, command_pb2.Entry(membership=self.membership.pack()))
-        else:
-            self._append(NO_OP, command_pb2.Entry())
-        logger.info("became leader", extra={"term": self.term, "index": self._no_op_index})
-        self._on_leader_changed()
+    def follow_members(self) -> set[int]:
+        """Follows a change of role or members. Returns the peers that this node no longer sends to."""
+        peers = self._roster.peers if self._consensus.is_leader else ()
+        gone = self.progress.keys() - peers
+        for peer in gone:
+            del self.progress[peer]
+        for peer in peers:
+            self.progress.setdefault(peer, Progress())
+        if not self._consensus.is_leader:
+            self.round, self.notice_at_s = 0, math.inf
+        return gone
 
-    @property
-    def stamped_ms(self) -> int:
-        """The replicated clock at the end of a leader's log."""
-        return self._last_now_ms
+    # --- 1. the leader sends ----------------------------------------------------------------------------------------
 
-    def append_rewind(self) -> None:
-        """Sets the replicated clock back to this leader's time. Needs level 2."""
-        self._last_now_ms = 0
-        self._append(REGULAR, command_pb2.Entry(rewinds=True))
-
-    def _append(self, kind: bytes, entry: command_pb2.Entry) -> None:
-        """Puts a new entry at the log's end, stamped with the replicated clock."""
-        self._last_now_ms = entry.now_ms = max(self._clock.wall_ms(), self._last_now_ms)
-        index, command = self._log.last_index + 1, kind + entry.SerializeToString()
-        self._log.append(index, self.term, command)
-        self._note_appended(index, command)
-
-    def _on_membership_changed(self) -> None:
-        if not self.is_leader:
-            return
-        for peer in self._progress.keys() - set(self._peer_ids):
-            del self._progress[peer]
-            self._on_peer_gone(peer)
-        for peer in self._peer_ids:
-            if peer not in self._progress:
-                # Not heard of yet: `heard_s` in the past.
-                self._progress[peer] = Progress(next=self._log.last_index + 1, heard_s=float("-inf"))
-
-    def _on_peer_gone(self, peer: int) -> None:
-        """Further down: what else is under way to a node that belongs to the cluster no more."""
-
-    def _reached_by_quorum(self, own: int, of: Callable[[Progress], int]) -> int:
-        """The highest number that as many voters as decide have reached."""
-        reached = [own if voter == self.node_id else of(self._progress[voter]) for voter in self.membership.voters]
-        reached.sort(reverse=True)
-        return reached[self._quorum - 1]
-
-    def _voters_heard(self, since_s: float, voters: Collection[int]) -> int:
-        """How many of these this leader has heard from since then, itself included."""
-        return sum(
-            voter == self.node_id or (voter in self._progress and self._progress[voter].heard_s > since_s)
-            for voter in voters
-        )
-
-    def keeps_up(self, peer: int, since_s: float) -> bool:
-        """On the leader: whether that node has answered since then, and gets the log's entries."""
-        progress = self._progress.get(peer)
-        return progress is not None and progress.heard_s > since_s and progress.mode is not Mode.SNAPSHOT
-
-    def _heard_from_quorum(self, since_s: float) -> bool:
-        return self._voters_heard(since_s, self.membership.voters) >= self._quorum
-
-    def _check_quorum(self, now_s: float) -> None:
-        if not self._heard_from_quorum(now_s - self._config.leader_fallback_ms / 1000):
-            self._become_follower(self.term, None, "no contact with a majority")
-
-    def _SyncObj__sendAppendEntries(self) -> None:
-        now_s = self._clock.monotonic()
-        is_heartbeat = now_s >= self._heartbeat_at_s
-        if is_heartbeat:
-            self._heartbeat_at_s = now_s + self._config.heartbeat_ms / 1000
-        is_notice = now_s >= self._notice_at_s
+    def send(self, now_s: float) -> None:
+        is_heartbeat, is_notice = self._consensus.take_heartbeat(), now_s >= self.notice_at_s
         if is_notice:
-            self._notice_at_s = float("inf")
-        for peer, progress in self._progress.items():
-            if peer in self.connected_ids:
-                self._send_to(peer, progress, is_heartbeat, is_notice)
-
-    def _send_to(self, peer: int, progress: Progress, is_heartbeat: bool, is_notice: bool) -> None:
+            self.notice_at_s = math.inf
         log = self._log
-        if progress.mode is not Mode.SNAPSHOT and progress.next <= log.base_index:
-            self._start_snapshot(peer, progress)
-        has_sent = False
-        # The answer to these has the next ones sent.
-        last = min(log.last_index, progress.next + self._config.append_max_entries - 1)
-        while progress.next <= last and progress.may_send(self._config.append_window_bytes):
-            if not self._send_entries(peer, progress, last):
-                return
-            has_sent = True
-        if has_sent:
-            return
-        if is_heartbeat or progress.told_round < self._round:
-            # Where a snapshot is under way the logs have only their start in common.
-            prev = 0 if progress.mode is Mode.SNAPSHOT else progress.next - 1
-            self._send_append(peer, progress, prev, [], notice=False)
-        elif (
-            progress.mode is Mode.REPLICATE
-            and (is_notice or progress.told_commit < progress.awaited_index <= self.commit_index)
-            and progress.told_commit < self.commit_index < progress.next
-            and self.commit_index >= log.base_index
-        ):
-            self._send_append(peer, progress, self.commit_index, [], notice=True)
+        last, commit_index, base = log.last_index, log.commit_index, log.base_index
+        for peer, progress in self.progress.items():
+            if peer not in self._wire.connected or (self._next[peer] <= last and self._fill_window(peer, progress)):
+                continue
+            is_left_behind = self._next[peer] <= base and progress.mode is not Mode.SNAPSHOT
+            if is_heartbeat or is_left_behind or progress.told_round < self.round:
+                self._send_one(peer, progress)
+            elif progress.wants_notice(commit_index, is_due=is_notice) and commit_index < self._next[peer]:
+                self._send_one(peer, progress, notice=True)
 
-    def _send_entries(self, peer: int, progress: Progress, last: int) -> bool:
-        first = progress.next
-        batch = self._log.entries(first, self._config.append_max_bytes, last)
-        entries = [
-            peer_pb2.LogEntry(term=entry.term, command=entry.command, checksum=entry.checksum) for entry in batch
-        ]
-        if not self._send_append(peer, progress, first - 1, entries, notice=False):
+    def _fill_window(self, peer: int, progress: Progress) -> bool:
+        """Returns whether the window had room. The answers make room for more."""
+        up_to = min(self._log.last_index, self._next[peer] + self._config.append_max_entries - 1)
+        had_room = False
+        while self._next[peer] <= up_to and progress.may_send(self._config.append_window_bytes):
+            self._send_one(peer, progress, up_to)
+            had_room = True
+        return had_room
+
+    def _send_one(self, peer: int, progress: Progress, up_to: int = 0, *, notice: bool = False) -> None:
+        first = self._next[peer]
+        message = self._consensus.message_for(peer, up_to)
+        append = message.append
+        append.round, append.notice = self.round, notice
+        if self._wire.post(peer, message):
+            progress.told(append, self._clock.monotonic())
+        elif append.entries:
+            # The answer to the next heartbeat ends this probe.
             progress.probe()
-            # The answer to the next heartbeat ends this.
-            progress.probing = True
-            return False
-        progress.sent(first + len(batch) - 1, sum(len(entry.command) for entry in batch))
-        return True
+        if append.entries:
+            progress.sent(self._next[peer] - 1, sum(len(entry.command) for entry in append.entries))
+            if progress.mode is Mode.PROBE:
+                # Heartbeats ask about the same place until an answer comes.
+                self._next[peer] = first
 
-    def _send_append(
-        self, peer: int, progress: Progress, prev: int, entries: list[peer_pb2.LogEntry], *, notice: bool
-    ) -> bool:
-        prev_term = 0 if prev == 0 else self._log.term_at(prev)
-        if prev_term is None:
-            raise ImpossibleState(f"entry {prev} is not in the log to be sent after")
-        sent = self._send(
-            peer,
-            append=peer_pb2.AppendEntries(
-                prev_index=prev,
-                prev_term=prev_term,
-                commit_index=self.commit_index,
-                entries=entries,
-                round=self._round,
-                notice=notice,
-            ),
-        )
-        if sent:
-            if not notice:
-                progress.told_round = self._round
-            if prev + len(entries) >= self.commit_index:
-                progress.told_commit = self.commit_index
-        return sent
+    def forget_in_flight(self, peer: int) -> None:
+        """The connection has changed, so unconfirmed messages may be lost."""
+        if (progress := self.progress.get(peer)) is not None:
+            progress.probe()
+            # A peer that has never answered may lack little. Going back to index 1 would cost it a snapshot.
+            match = self._match[peer]
+            self._next[peer] = match + 1 if match else max(self._log.first_index, self._log.last_index)
 
-    def _on_append_reply(self, peer: int, term: int, reply: peer_pb2.AppendReply) -> None:
-        # An answer to an earlier leadership, this node's own included, says nothing about today's log.
-        progress = self._progress.get(peer)
-        if not self.is_leader or term != self.term or progress is None:
+    # --- 2. a follower answers --------------------------------------------------------------------------------------
+
+    def on_append(self, peer: int, term: int, append: peer_pb2.AppendEntries) -> None:
+        """Hands the library a message of the current leader, or of a later one."""
+        log = self._log
+        if (message := self._news_in(peer, term, append)) is None:
             return
-        progress.heard_s = self._clock.monotonic()
+        answer = self._consensus.receive(peer, message, HEARD_FROM_LEADER)
+        if answer is None:
+            raise ImpossibleState(f"pysyncobj did not answer the leader of term {term}")
+        reply, prev = answer.append_reply, append.prev_index
+        if reply.success:
+            reply.match_index = min(reply.match_index, prev + len(append.entries))
+            # The leader knows all that is committed, once an entry of its term is.
+            if not log.joined and reply.match_index >= append.commit_index and log.term_at(append.commit_index) == term:
+                log.set_joined()
+            if append.notice:
+                return
+        elif prev <= log.commit_index:
+            raise ImpossibleState(f"the leader's entry {prev} differs from the one committed here")
+        elif prev <= log.last_index:
+            reply.hint_index = guards.conflict_hint(reply.hint_index, log.commit_index)
+        self._answer(peer, append, answer)
+
+    def _news_in(self, peer: int, term: int, append: peer_pb2.AppendEntries) -> wire.Message | None:
+        """The message for the library, without the entries that the log has. None if it was damaged on its way."""
+        log = self._log
+        known = guards.known_entries(log, append)
+        prev, prev_term = append.prev_index + known, append.entries[known - 1].term if known else append.prev_term
+        entries = []
+        for index, entry in enumerate(append.entries[known:], prev + 1):
+            command = entry.command
+            if checksum(index, entry.term, command) != entry.checksum:
+                logger.error("entry was damaged on its way", extra={"peer": peer, "index": index})
+                return None
+            entries.append((command, index, entry.term, entry.checksum))
+        if prev < log.base_index:
+            # Compacted entries are committed, so the leader has the same ones.
+            prev, prev_term = log.base_index, log.base_term
+        return wire.append_entries(term, prev, prev_term, entries, guards.verified_commit(append))
+
+    def refuse(self, peer: int, append: peer_pb2.AppendEntries, *, needs_snapshot: bool = False) -> None:
+        reply = peer_pb2.AppendReply(needs_snapshot=needs_snapshot)
+        self._answer(peer, append, peer_pb2.PeerMessage(term=self._consensus.term, append_reply=reply))
+
+    def _answer(self, peer: int, append: peer_pb2.AppendEntries, answer: peer_pb2.PeerMessage) -> None:
+        reply = answer.append_reply
+        reply.prev_index, reply.round, reply.last_index = append.prev_index, append.round, self._log.last_index
+        self._wire.post_when_durable(peer, answer)
+
+    # --- 3. the leader takes the answer, and its next tick commits --------------------------------------------------
+
+    def on_append_reply(self, peer: int, reply: peer_pb2.AppendReply) -> None:
+        consensus, progress = self._consensus, self.progress[peer]
         progress.answered_round = max(progress.answered_round, reply.round)
         if progress.mode is Mode.SNAPSHOT:
-            # It may have been given up while it was silent.
-            self._start_snapshot(peer, progress)
-            return
-        if reply.needs_snapshot:
-            progress.match = 0
-            self._start_snapshot(peer, progress)
+            consensus.receive(peer, wire.next_node_idx())
+        elif reply.needs_snapshot:
+            # No log reaches back to index 0, so the library turns to its serializer.
+            self._match[peer] = 0
+            self._start_over(peer, 0)
         elif reply.success:
-            progress.accepted(min(reply.match_index, self._log.last_index))
+            before, match = self._next[peer], min(reply.match_index, self._log.last_index)
+            consensus.receive(peer, wire.next_node_idx(match + 1, success=True))
+            self._next[peer] = guards.next_after_success(before, self._next[peer])
+            progress.accepted(match, consensus.heard_s[peer])
         else:
-            if reply.last_index < progress.match:
-                logger.warning(
-                    "follower has lost entries that it had on disk",
-                    extra={"peer": peer, "had": progress.match, "has": reply.last_index},
-                )
-            progress.refused(reply.prev_index, min(reply.hint_index, self._log.last_index), reply.last_index)
+            self._on_refusal(peer, progress, reply)
 
-    def _advance_commit(self) -> bool:
-        """Whether more is committed now. The leader counts itself only for what is on its own disk."""
-        if self._log.last_index == self.commit_index:
-            return False
-        index = self._reached_by_quorum(self._log.durable_index, attrgetter("match"))
-        # An entry of an earlier term could still be overwritten, however many nodes have it.
-        if index <= self.commit_index or self._log.term_at(index) != self.term:
-            return False
-        self._set_commit_index(index)
+    def _on_refusal(self, peer: int, progress: Progress, reply: peer_pb2.AppendReply) -> None:
+        probed = self._next[peer] - 1 if progress.mode is Mode.PROBE else None
+        if guards.has_lost_entries(reply, self._match[peer]):
+            facts = {"peer": peer, "had": self._match[peer], "has": reply.last_index}
+            logger.warning("follower has lost entries that it had on disk", extra=facts)
+            self._match[peer] = 0
+        elif guards.is_stale_refusal(reply.prev_index, self._match[peer], probed):
+            self._consensus.receive(peer, wire.next_node_idx())
+            return
+        # The hint may be the follower's commit index, which can lag behind its confirmations.
+        self._start_over(peer, max(min(reply.hint_index, self._log.last_index), self._match[peer]) + 1)
+
+    def on_installed(self, peer: int, index: int) -> None:
+        """The peer has installed a snapshot, and goes on with entries."""
+        self._consensus.receive(peer, wire.next_node_idx(index + 1, success=True))
+        self._start_over(peer, self._match[peer] + 1)
+
+    def _start_over(self, peer: int, index: int) -> None:
+        self._consensus.receive(peer, wire.next_node_idx(index, reset=True))
+        self.progress[peer].probe()
+
+    def on_committed(self, now_s: float) -> None:
         self._log.set_joined()
-        self._notice_at_s = min(self._notice_at_s, self._clock.monotonic() + self._config.commit_notice_ms / 1000)
-        return True
+        self.notice_at_s = min(self.notice_at_s, now_s + self._config.commit_notice_ms / 1000)
 
-    def _confirmed_round(self) -> int:
+    # --- the leader's view of its followers -------------------------------------------------------------------------
+
+    def in_contact(self, nodes: Collection[int]) -> int:
+        """Counts those of `nodes` that have answered lately. The leader counts too."""
+        since_s = self._clock.monotonic() - self._config.leader_fallback_ms / 1000
+        return sum(node == self._config.node_id or self._consensus.heard_s[node] > since_s for node in nodes)
+
+    def confirmed_round(self) -> int:
         """The latest round in which a majority took this node for the leader."""
-        return self._reached_by_quorum(self._round, attrgetter("answered_round"))
-
-    def _start_snapshot(self, peer: int, progress: Progress) -> None:
-        raise NotImplementedError
-
-    # --- the follower's side ----------------------------------------------------------------------------------------
-
-    def _on_append(self, peer: int, term: int, message: peer_pb2.AppendEntries) -> None:
-        if term < self.term:
-            # Its sender learns the term from the answer.
-            self._reply(peer, message, success=False)
-            return
-        self._hear_leader(peer, term)
-        if self._needs_snapshot:
-            self._reply(peer, message, success=False, needs_snapshot=True)
-            return
-        if (hint := self._mismatch(message)) is not None:
-            self._reply(peer, message, success=False, hint_index=hint)
-            return
-        if not self._take_entries(peer, message):
-            return
-        verified = message.prev_index + len(message.entries)
-        # Only what this message has shown to be the leader's: the log may go on with entries that are not.
-        commit_index = min(message.commit_index, verified)
-        if commit_index > self.commit_index:
-            self._set_commit_index(commit_index)
-        if verified >= message.commit_index and self._log.term_at(message.commit_index) == term:
-            # The leader knows all that is committed, once an entry of its term is.
-            self._log.set_joined()
-        if not message.notice:
-            self._reply(peer, message, success=True, match_index=verified)
-
-    def _hear_leader(self, peer: int, term: int) -> None:
-        """`peer` leads `term`, which is at least this node's."""
-        if self.is_leader and term == self.term:
-            raise ImpossibleState(f"nodes {self.node_id} and {peer} both lead term {term}")
-        if term == self.term and self.leader_id not in (None, peer):
-            raise ImpossibleState(f"nodes {self.leader_id} and {peer} both lead term {term}")
-        if term > self.term or self.leader_id != peer or self._is_candidate:
-            self._become_follower(term, peer, "heard from the leader")
-        self._leader_heard_s = self._clock.monotonic()
-        self._refused_at = None
-        self._pre_votes.clear()
-        self._reset_election_deadline()
-
-    def _mismatch(self, message: peer_pb2.AppendEntries) -> int | None:
-        """Where the logs may agree, when they do not where this message begins; else None."""
-        log, prev = self._log, message.prev_index
-        if prev > log.last_index:
-            return log.last_index
-        # What was compacted away is committed, so it is the leader's too.
-        if prev >= log.base_index and log.term_at(prev) != message.prev_term:
-            if prev <= self.commit_index:
-                raise ImpossibleState(
-                    f"the leader has term {message.prev_term} at {prev}, what is committed here {log.term_at(prev)}"
-                )
-            # What is committed agrees for certain, and little is beyond it.
-            return self.commit_index
-        return None
-
-    def _take_entries(self, peer: int, message: peer_pb2.AppendEntries) -> bool:
-        """Appends what is new. False when the message was damaged on its way."""
-        log = self._log
-        new: list[tuple[int, peer_pb2.LogEntry]] = []
-        for index, entry in enumerate(message.entries, message.prev_index + 1):
-            # What is here already stays, and what follows it: only a different entry proves that the rest is not
-            # the leader's. Truncating more would unsay what this node has acknowledged.
-            if index <= log.base_index or (not new and log.term_at(index) == entry.term):
-                continue
-            if checksum(index, entry.term, entry.command) != entry.checksum:
-                logger.error("entry was damaged on its way", extra={"peer": peer, "index": index})
-                return False
-            new.append((index, entry))
-        if new and new[0][0] <= log.last_index:
-            conflict = new[0][0]
-            if conflict <= self.commit_index:
-                raise ImpossibleState(f"the leader's entry {conflict} differs from the one committed here")
-            logger.info("truncated log", extra={"from_index": conflict, "last_index": log.last_index, "leader": peer})
-            log.truncate_from(conflict)
-            self._note_truncated(conflict)
-        for index, entry in new:
-            log.append(index, entry.term, entry.command, entry.checksum)
-            self._note_appended(index, entry.command)
-        return True
-
-    def _reply(
-        self,
-        peer: int,
-        message: peer_pb2.AppendEntries,
-        *,
-        success: bool,
-        match_index: int = 0,
-        hint_index: int = 0,
-        needs_snapshot: bool = False,
-    ) -> None:
-        self._send_when_durable(
-            peer,
-            append_reply=peer_pb2.AppendReply(
-                success=success,
-                match_index=match_index,
-                hint_index=hint_index,
-                last_index=self._log.last_index,
-                round=message.round,
-                needs_snapshot=needs_snapshot,
-                prev_index=message.prev_index,
-            ),
-        )
+        membership, own = self._roster.membership, self._config.node_id
+        rounds = [self.round if voter == own else self.progress[voter].answered_round for voter in membership.voters]
+        return sorted(rounds)[-membership.quorum]

@@ -158,7 +158,7 @@ def test_a_node_that_has_found_damage_keeps_nothing_of_what_others_go_on_telling
         engine.replica.receive(2, peer_pb2.PeerMessage(term=9, append=peer_pb2.AppendEntries()))
         engine.step()
     assert engine.replica.term < 9
-    assert not engine.replica._unflushed
+    assert not engine.replica._wire._unflushed
     engine.close(commit=False)
 
 

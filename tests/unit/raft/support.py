@@ -356,7 +356,7 @@ class SimCluster:
         assert node.log is not None
         assert node.machine is not None
         node.log.close()
-        incoming = node.live._receiver._incoming
+        incoming = node.live._snapshots.receiver._incoming
         if incoming is not None and incoming.file is not None:
             # The file stays, as after a crash; only the descriptor goes.
             incoming.file.close()

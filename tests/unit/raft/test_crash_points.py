@@ -116,7 +116,7 @@ def story(folder: Path) -> tuple[list[Step], str]:
 
 def die(solo: Solo) -> None:
     """As a killed process: files stay as they are."""
-    incoming = solo.replica._receiver._incoming
+    incoming = solo.replica._snapshots.receiver._incoming
     if incoming is not None and incoming.file is not None:
         incoming.file.close()
     solo.log._env.close()

@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from raftsched.internal.v1 import command_pb2, peer_pb2
+from raftsched.raft.entries import MEMBERSHIP
 from raftsched.raft.membership import Membership
-from raftsched.raft.replica_core import MEMBERSHIP
 from tests.unit.raft.solo import Solo, entry
 from tests.unit.raft.stock import Stock, StockClock
 from tests.unit.raft.support import SimCluster
@@ -183,10 +183,10 @@ def test_the_votes_of_all_are_those_of_the_members_before_a_change_too_until_it_
     solo.append(prev=0, prev_term=0, entries=[(1, MEMBERSHIP + without_3)], commit=int(is_committed))
     solo.tick(after_s=5)
     solo.vote(2, pre_vote=True, joined=False)
-    assert solo.replica._is_candidate == is_committed
+    assert solo.replica._consensus.is_candidate == is_committed
     if not is_committed:
         solo.vote(2, pre_vote=True, joined=True)
-        assert solo.replica._is_candidate
+        assert solo.replica._consensus.is_candidate
     solo.close()
 
 

@@ -20,7 +20,7 @@ from raftsched.model.errors import (
 )
 from raftsched.raft.change_requests import MAX_WAITING, ChangeRequests
 from raftsched.raft.membership import Membership
-from raftsched.raft.membership_changes import CAUGHT_UP_ENTRIES
+from raftsched.raft.progress import CAUGHT_UP_ENTRIES
 from tests.unit.raft.growing import Asked
 from tests.unit.raft.solo import Solo, entry
 from tests.unit.raft.solo_steps import accept_all, add, membership_entry
@@ -110,7 +110,7 @@ def test_a_learner_that_was_heard_of_long_ago_does_not_vote(leader: Solo) -> Non
     for _ in range(3):
         leader.tick(after_s=1.0)
         accept_all(leader, 2, 3)
-    leader.replica._progress[4].match = leader.log.last_index
+    leader.replica._consensus.match_index[4] = leader.log.last_index
     leader.tick()
     assert leader.replica.membership == FOUR
     leader.close()

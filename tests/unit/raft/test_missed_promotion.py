@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from raftsched.internal.v1 import command_pb2, peer_pb2
+from raftsched.raft.entries import MEMBERSHIP
 from raftsched.raft.membership import Membership
-from raftsched.raft.replica_core import MEMBERSHIP
 from tests.unit.raft.solo import Solo
 
 

@@ -14,10 +14,10 @@ from pysyncobj.version import VERSION
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.raft import seams
+from raftsched.raft.entries import NO_OP, REGULAR
 from raftsched.raft.log import RaftLog
 from raftsched.raft.ports import PeerTransport
 from raftsched.raft.replica import Replica
-from raftsched.raft.replica_core import NO_OP, REGULAR
 from tests.unit.raft.solo import Solo
 from tests.unit.raft.stock import Stock
 

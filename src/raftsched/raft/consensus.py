@@ -1,0 +1,280 @@
+"""Runs pysyncobj, which decides terms, votes, leadership, log matching, the entries to send and the commit index.
+
+Only this file knows the library's private names. docs/consensus.md lists each rule with its guard.
+"""
+
+import logging
+import math
+import random
+import sys
+from collections.abc import Callable
+from contextvars import ContextVar
+from types import SimpleNamespace
+from typing import Any, NoReturn
+
+from pysyncobj import SyncObj, SyncObjConf, syncobj
+from pysyncobj.monotonic import monotonic
+
+from raftsched.internal.v1 import peer_pb2
+from raftsched.model.errors import ImpossibleState
+from raftsched.raft import guards
+from raftsched.raft.config import RaftConfig
+from raftsched.raft.journal import JournalEntry, LogJournal
+from raftsched.raft.membership import Membership
+from raftsched.raft.ports import Clock, PeerNode, Serializer
+from raftsched.raft.wire import Message, Wire, later_term
+
+logger = logging.getLogger(__name__)
+
+_Role = syncobj._RAFT_STATE
+# The library's timers fire after their time, not at it.
+_INSTANT_S = 1e-6
+
+# The library reads time and chance from its module, but one process may hold many nodes. So each call into the library
+# brings its node's own. Time stands still during a call. Any other SyncObj in the process gets the real ones.
+_lent: ContextVar[tuple[float, random.Random] | None] = ContextVar("lent", default=None)
+_real_random = syncobj.random
+syncobj.monotonicTime = lambda: lent[0] if (lent := _lent.get()) else monotonic()
+syncobj.random = SimpleNamespace(random=lambda: (lent[1] if (lent := _lent.get()) else _real_random).random())
+
+
+class Consensus(SyncObj):  # type: ignore[misc]
+    """SyncObj on this project's journal, transport and serializer.
+
+    A method that makes the library speak returns the message. The caller completes it and posts it on the wire.
+    """
+
+    _SyncObj__raftElectionDeadline: float
+    _SyncObj__newAppendEntriesTime: float
+    _SyncObj__votedForNodeId: int | None
+    _SyncObj__raftLeader: PeerNode | None
+
+    def __init__(self, config: RaftConfig, journal: LogJournal, wire: Wire, clock: Clock, rng: random.Random) -> None:
+        self._journal, self._log, self._wire = journal, journal.log, wire
+        self._clock, self._rng = clock, rng
+        # The library sees no entry beyond this index.
+        self._horizon = sys.maxsize
+        self._is_standing = self._has_timed_out = self._may_truncate = self._is_heartbeat_due = False
+        conf = SyncObjConf(
+            autoTick=False,
+            raftMinTimeout=config.election_timeout_min_ms / 1000,
+            raftMaxTimeout=config.election_timeout_max_ms / 1000,
+            connectionTimeout=config.election_timeout_max_ms / 1000,
+            appendEntriesPeriod=config.heartbeat_ms / 1000,
+            leaderFallbackTimeout=config.leader_fallback_ms / 1000,
+            # The library would pickle an entry of this size. The journal bounds the batches instead.
+            appendEntriesBatchSizeBytes=sys.maxsize,
+            dynamicMembershipChange=False,
+            useFork=False,
+        )
+        self._call(lambda: SyncObj.__init__(self, PeerNode(config.node_id), [], conf, transport=wire))
+        # The core thread waits for the sockets itself.
+        self._poller = SimpleNamespace(poll=lambda _seconds: None)
+        self._SyncObj__raftLog = journal
+        self._SyncObj__raftLastApplied = 0
+        self.read_journal()
+
+        # The library's own tables, by peer. They mean something only on a leader.
+        self.next_index: dict[int, int] = self._SyncObj__raftNextIndex
+        self.match_index: dict[int, int] = self._SyncObj__raftMatchIndex
+        self.heard_s: dict[int, float] = self._SyncObj__lastResponseTime
+        # The library's decisions, as of the end of the latest call.
+        self.term = self._log.term
+        self.leader_id: int | None = None
+        self.is_leader = self.is_candidate = False
+        self._role = self._read_role()
+        # Called after any of those has changed, with whether this node led before.
+        self.on_role_changed: Callable[[bool], None] = lambda _was_leader: None
+
+    def set_serializer(self, serializer: Serializer) -> None:
+        self._SyncObj__serializer = serializer
+
+    def read_journal(self) -> None:
+        """Restores the library's state, at the start and after a snapshot."""
+        self._SyncObj__raftCurrentTerm = self._journal.getCurrentTerm()
+        self._SyncObj__votedForNodeId = self._journal.getVotedForNodeId()
+        self._SyncObj__raftCommitIndex = self._journal.getRaftCommitIndex()
+
+    def set_members(self, membership: Membership) -> None:
+        """Voters are the library's partners, and learners its read-only nodes."""
+        peers = {PeerNode(number) for number in membership.members} - {self.selfNode}
+        self._quorum = membership.quorum
+        self._SyncObj__otherNodes = {peer for peer in peers if peer in membership.voters}
+        self._SyncObj__readonlyNodes = peers - self._SyncObj__otherNodes
+        for gone in self.next_index.keys() - peers:
+            del self.next_index[gone], self.match_index[gone], self.heard_s[gone]
+        for new in peers - self.next_index.keys():
+            self.next_index[new], self.match_index[new], self.heard_s[new] = self._log.last_index + 1, 0, -math.inf
+
+    # --- the way of an entry --------------------------------------------------------------------------------------
+
+    def append(self, command: bytes) -> None:
+        """Has the leader give an entry its index and term, and add it to the journal."""
+        if not self.is_leader:
+            raise ImpossibleState("only a leader appends entries of its own")
+        self._applyCommand(command, None)
+        self._call(self._checkCommandsToApply)
+
+    def message_for(self, peer: int, up_to: int) -> peer_pb2.PeerMessage:
+        """The leader's next message for a peer: entries no further than `up_to`, a heartbeat or a snapshot chunk."""
+        # A message to one peer must not put off the heartbeats of the others.
+        heartbeat_s = self._SyncObj__newAppendEntriesTime
+        self._wire.admit_one(peer)
+        self._call(super()._SyncObj__sendAppendEntries, horizon=up_to)
+        self._SyncObj__newAppendEntriesTime = heartbeat_s
+        (message,) = self._wire.take_drafts()
+        return message
+
+    def receive(self, peer: int, message: Message, reason: str = "") -> peer_pb2.PeerMessage | None:
+        """Returns the library's answer, if any. `reason` is logged if the message makes this node a follower."""
+        self._may_truncate = guards.proves_conflict(message)
+        self._call(self._SyncObj__onMessageReceived, self._wire.nodes[peer], message)
+        answers = self._wire.take_drafts()
+        self._follow_role(reason)
+        return answers[0] if answers else None
+
+    def tick(self) -> bool:
+        """A leader commits, or gives up without a majority. Returns whether a follower's election timer has run out."""
+        horizon = self._log.last_index
+        if self.is_leader and self._log.durable_index < horizon:
+            matches = [self.match_index[voter] for voter in self._SyncObj__otherNodes]
+            horizon = guards.flushed_end(self._log, matches, self._quorum)
+        self._has_timed_out = False
+        self._call(self._onTick, horizon=horizon)
+        self._follow_role("no contact with a majority")
+        return self._has_timed_out
+
+    def take_heartbeat(self) -> bool:
+        """Whether the library has wanted to send to every peer since the last call."""
+        is_due, self._is_heartbeat_due = self._is_heartbeat_due, False
+        return is_due
+
+    def due_s(self) -> float:
+        """The time of the library's next timer."""
+        if not self.is_leader:
+            return self._SyncObj__raftElectionDeadline + _INSTANT_S
+        return -math.inf if self._is_heartbeat_due else self._SyncObj__newAppendEntriesTime + _INSTANT_S
+
+    # --- elections --------------------------------------------------------------------------------------------------
+
+    def stand(self) -> peer_pb2.VoteRequest | None:
+        """Lets the library begin an election. Returns its request to the other voters, if there are any.
+
+        The node's own vote is not counted yet. It passes the same guard as the others, since its disk may be new.
+        """
+        self._SyncObj__raftElectionDeadline = -math.inf
+        self._is_standing = True
+        self._call(self._onTick)
+        self._is_standing = False
+        self._SyncObj__votesCount = 0
+        requests = self._wire.take_drafts()
+        self._follow_role()
+        return requests[0].vote_request if requests else None
+
+    def vote(self, candidate: int, request: Message) -> bool:
+        """Whether the library grants its vote. A candidate that already has the vote may ask again."""
+        if self._SyncObj__votedForNodeId == candidate:
+            self._SyncObj__votedForNodeId = None
+        answer = self.receive(candidate, request, f"node {candidate} asks for votes")
+        self._SyncObj__votedForNodeId = self._journal.getVotedForNodeId()
+        return answer is not None
+
+    def learn_term(self, peer: int, term: int) -> None:
+        self.receive(peer, later_term(term), f"node {peer} is in a later term")
+
+    def ask_to_take_over(self, peer: int) -> peer_pb2.PeerMessage | None:
+        """The library's `timeout_now` for that voter; None while the voter lacks entries."""
+        self._call(self.transferLeadership, self._wire.nodes[peer])
+        return next(iter(self._wire.take_drafts()), None)
+
+    def is_asked_to_take_over(self) -> bool:
+        return bool(self._SyncObj__transferInProgress)
+
+    def forget_leader(self, reason: str) -> None:
+        """Makes this node a follower without a leader, in the same term. That is safe at any time."""
+        self._SyncObj__setState(_Role.FOLLOWER)
+        self._SyncObj__raftLeader = None
+        self._follow_role(reason)
+
+    def restart_election_timer(self, extra_s: float = 0.0) -> None:
+        timeout_s = self._call(self._SyncObj__generateRaftTimeout)
+        self._SyncObj__raftElectionDeadline = self._clock.monotonic() + timeout_s + extra_s
+
+    def hasten_election(self, latest_s: float) -> None:
+        self._SyncObj__raftElectionDeadline = min(self._SyncObj__raftElectionDeadline, latest_s)
+
+    # --- around each call -------------------------------------------------------------------------------------------
+
+    def _call(self, function: Callable[..., Any], *args: Any, horizon: int = sys.maxsize) -> Any:
+        token = _lent.set((self._clock.monotonic(), self._rng))
+        self._horizon = horizon
+        try:
+            return function(*args)
+        finally:
+            _lent.reset(token)
+
+    def _read_role(self) -> tuple[int, int, PeerNode | None]:
+        return self._SyncObj__raftState, self._SyncObj__raftCurrentTerm, self._SyncObj__raftLeader
+
+    def _follow_role(self, reason: str = "") -> None:
+        if (role := self._read_role()) == self._role:
+            return
+        was_leader, before = self.is_leader, (self.term, self.leader_id)
+        state, self.term, leader = self._role = role
+        self.leader_id = None if leader is None else leader.number
+        self.is_leader, self.is_candidate = state == _Role.LEADER, state == _Role.CANDIDATE
+        if self.is_leader:
+            logger.info("became leader", extra={"term": self.term, "index": self._log.last_index})
+        elif self.is_candidate:
+            logger.info("asking for votes", extra={"term": self.term, "last_index": self._log.last_index})
+        elif (self.term, self.leader_id) != before:
+            facts = {"reason": reason, "term": self.term, "leader": self.leader_id}
+            logger.info("stepped down" if was_leader else "following", extra=facts)
+            self.restart_election_timer()
+        self.on_role_changed(was_leader)
+
+    # --- places where the library is held back ----------------------------------------------------------------------
+
+    def _SyncObj__connectedToAnyone(self) -> bool:
+        """The library asks this last before an election. The pre-vote comes first."""
+        self._has_timed_out = True
+        return self._is_standing
+
+    def _SyncObj__onBecomeLeader(self) -> None:
+        """A sole voter waits for its own vote too: see `stand`."""
+        if not self._is_standing:
+            super()._SyncObj__onBecomeLeader()
+
+    def _SyncObj__sendAppendEntries(self) -> None:
+        """The library would send everything to every peer at once. `message_for` runs it a message at a time."""
+        self._is_heartbeat_due = True
+        self._SyncObj__newAppendEntriesTime = self._clock.monotonic() + self.conf.appendEntriesPeriod
+
+    def _SyncObj__deleteEntriesFrom(self, index: int) -> None:
+        if self._may_truncate:
+            super()._SyncObj__deleteEntriesFrom(index)
+
+    def _SyncObj__getCurrentLogIndex(self) -> int:
+        last = self._log.last_index
+        return last if last < self._horizon else self._horizon
+
+    def _SyncObj__getEntries(self, first: int, count: int | None = None, size: int | None = None) -> list[JournalEntry]:
+        """The library would read the log to its end. It needs commands only to send them, and then names a size.
+
+        Otherwise it looks at one entry's term, and at whether another entry follows.
+        """
+        return self._journal.heads(first, count or 2) if size is None else self._journal.batch(first, self._horizon)
+
+    # --- work that the library would do with pickle -----------------------------------------------------------------
+
+    def _SyncObj__applyLogEntries(self) -> bool:
+        """The replica applies entries, one in each pass."""
+        return False
+
+    def _SyncObj__tryLogCompaction(self) -> None:
+        """The state is durable without a dump: see `Snapshots.compact_log`."""
+
+    def _refused(self, *_args: Any, **_kwargs: Any) -> NoReturn:
+        raise ImpossibleState("this part of pysyncobj unpickles, so it is replaced and must not run")
+
+    _SyncObj__doApplyCommand = _SyncObj__loadDumpFile = _SyncObj__parseChangeClusterRequest = _refused

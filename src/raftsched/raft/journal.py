@@ -1,0 +1,103 @@
+"""The LMDB log as pysyncobj's journal. A leader's entries get the replicated clock here."""
+
+import logging
+
+from pysyncobj.journal import Journal
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import ImpossibleState
+from raftsched.raft.config import RaftConfig
+from raftsched.raft.entries import MEMBERSHIP, NO_OP, content_of
+from raftsched.raft.log import RaftLog
+from raftsched.raft.ports import Clock, StateMachine
+from raftsched.raft.roster import Roster
+
+logger = logging.getLogger(__name__)
+
+# Command, index and term, as the library has them; then the checksum, which it passes along unread.
+JournalEntry = tuple[bytes, int, int, int]
+
+
+class LogJournal(Journal):  # type: ignore[misc]
+    """The library's journal is never empty: position 0 is the log's base, of which only index and term remain."""
+
+    def __init__(self, config: RaftConfig, log: RaftLog, roster: Roster, machine: StateMachine, clock: Clock) -> None:
+        self.log = log
+        self._config, self._roster, self._machine, self._clock = config, roster, machine, clock
+        # On a leader: the replicated clock at the log's end, and the first entry of its term.
+        self.stamped_ms = 0
+        self._opening_index = 0
+
+    @property
+    def has_committed_in_term(self) -> bool:
+        """A leader knows all that was ever committed only once an entry of its own term is."""
+        return self.log.commit_index >= self._opening_index
+
+    def stamp(self, kind: bytes, entry: command_pb2.Entry) -> bytes:
+        """The command of the leader's next entry. The replicated clock goes back only in a rewind."""
+        self.stamped_ms = entry.now_ms = max(self._clock.wall_ms(), 0 if entry.rewinds else self.stamped_ms)
+        return kind + entry.SerializeToString()
+
+    def _open_term(self) -> bytes:
+        """Fills in the empty entry with which the library begins a leadership."""
+        log = self.log
+        self._opening_index = log.last_index + 1
+        self.stamped_ms = content_of(log.entry(log.last_index).command).now_ms if len(log) else self._machine.now_ms
+        if self._roster.history.index == 0:
+            # The settings of a cluster's first leader become everybody's membership.
+            return self.stamp(MEMBERSHIP, command_pb2.Entry(membership=self._roster.membership.pack()))
+        return self.stamp(NO_OP, command_pb2.Entry())
+
+    def heads(self, first: int, count: int) -> list[JournalEntry]:
+        """Up to `count` entries without their commands, so that no disk is read."""
+        found = []
+        for index in range(first, first + count):
+            if (term := self.log.term_at(index)) is None:
+                break
+            found.append((b"", index, term, 0))
+        return found
+
+    def batch(self, first: int, last: int) -> list[JournalEntry]:
+        """The entries that fit into one message, and at least one."""
+        entries = self.log.entries(first, self._config.append_max_bytes, last)
+        return [(command, index, term, checksum) for index, (term, command, checksum) in enumerate(entries, first)]
+
+    # --- called by the library --------------------------------------------------------------------------------------
+
+    def __len__(self) -> int:
+        return len(self.log) + 1
+
+    def __getitem__(self, position: int) -> JournalEntry:
+        """The entry without its command."""
+        return self.heads(position + (self.log.base_index if position >= 0 else self.log.last_index + 1), 1)[0]
+
+    def add(self, command: bytes, idx: int, term: int, checksum: int | None = None) -> None:
+        """Only entries from another node come with a checksum."""
+        if checksum is None and command == NO_OP:
+            command = self._open_term()
+        self.log.append(idx, term, command, checksum)
+        self._roster.appended(idx, command)
+
+    def deleteEntriesFrom(self, entryFrom: int) -> None:
+        index = self.log.base_index + entryFrom
+        if index <= self.log.commit_index:
+            raise ImpossibleState(f"the leader's entry {index} differs from the one committed here")
+        logger.info("truncated log", extra={"from_index": index, "last_index": self.log.last_index})
+        self.log.truncate_from(index)
+        self._roster.truncated(index)
+
+    def setRaftCommitIndex(self, raftCommitIndex: int) -> None:
+        if raftCommitIndex != self.log.commit_index:
+            self.log.set_commit_index(raftCommitIndex)
+
+    def getRaftCommitIndex(self) -> int:
+        return self.log.commit_index
+
+    def setCurrentTerm(self, term: int, votedForNodeId: int | None) -> None:
+        self.log.set_term(term, votedForNodeId or 0)
+
+    def getCurrentTerm(self) -> int:
+        return self.log.term
+
+    def getVotedForNodeId(self) -> int | None:
+        return self.log.vote or None

@@ -1,0 +1,50 @@
+"""The messages of the read barrier: a leader confirms that it still leads, and a follower asks the leader."""
+
+from raftsched.internal.v1 import peer_pb2
+from raftsched.model.errors import TooManyRequests
+from raftsched.raft.reads import ReadBarriers
+from raftsched.raft.replication import Replication
+from raftsched.raft.shared import Shared
+
+
+class ReadRounds:
+    def __init__(self, shared: Shared, replication: Replication) -> None:
+        self._clock, self._log, self._journal = shared.clock, shared.log, shared.journal
+        self._consensus, self._wire, self._replication = shared.consensus, shared.wire, replication
+        self.barriers = ReadBarriers(
+            max_waiting=shared.config.reads_max,
+            timeout_s=shared.config.read_timeout_ms / 1000,
+            ask_again_s=shared.config.election_timeout_min_ms / 1000,
+        )
+
+    def step(self, now_s: float) -> None:
+        barriers, leader = self.barriers, self._consensus.leader_id
+        if not barriers:
+            return
+        if self._consensus.is_leader:
+            if barriers.wants_round and self._journal.has_committed_in_term:
+                self._replication.round += 1
+                barriers.begin_round(self._replication.round, self._log.commit_index)
+                self.confirm()
+        elif barriers.wants_leader and leader is not None and leader in self._wire.connected:
+            self._wire.tell(leader, read_request=peer_pb2.ReadRequest(id=barriers.ask(now_s)))
+        barriers.expire(now_s)
+
+    def confirm(self) -> None:
+        """Lets the reads go ahead whose round a majority has answered."""
+        if self.barriers:
+            self.barriers.confirmed(self._replication.confirmed_round())
+
+    def on_request(self, peer: int, question: int) -> None:
+        def answer(index: int | None) -> None:
+            if index is not None and (progress := self._replication.progress.get(peer)) is not None:
+                progress.awaited_index = max(progress.awaited_index, index)
+            self._wire.tell(peer, read_reply=peer_pb2.ReadReply(id=question, index=index or 0))
+
+        if not self._consensus.is_leader:
+            answer(None)
+            return
+        try:
+            self.barriers.add(answer, self._clock.monotonic(), is_remote=True)
+        except TooManyRequests:
+            answer(None)

@@ -1,0 +1,83 @@
+"""The membership that counts for this node. It follows the log, and keeps the transport informed."""
+
+import logging
+from collections.abc import Callable
+
+from raftsched.raft.config import RaftConfig
+from raftsched.raft.entries import MEMBERSHIP, content_of
+from raftsched.raft.log import RaftLog
+from raftsched.raft.membership import Membership, MembershipHistory
+from raftsched.raft.ports import PeerTransport, StateMachine
+
+logger = logging.getLogger(__name__)
+
+
+class Roster:
+    def __init__(self, config: RaftConfig, transport: PeerTransport, on_changed: Callable[[], None]) -> None:
+        self._config, self._transport, self._on_changed = config, transport, on_changed
+        self.membership = Membership.of_voters(config.peers)
+        self.history = MembershipHistory(0, self.membership)
+        self.peers: tuple[int, ...] = ()
+        # A peer has said that this node is no member, and no leader has been heard since.
+        self.is_refused = False
+
+    @property
+    def is_member(self) -> bool:
+        return self._config.node_id in self.membership.members and not self.is_refused
+
+    @property
+    def is_voter(self) -> bool:
+        return self._config.node_id in self.membership.voters and not self.is_refused
+
+    def load(self, machine: StateMachine, log: RaftLog) -> None:
+        """Reads the state's membership and the later ones in the log. A new node has only its settings."""
+        index, content = machine.membership
+        found = Membership.unpack(content) if content else Membership.of_voters(self._config.peers)
+        self.history = MembershipHistory(index, found)
+        first = max(machine.applied_index, log.base_index) + 1
+        while first <= log.last_index:
+            batch = log.entries(first, self._config.append_max_bytes)
+            for at, entry in enumerate(batch, first):
+                if entry.command[:1] == MEMBERSHIP:
+                    self.history.appended(at, Membership.unpack(content_of(entry.command).membership))
+            first += len(batch)
+        self._follow()
+
+    def appended(self, index: int, command: bytes) -> None:
+        """A membership counts as soon as it is in the log, committed or not."""
+        if command[:1] == MEMBERSHIP:
+            self.history.appended(index, Membership.unpack(content_of(command).membership))
+            self._follow()
+
+    def truncated(self, index: int) -> None:
+        if self.history.truncated(index):
+            self._follow()
+
+    def applied(self, index: int) -> None:
+        self.history.applied(index)
+        self._tell_transport()
+
+    def refused(self, peer: int, index: int) -> None:
+        """A peer says that the membership of entry `index` lacks this node. A newer membership overrules it."""
+        if index >= self.history.index and not self.is_refused:
+            self.is_refused = True
+            logger.warning(
+                "this node is no member of the cluster: it was removed, or has not been added yet",
+                extra={"peer": peer, "index": index},
+            )
+
+    def _follow(self) -> None:
+        before, self.membership = self.membership, self.history.current
+        self.peers = tuple(number for number in self.membership.members if number != self._config.node_id)
+        if self.membership != before:
+            voters, learners = sorted(self.membership.voters), sorted(self.membership.learners)
+            logger.info("members", extra={"voters": voters, "learners": learners, "index": self.history.index})
+        self._tell_transport()
+        self._on_changed()
+
+    def _tell_transport(self) -> None:
+        """A node that is being removed stays in touch until its removal is applied."""
+        addresses: dict[int, str] = {}
+        for membership in self.history:
+            addresses |= {number: member.address for number, member in membership.members.items()}
+        self._transport.set_peers(addresses, self.history.index, self.history.applied_index)
