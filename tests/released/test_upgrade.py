@@ -47,6 +47,18 @@ def test_nodes_are_upgraded_one_by_one_under_load(cluster: MixedCluster, old: st
     load.finish()
 
 
+@pytest.mark.parametrize("cluster", [{"nodes": 2}], indirect=True)
+def test_either_release_leads_the_other_under_load(cluster: MixedCluster, old: str) -> None:
+    """With two nodes, every vote and every commit needs both releases."""
+    cluster.install(1, old)
+    cluster.start()
+    load = Load(cluster, old, per_second=200)
+    for number in (1, 2, 1):
+        cluster.operate("transfer", number)
+        load.wait_progress()
+    load.finish()
+
+
 def test_a_hold_keeps_the_way_back_open_for_one_node_and_for_all(cluster: MixedCluster, old: str) -> None:
     cluster.start_all(old)
     load = Load(cluster, old, per_second=100)

@@ -10,13 +10,11 @@ from dataclasses import dataclass, field
 from typing import Any
 from unittest import mock
 
-from raftsched.internal.v1 import command_pb2, peer_pb2
+from raftsched.internal.v1 import command_pb2
 from raftsched.model.retention import RetentionSettings
 from raftsched.model.transitions import ExecutionState
 from raftsched.raft import log_records
 from raftsched.raft.log import RaftLog
-from raftsched.raft.replica import Replica
-from raftsched.raft.snapshot_receiver import Incoming
 from raftsched.state import machine
 from raftsched.state.commands import cancel, dedup, retention, settle, update
 from raftsched.state.context import ApplyContext
@@ -25,108 +23,9 @@ from raftsched.state.results import CancelNeedsWorker, JobCancelled
 from raftsched.state.rules import due, graph, idempotency
 from raftsched.store import keys
 from raftsched.store.graph_rows import Ended
-from tests.sim.core import LOG_TYPES, REPLICA_TYPES
+from tests.sim.core import LOG_TYPES
 from tests.sim.faults import FaultPlan
 from tests.sim.simulation import Settings
-
-# --- Raft -----------------------------------------------------------------------------------------------------------
-
-
-class TruncatesAlways(Replica):
-    """Cuts the log off behind where a message begins, even where what follows matches."""
-
-    def _take_entries(self, peer: int, message: peer_pb2.AppendEntries) -> bool:
-        first = max(message.prev_index, self.commit_index) + 1
-        if first <= self._log.last_index:
-            self._log.truncate_from(first)
-        return super()._take_entries(peer, message)
-
-
-class MovesNextBack(Replica):
-    """Takes an answer for the newest: what was sent after the message that it answers is sent once more."""
-
-    def _on_append_reply(self, peer: int, term: int, reply: peer_pb2.AppendReply) -> None:
-        super()._on_append_reply(peer, term, reply)
-        if self.is_leader and term == self.term and reply.success and reply.match_index:
-            self._progress[peer].next = reply.match_index + 1
-
-
-class TakesOldAnswers(Replica):
-    """Does not look at the term of an answer."""
-
-    def _on_append_reply(self, peer: int, term: int, reply: peer_pb2.AppendReply) -> None:
-        super()._on_append_reply(peer, max(term, self.term), reply)
-
-
-class NoPreVote(Replica):
-    """Raises the term as soon as it hears no leader."""
-
-    def _tick_election(self, now_s: float) -> None:
-        if not self.is_leader and now_s >= self._SyncObj__raftElectionDeadline:
-            self._start_election(transfer=False)
-
-
-class CountsVotes(Replica):
-    """Counts answers, not voters, and keeps asking until it has enough of them."""
-
-    _count = 0
-
-    def _start_election(self, *, transfer: bool) -> None:
-        self._count = 1
-        super()._start_election(transfer=transfer)
-
-    def _tick_election(self, now_s: float) -> None:
-        super()._tick_election(now_s)
-        if self._is_candidate:
-            self._ask_for_votes(pre_vote=False, for_term=self.term, transfer=False)
-
-    def _on_vote_reply(self, peer: int, reply: peer_pb2.VoteReply) -> None:
-        if reply.granted and not reply.pre_vote and self._is_candidate and reply.for_term == self.term:
-            self._count += 1
-            if self._count >= self._quorum:
-                self._SyncObj__onBecomeLeader()
-        else:
-            super()._on_vote_reply(peer, reply)
-
-
-class TellsBeforeFlush(Replica):
-    """Answers and votes leave before the disk has what they tell of."""
-
-    def _send_when_durable(self, to: int, **body: Any) -> None:
-        self._send(to, **body)
-
-
-class CommitsUnverified(Replica):
-    """Takes for committed what the leader has committed, whether or not its own log agrees there."""
-
-    def _on_append(self, peer: int, term: int, message: peer_pb2.AppendEntries) -> None:
-        super()._on_append(peer, term, message)
-        index = min(message.commit_index, self._log.last_index)
-        if term == self.term and index > self.commit_index and not self._needs_snapshot:
-            self._set_commit_index(index)
-
-
-class SwallowsSnapshotErrors(Replica):
-    """Goes on as if a snapshot had been loaded when it could not be."""
-
-    def _install_snapshot(self, leader: int, transfer: int, snapshot: Incoming) -> None:
-        try:
-            super()._install_snapshot(leader, transfer, snapshot)
-        except Exception:  # noqa: BLE001  that is the fault
-            self._needs_snapshot = False
-            self._log.reset(snapshot.index, snapshot.term)
-            self._SyncObj__raftCommitIndex = snapshot.index
-
-
-class ChangesAtOnce(Replica):
-    """Changes the membership while the change before is not committed, whoever is left."""
-
-    def _check_may_change(self) -> None:
-        """No objection, ever."""
-
-    def _check_quorum_without(self, node_id: int) -> None:
-        """No objection, ever."""
-
 
 # --- the log --------------------------------------------------------------------------------------------------------
 
@@ -276,41 +175,11 @@ class Bug:
         )
 
 
-def _replica(faulty: type[Replica]) -> Callable[[], AbstractContextManager[Any]]:
-    return lambda: _instead(REPLICA_TYPES, faulty)
-
-
 def _log(faulty: type[RaftLog]) -> Callable[[], AbstractContextManager[Any]]:
     return lambda: _instead(LOG_TYPES, faulty)
 
 
 BUGS = (
-    Bug(
-        "truncates always",
-        "#1",
-        _replica(TruncatesAlways),
-        "of the term of the present leader",
-        ("connections", "slowness", "crashes"),
-        every_s=(0.2, 1.0),
-    ),
-    Bug(
-        "moves next back",
-        "#2",
-        _replica(MovesNextBack),
-        "again and again, nothing being lost",
-        ("slowness", "connections"),
-    ),
-    Bug(
-        "takes old answers",
-        "#3",
-        _replica(TakesOldAnswers),
-        "'s answer of term",
-        ("leaders", "connections"),
-        every_s=(0.1, 0.6),
-        first_seed=19,
-    ),
-    Bug("counts votes", "#4", _replica(CountsVotes), "with the votes of", ("slowness", "crashes"), nodes=5),
-    Bug("no pre-vote", "#4", _replica(NoPreVote), "wanted by [] alone", ("partitions",)),
     Bug("never waits for the disk", "#5", _log(NeverWaits), "for committed: on the disks of", ("power", "slowness")),
     Bug(
         "no checksums",
@@ -322,43 +191,7 @@ BUGS = (
         log_keep_entries=10_000,
         first_seed=2,
     ),
-    Bug(
-        "tells before the flush",
-        "#6",
-        _replica(TellsBeforeFlush),
-        "for committed: on the disks of",
-        ("power", "slowness"),
-    ),
     Bug("counts itself early", "#6", _log(CountsItselfEarly), "for committed: on the disks of", ("power", "slowness")),
-    Bug(
-        "changes members at once",
-        "#11",
-        _replica(ChangesAtOnce),
-        ("lacks committed entry", "with the votes of", "stopped: KeyError"),
-        ("members",),
-        nodes=5,
-        every_s=(0.3, 2.0),
-        client_pause_s=(1.0, 6.0),
-        first_seed=9,
-    ),
-    Bug(
-        "commits unverified",
-        "#12",
-        _replica(CommitsUnverified),
-        "applied another entry",
-        ("partitions",),
-        every_s=(1.0, 5.0),
-    ),
-    Bug(
-        "swallows snapshot errors",
-        "#12",
-        _replica(SwallowsSnapshotErrors),
-        "was compacted away",
-        ("disks", "crashes"),
-        every_s=(0.5, 4.0),
-        log_keep_entries=16,
-        client_pause_s=(0.05, 0.5),
-    ),
     Bug("forgets what is not committed", "#14", _log(ForgetsTheRest), "than was committed", ("power", "crashes")),
     Bug(
         "an empty disk votes",

@@ -7,7 +7,6 @@ from raftsched.node.config import NodeConfig
 from raftsched.node.core import Core, LoopSide
 from raftsched.node.engine import Engine, Outside
 from raftsched.raft.log import RaftLog
-from raftsched.raft.replica import Replica
 from tests.sim.disk import MAP_BYTES, Disk, SimStore
 from tests.sim.loop import SimLoop
 from tests.sim.peers import SimPeers
@@ -27,7 +26,6 @@ class SimEngine(Engine):
         self._store_type = partial(SimStore, disk=disk)
         self._machine_type = partial(SimMachine, witness=witness, disk=disk)
         self._log_type = partial(LOG_TYPES[-1], map_size=MAP_BYTES, cache_bytes=LOG_CACHE_BYTES)
-        self._replica_type = REPLICA_TYPES[-1]
         super().__init__(config, outside)
         self._watch_truncations()
 
@@ -52,9 +50,8 @@ class SimEngine(Engine):
         return self._log
 
 
-# The last ones are used: bugs.py puts faulty ones there.
+# The last one is used: bugs.py puts faulty ones there.
 LOG_TYPES: list[type[RaftLog]] = [RaftLog]
-REPLICA_TYPES: list[type[Replica]] = [Replica]
 
 
 class SimCore(Core):

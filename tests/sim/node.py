@@ -37,6 +37,7 @@ from tests.sim.clocks import SimClock
 from tests.sim.core import SimCore, SimEngine
 from tests.sim.disk import Disk, SimBackground
 from tests.sim.loop import SimLoop
+from tests.sim.message_watch import take_watched
 from tests.sim.network import Connection, Network
 from tests.sim.peers import SimPeers
 from tests.sim.timeline import SECOND_US, Timeline, Violation
@@ -395,18 +396,7 @@ class SimNode:
     def _taken(self, source: int, to: int, message: peer_pb2.PeerMessage, take: Callable[[], None]) -> None:
         """A message is about to be taken: by `take`."""
         self._witness.taken(source, to, message)
-        replica = self.live.engine.replica
-        is_old = message.HasField("append_reply") and message.term < replica.term and replica.is_leader
-        before = self._known_of(source) if is_old else None
-        take()
-        if is_old and replica.is_leader and self._known_of(source) != before:
-            raise Violation(f"leader {to} of term {replica.term} takes node {source}'s answer of term {message.term}")
-
-    def _known_of(self, peer: int) -> tuple[int, int]:
-        """What this leader takes as answered by a follower."""
-        progress = self.live.engine.replica._progress.get(peer)
-        # None: it is no member.
-        return (0, 0) if progress is None else (self.replica.match_indexes[peer], progress.answered_round)
+        take_watched(self.live.engine.replica, source, message, take)
 
     def take_stream(self, connection: Connection) -> None:
         """A worker's stream."""

@@ -3,6 +3,7 @@
 import pytest
 
 from tests.sim.bugs import BUGS, Bug
+from tests.sim.raft_bugs import RAFT_BUGS
 from tests.sim.schedule_bugs import SCHEDULE_BUGS
 from tests.sim.simulation import simulate
 from tests.sim.timeline import Violation
@@ -11,7 +12,7 @@ from tests.sim.timeline import Violation
 MOST_SEEDS = 12
 
 
-@pytest.mark.parametrize("bug", [*BUGS, *SCHEDULE_BUGS], ids=lambda bug: f"{bug.hazard}: {bug.name}")
+@pytest.mark.parametrize("bug", [*BUGS, *RAFT_BUGS, *SCHEDULE_BUGS], ids=lambda bug: f"{bug.hazard}: {bug.name}")
 def test_a_known_fault_is_noticed(bug: Bug) -> None:
     others = []
     with bug.planted():

@@ -25,6 +25,7 @@ from tests.sim.disk import Disk
 from tests.sim.due_times import DueTimes
 from tests.sim.history import History
 from tests.sim.limit_watch import LimitWatch
+from tests.sim.message_watch import check_refusal
 from tests.sim.timeline import SECOND_US, Timeline, Violation
 
 _OVER = (ExecutionState.SUCCEEDED, ExecutionState.DEAD_LETTER, ExecutionState.CANCELLED)
@@ -248,6 +249,8 @@ class Witness:
             self._check_pre_votes(source, message.vote_request)
         elif body == "vote_reply" and message.vote_reply.granted and not message.vote_reply.pre_vote:
             self._vote(source, message.vote_reply.for_term, to)
+        elif body == "append_reply" and not message.append_reply.success:
+            check_refusal(self.nodes[source - 1].replica, message.append_reply)
         elif body == "append" and message.append.entries:
             way = (source, to, message.term)
             first = message.append.prev_index + 1

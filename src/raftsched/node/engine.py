@@ -103,7 +103,6 @@ class Engine:
     _store_type: Callable[..., Store] = Store
     _machine_type: Callable[..., Machine] = Machine
     _log_type: Callable[..., RaftLog] = RaftLog
-    _replica_type: Callable[..., Replica] = Replica
 
     def __init__(self, config: NodeConfig, outside: Outside) -> None:
         self._config = config
@@ -128,7 +127,7 @@ class Engine:
         self.store = self._store_type(config.data_dir / "state")
         self.machine = self._machine_type(self.store, node_id=config.node_id)
         self._log = self._log_type(config.data_dir / "log", background=outside.log_background)
-        self.replica = self._replica_type(
+        self.replica = Replica(
             RaftConfig(
                 node_id=config.node_id,
                 peers=config.peers,

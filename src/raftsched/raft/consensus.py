@@ -122,8 +122,10 @@ class Consensus(SyncObj):  # type: ignore[misc]
         self._wire.admit_one(peer)
         self._call(super()._SyncObj__sendAppendEntries, horizon=up_to)
         self._SyncObj__newAppendEntriesTime = heartbeat_s
-        (message,) = self._wire.take_drafts()
-        return message
+        drafts = self._wire.take_drafts()
+        if len(drafts) != 1:
+            raise ImpossibleState(f"pysyncobj wrote {len(drafts)} messages for node {peer} instead of one")
+        return drafts[0]
 
     def receive(self, peer: int, message: Message, reason: str = "") -> peer_pb2.PeerMessage | None:
         """Returns the library's answer, if any. `reason` is logged if the message makes this node a follower."""

@@ -9,7 +9,7 @@ import random
 from collections.abc import Callable
 
 from raftsched.internal.v1 import command_pb2, peer_pb2
-from raftsched.model.errors import ImpossibleState, InvalidField, NodeDraining, TooManyRequests
+from raftsched.model.errors import ImpossibleState, InvalidField, NodeDraining
 from raftsched.raft import guards, wire
 from raftsched.raft.background import InlineBackground
 from raftsched.raft.change_requests import Done
@@ -18,6 +18,7 @@ from raftsched.raft.config import RaftConfig
 from raftsched.raft.consensus import Consensus
 from raftsched.raft.elections import Elections
 from raftsched.raft.entries import LEVEL, MEMBERSHIP, NO_OP, REGULAR
+from raftsched.raft.forwarding import Forwarding
 from raftsched.raft.handover import Handover
 from raftsched.raft.journal import LogJournal
 from raftsched.raft.log import RaftLog
@@ -67,7 +68,6 @@ class Replica:
         self._background: Background = background if background is not None else InlineBackground()
         self._queue = CommandQueue(max_ops=config.queue_max_ops, max_bytes=config.queue_max_bytes)
         self._commits = StateCommits(config, machine)
-        self._has_dropped = False
 
         reconcile(log, machine)
         self._roster = Roster(config, transport, self._on_members_changed)
@@ -81,6 +81,7 @@ class Replica:
         self._elections = Elections(shared, rng, lambda: self._snapshots.is_needed)
         self._handover = Handover(shared)
         self._changes = MembershipChanges(shared, self._replication, self._handover)
+        self._forwarding = Forwarding(shared, self._replication, self._queue)
         self._reads = ReadRounds(shared, self._replication)
 
         self._consensus.set_serializer(self._snapshots)
@@ -286,7 +287,7 @@ class Replica:
             case "snapshot_reply" if peer in self._progress and guards.is_current_answer(term, self.term):
                 self._snapshots.on_reply(peer, message.snapshot_reply)
             case "forward" if peer in self._progress:
-                self._on_forward(peer, message.forward)
+                self._forwarding.on_forward(peer, message.forward)
             case "vote_request":
                 self._elections.on_vote_request(peer, message.vote_request)
             case "vote_reply":
@@ -311,21 +312,6 @@ class Replica:
             self._replication.refuse(peer, message.append, needs_snapshot=True)
         else:
             self._replication.on_append(peer, term, message.append)
-
-    def _on_forward(self, peer: int, forward: peer_pb2.Forward) -> None:
-        dropped, now_s = 0, self._clock.monotonic()
-        for command, ops in zip(forward.commands, forward.ops, strict=False):
-            try:
-                self._queue.put(command, max(1, ops), now_s)
-            except TooManyRequests:
-                dropped += 1
-        progress = self._progress[peer]
-        if forward.commands:
-            progress.awaited_command = self._queue.put_count
-        else:
-            progress.awaited_index = self._log.last_index
-        if dropped:
-            logger.warning("dropped forwarded commands, the queue is full", extra={"peer": peer, "commands": dropped})
 
     # --- one pass -----------------------------------------------------------------------------------------------------
 
@@ -353,7 +339,7 @@ class Replica:
             self._replication.send(now_s)
             self._handover.step(now_s, may_lead=self._elections.may_lead)
         else:
-            self._forward(now_s)
+            self._forwarding.send(now_s)
             self._reads.step(now_s)
         self._snapshots.step(now_s)
         # The others' disks work while this one does, and all of them while this thread applies.
@@ -391,33 +377,10 @@ class Replica:
         ):
             taken = self._queue.take(config.entry_max_ops, config.entry_max_bytes)
             self._append(REGULAR, command_pb2.Entry(commands=[command for command, _ in taken]))
-            for progress in self._progress.values():
-                if progress.awaited_command:
-                    progress.awaited_index = log.last_index
-                    if progress.awaited_command <= self._queue.left_count:
-                        progress.awaited_command = 0
+            self._forwarding.on_appended()
 
     def _append(self, kind: bytes, entry: command_pb2.Entry) -> None:
         self._consensus.append(self._journal.stamp(kind, entry))
-
-    def _forward(self, now_s: float) -> None:
-        """A follower's commands go to the leader. They are dropped if no leader appears in time."""
-        leader = self.leader_id
-        if leader is None or leader not in self.connected_ids:
-            dropped = self._queue.drop_older(now_s - self._config.queue_hold_ms / 1000)
-            if dropped and not self._has_dropped:
-                # Once for each time without a leader.
-                self._has_dropped = True
-                logger.warning("dropping commands, there is no leader", extra={"term": self.term})
-            return
-        self._has_dropped = False
-        # Commands that find no room stay in the queue, and once that is full callers are told.
-        while len(self._queue) > 0 and self._transport.has_room(self._wire.nodes[leader]):
-            taken = self._queue.take(self._config.queue_max_ops, self._config.entry_max_bytes)
-            self._wire.tell(
-                leader,
-                forward=peer_pb2.Forward(commands=[command for command, _ in taken], ops=[ops for _, ops in taken]),
-            )
 
     def _can_apply(self) -> bool:
         # Not beyond what is on this node's own disk: then the state never knows more than the log after a crash.

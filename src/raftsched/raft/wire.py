@@ -122,6 +122,9 @@ class Wire(Transport):  # type: ignore[misc]
 
     # --- towards the peers ------------------------------------------------------------------------------------------
 
+    def has_room(self, to: int) -> bool:
+        return self._peers.has_room(self.nodes[to])
+
     def post(self, to: int, message: peer_pb2.PeerMessage) -> bool:
         """Sends a message that claims nothing about this node's disk. False when it surely will not arrive."""
         return to in self.connected and self._peers.send(self.nodes[to], message)

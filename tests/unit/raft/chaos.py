@@ -91,7 +91,7 @@ class Chaos:
             self.confirmed.update(node.machine.commands)
             node.machine.commands.clear()
 
-    def finish(self) -> None:
+    def end_faults(self) -> None:
         cluster = self.cluster
         cluster.heal()
         cluster.network.loss = 0.0
@@ -100,6 +100,10 @@ class Chaos:
         for number, node in cluster.nodes.items():
             if not node.is_up:
                 cluster.start(number)
+
+    def finish(self) -> None:
+        cluster = self.cluster
+        self.end_faults()
         assert cluster.run_until(cluster.all_applied_the_same, 20), "the nodes do not agree after all faults are over"
         cluster.check_logs_match()
         last, leader = max(cluster.applied), cluster.leader()

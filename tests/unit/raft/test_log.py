@@ -271,23 +271,3 @@ def test_a_file_that_was_cut_short_is_damage_and_no_crash(tmp_path: Path, size: 
         return
     with pytest.raises(StoreCorrupt):
         RaftLog(tmp_path)
-
-
-def test_pysyncobj_can_use_it_as_its_journal(tmp_path: Path) -> None:
-    log = make(tmp_path)
-    log.setCurrentTerm(2, 3)
-    for index in range(1, 6):
-        log.add(b"%d" % index, index, 2)
-    assert len(log) == 5
-    assert log[0] == (b"1", 1, 2)
-    assert log[-1] == (b"5", 5, 2)
-    assert log[1:3] == [(b"2", 2, 2), (b"3", 3, 2)]
-    log.deleteEntriesFrom(4)
-    log.setRaftCommitIndex(3)
-    log.deleteEntriesTo(2)
-    assert log[:] == [(b"3", 3, 2), (b"4", 4, 2)]
-    assert (log.getCurrentTerm(), log.getVotedForNodeId(), log.getRaftCommitIndex()) == (2, 3, 3)
-    log.onOneSecondTimer()
-    log.clear()
-    assert len(log) == 0
-    log._destroy()

@@ -112,24 +112,21 @@ def test_state_is_committed_after_the_interval_or_when_a_reader_waits_and_nothin
     assert machine.committed_index == 4, "it is much by now"
 
 
-def test_progress_never_goes_back_on_success_and_starts_over_on_refusal() -> None:
-    progress = Progress(next=10, heard_s=0.0)
+def test_progress_allows_one_probe_and_then_a_window() -> None:
+    progress = Progress()
     assert progress.may_send(100)
     progress.sent(12, 50)
     assert not progress.may_send(100), "a probe waits for its answer"
-    progress.accepted(9)
-    assert (progress.mode, progress.next) == (Mode.REPLICATE, 10)
+    progress.accepted(9, 0.0)
+    assert progress.mode is Mode.REPLICATE
     progress.sent(12, 60)
     progress.sent(15, 60)
     assert not progress.may_send(100)
-    progress.accepted(12)
-    assert (progress.match, progress.next, progress.in_flight_bytes) == (12, 16, 60)
-    progress.accepted(11)
-    assert (progress.match, progress.next) == (12, 16)
-    progress.refused(prev=15, hint=3, last=15)
-    assert (progress.mode, progress.match, progress.next) == (Mode.PROBE, 12, 13)
-    progress.refused(prev=12, hint=3, last=3)
-    assert (progress.match, progress.next) == (0, 4), "it has lost its disk"
+    for match in (12, 11):
+        progress.accepted(match, 0.0)
+        assert progress.in_flight_bytes == 60
+    progress.probe()
+    assert (progress.mode, progress.in_flight_bytes) == (Mode.PROBE, 0)
 
 
 def test_inline_work_ends_before_submit_returns() -> None:

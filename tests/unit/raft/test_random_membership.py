@@ -51,14 +51,8 @@ class MembershipChaos(Chaos):
 
     def finish(self) -> None:
         cluster = self.growing
-        cluster.heal()
-        cluster.network.loss = 0.0
-        cluster.network.delay_s = (0.0002, 0.002)
-        cluster.flush_s = (0.0002, 0.003)
-        for number, node in cluster.nodes.items():
-            if not node.is_up:
-                cluster.start(number)
-        # What was asked last is done or over by then.
+        self.end_faults()
+        # The last request is done or over by then.
         cluster.run(LONGEST_WAIT_S + 1)
         # Members that are no more still run, and must not keep the others from agreeing.
         assert cluster.run_until(cluster.members_applied_the_same, 30), "the members do not agree after all faults"

@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from raftsched.internal.v1 import peer_pb2
 from tests.unit.raft.solo import Solo, entry
 
@@ -205,4 +207,33 @@ def test_answers_of_strangers_and_of_peers_to_nothing_do_not_matter(tmp_path: Pa
     assert solo.replica.term == 1
     assert not solo.replica.is_leader
     assert solo.log.last_index == 0
+    solo.close()
+
+
+def test_a_refusal_goes_back_no_further_than_the_confirmed_entries_unless_they_are_lost(tmp_path: Path) -> None:
+    solo = Solo(tmp_path, entries_in_flight=20)
+    solo.lead_with_quorum()
+    for _ in range(14):
+        solo.replica.propose(b"x", 1)
+        solo.tick()
+    solo.transport.take()
+    solo.accept(2, 12)
+    solo.accept(2, 11)
+    for prev, last, match, sent in ((15, 15, 12, (12, 3)), (12, 3, 0, (3, 12))):
+        solo.receive(2, append_reply=peer_pb2.AppendReply(prev_index=prev, hint_index=3, last_index=last))
+        solo.tick()
+        assert (solo.replica.match_indexes[2], sent_entries(solo, 2)) == (match, [sent])
+    solo.close()
+
+
+def test_round_trips_are_timed_and_leaderships_counted(tmp_path: Path) -> None:
+    solo = Solo(tmp_path)
+    solo.become_leader()
+    solo.tick(after_s=0.004)
+    solo.accept(2, 1)
+    assert (solo.replica.round_trips_s, solo.replica.leader_changes) == ({2: pytest.approx(0.004)}, 1)
+    for _ in range(2):
+        solo.append(term=2, prev=1, prev_term=1, entries=[])
+        solo.tick(after_s=5)
+    assert (solo.replica.round_trips_s, solo.replica.leader_changes) == ({}, 2)
     solo.close()

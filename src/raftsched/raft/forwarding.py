@@ -1,0 +1,61 @@
+"""Takes a follower's commands to the leader's queue, and notes which entries that follower then waits for."""
+
+import logging
+
+from raftsched.internal.v1 import peer_pb2
+from raftsched.model.errors import TooManyRequests
+from raftsched.raft.command_queue import CommandQueue
+from raftsched.raft.replication import Replication
+from raftsched.raft.shared import Shared
+
+logger = logging.getLogger(__name__)
+
+
+class Forwarding:
+    def __init__(self, shared: Shared, replication: Replication, queue: CommandQueue) -> None:
+        self._config, self._clock, self._log = shared.config, shared.clock, shared.log
+        self._consensus, self._wire = shared.consensus, shared.wire
+        self._progress, self._queue = replication.progress, queue
+        self._has_dropped = False
+
+    def send(self, now_s: float) -> None:
+        """A follower's commands go to the leader. They are dropped if no leader appears in time."""
+        leader = self._consensus.leader_id
+        if leader is None or leader not in self._wire.connected:
+            dropped = self._queue.drop_older(now_s - self._config.queue_hold_ms / 1000)
+            if dropped and not self._has_dropped:
+                # Once for each time without a leader.
+                self._has_dropped = True
+                logger.warning("dropping commands, there is no leader", extra={"term": self._consensus.term})
+            return
+        self._has_dropped = False
+        # Commands that find no room stay in the queue, and once that is full callers are told.
+        while len(self._queue) > 0 and self._wire.has_room(leader):
+            taken = self._queue.take(self._config.queue_max_ops, self._config.entry_max_bytes)
+            self._wire.tell(
+                leader,
+                forward=peer_pb2.Forward(commands=[command for command, _ in taken], ops=[ops for _, ops in taken]),
+            )
+
+    def on_forward(self, peer: int, forward: peer_pb2.Forward) -> None:
+        dropped, now_s = 0, self._clock.monotonic()
+        for command, ops in zip(forward.commands, forward.ops, strict=False):
+            try:
+                self._queue.put(command, max(1, ops), now_s)
+            except TooManyRequests:
+                dropped += 1
+        progress = self._progress[peer]
+        if forward.commands:
+            progress.awaited_command = self._queue.put_count
+        else:
+            progress.awaited_index = self._log.last_index
+        if dropped:
+            logger.warning("dropped forwarded commands, the queue is full", extra={"peer": peer, "commands": dropped})
+
+    def on_appended(self) -> None:
+        """The leader has made an entry from its queue."""
+        for progress in self._progress.values():
+            if progress.awaited_command:
+                progress.awaited_index = self._log.last_index
+                if progress.awaited_command <= self._queue.left_count:
+                    progress.awaited_command = 0

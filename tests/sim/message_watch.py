@@ -1,0 +1,79 @@
+"""Checks the effect of each Raft message on its receiver.
+
+Many mistakes lose data only after a rare second fault. These checks notice the mistake itself.
+"""
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from raftsched.internal.v1 import peer_pb2
+from raftsched.raft.replica import Replica
+from tests.sim.timeline import Violation
+
+
+class Known(NamedTuple):
+    """A leader's view of one follower."""
+
+    match: int
+    next: int
+    answered_round: int
+    awaits_probe: bool
+
+
+def take_watched(replica: Replica, source: int, message: peer_pb2.PeerMessage, take: Callable[[], None]) -> None:
+    """`take` hands the message to the replica. Raises Violation."""
+    node, term, commit_index, was_leader = replica.node_id, replica.term, replica.commit_index, replica.is_leader
+    known = _known_of(replica, source)
+    take()
+    if replica.fatal is not None:
+        return
+    match message.WhichOneof("body"):
+        case "vote_reply":
+            # TCP repeats nothing, but Raft must not depend on that.
+            take()
+            if replica.is_leader and not was_leader:
+                _check_electors(replica)
+        case "vote_request" if was_leader and not replica.is_leader and not message.vote_request.transfer:
+            raise Violation(f"leader {node} of term {term} is deposed by node {source}'s request for votes")
+        case "append":
+            shown = message.append.prev_index + len(message.append.entries)
+            if replica.commit_index > max(commit_index, shown):
+                raise Violation(f"node {node} commits {replica.commit_index}, though the logs were compared to {shown}")
+        case "append_reply" if known is not None and replica.is_leader:
+            _check_answer(replica, source, message, known)
+
+
+def check_refusal(replica: Replica, reply: peer_pb2.AppendReply) -> None:
+    """A follower whose log conflicts must name a place where the logs surely agree."""
+    if reply.prev_index <= reply.last_index and reply.hint_index > replica.commit_index:
+        raise Violation(f"node {replica.node_id} leads the leader back entry by entry, to {reply.hint_index}")
+
+
+def _check_answer(leader: Replica, source: int, message: peer_pb2.PeerMessage, before: Known) -> None:
+    who = f"leader {leader.node_id} of term {leader.term}"
+    reply, after = message.append_reply, _known_of(leader, source)
+    assert after is not None
+    if message.term > leader.term:
+        raise Violation(f"{who} goes on, though node {source} is in term {message.term}")
+    if message.term < leader.term:
+        if after != before:
+            raise Violation(f"{who} takes node {source}'s answer of term {message.term}")
+    elif not reply.success and leader.keeps_up(source, float("-inf")) and not reply.needs_snapshot:
+        if after.match > reply.last_index:
+            raise Violation(f"{who} counts node {source} for lost entries after {reply.last_index}")
+        if before.awaits_probe and not after.awaits_probe and (before.match, before.next) == (after.match, after.next):
+            raise Violation(f"{who} repeats its probe of node {source} while the first is under way")
+
+
+def _check_electors(leader: Replica) -> None:
+    has_joined, membership = leader._elections._votes, leader.membership
+    joined = [voter for voter in membership.voters if has_joined.get(voter)]
+    if len(joined) < membership.quorum and (missing := membership.members.keys() - has_joined.keys()):
+        raise Violation(f"node {leader.node_id} leads with the help of a new disk, and without {sorted(missing)}")
+
+
+def _known_of(replica: Replica, peer: int) -> Known | None:
+    if (progress := replica._progress.get(peer)) is None:
+        return None
+    consensus = replica._consensus
+    return Known(consensus.match_index[peer], consensus.next_index[peer], progress.answered_round, progress.probing)

@@ -1,0 +1,95 @@
+"""Each guard around pysyncobj, taken out: the stand-in does what the library would do by itself."""
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any
+from unittest import mock
+
+from raftsched.raft import guards
+from raftsched.raft.elections import Elections
+from raftsched.raft.membership_changes import MembershipChanges
+from raftsched.raft.snapshot_receiver import Incoming
+from raftsched.raft.snapshots import Snapshots
+from tests.sim.bugs import Bug
+
+# These faults need Raft's traffic, and little other work.
+_LIGHT = {"workers": 1, "fault_s": 60.0, "every_s": (0.5, 3.0)}
+
+
+def _without(guard: str, stock: Callable[..., Any], shown_by: str | tuple[str, ...], *groups: str, **more: Any) -> Bug:
+    return Bug(guard, "no guard", lambda: mock.patch.object(guards, guard, stock), shown_by, groups, **(_LIGHT | more))
+
+
+_install = Snapshots._install
+
+
+def _install_or_pretend(snapshots: Snapshots, leader: int, transfer: int, snapshot: Incoming) -> None:
+    try:
+        _install(snapshots, leader, transfer, snapshot)
+    except Exception:  # noqa: BLE001  that is the fault
+        snapshots.is_needed = False
+        snapshots._log.reset(snapshot.index, snapshot.term)
+        snapshots._consensus.read_journal()
+
+
+@contextmanager
+def _changing_at_once() -> Iterator[None]:
+    """Changes the membership while the change before is not committed, whoever is left."""
+    with (
+        mock.patch.object(MembershipChanges, "_check_may_change"),
+        mock.patch.object(MembershipChanges, "_check_quorum_without"),
+    ):
+        yield
+
+
+_TRUNCATED = ("of the term of the present leader", "differs from the one committed")
+_NOT_ON_DISKS = "for committed: on the disks of"
+
+GUARD_BUGS = (
+    _without("tells_later_term", lambda *_: False, "goes on, though node", "leaders", "connections", "partitions"),
+    _without("disturbs_leader", lambda *_, **__: False, "is deposed by", "connections"),
+    _without("uncounted_votes", lambda voters, _: voters, ("with the votes of", "a new disk"), "crashes", nodes=5),
+    _without("trusted_votes", lambda votes, _: votes.keys(), "with the help of a new disk", "disks", "crashes"),
+    _without("is_flushed", lambda *_: True, _NOT_ON_DISKS, "power", "slowness"),
+    _without("flushed_end", lambda log, *_: log.last_index, _NOT_ON_DISKS, "power", "slowness"),
+    _without("known_entries", lambda *_: 0, _TRUNCATED, "connections", "slowness"),
+    _without("proves_conflict", lambda _: True, _TRUNCATED, "connections", "slowness"),
+    _without("verified_commit", lambda append: append.commit_index, "the logs were compared to", "slowness", "leaders"),
+    _without("conflict_hint", lambda hint, _: hint, "entry by entry", "leaders", "connections", "slowness"),
+    _without("is_current_answer", lambda *_: True, "'s answer of term", "leaders", "connections", every_s=(0.1, 0.6)),
+    _without("next_after_success", lambda _, after: after, "nothing being lost", "slowness", "connections"),
+    _without("is_stale_refusal", lambda *_: False, "repeats its probe", "leaders", "connections", "slowness"),
+    _without("has_lost_entries", lambda *_: False, "for lost entries", "disks"),
+)
+
+RAFT_BUGS = (
+    *GUARD_BUGS,
+    Bug(
+        "no pre-vote",
+        "#4",
+        lambda: mock.patch.object(Elections, "_begin_pre_vote", Elections._stand),
+        "wanted by [] alone",
+        ("partitions",),
+    ),
+    Bug(
+        "changes members at once",
+        "#11",
+        _changing_at_once,
+        ("lacks committed entry", "with the votes of", "stopped: KeyError"),
+        ("members",),
+        nodes=5,
+        every_s=(0.3, 2.0),
+        client_pause_s=(1.0, 6.0),
+        first_seed=9,
+    ),
+    Bug(
+        "swallows snapshot errors",
+        "#12",
+        lambda: mock.patch.object(Snapshots, "_install", _install_or_pretend),
+        "was compacted away",
+        ("disks", "crashes"),
+        every_s=(0.5, 4.0),
+        log_keep_entries=16,
+        client_pause_s=(0.05, 0.5),
+    ),
+)
