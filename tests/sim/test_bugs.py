@@ -1,9 +1,13 @@
 """The simulator finds what it is for: each known fault, put back, is noticed within a few seeds."""
 
+import inspect
+from pathlib import Path
+
 import pytest
 
+from raftsched.raft import guards
 from tests.sim.bugs import BUGS, Bug
-from tests.sim.raft_bugs import RAFT_BUGS
+from tests.sim.raft_bugs import GUARD_BUGS, RAFT_BUGS
 from tests.sim.schedule_bugs import SCHEDULE_BUGS
 from tests.sim.simulation import simulate
 from tests.sim.timeline import Violation
@@ -24,6 +28,13 @@ def test_a_known_fault_is_noticed(bug: Bug) -> None:
                     return
                 others.append(str(error).splitlines()[0])
     pytest.fail(f"not noticed in {MOST_SEEDS} seeds; other violations: {others}")
+
+
+def test_every_guard_is_taken_out_and_documented() -> None:
+    names = {name for name, _ in inspect.getmembers(guards, inspect.isfunction)}
+    assert {bug.name for bug in GUARD_BUGS} == names
+    page = (Path(__file__).parents[2] / "docs" / "consensus.md").read_text()
+    assert {name for name in names if f"| `{name}` |" in page} == names
 
 
 def test_a_violation_says_how_to_run_its_seed_again() -> None:
