@@ -27,7 +27,10 @@ def take_watched(replica: Replica, source: int, message: peer_pb2.PeerMessage, t
     take()
     if replica.fatal is not None:
         return
-    match message.WhichOneof("body"):
+    body = message.WhichOneof("body")
+    if body in ("append_reply", "vote_reply") and message.term > replica.term and source in replica.membership.members:
+        raise Violation(f"node {node} stays in term {replica.term}, though node {source} answers in {message.term}")
+    match body:
         case "vote_reply":
             # TCP repeats nothing, but Raft must not depend on that.
             take()
@@ -53,8 +56,6 @@ def _check_answer(leader: Replica, source: int, message: peer_pb2.PeerMessage, b
     who = f"leader {leader.node_id} of term {leader.term}"
     reply, after = message.append_reply, _known_of(leader, source)
     assert after is not None
-    if message.term > leader.term:
-        raise Violation(f"{who} goes on, though node {source} is in term {message.term}")
     if message.term < leader.term:
         if after != before:
             raise Violation(f"{who} takes node {source}'s answer of term {message.term}")

@@ -46,7 +46,7 @@ _TRUNCATED = ("of the term of the present leader", "differs from the one committ
 _NOT_ON_DISKS = "for committed: on the disks of"
 
 GUARD_BUGS = (
-    _without("tells_later_term", lambda *_: False, "goes on, though node", "leaders", "connections", "partitions"),
+    _without("tells_later_term", lambda *_: False, "stays in term", "leaders", "connections", "partitions"),
     _without("disturbs_leader", lambda *_, **__: False, "is deposed by", "connections"),
     _without("uncounted_votes", lambda voters, _: voters, ("with the votes of", "a new disk"), "crashes", nodes=5),
     _without("trusted_votes", lambda votes, _: votes.keys(), "with the help of a new disk", "disks", "crashes"),

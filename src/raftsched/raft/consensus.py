@@ -135,6 +135,10 @@ class Consensus(SyncObj):  # type: ignore[misc]
         self._follow_role(reason)
         return answers[0] if answers else None
 
+    def wants_tick(self, now_s: float) -> bool:
+        """A follower's tick has no work before its timer runs out."""
+        return self.is_leader or now_s > self._SyncObj__raftElectionDeadline
+
     def tick(self) -> bool:
         """A leader commits, or gives up without a majority. Returns whether a follower's election timer has run out."""
         horizon = self._log.last_index

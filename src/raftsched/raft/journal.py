@@ -69,7 +69,10 @@ class LogJournal(Journal):  # type: ignore[misc]
 
     def __getitem__(self, position: int) -> JournalEntry:
         """The entry without its command."""
-        return self.heads(position + (self.log.base_index if position >= 0 else self.log.last_index + 1), 1)[0]
+        index = position + (self.log.base_index if position >= 0 else self.log.last_index + 1)
+        if (term := self.log.term_at(index)) is None:
+            raise IndexError(position)
+        return b"", index, term, 0
 
     def add(self, command: bytes, idx: int, term: int, checksum: int | None = None) -> None:
         """Only entries from another node come with a checksum."""

@@ -358,6 +358,8 @@ class Replica:
 
     def _tick_consensus(self, now_s: float) -> bool:
         """Returns whether this node has committed more, as the leader."""
+        if not self._consensus.wants_tick(now_s):
+            return False
         before = self._log.commit_index
         if self._consensus.tick():
             self._elections.on_timeout()
