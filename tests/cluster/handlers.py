@@ -1,10 +1,10 @@
 """What the workers of these tests run: handlers that write down when they ran, as what, and how it ended."""
 
 import asyncio
-import time
 from pathlib import Path
 
 from raftsched.client import Context, Worker
+from tests.cluster.processes import now_ms
 from tests.cluster.run_log import RunLog
 
 # The command line says which nodes.
@@ -19,7 +19,7 @@ async def record(context: Context, _payload: bytes) -> None:
     order = context.json()
     call = _log.started(
         key=order["key"],
-        started_ms=_now_ms(),
+        started_ms=now_ms(),
         scheduled_for_ms=round(context.scheduled_for.timestamp() * 1_000),
         attempt=context.attempt,
         execution=context.execution_id,
@@ -30,11 +30,6 @@ async def record(context: Context, _payload: bytes) -> None:
     while order.get("held_by") and Path(order["held_by"]).exists():  # noqa: ASYNC110, ASYNC240  a test removes it
         await asyncio.sleep(0.01)
     succeeds = context.attempt > order["failures"]
-    _log.ended(call, _now_ms(), succeeds)
+    _log.ended(call, now_ms(), succeeds)
     if not succeeds:
         raise RuntimeError(f"attempt {context.attempt} of {order['key']} is meant to fail")
-
-
-def _now_ms() -> int:
-    """Workers of earlier releases load this module, so it cannot import the harness."""
-    return time.time_ns() // 1_000_000

@@ -13,7 +13,6 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TypeVar
 
-from raftsched.node.http_settings import DEFAULT_PORT_DISTANCE
 from raftsched.raft.peer_connection import PEER_PORT_DISTANCE
 
 T = TypeVar("T")
@@ -24,6 +23,9 @@ PATIENCE = float(os.environ.get("RAFTSCHED_TEST_PATIENCE", "1"))
 # When this machine's monotonic clock was zero, in ns since the epoch: for processes whose time of day is not right.
 BOOT_VARIABLE = "RAFTSCHED_TEST_BOOT_NS"
 _BOOT_NS = int(os.environ.get(BOOT_VARIABLE, "0"))
+
+# The default of node/http_settings.py. Workers of release 0.1.0 load this module too, and lack that one.
+HTTP_PORT_DISTANCE = 1_000
 
 # Linux's default.
 FIRST_EPHEMERAL_PORT = 32_768
@@ -65,7 +67,7 @@ def free_ports(count: int) -> list[int]:
     They lie below the range from which the kernel gives ports to outgoing connections: any of those could get the
     port of a dead node before it restarts.
     """
-    distances = (0, DEFAULT_PORT_DISTANCE, PEER_PORT_DISTANCE)
+    distances = (0, HTTP_PORT_DISTANCE, PEER_PORT_DISTANCE)
     free = (port for port in _candidate_ports() if all(_is_free(port + distance) for distance in distances))
     return list(itertools.islice(free, count))
 
@@ -77,7 +79,7 @@ def _candidate_ports() -> Iterator[int]:
     own = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw")) % processes
     ports = range(FIRST_EPHEMERAL_PORT - 2 * PEER_PORT_DISTANCE, FIRST_EPHEMERAL_PORT - PEER_PORT_DISTANCE)
     # Every other thousand is left to the HTTP ports.
-    share = [port for port in ports[own::processes] if port // DEFAULT_PORT_DISTANCE % 2 == 0]
+    share = [port for port in ports[own::processes] if port // HTTP_PORT_DISTANCE % 2 == 0]
     return itertools.cycle(random.SystemRandom().sample(share, len(share)))
 
 
