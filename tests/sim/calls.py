@@ -5,7 +5,9 @@ from typing import Any
 
 from google.protobuf.message import Message
 
+from raftsched.api.callers import CALLER_KEY
 from raftsched.model.errors import RaftschedError
+from tests.sim.audit_watch import CALLER
 from tests.sim.loop import SimLoop
 from tests.sim.network import Connection
 
@@ -24,7 +26,7 @@ class CallContext:
         return "simulated"
 
     def invocation_metadata(self) -> tuple[tuple[str, str], ...]:
-        return ()
+        return ((CALLER_KEY, CALLER),)
 
     def auth_context(self) -> dict[str, list[bytes]]:
         return {}

@@ -18,11 +18,11 @@ from raftsched.model.errors import (
     NameTaken,
 )
 from raftsched.v1 import backfill_pb2, calendar_pb2, job_pb2, limit_pb2
+from tests.sim.bulk_calls import BulkCalls
 from tests.sim.calendars import Content
 from tests.sim.due_times import offset_ms
 from tests.sim.handlers import HANDLERS
 from tests.sim.ledger import JobRecord
-from tests.sim.lifecycle_calls import LifecycleCalls
 from tests.sim.specs import Spec
 from tests.sim.timeline import Violation
 
@@ -49,7 +49,7 @@ _BOUNDED = (job_pb2.OVERLAP_POLICY_QUEUE, job_pb2.OVERLAP_POLICY_ALLOW)
 _POLICY_FIELDS = ("overlap", "overlap_limit", "catch_up", "catch_up_limit", "catch_up_interval", "catch_up_window")
 
 
-class ChangeCalls(LifecycleCalls):
+class ChangeCalls(BulkCalls):
     """The part of SimClient that this file is about."""
 
     async def _put_limit(self) -> None:

@@ -98,6 +98,7 @@ class SimClient(ChangeCalls):
             (self._contradict, 1),
             (self._cancel, 3),
             (self._replay, 2),
+            (self._act_in_bulk, 1),
             (self._read, 3),
             (self._pause, 1),
             (self._resume, 2),

@@ -11,6 +11,7 @@ import lmdb
 from google.protobuf.message import Message
 
 from raftsched.api.backfill_service import BackfillService
+from raftsched.api.bulk_service import BulkService
 from raftsched.api.calendar_service import CalendarService
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.dedup_service import DedupService
@@ -188,6 +189,7 @@ class SimNode:
         self._executions = ExecutionService(gate)
         self._limits = LimitService(gate)
         self._calendars = CalendarService(gate)
+        self._bulk = BulkService(gate)
         self._dedup = DedupService(gate)
         self._backfills = BackfillService(gate, self.core.wall_ms)
         self._workflows = WorkflowService(gate, self.core.wall_ms)
@@ -445,6 +447,9 @@ class SimNode:
             "dead_letters": self._executions.ListDeadLetters,
             "replay": self._executions.ReplayDeadLetters,
             "result": self._executions.GetResult,
+            "PreviewBulkAction": self._bulk.PreviewBulkAction,
+            "CreateBulkAction": self._bulk.CreateBulkAction,
+            "CancelBulkAction": self._bulk.CancelBulkAction,
             "claim": self._dedup.Claim,
             "put_calendar": self._calendars.PutCalendar,
             "delete_calendar": self._calendars.DeleteCalendar,

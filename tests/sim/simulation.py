@@ -16,6 +16,7 @@ from raftsched.dispatch import sweep_pump, tick_pump
 from raftsched.model import levels
 from raftsched.model.retention import RetentionSettings
 from tests.sim.backlogs import small_backlogs
+from tests.sim.bulk_watch import small_steps
 from tests.sim.client import REQUEST_ID_AGE_MS, SimClient
 from tests.sim.corrections import AHEAD_MS, Corrections
 from tests.sim.faults import GROUPS, FaultPlan, Faults
@@ -127,7 +128,9 @@ def _drawn_retention(rng: random.Random) -> RetentionSettings:
         return RetentionSettings()
     age_ms = rng.choice((0, 3_000, 10_000, 40_000))
     executions = rng.choice((0, 0, 1, 5)) if age_ms else rng.choice((1, 2, 5))
-    return RetentionSettings(age_ms=age_ms, executions=executions, request_id_age_ms=REQUEST_ID_AGE_MS)
+    return RetentionSettings(
+        age_ms=age_ms, executions=executions, request_id_age_ms=REQUEST_ID_AGE_MS, audit_age_ms=REQUEST_ID_AGE_MS
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -344,6 +347,7 @@ class Simulation:
         self._until(RECOVER_US, self._is_whole, "all nodes up under one leader")
         self._until(RECOVER_US, lambda: all(client.has_ended for client in self.clients), "all calls are answered")
         timeline.run_until(timeline.now_us + LATE_US)
+        self._until(DRAIN_US, self.witness.bulk.is_idle, "all bulk actions have ended")
         until_ms = self.witness.cluster_ms
         self._until(DRAIN_US, lambda: self._is_drained(until_ms), "all that was due is done")
         self._until(RECOVER_US, self._is_even, "all nodes have applied the same")
@@ -398,7 +402,13 @@ def simulate(seed: int, *, fault_s: float = 240.0, settings: Settings | None = N
         margin_ms = simulation.settings.replace_margin_ms
         backlogs = small_backlogs() if simulation.settings.has_bursts else nullcontext()
         sweeps = _small_sweeps() if simulation.settings.sweeps_always else nullcontext()
-        with quiet_logs(), backlogs, sweeps, mock.patch.object(tick_pump, "REPLACE_MARGIN_MS", margin_ms):
+        with (
+            quiet_logs(),
+            small_steps(),
+            backlogs,
+            sweeps,
+            mock.patch.object(tick_pump, "REPLACE_MARGIN_MS", margin_ms),
+        ):
             return simulation.run()
     except Violation as error:
         at = simulation.timeline.now_s

@@ -20,6 +20,8 @@ from raftsched.store.execution_columns import Segment
 from raftsched.store.writer import Writer
 from tests.sim import keybook
 from tests.sim.archive import Archive
+from tests.sim.audit_watch import AuditWatch
+from tests.sim.bulk_watch import BulkWatch
 from tests.sim.crew_watch import CrewWatch
 from tests.sim.disk import Disk
 from tests.sim.due_times import DueTimes
@@ -98,6 +100,8 @@ class Witness:
         # Sees each entry once, with the machine that applied it first.
         self.on_new_entry: Callable[[Machine, bytes], None] = lambda _machine, _entry: None
         self.archive = Archive()
+        self.audit = AuditWatch()
+        self.bulk = BulkWatch()
         self.history = History()
         self.limits = LimitWatch()
         self.crews = CrewWatch()
@@ -346,7 +350,12 @@ class SimMachine(Machine):
         is_watched = is_first and (command.HasField("update_job") or command.HasField("once"))
         before = history.look(self._context, command) if is_watched else ()
         executions = self._context.state.executions
-        super()._apply_command(data, effects)
+        if is_first and (command.HasField("audit") or command.HasField("bulk_step")):
+            witness, context = self._witness, self._context
+            with witness.audit.applying(context, command), witness.bulk.applying(context, command):
+                super()._apply_command(data, effects)
+        else:
+            super()._apply_command(data, effects)
         if is_first and command.fire.ahead:
             self._witness.counts.ahead += self._context.state.executions - executions
         if not is_watched:

@@ -12,6 +12,7 @@ from grpc_reflection.v1alpha import reflection
 
 from raftsched.api.audit.service import AuditService
 from raftsched.api.backfill_service import BackfillService
+from raftsched.api.bulk_service import BulkService
 from raftsched.api.calendar_service import CalendarService
 from raftsched.api.cluster_service import ClusterService
 from raftsched.api.core_gate import CoreGate
@@ -28,6 +29,8 @@ from raftsched.v1 import (
     audit_pb2_grpc,
     backfill_pb2,
     backfill_pb2_grpc,
+    bulk_pb2,
+    bulk_pb2_grpc,
     calendar_pb2,
     calendar_pb2_grpc,
     cluster_pb2,
@@ -169,6 +172,7 @@ def _public_services(core: Core, wall_ms: Callable[[], int]) -> tuple[Service, .
         (cluster_pb2, cluster_pb2_grpc.add_ClusterServiceServicer_to_server, ClusterService(gate)),
         (audit_pb2, audit_pb2_grpc.add_AuditServiceServicer_to_server, AuditService(gate)),
         (queue_pb2, queue_pb2_grpc.add_QueueServiceServicer_to_server, QueueService(gate, wall_ms)),
+        (bulk_pb2, bulk_pb2_grpc.add_BulkServiceServicer_to_server, BulkService(gate)),
         (dedup_pb2, dedup_pb2_grpc.add_DedupServiceServicer_to_server, DedupService(gate)),
         (backfill_pb2, backfill_pb2_grpc.add_BackfillServiceServicer_to_server, BackfillService(gate, wall_ms)),
         (limit_pb2, limit_pb2_grpc.add_LimitServiceServicer_to_server, LimitService(gate)),

@@ -8,7 +8,7 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
-from raftsched.v1 import workflow_pb2
+from raftsched.v1 import bulk_pb2, workflow_pb2
 
 
 def refuse_unknown_fields(request: Message) -> None:
@@ -43,8 +43,10 @@ def _refuse_many_labels(request: Message) -> None:
     holders += [(f"jobs[{number}]", job) for number, job in enumerate(getattr(request, "jobs", ()))]
     if isinstance(request, workflow_pb2.CreateWorkflowRequest):
         holders += [(f"nodes[{number}].job", node.job) for number, node in enumerate(request.nodes)]
+    if isinstance(request, bulk_pb2.PreviewBulkActionRequest | bulk_pb2.CreateBulkActionRequest):
+        holders += [("action.jobs", request.action.jobs), ("action.executions", request.action.executions)]
     for name, holder in holders:
-        if len(holder.labels) > limits.LABELS_MAX_COUNT:
+        if len(getattr(holder, "labels", ())) > limits.LABELS_MAX_COUNT:
             raise InvalidField(
                 f"{len(holder.labels)} labels are too many; at most {limits.LABELS_MAX_COUNT} are allowed",
                 field=f"{name}.labels",

@@ -5,11 +5,12 @@ from typing import Any
 
 import click
 
-from raftsched.cli.connection import Connection, connects
+from raftsched.cli.bulk_options import connects_in_bulk
+from raftsched.cli.connection import Connection
 from raftsched.cli.failures import ERROR, EXIT_CODES_HELP
 from raftsched.cli.output import print_json, print_table
 from raftsched.cli.values import WholeNumber
-from raftsched.client import Execution, JobNotFound, JobState, RaftschedError, SyncClient
+from raftsched.client import BulkKind, Execution, JobNotFound, JobState, RaftschedError, SyncClient
 from raftsched.client.execution_calls import BATCH_REPLAYS
 
 # Of one dead letter among others: its job is cancelled, or somebody has discarded it since it was listed.
@@ -23,10 +24,8 @@ def dead_letter() -> None:
 
 @dead_letter.command("replay", epilog=EXIT_CODES_HELP)
 @click.argument("execution_ids", type=WholeNumber(1), nargs=-1)
-@click.option("--all", "replay_all", is_flag=True, help="Take all dead letters of the namespace.")
-@click.option("--namespace", default="", help="Namespace for --all.  [default: default]")
-@connects
-def replay(connection: Connection, execution_ids: tuple[int, ...], replay_all: bool, namespace: str) -> None:
+@connects_in_bulk(BulkKind.REPLAY_DEAD_LETTERS, "execution_ids", lists_all=True)
+def replay(connection: Connection, execution_ids: tuple[int, ...], namespace: str) -> None:
     """Run dead letters again.
 
     Each dead letter gets a new execution at once, with a full set of attempts. Repeating the command starts nothing
@@ -35,16 +34,19 @@ def replay(connection: Connection, execution_ids: tuple[int, ...], replay_all: b
     Dead letters of cancelled jobs cannot be replayed. With --all, the command names them, replays the others and exits
     with 1.
 
+    With a filter, the command counts the matches, asks, and starts a bulk action; see `raftsched bulk`. A bare --all
+    lists each new execution instead; for very many dead letters, use --all --yes.
+
     \b
     Examples:
       raftsched dead-letter replay 1201 1207
       raftsched dead-letter replay --all
+      raftsched dead-letter replay --like 1201
+      raftsched dead-letter replay --handler mail.send --since 12h --yes --wait
     """
-    if bool(execution_ids) == replay_all:
-        raise click.UsageError("give the executions' ids, or --all")
     refused: dict[int, str] = {}
     with connection.client() as client:
-        if replay_all:
+        if not execution_ids:
             letters = [one.execution for one in client.dead_letters(namespace=namespace, linearizable=True)]
             pairs, refused = _replay_each(client, letters)
         else:
@@ -100,17 +102,19 @@ def _is_over(client: SyncClient, job_id: int) -> bool:
 
 
 @dead_letter.command("discard", epilog=EXIT_CODES_HELP)
-@click.argument("execution_ids", type=WholeNumber(1), nargs=-1, required=True)
-@connects
+@click.argument("execution_ids", type=WholeNumber(1), nargs=-1)
+@connects_in_bulk(BulkKind.DISCARD_DEAD_LETTERS, "execution_ids")
 def discard(connection: Connection, execution_ids: tuple[int, ...]) -> None:
     """Discard dead letters for good.
 
     Discarded executions leave the list. Retention later removes them like other finished executions.
 
+    With a filter, the command counts the matches, asks, and starts a bulk action; see `raftsched bulk`.
+
     \b
     Examples:
       raftsched dead-letter discard 1201 1207
-      raftsched dead-letter list --json | jq '.dead_letters[].execution.id' | xargs raftsched dead-letter discard
+      raftsched dead-letter discard --until '30d ago'
     """
     with connection.client() as client:
         client.discard(execution_ids)

@@ -8,11 +8,12 @@ from typing import Any
 
 import click
 
+from raftsched.cli.bulk_options import connects_in_bulk
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.failures import EXIT_CODES_HELP
 from raftsched.cli.output import harmless, print_facts, print_json, print_table, shortened
 from raftsched.cli.values import WholeNumber
-from raftsched.client import Attempt, AttemptOutcome, Execution, ExecutionState, SkippedOccurrence, SyncClient
+from raftsched.client import Attempt, AttemptOutcome, BulkKind, Execution, ExecutionState, SkippedOccurrence, SyncClient
 
 # Occurrences that are looked at for those that were skipped.
 _LOOKED_AT = 10_000
@@ -84,17 +85,20 @@ def result(connection: Connection, execution_id: int) -> None:
 
 
 @execution.command("cancel", epilog=EXIT_CODES_HELP)
-@click.argument("execution_id", type=WholeNumber(1))
-@connects
+@click.argument("execution_id", type=WholeNumber(1), required=False)
+@connects_in_bulk(BulkKind.CANCEL_EXECUTIONS, "execution_id")
 def cancel(connection: Connection, execution_id: int) -> None:
     """Cancel an execution.
 
     A running handler is asked to stop. If the handler carries on, the execution is cancelled when the handler ends, or
     at the run timeout.
 
+    With a filter, the command counts the matches, asks, and starts a bulk action; see `raftsched bulk`.
+
     \b
     Examples:
       raftsched execution cancel 1201
+      raftsched execution cancel --queue mail --state pending
     """
     with connection.client() as client:
         found = client.cancel_execution(execution_id)

@@ -113,7 +113,7 @@ def _value(name: str, value: Any, zone: ZoneInfo | None) -> Any:
         case "job":
             return id_or_name(value)
         case "since" | "until":
-            return _time(value, zone, f"--{name}")
+            return past_time(value, zone, f"--{name}")
         case "state" if isinstance(value, str):
             return JobState(value.upper())
         case "state" | "last_outcome":
@@ -121,7 +121,7 @@ def _value(name: str, value: Any, zone: ZoneInfo | None) -> Any:
     return value
 
 
-def _time(text: str, zone: ZoneInfo | None, option: str) -> datetime:
+def past_time(text: str, zone: ZoneInfo | None, option: str) -> datetime:
     try:
         return EPOCH + timedelta(milliseconds=parse_past_ms(text, zone or _local_zone(), wall_clock_ms()))
     except ValueError as error:

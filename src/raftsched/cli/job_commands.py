@@ -6,6 +6,7 @@ from typing import Any
 
 import click
 
+from raftsched.cli.bulk_options import connects_in_bulk
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.execution_commands import newest_skipped, print_executions
 from raftsched.cli.failures import EXIT_CODES_HELP, failure_of
@@ -20,6 +21,7 @@ from raftsched.cli.schedule_options import (
 from raftsched.cli.values import DURATION, GIVEN, PAIR, JobId, WholeNumber, Word
 from raftsched.client import (
     Backoff,
+    BulkKind,
     Job,
     SkippedOccurrence,
     SyncClient,
@@ -244,17 +246,19 @@ def get(connection: Connection, job_id: int | None, name: str | None, namespace:
 @job.command("cancel", epilog=EXIT_CODES_HELP)
 @click.argument("job_id", type=JobId(1), required=False)
 @click.option("--name", type=GIVEN, help="Find the job by its name instead of its id.")
-@click.option("--namespace", default="", help="Namespace for --name.  [default: default]")
-@connects
+@connects_in_bulk(BulkKind.CANCEL_JOBS, "job_id", "name")
 def cancel(connection: Connection, job_id: int | None, name: str | None, namespace: str) -> None:
     """Cancel a job, so that it never runs again.
 
     The command is refused while an execution of the job is running. Repeating the command is harmless.
 
+    With a filter, the command counts the matches, asks, and starts a bulk action; see `raftsched bulk`.
+
     \b
     Examples:
       raftsched job cancel 42
       raftsched job cancel --name nightly
+      raftsched job cancel --label campaign=spring
     """
     with connection.client() as client:
         cancelled = client.cancel(find_id(client, job_id, name, namespace))

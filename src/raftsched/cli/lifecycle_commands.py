@@ -6,6 +6,7 @@ from zoneinfo import ZoneInfo
 
 import click
 
+from raftsched.cli.bulk_options import connects_in_bulk
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.failures import EXIT_CODES_HELP
 from raftsched.cli.job_commands import find_id
@@ -13,24 +14,26 @@ from raftsched.cli.job_spec import read_payload
 from raftsched.cli.output import local_time, print_json
 from raftsched.cli.schedule_options import moment
 from raftsched.cli.values import GIVEN, ZONE, JobId
-from raftsched.client import Job
+from raftsched.client import BulkKind, Job
 
 
 @click.command("pause", epilog=EXIT_CODES_HELP)
 @click.argument("job_id", type=JobId(1), required=False)
 @click.option("--name", type=GIVEN, help="Find the job by its name instead of its id.")
-@click.option("--namespace", default="", help="Namespace for --name.  [default: default]")
 @click.option("--note", default="", help="Reason for the pause, shown by `job get`.")
-@connects
+@connects_in_bulk(BulkKind.PAUSE_JOBS, "job_id", "name")
 def pause(connection: Connection, job_id: int | None, name: str | None, namespace: str, note: str) -> None:
     """Stop a job from firing until it is resumed.
 
     Executions under way continue. Repeating the command is harmless; a new --note replaces the old note.
 
+    With a filter, the command counts the matches, asks, and starts a bulk action; see `raftsched bulk`.
+
     \b
     Examples:
       raftsched job pause 42 --note "the mail server is down"
       raftsched job pause --name nightly
+      raftsched job pause --label team=billing
     """
     with connection.client() as client:
         paused = client.pause(find_id(client, job_id, name, namespace), note)
@@ -40,18 +43,20 @@ def pause(connection: Connection, job_id: int | None, name: str | None, namespac
 @click.command("resume", epilog=EXIT_CODES_HELP)
 @click.argument("job_id", type=JobId(1), required=False)
 @click.option("--name", type=GIVEN, help="Find the job by its name instead of its id.")
-@click.option("--namespace", default="", help="Namespace for --name.  [default: default]")
-@connects
+@connects_in_bulk(BulkKind.RESUME_JOBS, "job_id", "name")
 def resume(connection: Connection, job_id: int | None, name: str | None, namespace: str) -> None:
     """Let a paused job fire again.
 
     The job's catch-up policy decides which missed occurrences run. A job that is not paused stays unchanged. A job that
     will never run again cannot be resumed.
 
+    With a filter, the command counts the matches, asks, and starts a bulk action; see `raftsched bulk`.
+
     \b
     Examples:
       raftsched job resume 42
       raftsched job resume --name nightly
+      raftsched job resume --label team=billing
     """
     with connection.client() as client:
         resumed = client.resume(find_id(client, job_id, name, namespace))
@@ -61,17 +66,19 @@ def resume(connection: Connection, job_id: int | None, name: str | None, namespa
 @click.command("delete", epilog=EXIT_CODES_HELP)
 @click.argument("job_id", type=JobId(1), required=False)
 @click.option("--name", type=GIVEN, help="Find the job by its name instead of its id.")
-@click.option("--namespace", default="", help="Namespace for --name.  [default: default]")
-@connects
+@connects_in_bulk(BulkKind.DELETE_JOBS, "job_id", "name")
 def delete(connection: Connection, job_id: int | None, name: str | None, namespace: str) -> None:
     """Delete a job with its history and dead letters.
 
     The command is refused while an execution of the job is leased or running. Pause a busy recurring job first.
 
+    With a filter, the command counts the matches, asks, and starts a bulk action; see `raftsched bulk`.
+
     \b
     Examples:
       raftsched job delete 42
       raftsched job delete --name nightly
+      raftsched job delete --state cancelled --dry-run
     """
     with connection.client() as client:
         number = find_id(client, job_id, name, namespace)

@@ -5,8 +5,10 @@ from pathlib import Path
 
 import click
 
+from raftsched.cli.audit_command import audit
 from raftsched.cli.backfill_commands import backfill
 from raftsched.cli.backup_commands import backup, restore
+from raftsched.cli.bulk_commands import bulk
 from raftsched.cli.calendar_commands import calendar
 from raftsched.cli.cluster_commands import cluster
 from raftsched.cli.connection import Connection, connection_options
@@ -101,6 +103,8 @@ for command in (
     schedule,
     calendar,
     dead_letter,
+    bulk,
+    audit,
     limit,
     crontab,
     cluster,

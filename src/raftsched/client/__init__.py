@@ -16,6 +16,7 @@
 from raftsched.client.async_client import Client
 from raftsched.client.audit import AuditChange, AuditRecord, Caller, CallerProof
 from raftsched.client.backfills import Backfill, BackfillPreview, BackfillState
+from raftsched.client.bulk_actions import BulkAction, BulkKind, BulkPreview, BulkRefusal, BulkState
 from raftsched.client.cluster_values import (
     Alarm,
     AlarmKind,
@@ -31,6 +32,7 @@ from raftsched.client.context import Context, ExecutionStopped, StopReason
 from raftsched.client.dedup import Dedup, KeyBusy
 from raftsched.client.errors import (
     BackfillNotFound,
+    BulkActionNotFound,
     CalendarInUse,
     CalendarNotFound,
     CannotCallHere,
@@ -125,6 +127,12 @@ __all__ = [
     "BackfillPreview",
     "BackfillState",
     "Backoff",
+    "BulkAction",
+    "BulkActionNotFound",
+    "BulkKind",
+    "BulkPreview",
+    "BulkRefusal",
+    "BulkState",
     "Calendar",
     "CalendarInUse",
     "CalendarNotFound",

@@ -11,6 +11,7 @@ from raftsched.client import tracing
 from raftsched.client.addresses import chosen_addresses
 from raftsched.client.audit import AuditCalls
 from raftsched.client.backfill_calls import BackfillCalls
+from raftsched.client.bulk_calls import BulkCalls
 from raftsched.client.calendar_calls import CalendarCalls
 from raftsched.client.channels import ChannelPool, Stubs, checked_timeout
 from raftsched.client.cluster_calls import ClusterCalls
@@ -36,6 +37,7 @@ class Client(
     ClusterCalls,
     AuditCalls,
     BackfillCalls,
+    BulkCalls,
     CreateCalls,
     CalendarCalls,
     KeyCalls,

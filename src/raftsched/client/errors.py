@@ -166,6 +166,12 @@ class OverlapRefused(RaftschedError):
     default_reason = "OVERLAP_REFUSED"
 
 
+class BulkActionNotFound(RaftschedError):
+    """There is no such bulk action."""
+
+    default_reason = "BULK_ACTION_NOT_FOUND"
+
+
 class BackfillNotFound(RaftschedError):
     """There is no such backfill."""
 
@@ -335,6 +341,7 @@ _BY_REASON: dict[str, type[RaftschedError]] = {
         EtagMismatch,
         OverlapRefused,
         BackfillNotFound,
+        BulkActionNotFound,
         CalendarNotFound,
         QueueNotFound,
         CalendarInUse,

@@ -170,6 +170,20 @@ class OverlapRefused(RaftschedError):
     reason = "OVERLAP_REFUSED"
 
 
+class BulkActionNotFound(RaftschedError):
+    """There is no such bulk action."""
+
+    code = Code.NOT_FOUND
+    reason = "BULK_ACTION_NOT_FOUND"
+
+
+class TooManyBulkActions(RaftschedError):
+    """Too many bulk actions are running; wait for one to end, or cancel one."""
+
+    code = Code.FAILED_PRECONDITION
+    reason = "TOO_MANY_BULK_ACTIONS"
+
+
 class BackfillNotFound(RaftschedError):
     """There is no such backfill."""
 

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from typing import Protocol
 
+from raftsched.dispatch.bulk_pump import BulkPump
 from raftsched.dispatch.cluster_view import ClusterView, PeerView
 from raftsched.dispatch.fire_pump import FirePump
 from raftsched.dispatch.leader_duties import LeaderDuties
@@ -188,6 +189,7 @@ class Engine:
             session_grace_ms=config.session_ttl_ms,
             retention=config.retention,
         )
+        self._bulk_pump = BulkPump(self.machine, self.submit, self.clock, refusal_of_work=self.disk_watch.refusal)
         self._upgrade = Upgrade(
             replace(outside.release, holds=config.upgrade_hold),
             machine=self.machine,
@@ -225,6 +227,7 @@ class Engine:
             waits.append(self.lease_pump.step())
         if self.replica.is_leader:
             self._verify_timer.step(now_s)
+            waits.append(self._bulk_pump.step(now_s))
             waits.append(self._duties.step(self._live_nodes(now_s)))
         alarm_s = self._pending.step(now_s)
         waits.append(None if alarm_s is None else max(0.0, alarm_s - now_s))

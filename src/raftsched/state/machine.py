@@ -22,7 +22,7 @@ from raftsched.model.errors import ClockUnsure, ImpossibleState, InvalidField, O
 from raftsched.model.handler_sets import ANY_HANDLER, HandlerSet
 from raftsched.model.retention import RetentionSettings
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.commands import announce, deadlines, dedup, retention, sweep
+from raftsched.state.commands import announce, bulk, deadlines, dedup, retention, sweep
 from raftsched.state.commands.backfill import apply_cancel_backfill, apply_create_backfill
 from raftsched.state.commands.calendars import apply_delete_calendar, apply_put_calendar
 from raftsched.state.commands.cancel import apply_cancel_job
@@ -105,6 +105,9 @@ _APPLY: dict[str, _Apply] = {
 _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
     levels.LEVEL_2: {
         "announce_member": announce.apply_announce_member,
+        "create_bulk_action": bulk.apply_create_bulk_action,
+        "cancel_bulk_action": bulk.apply_cancel_bulk_action,
+        "bulk_step": bulk.apply_bulk_step,
         "note_transfer": announce.apply_note_transfer,
         "name_handlers": apply_name_handlers,
         "pause_queue": apply_pause_queue,

@@ -77,6 +77,13 @@ class BackfillChanged:
 
 
 @dataclass(frozen=True, slots=True)
+class BulkActionCreated:
+    """The action of this request, new or from an earlier copy."""
+
+    action: int
+
+
+@dataclass(frozen=True, slots=True)
 class ExecutionCancelled:
     """The execution is CANCELLED, or runs and was asked to stop."""
 
@@ -207,6 +214,7 @@ Result = (
     | JobChanged
     | ExecutionCancelled
     | BackfillChanged
+    | BulkActionCreated
     | Triggered
     | CancelNeedsWorker
     | Replayed

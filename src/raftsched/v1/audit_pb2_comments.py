@@ -20,7 +20,7 @@ COMMENTS = {
     'raftsched.v1.AuditChange.before': 'Unset for an argument of the call.',
     'raftsched.v1.AuditFilter': 'A record must match every field that is set.',
     'raftsched.v1.AuditFilter.job_id': 'The job may have been deleted.',
-    'raftsched.v1.AuditFilter.job_name': 'Instead of job_id: the job that has this name, or else the records that carry the name.',
+    'raftsched.v1.AuditFilter.job_name': 'Instead of job_id: the job that has this name, or else the last job that was recorded under it.',
     'raftsched.v1.AuditFilter.namespace': 'The namespace of job_name, "default" when empty. Without job_name, only records of this namespace match.',
     'raftsched.v1.AuditFilter.caller': 'A caller\'s name or stated name. "ann" also finds "ann@host" and "CN=ann,O=Shop".',
     'raftsched.v1.AuditFilter.action': 'An action such as "job.pause", or a kind such as "job".',

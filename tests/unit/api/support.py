@@ -133,12 +133,18 @@ class LocalCore:
         if self.refusal is not None:
             raise self.refusal
         self.members[node_id] = address
+        self._apply_members()
 
     async def remove_node(self, node_id: int, timeout_s: float) -> None:
         assert timeout_s > 0
         if self.refusal is not None:
             raise self.refusal
         self.members.pop(node_id, None)
+        self._apply_members()
+
+    def _apply_members(self) -> None:
+        members = [command_pb2.Member(node=node, address=address) for node, address in sorted(self.members.items())]
+        self.apply_entry(command_pb2.Entry(membership=command_pb2.Membership(members=members).SerializeToString()))
 
     async def transfer_leadership(self, target: int | None, timeout_s: float) -> None:
         assert timeout_s > 0
@@ -176,6 +182,9 @@ class LocalCore:
         effects = self.machine.apply_entry(index, 1, entry.SerializeToString())
         (result,) = [result for request, result in effects.results if request == self._requests]
         return result
+
+    def apply_entry(self, entry: command_pb2.Entry) -> None:
+        self.machine.apply_entry(self.machine.applied_index + 1, 1, entry.SerializeToString())
 
     def apply_as(self, kind: type[R], command: command_pb2.Command) -> R:
         result = self.apply(command)

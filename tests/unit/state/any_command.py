@@ -5,8 +5,9 @@ from hypothesis.stateful import invariant, precondition, rule
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.transitions import TERMINAL
+from raftsched.state.results import BulkActionCreated, Done
 from raftsched.store import keys, rows
-from raftsched.v1 import execution_pb2, job_pb2, limit_pb2
+from raftsched.v1 import bulk_pb2, execution_pb2, job_pb2, limit_pb2
 from tests.unit.state.any_order import QUEUES, AnyOrder
 from tests.unit.state.support import CANCELLED, DEAD_LETTER, SUCCEEDED, create_command, profile
 
@@ -153,6 +154,18 @@ class AnyCommand(AnyOrder):
     @rule(queue=st.sampled_from(QUEUES), pauses=st.booleans())
     def pause_queue(self, queue: str, pauses: bool) -> None:
         self.node.do(command_pb2.PauseQueue(queue=queue) if pauses else command_pb2.ResumeQueue(queue=queue))
+
+    @rule(kind=st.sampled_from(bulk_pb2.BulkKind.keys()[1:]), items=st.lists(st.integers(0, 12), max_size=4))
+    def act_in_bulk(self, kind: str, items: list[int]) -> None:
+        """The items need not match, since they may have changed after the leader's search."""
+        asked = bulk_pb2.BulkAction(kind=kind).SerializeToString()
+        key = str(self.node.machine.applied_index)
+        create = command_pb2.CreateBulkAction(action=asked, key=key, fingerprint=bytes(16))
+        action = self.node.want(BulkActionCreated, create).action
+        if "DELETE" in kind:
+            self.series = {job: series for job, series in self.series.items() if job not in items}
+        self.node.want(Done, command_pb2.BulkStep(action=action, items=sorted(items, reverse="REPLAY" not in kind)))
+        self.node.do(command_pb2.CancelBulkAction(action=action))
 
     # --- workers ---
 

@@ -14,7 +14,7 @@ from raftsched.state.queries.jobs import get_job
 from raftsched.store import keys
 from raftsched.store.calendar_rows import unpack_calendar
 from raftsched.store.environment import Store
-from raftsched.v1 import calendar_pb2, limit_pb2
+from raftsched.v1 import bulk_pb2, calendar_pb2, limit_pb2
 from raftsched.v1.audit_pb2 import AuditRecord, Caller
 
 Describe = Callable[[Any, Store], AuditRecord]
@@ -67,6 +67,17 @@ def _backfill(backfill: command_pb2.CreateBackfill, _store: Store) -> AuditRecor
     return AuditRecord(changes=arguments(start=timestamp(backfill.start_ms), end=timestamp(backfill.end_ms)))
 
 
+def _bulk(create: command_pb2.CreateBulkAction, _store: Store) -> AuditRecord:
+    action = bulk_pb2.BulkAction.FromString(create.action)
+    namespace = action.jobs.namespace or action.executions.namespace
+    changes = fields_of(action, "kind", "newest_id")
+    return AuditRecord(action=_bulk_name(action.kind), namespace=namespace, changes=changes)
+
+
+def _bulk_name(kind: int) -> str:
+    return "bulk." + bulk_pb2.BulkKind.Name(kind).removeprefix("BULK_KIND_").lower()
+
+
 def _calendar(put: command_pb2.PutCalendar, store: Store) -> AuditRecord:
     new = calendar_pb2.Calendar.FromString(put.calendar)
     with store.read() as view:
@@ -100,6 +111,8 @@ ACTIONS: dict[str, tuple[str, Describe]] = {
     "discard_dead_letters": ("dead_letter.discard", _dead_letters),
     "create_backfill": ("backfill.create", _backfill),
     "cancel_backfill": ("backfill.cancel", _showing("backfill")),
+    "create_bulk_action": ("bulk", _bulk),
+    "cancel_bulk_action": ("bulk.cancel", _showing(name="action")),
     "put_calendar": ("calendar.put", _calendar),
     "delete_calendar": ("calendar.delete", _showing(name="name")),
     "pause_queue": ("queue.pause", _showing("note", name="queue")),
@@ -109,6 +122,7 @@ ACTIONS: dict[str, tuple[str, Describe]] = {
 }
 ACTION_NAMES = {
     *(action for action, _ in ACTIONS.values()),
+    *(_bulk_name(kind) for kind in bulk_pb2.BulkKind.values() if kind),
     "workflow.create",
     "node.add",
     "node.remove",

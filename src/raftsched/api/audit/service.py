@@ -29,14 +29,21 @@ class AuditService(audit_pb2_grpc.AuditServiceServicer):
         refuse_unknown_fields(request)
         wanted = _wanted(request.filter)
         paging = Paging(request, Listing.AUDIT, canonical_bytes(request.filter))
+        below, job = paging.pair or (keys.MAX_ID, 0)
         await self._gate.wait_readable(request.read, context)
         with self._gate.core.store.read() as view:
-            if wanted.name and (job := find_job_by_name(view, wanted.namespace, wanted.name)):
-                wanted = replace(wanted, job=job.id, namespace="", name="")
-            page = list_records(view, wanted, below=paging.position or keys.MAX_ID, limit=paging.limit)
+            if wanted.name and not paging.pair and (named := find_job_by_name(view, wanted.namespace, wanted.name)):
+                job = named.id
+            if wanted.name and not job:
+                # The job is gone. The newest record with its name leads to its id, and so to all its records.
+                page = list_records(view, Wanted(namespace=wanted.namespace, name=wanted.name), below=below, limit=1)
+                job, below = page.records[0].job_id if page.records else 0, keys.MAX_ID
+            if job or not wanted.name:
+                wanted = replace(wanted, job=job, namespace="", name="") if job else wanted
+                page = list_records(view, wanted, below=below, limit=paging.limit)
             return audit_pb2.ListAuditRecordsResponse(
                 records=page.records,
-                next_page_token=paging.token(page.last.id if page.last else None),
+                next_page_token=paging.token((page.last.id, job) if page.last else None),
                 searched_to=page.last.time if page.last else None,
                 index=view.state().applied_index,
             )

@@ -8,6 +8,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions import ExecutionReader
+from raftsched.v1 import bulk_pb2
 
 # Creates that travel together are looked at one by one, before they are joined to a CreateEach.
 _ADD = frozenset({"create_jobs", "create_backfill", "trigger_job", "replay_dead_letters"})
@@ -15,6 +16,9 @@ _ADD = frozenset({"create_jobs", "create_backfill", "trigger_job", "replay_dead_
 
 def adds_work(command: command_pb2.Command) -> bool:
     """Whether it does when it is carried out for the first time."""
+    if command.HasField("create_bulk_action"):
+        action = bulk_pb2.BulkAction.FromString(command.create_bulk_action.action)
+        return action.kind == bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS
     return command.WhichOneof("op") in _ADD
 
 
@@ -31,6 +35,6 @@ def is_repeated(view: View, command: command_pb2.Command) -> bool:
         trigger = command.trigger_job
         key = keys.trigger(keys.pack_id(trigger.job), trigger.key)
     else:
-        # A backfill that is repeated is answered before there is a command.
+        # A repeated backfill or bulk action is answered before there is a command.
         return False
     return view.get(view.tables.idempotency, key) is not None

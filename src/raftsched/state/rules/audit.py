@@ -10,7 +10,7 @@ from typing import Any
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.queries.backfills import get_backfill
-from raftsched.state.results import Result
+from raftsched.state.results import BulkActionCreated, Result
 from raftsched.store import audit_rows, keys, rows
 from raftsched.store.environment import Table
 from raftsched.v1 import audit_pb2
@@ -31,6 +31,8 @@ def apply_recorded(
     result = apply(context, operation)
     if context.writer.written_rows == written:
         return result
+    if isinstance(result, BulkActionCreated):
+        record.name = str(result.action)
     created = context.state.jobs - newest_job
     if jobs or created:
         record.job_id, record.job_count = jobs[0] if jobs else newest_job + 1, len(jobs) + created

@@ -1,0 +1,96 @@
+"""Searches on the leader for the items of bulk actions, and proposes BulkStep. Runs on the core thread.
+
+One step is under way at a time, and a pause follows it, so that other commands always come between two steps.
+"""
+
+from collections.abc import Callable, Collection
+from dataclasses import dataclass
+
+from raftsched.dispatch.ports import Clock, Submit
+from raftsched.internal.v1 import command_pb2
+from raftsched.state.commands.bulk import STEP_ITEMS
+from raftsched.state.machine import Machine
+from raftsched.state.queries import bulk_actions
+from raftsched.state.queries.bulk_search import find_items
+from raftsched.state.queries.jobs import get_profile
+from raftsched.state.results import Rejected, Result
+from raftsched.store import rows
+from raftsched.v1 import bulk_pb2
+
+# The search for one step, in about microseconds.
+SEARCH_COST = 4_000
+# The weight of an item among the operations of an entry.
+OPS_PER_ITEM = 20
+PAUSE_S = 0.002
+FAILED_WAIT_S = 1.0
+# A replay waits for the workers while so many executions are ready in its queues, since fresh ones line up behind
+# them. It still makes a step now and then, so that a lasting backlog cannot stop it.
+BACKLOG = 2_000
+LONGEST_HOLD_S = 1.0
+
+
+@dataclass(frozen=True, slots=True)
+class _Replay:
+    """The queues that a replay's last step has filled, and the time of that step."""
+
+    queues: Collection[str]
+    stepped_s: float
+
+
+class BulkPump:
+    """Stepped at least once a second while this node leads. Replays wait while there is a `refusal_of_work`."""
+
+    def __init__(
+        self, machine: Machine, submit: Submit, clock: Clock, *, refusal_of_work: Callable[[], Exception | None]
+    ) -> None:
+        self._machine = machine
+        self._submit = submit
+        self._clock = clock
+        self._refusal_of_work = refusal_of_work
+        self._in_flight = False
+        self._not_before_s = 0.0
+        self._idle_at_index = -1
+        self._last_action = 0
+        self._replays: dict[int, _Replay] = {}
+
+    def step(self, now_s: float) -> float | None:
+        """Proposes a step of the next action in turn. Returns as FirePump.step."""
+        if self._in_flight or self._idle_at_index == self._machine.applied_index:
+            return None
+        if now_s < self._not_before_s:
+            return self._not_before_s - now_s
+        running = bulk_actions.running(self._machine.view())
+        self._replays = {number: replay for number, replay in self._replays.items() if number in running}
+        if not running:
+            self._idle_at_index = self._machine.applied_index
+        for number in sorted(running, key=lambda number: number <= self._last_action):
+            if not self._is_held(number, now_s) and self._propose(number, now_s):
+                break
+        return None
+
+    def _is_held(self, number: int, now_s: float) -> bool:
+        replay = self._replays.get(number)
+        if replay is None or now_s >= replay.stepped_s + LONGEST_HOLD_S:
+            return False
+        served = self._machine.served_queues()
+        return any(queue in served and self._machine.ready_by_queue.get(queue, 0) >= BACKLOG for queue in replay.queues)
+
+    def _propose(self, number: int, now_s: float) -> bool:
+        view = self._machine.view()
+        stored = bulk_actions.get_action(view, number)
+        action = bulk_actions.whole(stored)
+        is_replay = action.kind == bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS
+        if is_replay and self._refusal_of_work() is not None:
+            return False
+        items, passed = find_items(view, action, stored.passed, limit=STEP_ITEMS, max_cost=SEARCH_COST)
+        if is_replay:
+            profiles = {execution_row[rows.EXECUTION_PROFILE] for execution_row in items.values()}
+            self._replays[number] = _Replay({get_profile(view, profile).queue for profile in profiles}, now_s)
+        self._in_flight, self._last_action = True, number
+        step = command_pb2.BulkStep(action=number, passed_before=stored.passed, passed_after=passed, items=[*items])
+        self._submit(command_pb2.Command(bulk_step=step), 1 + OPS_PER_ITEM * len(items), self._on_result)
+        return True
+
+    def _on_result(self, result: Result) -> None:
+        self._in_flight = False
+        self._not_before_s = self._clock.monotonic() + (FAILED_WAIT_S if isinstance(result, Rejected) else PAUSE_S)

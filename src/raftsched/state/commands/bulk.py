@@ -1,0 +1,183 @@
+"""Bulk actions: CreateBulkAction, CancelBulkAction, and BulkStep, which changes a few of an action's items.
+
+The leader searches for the items (dispatch/bulk_pump.py), so replicas never evaluate a filter. Each item is changed by
+the function of the single command. The action's position is in the store, so any leader continues it.
+"""
+
+from collections.abc import Callable
+from itertools import islice
+
+from google.protobuf.message import DecodeError
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import errors, limits
+from raftsched.model.errors import InvalidField, TooManyBulkActions
+from raftsched.state.commands.cancel import apply_cancel_job
+from raftsched.state.commands.cancel_execution import apply_cancel_execution
+from raftsched.state.commands.dead_letters import apply_discard_dead_letters, apply_replay_dead_letters
+from raftsched.state.commands.delete import apply_delete_job
+from raftsched.state.commands.pause import apply_pause_job, apply_resume_job
+from raftsched.state.context import ApplyContext
+from raftsched.state.queries import bulk_actions
+from raftsched.state.results import BulkActionCreated, CancelNeedsWorker, Done
+from raftsched.state.rules import audit, idempotency
+from raftsched.state.rules.row_budget import Budget
+from raftsched.store import bulk_rows, keys, rows
+from raftsched.v1 import bulk_pb2
+
+MOST_RUNNING = 100
+MOST_KEPT = 1_000
+REFUSALS_KEPT = 20
+# A step ends after so many items or written rows, which take some 5 to 10 ms.
+STEP_ITEMS = 100
+STEP_ROWS = 600
+
+# The item has ended or gone since the leader found it, so it no longer matches.
+_OVERTAKEN = (errors.JobNotFound, errors.JobFinished, errors.ExecutionNotFound, errors.ExecutionFinished)
+_REFUSED = (errors.JobRunning, errors.JobStateForbids, errors.IllegalTransition, errors.NotDeadLetter)
+
+
+def apply_create_bulk_action(context: ApplyContext, command: command_pb2.CreateBulkAction) -> BulkActionCreated:
+    """Raises InvalidField, IdempotencyConflict or TooManyBulkActions, having written nothing."""
+    asked = _checked(command)
+    view, table = context.writer.view(), context.tables.bulk_actions
+    if known := bulk_actions.action_of_request(view, command.key, command.fingerprint):
+        return BulkActionCreated(known)
+    running = bulk_actions.running(view)
+    if len(running) >= MOST_RUNNING:
+        raise TooManyBulkActions(limit=str(MOST_RUNNING))
+    newest = context.state.executions if asked.kind in bulk_actions.ON_EXECUTIONS else context.state.jobs
+    status = bulk_pb2.BulkAction(
+        id=next(bulk_actions.newest_first(view), 0) + 1,
+        state=bulk_pb2.BULK_STATE_RUNNING,
+        newest_id=min(newest, asked.newest_id) if asked.HasField("newest_id") else newest,
+        caller=context.caller,
+    )
+    status.create_time.FromMilliseconds(context.now_ms)
+    _put(context, command_pb2.StoredBulkAction(asked=command.action, status=status, record=context.token))
+    context.writer.put(table, bulk_rows.running(status.id), b"")
+    old = islice(bulk_actions.newest_first(view), MOST_KEPT, None)
+    context.writer.delete_many(table, [bulk_rows.action(number) for number in old if number not in running])
+    idempotency.put(context, bulk_rows.request(command.key), command.fingerprint + keys.pack_id(status.id))
+    return BulkActionCreated(status.id)
+
+
+def apply_cancel_bulk_action(context: ApplyContext, command: command_pb2.CancelBulkAction) -> Done:
+    """Raises BulkActionNotFound."""
+    stored = bulk_actions.get_action(context.writer, command.action)
+    if stored.status.state == bulk_pb2.BULK_STATE_RUNNING:
+        _end(context, stored, bulk_pb2.BULK_STATE_CANCELLED)
+    return Done()
+
+
+def apply_bulk_step(context: ApplyContext, command: command_pb2.BulkStep) -> Done:
+    """Raises BulkActionNotFound. A late or repeated step is void."""
+    stored = bulk_actions.get_action(context.writer, command.action)
+    status = stored.status
+    if status.state != bulk_pb2.BULK_STATE_RUNNING or command.passed_before != stored.passed:
+        return Done()
+    action = bulk_actions.whole(stored)
+    budget = Budget(context.writer, STEP_ROWS)
+    changed: list[int] = []
+    for count, item in enumerate(command.items):
+        if budget.is_spent or count == STEP_ITEMS:
+            break
+        if stored.passed < (rank := bulk_actions.rank(action, item)) <= action.newest_id:
+            stored.passed = rank
+            if _change(context, action, status, item):
+                changed.append(item)
+    else:
+        stored.passed = max(stored.passed, command.passed_after)
+    status.changed += len(changed)
+    if action.kind in bulk_actions.ON_EXECUTIONS:
+        changed = audit.jobs_of_executions(context, [*map(keys.pack_id, changed)])
+    audit.link_jobs(context, stored.record, changed)
+    if stored.passed >= action.newest_id:
+        _end(context, stored, bulk_pb2.BULK_STATE_DONE)
+    else:
+        _put(context, stored)
+    return Done()
+
+
+def _change(context: ApplyContext, action: bulk_pb2.BulkAction, status: bulk_pb2.BulkAction, item: int) -> bool:
+    """Returns whether the item has changed. A refusal is noted in `status`."""
+    written = context.writer.written_rows
+    try:
+        _DEEDS[action.kind](context, action, item)
+    except _OVERTAKEN:
+        return False
+    except _REFUSED as error:
+        status.refused += 1
+        if len(status.refusals) < REFUSALS_KEPT:
+            status.refusals.add(id=item, reason=error.reason)
+        return False
+    return context.writer.written_rows > written
+
+
+def _replay(context: ApplyContext, _action: bulk_pb2.BulkAction, execution: int) -> None:
+    apply_replay_dead_letters(context, command_pb2.ReplayDeadLetters(executions=keys.pack_id(execution)))
+
+
+def _discard(context: ApplyContext, _action: bulk_pb2.BulkAction, execution: int) -> None:
+    apply_discard_dead_letters(context, command_pb2.DiscardDeadLetters(executions=keys.pack_id(execution)))
+
+
+def _cancel_execution(context: ApplyContext, action: bulk_pb2.BulkAction, execution: int) -> None:
+    """Spares an execution that has left the filter's states since the search. A leased one counts as begun."""
+    execution_row, states = context.executions.get(keys.pack_id(execution)), action.executions.states
+    if execution_row is not None and (not states or execution_row[rows.EXECUTION_STATUS] in states):
+        _, token = keys.unpack_pair(execution_row[rows.EXECUTION_LEASE])
+        apply_cancel_execution(context, command_pb2.CancelExecution(execution=execution, begun_token=token))
+
+
+def _pause(context: ApplyContext, action: bulk_pb2.BulkAction, job: int) -> None:
+    apply_pause_job(context, command_pb2.PauseJob(job=job, note=action.note))
+
+
+def _resume(context: ApplyContext, _action: bulk_pb2.BulkAction, job: int) -> None:
+    apply_resume_job(context, command_pb2.ResumeJob(job=job))
+
+
+def _cancel_job(context: ApplyContext, _action: bulk_pb2.BulkAction, job: int) -> None:
+    if isinstance(apply_cancel_job(context, command_pb2.CancelJob(job=job)), CancelNeedsWorker):
+        raise errors.JobRunning()
+
+
+def _delete(context: ApplyContext, _action: bulk_pb2.BulkAction, job: int) -> None:
+    apply_delete_job(context, command_pb2.DeleteJob(job=job))
+
+
+_DEEDS: dict[int, Callable[[ApplyContext, bulk_pb2.BulkAction, int], None]] = {
+    bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS: _replay,
+    bulk_pb2.BULK_KIND_DISCARD_DEAD_LETTERS: _discard,
+    bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS: _cancel_execution,
+    bulk_pb2.BULK_KIND_PAUSE_JOBS: _pause,
+    bulk_pb2.BULK_KIND_RESUME_JOBS: _resume,
+    bulk_pb2.BULK_KIND_CANCEL_JOBS: _cancel_job,
+    bulk_pb2.BULK_KIND_DELETE_JOBS: _delete,
+}
+
+
+def _checked(command: command_pb2.CreateBulkAction) -> bulk_pb2.BulkAction:
+    try:
+        asked = bulk_pb2.BulkAction.FromString(command.action)
+    except DecodeError:
+        raise InvalidField("cannot be read", field="action") from None
+    if asked.kind not in _DEEDS:
+        raise InvalidField("is unknown", field="action.kind")
+    if len(asked.note) > limits.PAUSE_NOTE_MAX_LENGTH:
+        raise InvalidField("is too long", field="action.note")
+    if len(command.fingerprint) != idempotency.FINGERPRINT_BYTES:
+        raise InvalidField(f"is not {idempotency.FINGERPRINT_BYTES} bytes", field="fingerprint")
+    return asked
+
+
+def _end(context: ApplyContext, stored: command_pb2.StoredBulkAction, state: bulk_pb2.BulkState) -> None:
+    stored.status.state = state
+    stored.status.end_time.FromMilliseconds(context.now_ms)
+    _put(context, stored)
+    context.writer.delete(context.tables.bulk_actions, bulk_rows.running(stored.status.id))
+
+
+def _put(context: ApplyContext, stored: command_pb2.StoredBulkAction) -> None:
+    context.writer.put(context.tables.bulk_actions, bulk_rows.action(stored.status.id), stored.SerializeToString())

@@ -1,0 +1,98 @@
+"""Finds the items of a bulk action: those that match its filter, and that its kind can change."""
+
+import copy
+import sys
+from collections.abc import Iterator
+from itertools import takewhile
+
+from raftsched.model.transitions import TERMINAL, ExecutionState
+from raftsched.state.queries.bulk_actions import ON_EXECUTIONS
+from raftsched.state.queries.jobs import derived_state, get_profile
+from raftsched.state.queries.search import executions, jobs
+from raftsched.state.queries.search.matchers import LOOKUP_COST
+from raftsched.state.queries.search.steps import Step, take
+from raftsched.store import rows
+from raftsched.store.environment import View
+from raftsched.v1 import bulk_pb2, job_pb2
+
+_WAITING = {job_pb2.JOB_STATE_SCHEDULED, job_pb2.JOB_STATE_BLOCKED}
+# The states of the jobs or executions that each kind takes.
+STATES: dict[int, frozenset[int]] = {
+    bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS: frozenset({ExecutionState.DEAD_LETTER}),
+    bulk_pb2.BULK_KIND_DISCARD_DEAD_LETTERS: frozenset({ExecutionState.DEAD_LETTER}),
+    bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS: frozenset(ExecutionState).difference(TERMINAL),
+    bulk_pb2.BULK_KIND_PAUSE_JOBS: frozenset(_WAITING),
+    bulk_pb2.BULK_KIND_RESUME_JOBS: frozenset({job_pb2.JOB_STATE_PAUSED}),
+    bulk_pb2.BULK_KIND_CANCEL_JOBS: frozenset(
+        {*_WAITING, job_pb2.JOB_STATE_PAUSED, job_pb2.JOB_STATE_ACTIVE, job_pb2.JOB_STATE_UPSTREAM_FAILED}
+    ),
+    bulk_pb2.BULK_KIND_DELETE_JOBS: frozenset(job_pb2.JobState.values()),
+}
+_ENDS_JOBS = (bulk_pb2.BULK_KIND_CANCEL_JOBS, bulk_pb2.BULK_KIND_DELETE_JOBS)
+# The end of a job whose runs may overlap reads up to a thousand of its executions, so a step takes few such jobs.
+_HISTORY_COST = 2_000
+# The cost of starting a walk, and the growth of the windows in which a replay searches.
+_WINDOW_COST = 200
+_WINDOW_GROWTH = 4
+
+
+def newest_first(view: View, action: bulk_pb2.BulkAction, newest_id: int) -> Iterator[Step[int]]:
+    """A position is the newest id that is still to be looked at."""
+    states = STATES[action.kind]
+    if action.kind in ON_EXECUTIONS:
+        wanted = copy.deepcopy(action.executions)
+        wanted.states[:] = sorted(states.intersection(wanted.states or states))  # type: ignore[arg-type]
+        wanted.unresolved = True
+        yield from executions.newest_first(view, wanted, newest_id)
+        return
+    for position, cost, found in jobs.by_id(view, action.jobs, newest_id + 1, newest_first=True):
+        job, job_row = found or (position, None)
+        if job_row is not None and derived_state(view, job_row) in states:
+            yield Step(job, cost + LOOKUP_COST, found)
+        else:
+            yield Step(job - 1, cost + LOOKUP_COST)
+
+
+def find_items(
+    view: View, action: bulk_pb2.BulkAction, passed: int, *, limit: int, max_cost: int
+) -> tuple[dict[int, bytes], int]:
+    """The rows of the next items by their ids, in the action's order, and the number of ids passed after them."""
+    if action.kind == bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS:
+        return _oldest_first(view, action, passed, limit, max_cost)
+    walk = newest_first(view, action, action.newest_id - passed)
+    if action.kind in _ENDS_JOBS:
+        walk = (_with_history(view, step) for step in walk)
+    page = take(walk, limit=limit, max_cost=max_cost)
+    return dict(page.items), action.newest_id - (page.next or 0)
+
+
+def _with_history(view: View, step: Step[int]) -> Step[int]:
+    _, job_row = step.found or (0, None)
+    if job_row is None or not rows.number_at(job_row, rows.JOB_LAST_EXECUTION):
+        return step
+    profile = get_profile(view, job_row[rows.JOB_PROFILE])
+    recurs = job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE or profile.dependency_rule
+    is_searched = recurs and profile.overlap == job_pb2.OVERLAP_POLICY_ALLOW
+    return step._replace(cost=step.cost + _HISTORY_COST) if is_searched else step
+
+
+def _oldest_first(
+    view: View, action: bulk_pb2.BulkAction, passed: int, limit: int, max_cost: int
+) -> tuple[dict[int, bytes], int]:
+    """Searches run backwards, so this one takes growing windows of ids, until a window holds too much."""
+    items: dict[int, bytes] = {}
+    width = limit
+    while passed < action.newest_id and len(items) < limit and max_cost > 0:
+        end = min(passed + width, action.newest_id)
+        walk = _window(view, action, passed, end)
+        # The first window is read whole, so that every step gets further.
+        page = take(walk, limit=limit - len(items), max_cost=max_cost if width > limit else sys.maxsize)
+        if page.next is not None and width > limit:
+            break
+        items.update(reversed(page.items))
+        passed, width, max_cost = end, width * _WINDOW_GROWTH, max_cost - page.examined - _WINDOW_COST
+    return items, passed
+
+
+def _window(view: View, action: bulk_pb2.BulkAction, after_id: int, newest_id: int) -> Iterator[Step[int]]:
+    return takewhile(lambda step: step.position > after_id, newest_first(view, action, newest_id))
