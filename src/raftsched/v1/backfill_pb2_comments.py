@@ -3,6 +3,7 @@ COMMENTS = {
     'raftsched.v1.BackfillService': 'A backfill runs a recurring job for past scheduled times.',
     'raftsched.v1.BackfillService.PreviewBackfill': 'Counts the scheduled times in the range, and how many of them have run. Changes nothing.',
     'raftsched.v1.BackfillService.CreateBackfill': 'Runs the scheduled times that have not run, oldest first. A time runs once, however many backfills name it.',
+    'raftsched.v1.BackfillService.GetBackfill': 'Returns a backfill with its progress.',
     'raftsched.v1.BackfillService.ListBackfills': 'Lists the backfills of one job, newest first.',
     'raftsched.v1.BackfillService.CancelBackfill': 'Stops the backfill from firing. Executions that have fired go on. Safe to repeat.',
     'raftsched.v1.Backfill.id': 'Output only.',

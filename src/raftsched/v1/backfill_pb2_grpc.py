@@ -81,7 +81,8 @@ class BackfillServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def GetBackfill(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns a backfill with its progress.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')

@@ -3,6 +3,7 @@ COMMENTS = {
     'raftsched.v1.BulkService': 'A bulk action does one thing to every job or execution that matches a filter. The cluster works through them in small steps beside its other work, also across leader changes. Needs level 2.',
     'raftsched.v1.BulkService.PreviewBulkAction': 'Counts the items that the action would take now. Changes nothing. Add up the counts of all pages.',
     'raftsched.v1.BulkService.CreateBulkAction': 'Starts the action and returns at once. Up to 100 actions may run, taking turns.',
+    'raftsched.v1.BulkService.GetBulkAction': 'Returns an action with its progress.',
     'raftsched.v1.BulkService.ListBulkActions': 'Lists actions, newest first. The cluster keeps the last 1,000.',
     'raftsched.v1.BulkService.CancelBulkAction': 'Stops the action. Its work so far stays done. An action that has ended stays as it is.',
     'raftsched.v1.BulkKind': 'Each kind takes only the items that it can change, as its comment says.',

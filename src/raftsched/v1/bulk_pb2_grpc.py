@@ -83,7 +83,8 @@ class BulkServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def GetBulkAction(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns an action with its progress.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')

@@ -2,6 +2,7 @@
 COMMENTS = {
     'raftsched.v1.CalendarService': 'A calendar is a named set of days and time windows. Schedules leave out or move the ticks within it.',
     'raftsched.v1.CalendarService.PutCalendar': 'Creates or replaces a calendar. Ticks of schedules that use it are computed anew.',
+    'raftsched.v1.CalendarService.GetCalendar': 'Returns a calendar with its dates and windows.',
     'raftsched.v1.CalendarService.ListCalendars': 'Lists calendars by name.',
     'raftsched.v1.CalendarService.DeleteCalendar': "Deletes a calendar. Fails with FAILED_PRECONDITION while a job's schedule uses it.",
     'raftsched.v1.Calendar.namespace': '"default" when empty.',

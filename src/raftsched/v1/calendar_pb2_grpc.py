@@ -69,7 +69,8 @@ class CalendarServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def GetCalendar(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns a calendar with its dates and windows.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')

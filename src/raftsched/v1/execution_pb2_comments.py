@@ -1,6 +1,7 @@
 # Generated from raftsched/v1/execution.proto by proto/generate.py. DO NOT EDIT!
 COMMENTS = {
     'raftsched.v1.ExecutionService': 'An execution records the running of one occurrence of a job.',
+    'raftsched.v1.ExecutionService.GetExecution': 'Returns an execution with its newest attempts.',
     'raftsched.v1.ExecutionService.ListExecutions': 'Lists the executions of one job, or those of all jobs that match a filter, newest first (by id). Pages neither repeat nor miss an execution that matches throughout. With a filter, a page may be short; see SearchProgress.',
     'raftsched.v1.ExecutionService.ListSkippedOccurrences': 'Lists the occurrences of one job that did not run, with the reason, oldest first.',
     'raftsched.v1.ExecutionService.ListOccurrences': 'Lists the scheduled times of one job, newest first. Each ran, waits, or was skipped for a reason. A page may be short or empty and still have a next_page_token, because the search for an old range passes all newer executions.',

@@ -92,7 +92,8 @@ class ExecutionServiceServicer:
     """
 
     def GetExecution(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Returns an execution with its newest attempts.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')

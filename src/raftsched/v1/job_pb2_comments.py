@@ -4,6 +4,7 @@ COMMENTS = {
     'raftsched.v1.JobService.CreateJob': "Registers one job. Durable on a quorum's disks when this returns.",
     'raftsched.v1.JobService.BatchCreateJobs': 'Registers up to 10,000 jobs, all or none.',
     'raftsched.v1.JobService.BulkCreateJobs': 'Carries up to 1,000 CreateJob calls in one message, because a call costs more than a job. Each create succeeds, fails and is repeated as if it had come alone.',
+    'raftsched.v1.JobService.GetJob': 'Returns a job, by id or by name.',
     'raftsched.v1.JobService.ListJobs': 'Lists the jobs that match a filter. A page may be short; see SearchProgress.',
     'raftsched.v1.JobService.CancelJob': 'Moves a job to CANCELLED. FAILED_PRECONDITION while an execution of it is RUNNING; repeating it is harmless.',
     'raftsched.v1.JobService.UpdateJob': 'Changes the fields that the mask names. A tick that is already due is neither lost nor repeated.',

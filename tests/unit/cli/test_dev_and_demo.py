@@ -110,6 +110,8 @@ def test_dev_runs_jobs_and_ends_everything_on_ctrl_c(dev: Dev) -> None:
     job = cli.document("job", "create", "shell.run", "--queue", "shell", "--payload", json.dumps({"command": "true"}))
     cli.wait_for_state(job["id"], "SUCCEEDED")
     assert len(dev.pids) == 4
+    urls = [node["status"]["nodes"][node["id"] - 1]["http_url"] for node in status["nodes"]]
+    assert re.findall(r"http://\S+", dev.text) == urls
     dev.process.send_signal(signal.SIGINT)
     assert dev.end() == 0, dev.text
     assert gone(dev.pids)

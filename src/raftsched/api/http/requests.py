@@ -14,6 +14,7 @@ from raftsched.api.http.mapping.reading import read_into, set_path
 from raftsched.api.http.mapping.shapes import fields_along, keys_of, place_of
 from raftsched.api.http.problems import Problem, invalid
 from raftsched.api.http.route import HEADER_OF_FIELD, Route
+from raftsched.api.http.routes import ALL_EXECUTIONS
 from raftsched.api.job_parts import PARTS
 from raftsched.v1 import job_pb2
 
@@ -37,6 +38,9 @@ def request_message(route: Route, request: web.Request, variables: Mapping[str, 
         _read_headers(message, route, request)
     if isinstance(message, job_pb2.UpdateJobRequest):
         message.update_mask.paths.extend(_changed_fields(document))
+    if route is ALL_EXECUTIONS:
+        # Without a filter, even an empty one, the service asks for a job.
+        message.filter.SetInParent()
     return message
 
 

@@ -7,6 +7,7 @@ from raftsched.api.http.route import Route
 
 GET_JOB = Route("GET", "/api/jobs/{job_id=id}", "Job.GetJob")
 LIST_EXECUTIONS = Route("GET", "/api/jobs/{job_id}/executions", "Execution.ListExecutions")
+ALL_EXECUTIONS = Route("GET", "/api/executions", "Execution.ListExecutions", name="ListAllExecutions")
 BACKUP = Route("GET", "/api/backup", "Cluster.Backup", role="write")
 EVENTS = Route("GET", "/api/events", "Event.WatchEvents")
 
@@ -30,7 +31,7 @@ ROUTES = (
     Route("GET", "/api/jobs/{job_id}/explanation", "Explain.Explain", name="ExplainJob"),
     Route("GET", "/api/executions/{execution_id}/explanation", "Explain.Explain", name="ExplainExecution"),
     Route("GET", "/api/queues/{name=queue}/explanation", "Explain.Explain", name="ExplainQueue"),
-    Route("GET", "/api/executions", "Execution.ListExecutions", name="ListAllExecutions"),
+    ALL_EXECUTIONS,
     LIST_EXECUTIONS,
     Route("GET", "/api/jobs/{job_id}/occurrences", "Execution.ListOccurrences"),
     Route("GET", "/api/jobs/{job_id}/skipped", "Execution.ListSkippedOccurrences"),

@@ -73,7 +73,7 @@ class EventStreams:
         stream = _Stream(request, {"Content-Type": "text/event-stream", "X-Accel-Buffering": "no"})
 
         async def send_batch(batch: event_pb2.WatchEventsResponse) -> None:
-            await stream.send(await self._shared_event(batch) if batch.events else _event(batch))
+            await stream.send(await self._shared_event(batch) if batch.events else server_sent_event(batch))
 
         context.receiver = send_batch
         self._open += 1
@@ -91,9 +91,9 @@ class EventStreams:
         if id(batch) not in self._converted:
             if len(self._converted) >= _SHARED_BATCHES:
                 del self._converted[next(iter(self._converted))]
-            self._converted[id(batch)] = batch, asyncio.wrap_future(self._thread.submit(_event, batch))
+            self._converted[id(batch)] = batch, asyncio.wrap_future(self._thread.submit(server_sent_event, batch))
         return await asyncio.shield(self._converted[id(batch)][1])
 
 
-def _event(batch: event_pb2.WatchEventsResponse) -> bytes:
+def server_sent_event(batch: event_pb2.WatchEventsResponse) -> bytes:
     return b"id: %d\ndata: %b\n\n" % (batch.index, json_text.serialize(document_of(batch), split_levels=2))

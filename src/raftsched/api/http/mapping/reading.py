@@ -9,8 +9,6 @@ from raftsched.api.http.mapping.scalars import BASE64, TEXT, Field, Scalar, scal
 from raftsched.api.http.mapping.shapes import JOB_TYPES, is_bytes, is_json, keys_of, map_value, shape_of
 from raftsched.api.http.problems import Place, invalid
 
-# Answers hold these keys beside a resource's own. They are ignored, so that an answer can be edited and sent back.
-_ONLY_IN_ANSWERS = {"index", "existed", "recent_executions"}
 # The services have lower limits. This bound only keeps "{}," from growing into a message a million times.
 MAX_OBJECTS_IN_LIST = 100_000
 
@@ -32,7 +30,7 @@ def read_into(message: Any, document: Any, place: Place = ()) -> None:
         elif key == "type" and "cron_expr" in known:
             if not is_job:
                 inner.setdefault("job", {})[key] = value
-        elif key not in _ONLY_IN_ANSWERS or not (is_job or shape.flattened):
+        else:
             raise invalid((*place, key), unknown_key(key, known))
     for name, part in inner.items():
         getattr(message, name).SetInParent()
@@ -40,6 +38,9 @@ def read_into(message: Any, document: Any, place: Place = ()) -> None:
     if is_job:
         _check_type(message, document.get("type"), (*place, "type"))
         _settle_content_type(message, document, place)
+        # gRPC cannot tell a zero from no value, but this caller may mean "no retries".
+        if document.get("max_attempts") == 0:
+            raise invalid((*place, "max_attempts"), "must be at least 1, since it counts the first attempt too")
 
 
 def set_path(message: Any, path: tuple[Field, ...], value: Any, place: Place) -> None:

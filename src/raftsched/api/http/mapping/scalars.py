@@ -41,6 +41,9 @@ def scalar_of(field: Field) -> Scalar | None:
         return _WELL_KNOWN.get(field.message_type.full_name)
     if field.enum_type:
         return _enum(field.enum_type)
+    if field.name == "newest_id":
+        # This id is a bound. Sent back as null, a zero would lift it.
+        return Scalar(ID.schema, ID.read, str)
     if field.type == field.TYPE_FIXED64 or (field.type == field.TYPE_UINT64 and _ID_NAME.fullmatch(field.name)):
         return ID
     if field.type == field.TYPE_BYTES:

@@ -22,7 +22,12 @@ RENAMED = {
 }
 # Additional keys for nested fields that most callers need.
 _SHORTCUTS = {
-    "Job": {"cron_expr": "cron.expression", "depends_on": "dependencies.job_ids", "max_attempts": "retry.max_attempts"},
+    "Job": {
+        "cron_expr": "cron.expression",
+        "time_zone": "cron.time_zone",
+        "depends_on": "dependencies.job_ids",
+        "max_attempts": "retry.max_attempts",
+    },
     "DeadLetter": {
         "job_id": "execution.job_id",
         "execution_id": "execution.id",
@@ -112,7 +117,7 @@ def place_of(message_type: Any, path: str, document: Any) -> Place:
     subscript, rest = step[2], step[3] or ""
     if _is_flattened(field):
         return place_of(field.message_type, rest, document)
-    given = document if isinstance(document, dict) else {}
+    given = {key: value for key, value in document.items() if value is not None} if isinstance(document, dict) else {}
     for key, target in _SHORTCUTS.get(message_type.name, {}).items():
         if key in given and (path.startswith(target) or (not rest and target.startswith(path) and path not in given)):
             return (key, *re.findall(r"\[([0-9]+)\]", path))

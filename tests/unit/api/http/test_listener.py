@@ -1,0 +1,38 @@
+"""The port that a node takes for HTTP."""
+
+import socket
+from pathlib import Path
+
+import pytest
+
+from raftsched.api.http.listener import open_listener
+from raftsched.node.config import NodeConfig
+from raftsched.node.http_settings import HttpSettings
+from tests.cluster.processes import free_ports
+
+
+def url_of(*grpc_ports: int, **settings: str) -> str | None:
+    peers = {number: f"127.0.0.1:{port}" for number, port in enumerate(grpc_ports, 1)}
+    listener = open_listener(NodeConfig(1, Path(), f"0.0.0.0:{grpc_ports[0]}", peers, http=HttpSettings(**settings)))
+    if listener is None:
+        return None
+    with listener.socket:
+        assert listener.socket.getsockname()[0] == "127.0.0.1"
+    return listener.url
+
+
+def test_the_default_port_gives_way_and_a_chosen_port_does_not() -> None:
+    (port,) = free_ports(1)
+    usual = f"127.0.0.1:{port + 1000}"
+    assert url_of(port) == f"http://{usual}"
+    assert url_of(port, port + 1000) not in (None, f"http://{usual}")
+    assert url_of(65_000) is not None
+    with socket.create_server(("127.0.0.1", port + 1000)):
+        assert url_of(port) not in (None, f"http://{usual}")
+        with pytest.raises(OSError, match=f"cannot listen for HTTP on {usual}"):
+            url_of(port, listen=usual)
+
+
+def test_the_port_can_be_off_or_behind_a_proxy() -> None:
+    assert url_of(7100, listen="off") is None
+    assert url_of(7100, listen="127.0.0.1:0", url="https://jobs.example") == "https://jobs.example"
