@@ -97,7 +97,14 @@ def job_difference(stored: job_pb2.Job, requested: job_pb2.Job) -> list[str]:
 class CommandBuilder:
     """Gathers jobs. `add` runs once a job in batches of 10,000, so it leaves to others whatever is rare."""
 
-    def __init__(self, now_ms: int, find_calendar: FindCalendar = no_calendar) -> None:
+    def __init__(
+        self,
+        now_ms: int,
+        find_calendar: FindCalendar = no_calendar,
+        known: dict[bytes, command_pb2.NewSchedule] | None = None,
+    ) -> None:
+        """`known` lets builders with the same clock and calendars share the ticks that they compute."""
+        self._known = {} if known is None else known
         self._now_ms = now_ms
         self._find_calendar = find_calendar
         self._command = command_pb2.Command()
@@ -128,7 +135,7 @@ class CommandBuilder:
             or job.workflow_id
             or job.HasField("pause_time")
         ):
-            _refuse_fields(job)
+            refuse_output_fields(job)
         bounds = delays.NO_BOUNDS
         if job.HasField("start_delay") or job.HasField("end_delay"):
             bounds, job = delays.bounds_of(job), delays.with_times(job, self._now_ms)
@@ -269,7 +276,9 @@ class CommandBuilder:
         serialized = canonical_bytes(bounds.as_asked(schedule))
         index = self._schedule_indexes.get(serialized)
         if index is None:
-            self._create.schedules.append(new_schedule(schedule, self._now_ms, self._find_calendar))
+            if serialized not in self._known:
+                self._known[serialized] = new_schedule(schedule, self._now_ms, self._find_calendar)
+            self._create.schedules.append(self._known[serialized])
             index = self._schedule_indexes[serialized] = len(self._create.schedules)
         return index
 
@@ -281,7 +290,7 @@ def future_or_now_ms(time: Timestamp, field: str, now_ms: int) -> int:
     return max(asked_ms, now_ms)
 
 
-def _refuse_fields(job: job_pb2.Job) -> None:
+def refuse_output_fields(job: job_pb2.Job) -> None:
     for field in ("id", "state", "last_execution_id", "etag", "pause_note", "workflow_id"):
         if getattr(job, field):
             raise InvalidField("set by the server only; leave it unset", field=field)

@@ -29,7 +29,7 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
 
     async def PutLimit(self, request: limit_pb2.PutLimitRequest, context: RpcContext) -> limit_pb2.PutLimitResponse:
         refuse_unknown_fields(request)
-        command = _put_command(request.limit)
+        command = put_command(request.limit)
         put = command_pb2.Command(put_limit=command, once=once(request, "limit", command.scope, command.name))
         stored = await self._gate.submit(put, context)
         if isinstance(stored, LimitStored):
@@ -77,7 +77,7 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
         return limit_pb2.DeleteLimitResponse(index=self._gate.answered_index)
 
 
-def _put_command(limit: limit_pb2.Limit) -> command_pb2.PutLimit:
+def put_command(limit: limit_pb2.Limit) -> command_pb2.PutLimit:
     """Raises InvalidField."""
     _check_name(limit.scope, limit.name, "limit.")
     if limit.leased:

@@ -33,6 +33,9 @@ class Listing(IntEnum):
     FAILURE_GROUPS = 14
     LIMITS = 8
     WORKFLOW = 5
+    WORKFLOWS = 90
+    WORKFLOW_RUNS = 91
+    WORKFLOW_RUN = 92
     OCCURRENCES = 6
     AUDIT = 14
     BULK_ACTIONS = 15

@@ -17,6 +17,7 @@ from raftsched.api.calendar_service import CalendarService
 from raftsched.api.cluster_service import ClusterService
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.dedup_service import DedupService
+from raftsched.api.ensure.service import ApplyService
 from raftsched.api.execution_service import ExecutionService
 from raftsched.api.interceptor import CallInterceptor
 from raftsched.api.job_service import JobService
@@ -25,6 +26,8 @@ from raftsched.api.ports import Core
 from raftsched.api.queue_service import QueueService
 from raftsched.api.workflow_service import WorkflowService
 from raftsched.v1 import (
+    apply_pb2,
+    apply_pb2_grpc,
     audit_pb2,
     audit_pb2_grpc,
     backfill_pb2,
@@ -167,6 +170,7 @@ def _public_services(core: Core, wall_ms: Callable[[], int]) -> tuple[Service, .
     table = (
         (job_pb2, job_pb2_grpc.add_JobServiceServicer_to_server, JobService(gate, wall_ms)),
         (execution_pb2, execution_pb2_grpc.add_ExecutionServiceServicer_to_server, ExecutionService(gate)),
+        (apply_pb2, apply_pb2_grpc.add_ApplyServiceServicer_to_server, ApplyService(gate, wall_ms)),
         (workflow_pb2, workflow_pb2_grpc.add_WorkflowServiceServicer_to_server, WorkflowService(gate, wall_ms)),
         (calendar_pb2, calendar_pb2_grpc.add_CalendarServiceServicer_to_server, CalendarService(gate)),
         (cluster_pb2, cluster_pb2_grpc.add_ClusterServiceServicer_to_server, ClusterService(gate)),

@@ -13,19 +13,20 @@ from raftsched.api.messages import node_message
 from raftsched.api.paging import Listing, Paging
 from raftsched.api.repeats import describes_workflow
 from raftsched.api.unknown_fields import refuse_unknown_fields
-from raftsched.api.validate import check_id
+from raftsched.api.workflow_lifecycle import WorkflowLifecycle, workflow_key
 from raftsched.api.workflows import create_workflow_command
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import IdempotencyConflict, InvalidField, RaftschedError, WorkflowNotFound
-from raftsched.state.queries.workflows import list_nodes, workflow_size
+from raftsched.state.queries.workflows import find_workflow, list_nodes, workflow_size
 from raftsched.state.results import JobsCreated, KeyConflict
 from raftsched.state.rules.calendars import FindCalendar
 from raftsched.store import keys
-from raftsched.v1 import job_pb2, workflow_pb2, workflow_pb2_grpc
+from raftsched.store.environment import View
+from raftsched.v1 import job_pb2, workflow_pb2
 
 
-class WorkflowService(workflow_pb2_grpc.WorkflowServiceServicer):
+class WorkflowService(WorkflowLifecycle):
     """One per server. `wall_ms` tells what "now" means in a request."""
 
     def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:
@@ -91,21 +92,23 @@ class WorkflowService(workflow_pb2_grpc.WorkflowServiceServicer):
     async def GetWorkflow(
         self, request: workflow_pb2.GetWorkflowRequest, context: RpcContext
     ) -> workflow_pb2.GetWorkflowResponse:
-        refuse_unknown_fields(request)
-        check_id(request.id)
-        paging = Paging(request, Listing.WORKFLOW, keys.pack_id(request.id))
-        await self._gate.wait_readable(request.read, context)
-        with self._core.store.read() as view:
-            size = workflow_size(view, request.id)
+        key = workflow_key(request)
+
+        def look(view: View) -> workflow_pb2.GetWorkflowResponse:
+            workflow = key.id or find_workflow(view, key)
+            paging = Paging(request, Listing.WORKFLOW, keys.pack_id(workflow))
+            size = workflow_size(view, workflow)
             if size is None:
-                raise WorkflowNotFound(workflow_id=str(request.id))
-            page = list_nodes(view, request.id, size, first=paging.position or 0, limit=paging.limit)
+                raise WorkflowNotFound(workflow_id=str(workflow))
+            page = list_nodes(view, workflow, size, first=paging.position or 0, limit=paging.limit)
             return workflow_pb2.GetWorkflowResponse(
-                id=request.id,
+                id=workflow,
                 nodes=map(node_message, page.items),
                 next_page_token=paging.token(page.next),
                 index=view.state().applied_index,
             )
+
+        return await self._read(look, request.read, context)
 
 
 def _of_node(field: str) -> str:

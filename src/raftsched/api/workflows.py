@@ -26,17 +26,7 @@ def create_workflow_command(
     DependencyCycle, UnknownNode and NotImplementedField; their fields begin with "nodes[i].".
     """
     validate.check_request_id(request_id)
-    if not nodes:
-        raise InvalidField("at least one node is required", field="nodes")
-    if len(nodes) > limits.WORKFLOW_MAX_NODES:
-        raise InvalidField(
-            f"{len(nodes):,} are too many; at most {limits.WORKFLOW_MAX_NODES:,} are allowed",
-            field="nodes",
-            limit=str(limits.WORKFLOW_MAX_NODES),
-        )
-    names = _names(nodes)
-    upstreams = _upstreams(nodes, names)
-    _check_roots(nodes)
+    names, upstreams = check_graph(nodes)
     builder = CommandBuilder(now_ms, find_calendar)
     for number, node in enumerate(nodes):
         waits_for = None
@@ -51,6 +41,22 @@ def create_workflow_command(
             raise
     builder.add_nodes(names)
     return builder.finish(nodes[0].job.namespace or DEFAULT_NAMESPACE, request_id)
+
+
+def check_graph(nodes: Sequence[workflow_pb2.WorkflowNode]) -> tuple[list[str], list[list[int]]]:
+    """Checks names, edges and roots. Returns the names, and each node's upstreams by position."""
+    if not nodes:
+        raise InvalidField("at least one node is required", field="nodes")
+    if len(nodes) > limits.WORKFLOW_MAX_NODES:
+        raise InvalidField(
+            f"{len(nodes):,} are too many; at most {limits.WORKFLOW_MAX_NODES:,} are allowed",
+            field="nodes",
+            limit=str(limits.WORKFLOW_MAX_NODES),
+        )
+    names = _names(nodes)
+    upstreams = _upstreams(nodes, names)
+    _check_roots(nodes)
+    return names, upstreams
 
 
 def _names(nodes: Sequence[workflow_pb2.WorkflowNode]) -> list[str]:

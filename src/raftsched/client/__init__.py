@@ -30,6 +30,7 @@ from raftsched.client.cluster_values import (
 )
 from raftsched.client.context import Context, ExecutionStopped, StopReason
 from raftsched.client.dedup import Dedup, KeyBusy
+from raftsched.client.ensured import Ensured, EnsureOutcome, FieldDifference, LimitSpec, ResourceKind, WorkflowSpec
 from raftsched.client.errors import (
     BackfillNotFound,
     BulkActionNotFound,
@@ -68,6 +69,7 @@ from raftsched.client.errors import (
     OutcomeUnknown,
     OverlapRefused,
     Overloaded,
+    OwnedByOther,
     QueueNotFound,
     RaftschedError,
     Unavailable,
@@ -111,9 +113,11 @@ from raftsched.client.values import (
     SkipReason,
     Triggered,
     Upstream,
+    UpstreamState,
     Workflow,
 )
 from raftsched.client.worker.app import Worker, WorkerStats
+from raftsched.client.workflow_values import NodeRun, RunState, WorkflowInfo, WorkflowRun, WorkflowState
 
 __all__ = [
     "Alarm",
@@ -153,6 +157,8 @@ __all__ = [
     "DependencyCycle",
     "DependencyRule",
     "DisksNearlyFull",
+    "EnsureOutcome",
+    "Ensured",
     "EtagMismatch",
     "Execution",
     "ExecutionCause",
@@ -163,6 +169,7 @@ __all__ = [
     "ExecutionStopped",
     "FailureGroup",
     "Failures",
+    "FieldDifference",
     "FieldViolation",
     "FoldPolicy",
     "ForkedWhileOpen",
@@ -188,6 +195,7 @@ __all__ = [
     "LeaseOver",
     "Limit",
     "LimitScope",
+    "LimitSpec",
     "NameTaken",
     "NoQuorum",
     "NoResult",
@@ -196,6 +204,7 @@ __all__ = [
     "NodeDraining",
     "NodeHealth",
     "NodeRole",
+    "NodeRun",
     "NodeState",
     "NodeStatus",
     "NodeTooOld",
@@ -208,16 +217,19 @@ __all__ = [
     "OverlapPolicy",
     "OverlapRefused",
     "Overloaded",
+    "OwnedByOther",
     "PermanentError",
     "PlainFailure",
     "QueueNotFound",
     "QueueStatus",
     "RaftschedError",
+    "ResourceKind",
     "Retention",
     "RetryAfter",
     "RetryPolicy",
     "Run",
     "RunOutcome",
+    "RunState",
     "SkipReason",
     "SkippedOccurrence",
     "Snooze",
@@ -228,11 +240,16 @@ __all__ = [
     "UnknownName",
     "UnknownNode",
     "Upstream",
+    "UpstreamState",
     "WaitTimeout",
     "Worker",
     "WorkerStats",
     "WorkerStatus",
     "Workflow",
+    "WorkflowInfo",
     "WorkflowNotFound",
+    "WorkflowRun",
+    "WorkflowSpec",
+    "WorkflowState",
     "enable_tracing",
 ]

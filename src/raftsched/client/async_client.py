@@ -16,6 +16,7 @@ from raftsched.client.calendar_calls import CalendarCalls
 from raftsched.client.channels import ChannelPool, Stubs, checked_timeout
 from raftsched.client.cluster_calls import ClusterCalls
 from raftsched.client.create_calls import CreateCalls
+from raftsched.client.ensure_calls import EnsureCalls
 from raftsched.client.errors import RaftschedError
 from raftsched.client.execution_calls import ExecutionCalls
 from raftsched.client.gathered import GatheredCreates
@@ -33,6 +34,7 @@ M = TypeVar("M")
 class Client(
     JobCalls,
     SearchCalls,
+    EnsureCalls,
     ExecutionCalls,
     ClusterCalls,
     AuditCalls,
@@ -103,15 +105,15 @@ class Client(
     def _read(self, linearizable: bool) -> job_pb2.ReadOptions:
         return job_pb2.ReadOptions(linearizable=linearizable, min_index=self._index)
 
-    async def _call(self, method: Callable[[Stubs], Any], request: Any) -> Any:
-        answer = await self._pool.call(method, request, timeout_s=self._timeout_s)
+    async def _call(self, method: Callable[[Stubs], Any], request: Any, work_s: float = 0.0) -> Any:
+        answer = await self._pool.call(method, request, timeout_s=self._timeout_s + work_s, work_s=work_s)
         self._index = max(self._index, getattr(answer, "index", 0))
         return answer
 
-    async def _mutate(self, method: Callable[[Stubs], Any], request: Any) -> Any:
+    async def _mutate(self, method: Callable[[Stubs], Any], request: Any, work_s: float = 0.0) -> Any:
         try:
             with tracing.spans.call(request) if tracing.spans else nullcontext():
-                return await self._call(method, request)
+                return await self._call(method, request, work_s)
         except RaftschedError as error:
             self._refused(error, request.request_id)
             raise

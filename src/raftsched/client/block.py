@@ -60,7 +60,7 @@ class Block:
         )
 
     def upstreams(self, index: int) -> Sequence[worker_pb2.UpstreamExecution]:
-        """The executions that this one follows."""
+        """An execution's upstreams: first those with an execution, then the others."""
         if self._upstreams is None:
-            self._upstreams = {found.execution_id: found.executions for found in self.batch.upstreams}
+            self._upstreams = {found.execution_id: [*found.executions, *found.others] for found in self.batch.upstreams}
         return self._upstreams.get(self.ids[index], ())

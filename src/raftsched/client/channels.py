@@ -32,6 +32,7 @@ from raftsched.client.errors import (
 )
 from raftsched.client.host import check_host, note_channel
 from raftsched.client.network import CHANNEL_OPTIONS, explained, no_node_answers, was_never_sent
+from raftsched.v1.apply_pb2_grpc import ApplyServiceStub
 from raftsched.v1.audit_pb2_grpc import AuditServiceStub
 from raftsched.v1.backfill_pb2_grpc import BackfillServiceStub
 from raftsched.v1.bulk_pb2_grpc import BulkServiceStub
@@ -119,6 +120,7 @@ class Stubs:
     """The unary services of one node."""
 
     __slots__ = (
+        "apply",
         "audit",
         "backfills",
         "bulk",
@@ -138,6 +140,7 @@ class Stubs:
         self.executions: Any = ExecutionServiceStub(channel)
         self.cluster: Any = ClusterServiceStub(channel)
         self.calendars: Any = CalendarServiceStub(channel)
+        self.apply: Any = ApplyServiceStub(channel)
         self.workflows: Any = WorkflowServiceStub(channel)
         self.audit: Any = AuditServiceStub(channel)
         self.bulk: Any = BulkServiceStub(channel)
@@ -237,18 +240,19 @@ class ChannelPool:
         address: str | None = None,
         mutates: bool = False,
         before: RaftschedError | None = None,
+        work_s: float = 0.0,
     ) -> Any:
         """The answer of `method` to `request`, from any node that gives one within `timeout_s`.
 
         A mutation must carry a request_id, since it is repeated whenever its outcome is unknown. With an `address`,
         only that node is asked. Raises the error of the attempt that tells most, `before` being that of earlier ones.
         A RaftschedError that `method` raises by itself counts as the node's. `mutates` is for a request
-        without a request_id of its own that holds some.
+        without a request_id of its own that holds some. `work_s` lengthens the attempts of a large request.
         """
         self.enter_loop()
         began_s = time.monotonic()
         deadline_s = began_s + timeout_s
-        attempt_s = max(_FIRST_ATTEMPT_S, 2 * self._answer_s)
+        attempt_s = max(_FIRST_ATTEMPT_S + work_s, 2 * self._answer_s)
         backoff_s = _FIRST_BACKOFF_S
         attempts = 0
         mutates = mutates or bool(getattr(request, "request_id", ""))

@@ -10,8 +10,9 @@ from typing import Any
 from raftsched.client.async_client import Client
 from raftsched.client.block import Block
 from raftsched.client.dedup import Calls, Dedup
+from raftsched.client.fields import enum_value
 from raftsched.client.tracing import trace_headers
-from raftsched.client.values import Upstream
+from raftsched.client.values import Upstream, UpstreamState
 from raftsched.v1 import worker_pb2
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -130,8 +131,18 @@ class Context:
     @property
     def upstreams(self) -> tuple[Upstream, ...]:
         """The executions that this one follows, in the order in which its job names their jobs; empty without any."""
+        return tuple(upstream for upstream in self.all_upstreams if upstream.execution_id)
+
+    @property
+    def all_upstreams(self) -> tuple[Upstream, ...]:
+        """`upstreams`, followed by the upstreams that never ran or have not ended. Each has its `state`."""
         return tuple(
-            Upstream(node=found.node, job_id=found.job_id, execution_id=found.execution_id)
+            Upstream(
+                node=found.node,
+                job_id=found.job_id,
+                execution_id=found.execution_id,
+                state=enum_value(UpstreamState, worker_pb2.UpstreamState.Name, found.state, "UPSTREAM_STATE_"),
+            )
             for found in self._block.upstreams(self._index)
         )
 

@@ -160,6 +160,12 @@ class EtagMismatch(RaftschedError):
     default_reason = "ETAG_MISMATCH"
 
 
+class OwnedByOther(RaftschedError):
+    """The resource belongs to another application, which `metadata["application"]` names."""
+
+    default_reason = "OWNED_BY_OTHER"
+
+
 class OverlapRefused(RaftschedError):
     """The job's overlap policy does not let it run now."""
 
@@ -340,6 +346,7 @@ _BY_REASON: dict[str, type[RaftschedError]] = {
         JobStateForbids,
         EtagMismatch,
         OverlapRefused,
+        OwnedByOther,
         BackfillNotFound,
         BulkActionNotFound,
         CalendarNotFound,

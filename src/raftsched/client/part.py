@@ -19,7 +19,7 @@ class ClientPart:
     async def _call(self, method: Any, request: Any) -> Any:
         raise NotImplementedError
 
-    async def _mutate(self, method: Any, request: Any) -> Any:
+    async def _mutate(self, method: Any, request: Any, work_s: float = 0.0) -> Any:
         raise NotImplementedError
 
     async def _create(self, request: Any) -> Any:

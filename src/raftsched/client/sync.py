@@ -62,6 +62,20 @@ def _blocking_for_many(
     return call
 
 
+def _blocking_for_long(
+    method: Callable[Concatenate[Client, P], Coroutine[Any, Any, T]],
+) -> Callable[Concatenate["SyncClient", P], T]:
+    """Works like _blocking_for_many, for a method whose calls take more time the more items they have."""
+
+    @functools.wraps(method)
+    def call(self: "SyncClient", /, *args: P.args, **kwargs: P.kwargs) -> T:
+        fetched: Any = [_fetched(value) for value in args]
+        named: Any = {name: _fetched(value) for name, value in kwargs.items()}
+        return self._run(method(self._client, *fetched, **named), timeout_seconds(None))
+
+    return call
+
+
 def _fetched(value: Any) -> Any:
     return [*value] if isinstance(value, Iterable) and not isinstance(value, str) else value
 
@@ -165,6 +179,20 @@ class SyncClient:
     delete_limit = _blocking(Client.delete_limit)
     create_workflow = _blocking_for_many(Client.create_workflow)
     workflow = _iterating(Client.workflow)
+    workflows = _iterating(Client.workflows)
+    workflow_runs = _iterating(Client.workflow_runs)
+    get_workflow = _blocking(Client.get_workflow)
+    workflow_run = _blocking(Client.workflow_run)
+    pause_workflow = _blocking(Client.pause_workflow)
+    resume_workflow = _blocking(Client.resume_workflow)
+    cancel_workflow = _blocking(Client.cancel_workflow)
+    delete_workflow = _blocking(Client.delete_workflow)
+    trigger_workflow = _blocking(Client.trigger_workflow)
+    ensure_job = _blocking(Client.ensure_job)
+    ensure_calendar = _blocking(Client.ensure_calendar)
+    ensure_limit = _blocking(Client.ensure_limit)
+    ensure_workflow = _blocking_for_long(Client.ensure_workflow)
+    apply = _blocking_for_long(Client.apply)
     get_result = _blocking(Client.get_result)
     put_calendar = _blocking(Client.put_calendar)
     get_calendar = _blocking(Client.get_calendar)

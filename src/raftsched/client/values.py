@@ -331,6 +331,17 @@ class Triggered:
     skipped: bool
 
 
+class UpstreamState(StrEnum):
+    """The way in which an upstream ended. An UPSTREAM_FAILED job never ran, because its own rule could not be met."""
+
+    UNSPECIFIED = "UNSPECIFIED"
+    SUCCEEDED = "SUCCEEDED"
+    FAILED = "FAILED"
+    UPSTREAM_FAILED = "UPSTREAM_FAILED"
+    SKIPPED = "SKIPPED"
+    UNFINISHED = "UNFINISHED"
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Upstream:
     """The execution of an upstream job that a dependent execution follows."""
@@ -338,7 +349,10 @@ class Upstream:
     # In the workflow of both; empty outside of one.
     node: str
     job_id: int
+    # 0 if the upstream never ran or has not ended.
     execution_id: int
+    # UNSPECIFIED from nodes of 0.1.0.
+    state: UpstreamState = field(default=UpstreamState.UNSPECIFIED, compare=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -25,7 +25,8 @@ def lease_batch(leased: Leased) -> worker_pb2.LeaseBatch:
     for execution, upstreams in leased.upstreams:
         listed = batch.upstreams.add(execution_id=execution)
         for upstream in upstreams:
-            listed.executions.add(node=upstream.node, job_id=upstream.job, execution_id=upstream.execution)
+            add = listed.executions.add if upstream.execution else listed.others.add
+            add(node=upstream.node, job_id=upstream.job, execution_id=upstream.execution, state=upstream.state)
     return batch
 
 

@@ -163,6 +163,13 @@ class EtagMismatch(RaftschedError):
     reason = "ETAG_MISMATCH"
 
 
+class OwnedByOther(RaftschedError):
+    """The resource belongs to another application."""
+
+    code = Code.FAILED_PRECONDITION
+    reason = "OWNED_BY_OTHER"
+
+
 class OverlapRefused(RaftschedError):
     """The job's overlap policy does not let it run now."""
 

@@ -22,7 +22,7 @@ from raftsched.model.errors import ClockUnsure, ImpossibleState, InvalidField, O
 from raftsched.model.handler_sets import ANY_HANDLER, HandlerSet
 from raftsched.model.retention import RetentionSettings
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.commands import announce, bulk, deadlines, dedup, retention, sweep
+from raftsched.state.commands import announce, bulk, deadlines, dedup, ensure, retention, sweep, walks, workflows
 from raftsched.state.commands.backfill import apply_cancel_backfill, apply_create_backfill
 from raftsched.state.commands.calendars import apply_delete_calendar, apply_put_calendar
 from raftsched.state.commands.cancel import apply_cancel_job
@@ -109,6 +109,9 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
         "cancel_bulk_action": bulk.apply_cancel_bulk_action,
         "bulk_step": bulk.apply_bulk_step,
         "note_transfer": announce.apply_note_transfer,
+        "change_workflow": workflows.apply_change_workflow,
+        "trigger_workflow": workflows.apply_trigger_workflow,
+        "ensure": ensure.apply_ensure,
         "name_handlers": apply_name_handlers,
         "pause_queue": apply_pause_queue,
         "resume_queue": apply_resume_queue,
@@ -121,10 +124,20 @@ _END_FOLLOWERS: tuple[Callable[[ApplyContext, EndedExecutions, ExecutionState], 
     follow_failures,
     graph.follow,
     overlap.follow_ends,
+    walks.follow_ends,
 )
 # Commands that hold times by their proposer's clock.
 _DATED = frozenset(
-    {"create_jobs", "create_each", "update_job", "reschedule_job", "create_backfill", "extend_ticks", "replace_ticks"}
+    {
+        "create_jobs",
+        "create_each",
+        "update_job",
+        "ensure",
+        "reschedule_job",
+        "create_backfill",
+        "extend_ticks",
+        "replace_ticks",
+    }
 )
 _FATAL = (ImpossibleState, OtherFormat, StoreCorrupt)
 # What a row that is not what it should be raises when it is read: by damage, or by a fault of this program.
@@ -282,7 +295,7 @@ class Machine:
 
     def _advance_graphs(self) -> None:
         try:
-            graph.advance(self._context)
+            graph.advance(self._context, walks.go_on)
         except DAMAGE as error:
             raise StoreCorrupt(f"{self._store.path / 'data.mdb'} is damaged: {error} in a graph") from error
         except _UNREADABLE as error:

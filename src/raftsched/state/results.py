@@ -10,6 +10,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import RaftschedError
 from raftsched.store.limit_rows import LimitRow
 from raftsched.v1 import worker_pb2
+from raftsched.v1.worker_pb2 import UpstreamState
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +71,21 @@ class Triggered:
 
 
 @dataclass(frozen=True, slots=True)
+class Ensured:
+    """The change has been made. `id` is the job or workflow, 0 for other resources."""
+
+    id: int
+
+
+@dataclass(frozen=True, slots=True)
+class WorkflowChanged:
+    """The action on the workflow has begun. A trigger also gives the time of its run."""
+
+    workflow: int
+    scheduled_for_ms: int = 0
+
+
+@dataclass(frozen=True, slots=True)
 class BackfillChanged:
     """The backfill is as the command wants it, now or since an earlier request."""
 
@@ -122,11 +138,12 @@ class SessionOpened:
 
 @dataclass(frozen=True, slots=True)
 class Upstream:
-    """An execution that another one follows. `node` is its name in the workflow of both, empty outside of one."""
+    """An upstream of an execution. `node` is empty outside a workflow, and `execution` is 0 if none has ended."""
 
     node: str
     job: int
     execution: int
+    state: UpstreamState
 
 
 @dataclass(frozen=True, slots=True)
@@ -212,6 +229,8 @@ Result = (
     | KeyConflict
     | JobCancelled
     | JobChanged
+    | Ensured
+    | WorkflowChanged
     | ExecutionCancelled
     | BackfillChanged
     | BulkActionCreated

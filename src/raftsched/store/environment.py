@@ -89,6 +89,7 @@ class Tables:
     # Tables of later levels follow here, since digests count a table by its position. They are empty at level 1.
     session_handlers: lmdb._Database
     crew_turns: lmdb._Database
+    declared: lmdb._Database
     traces: lmdb._Database
     suspects: lmdb._Database
     audit: lmdb._Database

@@ -64,6 +64,8 @@ class WorkKind(IntEnum):
     GONE = 6
     # What an instance of `job` had started has left the overlap queue: as `execution`, or as skipped.
     LEFT_QUEUE = 7
+    # Go on with the walk over the jobs from `job` on, whose token is `execution`. From level 2 on.
+    WALK = 8
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,6 +15,11 @@ QUEUE_TURN = struct.Struct(">BB")
 LEVEL_TURN = struct.Struct(">4sI")
 
 
+def burst_of(rate: int, burst: int) -> int:
+    """The burst to store. The default is one second of the rate, but at least 1."""
+    return (burst or max(1, rate // 1000)) if rate else 0
+
+
 @dataclass(frozen=True, slots=True)
 class LimitRow:
     """A limit, decoded. 0 for concurrency, rate and burst: none."""

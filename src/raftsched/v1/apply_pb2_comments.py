@@ -37,6 +37,6 @@ COMMENTS = {
     'raftsched.v1.ApplyRequest.dry_run': 'See EnsureJobRequest.dry_run.',
     'raftsched.v1.ApplyRequest.prune': 'Removes the resources that the application owns and the request lacks. Jobs and workflows finish the runs that they have begun, and are then cancelled. Calendars and limits are deleted.',
     'raftsched.v1.ApplyRequest.take_over': 'Takes resources from other applications, instead of failing with OWNED_BY_OTHER.',
-    'raftsched.v1.ApplyRequest.request_id': 'Once a request has made all its changes, a copy with the same id changes nothing and reports UNCHANGED. A request that found nothing to change is not remembered.',
+    'raftsched.v1.ApplyRequest.request_id': 'Works like PauseJobRequest.request_id for each resource that the request changes: a later copy leaves the resource alone, and reports UNCHANGED.',
     'raftsched.v1.ApplyResponse.results': 'Calendars, limits, jobs and workflows in the order of the request, then the pruned resources.',
 }

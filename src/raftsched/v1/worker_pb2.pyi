@@ -7,6 +7,15 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class UpstreamState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    UPSTREAM_STATE_UNSPECIFIED: _ClassVar[UpstreamState]
+    UPSTREAM_STATE_SUCCEEDED: _ClassVar[UpstreamState]
+    UPSTREAM_STATE_FAILED: _ClassVar[UpstreamState]
+    UPSTREAM_STATE_UPSTREAM_FAILED: _ClassVar[UpstreamState]
+    UPSTREAM_STATE_SKIPPED: _ClassVar[UpstreamState]
+    UPSTREAM_STATE_UNFINISHED: _ClassVar[UpstreamState]
+
 class CancelReason(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     CANCEL_REASON_UNSPECIFIED: _ClassVar[CancelReason]
@@ -14,6 +23,12 @@ class CancelReason(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     CANCEL_REASON_RUN_TIMEOUT: _ClassVar[CancelReason]
     CANCEL_REASON_LEASE_LOST: _ClassVar[CancelReason]
     CANCEL_REASON_REPLACED: _ClassVar[CancelReason]
+UPSTREAM_STATE_UNSPECIFIED: UpstreamState
+UPSTREAM_STATE_SUCCEEDED: UpstreamState
+UPSTREAM_STATE_FAILED: UpstreamState
+UPSTREAM_STATE_UPSTREAM_FAILED: UpstreamState
+UPSTREAM_STATE_SKIPPED: UpstreamState
+UPSTREAM_STATE_UNFINISHED: UpstreamState
 CANCEL_REASON_UNSPECIFIED: CancelReason
 CANCEL_REASON_REQUESTED: CancelReason
 CANCEL_REASON_RUN_TIMEOUT: CancelReason
@@ -147,22 +162,26 @@ class Receipt(_message.Message):
     def __init__(self, token: _Optional[int] = ...) -> None: ...
 
 class Upstreams(_message.Message):
-    __slots__ = ("execution_id", "executions")
+    __slots__ = ("execution_id", "executions", "others")
     EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
     EXECUTIONS_FIELD_NUMBER: _ClassVar[int]
+    OTHERS_FIELD_NUMBER: _ClassVar[int]
     execution_id: int
     executions: _containers.RepeatedCompositeFieldContainer[UpstreamExecution]
-    def __init__(self, execution_id: _Optional[int] = ..., executions: _Optional[_Iterable[_Union[UpstreamExecution, _Mapping]]] = ...) -> None: ...
+    others: _containers.RepeatedCompositeFieldContainer[UpstreamExecution]
+    def __init__(self, execution_id: _Optional[int] = ..., executions: _Optional[_Iterable[_Union[UpstreamExecution, _Mapping]]] = ..., others: _Optional[_Iterable[_Union[UpstreamExecution, _Mapping]]] = ...) -> None: ...
 
 class UpstreamExecution(_message.Message):
-    __slots__ = ("node", "job_id", "execution_id")
+    __slots__ = ("node", "job_id", "execution_id", "state")
     NODE_FIELD_NUMBER: _ClassVar[int]
     JOB_ID_FIELD_NUMBER: _ClassVar[int]
     EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
+    STATE_FIELD_NUMBER: _ClassVar[int]
     node: str
     job_id: int
     execution_id: int
-    def __init__(self, node: _Optional[str] = ..., job_id: _Optional[int] = ..., execution_id: _Optional[int] = ...) -> None: ...
+    state: UpstreamState
+    def __init__(self, node: _Optional[str] = ..., job_id: _Optional[int] = ..., execution_id: _Optional[int] = ..., state: _Optional[_Union[UpstreamState, str]] = ...) -> None: ...
 
 class JobKind(_message.Message):
     __slots__ = ("namespace", "handler", "queue", "content_type", "tenant", "run_timeout_ms", "max_attempts")

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from raftsched.client import Client
 from tests.unit.api.support import Api, running_api
 
 
@@ -12,3 +13,9 @@ from tests.unit.api.support import Api, running_api
 async def api(tmp_path: Path) -> AsyncIterator[Api]:
     async with running_api(tmp_path) as api:
         yield api
+
+
+@pytest.fixture
+async def sdk(api: Api) -> AsyncIterator[Client]:
+    async with Client([api.address]) as client:
+        yield client

@@ -78,6 +78,30 @@ def spec(handler: str, *, roots: bool = False, **fields: Any) -> JobSpec:
     return JobSpec(handler, run_at=datetime.now(UTC) if roots else None, retry=ONCE, **fields)
 
 
+async def test_a_last_node_sees_how_every_upstream_ended(node: str) -> None:
+    worker = Worker([node], queues=["ends"])
+
+    @worker.handler("step")
+    async def step(context: Context, payload: bytes) -> Any:
+        assert payload != b"fail"
+        return [{one.node: one.state for one in context.all_upstreams}, [one.node for one in context.upstreams]]
+
+    job = spec("step", queue="ends")
+    nodes = [
+        Node("good", job),
+        Node("bad", spec("step", queue="ends", payload="fail")),
+        Node("late", spec("step", queue="ends", delay=3_600)),
+        Node("never", job, depends_on=["bad"]),
+        Node("last", job, depends_on=["never", "good", "bad", "late"], rule=DependencyRule.ALL_DONE),
+    ]
+    async with running(node, worker) as client:
+        jobs = (await client.create_workflow(nodes)).job_ids
+        await client.cancel(jobs["late"])
+        states, ran = json.loads(await result_of(client, jobs["last"]))
+    assert states == {"good": "SUCCEEDED", "bad": "FAILED", "late": "SKIPPED", "never": "UPSTREAM_FAILED"}
+    assert ran == ["good", "bad"]
+
+
 async def test_results_go_down_a_workflow(node: str) -> None:
     worker = Worker([node], queues=["flow"], processes=1)
     seen: dict[str, Any] = {}

@@ -422,7 +422,7 @@ def test_a_lease_names_the_executions_that_an_execution_follows(world: Graph) ->
     node.do(cancel(waiting))
     world.create([[]], outside={0: [waiting, left]}, rules={0: ALL_DONE})
     outside = node.lease(world.session)
-    assert follows(outside) == {outside.executions[0]: [("", left, of_left)]}
+    assert follows(outside) == {outside.executions[0]: [("", join + 1, 0), ("", left, of_left)]}
     assert join == last.jobs[0]
 
 

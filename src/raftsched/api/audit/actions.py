@@ -14,8 +14,8 @@ from raftsched.state.queries.jobs import get_job
 from raftsched.store import keys
 from raftsched.store.calendar_rows import unpack_calendar
 from raftsched.store.environment import Store
-from raftsched.v1 import bulk_pb2, calendar_pb2, limit_pb2
-from raftsched.v1.audit_pb2 import AuditRecord, Caller
+from raftsched.v1 import apply_pb2, bulk_pb2, calendar_pb2, limit_pb2
+from raftsched.v1.audit_pb2 import AuditChange, AuditRecord, Caller
 
 Describe = Callable[[Any, Store], AuditRecord]
 
@@ -95,6 +95,31 @@ def _limit(limit: command_pb2.PutLimit | command_pb2.DeleteLimit, _store: Store)
     return AuditRecord(name=limit.name, changes=[*given, *fields_of(limit, "scope", "name", "rate")])
 
 
+def _workflow(change: command_pb2.ChangeWorkflow | command_pb2.TriggerWorkflow, _store: Store) -> AuditRecord:
+    key = change.workflow
+    record = AuditRecord(namespace=key.namespace, name=key.name, changes=arguments(note=getattr(change, "note", "")))
+    if isinstance(change, command_pb2.ChangeWorkflow):
+        record.action = command_pb2.WalkAction.Name(change.action).replace("WALK_ACTION_", "workflow.").lower()
+    return record
+
+
+def ensured_record(result: apply_pb2.Ensured, namespace: str) -> AuditRecord:
+    """Describes an Ensure command from its plan. A command that only keeps the books has no action."""
+    kind = apply_pb2.ResourceKind.Name(result.kind).removeprefix("RESOURCE_KIND_").lower()
+    if result.outcome == apply_pb2.ENSURE_OUTCOME_PRUNED:
+        deed = "prune"
+    elif kind in ("calendar", "limit"):
+        deed = "put"
+    elif not result.id:
+        deed = "replace" if result.outcome == apply_pb2.ENSURE_OUTCOME_REPLACED else "create"
+    elif result.differences:
+        deed = "update"
+    else:
+        return AuditRecord()
+    changes = [AuditChange(field=one.field, before=one.before, after=one.after) for one in result.differences]
+    return AuditRecord(action=f"{kind}.{deed}", namespace=namespace, name=result.name, changes=changes)
+
+
 # By the name of the command's field in Command.op. Changes of the cluster itself are described in api/membership.py.
 ACTIONS: dict[str, tuple[str, Describe]] = {
     "create_jobs": ("job.create", _create),
@@ -106,6 +131,8 @@ ACTIONS: dict[str, tuple[str, Describe]] = {
     "trigger_job": ("job.trigger", _showing("payload", "ignore_overlap")),
     "cancel_job": ("job.cancel", _showing()),
     "delete_job": ("job.delete", _showing()),
+    "change_workflow": ("workflow.pause", _workflow),
+    "trigger_workflow": ("workflow.trigger", _workflow),
     "cancel_execution": ("execution.cancel", _showing("execution")),
     "replay_dead_letters": ("dead_letter.replay", _dead_letters),
     "discard_dead_letters": ("dead_letter.discard", _dead_letters),
@@ -124,6 +151,9 @@ ACTION_NAMES = {
     *(action for action, _ in ACTIONS.values()),
     *(_bulk_name(kind) for kind in bulk_pb2.BulkKind.values() if kind),
     "workflow.create",
+    *(f"workflow.{deed}" for deed in ("resume", "cancel", "delete", "update", "replace")),
+    *(f"{kind}.prune" for kind in ("job", "workflow", "calendar", "limit")),
+    "job.replace",
     "node.add",
     "node.remove",
     "node.lead",

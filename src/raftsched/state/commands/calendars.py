@@ -11,9 +11,10 @@ from raftsched.model.calendars import day_number
 from raftsched.model.errors import CalendarChanged, CalendarInUse, CalendarNotFound, InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done
-from raftsched.store import keys, rows
+from raftsched.state.rules import declarations
+from raftsched.store import declared_keys, keys, rows
 from raftsched.store.calendar_rows import unpack_calendar
-from raftsched.v1 import calendar_pb2
+from raftsched.v1 import apply_pb2, calendar_pb2
 
 
 def apply_put_calendar(context: ApplyContext, command: command_pb2.PutCalendar) -> Done:
@@ -42,6 +43,8 @@ def apply_delete_calendar(context: ApplyContext, command: command_pb2.DeleteCale
     if context.ticks.rules.is_calendar_used(key):
         raise CalendarInUse(field="name")
     context.writer.delete(context.tables.calendars, key)
+    declared = declared_keys.declaration(apply_pb2.RESOURCE_KIND_CALENDAR, command.namespace, command.name)
+    declarations.forget(context, declared)
     return Done()
 
 

@@ -51,16 +51,22 @@ def apply_cancel_job(context: ApplyContext, command: command_pb2.CancelJob) -> J
         _cancel_execution(context, execution_key, execution_row)
     if has_older:
         cancel_when_leased(context, job_key)
-    _stop_waiting(context, command.job, job_row, job)
+    mark_cancelled(context, job_key, job_row)
+    return JobCancelled(command.job)
+
+
+def mark_cancelled(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+    """Cancels a job whose executions have been dealt with."""
+    number, job = keys.unpack_id(job_key), rows.JobRow.unpack(job_row)
+    _stop_waiting(context, number, job_row, job)
     # The job goes with that one.
     newest = gaps.newest_left(context, job_key, job_row[rows.JOB_LAST_EXECUTION])
     value = rows.changed_job(job_row, state=rows.JOB_CANCELLED, last_execution=newest, cancelled_ms=context.now_ms)
     context.writer.put(context.tables.jobs, job_key, value)
     context.state.jobs_cancelled += 1
     if newest == keys.NO_EXECUTION:
-        context.writer.put(context.tables.deadlines, keys.deadline(keys.CANCELLED, context.now_ms, command.job), b"")
+        context.writer.put(context.tables.deadlines, keys.deadline(keys.CANCELLED, context.now_ms, number), b"")
     graph.cancelled(context, job_key, job_row[rows.JOB_LAST_EXECUTION])
-    return JobCancelled(command.job)
 
 
 def cancel_when_leased(context: ApplyContext, job_key: bytes) -> None:

@@ -1,6 +1,6 @@
 """CreateJobs: validated whole, then written in one pass; all jobs or none."""
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
@@ -25,8 +25,10 @@ from raftsched.state.rules.new_jobs import (
 from raftsched.store import keys
 
 
-def apply_create_jobs(context: ApplyContext, command: command_pb2.CreateJobs) -> JobsCreated | KeyConflict:
-    """Raises InvalidField or NameTaken, having written nothing."""
+def apply_create_jobs(
+    context: ApplyContext, command: command_pb2.CreateJobs, replaced: Container[int] = ()
+) -> JobsCreated | KeyConflict:
+    """Raises InvalidField or NameTaken, having written nothing. The `replaced` jobs give up their names."""
     known = idempotency.find(context, command.key_namespace, command.key) if command.key else None
     if known is not None:
         if known.fingerprint == command.fingerprint:
@@ -40,7 +42,7 @@ def apply_create_jobs(context: ApplyContext, command: command_pb2.CreateJobs) ->
     if not 1 <= len(command.jobs) <= limits.BATCH_MAX_JOBS:
         raise InvalidField(f"holds {len(command.jobs)} jobs", field="jobs")
     jobs = columns(command)
-    names = check_jobs(context, jobs, command, profiles)
+    names = check_jobs(context, jobs, command, profiles, replaced)
     plan = dependents.check(context, command, profiles)
     workflows.check(command)
 

@@ -6,7 +6,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.cancel import apply_cancel_job, cancel_when_leased
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import JobChanged
-from raftsched.state.rules import backfills, removal, unfinished
+from raftsched.state.rules import backfills, declarations, removal, unfinished
 from raftsched.state.rules.lifecycle import IS_TERMINAL
 from raftsched.state.rules.revoke import revoke
 from raftsched.store import keys, rows
@@ -40,13 +40,19 @@ def apply_delete_job(context: ApplyContext, command: command_pb2.DeleteJob) -> J
     if job_row[rows.JOB_STATE] != rows.JOB_CANCELLED and (under_way or not _is_over(job_row)):
         apply_cancel_job(context, command_pb2.CancelJob(job=command.job))
         job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
+    remove_job(context, job_key, job_row)
+    return JobChanged(command.job)
+
+
+def remove_job(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+    """Removes a job that is cancelled or over, and starts the removal of its history."""
+    declarations.forget_job(context, job_key, job_row)
     removal.remove_closed_job(context, job_key, job_row)
-    rest = keys.deadline(keys.DELETION, context.now_ms, command.job)
+    rest = keys.deadline(keys.DELETION, context.now_ms, keys.unpack_id(job_key))
     context.writer.put(context.tables.deadlines, rest, job_row[rows.JOB_LAST_EXECUTION])
     if not _remove_some(context, rest, AT_ONCE):
         # What may wait behind those must not begin before it is removed: its payload is gone.
         cancel_when_leased(context, job_key)
-    return JobChanged(command.job)
 
 
 def remove_more(context: ApplyContext, rest: bytes) -> None:

@@ -13,7 +13,7 @@ from raftsched.state.rules.lifecycle import IS_TERMINAL
 from raftsched.store import keys, rows
 from raftsched.store.graph_rows import Work, WorkKind
 
-_PAUSABLE = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_BLOCKED)
+PAUSABLE = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_BLOCKED)
 _OVER = (rows.JOB_CANCELLED, rows.JOB_COMPLETED)
 
 
@@ -29,7 +29,7 @@ def apply_pause_job(context: ApplyContext, command: command_pb2.PauseJob) -> Job
         if command.note:
             _note_again(context, job_key, command.note)
         return JobChanged(command.job)
-    if job_row[rows.JOB_STATE] not in _PAUSABLE and not _has_queue(context, job_key, job_row):
+    if job_row[rows.JOB_STATE] not in PAUSABLE and not _has_queue(context, job_key, job_row):
         raise JobStateForbids("no occurrence of the job is to come that could be paused", job=str(command.job))
     _pause(context, job_key, job_row, command.note)
     return JobChanged(command.job)
@@ -112,7 +112,7 @@ def _count(context: ApplyContext, job_key: bytes, status: ExecutionState) -> Non
     allowed = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.pause_after_failures
     if not allowed or failures < allowed:
         return
-    if job_row[rows.JOB_STATE] not in _PAUSABLE and not _has_queue(context, job_key, job_row):
+    if job_row[rows.JOB_STATE] not in PAUSABLE and not _has_queue(context, job_key, job_row):
         return
     if job_row[rows.JOB_STATE] != rows.JOB_WAITING or due_place.is_there(context, job_key, job_row):
         _pause(context, job_key, job_row, f"{failures} executions in a row became dead letters")

@@ -7,9 +7,11 @@ from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.limits import EXECUTION, handler_slot, level_at, queue_slot, tenant_slot
+from raftsched.state.queries.declarations import limit_name
 from raftsched.state.results import Done, LimitStored
-from raftsched.store import keys, limit_rows
-from raftsched.v1 import limit_pb2
+from raftsched.state.rules import declarations
+from raftsched.store import declared_keys, keys, limit_rows
+from raftsched.v1 import apply_pb2, limit_pb2
 
 # What the names of each scope are interned as, and where a limit of it is kept.
 _SCOPES = {
@@ -33,7 +35,7 @@ def apply_put_limit(context: ApplyContext, command: command_pb2.PutLimit) -> Lim
     row = limit_rows.LimitRow(
         concurrency=command.concurrency,
         rate=command.rate,
-        burst=(command.burst or max(1, command.rate // 1000)) if command.rate else 0,
+        burst=limit_rows.burst_of(command.rate, command.burst),
         weight=command.weight or 1,
         level=0,
         at_ms=context.now_ms,
@@ -59,6 +61,8 @@ def apply_delete_limit(context: ApplyContext, command: command_pb2.DeleteLimit) 
         context.limits.delete(slot)
         context.limits_eased((slot,))
         context.catalog.marks.user_left()
+        name = limit_name(command.scope, command.name)
+        declarations.forget(context, declared_keys.declaration(apply_pb2.RESOURCE_KIND_LIMIT, "", name))
     return Done()
 
 

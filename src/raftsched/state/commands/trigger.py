@@ -36,7 +36,7 @@ def apply_trigger_job(context: ApplyContext, command: command_pb2.TriggerJob) ->
         raise JobStateForbids("a job that is cancelled or waits for others cannot be triggered", job=str(command.job))
     if command.refuse_overlap and not command.ignore_overlap and overlap.is_refused(context, job_key, job_row):
         raise OverlapRefused(job=str(command.job))
-    scheduled_for_ms = _free_time_ms(context, job_key, job_row)
+    scheduled_for_ms = free_time_ms(context, job_key, job_row, context.now_ms)
     started = overlap.start(
         context,
         job_key,
@@ -63,10 +63,10 @@ def _fingerprint(command: command_pb2.TriggerJob) -> bytes:
     return keys.digest_key((flags, command.payload))[: idempotency.FINGERPRINT_BYTES]
 
 
-def _free_time_ms(context: ApplyContext, job_key: bytes, job_row: bytes) -> int:
-    """Now, or as soon after as the job has no other occurrence: handlers tell occurrences apart by their time."""
+def free_time_ms(context: ApplyContext, job_key: bytes, job_row: bytes, from_ms: int) -> int:
+    """The first time from `from_ms` on without another occurrence: handlers tell occurrences apart by their time."""
     last = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_LAST_TRIGGER))
-    time_ms = context.now_ms if last is None else max(context.now_ms, keys.unpack_id(last) + 1)
+    time_ms = from_ms if last is None else max(from_ms, keys.unpack_id(last) + 1)
     tick_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
     if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
         return time_ms + (time_ms == tick_ms)

@@ -9,6 +9,7 @@ from raftsched.state.memory.catalog import Profile
 from raftsched.state.results import JobChanged
 from raftsched.state.rules import (
     catch_up,
+    declarations,
     due_place,
     fire_singly,
     job_checks,
@@ -37,16 +38,9 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
     """Raises InvalidField, JobNotFound, EtagMismatch, JobStateForbids or NameTaken, having written nothing."""
     settings = command.settings
     job_key, job_row = job_lookup.find(context, command.job)
-    if etag_of(job_row, _payload(context, job_key, job_row), _every_ms(context, job_row)) != command.etag:
-        raise EtagMismatch(field="etag", job=str(command.job))
-    if not command.HasField("settings"):
+    message = check_update(context, command)
+    if message is None:
         return JobChanged(command.job)
-    message = _check(context, command, job_key, job_row)
-    if command.changes_payload and len(_with_its_payload(context, job_key, job_row)) > KEEP_PAYLOADS:
-        raise JobStateForbids(
-            f"more than {KEEP_PAYLOADS} executions under way need the payload that they were fired with",
-            job=str(command.job),
-        )
     new = settings.jobs[0]
     changes_schedule = command.changes_schedule and not _is_same_cron(context, settings, job_row)
     profile = context.catalog.intern_profile(settings.profiles[0], message)
@@ -76,6 +70,44 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
         context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_RUNS))
         _take_name(context, job_key, job_row, profile.message.namespace)
     return JobChanged(command.job)
+
+
+def check_update(context: ApplyContext, command: command_pb2.UpdateJob) -> command_pb2.Profile | None:
+    """Raises the errors of apply_update_job. Returns the new profile, or None if nothing is to change."""
+    job_key, job_row = job_lookup.find(context, command.job)
+    if etag_of(job_row, _payload(context, job_key, job_row), _every_ms(context, job_row)) != command.etag:
+        raise EtagMismatch(field="etag", job=str(command.job))
+    if not command.HasField("settings"):
+        return None
+    message = _check(context, command, job_key, job_row)
+    if command.changes_payload and len(_with_its_payload(context, job_key, job_row)) > KEEP_PAYLOADS:
+        raise JobStateForbids(
+            f"more than {KEEP_PAYLOADS} executions under way need the payload that they were fired with",
+            job=str(command.job),
+        )
+    return message
+
+
+def end_schedule(context: ApplyContext, job_key: bytes, job_row: bytes) -> int:
+    """Completes a recurring job after the ticks that are due. Returns the time up to which it has had its ticks."""
+    job_row = _fire_what_is_due(context, job_key, job_row)
+    settled_ms = settled_until_ms(context, job_key, job_row)
+    _leave_schedule(context, job_key, job_row)
+    context.writer.put(context.tables.jobs, job_key, rows.changed_job(job_row, state=rows.JOB_COMPLETED))
+    return settled_ms
+
+
+def begin_after(context: ApplyContext, job_key: bytes, schedule: command_pb2.NewSchedule, settled_ms: int) -> None:
+    """Moves a new recurring job past the ticks that its predecessor has had."""
+    job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
+    tick_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
+    if tick_ms <= settled_ms:
+        settings = command_pb2.CreateJobs(jobs=[command_pb2.NewJob(schedule=1, due_ms=tick_ms)], schedules=[schedule])
+        profile = context.catalog.profile(job_row[rows.JOB_PROFILE])
+        _leave_schedule(context, job_key, job_row)
+        _change_schedule(context, settings, job_key, job_row, profile, after_ms=settled_ms)
+        since = keys.extra(job_key, keys.EXTRA_SCHEDULED_SINCE)
+        context.writer.put(context.tables.extras, since, keys.pack_id(settled_ms))
 
 
 def apply_reschedule_job(context: ApplyContext, command: command_pb2.RescheduleJob) -> JobChanged:
@@ -273,6 +305,7 @@ def _change_tail(
     old = rows.JobRow.unpack(job_row).name
     new = command.settings.jobs[0]
     if command.changes_name:
+        declarations.forget_job(context, job_key, job_row)
         namespace, names = profile.message.namespace, context.tables.names
         if old and context.writer.get(names, keys.job_name(namespace, old)) == job_key:
             context.writer.delete(names, keys.job_name(namespace, old))

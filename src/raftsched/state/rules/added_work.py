@@ -5,13 +5,13 @@ does all that the nodes and workers do themselves.
 """
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.store import keys, rows
+from raftsched.store import declared_keys, keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions import ExecutionReader
 from raftsched.v1 import bulk_pb2
 
 # Creates that travel together are looked at one by one, before they are joined to a CreateEach.
-_ADD = frozenset({"create_jobs", "create_backfill", "trigger_job", "replay_dead_letters"})
+_ADD = frozenset({"create_jobs", "create_backfill", "trigger_job", "trigger_workflow", "replay_dead_letters"})
 
 
 def adds_work(command: command_pb2.Command) -> bool:
@@ -19,6 +19,8 @@ def adds_work(command: command_pb2.Command) -> bool:
     if command.HasField("create_bulk_action"):
         action = bulk_pb2.BulkAction.FromString(command.create_bulk_action.action)
         return action.kind == bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS
+    if command.HasField("ensure"):
+        return command.ensure.HasField("create")
     return command.WhichOneof("op") in _ADD
 
 
@@ -34,6 +36,8 @@ def is_repeated(view: View, command: command_pb2.Command) -> bool:
     elif command.HasField("trigger_job"):
         trigger = command.trigger_job
         key = keys.trigger(keys.pack_id(trigger.job), trigger.key)
+    elif command.HasField("trigger_workflow"):
+        key = declared_keys.triggered(command.trigger_workflow)
     else:
         # A repeated backfill or bulk action is answered before there is a command.
         return False

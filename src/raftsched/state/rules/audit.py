@@ -8,8 +8,10 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import WorkflowNotFound
 from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.queries.backfills import get_backfill
+from raftsched.state.queries.workflows import find_workflow, workflow_size
 from raftsched.state.results import BulkActionCreated, Result
 from raftsched.store import audit_rows, keys, rows
 from raftsched.store.environment import Table
@@ -78,6 +80,16 @@ def _jobs_of(context: ApplyContext, operation: Any) -> Sequence[int]:
         case command_pb2.ReplayDeadLetters() | command_pb2.DiscardDeadLetters():
             check_column(operation.executions, "execution_ids")
             return jobs_of_executions(context, keys.split_ids(operation.executions))
+        case command_pb2.ChangeWorkflow() | command_pb2.TriggerWorkflow():
+            try:
+                first = find_workflow(context.writer, operation.workflow)
+            except WorkflowNotFound:
+                # The command itself tells a repetition from a mistake.
+                return []
+            return range(first, first + (workflow_size(context.writer, first) or 0))
+        case command_pb2.Ensure():
+            first, count = operation.declaration.id, operation.declaration.count
+            return [one.job for one in operation.updates] or range(first, min(first + count, context.state.jobs + 1))
         case command_pb2.CancelBackfill():
             backfill = get_backfill(context.writer.view(), operation.backfill)
             return [backfill.row.job] if backfill is not None else []

@@ -7,14 +7,14 @@ a bounded part of the list when its commands are done. While something is left, 
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 import lmdb
 
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
-from raftsched.state.rules import instances, workflows
+from raftsched.state.rules import declarations, instances, workflows
 from raftsched.store import keys, rows
 from raftsched.store.graph_rows import EDGES_ONCE, EDGES_RECURRING, Ended, Instance, Wait, Work, WorkKind
 from raftsched.v1 import execution_pb2
@@ -117,7 +117,7 @@ def _will_not_run_again(context: ApplyContext, job_key: bytes) -> None:
         context.graph.add(Work(WorkKind.GONE, keys.unpack_id(job_key)))
 
 
-def advance(context: ApplyContext) -> None:
+def advance(context: ApplyContext, walk: Callable[[ApplyContext, bytes, Work, int], int]) -> None:
     """Carries out a bounded part of the work list, oldest first. Call at the end of each entry."""
     left = MAX_STEPS
     while left > 0 and not context.graph.is_empty:
@@ -127,6 +127,8 @@ def advance(context: ApplyContext) -> None:
             left -= _tell(context, key, work, left)
         elif work.kind == WorkKind.JUDGE:
             left -= _judge(context, key, work, left)
+        elif work.kind == WorkKind.WALK:
+            left -= walk(context, key, work, left)
         elif work.kind == WorkKind.CLOSE:
             left -= instances.close(context, keys.pack_id(work.job), work.instance)
             context.graph.done(key)
@@ -204,6 +206,7 @@ def _forget(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
         return len(gone)
     workflow = workflows.job_removed(context, work.job)
     if workflow is not None:
+        declarations.workflow_left(context, workflow)
         context.graph.add(Work(WorkKind.FORGET_WORKFLOW, workflow))
     context.graph.done(key)
     return 1

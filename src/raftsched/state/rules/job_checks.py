@@ -1,7 +1,7 @@
 """Checks of the jobs, profiles, schedules and ticks that a command carries. Nothing here writes."""
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from functools import lru_cache
 
 from google.protobuf.message import DecodeError
@@ -111,7 +111,13 @@ def check_ticks(ticks_ms: Sequence[int], field: str, *, after_ms: int) -> None:
         previous_ms = tick_ms
 
 
-def check_jobs(context: ApplyContext, jobs: JobColumns, command: command_pb2.CreateJobs, profiles: Profiles) -> _Names:
+def check_jobs(
+    context: ApplyContext,
+    jobs: JobColumns,
+    command: command_pb2.CreateJobs,
+    profiles: Profiles,
+    replaced: Container[int] = (),
+) -> _Names:
     """The names that are taken by this command, each with the number of its job in it.
 
     Raises InvalidField and NameTaken.
@@ -142,7 +148,7 @@ def check_jobs(context: ApplyContext, jobs: JobColumns, command: command_pb2.Cre
             key = keys.job_name(profiles[profile].namespace, name)
             if key in names:
                 raise NameTaken(f"Another job of this request has the name {name!r}.", field=f"jobs[{number}].name")
-            if holder := name_holder(context, key):
+            if (holder := name_holder(context, key)) and holder not in replaced:
                 raise NameTaken(
                     f"Job {holder} of this namespace has the name {name!r}.",
                     field=f"jobs[{number}].name",

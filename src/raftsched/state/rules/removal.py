@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 import lmdb
 
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules import backfills, graph, traces
+from raftsched.state.rules import backfills, declarations, graph, traces
 from raftsched.store import keys, rows, trace_rows
 
 # Backfills that go with their job; each is some hundred rows at most, and hardly any job has had more.
@@ -48,6 +48,7 @@ def remove_closed_jobs(context: ApplyContext, jobs: Mapping[bytes, bytes]) -> No
     What they skipped goes later: such rows are removed when their job is not found.
     """
     job_keys = sorted(jobs)
+    declarations.jobs_leave(context, jobs)
     context.catalog.marks.user_left()
     _delete_runs(context, context.tables.jobs, job_keys)
     _remove_prefixed(context, context.tables.payloads, job_keys)
@@ -62,7 +63,7 @@ def remove_closed_jobs(context: ApplyContext, jobs: Mapping[bytes, bytes]) -> No
     for job_key in job_keys:
         job_row = jobs[job_key]
         if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
-            _free_name(context, job_key, job_row)
+            free_name(context, job_key, job_row)
         if job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
             context.state.jobs_cancelled -= 1
             cancelled_ms = keys.unpack_id(job_row[rows.JOB_CANCELLED_MS])
@@ -82,7 +83,7 @@ def forget_cancelling(context: ApplyContext, job_key: bytes) -> None:
         context.cancelling.discard(job_key)
 
 
-def _free_name(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+def free_name(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     namespace = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace
     name = keys.job_name(namespace, rows.JobRow.unpack(job_row).name)
     # Another may have taken it since.

@@ -1,4 +1,4 @@
-"""Which executions an execution follows: what its handler may ask for the results of."""
+"""The upstreams of leased executions: how each ended, and the execution whose result a handler may ask for."""
 
 from collections.abc import Sequence
 
@@ -6,7 +6,8 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.results import Upstream
 from raftsched.store import keys, rows
 from raftsched.store.execution_columns import Segment, jobs, tally
-from raftsched.store.graph_rows import Outcome, Wait
+from raftsched.store.graph_rows import Ended, Outcome, Wait
+from raftsched.v1 import worker_pb2
 
 # Looked up for one lease: more would hold up everything else that waits for its turn.
 MAX_AT_ONCE = 5_000
@@ -53,12 +54,23 @@ def _upstreams(context: ApplyContext, execution_row: bytes, wait: Wait) -> list[
         key[-keys.ID_BYTES :]: Outcome.unpack(value)
         for key, value in context.writer.get_many(context.tables.waits, counted)
     }
-    with_execution = [upstream for upstream in upstreams if upstream in outcomes and outcomes[upstream].execution]
-    names = _node_names(context, job_key, with_execution)
+    names = _node_names(context, job_key, upstreams)
+    found = {upstream: outcomes.get(upstream, Outcome(Ended.NONE, 0)) for upstream in upstreams}
     return [
-        Upstream(names.get(upstream, ""), keys.unpack_id(upstream), outcomes[upstream].execution)
-        for upstream in with_execution
+        Upstream(names.get(upstream, ""), keys.unpack_id(upstream), outcome.execution, _state(outcome))
+        for upstream, outcome in found.items()
     ]
+
+
+def _state(outcome: Outcome) -> worker_pb2.UpstreamState:
+    match outcome.ended:
+        case Ended.SUCCEEDED:
+            return worker_pb2.UPSTREAM_STATE_SUCCEEDED
+        case Ended.FAILED:
+            return worker_pb2.UPSTREAM_STATE_FAILED if outcome.execution else worker_pb2.UPSTREAM_STATE_UPSTREAM_FAILED
+        case Ended.SKIPPED:
+            return worker_pb2.UPSTREAM_STATE_SKIPPED
+    return worker_pb2.UPSTREAM_STATE_UNFINISHED
 
 
 def _node_names(context: ApplyContext, job_key: bytes, upstreams: Sequence[bytes]) -> dict[bytes, str]:

@@ -1,0 +1,170 @@
+"""Compares a requested job with a stored job, and builds the update that makes them equal.
+
+A stored job shows neither its delays nor its interval's start. Its declaration keeps them as they were requested.
+"""
+
+from dataclasses import replace
+from functools import cached_property
+
+from raftsched.api import delays, validate
+from raftsched.api.convert import refuse_output_fields
+from raftsched.api.ensure import differences
+from raftsched.api.job_settings import job_settings, profile_bytes
+from raftsched.api.job_update import update_command
+from raftsched.api.messages import job_message
+from raftsched.api.recurrence import schedule_of_cron
+from raftsched.api.setting_table import SETTINGS
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import limits
+from raftsched.model.errors import InvalidField
+from raftsched.state.queries.jobs import JobRecord
+from raftsched.state.rules.calendars import FindCalendar
+from raftsched.store import rows
+from raftsched.v1 import apply_pb2, job_pb2
+
+_MASK = sorted({one.name.partition(".")[0] for one in SETTINGS} - {"namespace", "dependencies"} | {"payload", "labels"})
+
+
+def recurs(job: job_pb2.Job) -> bool:
+    return job.WhichOneof("schedule") in ("cron", "interval")
+
+
+def asked_times(job: job_pb2.Job) -> command_pb2.AskedTimes:
+    """Raises InvalidField."""
+    asked = command_pb2.AskedTimes()
+    for part, field in (("run", "delay"), ("start", "start_delay"), ("end", "end_delay")):
+        if job.HasField(field):
+            setattr(asked, part, f"+{delays.delay_ms(job, field)}")
+    if job.HasField("run_at"):
+        asked.run = str(validate.timestamp_ms(job.run_at, "run_at"))
+    if job.interval.HasField("start"):
+        asked.start += str(validate.timestamp_ms(job.interval.start, "interval.start"))
+    return asked
+
+
+def asks_for_another_run(
+    job: job_pb2.Job, stored: JobRecord | None, before: command_pb2.AskedTimes | None, now_ms: int
+) -> bool:
+    """Whether a one-off that has fired is to run again. `stored` is None once retention has removed it."""
+    run_ms = job.run_at.ToMilliseconds()
+    is_known = before == asked_times(job) or (stored is not None and stored.row.scheduled_for_ms == run_ms)
+    return recurs(job) or (run_ms > now_ms and not is_known)
+
+
+class Comparison:
+    """`before` holds the times of the last request, None if there was none. Raises InvalidField.
+
+    `job` is the requested job with fixed times: those that were requested before keep their stored values.
+    """
+
+    def __init__(self, stored: JobRecord, job: job_pb2.Job, before: command_pb2.AskedTimes | None, now_ms: int) -> None:
+        refuse_output_fields(job)
+        self._stored, self._now_ms = stored, now_ms
+        asked = asked_times(job)
+        before = asked if before is None else before
+        self.job = delays.with_times(job, now_ms)
+        if stored.schedule is not None and recurs(job):
+            series = self.job.cron if job.HasField("cron") else self.job.interval
+            if job.HasField("end_delay") and asked.end == before.end and stored.schedule.end_ms:
+                series.end.FromMilliseconds(stored.schedule.end_ms)
+            if job.HasField("start_delay") and asked.start == before.start:
+                series.ClearField("start")
+                if stored.schedule.start_ms:
+                    series.start.FromMilliseconds(stored.schedule.start_ms)
+                elif (
+                    stored.schedule.every_ms and not stored.row.last_execution and stored.row.scheduled_for_ms > now_ms
+                ):
+                    series.start.FromMilliseconds(stored.row.scheduled_for_ms)
+        self._schedule = self._wanted_schedule()
+        # Whether the one-off's time or the interval's phase changes.
+        self._moves = False
+        if self.job.HasField("run_at"):
+            self._moves = self._moves_run(is_delay=job.HasField("delay"), is_as_before=asked.run == before.run)
+        elif self._schedule and stored.schedule and 0 < self._schedule.every_ms == stored.schedule.every_ms:
+            self._moves = self._moves_interval(is_as_before=asked.start == before.start)
+        self.changes_schedule = self._moves or self._schedule != stored.schedule
+
+    @cached_property
+    def differences(self) -> list[apply_pb2.FieldDifference]:
+        """The differences in everything but the name and the dependencies."""
+        stored, job = self._stored, self.job
+        settings = job_settings(job, recurring=recurs(job))
+        depends = job.WhichOneof("schedule") in (None, "dependencies")
+        if depends:
+            rule = stored.profile.dependency_rule or job_pb2.DEPENDENCY_RULE_ALL_SUCCESS
+            settings = settings._replace(dependency_rule=rule)
+        profile, labels = command_pb2.Profile.FromString(profile_bytes(settings)), dict(job.labels)
+        is_same = (profile, job.payload, labels) == (stored.profile, stored.payload, stored.row.labels)
+        if is_same and not self.changes_schedule:
+            return []
+        row = replace(stored.row, labels=labels)
+        wait = stored.wait if depends else None
+        old = job_message(stored)
+        new = job_message(
+            replace(stored, row=row, profile=profile, schedule=self._schedule, payload=job.payload, wait=wait)
+        )
+        if job.HasField("run_at"):
+            new.run_at.CopyFrom(job.run_at)
+        elif self._moves:
+            old.interval.start.FromMilliseconds(stored.row.scheduled_for_ms)
+            new.interval.start.CopyFrom(job.interval.start)
+        found = differences.between(dict(differences.texts(old)), dict(differences.texts(new)))
+        # A byte that is not UTF-8 reads like its own escape.
+        if not found and job.payload != stored.payload:
+            return [differences.difference("payload", stored.payload.hex(), job.payload.hex())]
+        return found
+
+    def update(self, find: FindCalendar) -> command_pb2.UpdateJob:
+        """Raises InvalidField, with fields relative to the job."""
+        request = job_pb2.UpdateJobRequest(job=self.job)
+        request.update_mask.paths.extend(_MASK)
+        if self.changes_schedule:
+            request.update_mask.paths.append(self.job.WhichOneof("schedule") or "")
+        stored = job_message(self._stored)
+        try:
+            update = update_command(stored, request, self._now_ms, find)
+        except InvalidField as error:
+            error.field = error.field.removeprefix("job.")
+            raise
+        return update or command_pb2.UpdateJob(job=stored.id, etag=stored.etag)
+
+    def _wanted_schedule(self) -> command_pb2.Schedule | None:
+        job = self.job
+        if job.HasField("cron"):
+            schedule = schedule_of_cron(job, job.namespace, self._now_ms)
+            if schedule.every_ms:
+                job.interval.every.FromMilliseconds(schedule.every_ms)
+            return schedule
+        if not job.HasField("interval"):
+            return None
+        low_ms, high_ms = limits.INTERVAL_MIN_MS, limits.INTERVAL_MAX_MS
+        return command_pb2.Schedule(
+            every_ms=validate.duration_ms(job.interval.every, "interval.every", low_ms=low_ms, high_ms=high_ms),
+            end_ms=validate.timestamp_ms(job.interval.end, "interval.end"),
+        )
+
+    def _moves_run(self, *, is_delay: bool, is_as_before: bool) -> bool:
+        stored, now_ms = self._stored, self._now_ms
+        if stored.schedule is not None or stored.wait is not None:
+            return True
+        run_ms, stored_ms = self.job.run_at.ToMilliseconds(), stored.row.scheduled_for_ms
+        # A time in the past means "now", which is as relative as a delay.
+        is_relative = is_delay or run_ms <= now_ms
+        if run_ms == stored_ms or (is_relative and is_as_before) or max(run_ms, stored_ms) <= now_ms:
+            self.job.run_at.FromMilliseconds(stored_ms)
+            return False
+        return True
+
+    def _moves_interval(self, *, is_as_before: bool) -> bool:
+        """For an interval that keeps its length. Sets a missing start, so that other changes keep the phase."""
+        interval, row = self.job.interval, self._stored.row
+        every_ms, tick_ms = interval.every.ToMilliseconds(), row.scheduled_for_ms
+        # Early jitter may have fired a tick that is still to come.
+        begins_later = not is_as_before and tick_ms > self._now_ms + every_ms + self._stored.profile.jitter_ms
+        if not interval.HasField("start"):
+            interval.start.FromMilliseconds(self._now_ms + every_ms if begins_later else tick_ms)
+            return begins_later
+        if row.state in (rows.JOB_COMPLETED, rows.JOB_STARVED):
+            return not is_as_before
+        start_ms = interval.start.ToMilliseconds()
+        return bool((tick_ms - start_ms) % every_ms) or start_ms > tick_ms or (begins_later and start_ms != tick_ms)

@@ -1,0 +1,69 @@
+"""The differences between two versions of a resource, in words for people."""
+
+import json
+import operator
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import takewhile
+from typing import Any
+
+from google.protobuf.descriptor import FieldDescriptor
+from google.protobuf.duration_pb2 import Duration
+from google.protobuf.message import Message
+from google.protobuf.timestamp_pb2 import Timestamp
+
+from raftsched.model.durations import format_duration
+from raftsched.v1.apply_pb2 import FieldDifference
+
+_VALUE_MAX_LENGTH = 120
+# A cut value keeps so many characters before the first one that differs.
+_CONTEXT_LENGTH = 20
+
+
+def between(before: Mapping[str, str], after: Mapping[str, str], prefix: str = "") -> list[FieldDifference]:
+    """Compares two sets of texts by path."""
+    paths = [path for path in {**before, **after} if before.get(path) != after.get(path)]
+    return [difference(prefix + path, before.get(path, ""), after.get(path, "")) for path in paths]
+
+
+def of_sets(field: str, before: Iterable[str], after: Iterable[str]) -> list[FieldDifference]:
+    """Shows only the members that leave and that join."""
+    old, new = set(before), set(after)
+    return [difference(field, ", ".join(sorted(old - new)), ", ".join(sorted(new - old)))] if old != new else []
+
+
+def difference(field: str, before: str, after: str) -> FieldDifference:
+    if max(len(before), len(after)) > _VALUE_MAX_LENGTH:
+        shared = sum(takewhile(bool, map(operator.eq, before, after)))
+        start = max(0, shared - _CONTEXT_LENGTH)
+        end = start + _VALUE_MAX_LENGTH
+        before, after = ("…" * bool(start) + text[start:end] + "…" * (len(text) > end) for text in (before, after))
+    return FieldDifference(field=field, before=before, after=after)
+
+
+def texts(message: Message, prefix: str = "") -> Iterator[tuple[str, str]]:
+    """The path and text of each field that is set."""
+    for field, value in message.ListFields():
+        path = prefix + field.name
+        if isinstance(value, Mapping):
+            yield from ((f"{path}.{key}", value[key] or '""') for key in sorted(value))
+        elif field.is_repeated:
+            yield path, json.dumps([_text(field, item) for item in value], ensure_ascii=False)
+        elif isinstance(value, Message) and not isinstance(value, Duration | Timestamp):
+            yield from texts(value, f"{path}.")
+        else:
+            yield path, _text(field, value)
+
+
+def _text(field: FieldDescriptor, value: Any) -> str:
+    if isinstance(value, Duration):
+        return format_duration(value.ToMilliseconds())
+    if isinstance(value, Timestamp):
+        return value.ToJsonString()
+    if isinstance(value, Message):
+        return ":".join(text for _, text in texts(value))
+    if isinstance(value, bytes):
+        return value.decode(errors="backslashreplace")
+    if field.enum_type is not None:
+        names = field.enum_type.values_by_number
+        return str(names[value].name.removeprefix(names[0].name.removesuffix("UNSPECIFIED")).lower())
+    return str(value)

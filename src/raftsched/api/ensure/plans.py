@@ -1,0 +1,115 @@
+"""The plan for one resource, and the state that all plans of a request are made from."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+
+from raftsched.api.audit.actions import ensured_record
+from raftsched.api.ensure.differences import difference
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import OwnedByOther, RaftschedError
+from raftsched.state.queries.declarations import get_declaration, guard
+from raftsched.store import declared_keys, keys
+from raftsched.store.environment import View
+from raftsched.v1 import apply_pb2
+
+_DIFFERENCES_MAX = 100
+
+
+@dataclass(slots=True)
+class Ground:
+    """One view, the clock, and the terms of the request. `owner` is "namespace/application", or empty."""
+
+    view: View
+    now_ms: int
+    owner: str = ""
+    take_over: bool = False
+    request_id: str = ""
+    # The rows that calendars will have after the request, by name. None stands for a pruned calendar.
+    calendars: dict[str, bytes | None] = field(default_factory=dict)
+    # First ticks by serialized schedule, so that the jobs of a request compute them once.
+    schedules: dict[bytes, command_pb2.NewSchedule] = field(default_factory=dict)
+
+    @classmethod
+    def of(cls, request: apply_pb2.ApplyRequest, view: View, now_ms: int) -> "Ground":
+        owner = f"{request.namespace}/{request.application}" if request.application else ""
+        return cls(view, now_ms, owner, request.take_over, "" if request.dry_run else request.request_id)
+
+    def find_calendar(self, namespace: str, name: str) -> bytes | None:
+        if name in self.calendars:
+            return self.calendars[name]
+        return self.view.get(self.view.tables.calendars, keys.calendar(namespace, name))
+
+
+class Plan:
+    """The answer about one resource and, if `writes` is set, the change that makes the answer true."""
+
+    def __init__(self, ground: Ground, kind: apply_pb2.ResourceKind, namespace: str, name: str) -> None:
+        self.result = apply_pb2.Ensured(kind=kind, name=name, outcome=apply_pb2.ENSURE_OUTCOME_UNCHANGED)
+        stored = get_declaration(ground.view, declared_keys.declaration(kind, namespace, name))
+        declared = stored or command_pb2.Declaration(kind=kind, namespace=namespace, name=name)
+        self.command = command_pb2.Command(ensure=command_pb2.Ensure(declaration=declared))
+        self.change = self.command.ensure
+        self.declared = self.change.declaration
+        self.writes = False
+
+    def adopt(self, first: int, count: int) -> None:
+        """Turns to the jobs that have the name now. A declaration about other jobs says nothing about them."""
+        if first != self.declared.id:
+            old = self.declared
+            old.CopyFrom(
+                command_pb2.Declaration(kind=old.kind, namespace=old.namespace, name=old.name, id=first, count=count)
+            )
+        self.result.id = first
+
+    def times_before(self, position: int) -> command_pb2.AskedTimes | None:
+        """The times that the last request named for a job."""
+        return self.declared.times[position] if position < len(self.declared.times) else None
+
+    def keep_times(self, times: list[command_pb2.AskedTimes]) -> None:
+        """Stores the requested times, unless the jobs themselves show them."""
+        if times != list(self.declared.times):
+            self.writes |= any(one.ByteSize() for one in (*times, *self.declared.times))
+            del self.declared.times[:]
+            self.declared.times.extend(times)
+
+    def create(self, command: command_pb2.Command, outcome: apply_pb2.EnsureOutcome) -> None:
+        """Gives the name to new jobs."""
+        self.change.create.CopyFrom(command.create_jobs)
+        self.change.create.key = ""
+        self.result.outcome, self.result.id = outcome, 0
+
+    def finish(self, ground: Ground) -> "Plan":
+        """Settles the owner, and ties the change to the present state. Raises OwnedByOther."""
+        declared, result = self.declared, self.result
+        if ground.owner and ground.owner != declared.owner:
+            namespace, _, application = declared.owner.partition("/")
+            if declared.owner and not ground.take_over:
+                message = f"{declared.name!r} belongs to the application {application!r} of namespace {namespace!r}"
+                raise OwnedByOther(message, field="name", application=application, namespace=namespace)
+            if result.outcome != apply_pb2.ENSURE_OUTCOME_CREATED:
+                result.differences.append(difference("application", application, ground.owner.partition("/")[2]))
+            declared.owner, declared.remembered = ground.owner, 0
+        if result.differences and result.outcome == apply_pb2.ENSURE_OUTCOME_UNCHANGED:
+            result.outcome = apply_pb2.ENSURE_OUTCOME_UPDATED
+        del result.differences[_DIFFERENCES_MAX:]
+        self.writes |= bool(result.differences or self.change.WhichOneof("op") or self.change.prunes)
+        if self.writes:
+            self.change.guard = guard(ground.view, declared)
+            self.command.audit.CopyFrom(ensured_record(result, declared.namespace))
+        return self
+
+    def drop(self) -> None:
+        """Leaves the resource alone after all."""
+        self.result.outcome, self.result.id, self.writes = apply_pb2.ENSURE_OUTCOME_UNCHANGED, self.declared.id, False
+        self.result.ClearField("differences")
+
+
+@contextmanager
+def within(path: str, *, instead_of: str = "") -> Iterator[None]:
+    """Puts a path before the field of an error."""
+    try:
+        yield
+    except RaftschedError as error:
+        error.field = f"{path}.{error.field.removeprefix(instead_of).lstrip('.')}".strip(".")
+        raise

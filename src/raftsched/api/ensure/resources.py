@@ -1,0 +1,204 @@
+"""Splits a request into its resources, and plans calendars, limits and prunes."""
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import Any, cast
+
+from google.protobuf.message import Message
+
+from raftsched.api import validate
+from raftsched.api.calendar_service import checked_calendar
+from raftsched.api.canonical import canonical_bytes
+from raftsched.api.creation import COMMAND_MAX_BYTES
+from raftsched.api.ensure import differences
+from raftsched.api.ensure.jobs import plan_job
+from raftsched.api.ensure.plans import Ground, Plan, within
+from raftsched.api.ensure.workflows import plan_workflow
+from raftsched.api.limit_service import put_command
+from raftsched.api.unknown_fields import refuse_unknown_fields
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import limits
+from raftsched.model.errors import InvalidField
+from raftsched.state.queries.calendars import get_calendar
+from raftsched.state.queries.declarations import get_declaration, limit_name, owned_keys
+from raftsched.state.rules.idempotency import FINGERPRINT_BYTES
+from raftsched.state.rules.once import was_carried_out
+from raftsched.store import declared_keys, keys, rows
+from raftsched.store.limit_rows import LimitRow, burst_of
+from raftsched.v1 import apply_pb2, calendar_pb2, job_pb2, limit_pb2
+
+RESOURCES_MAX = 100_000
+# The rest of a command is for the request's id and the caller.
+_CHANGE_MAX_BYTES = COMMAND_MAX_BYTES - 4_096
+
+
+@dataclass(frozen=True, slots=True)
+class Resource:
+    """One resource of a request. It is planned again whenever another caller has changed it first."""
+
+    # The resource's field in the request, such as "jobs[3]". A pruned resource has none.
+    path: str
+    key: bytes
+    planner: Callable[[Any, Ground], Plan]
+    wanted: Message
+    uses_calendars: bool = False
+
+    def plan(self, ground: Ground) -> Plan:
+        with within(self.path):
+            plan = self.planner(self.wanted, ground)
+            if plan.command.ByteSize() > _CHANGE_MAX_BYTES:
+                raise InvalidField(f"makes a log entry of more than {_CHANGE_MAX_BYTES:,} bytes")
+        if plan.writes and ground.request_id:
+            once, asked = plan.command.once, canonical_bytes(self.wanted) if self.path else b""
+            once.about, once.key = f"ensure/{self.key.hex()}", ground.request_id
+            once.fingerprint = keys.digest_key((ground.owner.encode(), asked))[:FINGERPRINT_BYTES]
+            if was_carried_out(ground.view, once):
+                plan.drop()
+        return plan
+
+
+def plan_all(request: apply_pb2.ApplyRequest, ground: Ground) -> list[tuple[Resource, Plan]]:
+    """Checks and plans a whole request, in the order in which the changes are to be made."""
+    if len(request.jobs) + len(request.workflows) + len(request.calendars) + len(request.limits) > RESOURCES_MAX:
+        raise InvalidField(
+            f"a request holds at most {RESOURCES_MAX:,} resources", field="jobs", limit=str(RESOURCES_MAX)
+        )
+    refuse_unknown_fields(request)
+    named: dict[bytes, Resource] = {}
+    for resource in _resources(request):
+        if (first := named.setdefault(resource.key, resource)) is not resource:
+            raise InvalidField(f"{first.path} has the same name", field=f"{resource.path}.name")
+    leaving = [key for key in owned_keys(ground.view, ground.owner) if key not in named] if request.prune else []
+    found = [declared for key in leaving if (declared := get_declaration(ground.view, key))]
+    # Jobs and workflows leave before the calendars that they use.
+    found.sort(key=lambda declared: (declared.kind, declared.name))
+    ground.calendars.update({one.name: None for one in found if one.kind == apply_pb2.RESOURCE_KIND_CALENDAR})
+    _check_jobs_together(request, ground)
+    pruned = [Resource("", declared_keys.key_of(declared), _plan_prune, declared) for declared in found]
+    return [(resource, resource.plan(ground)) for resource in (*named.values(), *pruned)]
+
+
+def _resources(request: apply_pb2.ApplyRequest) -> Iterator[Resource]:
+    """Also fills in the namespaces."""
+    namespace, key = request.namespace, declared_keys.declaration
+    for number, given in enumerate(request.calendars):
+        with within(path := f"calendars[{number}]", instead_of="calendar"):
+            _settle_namespace(given, namespace)
+            calendar = checked_calendar(given)
+        yield Resource(path, key(apply_pb2.RESOURCE_KIND_CALENDAR, namespace, given.name), _plan_calendar, calendar)
+    for number, limit in enumerate(request.limits):
+        with within(path := f"limits[{number}]", instead_of="limit"):
+            put = put_command(limit)
+        yield Resource(path, key(apply_pb2.RESOURCE_KIND_LIMIT, "", limit_name(put.scope, put.name)), _plan_limit, put)
+    for number, job in enumerate(request.jobs):
+        with within(path := f"jobs[{number}]"):
+            _settle_namespace(job, namespace)
+            _check_name(job.name)
+        yield Resource(
+            path,
+            key(apply_pb2.RESOURCE_KIND_JOB, namespace, job.name),
+            plan_job,
+            job,
+            bool(job.cron.calendars),
+        )
+    for number, workflow in enumerate(request.workflows):
+        with within(path := f"workflows[{number}]"):
+            _settle_namespace(workflow, namespace)
+            _check_name(workflow.name)
+            for position, node in enumerate(workflow.nodes):
+                with within(f"nodes[{position}].job"):
+                    _settle_namespace(node.job, namespace)
+        uses_calendars = any(node.job.cron.calendars for node in workflow.nodes)
+        yield Resource(
+            path,
+            key(apply_pb2.RESOURCE_KIND_WORKFLOW, namespace, workflow.name),
+            plan_workflow,
+            workflow,
+            uses_calendars,
+        )
+
+
+def _settle_namespace(
+    resource: job_pb2.Job | calendar_pb2.Calendar | apply_pb2.WorkflowDefinition, namespace: str
+) -> None:
+    if resource.namespace not in ("", namespace):
+        raise InvalidField(f"differs from {namespace!r}, the namespace of the request", field="namespace")
+    resource.namespace = namespace
+
+
+def _check_name(name: str) -> None:
+    if not name:
+        raise InvalidField("empty; the name tells which resource to create or update", field="name")
+    validate.check_text(name, limits.NAME_MAX_LENGTH, "name")
+
+
+def _check_jobs_together(request: apply_pb2.ApplyRequest, ground: Ground) -> None:
+    """Raises InvalidField for a job or node that repeats a job's name, or uses a calendar that is to be pruned."""
+    jobs = {f"jobs[{number}]": job for number, job in enumerate(request.jobs)}
+    for number, workflow in enumerate(request.workflows):
+        jobs.update({f"workflows[{number}].nodes[{at}].job": node.job for at, node in enumerate(workflow.nodes)})
+    paths: dict[str, str] = {}
+    for path, job in jobs.items():
+        if job.name and paths.setdefault(job.name, path) != path:
+            raise InvalidField(f"{paths[job.name]} has the same name", field=f"{path}.name")
+        for use in job.cron.calendars:
+            if use.calendar in ground.calendars:
+                raise InvalidField(f"the calendar `{use.calendar}` would be pruned", field=f"{path}.cron.calendars")
+
+
+def _plan_calendar(calendar: calendar_pb2.Calendar, ground: Ground) -> Plan:
+    plan = Plan(ground, apply_pb2.RESOURCE_KIND_CALENDAR, calendar.namespace, calendar.name)
+    stored = get_calendar(ground.view, calendar.namespace, calendar.name)
+    if stored is None:
+        plan.result.outcome = apply_pb2.ENSURE_OUTCOME_CREATED
+    else:
+        plan.result.differences.extend(differences.of_sets("dates", stored.message.dates, calendar.dates))
+        plan.result.differences.extend(differences.of_sets("windows", _windows(stored.message), _windows(calendar)))
+    if stored is None or plan.result.differences:
+        put = plan.change.put_calendar
+        put.calendar, put.replaced = calendar.SerializeToString(deterministic=True), stored.version if stored else 0
+        ground.calendars[calendar.name] = rows.CALENDAR.pack(0) + put.calendar
+    return plan.finish(ground)
+
+
+def _windows(calendar: calendar_pb2.Calendar) -> list[str]:
+    return [f"{window.start.ToJsonString()}/{window.end.ToJsonString()}" for window in calendar.windows]
+
+
+def _plan_limit(put: command_pb2.PutLimit, ground: Ground) -> Plan:
+    plan = Plan(ground, apply_pb2.RESOURCE_KIND_LIMIT, "", limit_name(put.scope, put.name))
+    stored = ground.view.get(ground.view.tables.limits, keys.limit(put.scope, put.name))
+    if stored is None:
+        plan.result.outcome = apply_pb2.ENSURE_OUTCOME_CREATED
+    else:
+        plan.result.differences.extend(differences.between(_limit_texts(LimitRow.unpack(stored)), _limit_texts(put)))
+    if stored is None or plan.result.differences:
+        plan.change.put_limit.CopyFrom(put)
+    return plan.finish(ground)
+
+
+def _limit_texts(limit: LimitRow | command_pb2.PutLimit) -> dict[str, str]:
+    message = limit_pb2.Limit(
+        concurrency=limit.concurrency,
+        rate_per_s=limit.rate / 1000,
+        burst=burst_of(limit.rate, limit.burst),
+        weight=limit.weight or 1,
+    )
+    return dict(differences.texts(message))
+
+
+def _plan_prune(listed: command_pb2.Declaration, ground: Ground) -> Plan:
+    plan = Plan(ground, cast("apply_pb2.ResourceKind", listed.kind), listed.namespace, listed.name)
+    if plan.declared.owner != ground.owner:
+        # Another caller has pruned the resource or taken it over meanwhile.
+        return plan
+    plan.result.outcome, plan.result.id, plan.change.prunes = apply_pb2.ENSURE_OUTCOME_PRUNED, plan.declared.id, True
+    if listed.kind == apply_pb2.RESOURCE_KIND_LIMIT:
+        scope, _, plan.change.delete_limit.name = listed.name.partition("/")
+        plan.change.delete_limit.scope = limit_pb2.LimitScope.Value(f"LIMIT_SCOPE_{scope.upper()}")
+    elif listed.kind == apply_pb2.RESOURCE_KIND_CALENDAR and (
+        stored := get_calendar(ground.view, listed.namespace, listed.name)
+    ):
+        delete = plan.change.delete_calendar
+        delete.namespace, delete.name, delete.replaced = listed.namespace, listed.name, stored.version
+    return plan.finish(ground)

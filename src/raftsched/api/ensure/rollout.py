@@ -1,0 +1,115 @@
+"""Carries out one request: plans everything, then submits a command for each change, a few at a time."""
+
+import asyncio
+from collections.abc import Callable, Iterator
+from typing import TypeVar
+
+from raftsched.api.core_gate import CoreGate
+from raftsched.api.ensure.plans import Ground, Plan
+from raftsched.api.ensure.resources import Resource, plan_all
+from raftsched.api.grpc_types import RpcContext
+from raftsched.api.workflow_lifecycle import wait_for_walks
+from raftsched.model.errors import CalendarChanged, CalendarInUse, EtagMismatch
+from raftsched.state.results import Ensured, Rejected
+from raftsched.v1 import apply_pb2, job_pb2
+
+T = TypeVar("T")
+Step = tuple[Resource, Plan]
+
+# The jobs and bytes that are under way at once, unless a single change has more.
+_BATCH_JOBS = 50
+_BATCH_BYTES = 1024 * 1024
+# A change may lose to other callers so many times. One of them wins in each round.
+_ROUNDS = 100
+
+
+class Rollout:
+    """One per call. The request has a checked namespace and application."""
+
+    def __init__(
+        self,
+        gate: CoreGate,
+        wall_ms: Callable[[], int],
+        planners: asyncio.Semaphore,
+        request: apply_pb2.ApplyRequest,
+        context: RpcContext,
+    ) -> None:
+        self._gate, self._wall_ms, self._planners = gate, wall_ms, planners
+        self._request, self._context = request, context
+        self._results: dict[bytes, apply_pb2.Ensured] = {}
+
+    async def run(self) -> list[apply_pb2.Ensured]:
+        """Returns the effect on each resource."""
+        await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), self._context)
+        steps = await self._on_thread(lambda ground: self._noted(plan_all(self._request, ground)))
+        has_put_calendars = is_contended = False
+        for batch in () if self._request.dry_run else _batches(steps):
+            # Ticks carry the version of their calendars, which is known only once these are stored.
+            is_stale = is_contended or (has_put_calendars and any(one.uses_calendars for one, _ in batch))
+            has_put_calendars |= any(plan.change.HasField("put_calendar") for _, plan in batch)
+            is_contended |= await self._carry_out(await self._plan_again(batch) if is_stale else batch)
+        return list(self._results.values())
+
+    async def _carry_out(self, steps: list[Step]) -> bool:
+        """Returns whether another caller came first with some change."""
+        for round_number in range(_ROUNDS):
+            lost = await self._submit(steps)
+            if not lost:
+                return round_number > 0
+            for _, plan in lost:
+                await wait_for_walks(self._gate, plan.declared.id, self._context)
+            steps = await self._plan_again(lost)
+        raise EtagMismatch("other callers keep changing the same resources; try again")
+
+    async def _submit(self, steps: list[Step]) -> list[Step]:
+        """Returns the steps whose plans were out of date."""
+        commands, lost = [plan.command for _, plan in steps], []
+        for refusal in await self._gate.refusals(commands, self._context):
+            if refusal is not None:
+                raise refusal
+        answers = await self._gate.submit_many(commands, lambda *_: None, self._context)
+        for (resource, plan), (result, _) in zip(steps, answers, strict=True):
+            if isinstance(result, Ensured):
+                plan.result.id = result.id
+            elif not isinstance(result, Rejected) or isinstance(result.error, EtagMismatch | CalendarChanged):
+                lost.append((resource, plan))
+            elif isinstance(result.error, CalendarInUse):
+                plan.result.outcome = apply_pb2.ENSURE_OUTCOME_IN_USE
+            else:
+                result.error.field = resource.path
+                raise result.error
+        return lost
+
+    async def _plan_again(self, steps: list[Step]) -> list[Step]:
+        await self._gate.wait_readable(job_pb2.ReadOptions(), self._context)
+        return await self._on_thread(lambda ground: self._noted([(one, one.plan(ground)) for one, _ in steps]))
+
+    def _noted(self, steps: list[Step]) -> list[Step]:
+        """Keeps the results, and returns the steps that write."""
+        self._results.update({resource.key: plan.result for resource, plan in steps})
+        return [(resource, plan) for resource, plan in steps if plan.writes]
+
+    async def _on_thread(self, work: Callable[[Ground], T]) -> T:
+        def run() -> T:
+            with self._gate.core.store.read() as view:
+                return work(Ground.of(self._request, view, self._wall_ms()))
+
+        # Planners share the interpreter with the core thread, which twenty of them at once would starve.
+        async with self._planners:
+            return await asyncio.to_thread(run)
+
+
+def _batches(steps: list[Step]) -> Iterator[list[Step]]:
+    """Splits the steps in order. A batch holds one kind of resource, since jobs must follow their calendars."""
+    batch: list[Step] = []
+    jobs = size_bytes = kind = 0
+    for resource, plan in steps:
+        if batch and (jobs >= _BATCH_JOBS or size_bytes >= _BATCH_BYTES or plan.result.kind != kind):
+            yield batch
+            batch, jobs, size_bytes = [], 0, 0
+        batch.append((resource, plan))
+        jobs += max(1, plan.declared.count + len(plan.change.create.jobs))
+        size_bytes += plan.change.ByteSize()
+        kind = plan.result.kind
+    if batch:
+        yield batch

@@ -1,0 +1,80 @@
+"""ApplyService: creates or updates resources by name. Each Ensure call is an Apply of one resource."""
+
+import asyncio
+from collections.abc import Callable
+from typing import Any
+
+from raftsched.api import validate
+from raftsched.api.core_gate import CoreGate
+from raftsched.api.ensure.rollout import Rollout
+from raftsched.api.grpc_types import RpcContext
+from raftsched.api.job_settings import DEFAULT_NAMESPACE
+from raftsched.api.level_wait import require_level_2
+from raftsched.api.messages import job_message
+from raftsched.api.unknown_fields import refuse_unknown_fields
+from raftsched.model.errors import InvalidField, RaftschedError
+from raftsched.state.queries.jobs import get_job
+from raftsched.v1 import apply_pb2, apply_pb2_grpc, job_pb2
+
+# Requests that are planned at the same time. With two, one large request holds up no small ones.
+_PLANNERS = 2
+
+
+class ApplyService(apply_pb2_grpc.ApplyServiceServicer):
+    """One per server. `wall_ms` tells what "now" means in a request."""
+
+    def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:
+        self._gate = gate
+        self._wall_ms = wall_ms
+        self._planners = asyncio.Semaphore(_PLANNERS)
+
+    async def Apply(self, request: apply_pb2.ApplyRequest, context: RpcContext) -> apply_pb2.ApplyResponse:
+        request.namespace = request.namespace or DEFAULT_NAMESPACE
+        validate.check_namespace(request.namespace)
+        if request.application:
+            validate.check_queue(request.application, "application")
+        elif request.prune or request.take_over:
+            raise InvalidField("empty; only an application can prune or take over resources", field="application")
+        if request.HasField("request_id"):
+            validate.check_request_id(request.request_id)
+        await require_level_2(self._gate, context)
+        results = await Rollout(self._gate, self._wall_ms, self._planners, request, context).run()
+        return apply_pb2.ApplyResponse(results=results, index=self._gate.answered_index)
+
+    async def EnsureJob(self, request: apply_pb2.EnsureJobRequest, context: RpcContext) -> apply_pb2.EnsureJobResponse:
+        result = await self._ensure(request, "job", request.job.namespace, context)
+        await self._gate.wait_readable(job_pb2.ReadOptions(), context)
+        with self._gate.core.store.read() as view:
+            record = get_job(view, result.id)
+        job = job_message(record) if record is not None else None
+        return apply_pb2.EnsureJobResponse(result=result, job=job, index=self._gate.answered_index)
+
+    async def EnsureWorkflow(
+        self, request: apply_pb2.EnsureWorkflowRequest, context: RpcContext
+    ) -> apply_pb2.EnsureWorkflowResponse:
+        result = await self._ensure(request, "workflow", request.workflow.namespace, context)
+        return apply_pb2.EnsureWorkflowResponse(result=result, index=self._gate.answered_index)
+
+    async def EnsureCalendar(
+        self, request: apply_pb2.EnsureCalendarRequest, context: RpcContext
+    ) -> apply_pb2.EnsureCalendarResponse:
+        result = await self._ensure(request, "calendar", request.calendar.namespace, context)
+        return apply_pb2.EnsureCalendarResponse(result=result, index=self._gate.answered_index)
+
+    async def EnsureLimit(
+        self, request: apply_pb2.EnsureLimitRequest, context: RpcContext
+    ) -> apply_pb2.EnsureLimitResponse:
+        result = await self._ensure(request, "limit", "", context)
+        return apply_pb2.EnsureLimitResponse(result=result, index=self._gate.answered_index)
+
+    async def _ensure(self, request: Any, field: str, namespace: str, context: RpcContext) -> apply_pb2.Ensured:
+        await asyncio.to_thread(refuse_unknown_fields, request)
+        validate.check_namespace(namespace or DEFAULT_NAMESPACE, f"{field}.namespace")
+        request_id = request.request_id if request.HasField("request_id") else None
+        whole = apply_pb2.ApplyRequest(namespace=namespace, dry_run=request.dry_run, request_id=request_id)
+        getattr(whole, f"{field}s").append(getattr(request, field))
+        try:
+            return (await self.Apply(whole, context)).results[0]
+        except RaftschedError as error:
+            error.field = error.field.replace(f"{field}s[0]", field, 1)
+            raise

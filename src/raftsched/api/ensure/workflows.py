@@ -1,0 +1,168 @@
+"""Plans a workflow: leave it alone, update its nodes, or give its name to a new workflow."""
+
+import copy
+from collections.abc import Mapping, Sequence
+
+from raftsched.api.ensure import differences
+from raftsched.api.ensure.comparison import Comparison, asked_times, asks_for_another_run, recurs
+from raftsched.api.ensure.jobs import holds_name, rule_text
+from raftsched.api.ensure.plans import Ground, Plan, within
+from raftsched.api.workflows import check_graph, create_workflow_command
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import InvalidField, NameTaken, WorkflowNotFound
+from raftsched.state.queries.declarations import get_declaration
+from raftsched.state.queries.jobs import JobRecord, find_job_by_name
+from raftsched.state.queries.workflow_runs import Graph
+from raftsched.state.queries.workflows import NodeRecord, list_nodes, workflow_size
+from raftsched.store import declared_keys, keys, rows
+from raftsched.v1 import apply_pb2, workflow_pb2
+
+# The nodes of a workflow change in one command. Beyond so many updates, a new workflow is far less work.
+UPDATES_MAX = 500
+
+Nodes = Sequence[workflow_pb2.WorkflowNode]
+
+
+def plan_workflow(wanted: apply_pb2.WorkflowDefinition, ground: Ground) -> Plan:
+    """Raises errors whose fields are relative to the definition, which has a namespace and a name."""
+    check_graph(wanted.nodes)
+    plan = Plan(ground, apply_pb2.RESOURCE_KIND_WORKFLOW, wanted.namespace, wanted.name)
+    if wanted.adopt_id and not plan.declared.id:
+        _adopt(plan, wanted, ground)
+    plan.result.id = first = plan.declared.id
+    size = workflow_size(ground.view, first) or 0
+    found = list_nodes(ground.view, first, size, first=0, limit=size, max_bytes=keys.MAX_ID).items
+    stored = {node.name: node for node in found}
+    states = {node.job.row.state for node in found if node.job}
+    times = {}
+    for number, node in enumerate(wanted.nodes):
+        with within(f"nodes[{number}].job"):
+            times[node.name] = asked_times(node.job)
+
+    if plan.declared.has_run or rows.JOB_FIRED in states:
+        command = _creation(wanted.nodes, ground)
+        if not _asks_for_another_run(plan, wanted.nodes, stored, ground):
+            plan.result.outcome = apply_pb2.ENSURE_OUTCOME_ALREADY_RAN
+            return plan.finish(ground)
+        plan.create(command, apply_pb2.ENSURE_OUTCOME_REPLACED)
+        _keep_pauses(plan, wanted.nodes, stored, ground)
+    elif states <= {rows.JOB_CANCELLED}:
+        outcome = apply_pb2.ENSURE_OUTCOME_REVIVED if states else apply_pb2.ENSURE_OUTCOME_CREATED
+        plan.create(_creation(wanted.nodes, ground), outcome)
+    else:
+        _compare(plan, wanted.nodes, stored, ground)
+    if plan.change.HasField("create"):
+        _check_job_names(wanted, first, ground)
+        plan.keep_times(list(times.values()))
+    else:
+        plan.keep_times([times[name] for name in stored])
+    return plan.finish(ground)
+
+
+def _adopt(plan: Plan, wanted: apply_pb2.WorkflowDefinition, ground: Ground) -> None:
+    size = workflow_size(ground.view, wanted.adopt_id)
+    if size is None:
+        raise WorkflowNotFound(field="adopt_id", workflow_id=str(wanted.adopt_id))
+    if named := get_declaration(ground.view, declared_keys.workflow_name(wanted.adopt_id)):
+        raise InvalidField(f"workflow {wanted.adopt_id} already has the name {named.name!r}", field="adopt_id")
+    plan.adopt(wanted.adopt_id, size)
+    plan.result.differences.append(differences.difference("name", "", wanted.name))
+
+
+def _asks_for_another_run(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ground: Ground) -> bool:
+    """Every root must ask for it: a new time for one root is no reason to repeat the others."""
+    known = {times.run: times for times in plan.declared.times}
+    return all(
+        asks_for_another_run(
+            node.job, _live_job(stored, node.name), known.get(asked_times(node.job).run), ground.now_ms
+        )
+        for node in nodes
+        if not node.depends_on
+    )
+
+
+def _compare(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ground: Ground) -> None:
+    live = [name for name in stored if _live_job(stored, name)]
+    reshaped = differences.of_sets("nodes", live, (node.name for node in nodes))
+    settings = []
+    compared: dict[int, Comparison] = {}
+    for number, node in enumerate(nodes):
+        if (job := _live_job(stored, node.name)) is None:
+            continue
+        prefix = f"nodes.{node.name}."
+        reshaped += differences.of_sets(f"{prefix}depends_on", stored[node.name].depends_on, node.depends_on)
+        old = _shape(job.profile.dependency_rule, job.profile.namespace, job.row.name, job.schedule is not None)
+        reshaped += differences.between(
+            old, _shape(node.rule, node.job.namespace, node.job.name, recurs(node.job)), prefix
+        )
+        with within(f"nodes[{number}].job"):
+            compared[number] = Comparison(job, node.job, plan.times_before(job.id - plan.declared.id), ground.now_ms)
+            settings += [
+                apply_pb2.FieldDifference(field=prefix + one.field, before=one.before, after=one.after)
+                for one in compared[number].differences
+                if not one.field.startswith(("dependencies.", "namespace"))
+            ]
+        plan.result.paused |= job.row.state in rows.PAUSED_STATES
+    plan.result.differences.extend(reshaped + settings)
+    changed = {number: one for number, one in compared.items() if one.differences}
+    # Roots share their ticks only if their schedules change together.
+    rescheduled = {one.changes_schedule for one in compared.values() if recurs(one.job)}
+    if reshaped or len(live) < len(stored) or len(changed) > UPDATES_MAX or len(rescheduled) > 1:
+        plan.create(
+            _creation(_with_kept_times(plan, nodes, stored, compared, ground), ground),
+            apply_pb2.ENSURE_OUTCOME_REPLACED,
+        )
+        _keep_pauses(plan, nodes, stored, ground)
+        return
+    for number, one in changed.items():
+        with within(f"nodes[{number}].job"):
+            plan.change.updates.append(one.update(ground.find_calendar))
+
+
+def _shape(rule: int, namespace: str, name: str, has_schedule: bool) -> dict[str, str]:
+    """The properties of a node that no update can change."""
+    return {"rule": rule_text(rule), "namespace": namespace, "name": name, "recurring": "yes" if has_schedule else "no"}
+
+
+def _with_kept_times(
+    plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], compared: Mapping[int, Comparison], ground: Ground
+) -> Nodes:
+    """The nodes of a replacement, whose delays and intervals go on instead of starting anew."""
+    kept = [copy.deepcopy(node) for node in nodes]
+    root = next((job for name in stored if (job := _live_job(stored, name)) and job.schedule), None)
+    for number, node in enumerate(kept):
+        if recurs(node.job) and root is not None:
+            with within(f"nodes[{number}].job"):
+                node.job.CopyFrom(
+                    Comparison(root, node.job, plan.times_before(root.id - plan.declared.id), ground.now_ms).job
+                )
+        elif not recurs(node.job) and number in compared:
+            node.job.CopyFrom(compared[number].job)
+    return kept
+
+
+def _keep_pauses(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ground: Ground) -> None:
+    """Pauses the successor of each paused node. The new nodes and all roots of a paused workflow are paused too."""
+    notes = {name: old.job.pause_note for name, old in stored.items() if old.job and old.job.paused_ms}
+    is_paused = bool(notes) and Graph(ground.view, plan.declared.id).is_paused
+    for position, node in enumerate(nodes):
+        if node.name in notes or (is_paused and not (node.depends_on and _live_job(stored, node.name))):
+            plan.change.pauses.add(job=position, note=notes.get(node.name, next(iter(notes.values()))))
+    plan.result.paused = bool(plan.change.pauses)
+
+
+def _check_job_names(wanted: apply_pb2.WorkflowDefinition, replaced: int, ground: Ground) -> None:
+    for number, node in enumerate(wanted.nodes):
+        holder = find_job_by_name(ground.view, wanted.namespace, node.job.name) if node.job.name else None
+        if holder is not None and holds_name(holder) and not (replaced and holder.workflow == replaced):
+            message = f"Job {holder.id} of this namespace has the name {node.job.name!r}."
+            raise NameTaken(message, field=f"nodes[{number}].job.name", job_id=str(holder.id))
+
+
+def _live_job(stored: Mapping[str, NodeRecord], name: str) -> JobRecord | None:
+    job = stored[name].job if name in stored else None
+    return job if job is not None and job.row.state != rows.JOB_CANCELLED else None
+
+
+def _creation(nodes: Nodes, ground: Ground) -> command_pb2.Command:
+    return create_workflow_command(nodes, "unused", ground.now_ms, ground.find_calendar)

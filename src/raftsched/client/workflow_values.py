@@ -1,0 +1,139 @@
+"""Workflows and their runs, as the client returns them."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from enum import StrEnum
+
+from raftsched.client.convert import execution_value
+from raftsched.client.fields import enum_value, optional_time, span_value, time_value
+from raftsched.client.policies import DependencyRule
+from raftsched.client.values import Execution, SkipReason
+from raftsched.v1 import execution_pb2, job_pb2, workflow_pb2
+
+
+class WorkflowState(StrEnum):
+    """ACTIVE and COMPLETED workflows begin no further run: their last run is under way, or has ended."""
+
+    UNSPECIFIED = "UNSPECIFIED"
+    SCHEDULED = "SCHEDULED"
+    ACTIVE = "ACTIVE"
+    PAUSED = "PAUSED"
+    COMPLETED = "COMPLETED"
+    CANCELLED = "CANCELLED"
+
+
+class RunState(StrEnum):
+    """The state of a workflow's run, or of a node in it. A FAILED node has a dead letter."""
+
+    UNSPECIFIED = "UNSPECIFIED"
+    WAITING = "WAITING"
+    PENDING = "PENDING"
+    RUNNING = "RUNNING"
+    RETRYING = "RETRYING"
+    SUCCEEDED = "SUCCEEDED"
+    FAILED = "FAILED"
+    UPSTREAM_FAILED = "UPSTREAM_FAILED"
+    SKIPPED = "SKIPPED"
+    CANCELLED = "CANCELLED"
+    PAUSED = "PAUSED"
+    NO_RECORD = "NO_RECORD"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NodeRun:
+    """A node in one run."""
+
+    name: str
+    job_id: int
+    handler: str
+    depends_on: tuple[str, ...]
+    rule: DependencyRule
+    state: RunState
+    execution: Execution | None
+    skip_reason: SkipReason | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class WorkflowRun:
+    """One pass through a workflow's graph."""
+
+    scheduled_for: datetime
+    state: RunState
+    # The number of nodes in each state that occurs.
+    counts: Mapping[RunState, int]
+    # The names of the first 10 FAILED nodes.
+    failed_nodes: tuple[str, ...]
+    start_time: datetime | None
+    end_time: datetime | None
+    # Only Client.workflow_run returns the nodes.
+    nodes: tuple[NodeRun, ...] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class WorkflowInfo:
+    """A workflow as a whole. Workflows of create_workflow have no name."""
+
+    id: int
+    namespace: str
+    name: str
+    application: str
+    state: WorkflowState
+    node_count: int
+    first_node: str
+    cron: str | None
+    time_zone: str
+    every: timedelta | None
+    create_time: datetime
+    next_run_time: datetime | None
+    last_run: WorkflowRun | None
+    pause_note: str
+
+
+def workflow_value(workflow: workflow_pb2.Workflow) -> WorkflowInfo:
+    return WorkflowInfo(
+        id=workflow.id,
+        namespace=workflow.namespace,
+        name=workflow.name,
+        application=workflow.application,
+        state=enum_value(WorkflowState, workflow_pb2.WorkflowState.Name, workflow.state, "WORKFLOW_STATE_"),
+        node_count=workflow.node_count,
+        first_node=workflow.first_node,
+        cron=workflow.cron.expression or None,
+        time_zone=workflow.cron.time_zone,
+        every=span_value(workflow.interval.every) or None,
+        create_time=time_value(workflow.create_time),
+        next_run_time=optional_time(workflow, "next_run_time"),
+        last_run=run_value(workflow.last_run) if workflow.HasField("last_run") else None,
+        pause_note=workflow.pause_note,
+    )
+
+
+def run_value(run: workflow_pb2.WorkflowRun, nodes: tuple[NodeRun, ...] = ()) -> WorkflowRun:
+    return WorkflowRun(
+        scheduled_for=time_value(run.scheduled_for),
+        state=_state(run.state),
+        counts={_state(one.state): one.count for one in run.counts},
+        failed_nodes=tuple(run.failed_nodes),
+        start_time=optional_time(run, "start_time"),
+        end_time=optional_time(run, "end_time"),
+        nodes=nodes,
+    )
+
+
+def node_run_value(node: workflow_pb2.NodeRun) -> NodeRun:
+    reason = enum_value(SkipReason, execution_pb2.SkipReason.Name, node.skip_reason, "SKIP_REASON_")
+    return NodeRun(
+        name=node.name,
+        job_id=node.job_id,
+        handler=node.handler,
+        depends_on=tuple(node.depends_on),
+        rule=enum_value(DependencyRule, job_pb2.DependencyRule.Name, node.rule, "DEPENDENCY_RULE_"),
+        state=_state(node.state),
+        execution=execution_value(node.execution) if node.HasField("execution") else None,
+        skip_reason=reason if node.skip_reason else None,
+    )
+
+
+def _state(number: int) -> RunState:
+    return enum_value(RunState, workflow_pb2.RunState.Name, number, "RUN_STATE_")

@@ -1,0 +1,99 @@
+"""ChangeWorkflow and TriggerWorkflow: actions on a workflow as a whole."""
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import IdempotencyConflict, InvalidField, JobStateForbids, OverlapRefused, WorkflowNotFound
+from raftsched.model.limits import PAUSE_NOTE_MAX_LENGTH
+from raftsched.state.commands import trigger, update, walks
+from raftsched.state.context import ApplyContext
+from raftsched.state.queries.declarations import is_changing
+from raftsched.state.queries.workflows import find_workflow, workflow_size
+from raftsched.state.results import WorkflowChanged
+from raftsched.state.rules import declarations, idempotency, overlap
+from raftsched.store import declared_keys, keys, rows
+from raftsched.v1 import execution_pb2
+from raftsched.v1.apply_pb2 import RESOURCE_KIND_WORKFLOW
+
+_ACTIONS = (
+    command_pb2.WALK_ACTION_PAUSE,
+    command_pb2.WALK_ACTION_RESUME,
+    command_pb2.WALK_ACTION_CANCEL,
+    command_pb2.WALK_ACTION_DELETE,
+)
+_OVER = (rows.JOB_CANCELLED, rows.JOB_FIRED, rows.JOB_UPSTREAM_FAILED)
+
+
+def apply_change_workflow(context: ApplyContext, command: command_pb2.ChangeWorkflow) -> WorkflowChanged:
+    """Raises InvalidField, WorkflowNotFound or JobStateForbids, having written nothing."""
+    if command.action not in _ACTIONS:
+        raise InvalidField("is not an action on a workflow", field="action")
+    if len(command.note) > PAUSE_NOTE_MAX_LENGTH:
+        raise InvalidField(f"is longer than {PAUSE_NOTE_MAX_LENGTH} characters", field="note")
+    workflow = find_workflow(context.writer, command.workflow)
+    size = workflow_size(context.writer, workflow) or 0
+    if command.action == command_pb2.WALK_ACTION_DELETE:
+        # A name alone is left of a one-off workflow that retention has removed.
+        named = command.workflow
+        if named.name:
+            declarations.forget(context, declared_keys.declaration(RESOURCE_KIND_WORKFLOW, named.namespace, named.name))
+        elif (declared := declarations.of_workflow(context, workflow)) is not None:
+            declarations.forget(context, declared_keys.key_of(declared))
+    else:
+        is_over = all(job_row[rows.JOB_STATE] in _OVER for job_row in _jobs(context, workflow).values())
+        if is_over and command.action != command_pb2.WALK_ACTION_CANCEL:
+            raise JobStateForbids("no node of the workflow is left to run", workflow_id=str(workflow))
+    walks.begin(context, command.action, workflow, size, command.note)
+    return WorkflowChanged(workflow)
+
+
+def apply_trigger_workflow(context: ApplyContext, command: command_pb2.TriggerWorkflow) -> WorkflowChanged:
+    """Raises WorkflowNotFound, IdempotencyConflict, JobStateForbids or OverlapRefused, having written nothing."""
+    remembered = declared_keys.triggered(command)
+    known = context.writer.get(context.tables.idempotency, remembered)
+    if known is not None:
+        workflow, time_ms, ignored_overlap = keys.unpack_ids(known)
+        if ignored_overlap != command.ignore_overlap:
+            raise IdempotencyConflict(field="request_id", workflow_id=str(workflow))
+        return WorkflowChanged(workflow, time_ms)
+    workflow = find_workflow(context.writer, command.workflow)
+    roots = {
+        job_key: job_row
+        for job_key, job_row in _jobs(context, workflow).items()
+        if job_row[rows.JOB_STATE] not in _OVER and not context.catalog.profile(job_row[rows.JOB_PROFILE]).depends
+    }
+    if not roots:
+        raise JobStateForbids("the workflow is cancelled or has had its only run", workflow_id=str(workflow))
+    if is_changing(context.writer, workflow):
+        raise JobStateForbids("the workflow is being changed; try again", workflow_id=str(workflow))
+    if any(job_row[rows.JOB_STATE] == rows.JOB_PAUSED for job_row in roots.values()):
+        raise JobStateForbids("the workflow is paused; resume it first", workflow_id=str(workflow))
+    if all(job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE for job_row in roots.values()):
+        time_ms = context.now_ms
+        for job_key in roots:
+            update.apply_reschedule_job(context, command_pb2.RescheduleJob(job=keys.unpack_id(job_key), due_ms=time_ms))
+    else:
+        time_ms = _start(context, roots, ignore_overlap=command.ignore_overlap)
+    idempotency.put(context, remembered, keys.pack_ids((workflow, time_ms, command.ignore_overlap)))
+    return WorkflowChanged(workflow, time_ms)
+
+
+def _jobs(context: ApplyContext, workflow: int) -> dict[bytes, bytes]:
+    size = workflow_size(context.writer, workflow)
+    if size is None:
+        raise WorkflowNotFound(workflow_id=str(workflow))
+    return dict(context.writer.get_many(context.tables.jobs, keys.pack_id_range(workflow, size)))
+
+
+def _start(context: ApplyContext, roots: dict[bytes, bytes], *, ignore_overlap: bool) -> int:
+    """Starts all roots for one scheduled time, since the other nodes join their upstreams by it."""
+    time_ms = context.now_ms
+    for job_key, job_row in roots.items():
+        if not ignore_overlap and overlap.is_refused(context, job_key, job_row):
+            raise OverlapRefused(
+                "A root of the workflow has not finished its last run.", job=str(keys.unpack_id(job_key))
+            )
+        time_ms = trigger.free_time_ms(context, job_key, job_row, time_ms)
+    cause = execution_pb2.EXECUTION_CAUSE_TRIGGER
+    for job_key, job_row in roots.items():
+        overlap.start(context, job_key, job_row, time_ms, cause, ignore_overlap=ignore_overlap)
+        context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_LAST_TRIGGER), keys.pack_id(time_ms))
+    return time_ms

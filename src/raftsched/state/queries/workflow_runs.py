@@ -1,0 +1,200 @@
+"""The runs of a workflow, put together from the occurrence records of its jobs. Nothing is stored for a run."""
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from itertools import islice
+
+from raftsched.model.errors import WorkflowNotFound
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.queries.declarations import graph_work
+from raftsched.state.queries.executions import ExecutionRecord, execution_record
+from raftsched.state.queries.occurrences import OccurrencePosition, OccurrenceRecord, list_occurrences
+from raftsched.state.queries.workflows import node_name, workflow_size
+from raftsched.store import keys, rows
+from raftsched.store.environment import View
+from raftsched.store.executions import ExecutionReader
+from raftsched.store.graph_rows import Instance, InstanceState, Wait, WorkKind
+from raftsched.v1 import execution_pb2
+from raftsched.v1 import workflow_pb2 as states
+
+_OF_EXECUTION: dict[int, states.RunState] = {
+    ExecutionState.PENDING: states.RUN_STATE_PENDING,
+    ExecutionState.LEASED: states.RUN_STATE_RUNNING,
+    ExecutionState.RUNNING: states.RUN_STATE_RUNNING,
+    ExecutionState.FAILED: states.RUN_STATE_RETRYING,
+    ExecutionState.SNOOZED: states.RUN_STATE_RETRYING,
+    ExecutionState.SUCCEEDED: states.RUN_STATE_SUCCEEDED,
+    ExecutionState.DEAD_LETTER: states.RUN_STATE_FAILED,
+    ExecutionState.CANCELLED: states.RUN_STATE_CANCELLED,
+}
+_OF_UNFIRED_JOB = {
+    rows.JOB_CANCELLED: states.RUN_STATE_CANCELLED,
+    rows.JOB_PAUSED: states.RUN_STATE_PAUSED,
+    rows.JOB_HELD: states.RUN_STATE_PAUSED,
+}
+_BUSY = frozenset({states.RUN_STATE_PENDING, states.RUN_STATE_RUNNING, states.RUN_STATE_RETRYING})
+UNFINISHED = _BUSY | {states.RUN_STATE_WAITING, states.RUN_STATE_PAUSED}
+# The first of these that a node has is the state of a finished run.
+_ENDS = (states.RUN_STATE_FAILED, states.RUN_STATE_CANCELLED, states.RUN_STATE_SUCCEEDED)
+_WORK_LOOKED_AT = 1_000
+
+
+@dataclass(frozen=True, slots=True)
+class GraphNode:
+    """`row` is None once the job has been removed. `upstreams` are positions in the workflow."""
+
+    name: str
+    job: int
+    row: rows.JobRow | None
+    wait: Wait | None
+    upstreams: Sequence[int]
+
+
+@dataclass(frozen=True, slots=True)
+class Cell:
+    """One node in one run."""
+
+    state: states.RunState
+    execution: ExecutionRecord | None = None
+    skip_reason: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Run:
+    """One cell for each node, in the workflow's order."""
+
+    scheduled_for_ms: int
+    cells: Sequence[Cell]
+
+    @property
+    def state(self) -> states.RunState:
+        found = {cell.state for cell in self.cells}
+        if states.RUN_STATE_PAUSED in found and not found & _BUSY:
+            return states.RUN_STATE_PAUSED
+        if found & UNFINISHED:
+            return states.RUN_STATE_RUNNING if any(cell.execution for cell in self.cells) else states.RUN_STATE_WAITING
+        return next((state for state in _ENDS if state in found), states.RUN_STATE_SKIPPED)
+
+
+class Graph:
+    """The nodes of a workflow in one view. Raises WorkflowNotFound."""
+
+    def __init__(self, view: View, workflow: int) -> None:
+        self.view, self.id = view, workflow
+        self.nodes = [self._node(position) for position in range(workflow_size(view, workflow) or 0)]
+        # The rows of the jobs that still exist, and of the roots among them, by id.
+        self.jobs = {node.job: node.row for node in self.nodes if node.row}
+        self.roots = {node.job: node.row for node in self.nodes if node.row and not node.wait}
+        if not self.jobs:
+            raise WorkflowNotFound(workflow_id=str(workflow))
+        self.recurs = any(node.wait.recurring if node.wait else node.row and node.row.schedule for node in self.nodes)
+        self._downstreams: dict[int, list[int]] = defaultdict(list)
+        for position, node in enumerate(self.nodes):
+            for upstream in node.upstreams:
+                self._downstreams[upstream].append(position)
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether pauses keep the roots from firing or, after their last run, keep all other nodes from starting."""
+        live = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_BLOCKED, *rows.PAUSED_STATES)
+        for jobs in (self.roots, self.jobs):
+            if found := {row.state for row in jobs.values()}.intersection(live):
+                return found.issubset(rows.PAUSED_STATES)
+        return False
+
+    def runs(self, before_ms: int, limit: int) -> list[Run]:
+        """Up to `limit` runs before that time, newest first."""
+        if not self.recurs:
+            run = self.coming_run()
+            return [run] if run.scheduled_for_ms < before_ms and any(cell.execution for cell in run.cells) else []
+        newest = {job: list(islice(self._records(job, 0, before_ms, limit), limit)) for job in self.roots or self.jobs}
+        times_ms = sorted({one.scheduled_for_ms for found in newest.values() for one in found}, reverse=True)[:limit]
+        if not times_ms:
+            return []
+        columns = []
+        for node in self.nodes:
+            records = newest.get(node.job) or self._records(node.job, times_ms[-1], times_ms[0] + 1, limit)
+            columns.append(_by_time(list(records), times_ms))
+        work = islice(graph_work(self.view), _WORK_LOOKED_AT)
+        untold = {(one.job, one.instance) for one in work if one.kind == WorkKind.TELL}
+        return [self._run(time_ms, [column.get(time_ms) for column in columns], untold) for time_ms in times_ms]
+
+    def coming_run(self) -> Run:
+        """The only run of a one-off workflow, or the run that a recurring workflow waits for."""
+        time_ms = min(row.scheduled_for_ms or row.created_ms for row in (self.roots or self.jobs).values())
+        return Run(time_ms, [_unfired(node) if self.recurs else self._only_cell(node) for node in self.nodes])
+
+    def _node(self, position: int) -> GraphNode:
+        view, job = self.view, self.id + position
+        job_row, header = (view.get(table, keys.pack_id(job)) for table in (view.tables.jobs, view.tables.waits))
+        wait = Wait.unpack(header) if header else None
+        upstreams = [upstream - self.id for upstream in keys.unpack_ids(wait.upstreams)] if wait else []
+        row = rows.JobRow.unpack(job_row) if job_row else None
+        return GraphNode(node_name(view, self.id, position), job, row, wait, upstreams)
+
+    def _records(self, job: int, start_ms: int, before_ms: int, page_size: int) -> Iterator[OccurrenceRecord]:
+        # The executions of a dependent job are all indexed by time, so its chain need not be walked.
+        chain = self.roots[job].last_execution if job in self.roots else 0
+        position: OccurrencePosition | None = OccurrencePosition(before_ms, chain)
+        while position is not None:
+            page = list_occurrences(self.view, job, start_ms=start_ms, position=position, limit=page_size)
+            yield from page.items
+            position = page.next
+
+    def _only_cell(self, node: GraphNode) -> Cell:
+        if node.row is not None:
+            execution_row = ExecutionReader(self.view).get(keys.pack_id(node.row.last_execution))
+            if execution_row is not None:
+                execution = execution_record(self.view, node.row.last_execution, execution_row, {})
+                return Cell(_OF_EXECUTION[execution.row.status], execution)
+            if node.row.state == rows.JOB_UPSTREAM_FAILED:
+                return Cell(states.RUN_STATE_UPSTREAM_FAILED)
+        return _unfired(node)
+
+    def _run(self, time_ms: int, cells: list[Cell | None], untold: set[tuple[int, int]]) -> Run:
+        """Fills in the nodes without a record: they wait if the run can still reach them."""
+        reaching = []
+        for position, node in enumerate(self.nodes):
+            if cells[position] is None and self._awaits(node, time_ms):
+                cells[position] = _unfired(node)
+            cell = cells[position]
+            if cell is not None and (cell.state in UNFINISHED or (node.job, time_ms) in untold):
+                reaching.append(position)
+        while reaching:
+            for position in self._downstreams[reaching.pop()]:
+                if cells[position] is None:
+                    cells[position] = _unfired(self.nodes[position])
+                    reaching.append(position)
+        return Run(time_ms, [cell or Cell(states.RUN_STATE_NO_RECORD) for cell in cells])
+
+    def _awaits(self, node: GraphNode, time_ms: int) -> bool:
+        if node.wait is None:
+            return node.row is not None and node.row.state == rows.JOB_WAITING and node.row.scheduled_for_ms <= time_ms
+        value = self.view.get(self.view.tables.waits, keys.pack_ids((node.job, time_ms)))
+        return value is not None and Instance.unpack(value).state == InstanceState.OPEN
+
+
+def _unfired(node: GraphNode) -> Cell:
+    if node.row is None:
+        return Cell(states.RUN_STATE_NO_RECORD)
+    return Cell(_OF_UNFIRED_JOB.get(node.row.state, states.RUN_STATE_WAITING))
+
+
+def _by_time(records: Sequence[OccurrenceRecord], times_ms: Sequence[int]) -> dict[int, Cell]:
+    """A node's cells. A skipped range gives one to each time that it covers."""
+    cells = {record.scheduled_for_ms: _cell(record) for record in records}
+    for record in records:
+        for time_ms in times_ms if record.count > 1 else ():
+            if record.scheduled_for_ms < time_ms <= record.last_ms:
+                cells.setdefault(time_ms, cells[record.scheduled_for_ms])
+    return cells
+
+
+def _cell(record: OccurrenceRecord) -> Cell:
+    if record.execution is not None:
+        return Cell(_OF_EXECUTION[record.execution.row.status], record.execution)
+    if record.queued:
+        return Cell(states.RUN_STATE_WAITING)
+    is_unmet = record.skipped == execution_pb2.SKIP_REASON_UPSTREAM
+    return Cell(states.RUN_STATE_UPSTREAM_FAILED if is_unmet else states.RUN_STATE_SKIPPED, skip_reason=record.skipped)

@@ -1,0 +1,45 @@
+"""The keys of the table `declared`: resources that are kept by name, their owners, and walks over workflows."""
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.store import keys
+
+# (prefix, number u64) -> the key of a declaration whose jobs have run and are gone, oldest first.
+REMEMBERED = b"R"
+# (prefix, profile u32, job u64) -> the key of a walk that waits for an execution of that job and profile to end.
+PARKED = b"P"
+
+
+def declaration(kind: int, namespace: str, name: str) -> bytes:
+    """-> internal.v1.Declaration."""
+    return b"D" + bytes((kind,)) + keys.job_name(namespace, name)
+
+
+def key_of(declared: command_pb2.Declaration) -> bytes:
+    return declaration(declared.kind, declared.namespace, declared.name)
+
+
+def owned_by(owner: str) -> bytes:
+    """Followed by the key of a declaration -> empty."""
+    return b"O" + keys.digest_key((owner.encode(),))
+
+
+def workflow_name(workflow: int) -> bytes:
+    """-> internal.v1.Declaration with only kind, namespace and name. The row stays as long as the workflow."""
+    return b"N" + keys.pack_id(workflow)
+
+
+def walks_of(first: int) -> bytes:
+    """The prefix of the walks over the jobs from this id on."""
+    return b"W" + keys.pack_id(first)
+
+
+def walk(first: int, token: int) -> bytes:
+    """-> internal.v1.Walk."""
+    return walks_of(first) + keys.pack_id(token)
+
+
+def triggered(command: command_pb2.TriggerWorkflow) -> bytes:
+    """A key of `idempotency` -> (workflow u64, scheduled_for_ms u64, ignore_overlap u64)."""
+    workflow = command.workflow
+    parts = ("workflow", str(workflow.id), workflow.namespace, workflow.name, command.key)
+    return keys.digest_key(part.encode() for part in parts)

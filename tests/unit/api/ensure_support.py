@@ -1,0 +1,73 @@
+"""The SDK against a node in this process, whose time and worker the test drives."""
+
+import asyncio
+from collections.abc import Awaitable, Collection
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from typing import Any, TypeVar
+
+from raftsched.client import DependencyRule, Ensured, JobSpec, Node, WorkflowSpec
+from raftsched.internal.v1 import command_pb2
+from raftsched.state.results import Leased
+from tests.unit.api.support import START_MS, Api
+
+T = TypeVar("T")
+MINUTE = timedelta(minutes=1)
+START = datetime.fromtimestamp(START_MS / 1000, UTC)
+
+
+def etl(*more: Node, **root: Any) -> WorkflowSpec:
+    """extract -> load -> mail, where mail runs whatever has happened."""
+    nodes = [
+        Node("extract", JobSpec("extract", **(root or {"cron": "* * * * *"}))),
+        Node("load", JobSpec("load"), depends_on=["extract"]),
+        Node("mail", JobSpec("mail"), depends_on=["load"], rule=DependencyRule.ALL_DONE),
+    ]
+    return WorkflowSpec("etl", [*nodes, *more])
+
+
+def differences(result: Ensured) -> dict[str, tuple[str, str]]:
+    return {one.field: (one.before, one.after) for one in result.differences}
+
+
+def lease(api: Api, after_s: int = 0) -> Leased:
+    """Lets time pass, and leases everything that is due."""
+    api.core.now_ms += after_s * 1000
+    api.core.fire()
+    return api.core.lease(api.core.open_session())
+
+
+def run_all(api: Api, after_s: int = 0, failing: Collection[str] = ()) -> list[tuple[str, int]]:
+    """Works until nothing is ready. Returns each handler with its scheduled time, in seconds since the start."""
+    api.core.now_ms += after_s * 1000
+    ran = []
+    while (leased := lease(api)).executions:
+        for execution, profile, time_ms in zip(
+            leased.executions, leased.profiles, leased.scheduled_for_ms, strict=True
+        ):
+            handler = leased.settings[profile].handler
+            ran.append((handler, (time_ms - START_MS) // 1000))
+            (api.core.fail if handler in failing else api.core.succeed)(replace(leased, executions=[execution]))
+    api.core.machine.commit()
+    return ran
+
+
+def expire(api: Api) -> None:
+    """Has retention remove everything that has ended."""
+    api.core.now_ms += 3_600_000
+    for _ in range(5):
+        api.core.apply(command_pb2.Command(reclaim=command_pb2.Reclaim(limit=1_000, age_ms=1_000)))
+    api.core.machine.commit()
+
+
+def declared_rows(api: Api) -> int:
+    view = api.core.machine.view()
+    return view.entries(view.tables.declared)
+
+
+async def with_ticks(api: Api, call: Awaitable[T]) -> T:
+    """Supplies the entries that a leader proposes while work is left."""
+    task = asyncio.ensure_future(call)
+    while not (await asyncio.wait([task], timeout=0.01))[0]:
+        await api.core.apply_nothing()
+    return task.result()
