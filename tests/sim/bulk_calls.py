@@ -38,8 +38,6 @@ class BulkCalls(LifecycleCalls):
         action = bulk_pb2.BulkAction(kind=self._rng.choice(bulk_pb2.BulkKind.keys()[1:]))
         if action.kind in ON_EXECUTIONS:
             action.executions.handler = self._rng.choice(HANDLERS)
-        elif action.kind == bulk_pb2.BULK_KIND_RESUME_JOBS:
-            action.all = True
         else:
             # Few jobs have names. The others stay under the strict accounting of jobs that nobody has touched.
             action.jobs.name_contains = "name-"
