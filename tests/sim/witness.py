@@ -396,10 +396,10 @@ def _watch_writes(machine: SimMachine, writer: Writer, witness: Witness) -> None
             witness.history.calendars.put(key, value)
         put(to, key, value)  # type: ignore[arg-type]
 
-    def watched_put_segments(segments: Sequence[Segment]) -> None:
+    def watched_put_segments(segments: Sequence[Segment], *, same_state: bool = False) -> None:
         if is_first():
             witness.executions_written(machine, segments)
-        put_segments(segments)
+        put_segments(segments, same_state=same_state)
 
     writer.put = watched_put  # type: ignore[method-assign, assignment]
     machine._context.executions.put_segments = watched_put_segments  # type: ignore[method-assign]

@@ -18,6 +18,7 @@ from raftsched.api.cluster_service import ClusterService
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.dedup_service import DedupService
 from raftsched.api.ensure.service import ApplyService
+from raftsched.api.event_service import EventService
 from raftsched.api.execution_service import ExecutionService
 from raftsched.api.interceptor import CallInterceptor
 from raftsched.api.job_service import JobService
@@ -40,6 +41,8 @@ from raftsched.v1 import (
     cluster_pb2_grpc,
     dedup_pb2,
     dedup_pb2_grpc,
+    event_pb2,
+    event_pb2_grpc,
     execution_pb2,
     execution_pb2_grpc,
     job_pb2,
@@ -177,6 +180,7 @@ def _public_services(core: Core, wall_ms: Callable[[], int]) -> tuple[Service, .
         (audit_pb2, audit_pb2_grpc.add_AuditServiceServicer_to_server, AuditService(gate)),
         (queue_pb2, queue_pb2_grpc.add_QueueServiceServicer_to_server, QueueService(gate, wall_ms)),
         (bulk_pb2, bulk_pb2_grpc.add_BulkServiceServicer_to_server, BulkService(gate)),
+        (event_pb2, event_pb2_grpc.add_EventServiceServicer_to_server, EventService(gate)),
         (dedup_pb2, dedup_pb2_grpc.add_DedupServiceServicer_to_server, DedupService(gate)),
         (backfill_pb2, backfill_pb2_grpc.add_BackfillServiceServicer_to_server, BackfillService(gate, wall_ms)),
         (limit_pb2, limit_pb2_grpc.add_LimitServiceServicer_to_server, LimitService(gate)),

@@ -16,6 +16,7 @@ from raftsched.cli.crontab_commands import crontab
 from raftsched.cli.dead_letter_commands import dead_letter
 from raftsched.cli.demo_command import demo
 from raftsched.cli.dev_command import dev
+from raftsched.cli.events_command import events
 from raftsched.cli.execution_commands import execution
 from raftsched.cli.failures import EXIT_CODES_TABLE
 from raftsched.cli.failures_command import failures
@@ -106,6 +107,7 @@ for command in (
     bulk,
     audit,
     limit,
+    events,
     crontab,
     cluster,
     repair,

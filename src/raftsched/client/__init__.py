@@ -13,6 +13,15 @@
     app.run()
 """
 
+from raftsched.client.alerts import (
+    Alert,
+    AlertChannel,
+    AlertDelivery,
+    AlertKind,
+    AlertRule,
+    DeliveryAttempt,
+    DeliveryState,
+)
 from raftsched.client.async_client import Client
 from raftsched.client.audit import AuditChange, AuditRecord, Caller, CallerProof
 from raftsched.client.backfills import Backfill, BackfillPreview, BackfillState
@@ -44,6 +53,7 @@ from raftsched.client.errors import (
     EtagMismatch,
     ExecutionFinished,
     ExecutionNotFound,
+    FeedPositionLost,
     FieldViolation,
     ForkedWhileOpen,
     HandlersStuck,
@@ -78,6 +88,7 @@ from raftsched.client.errors import (
     WaitTimeout,
     WorkflowNotFound,
 )
+from raftsched.client.events import Event, EventBatch, EventType
 from raftsched.client.failures import PlainFailure
 from raftsched.client.filters import DeadLetterFilter, ExecutionFilter, JobFilter
 from raftsched.client.outcomes import PermanentError, RetryAfter, Snooze
@@ -122,6 +133,11 @@ from raftsched.client.workflow_values import NodeRun, RunState, WorkflowInfo, Wo
 __all__ = [
     "Alarm",
     "AlarmKind",
+    "Alert",
+    "AlertChannel",
+    "AlertDelivery",
+    "AlertKind",
+    "AlertRule",
     "Attempt",
     "AttemptOutcome",
     "AuditChange",
@@ -154,12 +170,17 @@ __all__ = [
     "DeadLetterFilter",
     "DeadlineExceeded",
     "Dedup",
+    "DeliveryAttempt",
+    "DeliveryState",
     "DependencyCycle",
     "DependencyRule",
     "DisksNearlyFull",
     "EnsureOutcome",
     "Ensured",
     "EtagMismatch",
+    "Event",
+    "EventBatch",
+    "EventType",
     "Execution",
     "ExecutionCause",
     "ExecutionFilter",
@@ -169,6 +190,7 @@ __all__ = [
     "ExecutionStopped",
     "FailureGroup",
     "Failures",
+    "FeedPositionLost",
     "FieldDifference",
     "FieldViolation",
     "FoldPolicy",

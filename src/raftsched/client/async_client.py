@@ -18,6 +18,7 @@ from raftsched.client.cluster_calls import ClusterCalls
 from raftsched.client.create_calls import CreateCalls
 from raftsched.client.ensure_calls import EnsureCalls
 from raftsched.client.errors import RaftschedError
+from raftsched.client.event_calls import EventCalls
 from raftsched.client.execution_calls import ExecutionCalls
 from raftsched.client.gathered import GatheredCreates
 from raftsched.client.job_calls import JobCalls
@@ -32,6 +33,7 @@ M = TypeVar("M")
 
 
 class Client(
+    EventCalls,
     JobCalls,
     SearchCalls,
     EnsureCalls,

@@ -32,6 +32,7 @@ from raftsched.client.errors import (
 )
 from raftsched.client.host import check_host, note_channel
 from raftsched.client.network import CHANNEL_OPTIONS, explained, no_node_answers, was_never_sent
+from raftsched.v1.alert_pb2_grpc import AlertServiceStub
 from raftsched.v1.apply_pb2_grpc import ApplyServiceStub
 from raftsched.v1.audit_pb2_grpc import AuditServiceStub
 from raftsched.v1.backfill_pb2_grpc import BackfillServiceStub
@@ -39,6 +40,7 @@ from raftsched.v1.bulk_pb2_grpc import BulkServiceStub
 from raftsched.v1.calendar_pb2_grpc import CalendarServiceStub
 from raftsched.v1.cluster_pb2_grpc import ClusterServiceStub
 from raftsched.v1.dedup_pb2_grpc import DedupServiceStub
+from raftsched.v1.event_pb2_grpc import EventServiceStub
 from raftsched.v1.execution_pb2_grpc import ExecutionServiceStub
 from raftsched.v1.job_pb2_grpc import JobServiceStub
 from raftsched.v1.limit_pb2_grpc import LimitServiceStub
@@ -120,6 +122,7 @@ class Stubs:
     """The unary services of one node."""
 
     __slots__ = (
+        "alerts",
         "apply",
         "audit",
         "backfills",
@@ -128,6 +131,7 @@ class Stubs:
         "channel",
         "cluster",
         "dedup",
+        "events",
         "executions",
         "jobs",
         "limits",
@@ -144,6 +148,8 @@ class Stubs:
         self.workflows: Any = WorkflowServiceStub(channel)
         self.audit: Any = AuditServiceStub(channel)
         self.bulk: Any = BulkServiceStub(channel)
+        self.events: Any = EventServiceStub(channel)
+        self.alerts: Any = AlertServiceStub(channel)
         self.dedup: Any = DedupServiceStub(channel)
         self.limits: Any = LimitServiceStub(channel)
         self.backfills: Any = BackfillServiceStub(channel)

@@ -226,6 +226,12 @@ class QueueNotFound(RaftschedError):
     default_reason = "QUEUE_NOT_FOUND"
 
 
+class FeedPositionLost(RaftschedError):
+    """The events after that index are no longer kept. Read the present state again, and watch from there."""
+
+    default_reason = "FEED_POSITION_LOST"
+
+
 class CalendarNotFound(RaftschedError):
     """There is no such calendar."""
 
@@ -349,6 +355,7 @@ _BY_REASON: dict[str, type[RaftschedError]] = {
         OwnedByOther,
         BackfillNotFound,
         BulkActionNotFound,
+        FeedPositionLost,
         CalendarNotFound,
         QueueNotFound,
         CalendarInUse,

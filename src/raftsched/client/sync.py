@@ -81,13 +81,13 @@ def _fetched(value: Any) -> Any:
 
 
 def _iterating(
-    method: Callable[Concatenate[Client, P], AsyncIterator[T]],
+    method: Callable[Concatenate[Client, P], AsyncIterator[T]], *, is_paged: bool = True
 ) -> Callable[Concatenate["SyncClient", P], Iterator[T]]:
     @functools.wraps(method)
     def call(self: "SyncClient", /, *args: P.args, **kwargs: P.kwargs) -> Iterator[T]:
         pages: Any = method(self._client, *args, **kwargs)
         while (page := self._run(_next(pages))) is not None:
-            yield from page
+            yield from page if is_paged else (page,)
 
     # help() and editors show this signature.
     signature = inspect.signature(method)
@@ -167,6 +167,7 @@ class SyncClient:
     cancel_bulk_action = _blocking(Client.cancel_bulk_action)
     bulk_actions = _iterating(Client.bulk_actions)
     audit = _iterating(Client.audit)
+    watch = _iterating(Client.watch, is_paged=False)
     claim_key = _blocking(Client.claim_key)
     complete_key = _blocking(Client.complete_key)
     preview_backfill = _blocking(Client.preview_backfill)

@@ -198,6 +198,13 @@ class BackfillNotFound(RaftschedError):
     reason = "BACKFILL_NOT_FOUND"
 
 
+class FeedPositionLost(RaftschedError):
+    """The events after that index are no longer kept. Read the present state again, and watch from there."""
+
+    code = Code.FAILED_PRECONDITION
+    reason = "FEED_POSITION_LOST"
+
+
 class CalendarNotFound(RaftschedError):
     """There is no such calendar."""
 

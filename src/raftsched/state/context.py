@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import TypeVar
 
+from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.model.suspicion import is_suspect
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.memory.catalog import Catalog
 from raftsched.state.memory.crews import Crews
 from raftsched.state.memory.ended_executions import EndedExecutions
+from raftsched.state.memory.feed import Feed
 from raftsched.state.memory.graph_inbox import GraphWork
 from raftsched.state.memory.limits import Limits
 from raftsched.state.memory.queues import Queues
@@ -43,6 +45,8 @@ class ApplyContext:
         self.state = meta_rows.StateRow.unpack(value) if value is not None else meta_rows.StateRow()
         self.rewind = RewindRow.unpack(self.writer.get(self.tables.meta, META_REWIND))
         self.catalog = Catalog(self.writer, self.state)
+        self.feed = Feed(self.writer, self.catalog, is_on=self.level >= levels.LEVEL_2)
+        self.executions.on_transition = self.feed.executions
         self.sessions = self._load_sessions()
         self.crews = Crews(self.writer, self.sessions)
         self.limits = Limits(self.writer, self.catalog)

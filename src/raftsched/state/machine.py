@@ -223,6 +223,8 @@ class Machine:
             self._apply_command(command, effects)
         if not context.graph.is_empty:
             self._advance_graphs()
+        if context.feed.changes:
+            context.feed.append(index, context.now_ms)
         writer = context.writer
         state = context.state
         state.applied_index, state.applied_term, state.now_ms = index, term, context.now_ms

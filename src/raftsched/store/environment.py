@@ -98,6 +98,7 @@ class Tables:
     bulk_actions: lmdb._Database
     execution_index: lmdb._Database
     queue_pauses: lmdb._Database
+    feed: lmdb._Database
 
 
 TABLE_NAMES = tuple(field.name for field in fields(Tables))

@@ -156,6 +156,12 @@ class Segment:
         values = struct.unpack(">" + "Q4xI" * self.count, self.heads)
         return list(values[0::2]), list(values[1::2])
 
+    def profile_keys(self) -> Sequence[bytes]:
+        """The key of each execution's profile, or one key for all."""
+        if len(self.heads) == HEAD_BYTES:
+            return (self.heads[_PROFILE],)
+        return struct.unpack("12x4s" * self.count, self.heads)
+
     def with_status(self, status: bytes, times: bytes) -> "Segment":
         """As with_state, where only the status is another."""
         return self.with_state(self.state[:_STATUS_AT] + status, times)

@@ -6,7 +6,7 @@ so that what happens to one execution does not touch many. Nothing else reads or
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from heapq import merge
 from itertools import pairwise
 from typing import Protocol
@@ -177,20 +177,24 @@ class Executions(ExecutionReader):
         self._writer = writer
         # Whether writes keep execution_index.py up to date.
         self.is_indexed = level_of(writer) >= levels.LEVEL_2
+        # Told of all executions that are put, unless the caller says that they keep the `same_state`.
+        self.on_transition: Callable[[Sequence[Segment]], None] | None = None
 
-    def put(self, number: bytes, row: bytes) -> None:
-        self.put_segments([columns.of_row(keys.unpack_id(number), row)])
+    def put(self, number: bytes, row: bytes, *, same_state: bool = False) -> None:
+        self.put_segments([columns.of_row(keys.unpack_id(number), row)], same_state=same_state)
 
-    def put_many(self, numbers: Sequence[bytes], rows: Sequence[bytes]) -> None:
+    def put_many(self, numbers: Sequence[bytes], rows: Sequence[bytes], *, same_state: bool = False) -> None:
         """In any order; of one that is named twice the last row counts."""
         by_id = dict(zip(keys.unpack_ids(b"".join(numbers)), rows, strict=True))
         before = self._writer.written_rows
-        self.put_segments([columns.of_row(number, by_id[number]) for number in sorted(by_id)])
+        self.put_segments([columns.of_row(number, by_id[number]) for number in sorted(by_id)], same_state=same_state)
         # Given one by one they are as much work as rows of their own, also where they become columns.
         self._writer.written_rows = max(self._writer.written_rows, before + len(by_id))
 
-    def put_segments(self, segments: Sequence[Segment]) -> None:
+    def put_segments(self, segments: Sequence[Segment], *, same_state: bool = False) -> None:
         """New ones, or others in place of what there is; given in order of id."""
+        if self.on_transition is not None and not same_state:
+            self.on_transition(segments)
         pieces = columns.joined(columns.within_chunks(segments))
         self._replace(pieces, [(one.first, one.end) for one in pieces])
         if self.is_indexed:

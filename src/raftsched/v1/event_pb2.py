@@ -25,28 +25,27 @@ _sym_db = _symbol_database.Default()
 from google.protobuf import timestamp_pb2 as google_dot_protobuf_dot_timestamp__pb2
 from raftsched.v1 import alert_pb2 as raftsched_dot_v1_dot_alert__pb2
 from raftsched.v1 import execution_pb2 as raftsched_dot_v1_dot_execution__pb2
-from raftsched.v1 import job_pb2 as raftsched_dot_v1_dot_job__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18raftsched/v1/event.proto\x12\x0craftsched.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18raftsched/v1/alert.proto\x1a\x1craftsched/v1/execution.proto\x1a\x16raftsched/v1/job.proto\"\xa0\x02\n\x05\x45vent\x12\r\n\x05index\x18\x01 \x01(\x04\x12(\n\x04time\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12%\n\x04type\x18\x03 \x01(\x0e\x32\x17.raftsched.v1.EventType\x12\x11\n\tnamespace\x18\x04 \x01(\t\x12\r\n\x05queue\x18\x05 \x01(\t\x12\x0f\n\x07handler\x18\x06 \x01(\t\x12\r\n\x05\x63ount\x18\x07 \x01(\r\x12\"\n\x03ids\x18\x08 \x03(\x0b\x32\x15.raftsched.v1.IdRange\x12-\n\x0bskip_reason\x18\t \x01(\x0e\x32\x18.raftsched.v1.SkipReason\x12\"\n\x05\x61lert\x18\n \x01(\x0b\x32\x13.raftsched.v1.Alert\">\n\x07IdRange\x12\x0e\n\x06job_id\x18\x01 \x01(\x04\x12\x14\n\x0c\x65xecution_id\x18\x02 \x01(\x04\x12\r\n\x05\x63ount\x18\x03 \x01(\r\"\x8c\x01\n\x0b\x45ventFilter\x12&\n\x05types\x18\x01 \x03(\x0e\x32\x17.raftsched.v1.EventType\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\r\n\x05queue\x18\x03 \x01(\t\x12\x0f\n\x07handler\x18\x04 \x01(\t\x12\x0f\n\x07job_ids\x18\x05 \x03(\x04\x12\x11\n\tjob_names\x18\x06 \x03(\t\"\xbc\x01\n\x12WatchEventsRequest\x12)\n\x06\x66ilter\x18\x01 \x01(\x0b\x32\x19.raftsched.v1.EventFilter\x12\x18\n\x0b\x61\x66ter_index\x18\x02 \x01(\x04H\x00\x88\x01\x01\x12\x13\n\x0b\x66rom_oldest\x18\x03 \x01(\x08\x12\x13\n\x0b\x63ounts_only\x18\x04 \x01(\x08\x12\'\n\x04read\x18\x05 \x01(\x0b\x32\x19.raftsched.v1.ReadOptionsB\x0e\n\x0c_after_index\"I\n\x13WatchEventsResponse\x12#\n\x06\x65vents\x18\x01 \x03(\x0b\x32\x13.raftsched.v1.Event\x12\r\n\x05index\x18\x02 \x01(\x04*\xc7\x05\n\tEventType\x12\x1a\n\x16\x45VENT_TYPE_UNSPECIFIED\x10\x00\x12 \n\x1c\x45VENT_TYPE_EXECUTION_PENDING\x10\x01\x12\x1f\n\x1b\x45VENT_TYPE_EXECUTION_LEASED\x10\x02\x12 \n\x1c\x45VENT_TYPE_EXECUTION_RUNNING\x10\x03\x12\"\n\x1e\x45VENT_TYPE_EXECUTION_SUCCEEDED\x10\x04\x12\x1f\n\x1b\x45VENT_TYPE_EXECUTION_FAILED\x10\x05\x12$\n EVENT_TYPE_EXECUTION_DEAD_LETTER\x10\x06\x12\"\n\x1e\x45VENT_TYPE_EXECUTION_CANCELLED\x10\x07\x12 \n\x1c\x45VENT_TYPE_EXECUTION_SNOOZED\x10\x08\x12!\n\x1d\x45VENT_TYPE_EXECUTION_REPLAYED\x10\x12\x12\"\n\x1e\x45VENT_TYPE_EXECUTION_DISCARDED\x10\x13\x12\x1a\n\x16\x45VENT_TYPE_JOB_CREATED\x10\x14\x12\x1a\n\x16\x45VENT_TYPE_JOB_UPDATED\x10\x15\x12\x19\n\x15\x45VENT_TYPE_JOB_PAUSED\x10\x16\x12\x1a\n\x16\x45VENT_TYPE_JOB_RESUMED\x10\x17\x12\x1c\n\x18\x45VENT_TYPE_JOB_CANCELLED\x10\x18\x12\x1c\n\x18\x45VENT_TYPE_JOB_COMPLETED\x10\x19\x12\x1a\n\x16\x45VENT_TYPE_JOB_DELETED\x10\x1a\x12\x1a\n\x16\x45VENT_TYPE_JOB_SKIPPED\x10\x1b\x12\"\n\x1e\x45VENT_TYPE_JOB_UPSTREAM_FAILED\x10\x1c\x12\x1b\n\x17\x45VENT_TYPE_ALERT_RAISED\x10(\x12\x1d\n\x19\x45VENT_TYPE_ALERT_RESOLVED\x10)2d\n\x0c\x45ventService\x12T\n\x0bWatchEvents\x12 .raftsched.v1.WatchEventsRequest\x1a!.raftsched.v1.WatchEventsResponse0\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18raftsched/v1/event.proto\x12\x0craftsched.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x18raftsched/v1/alert.proto\x1a\x1craftsched/v1/execution.proto\"\xa0\x02\n\x05\x45vent\x12\r\n\x05index\x18\x01 \x01(\x04\x12(\n\x04time\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12%\n\x04type\x18\x03 \x01(\x0e\x32\x17.raftsched.v1.EventType\x12\x11\n\tnamespace\x18\x04 \x01(\t\x12\r\n\x05queue\x18\x05 \x01(\t\x12\x0f\n\x07handler\x18\x06 \x01(\t\x12\r\n\x05\x63ount\x18\x07 \x01(\r\x12\"\n\x03ids\x18\x08 \x03(\x0b\x32\x15.raftsched.v1.IdRange\x12-\n\x0bskip_reason\x18\t \x01(\x0e\x32\x18.raftsched.v1.SkipReason\x12\"\n\x05\x61lert\x18\n \x01(\x0b\x32\x13.raftsched.v1.Alert\">\n\x07IdRange\x12\x0e\n\x06job_id\x18\x01 \x01(\x04\x12\x14\n\x0c\x65xecution_id\x18\x02 \x01(\x04\x12\r\n\x05\x63ount\x18\x03 \x01(\r\"\x8c\x01\n\x0b\x45ventFilter\x12&\n\x05types\x18\x01 \x03(\x0e\x32\x17.raftsched.v1.EventType\x12\x11\n\tnamespace\x18\x02 \x01(\t\x12\r\n\x05queue\x18\x03 \x01(\t\x12\x0f\n\x07handler\x18\x04 \x01(\t\x12\x0f\n\x07job_ids\x18\x05 \x03(\x04\x12\x11\n\tjob_names\x18\x06 \x03(\t\"\x93\x01\n\x12WatchEventsRequest\x12)\n\x06\x66ilter\x18\x01 \x01(\x0b\x32\x19.raftsched.v1.EventFilter\x12\x18\n\x0b\x61\x66ter_index\x18\x02 \x01(\x04H\x00\x88\x01\x01\x12\x13\n\x0b\x66rom_oldest\x18\x03 \x01(\x08\x12\x13\n\x0b\x63ounts_only\x18\x04 \x01(\x08\x42\x0e\n\x0c_after_index\"I\n\x13WatchEventsResponse\x12#\n\x06\x65vents\x18\x01 \x03(\x0b\x32\x13.raftsched.v1.Event\x12\r\n\x05index\x18\x02 \x01(\x04*\xc7\x05\n\tEventType\x12\x1a\n\x16\x45VENT_TYPE_UNSPECIFIED\x10\x00\x12 \n\x1c\x45VENT_TYPE_EXECUTION_PENDING\x10\x01\x12\x1f\n\x1b\x45VENT_TYPE_EXECUTION_LEASED\x10\x02\x12 \n\x1c\x45VENT_TYPE_EXECUTION_RUNNING\x10\x03\x12\"\n\x1e\x45VENT_TYPE_EXECUTION_SUCCEEDED\x10\x04\x12\x1f\n\x1b\x45VENT_TYPE_EXECUTION_FAILED\x10\x05\x12$\n EVENT_TYPE_EXECUTION_DEAD_LETTER\x10\x06\x12\"\n\x1e\x45VENT_TYPE_EXECUTION_CANCELLED\x10\x07\x12 \n\x1c\x45VENT_TYPE_EXECUTION_SNOOZED\x10\x08\x12!\n\x1d\x45VENT_TYPE_EXECUTION_REPLAYED\x10\x12\x12\"\n\x1e\x45VENT_TYPE_EXECUTION_DISCARDED\x10\x13\x12\x1a\n\x16\x45VENT_TYPE_JOB_CREATED\x10\x14\x12\x1a\n\x16\x45VENT_TYPE_JOB_UPDATED\x10\x15\x12\x19\n\x15\x45VENT_TYPE_JOB_PAUSED\x10\x16\x12\x1a\n\x16\x45VENT_TYPE_JOB_RESUMED\x10\x17\x12\x1c\n\x18\x45VENT_TYPE_JOB_CANCELLED\x10\x18\x12\x1c\n\x18\x45VENT_TYPE_JOB_COMPLETED\x10\x19\x12\x1a\n\x16\x45VENT_TYPE_JOB_DELETED\x10\x1a\x12\x1a\n\x16\x45VENT_TYPE_JOB_SKIPPED\x10\x1b\x12\"\n\x1e\x45VENT_TYPE_JOB_UPSTREAM_FAILED\x10\x1c\x12\x1b\n\x17\x45VENT_TYPE_ALERT_RAISED\x10(\x12\x1d\n\x19\x45VENT_TYPE_ALERT_RESOLVED\x10)2d\n\x0c\x45ventService\x12T\n\x0bWatchEvents\x12 .raftsched.v1.WatchEventsRequest\x1a!.raftsched.v1.WatchEventsResponse0\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'raftsched.v1.event_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_EVENTTYPE']._serialized_start=920
-  _globals['_EVENTTYPE']._serialized_end=1631
-  _globals['_EVENT']._serialized_start=156
-  _globals['_EVENT']._serialized_end=444
-  _globals['_IDRANGE']._serialized_start=446
-  _globals['_IDRANGE']._serialized_end=508
-  _globals['_EVENTFILTER']._serialized_start=511
-  _globals['_EVENTFILTER']._serialized_end=651
-  _globals['_WATCHEVENTSREQUEST']._serialized_start=654
-  _globals['_WATCHEVENTSREQUEST']._serialized_end=842
-  _globals['_WATCHEVENTSRESPONSE']._serialized_start=844
-  _globals['_WATCHEVENTSRESPONSE']._serialized_end=917
-  _globals['_EVENTSERVICE']._serialized_start=1633
-  _globals['_EVENTSERVICE']._serialized_end=1733
+  _globals['_EVENTTYPE']._serialized_start=855
+  _globals['_EVENTTYPE']._serialized_end=1566
+  _globals['_EVENT']._serialized_start=132
+  _globals['_EVENT']._serialized_end=420
+  _globals['_IDRANGE']._serialized_start=422
+  _globals['_IDRANGE']._serialized_end=484
+  _globals['_EVENTFILTER']._serialized_start=487
+  _globals['_EVENTFILTER']._serialized_end=627
+  _globals['_WATCHEVENTSREQUEST']._serialized_start=630
+  _globals['_WATCHEVENTSREQUEST']._serialized_end=777
+  _globals['_WATCHEVENTSRESPONSE']._serialized_start=779
+  _globals['_WATCHEVENTSRESPONSE']._serialized_end=852
+  _globals['_EVENTSERVICE']._serialized_start=1568
+  _globals['_EVENTSERVICE']._serialized_end=1668
 # @@protoc_insertion_point(module_scope)

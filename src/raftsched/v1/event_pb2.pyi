@@ -3,7 +3,6 @@ import datetime
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from raftsched.v1 import alert_pb2 as _alert_pb2
 from raftsched.v1 import execution_pb2 as _execution_pb2
-from raftsched.v1 import job_pb2 as _job_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
@@ -111,18 +110,16 @@ class EventFilter(_message.Message):
     def __init__(self, types: _Optional[_Iterable[_Union[EventType, str]]] = ..., namespace: _Optional[str] = ..., queue: _Optional[str] = ..., handler: _Optional[str] = ..., job_ids: _Optional[_Iterable[int]] = ..., job_names: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class WatchEventsRequest(_message.Message):
-    __slots__ = ("filter", "after_index", "from_oldest", "counts_only", "read")
+    __slots__ = ("filter", "after_index", "from_oldest", "counts_only")
     FILTER_FIELD_NUMBER: _ClassVar[int]
     AFTER_INDEX_FIELD_NUMBER: _ClassVar[int]
     FROM_OLDEST_FIELD_NUMBER: _ClassVar[int]
     COUNTS_ONLY_FIELD_NUMBER: _ClassVar[int]
-    READ_FIELD_NUMBER: _ClassVar[int]
     filter: EventFilter
     after_index: int
     from_oldest: bool
     counts_only: bool
-    read: _job_pb2.ReadOptions
-    def __init__(self, filter: _Optional[_Union[EventFilter, _Mapping]] = ..., after_index: _Optional[int] = ..., from_oldest: _Optional[bool] = ..., counts_only: _Optional[bool] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
+    def __init__(self, filter: _Optional[_Union[EventFilter, _Mapping]] = ..., after_index: _Optional[int] = ..., from_oldest: _Optional[bool] = ..., counts_only: _Optional[bool] = ...) -> None: ...
 
 class WatchEventsResponse(_message.Message):
     __slots__ = ("events", "index")

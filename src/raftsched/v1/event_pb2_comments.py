@@ -26,6 +26,5 @@ COMMENTS = {
     'raftsched.v1.WatchEventsRequest.after_index': 'Starts after this index: that of the last batch received, or of any other answer. Unset: starts now.',
     'raftsched.v1.WatchEventsRequest.from_oldest': 'Starts with the oldest event that is kept. Ignored when after_index is set.',
     'raftsched.v1.WatchEventsRequest.counts_only': 'Leaves the ids out, for readers that only count or refresh.',
-    'raftsched.v1.WatchEventsRequest.read': 'Says how recent "now" must be.',
     'raftsched.v1.WatchEventsResponse.index': 'Every matching event up to this index has been sent. Pass it as after_index to resume, on any node.',
 }

@@ -94,16 +94,16 @@ def cost(node: Node, monkeypatch: pytest.MonkeyPatch, **settings: Any) -> Cost:
 
 def test_a_one_off_costs_no_more_than_it_did(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     spent = cost(node, monkeypatch)
-    assert spent.rows_written < 1.08, "the job; the rest is shared by neighbours, or by a batch"
-    assert spent.writer_calls < 0.0215, "0.005 of them keep the execution index: three calls a batch"
+    assert spent.rows_written < 1.09, "the job; the rest is shared by neighbours, or by a batch"
+    assert spent.writer_calls < 0.0255, "0.005 of them keep the execution index, and 0.004 the change feed"
     assert spent.entry_bytes < 24.5, "an id and two times in the Ack; Fire and Lease name no execution"
-    assert spent.pages < 0.023
+    assert spent.pages < 0.025, "the change feed takes 7 bytes"
 
 
 def test_a_recurring_job_shares_the_row_for_its_next_tick_too(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     spent = cost(node, monkeypatch, ticks_ms=minutely(64))
-    assert spent.rows_written < 1.1
-    assert spent.writer_calls < 0.0235
+    assert spent.rows_written < 1.11
+    assert spent.writer_calls < 0.0275
     assert spent.entry_bytes < 24.5
     assert spent.pages < 0.041
 

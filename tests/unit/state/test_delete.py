@@ -13,7 +13,7 @@ ALLOW = job_pb2.OVERLAP_POLICY_ALLOW
 QUEUE = job_pb2.OVERLAP_POLICY_QUEUE
 ALL = job_pb2.CATCH_UP_POLICY_ALL
 # What is interned is kept; sessions are no job's.
-NOT_OF_JOBS = {"schedules", "schedule_ids", "profiles", "profile_ids", "interned", "ticks", "meta", "sessions"}
+NOT_OF_JOBS = {"feed", "schedules", "schedule_ids", "profiles", "profile_ids", "interned", "ticks", "meta", "sessions"}
 
 
 def delete(job: int) -> command_pb2.DeleteJob:

@@ -20,7 +20,7 @@ from tests.unit.state.support import CANCELLED, DEAD_LETTER, MINUTE_MS, Node, mi
 
 ALLOW = job_pb2.OVERLAP_POLICY_ALLOW
 TICKS = minutely(5_000)
-NOT_OF_JOBS = {"schedules", "schedule_ids", "profiles", "profile_ids", "interned", "ticks", "meta", "sessions"}
+NOT_OF_JOBS = {"feed", "schedules", "schedule_ids", "profiles", "profile_ids", "interned", "ticks", "meta", "sessions"}
 
 
 @pytest.fixture

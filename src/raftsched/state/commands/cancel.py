@@ -19,7 +19,7 @@ from raftsched.state.rules import (
 )
 from raftsched.state.rules.lifecycle import CANCEL
 from raftsched.store import keys, rows
-from raftsched.v1 import execution_pb2
+from raftsched.v1 import event_pb2, execution_pb2
 
 
 def apply_cancel_job(context: ApplyContext, command: command_pb2.CancelJob) -> JobCancelled | CancelNeedsWorker:
@@ -63,6 +63,7 @@ def mark_cancelled(context: ApplyContext, job_key: bytes, job_row: bytes) -> Non
     newest = gaps.newest_left(context, job_key, job_row[rows.JOB_LAST_EXECUTION])
     value = rows.changed_job(job_row, state=rows.JOB_CANCELLED, last_execution=newest, cancelled_ms=context.now_ms)
     context.writer.put(context.tables.jobs, job_key, value)
+    context.feed.job(event_pb2.EVENT_TYPE_JOB_CANCELLED, job_key, job_row)
     context.state.jobs_cancelled += 1
     if newest == keys.NO_EXECUTION:
         context.writer.put(context.tables.deadlines, keys.deadline(keys.CANCELLED, context.now_ms, number), b"")
@@ -124,6 +125,7 @@ def _stop_waiting(context: ApplyContext, number: int, job_row: bytes, job: rows.
     if not job.schedule:
         skip = rows.SkippedRow(reason, count, last_ms)
         context.writer.put(context.tables.skipped, keys.skipped(number, last_ms), skip.pack())
+        context.feed.skipped(job_key, reason)
         return
     last_ms, _, missed = timetable.latest(job.scheduled_for_ms, context.now_ms - jitter_ms, number=tick_number)
     skipped.record(context, timetable, job_key, reason, job.scheduled_for_ms, last_ms, 1 + missed)

@@ -47,6 +47,8 @@ def apply_cancel_execution(
 
 def _ask_to_stop(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
     if not execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
-        context.executions.put(execution_key, rows.changed_execution(execution_row, add_flags=rows.CANCEL_REQUESTED))
+        context.executions.put(
+            execution_key, rows.changed_execution(execution_row, add_flags=rows.CANCEL_REQUESTED), same_state=True
+        )
     session, token = keys.unpack_pair(execution_row[rows.EXECUTION_LEASE])
     context.effects.leases_ended.append(LeaseEnded(session, token, [keys.unpack_id(execution_key)], _REASON))

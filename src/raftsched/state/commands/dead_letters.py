@@ -10,7 +10,7 @@ from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import Done, Replayed
 from raftsched.state.rules import overlap, present_handler
 from raftsched.store import keys, rows
-from raftsched.v1 import execution_pb2
+from raftsched.v1 import event_pb2, execution_pb2
 
 
 def apply_replay_dead_letters(context: ApplyContext, command: command_pb2.ReplayDeadLetters) -> Replayed:
@@ -115,7 +115,12 @@ def _settle(
     context: ApplyContext, execution_key: bytes, execution_row: bytes, old: rows.ExecutionRow, replayed_as: int
 ) -> None:
     """It waits no longer."""
-    context.executions.put(execution_key, rows.changed_execution(execution_row, replayed_as=replayed_as))
+    context.executions.put(
+        execution_key, rows.changed_execution(execution_row, replayed_as=replayed_as), same_state=True
+    )
+    is_discarded = replayed_as == rows.DISCARDED
+    event_type = event_pb2.EVENT_TYPE_EXECUTION_DISCARDED if is_discarded else event_pb2.EVENT_TYPE_EXECUTION_REPLAYED
+    context.feed.execution(event_type, execution_key, execution_row)
     namespace = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).namespace
     entry = keys.dead_letter(namespace, old.changed_ms, keys.unpack_id(execution_key))
     context.writer.delete(context.tables.dead_letters, entry)

@@ -12,6 +12,7 @@ from raftsched.state.rules import catch_up, due_place, job_lookup, overlap, over
 from raftsched.state.rules.lifecycle import IS_TERMINAL
 from raftsched.store import keys, rows
 from raftsched.store.graph_rows import Work, WorkKind
+from raftsched.v1 import event_pb2
 
 PAUSABLE = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_BLOCKED)
 _OVER = (rows.JOB_CANCELLED, rows.JOB_COMPLETED)
@@ -50,6 +51,7 @@ def apply_resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> J
         if _is_over(context, job_row):
             raise JobStateForbids("the job will not run again, so it cannot go on", job=str(command.job))
         return JobChanged(command.job)
+    context.feed.job(event_pb2.EVENT_TYPE_JOB_RESUMED, job_key, job_row)
     if job_row[rows.JOB_STATE] == rows.JOB_HELD:
         _let_go(context, job_key, job_row)
         return JobChanged(command.job)
@@ -128,6 +130,7 @@ def _pause(context: ApplyContext, job_key: bytes, job_row: bytes, note: str) -> 
         rows.JOB_HELD if job_row[rows.JOB_STATE] in (rows.JOB_BLOCKED, rows.JOB_UPSTREAM_FAILED) else rows.JOB_PAUSED
     )
     context.writer.put(context.tables.jobs, job_key, rows.changed_job(job_row, state=paused))
+    context.feed.job(event_pb2.EVENT_TYPE_JOB_PAUSED, job_key, job_row)
     pause = rows.PAUSE.pack(context.now_ms, 0) + note.encode()
     context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_PAUSE), pause)
 

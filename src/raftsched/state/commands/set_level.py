@@ -29,6 +29,7 @@ def apply_set_level(context: ApplyContext, command: command_pb2.SetLevel) -> Don
 
 def _begin_level(context: ApplyContext) -> None:
     """Starts the migrations of the level just reached. Each goes on in bounded steps of later commands."""
+    context.feed.begin(kept_after=context.index if context.state.jobs else 0)
     sweep.begin_level(context)
     indexing.begin_level(context)
     verify.begin_interval(context)

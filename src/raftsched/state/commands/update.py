@@ -23,7 +23,7 @@ from raftsched.state.rules import (
 from raftsched.state.rules.ticks_had import settled_until_ms
 from raftsched.store import keys, rows
 from raftsched.store.etag import etag_of
-from raftsched.v1 import execution_pb2, job_pb2
+from raftsched.v1 import event_pb2, execution_pb2, job_pb2
 
 # Ticks of the old schedule that fire with its change; a job has more only if it stood still, or has a large jitter.
 FIRE_AT_ONCE = 200
@@ -60,6 +60,7 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
     job_row = _change_profile(context, job_key, job_row, profile, is_rescheduled=changes_schedule)
     job_row = _change_tail(context, command, job_key, job_row, profile)
     context.writer.put(context.tables.jobs, job_key, job_row)
+    context.feed.job(event_pb2.EVENT_TYPE_JOB_UPDATED, job_key, job_row)
     present_handler.move_stranded(context, job_key, job_row)
     if changes_schedule:
         _change_schedule(context, settings, job_key, job_row, profile, after_ms=settled_ms)
@@ -122,6 +123,7 @@ def apply_reschedule_job(context: ApplyContext, command: command_pb2.RescheduleJ
         raise JobStateForbids("only a job that runs once, and has not yet, can be rescheduled", job=str(command.job))
     if job_row[rows.JOB_STATE] == rows.JOB_WAITING:
         due_place.remove(context, job_key, job_row)
+    context.feed.job(event_pb2.EVENT_TYPE_JOB_UPDATED, job_key, job_row)
     job_row = rows.changed_job(job_row, scheduled_for_ms=command.due_ms)
     context.writer.put(context.tables.jobs, job_key, job_row)
     if job_row[rows.JOB_STATE] == rows.JOB_WAITING:

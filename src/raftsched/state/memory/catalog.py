@@ -11,6 +11,7 @@ from raftsched.model.jitter import job_jitter_ms
 from raftsched.model.limits import OVERLAP_QUEUE_DEFAULT
 from raftsched.state.memory.marks import Marks
 from raftsched.store import keys, meta_rows, rows, sweep_rows
+from raftsched.store.feed_rows import Source
 from raftsched.store.writer import Writer
 from raftsched.v1 import job_pb2
 
@@ -37,6 +38,8 @@ class Profile:
     concurrency_key: int
     # Prefix of its executions' ready runs.
     lane: bytes
+    # The names that the change feed records.
+    source: Source
     jitter_ms: int
     # How long before its tick an occurrence may be due at most; 0 unless the jitter lies around it.
     early_ms: int
@@ -105,6 +108,7 @@ def decode_profile(profile_id: int, value: bytes) -> Profile:
             concurrency_key,
             message.concurrency_limit if concurrency_key else 0,
         ),
+        source=Source(message.namespace, message.queue, message.handler),
         jitter_ms=message.jitter_ms,
         early_ms=message.jitter_ms if message.jitter_around else 0,
         run_timeout_ms=message.run_timeout_ms,

@@ -3,6 +3,7 @@
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import catch_up
 from raftsched.store import rows
+from raftsched.v1 import event_pb2
 
 
 def complete(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
@@ -11,4 +12,5 @@ def complete(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
     catch_up.caught_up(context, job_key, job_row)
     job_row = rows.changed_job(job_row, state=rows.JOB_COMPLETED)
     context.writer.put(context.tables.jobs, job_key, job_row)
+    context.feed.job(event_pb2.EVENT_TYPE_JOB_COMPLETED, job_key, job_row)
     return job_row

@@ -9,7 +9,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.rules import overlap
 from raftsched.store import keys, rows
 from raftsched.store.graph_rows import Ended, Instance, InstanceState, Kept, Outcome, Wait, Work, WorkKind
-from raftsched.v1 import execution_pb2
+from raftsched.v1 import event_pb2, execution_pb2
 
 # Instances that are kept of one recurring job; those whose execution is under way come on top.
 KEPT_INSTANCES_MAX = 1_000
@@ -301,6 +301,8 @@ def _save(context: ApplyContext, waiting: _Waiting, instance_ms: int, state: Ins
 
 
 def _set_job_state(context: ApplyContext, waiting: _Waiting, state: int) -> None:
+    if state == rows.JOB_UPSTREAM_FAILED != waiting.job_row[rows.JOB_STATE]:
+        context.feed.job(event_pb2.EVENT_TYPE_JOB_UPSTREAM_FAILED, waiting.job_key, waiting.job_row)
     waiting.job_row = rows.changed_job(waiting.job_row, state=state)
     context.writer.put(context.tables.jobs, waiting.job_key, waiting.job_row)
 
@@ -311,6 +313,7 @@ def _record_skipped(context: ApplyContext, waiting: _Waiting, instance_ms: int, 
     if context.writer.get(context.tables.skipped, key) is not None:
         return False
     context.writer.put(context.tables.skipped, key, rows.SkippedRow(reason, 1, instance_ms).pack())
+    context.feed.skipped(waiting.job_key, reason)
     return True
 
 

@@ -10,6 +10,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile, Schedule
 from raftsched.state.rules import due, traces
 from raftsched.store import keys, meta_rows, rows, trace_rows
+from raftsched.v1 import event_pb2
 
 Profiles = Sequence[command_pb2.Profile]
 
@@ -139,6 +140,7 @@ def write_jobs(
     writer, tables = context.writer, context.tables
     job_keys = keys.pack_id_range(first, len(job_rows))
     writer.put_many(tables.jobs, job_keys, job_rows, append=True)
+    context.feed.jobs(event_pb2.EVENT_TYPE_JOB_CREATED, job_keys, job_rows)
     due.put_jobs(context, *due_first, rows.DUE_FIRST)
     due.put_jobs(context, *due_tick, rows.DUE_TICK)
     if any(jobs.payloads):

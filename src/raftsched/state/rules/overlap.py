@@ -237,5 +237,5 @@ def give_payload(context: ApplyContext, execution_key: bytes, payload: bytes) ->
     """For an execution that has its job's: from now on it has this one, whatever becomes of the job's."""
     execution_row = context.executions.get_all([execution_key])[0]
     value = rows.changed_execution(execution_row, add_flags=rows.OWN_PAYLOAD, payload_bytes=len(payload))
-    context.executions.put(execution_key, value)
+    context.executions.put(execution_key, value, same_state=True)
     context.writer.put(context.tables.execution_payloads, execution_key, payload)

@@ -43,7 +43,9 @@ def move_stranded(context: ApplyContext, job_key: bytes, job_row: bytes) -> None
         present = profile_for(context, job_row, execution_row)
         if present.id == own.id:
             continue
-        context.executions.put(execution_key, rows.changed_execution(execution_row, profile=present.id))
+        context.executions.put(
+            execution_key, rows.changed_execution(execution_row, profile=present.id), same_state=True
+        )
         if status == ExecutionState.PENDING:
             ready, execution = context.ready_for(execution_row[rows.EXECUTION_SUSPICION]), keys.unpack_id(execution_key)
             ready.remove(own.lane, execution)

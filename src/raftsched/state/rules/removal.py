@@ -7,6 +7,7 @@ import lmdb
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import backfills, declarations, graph, traces
 from raftsched.store import keys, rows, trace_rows
+from raftsched.v1 import event_pb2
 
 # Backfills that go with their job; each is some hundred rows at most, and hardly any job has had more.
 BACKFILLS_AT_ONCE = 20
@@ -51,6 +52,7 @@ def remove_closed_jobs(context: ApplyContext, jobs: Mapping[bytes, bytes]) -> No
     declarations.jobs_leave(context, jobs)
     context.catalog.marks.user_left()
     _delete_runs(context, context.tables.jobs, job_keys)
+    context.feed.jobs(event_pb2.EVENT_TYPE_JOB_DELETED, job_keys, map(jobs.__getitem__, job_keys))
     _remove_prefixed(context, context.tables.payloads, job_keys)
     _remove_prefixed(context, context.tables.extras, [job_key + kind for job_key in job_keys for kind in _EXTRAS])
     traces.forget(context, trace_rows.OF_JOB, job_keys)

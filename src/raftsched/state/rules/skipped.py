@@ -29,6 +29,7 @@ def record(
         if before.reason == reason and is_next and last_before_ms > _scheduled_since_ms(context, job_key):
             key, count = cursor.key(), before.count + count
     context.writer.put(table, key, rows.SkippedRow(reason, count, last_ms).pack())
+    context.feed.skipped(job_key, reason)
 
 
 def _scheduled_since_ms(context: ApplyContext, job_key: bytes) -> int:
@@ -49,6 +50,7 @@ def record_one(
     # A range that begins there says more.
     if context.writer.get(context.tables.skipped, key) is None:
         context.writer.put(context.tables.skipped, key, rows.SkippedRow(reason, 1, scheduled_for_ms).pack())
+    context.feed.skipped(job_key, reason)
 
 
 def record_passed(

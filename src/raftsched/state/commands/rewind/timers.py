@@ -49,7 +49,7 @@ def repair_lease(context: ApplyContext, key: bytes, value: bytes) -> None:
     context.writer.put(context.tables.leases, key, replace(block, leased_ms=leased_ms).pack())
     execution_keys = sorted(keys.split_ids(block.executions))
     moved = [_moved(context, execution_row) for execution_row in context.executions.get_all(execution_keys)]
-    context.executions.put_many(execution_keys, moved)
+    context.executions.put_many(execution_keys, moved, same_state=True)
     # Neighbours share rows, but each was moved by itself.
     context.writer.written_rows += len(moved)
 
@@ -70,7 +70,9 @@ def repair_retry(context: ApplyContext, key: bytes, kind: bytes) -> None:
     retry_ms = execution.changed_ms if is_right else max(context.now_ms, execution.changed_ms - excess_ms)
     due.remove(context, key)
     due.put(context, keys.due(execution.job, retry_ms, keys.unpack_id(execution_key)), rows.DUE_RETRY)
-    context.executions.put(execution_key, rows.changed_execution(_moved(context, execution_row), changed_ms=retry_ms))
+    context.executions.put(
+        execution_key, rows.changed_execution(_moved(context, execution_row), changed_ms=retry_ms), same_state=True
+    )
 
 
 def repair_limit(context: ApplyContext, key: bytes, value: bytes) -> None:

@@ -1,0 +1,184 @@
+"""Alerts, their rules, channels and deliveries, as the client returns them."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from enum import StrEnum
+
+from raftsched.client.fields import enum_value, optional_time, span_value, time_value
+from raftsched.client.values import SkipReason
+from raftsched.v1 import alert_pb2, execution_pb2
+
+
+class AlertKind(StrEnum):
+    """The condition of a rule or, from QUEUE_STALLED on, an alarm of the cluster."""
+
+    UNSPECIFIED = "UNSPECIFIED"
+    STARTS_LATE = "STARTS_LATE"
+    NEVER_STARTED = "NEVER_STARTED"
+    RUNS_TOO_LONG = "RUNS_TOO_LONG"
+    SILENT = "SILENT"
+    REPEATED_FAILURES = "REPEATED_FAILURES"
+    DEAD_LETTER = "DEAD_LETTER"
+    SKIPPED = "SKIPPED"
+    QUEUE_STALLED = "QUEUE_STALLED"
+    CERTIFICATE_EXPIRING = "CERTIFICATE_EXPIRING"
+    DISK_FULL = "DISK_FULL"
+    NO_NEW_WORK = "NO_NEW_WORK"
+    TOO_MANY_DEAD_LETTERS = "TOO_MANY_DEAD_LETTERS"
+    NODE_DOWN = "NODE_DOWN"
+    NODE_BEHIND = "NODE_BEHIND"
+    CLOCK = "CLOCK"
+    NO_QUORUM = "NO_QUORUM"
+
+
+class DeliveryState(StrEnum):
+    """A message is PENDING until an attempt succeeds or the last one fails."""
+
+    UNSPECIFIED = "UNSPECIFIED"
+    PENDING = "PENDING"
+    DELIVERED = "DELIVERED"
+    FAILED = "FAILED"
+
+
+@dataclass(frozen=True, slots=True)
+class Alert:
+    """One breach of a rule, or an alarm of the cluster, which has no `rule`. It is open until `resolve_time`."""
+
+    id: int
+    kind: AlertKind
+    message: str
+    next_step: str
+    raise_time: datetime
+    resolve_time: datetime | None
+    namespace: str
+    rule: str
+    job_id: int | None
+    job_name: str
+    execution_id: int | None
+    queue: str
+    handler: str
+    node: int | None
+    # The time from which the threshold counted.
+    since_time: datetime | None
+    skip_reason: SkipReason | None
+    failures: int
+    error: str
+
+
+@dataclass(frozen=True, slots=True)
+class AlertRule:
+    """A rule; Client.put_alert_rule explains the fields."""
+
+    namespace: str
+    name: str
+    kind: AlertKind
+    job: int | str | None
+    labels: Mapping[str, str]
+    queue: str
+    handler: str
+    threshold: timedelta | None
+    failures: int
+    skip_reasons: tuple[SkipReason, ...]
+    channels: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class AlertChannel:
+    """A webhook or an e-mail address. `url` holds only the scheme, host and port."""
+
+    name: str
+    url: str
+    email: str
+    cluster_alarms: bool
+
+
+@dataclass(frozen=True, slots=True)
+class DeliveryAttempt:
+    """One attempt to send a message. `error` is empty if the receiver accepted it."""
+
+    time: datetime
+    node: int
+    error: str
+
+
+@dataclass(frozen=True, slots=True)
+class AlertDelivery:
+    """One message to one channel, with its last attempts. `type` is "alert.raised", "alert.resolved" or "test"."""
+
+    channel: str
+    number: int
+    message_id: str
+    type: str
+    alert: Alert | None
+    state: DeliveryState
+    create_time: datetime
+    attempt_count: int
+    attempts: tuple[DeliveryAttempt, ...]
+    retry_time: datetime | None
+
+
+def skip_reason_value(number: int) -> SkipReason:
+    return enum_value(SkipReason, execution_pb2.SkipReason.Name, number, "SKIP_REASON_")
+
+
+def _kind_value(number: int) -> AlertKind:
+    return enum_value(AlertKind, alert_pb2.AlertKind.Name, number, "ALERT_KIND_")
+
+
+def alert_value(message: alert_pb2.Alert) -> Alert:
+    return Alert(
+        id=message.id,
+        kind=_kind_value(message.kind),
+        message=message.message,
+        next_step=message.next_step,
+        raise_time=time_value(message.raise_time),
+        resolve_time=optional_time(message, "resolve_time"),
+        namespace=message.namespace,
+        rule=message.rule,
+        job_id=message.job_id or None,
+        job_name=message.job_name,
+        execution_id=message.execution_id or None,
+        queue=message.queue,
+        handler=message.handler,
+        node=message.node or None,
+        since_time=optional_time(message, "since_time"),
+        skip_reason=skip_reason_value(message.skip_reason) if message.skip_reason else None,
+        failures=message.failures,
+        error=message.error,
+    )
+
+
+def rule_value(message: alert_pb2.AlertRule) -> AlertRule:
+    return AlertRule(
+        namespace=message.namespace,
+        name=message.name,
+        kind=_kind_value(message.kind),
+        job=message.job_id or message.job_name or None,
+        labels=dict(sorted(message.labels.items())),
+        queue=message.queue,
+        handler=message.handler,
+        threshold=span_value(message.threshold) or None,
+        failures=message.failures,
+        skip_reasons=tuple(map(skip_reason_value, message.skip_reasons)),
+        channels=tuple(message.channels),
+    )
+
+
+def channel_value(message: alert_pb2.AlertChannel) -> AlertChannel:
+    return AlertChannel(message.name, message.url, message.email, message.cluster_alarms)
+
+
+def delivery_value(message: alert_pb2.AlertDelivery) -> AlertDelivery:
+    return AlertDelivery(
+        channel=message.channel,
+        number=message.number,
+        message_id=message.message_id,
+        type=message.type,
+        alert=alert_value(message.alert) if message.HasField("alert") else None,
+        state=enum_value(DeliveryState, alert_pb2.DeliveryState.Name, message.state, "DELIVERY_STATE_"),
+        create_time=time_value(message.create_time),
+        attempt_count=message.attempt_count,
+        attempts=tuple(DeliveryAttempt(time_value(one.time), one.node, one.error) for one in message.attempts),
+        retry_time=optional_time(message, "retry_time"),
+    )

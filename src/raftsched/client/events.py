@@ -1,0 +1,91 @@
+"""The events of the change feed, as the client returns them."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import datetime
+from enum import StrEnum
+
+from raftsched.client.alerts import Alert, alert_value, skip_reason_value
+from raftsched.client.fields import enum_value, time_value
+from raftsched.client.values import SkipReason
+from raftsched.v1 import event_pb2
+
+
+class EventType(StrEnum):
+    """The change that an event reports."""
+
+    UNSPECIFIED = "UNSPECIFIED"
+    EXECUTION_PENDING = "EXECUTION_PENDING"
+    EXECUTION_LEASED = "EXECUTION_LEASED"
+    EXECUTION_RUNNING = "EXECUTION_RUNNING"
+    EXECUTION_SUCCEEDED = "EXECUTION_SUCCEEDED"
+    EXECUTION_FAILED = "EXECUTION_FAILED"
+    EXECUTION_DEAD_LETTER = "EXECUTION_DEAD_LETTER"
+    EXECUTION_CANCELLED = "EXECUTION_CANCELLED"
+    EXECUTION_SNOOZED = "EXECUTION_SNOOZED"
+    EXECUTION_REPLAYED = "EXECUTION_REPLAYED"
+    EXECUTION_DISCARDED = "EXECUTION_DISCARDED"
+    JOB_CREATED = "JOB_CREATED"
+    JOB_UPDATED = "JOB_UPDATED"
+    JOB_PAUSED = "JOB_PAUSED"
+    JOB_RESUMED = "JOB_RESUMED"
+    JOB_CANCELLED = "JOB_CANCELLED"
+    JOB_COMPLETED = "JOB_COMPLETED"
+    JOB_DELETED = "JOB_DELETED"
+    JOB_SKIPPED = "JOB_SKIPPED"
+    JOB_UPSTREAM_FAILED = "JOB_UPSTREAM_FAILED"
+    ALERT_RAISED = "ALERT_RAISED"
+    ALERT_RESOLVED = "ALERT_RESOLVED"
+
+
+@dataclass(frozen=True, slots=True)
+class Event:
+    """One change of one job, execution or alert. All events of a Raft entry share its `index`."""
+
+    index: int
+    time: datetime
+    type: EventType
+    namespace: str
+    queue: str
+    handler: str
+    skip_reason: SkipReason | None
+    alert: Alert | None
+    job_id: int | None
+    execution_id: int | None
+
+
+class EventBatch:
+    """The events that arrived together. Iterating builds them one by one; `len` counts them without that cost."""
+
+    def __init__(self, message: event_pb2.WatchEventsResponse) -> None:
+        self._message = message
+
+    @property
+    def index(self) -> int:
+        """The position after this batch. Pass it as `after_index` to go on from here."""
+        return self._message.index
+
+    def __len__(self) -> int:
+        return sum(event.count or 1 for event in self._message.events)
+
+    def __iter__(self) -> Iterator[Event]:
+        for event in self._message.events:
+            shared = (
+                event.index,
+                time_value(event.time),
+                enum_value(EventType, event_pb2.EventType.Name, event.type, "EVENT_TYPE_"),
+                event.namespace,
+                event.queue,
+                event.handler,
+                skip_reason_value(event.skip_reason) if event.skip_reason else None,
+                alert_value(event.alert) if event.HasField("alert") else None,
+            )
+            if not event.ids:
+                yield Event(*shared, None, None)
+            for ids in event.ids:
+                job, execution = ids.job_id, ids.execution_id
+                for offset in range(ids.count):
+                    yield Event(*shared, job + offset, execution + offset if execution else None)
+
+    def __repr__(self) -> str:
+        return f"<EventBatch of {len(self)} up to index {self.index}>"

@@ -1,0 +1,116 @@
+"""Reads the change feed, and turns its blocks into events."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import cast
+
+from raftsched.model.errors import FeedPositionLost
+from raftsched.store import feed_rows, keys
+from raftsched.store.environment import View
+from raftsched.store.feed_rows import Block, FeedHead
+from raftsched.v1 import event_pb2, execution_pb2
+
+# The stored bytes after which a batch ends. An entry's events are never split.
+BATCH_BYTES = 256 << 10
+
+
+@dataclass(frozen=True, slots=True)
+class FeedFilter:
+    """The events that a reader wants. An empty field matches everything."""
+
+    types: frozenset[int] = frozenset()
+    namespace: str = ""
+    queue: str = ""
+    handler: str = ""
+    jobs: frozenset[int] = frozenset()
+    counts_only: bool = False
+
+    def matches(self, block: Block) -> bool:
+        return (
+            (not self.types or block.type in self.types)
+            and self.namespace in ("", block.source.namespace)
+            and self.queue in ("", block.source.queue)
+            and self.handler in ("", block.source.handler)
+        )
+
+
+def rows_after(view: View, index: int) -> Iterator[tuple[int, bytes]]:
+    """The index and row of each later entry that changed something. Raises FeedPositionLost."""
+    check_position(view, index)
+    cursor = view.cursor(view.tables.feed)
+    if cursor.set_range(keys.pack_id(index + 1)):
+        for key, row in cursor.iternext():
+            yield keys.unpack_id(key), row
+
+
+def check_position(view: View, index: int) -> None:
+    """Raises FeedPositionLost unless the feed has every change after the index."""
+    kept_after = FeedHead.read(view).kept_after
+    if index < kept_after:
+        raise FeedPositionLost(
+            f"The feed now starts after index {kept_after}, so events after index {index} are missing."
+            " Read the present state again, and watch from there.",
+            kept_after=str(kept_after),
+        )
+
+
+def read_batch(view: View, after_index: int, wanted: FeedFilter) -> event_pb2.WatchEventsResponse:
+    """The next events of a committed view, and the index that they reach. Raises FeedPositionLost."""
+    batch = event_pb2.WatchEventsResponse(index=max(after_index, view.state().applied_index))
+    room_bytes = BATCH_BYTES
+    for index, row in rows_after(view, after_index):
+        for block in filter(wanted.matches, feed_rows.blocks_of(row)):
+            _add_event(batch, index, feed_rows.time_of(row), block, wanted)
+        room_bytes -= len(row)
+        if room_bytes <= 0:
+            batch.index = index
+            break
+    return batch
+
+
+def _add_event(
+    batch: event_pb2.WatchEventsResponse, index: int, time_ms: int, block: Block, wanted: FeedFilter
+) -> None:
+    if wanted.jobs:
+        if wanted.jobs.isdisjoint(keys.unpack_ids(block.jobs)):
+            return
+        ranges = _ranges_among(block, wanted.jobs)
+        count = len(ranges)
+    else:
+        ranges = [] if wanted.counts_only else _ranges(block)
+        count = len(block.jobs) // keys.ID_BYTES
+    event = batch.events.add(index=index, count=count)
+    event.type = cast("event_pb2.EventType", block.type)
+    event.skip_reason = cast("execution_pb2.SkipReason", block.skip_reason)
+    event.namespace, event.queue, event.handler = block.source
+    event.time.FromMilliseconds(time_ms)
+    if not wanted.counts_only:
+        for job, execution, length in ranges:
+            event.ids.add(job_id=job, execution_id=execution, count=length)
+    if block.alert:
+        event.alert.ParseFromString(block.alert)
+
+
+def _ranges_among(block: Block, jobs: frozenset[int]) -> list[tuple[int, int, int]]:
+    return [
+        (job, first and first + offset, 1)
+        for first, column in block.pieces()
+        for offset, job in enumerate(keys.unpack_ids(column))
+        if job in jobs
+    ]
+
+
+def _ranges(block: Block) -> list[tuple[int, int, int]]:
+    """The block's ids as (job, execution, count), in as few ranges as their order allows."""
+    ranges: list[tuple[int, int, int]] = []
+    following = None
+    for execution, column in block.pieces():
+        for job, count in feed_rows.consecutive(column):
+            if (job, execution) == following:
+                first_job, first_execution, before = ranges.pop()
+                ranges.append((first_job, first_execution, before + count))
+            else:
+                ranges.append((job, execution, count))
+            execution = execution and execution + count
+            following = (job + count, execution)
+    return ranges

@@ -1,0 +1,128 @@
+"""The layout of the change feed: a row for each entry that changed something, made of blocks.
+
+    feed: index u64 -> time_ms u64, then the blocks
+    meta: META_FEED -> FeedHead
+
+Blocks hold names rather than interned ids, so they stay readable when their jobs are gone.
+"""
+
+import struct
+from collections.abc import Iterable, Iterator
+from itertools import dropwhile
+from typing import NamedTuple
+
+from raftsched.store import keys
+from raftsched.store.environment import Reader
+
+META_FEED = b"feed"
+_HEAD = struct.Struct(">QQ")
+_TIME = struct.Struct(">Q")
+# Type, skip reason, and the lengths of the namespace, queue, handler, jobs, runs and alert that follow.
+_BLOCK = struct.Struct(">BBHHHIII")
+_ALL_BYTES = bytes(range(256))
+
+
+class FeedHead(NamedTuple):
+    """The feed has every change after the index `kept_after`, in `size_bytes`."""
+
+    kept_after: int
+    size_bytes: int
+
+    @classmethod
+    def read(cls, reader: Reader) -> "FeedHead":
+        value = reader.get(reader.tables.meta, META_FEED)
+        return cls(*_HEAD.unpack(value)) if value else cls(0, 0)
+
+    def pack(self) -> bytes:
+        return _HEAD.pack(*self)
+
+
+class Source(NamedTuple):
+    """The names that the jobs of a block share."""
+
+    namespace: str
+    queue: str
+    handler: str
+
+
+class Block(NamedTuple):
+    """One change of many jobs or executions. `type` is a raftsched.v1.EventType."""
+
+    type: int
+    source: Source
+    # A column of ids; for executions, the job of each.
+    jobs: bytes
+    # A column of pairs: an execution's id, and the number of consecutive ones from there.
+    runs: bytes = b""
+    skip_reason: int = 0
+    # A serialized raftsched.v1.Alert.
+    alert: bytes = b""
+
+    def pieces(self) -> Iterator[tuple[int, bytes]]:
+        """The first execution of each run, with the run's jobs. A block of jobs is one piece, with the execution 0."""
+        if not self.runs:
+            yield 0, self.jobs
+        start = 0
+        for first, count in struct.iter_unpack(">QQ", self.runs):
+            end = start + count * keys.ID_BYTES
+            yield first, self.jobs[start:end]
+            start = end
+
+
+def pack_row(time_ms: int, blocks: Iterable[Block]) -> bytes:
+    parts = [_TIME.pack(time_ms)]
+    for block in blocks:
+        tail = (*map(str.encode, block.source), _narrowed(block.jobs), _narrowed(block.runs), block.alert)
+        parts += (_BLOCK.pack(block.type, block.skip_reason, *map(len, tail)), *tail)
+    return b"".join(parts)
+
+
+def time_of(row: bytes) -> int:
+    return int(_TIME.unpack_from(row)[0])
+
+
+def blocks_of(row: bytes) -> Iterator[Block]:
+    at = _TIME.size
+    while at < len(row):
+        event_type, skip_reason, *lengths = _BLOCK.unpack_from(row, at)
+        at += _BLOCK.size
+        parts = []
+        for length in lengths:
+            parts.append(row[at : at + length])
+            at += length
+        *names, jobs, runs, alert = parts
+        yield Block(event_type, Source(*map(bytes.decode, names)), _widened(jobs), _widened(runs), skip_reason, alert)
+
+
+def _narrowed(column: bytes) -> bytes:
+    """A column without the leading zeros that its numbers share: their width, their first bytes, second bytes, …"""
+    zeros = bytes(len(column) // keys.ID_BYTES)
+    planes = list(dropwhile(zeros.__eq__, [column[at :: keys.ID_BYTES] for at in range(keys.ID_BYTES)]))
+    return b"".join([bytes((len(planes),)), *planes])
+
+
+def _widened(narrowed: bytes) -> bytes:
+    width = narrowed[0]
+    count = width and (len(narrowed) - 1) // width
+    column = bytearray(count * keys.ID_BYTES)
+    for plane in range(width):
+        start = 1 + plane * count
+        column[keys.ID_BYTES - width + plane :: keys.ID_BYTES] = narrowed[start : start + count]
+    return bytes(column)
+
+
+def consecutive(column: bytes) -> Iterator[tuple[int, int]]:
+    """Cuts a column of job ids into (first id, count). Neighbours fire together, so they are compared in one go."""
+    at = 0
+    while at < len(column):
+        key = column[at : at + keys.ID_BYTES]
+        low = key[-1]
+        count = min(keys.NEIGHBOURS - low % keys.NEIGHBOURS, (len(column) - at) // keys.ID_BYTES)
+        expected = bytearray(key * count)
+        expected[keys.ID_BYTES - 1 :: keys.ID_BYTES] = _ALL_BYTES[low : low + count]
+        piece = column[at : at + len(expected)]
+        if piece == expected:
+            yield int.from_bytes(key), count
+        else:
+            yield from ((job, 1) for job in keys.unpack_ids(piece))
+        at += len(piece)
