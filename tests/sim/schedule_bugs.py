@@ -150,7 +150,7 @@ SCHEDULE_BUGS = (
     Bug(
         "moves nothing to today",
         "the look at days before, from which ticks may have moved, removed",
-        _patched(TickSearch, "_look_back_s", _looks_back_never),
+        _patched(TickSearch, "look_back_s", _looks_back_never),
         ("than its calendars allow", "no completed run and no expected skip"),
         (),
         client_pause_s=(0.02, 0.1),

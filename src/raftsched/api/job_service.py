@@ -16,11 +16,11 @@ from raftsched.api.grpc_types import RpcContext
 from raftsched.api.interceptor import log_refusal
 from raftsched.api.job_lifecycle import JobLifecycle, found, outside_batch
 from raftsched.api.job_listing import JobListing
-from raftsched.api.messages import job_message, timestamp
+from raftsched.api.messages import job_message
 from raftsched.api.once import once
 from raftsched.api.recurrence import calendars_for, leaves_out, no_calendar, uses_calendars
 from raftsched.api.repeats import describes_jobs
-from raftsched.api.schedule_preview import DEFAULT_TICKS, MAX_TICKS, coming_ticks
+from raftsched.api.schedule_preview import DEFAULT_TICKS, MAX_TICKS, preview_new
 from raftsched.api.unknown_fields import refuse_own_unknown_fields, refuse_unknown_fields
 from raftsched.api.unstoppable import DROP_TIMEOUT_S, Unstoppable
 from raftsched.api.validate import check_id, check_job_name, check_namespace, timestamp_ms
@@ -132,12 +132,13 @@ class JobService(JobLifecycle):
         after_ms = timestamp_ms(request.after, "after") if request.HasField("after") else self._wall_ms()
         await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=uses_calendars([request.job])), context)
 
-        def look() -> Sequence[int]:
+        def look() -> job_pb2.PreviewScheduleResponse:
             with calendars_for([request.job], self._core.store) as find:
-                return coming_ticks(request.job, after_ms, request.count or DEFAULT_TICKS, find)
+                return preview_new(request.job, after_ms, request.count or DEFAULT_TICKS, find)
 
-        ticks_ms = await asyncio.to_thread(look)
-        return job_pb2.PreviewScheduleResponse(ticks=map(timestamp, ticks_ms), index=self._core.machine.committed_index)
+        response = await asyncio.to_thread(look)
+        response.index = self._core.machine.committed_index
+        return response
 
     async def CancelJob(self, request: job_pb2.CancelJobRequest, context: RpcContext) -> job_pb2.CancelJobResponse:
         refuse_unknown_fields(request)

@@ -132,8 +132,11 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
             workers=stats.workers,
             oldest_ready_age=duration(stats.oldest_ready_age_ms) if stats.ready else None,
             rates=rates_message(self._core.machine.queues.rates(stats.name, now_ms)),
-            pause=pause
-            and queue_pb2.QueuePause(pause_time=timestamp(pause.paused_ms), paused_by=pause.paused_by, note=pause.note),
+            pause=None
+            if pause is None
+            else queue_pb2.QueuePause(
+                pause_time=timestamp(pause.paused_ms), paused_by=pause.paused_by, note=pause.note
+            ),
         )
 
 

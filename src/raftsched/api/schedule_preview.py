@@ -1,33 +1,87 @@
-"""When a job would run: what it takes to register it, up to the point where it would be."""
+"""Previews the schedule of a registered job, or of a job that passes the checks for registering."""
 
 from collections.abc import Sequence
+from typing import cast
 
 from raftsched.api.convert import create_jobs_command
+from raftsched.api.messages import optional_timestamp, timestamp
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
-from raftsched.model.schedule import ticks_after
-from raftsched.model.zones import TICKS_END_MS
-from raftsched.state.rules.calendars import FindCalendar, cron_schedule
+from raftsched.model.plans import Plan
+from raftsched.model.schedule_marks import Mark
+from raftsched.state.queries.jobs import JobRecord
+from raftsched.state.rules.calendars import FindCalendar, cron_schedule, found_by, or_empty
+from raftsched.store import keys
+from raftsched.store.environment import View
 from raftsched.v1 import job_pb2
 
 MAX_TICKS = 1_000
 DEFAULT_TICKS = 10
 # No request is ever made with it.
 _UNUSED_KEY = "preview"
+_NO_TICKS = "a job that depends on other jobs has no ticks to preview"
 
 
-def coming_ticks(job: job_pb2.Job, after_ms: int, count: int, find_calendar: FindCalendar) -> Sequence[int]:
+def preview_new(job: job_pb2.Job, after_ms: int, count: int, find: FindCalendar) -> job_pb2.PreviewScheduleResponse:
     """The first ticks of a job that is registered at `after_ms`. Raises what registering it would, and InvalidField."""
-    create = create_jobs_command([job], _UNUSED_KEY, after_ms, batch=False, find_calendar=find_calendar).create_jobs
+    create = create_jobs_command([job], _UNUSED_KEY, after_ms, batch=False, find_calendar=find).create_jobs
     if job.HasField("dependencies"):
-        raise InvalidField("a job that depends on other jobs has no ticks to preview", field="job.dependencies")
+        raise InvalidField(_NO_TICKS, field="job.dependencies")
     first_ms = create.jobs[0].due_ms
     if not create.schedules:
-        return [first_ms]
-    count = min(count, job.max_runs or count)
-    schedule = command_pb2.Schedule.FromString(create.schedules[0].schedule)
+        return _response(Plan(first_ms=first_ms), after_ms, [first_ms])
+    plan = plan_of(command_pb2.Schedule.FromString(create.schedules[0].schedule), first_ms, find)
+    # An interval may begin at the very time of its registration.
+    ticks_ms = plan.ticks(first_ms - 1 if plan.every_ms else after_ms, min(count, job.max_runs or count))
+    return _response(plan, after_ms, ticks_ms)
+
+
+def preview_registered(view: View, job: JobRecord, after_ms: int, count: int) -> job_pb2.PreviewScheduleResponse:
+    """The coming ticks of a job's schedule, whatever the job's state. Raises InvalidField."""
+    if job.wait is not None:
+        raise InvalidField(_NO_TICKS, field="job_id")
+    plan = registered_plan(view, job)
+    return _response(plan, after_ms, plan.ticks(after_ms, min(count, runs_left(view, job.id, job.profile))))
+
+
+def registered_plan(view: View, job: JobRecord) -> Plan:
+    """The plan of a job without upstreams. An interval begins with the tick that the job waits for."""
+    return plan_of(job.schedule, job.row.scheduled_for_ms, or_empty(found_by(view)))
+
+
+def plan_of(schedule: command_pb2.Schedule | None, first_ms: int, find: FindCalendar) -> Plan:
+    """`schedule` is None for a one-off."""
+    if schedule is None:
+        return Plan(first_ms=first_ms)
     if schedule.every_ms:
-        end_ms = min(schedule.end_ms or TICKS_END_MS, TICKS_END_MS, first_ms + count * schedule.every_ms)
-        return range(first_ms, end_ms, schedule.every_ms)
-    value, _ = cron_schedule(schedule, find_calendar)
-    return ticks_after(value, after_ms, count=count)
+        return Plan(first_ms=first_ms, every_ms=schedule.every_ms, end_ms=schedule.end_ms)
+    return Plan(cron_schedule(schedule, find)[0])
+
+
+def runs_left(view: View, job: int, profile: command_pb2.Profile) -> int:
+    """The number of ticks that max_runs still allows; huge without it."""
+    if not profile.max_runs:
+        return keys.MAX_MS
+    runs = view.get(view.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_RUNS))
+    return max(0, profile.max_runs - int.from_bytes(runs or b""))
+
+
+def mark_message(mark: Mark) -> job_pb2.ScheduleMark:
+    return job_pb2.ScheduleMark(
+        kind=cast("job_pb2.ScheduleMarkKind", mark.kind),
+        time=timestamp(mark.time_ms),
+        tick=optional_timestamp(mark.tick_ms),
+        note=mark.note,
+        cause=mark.cause,
+        count=mark.count,
+    )
+
+
+def _response(plan: Plan, after_ms: int, ticks_ms: Sequence[int]) -> job_pb2.PreviewScheduleResponse:
+    marks, is_complete = plan.marks(after_ms, max(ticks_ms, default=after_ms))
+    return job_pb2.PreviewScheduleResponse(
+        ticks=map(timestamp, ticks_ms),
+        description=plan.words,
+        marks=map(mark_message, marks),
+        marks_incomplete=not is_complete,
+    )

@@ -20,6 +20,8 @@ from raftsched.api.dedup_service import DedupService
 from raftsched.api.ensure.service import ApplyService
 from raftsched.api.event_service import EventService
 from raftsched.api.execution_service import ExecutionService
+from raftsched.api.explain.service import ExplainService
+from raftsched.api.forecast.service import ForecastService
 from raftsched.api.interceptor import CallInterceptor
 from raftsched.api.job_service import JobService
 from raftsched.api.limit_service import LimitService
@@ -45,6 +47,10 @@ from raftsched.v1 import (
     event_pb2_grpc,
     execution_pb2,
     execution_pb2_grpc,
+    explain_pb2,
+    explain_pb2_grpc,
+    forecast_pb2,
+    forecast_pb2_grpc,
     job_pb2,
     job_pb2_grpc,
     limit_pb2,
@@ -178,6 +184,8 @@ def _public_services(core: Core, wall_ms: Callable[[], int]) -> tuple[Service, .
         (calendar_pb2, calendar_pb2_grpc.add_CalendarServiceServicer_to_server, CalendarService(gate)),
         (cluster_pb2, cluster_pb2_grpc.add_ClusterServiceServicer_to_server, ClusterService(gate)),
         (audit_pb2, audit_pb2_grpc.add_AuditServiceServicer_to_server, AuditService(gate)),
+        (explain_pb2, explain_pb2_grpc.add_ExplainServiceServicer_to_server, ExplainService(gate, wall_ms)),
+        (forecast_pb2, forecast_pb2_grpc.add_ForecastServiceServicer_to_server, ForecastService(gate, wall_ms)),
         (queue_pb2, queue_pb2_grpc.add_QueueServiceServicer_to_server, QueueService(gate, wall_ms)),
         (bulk_pb2, bulk_pb2_grpc.add_BulkServiceServicer_to_server, BulkService(gate)),
         (event_pb2, event_pb2_grpc.add_EventServiceServicer_to_server, EventService(gate)),

@@ -28,11 +28,13 @@ from raftsched.cli.list_commands import list_dead_letters, list_executions, list
 from raftsched.cli.membership_commands import add, remove, transfer
 from raftsched.cli.node_command import node
 from raftsched.cli.occurrence_commands import occurrences
+from raftsched.cli.queue_commands import queue
 from raftsched.cli.repair_command import repair
 from raftsched.cli.schedule_commands import schedule
 from raftsched.cli.update_command import update
 from raftsched.cli.values import HomePath
 from raftsched.cli.verify_command import verify
+from raftsched.cli.why_command import why
 from raftsched.cli.worker_command import worker
 from raftsched.cli.workflow_commands import workflow
 from raftsched.node.config import TlsFiles
@@ -101,6 +103,8 @@ for command in (
     execution,
     failures,
     backfill,
+    why,
+    queue,
     schedule,
     calendar,
     dead_letter,

@@ -1,6 +1,5 @@
 """`raftsched schedule next`: the coming ticks of a schedule, and what clock changes do to them."""
 
-from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -11,18 +10,18 @@ import click
 from raftsched.cli.calendar_file import DATE_COLUMN, DATE_ORDER, read_calendar
 from raftsched.cli.calendar_text import TextOptions
 from raftsched.cli.failures import EXIT_CODES_HELP, USAGE, Failure, reported
+from raftsched.cli.forecast_commands import clock_changes, compare, load
 from raftsched.cli.moments import parse_moment_ms
 from raftsched.cli.output import print_json, print_table
+from raftsched.cli.previews import local_plan, local_preview, preview_notes
 from raftsched.cli.schedule_options import EXCLUDE, FOLD, GAP, calendar_option, checked_expressions
 from raftsched.cli.values import GIVEN, ZONE, WholeNumber, wall_clock_ms
 from raftsched.client import CalendarRule
 from raftsched.model.calendars import CalendarUse, calendar_of
 from raftsched.model.cron import parse_cron
-from raftsched.model.cron_input import every_ms, resolved
+from raftsched.model.cron_input import resolved
 from raftsched.model.errors import RaftschedError
 from raftsched.model.recurrence import CronSchedule, Fold, Gap
-from raftsched.model.schedule import ticks_after
-from raftsched.model.zones import TICKS_END_MS
 from raftsched.model.zones import zone as zone_of
 
 _MOST_TICKS = 10_000
@@ -38,7 +37,11 @@ class Tick:
 
 @click.group("schedule", epilog=EXIT_CODES_HELP)
 def schedule() -> None:
-    """Preview schedules before registering them."""
+    """Preview schedules, the coming load and clock changes."""
+
+
+for command in (compare, load, clock_changes):
+    schedule.add_command(command)
 
 
 @schedule.command("next", epilog=EXIT_CODES_HELP)
@@ -89,7 +92,8 @@ def next_ticks(
     """Print the coming ticks of cron expressions.
 
     A fixed-time tick that the clocks skip fires right after the gap and is marked "gap". A time that comes twice is
-    marked as the first or second of its fold. Intervals (@every) count from --after.
+    marked as the first or second of its fold. Intervals (@every) count from --after. The schedule in words and the
+    effects of clock changes and calendars go to standard error.
 
     \b
     Examples:
@@ -116,27 +120,29 @@ def next_ticks(
                 end_ms=end_ms,
                 calendars=tuple(_use(text, TextOptions(time_zone, date_order, date_column)) for text in calendars),
             )
-            ticks_ms = _ticks(wanted, after_ms, count)
+            plan = local_plan(wanted, after_ms)
+            ticks_ms = plan.ticks(after_ms, count)
+            preview = local_preview(plan, after_ms, ticks_ms)
         except RaftschedError as error:
             raise Failure(error.message, exit_code=USAGE, reason=error.reason, field=error.field) from None
         except ValueError as error:
             raise Failure(str(error), exit_code=USAGE, field=flag) from None
         ticks = [_described(tick_ms, wanted, time_zone) for tick_ms in ticks_ms]
     if as_json:
-        told = {"expression": wanted.expressions[0], "time_zone": time_zone.key, "ticks": ticks}
+        told = {
+            "expression": wanted.expressions[0],
+            "time_zone": time_zone.key,
+            "ticks": ticks,
+            "description": preview.description,
+            "marks": preview.marks,
+            "marks_incomplete": preview.marks_incomplete,
+        }
         if len(wanted.expressions) > 1:
             told["more_expressions"] = wanted.expressions[1:]
         print_json(told)
     else:
         print_table(("tick", "clock change"), ((tick.tick, tick.clock_change) for tick in ticks), empty="no ticks")
-
-
-def _ticks(wanted: CronSchedule, after_ms: int, count: int) -> Sequence[int]:
-    is_alone = len(wanted.expressions) == 1 and not (wanted.exclude or wanted.calendars or wanted.start_ms)
-    if is_alone and (span_ms := every_ms(wanted.expressions[0])) is not None:
-        until_ms = TICKS_END_MS if wanted.end_ms is None else min(wanted.end_ms, TICKS_END_MS)
-        return range(after_ms + span_ms, min(until_ms, after_ms + count * span_ms + 1), span_ms)
-    return ticks_after(wanted, after_ms, count=count)
+        click.echo(preview_notes(preview, "The schedule"), err=True)
 
 
 def _use(text: str, options: TextOptions) -> CalendarUse:
@@ -146,7 +152,7 @@ def _use(text: str, options: TextOptions) -> CalendarUse:
         [day.isoformat() for day in content.days],
         [(round(start.timestamp() * 1000), round(end.timestamp() * 1000)) for start, end in content.windows],
     )
-    return CalendarUse(calendar, use.rule == CalendarRule.NEXT_OPEN_DAY)
+    return CalendarUse(calendar, use.rule == CalendarRule.NEXT_OPEN_DAY, use.calendar)
 
 
 def _described(tick_ms: int, wanted: CronSchedule, time_zone: ZoneInfo) -> Tick:

@@ -89,9 +89,22 @@ from raftsched.client.errors import (
     WorkflowNotFound,
 )
 from raftsched.client.events import Event, EventBatch, EventType
+from raftsched.client.explanations import ExplainReason, Explanation
 from raftsched.client.failures import PlainFailure
 from raftsched.client.filters import DeadLetterFilter, ExecutionFilter, JobFilter
+from raftsched.client.forecasts import (
+    AffectedSchedule,
+    ClockChange,
+    ComparedTick,
+    Load,
+    LoadMinute,
+    ScheduleComparison,
+    ScheduleMark,
+    ScheduleMarkKind,
+    SchedulePreview,
+)
 from raftsched.client.outcomes import PermanentError, RetryAfter, Snooze
+from raftsched.client.queues import Queue, QueueRates
 from raftsched.client.runs import Run, RunOutcome
 from raftsched.client.schedules import Calendar, CalendarRule, CalendarUse, FoldPolicy, GapPolicy
 from raftsched.client.search_calls import FailureGroup, Failures, JobOrder
@@ -131,6 +144,7 @@ from raftsched.client.worker.app import Worker, WorkerStats
 from raftsched.client.workflow_values import NodeRun, RunState, WorkflowInfo, WorkflowRun, WorkflowState
 
 __all__ = [
+    "AffectedSchedule",
     "Alarm",
     "AlarmKind",
     "Alert",
@@ -164,7 +178,9 @@ __all__ = [
     "CatchUpPolicy",
     "Client",
     "ClientClosed",
+    "ClockChange",
     "ClusterStatus",
+    "ComparedTick",
     "Context",
     "DeadLetter",
     "DeadLetterFilter",
@@ -188,6 +204,8 @@ __all__ = [
     "ExecutionNotFound",
     "ExecutionState",
     "ExecutionStopped",
+    "ExplainReason",
+    "Explanation",
     "FailureGroup",
     "Failures",
     "FeedPositionLost",
@@ -218,6 +236,8 @@ __all__ = [
     "Limit",
     "LimitScope",
     "LimitSpec",
+    "Load",
+    "LoadMinute",
     "NameTaken",
     "NoQuorum",
     "NoResult",
@@ -242,7 +262,9 @@ __all__ = [
     "OwnedByOther",
     "PermanentError",
     "PlainFailure",
+    "Queue",
     "QueueNotFound",
+    "QueueRates",
     "QueueStatus",
     "RaftschedError",
     "ResourceKind",
@@ -252,6 +274,10 @@ __all__ = [
     "Run",
     "RunOutcome",
     "RunState",
+    "ScheduleComparison",
+    "ScheduleMark",
+    "ScheduleMarkKind",
+    "SchedulePreview",
     "SkipReason",
     "SkippedOccurrence",
     "Snooze",

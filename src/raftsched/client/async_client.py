@@ -20,10 +20,13 @@ from raftsched.client.ensure_calls import EnsureCalls
 from raftsched.client.errors import RaftschedError
 from raftsched.client.event_calls import EventCalls
 from raftsched.client.execution_calls import ExecutionCalls
+from raftsched.client.explanations import ExplainCalls
+from raftsched.client.forecast_calls import ForecastCalls
 from raftsched.client.gathered import GatheredCreates
 from raftsched.client.job_calls import JobCalls
 from raftsched.client.key_calls import KeyCalls
 from raftsched.client.limit_calls import LimitCalls
+from raftsched.client.queues import QueueCalls
 from raftsched.client.search_calls import SearchCalls
 from raftsched.client.waiting import WaitCalls
 from raftsched.v1 import job_pb2
@@ -44,6 +47,9 @@ class Client(
     BulkCalls,
     CreateCalls,
     CalendarCalls,
+    ExplainCalls,
+    ForecastCalls,
+    QueueCalls,
     KeyCalls,
     LimitCalls,
     WaitCalls,

@@ -42,8 +42,11 @@ from raftsched.v1.cluster_pb2_grpc import ClusterServiceStub
 from raftsched.v1.dedup_pb2_grpc import DedupServiceStub
 from raftsched.v1.event_pb2_grpc import EventServiceStub
 from raftsched.v1.execution_pb2_grpc import ExecutionServiceStub
+from raftsched.v1.explain_pb2_grpc import ExplainServiceStub
+from raftsched.v1.forecast_pb2_grpc import ForecastServiceStub
 from raftsched.v1.job_pb2_grpc import JobServiceStub
 from raftsched.v1.limit_pb2_grpc import LimitServiceStub
+from raftsched.v1.queue_pb2_grpc import QueueServiceStub
 from raftsched.v1.workflow_pb2_grpc import WorkflowServiceStub
 
 logger = logging.getLogger(__name__)
@@ -133,8 +136,11 @@ class Stubs:
         "dedup",
         "events",
         "executions",
+        "explain",
+        "forecast",
         "jobs",
         "limits",
+        "queues",
         "workflows",
     )
 
@@ -150,6 +156,9 @@ class Stubs:
         self.bulk: Any = BulkServiceStub(channel)
         self.events: Any = EventServiceStub(channel)
         self.alerts: Any = AlertServiceStub(channel)
+        self.queues: Any = QueueServiceStub(channel)
+        self.explain: Any = ExplainServiceStub(channel)
+        self.forecast: Any = ForecastServiceStub(channel)
         self.dedup: Any = DedupServiceStub(channel)
         self.limits: Any = LimitServiceStub(channel)
         self.backfills: Any = BackfillServiceStub(channel)

@@ -280,18 +280,7 @@ def status_value(status: cluster_pb2.GetStatusResponse) -> cluster_values.Cluste
             cluster_values.QueueStatus(name=queue.name, ready=queue.ready, workers=queue.workers)
             for queue in status.queues
         ),
-        workers=tuple(
-            cluster_values.WorkerStatus(
-                session=worker.session,
-                name=worker.name,
-                draining=worker.draining,
-                queues=tuple(worker.queues),
-                leased=worker.leased,
-                handlers=tuple(worker.handlers),
-                expire_time=optional_time(worker, "expire_time"),
-            )
-            for worker in status.workers
-        ),
+        workers=tuple(worker_value(worker) for worker in status.workers),
         jobs=status.jobs,
         executions=status.executions,
         dead_letters=status.dead_letters,
@@ -313,6 +302,18 @@ def status_value(status: cluster_pb2.GetStatusResponse) -> cluster_values.Cluste
             dedup_keys=status.kept.dedup_keys,
             sessions=status.kept.sessions,
         ),
+    )
+
+
+def worker_value(worker: cluster_pb2.Worker) -> cluster_values.WorkerStatus:
+    return cluster_values.WorkerStatus(
+        session=worker.session,
+        name=worker.name,
+        draining=worker.draining,
+        queues=tuple(worker.queues),
+        leased=worker.leased,
+        handlers=tuple(worker.handlers),
+        expire_time=optional_time(worker, "expire_time"),
     )
 
 

@@ -1,15 +1,15 @@
 """The client's calls that register jobs."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from functools import partial
 from types import TracebackType
 from typing import Any, Self
 
 from raftsched.client import convert
-from raftsched.client.delays import create_on_any_release, with_times
+from raftsched.client.delays import create_on_any_release
 from raftsched.client.errors import RaftschedError
-from raftsched.client.fields import build, counted_from, set_time, time_value, within
+from raftsched.client.fields import counted_from, within
 from raftsched.client.part import ClientPart
 from raftsched.client.schedules import CalendarUse, FoldPolicy, GapPolicy
 from raftsched.client.values import (
@@ -99,22 +99,6 @@ class CreateCalls(ClientPart):
         request = job_pb2.CreateJobRequest(job=job, request_id=convert.request_id(request_id))
         answer: job_pb2.CreateJobResponse = await create_on_any_release(self, self._create, request)
         return convert.job_value(answer.job, existed=answer.existed)
-
-    async def next_ticks(self, spec: JobSpec, *, after: datetime | None = None, count: int = 10) -> Sequence[datetime]:
-        """Returns the times at which a job would run, without jitter. Registers nothing.
-
-        The job counts as registered at `after` (default: now). `count` may be up to 1,000. Raises the errors that
-        registering the job would raise.
-        """
-        with within("job"):
-            job = convert.job_message(spec, self.namespace)
-        request = build(job_pb2.PreviewScheduleRequest, count=count)
-        request.job.CopyFrom(job)
-        if after is not None:
-            set_time(request.after, after, "after")
-        request = with_times(request, after or datetime.now(UTC))
-        answer: job_pb2.PreviewScheduleResponse = await self._call(lambda stubs: stubs.jobs.PreviewSchedule, request)
-        return [time_value(tick) for tick in answer.ticks]
 
     async def create_many(self, specs: Iterable[JobSpec], *, request_id: str | None = None) -> Sequence[int]:
         """Registers many jobs and returns their ids in the same order.

@@ -2,7 +2,7 @@
 
 from bisect import bisect_right
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import date
 
 from raftsched.model.cron import DAY_S
@@ -44,6 +44,7 @@ class CalendarUse:
 
     calendar: Calendar
     moves: bool = False
+    name: str = field(default="", compare=False)
 
 
 def day_number(text: str) -> int:

@@ -95,7 +95,7 @@ class TickSearch:
                 yield instant_s
             return
         moved: list[int] = []
-        from_s = self._look_back_s(after_s)
+        from_s = self.look_back_s(after_s)
         for instant_s, wall_s, wanted_s in self._open(from_s if first_s is None else max(from_s, first_s)):
             if instant_s <= after_s:
                 # Every search looks back as far, however few ticks it is to find.
@@ -104,7 +104,7 @@ class TickSearch:
                 yield heapq.heappop(moved)
             if not any(calendar.has(instant_s, wall_s) for calendar in self._moving):
                 yield instant_s
-            elif (target_s := self._next_open(wall_s, wanted_s)) is not None:
+            elif (target_s := self.next_open(wall_s, wanted_s)) is not None:
                 heapq.heappush(moved, target_s)
         # Beyond the first open day may be ticks that a search that gave up has not come to.
         until_s = moved[0] + DAY_S if moved and self._gave_up else math.inf
@@ -112,7 +112,7 @@ class TickSearch:
         while moved and moved[0] < until_s:
             yield heapq.heappop(moved)
 
-    def _next_open(self, wall_s: int, wanted_s: int) -> int | None:
+    def next_open(self, wall_s: int, wanted_s: int) -> int | None:
         """The instant of the same time of the next day on which neither a calendar nor an exclusion has it."""
         day, time_s = wall_s // DAY_S, wanted_s % DAY_S
         first, last = day + 1, day + MOVE_MAX_DAYS
@@ -137,7 +137,7 @@ class TickSearch:
             or any(exclusion.has(wall_s) for exclusion in (*self._whole_days, *self._exclusions))
         )
 
-    def _look_back_s(self, after_s: int) -> int:
+    def look_back_s(self, after_s: int) -> int:
         """From where on ticks can have moved beyond `after_s`: all days between are not open, or not always."""
         day = after_s // DAY_S
         for _ in range(MOVE_MAX_DAYS):

@@ -10,7 +10,7 @@ COMMENTS = {
     'raftsched.v1.GetLoadResponse.overdue': 'Jobs and retries that are due but not fired. The whole backlog is overdue + ready.',
     'raftsched.v1.GetLoadResponse.oldest_overdue_time': 'The due time of the oldest of these; unset if there is none.',
     'raftsched.v1.GetLoadResponse.estimated': 'True if there were too many jobs to read, so that `minutes` and `overdue` are scaled up from a sample.',
-    'raftsched.v1.GetLoadResponse.ready': 'Exact and current sums over all queues; see QueueStatus.',
+    'raftsched.v1.GetLoadResponse.ready': 'Exact and current sums over all queues; see QueueStatus. These rates cover only the last 5 to 10 seconds.',
     'raftsched.v1.ListClockChangesRequest.days': 'How many days to look ahead, 1–400; 366 when 0.',
     'raftsched.v1.ListClockChangesRequest.page_size': 'The most schedules with a clock change that a page covers, 1–1,000; 100 when 0.',
     'raftsched.v1.ListClockChangesResponse.changes': 'In order of time and zone.',

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from raftsched.client import Client
+from tests.unit.api.desk import Desk
 from tests.unit.api.support import Api, running_api
 
 
@@ -19,3 +20,9 @@ async def api(tmp_path: Path) -> AsyncIterator[Api]:
 async def sdk(api: Api) -> AsyncIterator[Client]:
     async with Client([api.address]) as client:
         yield client
+
+
+@pytest.fixture
+async def desk(api: Api) -> AsyncIterator[Desk]:
+    async with Client([api.address], caller="ann") as client:
+        yield Desk(client, api.core)

@@ -42,7 +42,7 @@ def cron_schedule(schedule: command_pb2.Schedule, find: FindCalendar) -> tuple[C
                 f"there is no calendar `{use.calendar}` in namespace `{use.namespace}`",
                 field=f"calendars[{number}].calendar",
             )
-        uses.append(CalendarUse(_as_value(value), use.rule == job_pb2.CALENDAR_RULE_NEXT_OPEN_DAY))
+        uses.append(CalendarUse(_as_value(value), use.rule == job_pb2.CALENDAR_RULE_NEXT_OPEN_DAY, use.calendar))
         version = max(version, rows.CALENDAR.unpack_from(value)[0])
     return (
         CronSchedule(

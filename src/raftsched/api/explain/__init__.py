@@ -1,0 +1,1 @@
+"""Says why a job, an execution or a queue does not run. Start at service.py."""

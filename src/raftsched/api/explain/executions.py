@@ -1,0 +1,110 @@
+"""Explains one execution by its state."""
+
+from raftsched.api.explain.obstacles import missing_service, why_ready_waits
+from raftsched.api.explain.scene import Scene, say
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.durations import format_duration
+from raftsched.model.phrases import counted, rough_span
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.queries.executions import ExecutionRecord, attempts_of
+from raftsched.store import keys, rows
+from raftsched.v1 import execution_pb2, job_pb2
+from raftsched.v1.explain_pb2 import Explanation
+
+_ERROR_LENGTH = 200
+
+
+def explain_execution(scene: Scene, record: ExecutionRecord) -> list[Explanation]:
+    """Never empty."""
+    row, settings = record.row, scene.profile(record.row.profile).message
+    subject = f"execution {record.id} of {scene.job(row.job)}"
+    match row.status:
+        case ExecutionState.PENDING:
+            found = why_ready_waits(scene, row, f"{subject} waits")
+        case ExecutionState.LEASED | ExecutionState.RUNNING:
+            found = [_running(scene, record, subject)]
+        case ExecutionState.FAILED | ExecutionState.SNOOZED:
+            lacking = missing_service(scene, settings.queue, settings.handler, "its next attempt would wait")
+            found = [_put_off(scene, record, settings, subject), *lacking]
+        case ExecutionState.DEAD_LETTER:
+            found = [_dead(scene, record, subject)]
+        case ExecutionState.SUCCEEDED:
+            found = [say("SUCCEEDED", f"{subject} succeeded on {scene.at(row.ended_ms)}")]
+        case _:
+            found = [_cancelled(scene, record, settings, subject)]
+    for explanation in found:
+        explanation.job_id, explanation.execution_id, explanation.queue = row.job, record.id, settings.queue
+    return found
+
+
+def _running(scene: Scene, record: ExecutionRecord, subject: str) -> Explanation:
+    row = record.row
+    state = "running on" if row.status == ExecutionState.RUNNING else "leased to"
+    span = rough_span(scene.now_ms - (row.started_ms or row.leased_ms))
+    summary = f"{subject} has been {state} the worker {record.worker} for {span}, in attempt {row.attempt}"
+    if row.cancel_requested:
+        return say("RUNNING", f"{summary}, and was asked to stop", "restart the worker if the handler does not stop")
+    return say("RUNNING", summary)
+
+
+def _put_off(scene: Scene, record: ExecutionRecord, settings: command_pb2.Profile, subject: str) -> Explanation:
+    row = record.row
+    when = f"on {scene.ahead(row.changed_ms)}" if row.changed_ms > scene.now_ms else "now"
+    if row.status == ExecutionState.SNOOZED:
+        return say("SNOOZED", f"{subject} was put off by its handler, and is due again {when}", until_ms=row.changed_ms)
+    return say(
+        "BACKOFF",
+        f"{subject} failed attempt {row.failures} of {settings.max_attempts}: {_error_line(row.error)}",
+        f"the next attempt is due {when}",
+        f"execution get {record.id}",
+        until_ms=row.changed_ms,
+        error=row.error,
+        error_class=_error_class(scene, record),
+    )
+
+
+def _dead(scene: Scene, record: ExecutionRecord, subject: str) -> Explanation:
+    row = record.row
+    if row.replayed_as == rows.DISCARDED:
+        remedy, command = "the dead letter was discarded, so only a new run can make up for it", ""
+    elif row.replayed_as:
+        remedy, command = f"it was replayed as execution {row.replayed_as}", f"why --execution {row.replayed_as}"
+    else:
+        remedy = "fix the cause, then run this and all similar failures again"
+        command = f"dead-letter replay --like {record.id}"
+    attempts = counted(row.attempt, "attempt")
+    summary = f"{subject} failed on {scene.at(row.changed_ms)} after {attempts}: {_error_line(row.error)}"
+    return say("FAILED", summary, remedy, command, error=row.error, error_class=_error_class(scene, record))
+
+
+def _cancelled(scene: Scene, record: ExecutionRecord, settings: command_pb2.Profile, subject: str) -> Explanation:
+    row = record.row
+    if not row.attempt and _skip_reason(scene, row) == execution_pb2.SKIP_REASON_START_DEADLINE:
+        summary = (
+            f"{subject} found no worker within its start deadline of {format_duration(settings.start_deadline_ms)}"
+        )
+        return say("START_DEADLINE", summary, "add workers, or lengthen the job's start deadline")
+    replaced = ", or replaced by a newer run" if settings.overlap == job_pb2.OVERLAP_POLICY_REPLACE else ""
+    return say(
+        "CANCELLED", f"{subject} was cancelled{replaced}", "the audit trail names callers", f"audit --job {row.job}"
+    )
+
+
+def _skip_reason(scene: Scene, row: rows.ExecutionRow) -> int:
+    """The reason of the skipped range that covers the execution's time; 0 if there is none."""
+    cursor = scene.view.cursor(scene.view.tables.skipped)
+    found = cursor.prev() if cursor.set_range(keys.skipped(row.job, row.scheduled_for_ms + 1)) else cursor.last()
+    if not found or not cursor.key().startswith(keys.pack_id(row.job)):
+        return 0
+    skipped = rows.SkippedRow.unpack(cursor.value())
+    return skipped.reason if skipped.last_scheduled_for_ms >= row.scheduled_for_ms else 0
+
+
+def _error_class(scene: Scene, record: ExecutionRecord) -> str:
+    attempts = attempts_of(scene.view, record)
+    return attempts[-1].error_class if attempts else ""
+
+
+def _error_line(error: str) -> str:
+    line, *_ = error.strip().splitlines() or ["no error message"]
+    return line if len(line) <= _ERROR_LENGTH else line[:_ERROR_LENGTH] + "…"

@@ -1,0 +1,102 @@
+"""Explains a job as it is now. An unfinished run comes first, then whatever stops the job, then a bad last run."""
+
+from itertools import islice
+
+from raftsched.api.explain.executions import explain_execution
+from raftsched.api.explain.obstacles import missing_service
+from raftsched.api.explain.occurrences import explain_marks, explain_occurrence
+from raftsched.api.explain.scene import Scene, pause_words, reason_of, say
+from raftsched.api.explain.upstreams import failed_upstreams, open_instance_ms, unfinished_upstreams
+from raftsched.api.schedule_preview import registered_plan, runs_left
+from raftsched.model.phrases import caller_name, counted, rough_span
+from raftsched.model.transitions import TERMINAL, ExecutionState
+from raftsched.state.queries.audit import last_pause
+from raftsched.state.queries.executions import execution_record
+from raftsched.state.queries.jobs import JobRecord
+from raftsched.state.queries.occurrences import OccurrencePosition, list_occurrences
+from raftsched.state.queries.search.executions import chain
+from raftsched.store import keys, rows
+from raftsched.v1.explain_pb2 import Explanation
+
+# The executions among which an unfinished or failed one is looked for.
+_RECENT = 200
+# A healthy job is in these states between its runs.
+_CALM = ("NOT_DUE", "JITTER", "COMPLETED", "UPSTREAM_UNFINISHED", "AWAITING_TICKS")
+
+
+def explain_job(scene: Scene, job: JobRecord) -> list[Explanation]:
+    """Never empty; may repeat itself."""
+    links = islice(chain(scene.view, job.id, job.row.last_execution), _RECENT)
+    recent = [execution_record(scene.view, number, row, {}) for number, row, _ in links if row is not None]
+    position = OccurrencePosition(keys.MAX_MS, job.row.last_execution)
+    newest = list_occurrences(scene.view, job.id, start_ms=0, position=position, limit=1).items
+    last = [found for item in newest for found in explain_occurrence(scene, job, item)]
+    if not last and recent:
+        last = explain_execution(scene, recent[0])
+    state = explain_state(scene, job)
+    is_calm = not state or reason_of(state[0]) in _CALM
+    if is_calm and job.waits:
+        after_ms = newest[0].last_ms if newest else 0
+        state = explain_marks(scene, job, registered_plan(scene.view, job), after_ms, job.row.scheduled_for_ms) + state
+    found = last + state if is_calm and last and reason_of(last[0]) != "SUCCEEDED" else state + last
+
+    if unfinished := [record for record in recent if record.row.status not in TERMINAL]:
+        under_way = explain_execution(scene, unfinished[0])
+        if last and reason_of(last[0]) == "OVERLAP":
+            last[0].blocking_execution_ids.append(unfinished[0].id)
+        # A run that goes well is no answer while something else holds the job up.
+        is_held = reason_of(under_way[0]) == "RUNNING" and (not is_calm or reason_of(found[0]) == "OVERLAP")
+        found = found[:1] + under_way + found[1:] if is_held else under_way + found
+    elif is_calm and job.row.state in (rows.JOB_WAITING, rows.JOB_BLOCKED):
+        found += missing_service(scene, job.profile.queue, job.profile.handler, "its next run would wait")
+    dead = [one for one in recent if one.row.status == ExecutionState.DEAD_LETTER and not one.row.replayed_as]
+    return found + (explain_execution(scene, dead[0]) if dead else [])
+
+
+def explain_state(scene: Scene, job: JobRecord) -> list[Explanation]:
+    """Says what the job's next occurrence waits for; empty for a one-off that has fired."""
+    name = scene.job(job.id)
+    match job.row.state:
+        case rows.JOB_WAITING:
+            return _waiting(scene, job, name)
+        case rows.JOB_PAUSED | rows.JOB_HELD:
+            record = last_pause(scene.view, job.id, job.paused_ms)
+            paused = pause_words(scene, job.paused_ms, caller_name(record.caller) if record else "", job.pause_note)
+            found = say("JOB_PAUSED", f"{name} {paused}", "resume the job", f"job resume {job.id}")
+        case rows.JOB_CANCELLED:
+            summary = f"{name} was cancelled on {scene.at(job.row.cancelled_ms)}"
+            found = say("CANCELLED", summary, "register the job again", f"audit --job {job.id}")
+        case rows.JOB_COMPLETED:
+            has_ended = runs_left(scene.view, job.id, job.profile) > 0
+            cause = (
+                "its schedule has ended" if has_ended else f"it is limited to {counted(job.profile.max_runs, 'run')}"
+            )
+            found = say("COMPLETED", f"{name} is complete because {cause}", "register the job again")
+        case rows.JOB_STARVED:
+            summary = f"{name} waits for the leader to compute its next tick"
+            found = say("AWAITING_TICKS", summary, "if this lasts, check that its calendars leave any day open")
+        case rows.JOB_BLOCKED:
+            found = unfinished_upstreams(scene, job, open_instance_ms(scene, job))
+        case rows.JOB_UPSTREAM_FAILED:
+            found = failed_upstreams(scene, job, 0, f"{name} cannot run")
+        case _:
+            return []
+    return [found]
+
+
+def _waiting(scene: Scene, job: JobRecord, name: str) -> list[Explanation]:
+    tick_ms, paced_ms = job.row.scheduled_for_ms, scene.extra(job.id, keys.EXTRA_PACED)
+    due_ms = paced_ms or scene.profile(job.row.profile).due_ms(job.id, tick_ms)
+    if due_ms <= scene.now_ms:
+        summary = f"{name} has been due for {rough_span(scene.now_ms - due_ms)}, and waits for its turn to fire"
+        remedy = "add workers if this lasts: jobs fire oldest first, as fast as workers take them"
+        lacking = missing_service(scene, job.profile.queue, job.profile.handler, f"{name} is due, and waits")
+        return [*lacking, say("FIRE_BACKLOG", summary, remedy, "schedule load")]
+    delayed = f"its run of {scene.at(tick_ms)} until {scene.ahead(due_ms)}"
+    if paced_ms:
+        summary = f"{name} is catching up step by step, which delays {delayed}"
+        return [say("CATCHING_UP", summary, "wait, or shorten the job's catch-up interval", until_ms=due_ms)]
+    if tick_ms <= scene.now_ms:
+        return [say("JITTER", f"{name} has a jitter, which delays {delayed}", until_ms=due_ms)]
+    summary = f"{name} is not due until {scene.ahead(due_ms)}"
+    return [say("NOT_DUE", summary, "trigger the job to run it now", f"job trigger {job.id}", until_ms=due_ms)]

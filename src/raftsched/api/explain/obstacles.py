@@ -1,0 +1,157 @@
+"""Finds what keeps ready executions from a worker: a pause, missing workers, limits, keys and priorities."""
+
+from collections.abc import Iterator
+from functools import cache
+from itertools import islice
+from typing import Any
+
+from raftsched.api.explain.scene import MOST_BLOCKING, Scene, pause_words, say
+from raftsched.model import suspicion
+from raftsched.model.phrases import counted
+from raftsched.state.memory.catalog import Profile
+from raftsched.state.memory.limits import handler_slot, key_slot, queue_slot, slots_of, tenant_slot
+from raftsched.state.queries.executions import ExecutionRecord, get_execution
+from raftsched.store import keys, rows
+from raftsched.store.executions import ExecutionReader
+from raftsched.v1.explain_pb2 import Explanation
+
+# Bounds on one search.
+_MOST_LANES = 200
+_MOST_BLOCKS = 10_000
+
+
+def why_ready_waits(scene: Scene, row: rows.ExecutionRow, subject: str) -> list[Explanation]:
+    """All obstacles of a PENDING execution, the most lasting first; never empty. `subject` begins each sentence."""
+    profile = scene.profile(row.profile)
+    queue, handler = profile.message.queue, profile.message.handler
+    found = [*missing_service(scene, queue, handler, subject), *_full_limits(scene, profile, subject)]
+    if suspicion.is_suspect(row.suspicion):
+        company = "nothing else" if row.suspicion == suspicion.ALONE else "few other such executions"
+        summary = f"{subject} for a worker that runs {company}, because {row.lost_leases} workers died holding it"
+        found.append(say("SUSPECTED", summary, "start another worker, and check the handler for crashes"))
+    return found or [_turn(scene, profile, subject)]
+
+
+def missing_service(scene: Scene, queue: str, handler: str, subject: str) -> Iterator[Explanation]:
+    """The obstacles that last until somebody acts. An empty `handler` stands for any."""
+    queues, because = scene.machine.queues, f"{subject} because"
+    if (pause := queues.pauses.get(queue)) is not None:
+        paused = pause_words(scene, pause.paused_ms, pause.paused_by, pause.note)
+        yield say("QUEUE_PAUSED", f"{because} the queue {queue} {paused}", "resume the queue", f"queue resume {queue}")
+    sessions, show = queues.crews.sessions_of(queue, handler), f"queue workers {queue}"
+    if not queues.crews.count(queue):
+        remedy = "start a worker for this queue, or correct the job's queue"
+        yield say("NO_WORKER", f"{because} no worker serves the queue {queue}", remedy, "queue list")
+    elif not sessions:
+        remedy = "start a worker with this handler, or correct the job's handler"
+        yield say("NO_HANDLER", f"{because} no worker of the queue {queue} has the handler {handler}", remedy, show)
+    elif all(row is None or row.draining for row in map(scene.machine.sessions.get, sessions)):
+        yield say("WORKERS_DRAINING", f"{because} all its workers are shutting down", "start a new worker", show)
+
+
+def obstacle_kinds(scene: Scene, profile: Profile) -> tuple[bool, ...]:
+    """A cheap summary of what holds a lane back; all false if nothing does."""
+    limits, settings = scene.machine.queues.limits, profile.message
+    return (
+        not any(settings.handler in handlers for handlers in scene.machine.crews_of(settings.queue)),
+        _is_key_taken(scene, profile),
+        *(limits.room(slot, scene.now_ms) == 0 for _, _, slot in _scopes(profile)),
+    )
+
+
+def lane_heads(scene: Scene, queue: int, suspected: int = 0) -> Iterator[ExecutionRecord]:
+    """The first execution of each of a queue's first lanes, highest priority first. `suspected` is their suspicion."""
+    view, head = scene.view, bytes((suspected,)) if suspected else b""
+    cursor = view.cursor(view.tables.suspects if suspected else view.tables.ready)
+    start = prefix = head + keys.pack_small_id(queue)
+    for _ in range(_MOST_LANES):
+        if not cursor.set_range(start) or not (key := cursor.key()).startswith(prefix):
+            return
+        record = get_execution(view, keys.unpack_id(key[keys.RUN_FIRST]))
+        assert record is not None, "the ready queue names a missing execution"
+        yield record
+        start = key[: -keys.ID_BYTES] + keys.LAST_ID
+
+
+def _scopes(profile: Profile) -> tuple[tuple[str, str, int], ...]:
+    return (
+        ("queue", profile.message.queue, queue_slot(profile.queue)),
+        ("tenant", profile.message.tenant, tenant_slot(profile.tenant)),
+        ("handler", profile.message.handler, handler_slot(profile.handler)),
+    )
+
+
+def _is_key_taken(scene: Scene, profile: Profile) -> bool:
+    key, limits = profile.concurrency_key, scene.machine.queues.limits
+    return bool(key) and not limits.key_room(key, profile.message.concurrency_limit)
+
+
+def _full_limits(scene: Scene, profile: Profile, subject: str) -> Iterator[Explanation]:
+    limits, settings = scene.machine.queues.limits, profile.message
+    for scope, name, slot in _scopes(profile):
+        row, leased = limits.find(slot), limits.leased(slot)
+        if row is not None and 0 < row.concurrency <= leased:
+            holders, blocking = _holders(scene, slot)
+            summary = f"{subject} because the limit of the {scope} {name} is full: {leased:,} of {row.concurrency:,}"
+            remedy = "wait for one of these runs to end, or raise the limit"
+            yield say("LIMIT_FULL", summary + holders, remedy, "limit list", **blocking)
+        elif row is not None and limits.room(slot, scene.now_ms) == 0:
+            summary = f"{subject} because the {scope} {name} is limited to a rate of {row.rate / 1000:,.10g} a second"
+            yield say("RATE_LIMITED", summary, "wait for its turn, or raise the rate", "limit list")
+    if _is_key_taken(scene, profile):
+        slot = key_slot(profile.concurrency_key)
+        holders, blocking = _holders(scene, slot)
+        yield say(
+            "CONCURRENCY_KEY_TAKEN",
+            f"{subject} because the concurrency key {settings.concurrency_key} is taken:"
+            f" {limits.leased(slot):,} of {settings.concurrency_limit:,}{holders}",
+            "wait for a holder to end, or cancel it",
+            f"why --execution {blocking['blocking_execution_ids'][0]}" if blocking else "",
+            **blocking,
+        )
+
+
+def _holders(scene: Scene, slot: int) -> tuple[str, dict[str, Any]]:
+    """Some of the executions that are leased under a limit: as the end of a sentence, and as fields."""
+    held = dict(islice(_leased_under(scene, slot), MOST_BLOCKING))
+    if not held:
+        return "", {}
+    jobs = list(dict.fromkeys(held.values()))
+    names = scene.jobs(jobs, are_all=len(held) < MOST_BLOCKING)
+    return f", held by {names}", {"blocking_execution_ids": list(held), "blocking_job_ids": jobs}
+
+
+def _leased_under(scene: Scene, slot: int) -> Iterator[tuple[int, int]]:
+    """Yields the ids of an execution and its job."""
+    counts = cache(lambda profile: slot in slots_of(scene.profile(profile)))
+    for _, value in islice(scene.view.cursor(scene.view.tables.leases), _MOST_BLOCKS):
+        block = rows.LeaseRow.unpack(value)
+        if any(counts(profile) for profile, _ in block.profiles):
+            for execution_key, execution_row in ExecutionReader(scene.view).get_many(keys.split_ids(block.executions)):
+                if counts(rows.number_at(execution_row, rows.EXECUTION_PROFILE)):
+                    yield keys.unpack_id(execution_key), rows.number_at(execution_row, rows.EXECUTION_JOB)
+
+
+def _turn(scene: Scene, profile: Profile, subject: str) -> Explanation:
+    """Higher priorities count only where they can be leased, and by the same workers."""
+    settings, ahead, heads = profile.message, 0, []
+    crews = [handlers for handlers in scene.machine.crews_of(settings.queue) if settings.handler in handlers]
+    for head in lane_heads(scene, profile.queue):
+        other = scene.profile(head.row.profile)
+        if other.message.priority <= settings.priority:
+            break
+        if not any(obstacle_kinds(scene, other)) and any(other.message.handler in handlers for handlers in crews):
+            ahead += scene.machine.ready_in(other.lane)
+            heads.append(head.id)
+    show = f"queue get {settings.queue}"
+    if ahead:
+        amount = ("at least " if len(heads) == _MOST_LANES else "") + counted(ahead, "execution")
+        summary = f"{subject} behind {amount} of higher priority in the queue {settings.queue}"
+        remedy = "add workers, or wait: lower priorities get one lease in ten"
+        return say("HIGHER_PRIORITY_FIRST", summary, remedy, show, blocking_execution_ids=heads[:MOST_BLOCKING])
+    stats = scene.machine.queues.stats(settings.queue, scene.now_ms)
+    summary = (
+        f"{subject} for a free worker: the queue {settings.queue} has {counted(stats.workers, 'worker')},"
+        f" with {stats.running:,} running and {stats.ready:,} ready"
+    )
+    return say("WORKERS_BUSY", summary, "wait, add workers, or raise their concurrency", show)

@@ -1,0 +1,81 @@
+"""Explains one scheduled time of a job: a recorded occurrence, or a tick that the schedule moved or left out."""
+
+import shlex
+
+from raftsched.api.explain.executions import explain_execution
+from raftsched.api.explain.scene import Scene, say
+from raftsched.api.explain.upstreams import failed_upstreams
+from raftsched.model.plans import Plan
+from raftsched.model.schedule_marks import MarkKind
+from raftsched.state.queries.jobs import JobRecord
+from raftsched.state.queries.occurrences import OccurrenceRecord
+from raftsched.store import keys
+from raftsched.v1 import execution_pb2
+from raftsched.v1.explain_pb2 import Explanation
+
+_BACKFILL = "a backfill runs past ticks"
+# The reason, the cause and the remedy for each stored kind of skip.
+_SKIPS: dict[int, tuple[str, str, str]] = {
+    execution_pb2.SKIP_REASON_OVERLAP: (
+        "OVERLAP",
+        "an earlier run had not finished",
+        "shorten the runs, or change the job's overlap policy",
+    ),
+    execution_pb2.SKIP_REASON_CATCH_UP: (
+        "MISSED",
+        "the cluster was down or behind",
+        f"{_BACKFILL}, and the catch-up policy `all` does so by itself",
+    ),
+    execution_pb2.SKIP_REASON_CANCELLED: ("CANCELLED", "the job was cancelled", ""),
+    execution_pb2.SKIP_REASON_PAUSED: ("JOB_PAUSED", "the job was paused", _BACKFILL),
+    execution_pb2.SKIP_REASON_START_DEADLINE: (
+        "START_DEADLINE",
+        "the start deadline passed before a worker was free",
+        "add workers, or lengthen the job's start deadline",
+    ),
+    execution_pb2.SKIP_REASON_UPDATED: ("SCHEDULE_CHANGED", "the job was changed", _BACKFILL),
+}
+# These skips are somebody's doing.
+_IN_AUDIT = ("CANCELLED", "JOB_PAUSED", "SCHEDULE_CHANGED")
+# The reason and the remedy for each mark that takes a tick away from its time.
+_MARKS = {
+    MarkKind.CALENDAR_MOVED: ("CALENDAR_MOVED", "change the calendar, or trigger the job"),
+    MarkKind.CALENDAR_EXCLUDED: ("CALENDAR_EXCLUDED", "change the calendar, or trigger the job"),
+    MarkKind.EXCLUDED: ("EXCLUDED", "change the job's exclusions, or trigger the job"),
+    MarkKind.GAP_SKIPPED: ("CLOCK_CHANGE", "the gap policy `shift` runs a fixed time of day right after the gap"),
+    MarkKind.GAP_SHIFTED: ("CLOCK_CHANGE", ""),
+}
+
+
+def explain_occurrence(scene: Scene, job: JobRecord, item: OccurrenceRecord) -> list[Explanation]:
+    """Never empty."""
+    if item.execution is not None:
+        return explain_execution(scene, item.execution)
+    name, first, show = scene.job(job.id), scene.at(item.scheduled_for_ms), f"job occurrences {job.id}"
+    if item.queued:
+        summary = f"{name} holds back its run of {first} until the earlier runs have finished"
+        return [say("OVERLAP", summary, "wait, or cancel the unfinished run", show)]
+    runs = f"its run of {first}" if item.count == 1 else f"{item.count:,} runs from {first} to {scene.at(item.last_ms)}"
+    if item.skipped == execution_pb2.SKIP_REASON_UPSTREAM:
+        return [failed_upstreams(scene, job, item.last_ms, f"{name} skipped {runs}")]
+    reason, cause, remedy = _SKIPS[item.skipped]
+    command = f"audit --job {job.id}" if reason in _IN_AUDIT else show
+    return [say(reason, f"{name} skipped {runs} because {cause}", remedy, command)]
+
+
+def explain_marks(scene: Scene, job: JobRecord, plan: Plan, after_ms: int, until_ms: int) -> list[Explanation]:
+    """The first tick of each kind that was moved or left out in this time, by the calendars as they are now."""
+    after_ms = max(after_ms, scheduled_since_ms(scene, job))
+    namespace = "" if job.profile.namespace == "default" else f" --namespace {job.profile.namespace}"
+    found: dict[MarkKind, Explanation] = {}
+    for mark in plan.marks(after_ms, until_ms)[0]:
+        if mark.kind in _MARKS and mark.kind not in found and mark.time_ms > after_ms:
+            reason, remedy = _MARKS[mark.kind]
+            command = f"calendar get {shlex.quote(mark.cause)}{namespace}" if reason.startswith("CALENDAR") else ""
+            found[mark.kind] = say(reason, mark.note, remedy, command, until_ms=mark.tick_ms)
+    return list(found.values())
+
+
+def scheduled_since_ms(scene: Scene, job: JobRecord) -> int:
+    """The time from which the job has had its present schedule."""
+    return scene.extra(job.id, keys.EXTRA_SCHEDULED_SINCE) or job.row.created_ms

@@ -1,0 +1,166 @@
+"""Explains what a job did, or will do, on a day or in a minute. The worst news comes first."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from datetime import date, datetime, time, timedelta
+
+from raftsched.api.explain.jobs import explain_state
+from raftsched.api.explain.occurrences import explain_marks, explain_occurrence, scheduled_since_ms
+from raftsched.api.explain.scene import MOST_BLOCKING, Scene, say
+from raftsched.api.explain.upstreams import open_instance_ms, unfinished_upstreams
+from raftsched.api.schedule_preview import registered_plan, runs_left
+from raftsched.model.errors import InvalidField
+from raftsched.model.phrases import WEEKDAYS, counted
+from raftsched.model.plans import Plan
+from raftsched.model.transitions import ExecutionState
+from raftsched.model.zones import LAST_YEAR, TICKS_END_MS, zone
+from raftsched.state.queries.jobs import JobRecord
+from raftsched.state.queries.occurrences import OccurrencePosition, OccurrenceRecord, list_occurrences
+from raftsched.store import keys, rows
+from raftsched.v1.explain_pb2 import Explanation
+
+# Bounds on the search: the occurrences in the period, and the pages that lead back to it.
+MOST_OCCURRENCES = 3_000
+_MOST_PAGES = 3
+# max_runs is checked against so many coming ticks at most.
+_MOST_TICKS = 10_000
+_NEAR_DAYS = {"yesterday": -1, "today": 0, "tomorrow": 1}
+
+
+@dataclass(frozen=True, slots=True)
+class Period:
+    """The times from `start_ms` to before `end_ms`. `words` follow "on" in a sentence."""
+
+    start_ms: int
+    end_ms: int
+    words: str
+
+
+def minute_period(scene: Scene, start_ms: int) -> Period:
+    """Raises InvalidField."""
+    if not 0 <= start_ms < TICKS_END_MS:
+        raise InvalidField(f"must lie in the years 1970 to {LAST_YEAR}", field="time")
+    return Period(start_ms, start_ms + 60_000, scene.at(start_ms))
+
+
+def day_period(scene: Scene, text: str) -> Period:
+    """Reads ExplainRequest.day. Raises InvalidField."""
+    time_zone = zone(scene.time_zone)
+    day = _day(text.strip().lower(), datetime.fromtimestamp(scene.now_ms // 1000, time_zone).date())
+    if not 1970 < day.year <= LAST_YEAR:
+        raise InvalidField(f"must lie in the years 1971 to {LAST_YEAR}", field="day")
+    start_s, end_s = (int(datetime.combine(one, time(), time_zone).timestamp()) for one in (day, day + timedelta(1)))
+    return Period(start_s * 1000, end_s * 1000, f"{WEEKDAYS[day.isoweekday() % 7]} {day}")
+
+
+def _day(text: str, today: date) -> date:
+    if text in _NEAR_DAYS:
+        return today + timedelta(_NEAR_DAYS[text])
+    for number, name in enumerate(map(str.lower, WEEKDAYS)):
+        if text.removeprefix("last ") in (name, name[:3]):
+            back = (today.isoweekday() - number) % 7
+            return today - timedelta(back or (7 if text.startswith("last ") else 0))
+    try:
+        return date.fromisoformat(text)
+    except ValueError:
+        problem = "is not a day; write 2026-12-20, today, yesterday, tomorrow, or a weekday such as sunday"
+        raise InvalidField(problem, field="day") from None
+
+
+def explain_period(scene: Scene, job: JobRecord, period: Period) -> list[Explanation]:
+    """Never empty."""
+    items, is_complete = _recorded(scene, job, period)
+    plan = _plan(scene, job) if job.wait is None else None
+    if plan and scheduled_since_ms(scene, job) < period.start_ms and not _first_tick(plan, period, 0):
+        # A skipped range may span a day without a tick.
+        items = [item for item in items if item.count == 1]
+    by_outcome: dict[tuple[int, int], list[OccurrenceRecord]] = {}
+    for item in items:
+        by_outcome.setdefault((item.execution.row.status if item.execution else 0, item.skipped), []).append(item)
+    succeeded = by_outcome.pop((ExecutionState.SUCCEEDED, 0), [])
+    failed = by_outcome.pop((ExecutionState.DEAD_LETTER, 0), [])
+    found = [one for alike in (failed, *by_outcome.values()) for one in _alike(scene, job, alike)]
+    if not is_complete:
+        summary = f"{scene.job(job.id)} has too many runs to search all of {period.words}"
+        found.append(say("NO_RECORD", summary, "list its occurrences instead", f"job occurrences {job.id}"))
+    good = _alike(scene, job, succeeded)
+    if plan is None:
+        instance_ms = open_instance_ms(scene, job, period.end_ms)
+        if instance_ms and instance_ms >= period.start_ms:
+            is_blocked = job.row.state == rows.JOB_BLOCKED
+            found += [unfinished_upstreams(scene, job, instance_ms)] if is_blocked else explain_state(scene, job)
+    else:
+        good += explain_marks(scene, job, plan, period.start_ms - 1, period.end_ms - 1)
+        if tick_ms := _unfired_tick(job, plan, period, items):
+            (found if tick_ms <= scene.now_ms else good).extend(_unfired(scene, job, plan, tick_ms))
+    return found + good or _without_record(scene, job, plan, period)
+
+
+def _recorded(scene: Scene, job: JobRecord, period: Period) -> tuple[list[OccurrenceRecord], bool]:
+    """The occurrences, newest first, and whether these are all."""
+    items: list[OccurrenceRecord] = []
+    position = OccurrencePosition(period.end_ms, job.row.last_execution)
+    for _ in range(_MOST_PAGES):
+        page = list_occurrences(scene.view, job.id, start_ms=period.start_ms, position=position, limit=MOST_OCCURRENCES)
+        items += page.items
+        if page.next is None or len(items) >= MOST_OCCURRENCES:
+            return items, page.next is None
+        position = page.next
+    return items, False
+
+
+def _alike(scene: Scene, job: JobRecord, items: Sequence[OccurrenceRecord]) -> list[Explanation]:
+    """Explains the newest of occurrences with one outcome, and counts the others."""
+    found = explain_occurrence(scene, job, items[0]) if items else []
+    if others := sum(item.count for item in items[1:]):
+        found[0].summary = f"{found[0].summary.removesuffix('.')} (and {counted(others, 'earlier run')} likewise)."
+    return found
+
+
+def _plan(scene: Scene, job: JobRecord) -> Plan:
+    """An interval that has run reaches back into the past."""
+    plan = registered_plan(scene.view, job)
+    return replace(plan, first_ms=plan.first_ms % plan.every_ms) if plan.every_ms and job.row.last_execution else plan
+
+
+def _first_tick(plan: Plan, period: Period, after_ms: int) -> int | None:
+    return next(iter(plan.ticks(max(after_ms, period.start_ms - 1), 1, period.end_ms - 1)), None)
+
+
+def _unfired_tick(job: JobRecord, plan: Plan, period: Period, items: Sequence[OccurrenceRecord]) -> int | None:
+    next_ms = job.row.scheduled_for_ms
+    is_told = any(item.scheduled_for_ms <= next_ms <= item.last_ms for item in items)
+    return _first_tick(plan, period, next_ms if is_told else next_ms - 1)
+
+
+def _unfired(scene: Scene, job: JobRecord, plan: Plan, tick_ms: int) -> list[Explanation]:
+    if not job.waits or tick_ms <= scene.now_ms:
+        return explain_state(scene, job)
+    name, left = scene.job(job.id), runs_left(scene.view, job.id, job.profile)
+    if left <= _MOST_TICKS and tick_ms not in plan.ticks(job.row.scheduled_for_ms - 1, left, tick_ms):
+        return [say("COMPLETED", f"{name} has only {counted(left, 'run')} left", "raise the job's max_runs")]
+    return [say("NOT_DUE", f"{name} is scheduled for {scene.ahead(tick_ms)}", until_ms=tick_ms)]
+
+
+def _without_record(scene: Scene, job: JobRecord, plan: Plan | None, period: Period) -> list[Explanation]:
+    name, since_ms, created_ms = scene.job(job.id), scheduled_since_ms(scene, job), job.row.created_ms
+    absent = f"{name} has no run on record for {period.words}"
+    if plan and _first_tick(plan, period, since_ms):
+        summary = f"{absent}, although its schedule has a tick then"
+        return [say("NO_RECORD", summary, "a longer retention keeps more history", f"job get {job.id}")]
+    if created_ms >= period.end_ms or (created_ms >= period.start_ms and plan and _first_tick(plan, period, 0)):
+        summary = f"{name} was not created until {scene.at(created_ms)}"
+        return [say("NOT_CREATED_YET", summary, "a backfill runs past ticks" if job.schedule else "")]
+    if since_ms > max(created_ms, period.start_ms):
+        summary = f"{absent}, and had another schedule until {scene.at(since_ms)}"
+        return [say("SCHEDULE_CHANGED", summary, "the audit trail shows the change", f"audit --job {job.id}")]
+    if plan:
+        summary = f"{name} has no tick on {period.words}, because it runs {plan.words}"
+        return [say("NOT_SCHEDULED", summary, "change the schedule, or trigger the job")]
+    assert job.wait is not None
+    upstreams = keys.unpack_ids(job.wait.upstreams)
+    summary = f"{absent}, and runs only after {scene.jobs(upstreams)}"
+    day = datetime.fromtimestamp(period.start_ms // 1000, zone(scene.time_zone)).date()
+    command = f"why {upstreams[0]} --on {day} --tz {scene.time_zone}"
+    found = say("NO_RECORD", summary, "ask about its upstreams", command, blocking_job_ids=upstreams[:MOST_BLOCKING])
+    return [found] if job.wait.recurring else [*explain_state(scene, job), found]

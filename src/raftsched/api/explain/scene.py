@@ -1,0 +1,81 @@
+"""The state that one explanation is drawn from, and the wording that all explanations share."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from raftsched.api.messages import optional_timestamp
+from raftsched.model.phrases import counted, listed, moment, rough_span, sentence
+from raftsched.state.machine import Machine
+from raftsched.state.memory.catalog import Profile, decode_profile
+from raftsched.store import keys, rows
+from raftsched.store.environment import View
+from raftsched.v1.explain_pb2 import ExplainReason, Explanation
+
+# The most jobs or executions that an explanation lists, and that its sentence names.
+MOST_BLOCKING = 10
+_MOST_NAMED = 3
+
+
+@dataclass(frozen=True, slots=True)
+class Scene:
+    """The machine's views in memory may be a moment newer than `view`."""
+
+    view: View
+    machine: Machine
+    now_ms: int
+    time_zone: str
+
+    def at(self, time_ms: int) -> str:
+        return moment(time_ms, self.time_zone)
+
+    def ahead(self, time_ms: int) -> str:
+        """Returns "Sun 2027-03-28 03:00 CEST, in 2h"."""
+        return f"{self.at(time_ms)}, in {rough_span(time_ms - self.now_ms)}"
+
+    def profile(self, number: int) -> Profile:
+        value = self.view.get(self.view.tables.profiles, keys.pack_small_id(number))
+        assert value is not None, "a row names an unknown profile"
+        return decode_profile(number, value)
+
+    def extra(self, job: int, kind: int) -> int:
+        """The number in one of a job's extras; 0 without it."""
+        return int.from_bytes(self.view.get(self.view.tables.extras, keys.extra(keys.pack_id(job), kind)) or b"")
+
+    def job(self, job: int) -> str:
+        """Returns "job 12 (nightly)"."""
+        job_row = self.view.get(self.view.tables.jobs, keys.pack_id(job))
+        name = rows.JobRow.unpack(job_row).name if job_row is not None else "removed"
+        return f"job {job} ({name})" if name else f"job {job}"
+
+    def jobs(self, jobs: Sequence[int], *, are_all: bool = True) -> str:
+        """Names the first few of one or more jobs."""
+        names, more = [self.job(job) for job in jobs[:_MOST_NAMED]], len(jobs) - _MOST_NAMED
+        if more > 0:
+            names.append(counted(more, "other") if are_all else "others")
+        return listed(names)
+
+
+def say(
+    reason: str, summary: str, remedy: str = "", command: str = "", *, until_ms: int | None = None, **fields: Any
+) -> Explanation:
+    """Builds an explanation. `reason` names an ExplainReason without its prefix, and `command` follows "raftsched"."""
+    return Explanation(
+        reason=f"EXPLAIN_REASON_{reason}",
+        summary=sentence(summary),
+        remedy=sentence(remedy),
+        command=command and f"raftsched {command}",
+        until=optional_timestamp(until_ms),
+        **fields,
+    )
+
+
+def reason_of(explanation: Explanation) -> str:
+    """The reason as `say` takes it."""
+    name: str = ExplainReason.Name(explanation.reason)
+    return name.removeprefix("EXPLAIN_REASON_")
+
+
+def pause_words(scene: Scene, paused_ms: int, caller: str, note: str) -> str:
+    """Returns 'was paused by ann on Sun 2027-03-28 03:00 CEST: "migration"'."""
+    return f"was paused{f' by {caller}' if caller else ''} on {scene.at(paused_ms)}" + (f': "{note}"' if note else "")

@@ -1,0 +1,148 @@
+"""ExplainService: finds the subject of a question, and adds the troubles of the whole cluster to its answer."""
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+
+from raftsched.api.core_gate import CoreGate, remaining_s
+from raftsched.api.explain.executions import explain_execution
+from raftsched.api.explain.jobs import explain_job
+from raftsched.api.explain.periods import day_period, explain_period, minute_period
+from raftsched.api.explain.queues import explain_queue
+from raftsched.api.explain.scene import Scene, reason_of, say
+from raftsched.api.grpc_types import RpcContext
+from raftsched.api.job_subject import requested_job
+from raftsched.api.unknown_fields import refuse_unknown_fields
+from raftsched.api.validate import check_id, check_queue, timestamp_ms
+from raftsched.dispatch.cluster_view import ClusterView
+from raftsched.model.errors import ExecutionNotFound, InvalidField, JobNotFound, NoQuorum, QueueNotFound, ReadTimeout
+from raftsched.model.phrases import listed, rough_span
+from raftsched.model.zones import zone
+from raftsched.state.queries.executions import get_execution
+from raftsched.state.queries.jobs import JobRecord, get_job
+from raftsched.store import keys
+from raftsched.store.environment import View
+from raftsched.v1 import explain_pb2_grpc, job_pb2
+from raftsched.v1.explain_pb2 import ExplainRequest, ExplainResponse, Explanation
+
+_CATCH_UP_S = 1.0
+# The steps from a job towards the root of its workflow, in search of a time zone.
+_MOST_UPSTREAM_STEPS = 100
+
+
+class ExplainService(explain_pb2_grpc.ExplainServiceServicer):
+    """One per server."""
+
+    def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:
+        self._gate = gate
+        self._core = gate.core
+        self._wall_ms = wall_ms
+
+    async def Explain(self, request: ExplainRequest, context: RpcContext) -> ExplainResponse:
+        _check(request)
+        known = await self._catch_up(request.read, context)
+        index = self._core.machine.committed_index
+        try:
+            found = await asyncio.to_thread(self._explain, request, max(self._wall_ms(), known.now_ms))
+        except (JobNotFound, ExecutionNotFound, QueueNotFound):
+            # The majority may know the subject.
+            if known.has_quorum:
+                raise
+            found = []
+        reason = reason_of(found[0]) if found else ""
+        if self._core.refusal_of_work() is not None:
+            # Registered work goes on, so full disks are the main answer only where nothing comes in.
+            found.insert(0 if reason == "IDLE" else 1, _disks_full())
+        if known.clock.ahead_ms:
+            found.append(_clock_ahead(known))
+        if not known.has_quorum:
+            has_ended = request.HasField("execution_id") and reason in ("SUCCEEDED", "FAILED", "CANCELLED")
+            is_history = has_ended or (request.WhichOneof("when") and reason not in ("", "FIRE_BACKLOG"))
+            found.insert(1 if is_history else 0, _no_quorum(known))
+        main, *also = {explanation.summary: explanation for explanation in found}.values()
+        return ExplainResponse(explanation=main, also=also, index=index)
+
+    async def _catch_up(self, read: job_pb2.ReadOptions, context: RpcContext) -> ClusterView:
+        """Waits briefly for the newest state. Without a quorum, this node's own state must do."""
+        if not read.linearizable and (await self._core.status()).has_quorum:
+            with suppress(TimeoutError, NoQuorum, ReadTimeout):
+                async with asyncio.timeout(min(_CATCH_UP_S, remaining_s(context) / 2)):
+                    await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
+        if read.linearizable or (await self._core.status()).has_quorum:
+            await self._gate.wait_readable(read, context)
+        else:
+            await self._gate.wait_known(job_pb2.ReadOptions(min_index=self._core.machine.applied_index), context)
+        return await self._core.status()
+
+    def _explain(self, request: ExplainRequest, now_ms: int) -> list[Explanation]:
+        with self._core.store.read() as view:
+
+            def scene_for(job: JobRecord | None) -> Scene:
+                return Scene(view, self._core.machine, now_ms, request.time_zone or _zone_of(view, job))
+
+            if request.HasField("queue"):
+                return _about(explain_queue(scene_for(None), request.queue), 0, request.queue)
+            if request.HasField("execution_id"):
+                record = get_execution(view, request.execution_id)
+                if record is None:
+                    raise ExecutionNotFound(field="execution_id", execution_id=str(request.execution_id))
+                return explain_execution(scene_for(get_job(view, record.row.job)), record)
+            job = requested_job(view, request)
+            scene = scene_for(job)
+            if request.HasField("day"):
+                found = explain_period(scene, job, day_period(scene, request.day))
+            elif request.HasField("time"):
+                found = explain_period(scene, job, minute_period(scene, timestamp_ms(request.time, "time")))
+            else:
+                found = explain_job(scene, job)
+            return _about(found, job.id, job.profile.queue)
+
+
+def _check(request: ExplainRequest) -> None:
+    refuse_unknown_fields(request)
+    subject, when = request.WhichOneof("subject"), request.WhichOneof("when")
+    if subject is None:
+        raise InvalidField("One of job_id, job_name, execution_id and queue is required.", field="job_id")
+    if subject == "queue":
+        check_queue(request.queue)
+    elif subject == "execution_id":
+        check_id(request.execution_id, subject)
+    if when is not None and subject in ("queue", "execution_id"):
+        raise InvalidField("applies only to a job", field=when)
+    if request.time_zone:
+        zone(request.time_zone)
+
+
+def _zone_of(view: View, job: JobRecord | None) -> str:
+    """A job with upstreams takes the zone of its first one."""
+    for _ in range(_MOST_UPSTREAM_STEPS):
+        if job is None or job.wait is None:
+            break
+        job = get_job(view, keys.unpack_ids(job.wait.upstreams)[0])
+    return (job.schedule.time_zone if job and job.schedule else "") or "UTC"
+
+
+def _about(found: list[Explanation], job: int, queue: str) -> list[Explanation]:
+    for explanation in found:
+        explanation.job_id, explanation.queue = explanation.job_id or job, explanation.queue or queue
+    return found
+
+
+def _no_quorum(known: ClusterView) -> Explanation:
+    missing = [f"node {peer.node_id}" for peer in known.peers if not peer.connected and peer.node_id != known.node_id]
+    return say(
+        "NO_QUORUM",
+        f"node {known.node_id} has no quorum, so nothing starts through it and its answers may be out of date",
+        f"start or reconnect {listed(missing)}" if missing else "check the nodes' clocks, disks and logs",
+        "cluster status",
+    )
+
+
+def _disks_full() -> Explanation:
+    summary = "the disks are nearly full, so new jobs, triggers and replays are refused, while registered jobs go on"
+    return say("DISKS_FULL", summary, "make room on the nodes' disks", "cluster status")
+
+
+def _clock_ahead(known: ClusterView) -> Explanation:
+    summary = f"the cluster's clock is {rough_span(known.clock.ahead_ms)} ahead of the nodes' clocks, and stands still"
+    return say("CLOCK_AHEAD", summary, "set the nodes' clocks right, or wait until they catch up", "cluster status")

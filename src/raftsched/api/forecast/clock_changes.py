@@ -1,0 +1,57 @@
+"""Lists the coming clock changes in the zones of stored schedules, with their effects."""
+
+from raftsched.api.messages import duration, timestamp
+from raftsched.api.schedule_preview import mark_message
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.phrases import sentence
+from raftsched.model.schedule_marks import change_marks, change_words, clock_changes
+from raftsched.model.schedule_words import cron_words
+from raftsched.model.zones import Span
+from raftsched.state.memory.catalog import MOST_INTERNED
+from raftsched.state.rules.calendars import cron_schedule, found_by
+from raftsched.store import keys, rows
+from raftsched.store.environment import View
+from raftsched.v1 import forecast_pb2
+
+# The work of one page: a unit for each schedule, each affected tick, and each ten bytes of the answer.
+MAX_WORK = 20_000
+
+
+def list_clock_changes(
+    view: View, after_ms: int, until_ms: int, *, first: int, limit: int
+) -> tuple[list[forecast_pb2.ClockChange], int | None]:
+    """The changes for up to `limit` schedules from the id `first` on, and the id at which to go on."""
+    found: dict[tuple[int, str], forecast_pb2.ClockChange] = {}
+    cursor, work, following = view.cursor(view.tables.schedules), 0, None
+    for key, value in cursor.iternext() if cursor.set_range(keys.pack_small_id(min(first, MOST_INTERNED))) else ():
+        if not limit or work >= MAX_WORK:
+            following = keys.unpack_small_id(key)
+            break
+        work += 1
+        (jobs,), stored = rows.SCHEDULE.unpack_from(value), command_pb2.Schedule.FromString(value[rows.SCHEDULE.size :])
+        if not jobs or stored.time_zone in ("", "UTC"):
+            continue
+        from_ms, to_ms = max(after_ms, stored.start_ms), min(until_ms, stored.end_ms or until_ms)
+        changes = list(clock_changes(stored.time_zone, from_ms, to_ms))
+        limit -= bool(changes)
+        for change in changes:
+            schedule, _ = cron_schedule(stored, found_by(view))
+            place = change.start_s, stored.time_zone
+            if place not in found:
+                found[place] = _message(change, stored.time_zone)
+            found[place].jobs += jobs
+            for mark in change_marks(schedule, change):
+                affected = found[place].affected.add(
+                    expression=stored.expression, description=cron_words(schedule), jobs=jobs, mark=mark_message(mark)
+                )
+                work += mark.count + affected.ByteSize() // 10
+    return [found[place] for place in sorted(found)], following
+
+
+def _message(change: Span, time_zone: str) -> forecast_pb2.ClockChange:
+    return forecast_pb2.ClockChange(
+        time_zone=time_zone,
+        time=timestamp(change.start_s * 1000),
+        shift=duration((change.offset_s - change.offset_before_s) * 1000),
+        note=sentence(change_words(change)),
+    )

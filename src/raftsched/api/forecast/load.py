@@ -1,0 +1,166 @@
+"""Counts the runs that come due in each coming minute.
+
+The due index holds each job's next run. A large index is read for some shards only, since jobs spread evenly over
+them. The later ticks of recurring jobs are computed from their schedules, for a sample if there are many.
+"""
+
+from bisect import bisect_left, bisect_right
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from raftsched.api.schedule_preview import plan_of, runs_left
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.jitter import job_jitter_ms, mix64
+from raftsched.model.limits import HOUR_MS
+from raftsched.state.queries.cluster import oldest_due_ms
+from raftsched.state.queries.jobs import get_profile
+from raftsched.state.rules.calendars import found_by
+from raftsched.store import keys, rows
+from raftsched.store.environment import View
+
+MINUTE_MS = 60_000
+# No further shard is begun after so many rows. Two million neighbours that are due together take fewer.
+MAX_ROWS = 40_000
+MAX_SAMPLED_JOBS = 5_000
+# The work for later ticks, in about microseconds.
+MAX_TICK_WORK = 300_000
+_JOB_WORK, _SCHEDULE_WORK = 6, 50
+# Neighbouring shards hold jobs that were created together, so a sample takes them far apart.
+_SHARD_ORDER = [number * 13 % keys.SHARDS for number in range(keys.SHARDS)]
+
+
+@dataclass(frozen=True, slots=True)
+class Load:
+    """`by_minute` begins with the minute of `now_ms`. `work` is the cost of the count, in about microseconds."""
+
+    now_ms: int
+    by_minute: list[int]
+    overdue: int
+    oldest_overdue_ms: int | None
+    is_estimate: bool
+    work: int
+
+
+class _Series(NamedTuple):
+    """Jobs with equal series are due at the same times."""
+
+    schedule: bytes
+    next_ms: int
+    jitter_ms: int
+    runs_left: int
+
+
+def count_load(view: View, now_ms: int, minutes: int) -> Load:
+    """Reads at most MAX_ROWS rows and the rest of one shard."""
+    count = _Count(view, now_ms, minutes)
+    shards = 0
+    while shards < keys.SHARDS and count.work < MAX_ROWS:
+        count.read_shard(_SHARD_ORDER[shards])
+        shards += 1
+    is_exact = count.add_later_ticks() and shards == keys.SHARDS
+    scale, oldest_ms = keys.SHARDS / shards, oldest_due_ms(view)
+    is_behind = oldest_ms is not None and oldest_ms <= now_ms
+    return Load(
+        now_ms=now_ms,
+        by_minute=[round(due * scale) for due in count.by_minute],
+        overdue=max(round(count.overdue * scale), int(is_behind)),
+        oldest_overdue_ms=oldest_ms if is_behind else None,
+        is_estimate=not is_exact,
+        work=count.work,
+    )
+
+
+class _Count:
+    def __init__(self, view: View, now_ms: int, minutes: int) -> None:
+        self._view = view
+        self._now_ms = now_ms
+        self._start_ms = now_ms - now_ms % MINUTE_MS
+        self._end_ms = self._start_ms + minutes * MINUTE_MS
+        self.by_minute = [0.0] * minutes
+        self.overdue = 0
+        self.work = 0
+        # The due keys of recurring jobs, and the number of such jobs before each key and after the last.
+        self._recurring: list[bytes] = []
+        self._places = [0]
+        self._cron_ticks: dict[tuple[bytes, int], Sequence[int]] = {}
+
+    def read_shard(self, shard: int) -> None:
+        cursor, end = self._view.cursor(self._view.tables.due), keys.due_from(shard, self._end_ms)
+        for key, value in cursor.iternext() if cursor.set_range(keys.due_shard(shard)) else ():
+            if key >= end:
+                return
+            due_ms, jobs = int.from_bytes(key[keys.DUE_MS]), value[rows.DUE_COUNT] if len(value) > 1 else 1
+            if due_ms <= self._now_ms:
+                self.overdue += jobs
+            else:
+                self.by_minute[(due_ms - self._start_ms) // MINUTE_MS] += jobs
+            if value[rows.DUE_KIND] == rows.DUE_TICK:
+                self._recurring.append(key)
+                self._places.append(self._places[-1] + jobs)
+            self.work += 1
+
+    def add_later_ticks(self) -> bool:
+        """Adds the ticks that follow each recurring job's next one. Returns whether every job was read."""
+        total, work_limit = self._places[-1], self.work + MAX_TICK_WORK
+        size = min(total, MAX_SAMPLED_JOBS)
+        jobs: Counter[_Series] = Counter()
+        spreads: dict[_Series, dict[int, int]] = {}
+        # One job from each of `size` equal parts. The shuffled order keeps a sample fair that ends early.
+        for part in sorted(range(size), key=mix64):
+            if self.work >= work_limit:
+                break
+            series = self._series((part * total + mix64(part) % total) // size)
+            jobs[series] += 1
+            if series not in spreads:
+                spreads[series] = self._spread(series)
+        sampled = jobs.total()
+        for series, spread in spreads.items():
+            weight = jobs[series] * total / sampled
+            for minute, ticks in spread.items():
+                self.by_minute[minute] += ticks * weight
+        return sampled == total
+
+    def _series(self, place: int) -> _Series:
+        view, at = self._view, bisect_right(self._places, place) - 1
+        job = keys.unpack_id(self._recurring[at][keys.DUE_JOB]) + place - self._places[at]
+        job_row = view.get(view.tables.jobs, keys.pack_id(job))
+        assert job_row is not None, "the due index names a missing job"
+        profile = get_profile(view, job_row[rows.JOB_PROFILE])
+        self.work += _JOB_WORK
+        return _Series(
+            job_row[rows.JOB_SCHEDULE],
+            rows.number_at(job_row, rows.JOB_SCHEDULED_FOR),
+            job_jitter_ms(job, profile.jitter_ms, profile.jitter_ms if profile.jitter_around else 0),
+            runs_left(view, job, profile),
+        )
+
+    def _spread(self, series: _Series) -> dict[int, int]:
+        """The number of later ticks in each minute that has any."""
+        ticks_ms, start_ms = self._ticks(series), self._start_ms - series.jitter_ms
+        at = bisect_right(ticks_ms, max(series.next_ms, self._now_ms - series.jitter_ms))
+        end = min(bisect_left(ticks_ms, self._end_ms - series.jitter_ms), at + series.runs_left - 1)
+        spread = {}
+        while at < end:
+            minute = (ticks_ms[at] - start_ms) // MINUTE_MS
+            spread[minute] = bisect_left(ticks_ms, start_ms + (minute + 1) * MINUTE_MS, at, end) - at
+            at += spread[minute]
+        self.work += len(spread)
+        return spread
+
+    def _ticks(self, series: _Series) -> Sequence[int]:
+        # Jitter moves a tick by an hour at most.
+        margin_ms = HOUR_MS if series.jitter_ms else 0
+        if (known := self._cron_ticks.get((series.schedule, margin_ms))) is not None:
+            return known
+        value = self._view.get(self._view.tables.schedules, series.schedule)
+        assert value is not None, "a job names a missing schedule"
+        plan = plan_of(
+            command_pb2.Schedule.FromString(value[rows.SCHEDULE.size :]), series.next_ms, found_by(self._view)
+        )
+        ticks_ms = plan.ticks(self._now_ms - margin_ms, keys.MAX_MS, self._end_ms + margin_ms)
+        if plan.cron is not None:
+            self._cron_ticks[series.schedule, margin_ms] = ticks_ms
+            self.work += _SCHEDULE_WORK * (1 + len(plan.cron.exclude) + len(plan.cron.calendars)) + 2 * len(ticks_ms)
+        return ticks_ms

@@ -1,0 +1,147 @@
+"""ForecastService: checks each request, and computes its answer on a thread."""
+
+import asyncio
+from collections.abc import Callable
+
+from raftsched.api.core_gate import CoreGate
+from raftsched.api.forecast.clock_changes import list_clock_changes
+from raftsched.api.forecast.load import MINUTE_MS, Load, count_load
+from raftsched.api.grpc_types import RpcContext
+from raftsched.api.job_subject import requested_job
+from raftsched.api.messages import optional_timestamp, timestamp
+from raftsched.api.paging import Listing, Paging
+from raftsched.api.queue_service import rates_message
+from raftsched.api.recurrence import uses_calendars
+from raftsched.api.schedule_preview import MAX_TICKS, preview_new, preview_registered
+from raftsched.api.unknown_fields import refuse_unknown_fields
+from raftsched.api.validate import timestamp_ms
+from raftsched.model.errors import InvalidField
+from raftsched.model.limits import DAY_MS
+from raftsched.model.plans import compared
+from raftsched.state.rules.calendars import found_by
+from raftsched.store.environment import View
+from raftsched.v1 import forecast_pb2, forecast_pb2_grpc, job_pb2
+
+# The total rates are to follow a draining backlog closely.
+_RATE_WINDOW_MS = 5_000
+# A costly count is reused for 50 times as long as it took, so that open dashboards cost a node 2 % of its time.
+_COSTLY_WORK = 5_000
+_WORK_PER_REUSED_MS = 20
+
+
+class ForecastService(forecast_pb2_grpc.ForecastServiceServicer):
+    """One per server."""
+
+    def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:
+        self._gate = gate
+        self._core = gate.core
+        self._wall_ms = wall_ms
+        self._counting = asyncio.Lock()
+        # Recent costly counts with their indexes, by their number of minutes.
+        self._loads: dict[int, tuple[Load, int]] = {}
+
+    async def GetLoad(self, request: forecast_pb2.GetLoadRequest, context: RpcContext) -> forecast_pb2.GetLoadResponse:
+        refuse_unknown_fields(request)
+        minutes = _at_most(request.minutes, 1_440, "minutes") or 60
+        await self._gate.wait_readable(request.read, context)
+        async with self._counting:
+            load, index = await asyncio.to_thread(self._load, minutes, request.read, self._now_ms())
+        machine, start_ms = self._core.machine, load.now_ms - load.now_ms % MINUTE_MS
+        return forecast_pb2.GetLoadResponse(
+            count_time=timestamp(load.now_ms),
+            minutes=[
+                forecast_pb2.LoadMinute(start_time=timestamp(start_ms + number * MINUTE_MS), due=due)
+                for number, due in enumerate(load.by_minute)
+            ],
+            overdue=load.overdue,
+            oldest_overdue_time=optional_timestamp(load.oldest_overdue_ms),
+            estimated=load.is_estimate,
+            ready=machine.queues.total_ready,
+            running=machine.counters.leased,
+            rates=rates_message(machine.queues.total_rates.per_s(self._now_ms(), _RATE_WINDOW_MS)),
+            index=index,
+        )
+
+    def _load(self, minutes: int, read: job_pb2.ReadOptions, now_ms: int) -> tuple[Load, int]:
+        loads = {
+            size: (load, index)
+            for size, (load, index) in self._loads.items()
+            if load.work >= _COSTLY_WORK and 0 <= now_ms - load.now_ms < load.work // _WORK_PER_REUSED_MS
+        }
+        if minutes not in loads or read.linearizable or loads[minutes][1] < read.min_index:
+            with self._core.store.read() as view:
+                loads[minutes] = count_load(view, now_ms, minutes), view.state().applied_index
+        self._loads = loads
+        return loads[minutes]
+
+    async def ListClockChanges(
+        self, request: forecast_pb2.ListClockChangesRequest, context: RpcContext
+    ) -> forecast_pb2.ListClockChangesResponse:
+        refuse_unknown_fields(request)
+        days, now_ms = _at_most(request.days, 400, "days") or 366, self._now_ms()
+        paging = Paging(request, Listing.CLOCK_CHANGES, str(days).encode())
+        await self._gate.wait_readable(request.read, context)
+
+        def look() -> forecast_pb2.ListClockChangesResponse:
+            with self._core.store.read() as view:
+                changes, following = list_clock_changes(
+                    view, now_ms, now_ms + days * DAY_MS, first=paging.position or 0, limit=paging.limit
+                )
+                return forecast_pb2.ListClockChangesResponse(
+                    changes=changes, next_page_token=paging.token(following), index=view.state().applied_index
+                )
+
+        return await asyncio.to_thread(look)
+
+    async def CompareSchedules(
+        self, request: forecast_pb2.CompareSchedulesRequest, context: RpcContext
+    ) -> forecast_pb2.CompareSchedulesResponse:
+        refuse_unknown_fields(request)
+        if request.WhichOneof("old") is None:
+            raise InvalidField("One of job_id, job_name and old_job is required.", field="job_id")
+        if not request.HasField("new_job"):
+            raise InvalidField("A job is required.", field="new_job")
+        count = _at_most(request.count, MAX_TICKS, "count") or 20
+        after_ms = timestamp_ms(request.after, "after") if request.HasField("after") else self._wall_ms()
+        reads_state = not request.HasField("old_job") or uses_calendars([request.old_job, request.new_job])
+        await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=reads_state), context)
+        return await asyncio.to_thread(self._compare, request, after_ms, count)
+
+    def _compare(
+        self, request: forecast_pb2.CompareSchedulesRequest, after_ms: int, count: int
+    ) -> forecast_pb2.CompareSchedulesResponse:
+        with self._core.store.read() as view:
+            new_job = job_pb2.Job()
+            if request.HasField("old_job"):
+                old = _preview(view, request.old_job, "old_job", after_ms, count)
+            else:
+                job = requested_job(view, request)
+                old = preview_registered(view, job, after_ms, count)
+                new_job = job_pb2.Job(
+                    namespace=job.profile.namespace, name=job.row.name or None, handler=job.profile.handler
+                )
+            new_job.MergeFrom(request.new_job)
+            new, index = _preview(view, new_job, "new_job", after_ms, count), view.state().applied_index
+        old_ms, new_ms = ([tick.ToMilliseconds() for tick in preview.ticks] for preview in (old, new))
+        ticks = [
+            forecast_pb2.ComparedTick(time=timestamp(time_ms), in_old=in_old, in_new=in_new)
+            for time_ms, in_old, in_new in compared(old_ms, new_ms, count)
+        ]
+        return forecast_pb2.CompareSchedulesResponse(ticks=ticks, old_preview=old, new_preview=new, index=index)
+
+    def _now_ms(self) -> int:
+        return max(self._wall_ms(), self._core.machine.now_ms)
+
+
+def _preview(view: View, job: job_pb2.Job, field: str, after_ms: int, count: int) -> job_pb2.PreviewScheduleResponse:
+    try:
+        return preview_new(job, after_ms, count, found_by(view))
+    except InvalidField as error:
+        error.field = field + error.field.removeprefix("job")
+        raise
+
+
+def _at_most(number: int, limit: int, field: str) -> int:
+    if number > limit:
+        raise InvalidField(f"{number:,} is more than {limit:,}", field=field, limit=str(limit))
+    return number

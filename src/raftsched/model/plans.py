@@ -1,0 +1,52 @@
+"""A job's schedule of any kind, with what previews and explanations ask of it: ticks, marks and words."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from raftsched.model.phrases import moment
+from raftsched.model.recurrence import CronSchedule
+from raftsched.model.schedule import next_interval_tick, ticks_after
+from raftsched.model.schedule_marks import Mark, marks_between
+from raftsched.model.schedule_words import cron_words, interval_words
+from raftsched.model.zones import TICKS_END_MS
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """A cron schedule, an interval whose first tick is `first_ms`, or a single run at `first_ms`."""
+
+    cron: CronSchedule | None = None
+    first_ms: int = 0
+    every_ms: int = 0
+    # The end of an interval; 0: none.
+    end_ms: int = 0
+
+    @property
+    def words(self) -> str:
+        if self.cron is not None:
+            return cron_words(self.cron)
+        return (
+            interval_words(self.every_ms, self.end_ms) if self.every_ms else f"once, at {moment(self.first_ms, 'UTC')}"
+        )
+
+    def ticks(self, after_ms: int, count: int, until_ms: int | None = None) -> Sequence[int]:
+        """Up to `count` ticks after one time and up to another."""
+        if count <= 0:
+            return ()
+        if self.cron is not None:
+            return ticks_after(self.cron, after_ms, count=count, until_ms=until_ms)
+        end_ms = min(self.end_ms or TICKS_END_MS, TICKS_END_MS if until_ms is None else until_ms + 1, TICKS_END_MS)
+        if not self.every_ms:
+            return [self.first_ms] if after_ms < self.first_ms < end_ms else []
+        first_ms = max(self.first_ms, next_interval_tick(self.every_ms, self.first_ms, after_ms))
+        return range(first_ms, end_ms, self.every_ms)[:count]
+
+    def marks(self, after_ms: int, until_ms: int) -> tuple[list[Mark], bool]:
+        """See marks_between."""
+        return marks_between(self.cron, after_ms, until_ms) if self.cron is not None else ([], True)
+
+
+def compared(old_ms: Sequence[int], new_ms: Sequence[int], count: int) -> list[tuple[int, bool, bool]]:
+    """The first `count` times of two lists of ticks, each with whether the old and the new list have it."""
+    old, new = set(old_ms), set(new_ms)
+    return [(time_ms, time_ms in old, time_ms in new) for time_ms in sorted(old | new)[:count]]

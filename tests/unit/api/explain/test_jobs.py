@@ -1,0 +1,143 @@
+"""Provokes each reason for which a job does not fire, now or on a given day."""
+
+from datetime import date, timedelta
+
+import pytest
+
+from raftsched.api.explain import periods
+from raftsched.client import Calendar, CalendarRule, CalendarUse
+from raftsched.internal.v1.command_pb2 import Command
+from tests.unit.api.desk import Desk
+from tests.unit.api.explain.support import why
+
+DAILY, MINUTELY = "0 8 * * *", "* * * * *"
+
+
+@pytest.fixture(autouse=True)
+def _worker(desk: Desk) -> None:
+    desk.core.open_session()
+
+
+async def test_a_job_waits_for_its_time_its_jitter_and_its_turn(desk: Desk) -> None:
+    job = await desk.create(cron=DAILY, jitter=timedelta(hours=1), max_runs=1)
+    answer = await why(desk, job, "NOT_DUE", "Sat 2027-01-16 08:")
+    await why(desk, job, "NOT_DUE", when="tomorrow")
+    await why(desk, job, "COMPLETED", "only 1 run left", when="2027-01-17")
+    desk.advance(days=1)
+    assert (await why(desk, job, "JITTER")).until == answer.until
+    desk.advance(hours=1)
+    await why(desk, job, "FIRE_BACKLOG")
+    desk.core.succeed(desk.lease_after())
+    await why(desk, job, "COMPLETED SUCCEEDED", "limited to 1 run")
+    await why(desk, job, "SUCCEEDED", when="today")
+    await why(desk, job, "COMPLETED", when="tomorrow")
+
+
+async def test_a_mistyped_queue_shows_before_the_job_is_due(desk: Desk) -> None:
+    job = await desk.create(cron=DAILY, queue="typo")
+    await why(desk, job, "NOT_DUE NO_WORKER")
+    desk.advance(days=1)
+    await why(desk, job, "NO_WORKER FIRE_BACKLOG")
+
+
+async def test_a_pause_says_by_whom_and_explains_only_days_with_ticks(desk: Desk) -> None:
+    job = await desk.create(cron="0 9 * * mon-fri", time_zone="Europe/London")
+    await desk.client.pause(job, note="audit")
+    await why(desk, job, "JOB_PAUSED", 'by ann (stated) on Fri 2027-01-15 08:00 GMT: "audit"')
+    desk.advance(days=6)
+    await why(desk, job, "JOB_PAUSED", "audit", when="monday")
+    await desk.client.resume(job)
+    desk.core.succeed(desk.lease_after())
+    await why(desk, job, "JOB_PAUSED", "skipped 3 runs", when="Mon")
+    await why(desk, job, "NOT_SCHEDULED", "Sunday 2027-01-17", "at 09:00 on Monday to Friday", when="sunday")
+    await why(desk, job, "NOT_CREATED_YET", when="last thursday")
+    await desk.client.cancel(job)
+    await why(desk, job, "CANCELLED SUCCEEDED")
+
+
+async def test_a_failure_of_last_night_stays_in_sight(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+    job = await desk.create(every=timedelta(hours=1))
+    desk.core.fail(desk.lease_after(hours=1))
+    await why(desk, job, "FAILED NOT_DUE", "no such host")
+    for _ in range(3):
+        desk.core.succeed(desk.lease_after(hours=1))
+    await why(desk, job, "NOT_DUE SUCCEEDED FAILED")
+    answer = await why(desk, job, "FAILED SUCCEEDED NOT_DUE", when="today")
+    assert "2 earlier runs likewise" in answer.also[0].summary
+    await why(desk, job, "SUCCEEDED", "Execution 3", when=desk.now - timedelta(hours=1))
+    await why(desk, job, "NOT_SCHEDULED", "every 1h", when=desk.now - timedelta(minutes=30))
+    monkeypatch.setattr(periods, "MOST_OCCURRENCES", 2)
+    await why(desk, job, "NO_RECORD SUCCEEDED NOT_DUE", "too many runs", when="today")
+
+
+async def test_a_job_that_paused_itself_shows_the_failure(desk: Desk) -> None:
+    job = await desk.create(cron=DAILY, pause_after_failures=1)
+    desk.core.fail(desk.lease_after(days=1))
+    await why(desk, job, "JOB_PAUSED FAILED", "was paused on", "dead letters")
+
+
+@pytest.mark.parametrize(("policy", "words"), [("SKIP", "skipped its run"), ("QUEUE", "holds back its run")])
+async def test_an_overlap_names_the_unfinished_run(desk: Desk, policy: str, words: str) -> None:
+    job = await desk.create(cron=MINUTELY, overlap=policy)
+    desk.lease_after(minutes=1)
+    await why(desk, job, "RUNNING NOT_DUE")
+    desk.fire_after(minutes=1)
+    assert (await why(desk, job, "OVERLAP RUNNING NOT_DUE", words)).blocking_execution_ids == (1,)
+
+
+async def test_an_outage_leaves_jobs_skipping_catching_up_or_without_ticks(desk: Desk) -> None:
+    skipping = await desk.create(cron=DAILY)
+    paced = await desk.create(cron=DAILY, catch_up="ALL", catch_up_interval=timedelta(hours=1))
+    starved = await desk.create(cron=MINUTELY)
+    desk.core.succeed(desk.lease_after(days=3))
+    await why(desk, skipping, "MISSED", "2 runs", when="sunday")
+    await why(desk, paced, "CATCHING_UP SUCCEEDED", "in 1h")
+    answer = await desk.client.explain(starved)
+    assert "AWAITING_TICKS" in [one.reason for one in (answer, *answer.also)]
+
+
+@pytest.mark.parametrize(
+    ("rule", "reason", "words"),
+    [("NEXT_OPEN_DAY", "CALENDAR_MOVED", "to Mon 2027-01-18 08:00"), ("EXCLUDE", "CALENDAR_EXCLUDED", "leaves out")],
+)
+async def test_a_calendar_takes_the_tick_away(desk: Desk, rule: str, reason: str, words: str) -> None:
+    await desk.client.put_calendar(Calendar(name="holidays", dates=[date(2027, 1, 17)]))
+    job = await desk.create(cron="0 8 * * sun", calendars=[CalendarUse("holidays", CalendarRule(rule))])
+    desk.advance(days=2, hours=1)
+    await why(desk, job, f"{reason} NOT_DUE", "holidays", words)
+    desk.core.succeed(desk.lease_after(days=1))
+    await why(desk, job, reason, words, when="sunday")
+
+
+async def test_exclusions_and_clock_changes_explain_a_day(desk: Desk) -> None:
+    job = await desk.create(cron="30 2 * * *", time_zone="Europe/Berlin", gap="SKIP", exclude=["* * * * sat"])
+    await why(desk, job, "EXCLUDED", "* * * * sat", when=date(2027, 3, 27))
+    await why(desk, job, "CLOCK_CHANGE", "02:30 is left out", when=date(2027, 3, 28))
+    await why(desk, job, "NOT_DUE", when=date(2027, 3, 29))
+
+
+async def test_a_day_without_a_record_is_not_guessed_at(desk: Desk) -> None:
+    job = await desk.create(cron=DAILY)
+    for _ in range(3):
+        desk.core.succeed(desk.lease_after(days=1))
+    desk.core.apply(Command(reclaim={"limit": 1_000, "age_ms": 1_000}))
+    await why(desk, job, "NO_RECORD", when="saturday")
+    await desk.client.update(job, cron="0 9 * * mon")
+    await why(desk, job, "SCHEDULE_CHANGED", when="saturday")
+
+
+@pytest.mark.parametrize("cron", [None, DAILY])
+async def test_a_dependent_names_the_upstream_that_it_lacks(desk: Desk, cron: str | None) -> None:
+    good, bad = await desk.create(cron=cron), await desk.create(cron=cron, name="load")
+    job = await desk.create(depends_on=[good, bad])
+    assert (await why(desk, job, "UPSTREAM_UNFINISHED")).blocking_job_ids == (good, bad)
+    desk.fire_after(days=1)
+    desk.core.succeed(desk.core.lease(1, limit=1))
+    await why(desk, job, "UPSTREAM_UNFINISHED", "waits for job 2 (load) to finish")
+    assert (await desk.client.explain(job, when="today")).blocking_job_ids == (bad,)
+    desk.core.fail(desk.core.lease(1))
+    answer = await why(desk, job, "UPSTREAM_FAILED" + " UPSTREAM_UNFINISHED" * bool(cron), "job 2 (load) failed")
+    assert answer.command == "raftsched why --execution 2"
+    assert (await desk.client.explain(job, when="today")).reason == "UPSTREAM_FAILED"
+    if cron:
+        await why(desk, job, "NO_RECORD", "runs only after", when="yesterday")

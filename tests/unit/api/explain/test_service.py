@@ -1,0 +1,77 @@
+"""Explain adds the troubles of the cluster, and refuses bad questions."""
+
+import re
+from dataclasses import replace
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from raftsched.client import ExecutionNotFound, ExplainReason, InvalidField, JobNotFound, QueueNotFound
+from raftsched.dispatch.cluster_view import ClockView, ClusterView
+from raftsched.v1 import explain_pb2, explain_pb2_grpc
+from tests.unit.api.desk import Desk
+from tests.unit.api.explain.support import checked, why
+from tests.unit.api.support import Api, refused
+
+
+async def test_a_node_without_a_quorum_answers_from_its_own_state(desk: Desk) -> None:
+    failed = await desk.ready()
+    desk.core.fail(desk.lease_after())
+    job = await desk.ready()
+    desk.core.has_quorum = desk.core.is_cut_off = False
+    await why(desk, job, "NO_QUORUM WORKERS_BUSY")
+    await why(desk, failed, "FAILED NO_QUORUM", when="today")
+    await why(desk, "unheard-of", "NO_QUORUM")
+
+
+async def test_full_disks_stop_only_new_work(desk: Desk) -> None:
+    job = await desk.ready()
+    desk.core.fail(desk.lease_after())
+    desk.core.takes_work = False
+    await why(desk, job, "FAILED DISKS_FULL")
+    checked(await desk.client.explain_queue("default"), "DISKS_FULL IDLE")
+
+
+async def test_a_clock_that_stands_still_is_named(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+    job, known = await desk.ready(), await desk.core.status()
+
+    async def status() -> ClusterView:
+        return replace(known, clock=ClockView(ahead_ms=20_000))
+
+    monkeypatch.setattr(desk.core, "status", status)
+    assert "20s ahead" in (await why(desk, job, "NO_WORKER CLOCK_AHEAD")).also[0].summary
+
+
+async def test_bad_questions_are_refused(desk: Desk, api: Api) -> None:
+    client, job = desk.client, await desk.create(cron="0 8 * * *", time_zone="Pacific/Kiritimati")
+    for error, call in (
+        (JobNotFound, client.explain(9)),
+        (JobNotFound, client.explain("typo")),
+        (ExecutionNotFound, client.explain_execution(9)),
+        (QueueNotFound, client.explain_queue("typo")),
+        (InvalidField, client.explain(0)),
+        (InvalidField, client.explain(job, time_zone="Mars")),
+        (InvalidField, client.explain(job, when=datetime(9999, 12, 31, tzinfo=UTC))),
+        *(
+            (InvalidField, client.explain(job, when=day))
+            for day in ("", "soon", "2027-02-30", "0001-01-01", "9999-12-31")
+        ),
+    ):
+        with pytest.raises(error):
+            await call
+    await why(desk, job, "NOT_DUE NO_WORKER")
+    await why(desk, job, "NOT_DUE", when="9998-12-31")
+    await why(desk, job, "NOT_CREATED_YET", when=datetime(1970, 1, 1, tzinfo=UTC))
+    for fields, field in (({}, "job_id"), ({"queue": "default", "day": "today"}, "day")):
+        async with refused() as told:
+            await explain_pb2_grpc.ExplainServiceStub(api.channel).Explain(explain_pb2.ExplainRequest(**fields))
+        assert told.field == field
+
+
+def test_every_reason_is_in_the_client_the_manual_and_a_test() -> None:
+    reasons = {value.name.removeprefix("EXPLAIN_REASON_") for value in explain_pb2.ExplainReason.DESCRIPTOR.values}
+    assert reasons == set(ExplainReason)
+    here = Path(__file__).parent
+    for paths in (here.glob("test_*.py"), [here.parents[3] / "docs" / "why.md"]):
+        assert reasons - set(re.findall(r"\w+", "".join(path.read_text() for path in paths))) <= {"UNSPECIFIED"}
