@@ -36,8 +36,8 @@ R = TypeVar("R")
 class LocalCore:
     """See raftsched.api.ports.Core. Tests turn its attributes to make the node or its worker behave."""
 
-    def __init__(self, path: Path) -> None:
-        self.store = Store(path / "state", map_size=1 << 30)
+    def __init__(self, path: Path, map_size: int | None = 1 << 30) -> None:
+        self.store = Store(path / "state", map_size=map_size)
         raise_level(self.store)
         self.machine = Machine(self.store, node_id=1)
         self.now_ms = START_MS

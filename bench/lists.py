@@ -1,0 +1,159 @@
+"""Measures the first page of each list in a large store, and the price of the execution index in a hot bucket.
+
+python -m bench.lists --jobs 10000000 --executions 100000000
+"""
+
+import argparse
+import asyncio
+import importlib
+import json
+import pkgutil
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from statistics import median
+from typing import Any
+
+from google.protobuf.descriptor import MethodDescriptor
+from google.protobuf.message_factory import GetMessageClass
+from grpc.aio import AioRpcError
+
+from bench.large_history import History
+from raftsched import v1
+from raftsched.api.messages import timestamp
+from raftsched.api.run import SWITCH_INTERVAL_S
+from raftsched.internal.v1.command_pb2 import Command
+from raftsched.model.limits import DAY_MS
+from raftsched.store import keys
+from tests.unit.api.support import Api, LocalCore, another_node
+
+REPEATS = 5
+PULSE_S = 0.001
+HOT_BATCH = 1_000
+HOT_ROUNDS = 100
+
+
+def searches(now_ms: int) -> dict[str, dict[str, dict[str, Any]]]:
+    """Requests by method and name, beyond the plain request that every list gets."""
+    night = {"since": timestamp(now_ms - DAY_MS // 2)}
+    shared: dict[str, dict[str, Any]] = {
+        "absent label": {"filter": {"labels": {"no": "such"}}},
+        "absent name": {"filter": {"name_contains": "no such"}},
+        "rare handler": {"filter": {"handler": "slow"}},
+        "1,000 items": {"filter": {}, "page_size": 1_000},
+    }
+    return {
+        "ListJobs": {
+            **shared,
+            "newest": {"order": "JOB_ORDER_NEWEST"},
+            "next run": {"order": "JOB_ORDER_NEXT_RUN"},
+            "histories": {"recent_runs": 20},
+            "last run failed": {"filter": {"last_outcomes": ["RUN_OUTCOME_DEAD_LETTER"]}},
+        },
+        "ListExecutions": {
+            **shared,
+            "all jobs": {"filter": {}},
+            "running": {"filter": {"states": ["EXECUTION_STATE_LEASED", "EXECUTION_STATE_RUNNING"]}},
+            "failed last night": {"filter": {"states": ["EXECUTION_STATE_DEAD_LETTER"], **night}},
+            "error class": {"filter": {"error_class": "KeyError"}},
+            "a week ago": {"filter": {"until": timestamp(now_ms - 7 * DAY_MS)}},
+        },
+        "ListDeadLetters": {**shared, "newest": {"newest_first": True}},
+        "ListFailureGroups": {"last night": {"filter": night}},
+    }
+
+
+def list_methods() -> Iterator[MethodDescriptor]:
+    for module in pkgutil.iter_modules(v1.__path__):
+        if module.name.endswith("_pb2"):
+            for service in importlib.import_module(f"{v1.__name__}.{module.name}").DESCRIPTOR.services_by_name.values():
+                yield from (method for method in service.methods if method.name.startswith("List"))
+
+
+async def first_page(api: Api, method: MethodDescriptor, fields: dict[str, Any]) -> dict[str, Any]:
+    """The client shares the node's event loop, so a late wake-up here is a block there."""
+    request = GetMessageClass(method.input_type)(**fields).SerializeToString()
+    call: Any = api.channel.unary_unary(f"/{method.containing_service.full_name}/{method.name}")
+    took_s, block_s = [], 0.0
+    for _ in range(REPEATS):
+        began_s = time.perf_counter()
+        answer = asyncio.ensure_future(call(request))
+        while not answer.done():
+            slept_s = time.perf_counter()
+            await asyncio.wait([answer], timeout=PULSE_S)
+            block_s = max(block_s, time.perf_counter() - slept_s)
+        took_s.append(time.perf_counter() - began_s)
+        if isinstance(error := answer.exception(), AioRpcError):
+            return {"error": error.details()}
+        page: Any = GetMessageClass(method.output_type).FromString(answer.result())
+    return {
+        "first_ms": round(took_s[0] * 1000, 1),
+        "median_ms": round(median(took_s) * 1000, 1),
+        "longest_block_ms": round(block_s * 1000, 1),
+        "items": sum(len(value) for field, value in page.ListFields() if field.is_repeated),
+        "continues": bool(getattr(page, "next_page_token", "")),
+    }
+
+
+async def measure_lists(folder: Path) -> None:
+    core = LocalCore(folder, map_size=None)
+    core.now_ms = core.machine.now_ms
+    async with another_node(core) as api:
+        await api.channel.channel_ready()
+        for method in list_methods():
+            plain = {"job_id": 1} if "job_id" in method.input_type.fields_by_name else {}
+            for name, fields in {"plain": plain, **searches(core.now_ms).get(method.name, {})}.items():
+                print(json.dumps({"list": f"{method.name}, {name}", **await first_page(api, method, fields)}))
+    core.machine.close()
+
+
+def measure_index(folder: Path) -> None:
+    """Fires, leases and acknowledges the same batches in two stores in turn. Only one keeps the index."""
+    stores = {"with_index_us": History(folder / "with"), "without_index_us": History(folder / "without")}
+    stores["without_index_us"].context.executions.is_indexed = False
+    spent_s: dict[str, list[float]] = {name: [] for name in stores}
+    for _ in range(HOT_ROUNDS):
+        for name, store in stores.items():
+            store.add_due(HOT_BATCH, "noop")
+            times = keys.pack_ids([store.now_ms + number // 100 for number in range(HOT_BATCH)])
+            began_s = time.process_time()
+            leased = store.lease(HOT_BATCH)
+            store.now_ms += 10
+            ids = keys.pack_ids(leased.executions)
+            store.apply(
+                Command(
+                    ack={"blocks": [{"token": leased.token, "executions": ids, "started_ms": times, "ended_ms": times}]}
+                )
+            )
+            store.machine.commit()
+            spent_s[name].append(time.process_time() - began_s)
+    for store in stores.values():
+        store.close()
+    print(json.dumps({name: round(median(times_s) / HOT_BATCH * 1e6, 3) for name, times_s in spent_s.items()}))
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--jobs", type=int, default=10_000_000)
+    parser.add_argument("--executions", type=int, default=100_000_000, help="rounded down to a multiple of --jobs")
+    parser.add_argument("--data", type=Path, help="keep the store in this folder, or use the store that is there")
+    options = parser.parse_args()
+    if not 1 <= options.jobs <= options.executions:
+        parser.error("--jobs must be from 1 to --executions")
+    sys.setswitchinterval(SWITCH_INTERVAL_S)
+    with tempfile.TemporaryDirectory() as temporary:
+        folder = options.data or Path(temporary)
+        if not (folder / "state").exists():
+            began_s, history = time.monotonic(), History(folder / "state")
+            history.fill(options.jobs, options.executions // options.jobs)
+            history.close()
+            size_mib = (folder / "state" / "data.mdb").stat().st_size >> 20
+            print(json.dumps({"fill_s": round(time.monotonic() - began_s, 1), "store_mib": size_mib}), flush=True)
+        measure_index(Path(temporary))
+        asyncio.run(measure_lists(folder))
+
+
+if __name__ == "__main__":
+    main()
