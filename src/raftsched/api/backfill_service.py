@@ -128,14 +128,19 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
         check_id(request.job_id, "job_id")
         paging = Paging(request, Listing.BACKFILLS, keys.pack_id(request.job_id))
         await self._gate.wait_readable(request.read, context)
-        with self._core.store.read() as view:
-            found(get_job(view, request.job_id), field="job_id", job_id=str(request.job_id))
-            page = list_backfills(view, request.job_id, before=paging.position, limit=paging.limit)
-            return backfill_pb2.ListBackfillsResponse(
-                backfills=map(_message, page.items),
-                next_page_token=paging.token(page.next),
-                index=view.state().applied_index,
-            )
+
+        def look() -> backfill_pb2.ListBackfillsResponse:
+            with self._core.store.read() as view:
+                found(get_job(view, request.job_id), field="job_id", job_id=str(request.job_id))
+                page = list_backfills(view, request.job_id, before=paging.position, limit=paging.limit)
+                return backfill_pb2.ListBackfillsResponse(
+                    backfills=map(_message, page.items),
+                    next_page_token=paging.token(page.next),
+                    index=view.state().applied_index,
+                )
+
+        # A page of 1,000 would hold up the event loop.
+        return await asyncio.to_thread(look)
 
     async def CancelBackfill(
         self, request: backfill_pb2.CancelBackfillRequest, context: RpcContext

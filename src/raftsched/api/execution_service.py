@@ -15,6 +15,7 @@ from raftsched.api.messages import (
 )
 from raftsched.api.once import once
 from raftsched.api.paging import Listing, Paging
+from raftsched.api.searching import progress
 from raftsched.api.unknown_fields import refuse_unknown_fields
 from raftsched.api.unstoppable import DROP_TIMEOUT_S, Unstoppable
 from raftsched.api.validate import check_id, check_request_id, timestamp_ms
@@ -119,6 +120,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
                     page = with_left_out(view, job, page, place, start_ms, paging.limit)
                 return execution_pb2.ListOccurrencesResponse(
                     occurrences=map(occurrence_message, page.items),
+                    progress=progress(job.row.last_execution, page.next.execution, 0) if page.next else None,
                     next_page_token=paging.token(page.next),
                     index=_index(view),
                 )

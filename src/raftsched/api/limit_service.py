@@ -39,7 +39,7 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
 
         def look() -> LimitRecord | None:
             with self._gate.core.store.read() as view:
-                return get_limit(view, command.scope, command.name)
+                return get_limit(view, self._gate.core.machine.leased_under, command.scope, command.name)
 
         # On a thread, as below.
         now = await asyncio.to_thread(look)
@@ -56,14 +56,16 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
 
         def look() -> limit_pb2.ListLimitsResponse:
             with self._gate.core.store.read() as view:
-                page = list_limits(view, after=_position(view, request.page_token), limit=limit)
+                page = list_limits(
+                    view, self._gate.core.machine.leased_under, after=_position(view, request.page_token), limit=limit
+                )
                 return limit_pb2.ListLimitsResponse(
                     limits=map(_message, page.items),
                     next_page_token=_token(view, page.items[-1]) if page.next is not None else "",
                     index=view.state().applied_index,
                 )
 
-        # All that is leased is counted, which takes seconds where ten thousand workers hold a hundred executions each.
+        # A page of 1,000 would hold up the event loop.
         return await asyncio.to_thread(look)
 
     async def DeleteLimit(

@@ -382,6 +382,10 @@ class Machine:
         """Ready executions of these handlers that no limit is known to hold back, without suspects."""
         return self._context.ready.leasable(queue, handlers)
 
+    def leased_under(self, slot: int) -> int:
+        """The executions that count against a limit's concurrency now. Any thread."""
+        return self._context.limits.leased(slot)
+
     def has_suspects(self) -> bool:
         """Whether executions that may kill their workers are ready or leased; sessions of a crew then differ."""
         return bool(self._context.suspects)

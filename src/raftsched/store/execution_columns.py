@@ -143,10 +143,10 @@ class Segment:
     def suspicion(self) -> int:
         return self.state[_SUSPICION_AT]
 
-    def span_ms(self) -> tuple[int, int]:
-        """Bounds on the latest time that each of these executions has recorded."""
+    def span_ms(self, ended_by_ms: int = 0) -> tuple[int, int]:
+        """Bounds on the latest time that each of these executions has recorded. `ended_by_ms` bounds their runs."""
         earliest_ms = int.from_bytes(max(self.state[_FIRED_MS], self.state[LEASED_MS]))
-        return earliest_ms, max(earliest_ms, *keys.unpack_ids(self.times))
+        return earliest_ms, max(earliest_ms, ended_by_ms or max(keys.unpack_ids(self.times)))
 
     def scheduled_and_profiles(self) -> tuple[list[int], list[int]]:
         """scheduled_for_ms and the profile of each."""

@@ -82,13 +82,13 @@ def nearest_block(view: View, kinds: Iterable[int], execution: int) -> tuple[int
     return block << BLOCK_BITS, found[block]
 
 
-def note(writer: Writer, segments: Iterable[Segment]) -> None:
-    """Records the present state of these executions."""
+def note(writer: Writer, segments: Iterable[Segment], ended_by_ms: int = 0) -> None:
+    """Records the present state of these executions. A bound on their runs, `ended_by_ms`, saves reading each."""
     kinds: dict[int, dict[int, int]] = {}
     times_ms: dict[int, list[int]] = {}
-    for one in segments:
-        kind, span = _summary(one)
-        for block, bits in _blocks(one.first, one.end):
+    for one, end in _alike(segments, any_times=bool(ended_by_ms)):
+        kind, span = _summary(one, ended_by_ms)
+        for block, bits in _blocks(one.first, end):
             by_kind = kinds.setdefault(block, {})
             by_kind[kind] = by_kind.get(kind, 0) | bits
             times_ms.setdefault(block, []).extend(span)
@@ -114,11 +114,31 @@ def forget(writer: Writer, ranges: Iterable[tuple[int, int]], newest_until: Call
             writer.delete(writer.tables.execution_index, _span_key(span_bits, first))
 
 
-def _summary(one: Segment) -> tuple[int, tuple[int, int]]:
+def _alike(segments: Iterable[Segment], *, any_times: bool) -> Iterator[tuple[Segment, int]]:
+    """The first segment and the end of each stretch of neighbours that have the same summary."""
+    first, end = None, 0
+    for one in segments:
+        if first is None:
+            first = one
+        elif (
+            one.first != end
+            or one.state != first.state
+            or one.extra
+            or first.extra
+            or not (any_times or one.times == first.times)
+        ):
+            yield first, end
+            first = one
+        end = one.end
+    if first is not None:
+        yield first, end
+
+
+def _summary(one: Segment, ended_by_ms: int) -> tuple[int, tuple[int, int]]:
     """The kind of a segment, 0 for none, and bounds on its change times."""
     status = one.status
     if not one.extra:
-        return 0 if status == _SUCCEEDED else status, one.span_ms()
+        return 0 if status == _SUCCEEDED else status, one.span_ms(ended_by_ms)
     (execution_row,) = one.rows()
     time_ms = change_ms(execution_row)
     return SETTLED if is_settled(execution_row) else status, (time_ms, time_ms)

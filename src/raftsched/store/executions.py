@@ -191,14 +191,14 @@ class Executions(ExecutionReader):
         # Given one by one they are as much work as rows of their own, also where they become columns.
         self._writer.written_rows = max(self._writer.written_rows, before + len(by_id))
 
-    def put_segments(self, segments: Sequence[Segment], *, same_state: bool = False) -> None:
-        """New ones, or others in place of what there is; given in order of id."""
+    def put_segments(self, segments: Sequence[Segment], *, same_state: bool = False, ended_by_ms: int = 0) -> None:
+        """Adds or replaces executions, given in order of id. See execution_index.note for `ended_by_ms`."""
         if self.on_transition is not None and not same_state:
             self.on_transition(segments)
         pieces = columns.joined(columns.within_chunks(segments))
         self._replace(pieces, [(one.first, one.end) for one in pieces])
         if self.is_indexed:
-            execution_index.note(self._writer, segments if len(segments) < len(pieces) else pieces)
+            execution_index.note(self._writer, segments, ended_by_ms)
 
     def delete(self, numbers: Sequence[bytes]) -> None:
         """Removes executions that must exist, given in order of id."""

@@ -58,7 +58,7 @@ def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Settled:
             leased_ms = keys.unpack_id(held[0].state[columns.LEASED_MS])
             recorded = run_times.bounded_column(context, leased_ms, times)
             ended = [one.with_status(after, places.pick(one, recorded, columns.TIMES_BYTES)) for one in held]
-            context.executions.put_segments(ended)
+            context.executions.put_segments(ended, ended_by_ms=context.now_ms)
             _end_lease(context, held)
             if results:
                 _keep_results(context, columns.numbers(held), [results[places.of(number)] for number in _ids(held)])

@@ -1,14 +1,17 @@
 """Reads of limits, with what is leased under each."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from raftsched.state.memory.catalog import MOST_INTERNED, decode_profile
-from raftsched.state.memory.limits import slots_of
+from raftsched.state.memory.catalog import MOST_INTERNED
+from raftsched.state.memory.limits import slot_of_row
 from raftsched.state.queries.pages import Page
-from raftsched.store import keys, limit_rows, rows
+from raftsched.store import keys, limit_rows
 from raftsched.store.environment import View
 from raftsched.v1 import limit_pb2
+
+# Counts the executions that are leased or running under a slot; see state/memory/limits.py.
+LeasedUnder = Callable[[int], int]
 
 _KINDS = {
     int(limit_pb2.LIMIT_SCOPE_QUEUE): keys.QUEUE,
@@ -27,21 +30,22 @@ class LimitRecord:
     leased: int
 
 
-def get_limit(view: View, scope: int, name: str) -> LimitRecord | None:
+def get_limit(view: View, leased: LeasedUnder, scope: int, name: str) -> LimitRecord | None:
     """The limit of that scope and name."""
     value = view.get(view.tables.limits, keys.limit(scope, name))
     if value is None:
         return None
     row = limit_rows.LimitRow.unpack(value)
-    return LimitRecord(scope, name, row, _leased(view).get(scope << 32 | row.id, 0))
+    return LimitRecord(scope, name, row, leased(scope << 32 | row.id))
 
 
-def list_limits(view: View, *, after: tuple[int, str] | None, limit: int) -> Page[LimitRecord, tuple[int, int]]:
+def list_limits(
+    view: View, leased: LeasedUnder, *, after: tuple[int, str] | None, limit: int
+) -> Page[LimitRecord, tuple[int, int]]:
     """In order of scope and name, from the one that follows `after` on: a scope and a name.
 
     The page's `next` has the id of the name instead.
     """
-    leased = _leased(view)
     items: list[LimitRecord] = []
     size_bytes = 0
     for key, value in _following(view, after):
@@ -49,11 +53,7 @@ def list_limits(view: View, *, after: tuple[int, str] | None, limit: int) -> Pag
             last = items[-1]
             return Page(items, (last.scope, last.row.id), len(items), size_bytes)
         row = limit_rows.LimitRow.unpack(value)
-        items.append(
-            LimitRecord(
-                key[keys.KIND], key[keys.AFTER_KIND].decode(), row, leased.get(key[keys.KIND] << 32 | row.id, 0)
-            )
-        )
+        items.append(LimitRecord(key[keys.KIND], key[keys.AFTER_KIND].decode(), row, leased(slot_of_row(key, row))))
         size_bytes += len(key) + len(value)
     return Page(items, None, len(items), size_bytes)
 
@@ -74,18 +74,3 @@ def _following(view: View, after: tuple[int, str] | None) -> Iterator[tuple[byte
     for key, value in cursor.iternext():
         if key != start:
             yield key, value
-
-
-def _leased(view: View) -> dict[int, int]:
-    """Executions that are leased or running, by slot."""
-    by_profile: dict[int, int] = {}
-    for _, value in view.cursor(view.tables.leases):
-        for number, count in rows.LeaseRow.unpack(value).profiles:
-            by_profile[number] = by_profile.get(number, 0) + count
-    leased: dict[int, int] = {}
-    for number, count in by_profile.items():
-        profile = view.get(view.tables.profiles, keys.pack_small_id(number))
-        assert profile is not None, "a lease block names an unknown profile"
-        for slot in slots_of(decode_profile(number, profile)):
-            leased[slot] = leased.get(slot, 0) + count
-    return leased

@@ -22,7 +22,7 @@ from raftsched.store.executions import ExecutionReader, beyond_gap
 from raftsched.v1 import execution_pb2
 
 # Rows one page looks at; it may then be empty and still say where the next one begins.
-MAX_EXAMINED = 10_000
+MAX_EXAMINED = 2_500
 # Single skips that may stand within a range.
 _LOOKED_BACK = 100
 
