@@ -32,6 +32,7 @@ from tests.sim.ledger import JobRecord, Ledger
 from tests.sim.loop import SimLoop
 from tests.sim.network import Network
 from tests.sim.node import SimNode
+from tests.sim.searches import page_through
 from tests.sim.specs import Spec
 from tests.sim.timeline import Timeline, Violation
 
@@ -100,6 +101,7 @@ class SimClient(ChangeCalls):
             (self._replay, 2),
             (self._act_in_bulk, 1),
             (self._read, 3),
+            (lambda: page_through(self._call, self._rng), 1),
             (self._pause, 1),
             (self._resume, 2),
             (self._trigger, 2),

@@ -24,6 +24,7 @@ from tests.sim.ledger import Ledger
 from tests.sim.loop import SimLoop
 from tests.sim.network import Network
 from tests.sim.node import ROUND_US, SimNode
+from tests.sim.searches import check_searches
 from tests.sim.service_worker import FIRST_WORKER, ServiceWorker
 from tests.sim.settlement import StateView, is_drained, settle
 from tests.sim.specs import CHANGES_MS
@@ -37,6 +38,7 @@ ROOT = Path(__file__).resolve().parents[2]
 FIRST_CLIENT = 201
 # How often logs and one node's indexes are compared.
 LOOK_EVERY_US = 10 * SECOND_US
+SEARCH_EVERY_LOOKS = 4
 # Until what clients have given up on is carried out, or never will be.
 LATE_US = 6 * SECOND_US
 # After the last fault: until a leader is there; until all is drained, also where what gathered meanwhile runs one by
@@ -332,6 +334,8 @@ class Simulation:
         if up:
             engine = self._look_rng.choice(up).live.engine
             StateView(engine.machine, engine.store, self.witness.history).check_indexes()
+            if self._looks % SEARCH_EVERY_LOOKS == 1:
+                check_searches(engine.machine.view(), self._rng(f"search {self._looks}"))
 
     # --- the end ----------------------------------------------------------------------------------------------------
 
