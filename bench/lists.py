@@ -12,6 +12,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator
+from itertools import pairwise
 from pathlib import Path
 from statistics import median
 from typing import Any
@@ -76,18 +77,26 @@ async def first_page(api: Api, method: MethodDescriptor, fields: dict[str, Any])
     """The client shares the node's event loop, so a late wake-up here is a block there."""
     request = GetMessageClass(method.input_type)(**fields).SerializeToString()
     call: Any = api.channel.unary_unary(f"/{method.containing_service.full_name}/{method.name}")
-    took_s, block_s = [], 0.0
-    for _ in range(REPEATS):
-        began_s = time.perf_counter()
-        answer = asyncio.ensure_future(call(request))
-        while not answer.done():
-            slept_s = time.perf_counter()
-            await asyncio.wait([answer], timeout=PULSE_S)
-            block_s = max(block_s, time.perf_counter() - slept_s)
-        took_s.append(time.perf_counter() - began_s)
-        if isinstance(error := answer.exception(), AioRpcError):
-            return {"error": error.details()}
-        page: Any = GetMessageClass(method.output_type).FromString(answer.result())
+    loop = asyncio.get_running_loop()
+    took_s, beats_s = [], [loop.time()]
+
+    def beat() -> None:
+        nonlocal timer
+        beats_s.append(loop.time())
+        timer = loop.call_later(PULSE_S, beat)
+
+    timer = loop.call_later(PULSE_S, beat)
+    try:
+        for _ in range(REPEATS):
+            began_s = loop.time()
+            answer = await call(request)
+            took_s.append(loop.time() - began_s)
+    except AioRpcError as error:
+        return {"error": error.details()}
+    finally:
+        timer.cancel()
+    block_s = max(later - earlier for earlier, later in pairwise([*beats_s, loop.time()]))
+    page: Any = GetMessageClass(method.output_type).FromString(answer)
     return {
         "first_ms": round(took_s[0] * 1000, 1),
         "median_ms": round(median(took_s) * 1000, 1),
