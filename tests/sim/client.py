@@ -22,12 +22,13 @@ from raftsched.model.errors import (
     ReadTimeout,
     UnknownName,
 )
-from raftsched.v1 import execution_pb2, job_pb2, limit_pb2, workflow_pb2
+from raftsched.v1 import execution_pb2, job_pb2, limit_pb2
 from tests.sim.backlogs import BURST, BURST_EVERY_S, MOST_BURSTS, OTHERS, TENANT
 from tests.sim.calls import Answer
-from tests.sim.change_calls import ChangeCalls, check_came_late, draw_jitter, draw_policies, draw_series, set_schedule
+from tests.sim.change_calls import ChangeCalls, check_came_late, draw_policies, draw_series
+from tests.sim.create_requests import creation, draw_settings
 from tests.sim.graphs import RULES
-from tests.sim.handlers import FAILING, FATAL, HANDLERS, RUN_TIMEOUT_MS, max_attempts
+from tests.sim.handlers import FAILING, HANDLERS
 from tests.sim.ledger import JobRecord, Ledger
 from tests.sim.loop import SimLoop
 from tests.sim.network import Network
@@ -207,7 +208,7 @@ class SimClient(ChangeCalls):
         if not records:
             return
         try:
-            response = await self._call(*_creation(records))
+            response = await self._call(*creation(records))
         except JobNotFound:
             self._check_removed(records)
             return
@@ -232,7 +233,7 @@ class SimClient(ChangeCalls):
         records = self._confirmed_request()
         if not records:
             return
-        method, request = _creation(records)
+        method, request = creation(records)
         job = request.job if method == "create" else request.nodes[0].job if method == "workflow" else request.jobs[0]
         job.payload = b"another"
         try:
@@ -346,7 +347,7 @@ class SimClient(ChangeCalls):
             # In whole seconds many fall on the same one.
             record.due_ms = now_ms // 1000 * 1000 + rng.choice((0, 0, 1_000, 3_000, rng.randint(2, 45) * 1_000))
         if not depends:
-            _draw_settings(record, rng)
+            draw_settings(record, rng)
         self._ledger.jobs[record.key] = record
         return record
 
@@ -356,7 +357,7 @@ class SimClient(ChangeCalls):
             record.request_id = f"{self.number}-{self._requests}"
         await self._put_calendars(record.spec for record in records if record.spec is not None)
         try:
-            response = await self._call(*_creation(records))
+            response = await self._call(*creation(records))
         except (NameTaken, InvalidField) as error:
             if isinstance(error, InvalidField):
                 check_came_late(error)
@@ -446,55 +447,3 @@ class SimClient(ChangeCalls):
         if found.response is None:
             raise NoAnswer
         return found.response
-
-
-def _creation(records: list[JobRecord]) -> tuple[str, Any]:
-    """The request for these jobs."""
-    jobs = [_job(record) for record in records]
-    if records[0].is_node:
-        nodes = [
-            workflow_pb2.WorkflowNode(name=record.key, job=job, depends_on=record.upstreams, rule=record.rule)
-            for record, job in zip(records, jobs, strict=True)
-        ]
-        return "workflow", workflow_pb2.CreateWorkflowRequest(nodes=nodes, request_id=records[0].request_id)
-    if len(jobs) == 1:
-        return "create", job_pb2.CreateJobRequest(job=jobs[0], request_id=records[0].request_id)
-    return "batch", job_pb2.BatchCreateJobsRequest(jobs=jobs, request_id=records[0].request_id)
-
-
-def _draw_settings(record: JobRecord, rng: random.Random) -> None:
-    """What any job may have."""
-    settings = record.settings
-    if rng.random() < 0.3:
-        settings.priority, settings.tenant = rng.randrange(10), rng.choice(("", "a", "b"))
-    if rng.random() < 0.1:
-        settings.concurrency_key, settings.concurrency_limit = rng.choice(("x", "y")), 2
-    if rng.random() < 0.15:
-        settings.start_deadline.FromMilliseconds(rng.choice((5_000, 20_000)))
-    if rng.random() < 0.1:
-        settings.retention.max_age.FromMilliseconds(rng.choice((1_000, 20_000)))
-    if rng.random() < 0.1:
-        settings.retention.max_executions = rng.choice((1, 2, 8))
-    draw_jitter(settings, rng, often=record.is_recurring)
-
-
-def _job(record: JobRecord) -> job_pb2.Job:
-    job = job_pb2.Job()
-    job.CopyFrom(record.settings)
-    job.handler, job.payload = record.handler, record.key.encode()
-    if record.name:
-        job.name = record.name
-    job.retry.max_attempts = max_attempts(record.handler)
-    job.retry.initial_backoff.FromMilliseconds(200)
-    job.retry.max_backoff.FromMilliseconds(2_000)
-    if record.handler == "timed":
-        job.run_timeout.FromMilliseconds(RUN_TIMEOUT_MS)
-    if record.upstream_ids:
-        job.dependencies.job_ids.extend(record.upstream_ids)
-        job.dependencies.rule = record.rule  # type: ignore[assignment]
-    elif not record.upstreams:
-        set_schedule(record, job)
-    if record.handler == "fussy":
-        job.retry.non_retryable_errors.append(FATAL)
-    job.overlap, job.catch_up = record.overlap, record.catch_up
-    return job

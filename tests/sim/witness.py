@@ -4,7 +4,7 @@ import hashlib
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Protocol
+from typing import Any, Protocol
 
 from raftsched.internal.v1 import command_pb2, peer_pb2
 from raftsched.model.transitions import EXECUTION_TRANSITIONS, ExecutionState
@@ -396,10 +396,10 @@ def _watch_writes(machine: SimMachine, writer: Writer, witness: Witness) -> None
             witness.history.calendars.put(key, value)
         put(to, key, value)  # type: ignore[arg-type]
 
-    def watched_put_segments(segments: Sequence[Segment], *, same_state: bool = False) -> None:
+    def watched_put_segments(segments: Sequence[Segment], **options: Any) -> None:
         if is_first():
             witness.executions_written(machine, segments)
-        put_segments(segments, same_state=same_state)
+        put_segments(segments, **options)
 
     writer.put = watched_put  # type: ignore[method-assign, assignment]
     machine._context.executions.put_segments = watched_put_segments  # type: ignore[method-assign]

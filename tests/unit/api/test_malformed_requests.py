@@ -43,6 +43,7 @@ REQUESTS: dict[str, type[Message]] = {
     "/raftsched.v1.ExecutionService/ListSkippedOccurrences": execution_pb2.ListSkippedOccurrencesRequest,
     "/raftsched.v1.ExecutionService/ListOccurrences": execution_pb2.ListOccurrencesRequest,
     "/raftsched.v1.ExecutionService/ListDeadLetters": execution_pb2.ListDeadLettersRequest,
+    "/raftsched.v1.ExecutionService/ListFailureGroups": execution_pb2.ListFailureGroupsRequest,
     "/raftsched.v1.ExecutionService/ReplayDeadLetters": execution_pb2.ReplayDeadLettersRequest,
     "/raftsched.v1.ExecutionService/DiscardDeadLetters": execution_pb2.DiscardDeadLettersRequest,
     "/raftsched.v1.ExecutionService/GetResult": execution_pb2.GetResultRequest,

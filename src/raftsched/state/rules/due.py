@@ -184,13 +184,6 @@ def stands_for(row: DueRow) -> list[bytes]:
     ]
 
 
-def jobs_of(row: DueRow) -> range:
-    """The ids of the jobs that share this row."""
-    key, value = row
-    first = keys.unpack_id(key[keys.DUE_JOB])
-    return range(first, first + _count(value))
-
-
 def _put_run(context: ApplyContext, first: int, end: int, due_ms: int, kind: bytes) -> None:
     """Neighbours that share a row, up to before `end`; perhaps none."""
     if first < end:

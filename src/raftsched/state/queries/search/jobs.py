@@ -5,7 +5,6 @@ from heapq import merge
 
 from raftsched.state.queries.search.matchers import LOOKUP_COST, JobMatcher
 from raftsched.state.queries.search.steps import STEP_COST, Step
-from raftsched.state.rules import due
 from raftsched.store import keys, rows
 from raftsched.store.cursors import end_keys, rows_beyond
 from raftsched.store.environment import View
@@ -71,7 +70,8 @@ def _due_in(view: View, shard: int, after: tuple[int, int]) -> Iterator[tuple[in
             jobs = range(_RETRIES, _RETRIES + 1)
             has_row = cursor.set_range(keys.due_until(shard, due_ms))
         else:
-            jobs = due.jobs_of(cursor.item())
+            first, value = keys.unpack_id(cursor.key()[keys.DUE_JOB]), cursor.value()
+            jobs = range(first, first + (value[rows.DUE_COUNT] if len(value) > rows.DUE_COUNT else 1))
             has_row = cursor.next()
         for job in jobs:
             if (due_ms, job) > after:
