@@ -1,5 +1,6 @@
 """The nodes of a cluster at work are exchanged, one by one, by the commands that an operator types."""
 
+from raftsched.client import SyncClient
 from raftsched.v1 import cluster_pb2
 from tests.cluster.commands import command
 from tests.cluster.harness import Cluster
@@ -38,6 +39,8 @@ def shrink(cluster: Cluster, number: int) -> None:
         f"node {number} knows that it is removed",
     )
     cluster.former_nodes[number].require_alive()
+    with SyncClient([cluster.addresses[node] for node in cluster.nodes]) as client:
+        assert [one.name for one in client.audit(action="node.remove", linearizable=True)].count(str(number)) == 1
 
 
 def test_all_nodes_but_one_are_exchanged_under_load_and_stay_so_after_a_restart(cluster: Cluster) -> None:

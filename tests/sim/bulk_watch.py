@@ -8,7 +8,7 @@ from raftsched.dispatch import bulk_pump
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.context import ApplyContext
-from raftsched.state.queries import bulk_actions
+from raftsched.state.rules import bulk_actions
 from raftsched.store import keys, rows
 from raftsched.v1 import bulk_pb2
 from tests.sim.timeline import Violation

@@ -11,17 +11,19 @@ from raftsched.api import filters
 from raftsched.api.canonical import canonical_bytes
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.grpc_types import RpcContext
+from raftsched.api.level_wait import require_level_2
 from raftsched.api.once import once
 from raftsched.api.paging import Listing, Paging, decode_token, encode_token
 from raftsched.api.unknown_fields import refuse_unknown_fields
 from raftsched.api.validate import check_id, check_request_id, check_text
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import InvalidField, RaftschedError
-from raftsched.state.queries import bulk_actions, bulk_search
-from raftsched.state.queries.bulk_actions import ON_EXECUTIONS
+from raftsched.state.queries import bulk_search
 from raftsched.state.queries.search.steps import take
 from raftsched.state.results import BulkActionCreated
+from raftsched.state.rules import bulk_actions
+from raftsched.state.rules.bulk_actions import ON_EXECUTIONS
 from raftsched.state.rules.idempotency import FINGERPRINT_BYTES
 from raftsched.store import keys
 from raftsched.store.environment import View
@@ -91,7 +93,7 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         check_request_id(key)
         create = command_pb2.CreateBulkAction(key=key, fingerprint=_fingerprint(action))
         await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
-        levels.require(levels.LEVEL_2, self._core.machine.level, field="action")
+        await require_level_2(self._gate, context)
         with self._core.store.read() as view:
             # The names in a repeated request may be gone by now.
             if known := bulk_actions.action_of_request(view, key, create.fingerprint):

@@ -25,6 +25,11 @@ from raftsched.client import BulkKind, SyncClient
 SHORT_WAIT_S = 2.0
 
 _FILTERS = {"job": job_filter_options, "execution": execution_filter_options, "dead letter": dead_letter_filter_options}
+_NAMED_BY = {
+    "job": "either the job's id or its --name",
+    "execution": "the execution's id",
+    "dead letter": "the executions' ids",
+}
 _LIKE = click.option(
     "--like", type=WholeNumber(1), metavar="EXECUTION_ID", help="Match failures similar to this one, in its namespace."
 )
@@ -66,8 +71,7 @@ def connects_in_bulk(kind: BulkKind, *naming: str, lists_all: bool = False) -> C
             is_filtered = bool(where.keys() - {"namespace"} or like)
             is_listed = lists_all and manner == _Manner(takes_all=True) and not is_filtered and namespace != "*"
             if is_named == (is_filtered or manner.takes_all):
-                by = "the job's id or its --name" if noun == "job" else "an execution's id"
-                raise click.UsageError(f"give either {by}, or else a filter or --all")
+                raise click.UsageError(f"give {_NAMED_BY[noun]}, or --all, or a filter")
             if is_named and (manner.dry_run or manner.wait or manner.request_id):
                 raise click.UsageError("--dry-run, --wait and --request-id go with a filter or --all")
             if is_named or is_listed:

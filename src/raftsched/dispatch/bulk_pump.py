@@ -10,10 +10,10 @@ from raftsched.dispatch.ports import Clock, Submit
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.commands.bulk import STEP_ITEMS
 from raftsched.state.machine import Machine
-from raftsched.state.queries import bulk_actions
 from raftsched.state.queries.bulk_search import find_items
 from raftsched.state.queries.jobs import get_profile
 from raftsched.state.results import Rejected, Result
+from raftsched.state.rules import bulk_actions
 from raftsched.store import rows
 from raftsched.v1 import bulk_pb2
 

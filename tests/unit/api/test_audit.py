@@ -33,12 +33,15 @@ READS = re.compile("Get|List|Preview|Explain|Compare|Watch|Backup")
 UNAUDITED = {"Connect", "Claim", "Complete", "StartVerification"}
 # Raft makes these changes; they have tests of their own below.
 BY_RAFT = {"AddNode", "RemoveNode", "TransferLeadership"}
+# These are described by their plan, in `ensured_record`.
+BY_PLAN = {"Apply", "EnsureJob", "EnsureWorkflow", "EnsureCalendar", "EnsureLimit"}
 # The calls whose commands have other names.
 COMMANDS = {
     "CreateJob": "create_jobs",
     "BatchCreateJobs": "create_jobs",
     "BulkCreateJobs": "create_each",
     "CreateWorkflow": "create_jobs",
+    **{f"{verb}Workflow": "change_workflow" for verb in ("Pause", "Resume", "Cancel", "Delete")},
 }
 
 
@@ -57,8 +60,8 @@ def test_every_changing_call_has_a_row_in_the_table() -> None:
     modules = [one.name for one in pkgutil.iter_modules(v1.__path__) if one.name.endswith("_pb2")]
     files = [importlib.import_module(f"{v1.__name__}.{name}").DESCRIPTOR for name in modules]
     calls = {call.name for file in files for service in file.services_by_name.values() for call in service.methods}
-    assert calls > UNAUDITED | BY_RAFT
-    changing = {call for call in calls - UNAUDITED - BY_RAFT if not READS.match(call)}
+    assert calls > UNAUDITED | BY_RAFT | BY_PLAN
+    changing = {call for call in calls - UNAUDITED - BY_RAFT - BY_PLAN if not READS.match(call)}
     commands = {COMMANDS.get(call) or re.sub(r"\B([A-Z])", r"_\1", call).lower() for call in changing}
     assert commands == ACTIONS.keys()
     assert commands <= set(command_pb2.Command.DESCRIPTOR.fields_by_name)
@@ -93,6 +96,12 @@ async def test_an_update_shows_old_and_new_values_but_no_payload(ann: Client) ->
         ("payload", "6 bytes", "6 bytes"),
         ("run_timeout", "", "1h"),
     ]
+
+
+async def test_an_ensure_is_recorded_only_when_it_changes_something(ann: Client) -> None:
+    for priority in (1, 1, 2, 2):
+        await ann.ensure_job(JobSpec(handler="h", name="nightly", every=HOUR, priority=priority))
+    assert await actions(ann, "nightly", caller="ann") == ["job.create", "job.update"]
 
 
 async def test_calendars_and_limits_are_described(ann: Client) -> None:

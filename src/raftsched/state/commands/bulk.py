@@ -18,9 +18,8 @@ from raftsched.state.commands.dead_letters import apply_discard_dead_letters, ap
 from raftsched.state.commands.delete import apply_delete_job
 from raftsched.state.commands.pause import apply_pause_job, apply_resume_job
 from raftsched.state.context import ApplyContext
-from raftsched.state.queries import bulk_actions
 from raftsched.state.results import BulkActionCreated, CancelNeedsWorker, Done
-from raftsched.state.rules import audit, idempotency
+from raftsched.state.rules import audit, bulk_actions, idempotency
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import bulk_rows, keys, rows
 from raftsched.v1 import bulk_pb2

@@ -10,10 +10,10 @@ from typing import Any
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import WorkflowNotFound
 from raftsched.state.context import ApplyContext, check_column
-from raftsched.state.queries.backfills import get_backfill
 from raftsched.state.queries.workflows import find_workflow, workflow_size
 from raftsched.state.results import BulkActionCreated, Result
 from raftsched.store import audit_rows, keys, rows
+from raftsched.store.backfill_rows import BackfillRow, backfill_key
 from raftsched.store.environment import Table
 from raftsched.v1 import audit_pb2
 
@@ -91,8 +91,8 @@ def _jobs_of(context: ApplyContext, operation: Any) -> Sequence[int]:
             first, count = operation.declaration.id, operation.declaration.count
             return [one.job for one in operation.updates] or range(first, min(first + count, context.state.jobs + 1))
         case command_pb2.CancelBackfill():
-            backfill = get_backfill(context.writer.view(), operation.backfill)
-            return [backfill.row.job] if backfill is not None else []
+            value = context.writer.get(context.tables.backfills, backfill_key(operation.backfill))
+            return [BackfillRow.unpack(value).job] if value is not None else []
     job = getattr(operation, "job", None)
     return [job] if job and isinstance(job, int) else []
 

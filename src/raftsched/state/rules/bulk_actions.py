@@ -1,4 +1,4 @@
-"""Reads the bulk actions that the cluster keeps."""
+"""Reads the bulk actions that the cluster keeps, and says in which order they take their items."""
 
 from collections.abc import Iterator
 
