@@ -15,6 +15,7 @@ from grpc_status import rpc_status
 
 from raftsched.api.errors import status_of
 from raftsched.api.grpc_types import Handler, Interceptor, RpcContext
+from raftsched.api.metrics.calls import CallMeters
 from raftsched.model.errors import (
     Code,
     DisksNearlyFull,
@@ -49,6 +50,7 @@ class CallInterceptor(Interceptor):
     def __init__(self, *, max_calls: int = MAX_CALLS) -> None:
         self._max_calls = max_calls
         self._calls = 0
+        self.meters = CallMeters()
         # Method -> (its handler, that handler wrapped); filled only for methods that exist, so it cannot grow.
         self._wrapped: dict[str, tuple[Handler, Handler]] = {}
 
@@ -89,7 +91,7 @@ class CallInterceptor(Interceptor):
                         raise request
                     if not counted:
                         return await behaviour(request, context)
-                    with _Admission(self):
+                    with self.meters.timed(method), _Admission(self):
                         return await behaviour(request, context)
 
             wrapped = call

@@ -6,6 +6,7 @@ from typing import Protocol, TypeVar
 from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import RaftschedError
+from raftsched.node.vitals import Vitals
 from raftsched.state.machine import Machine
 from raftsched.state.results import Result
 from raftsched.store.environment import Store, View
@@ -60,6 +61,9 @@ class Core(Protocol):
 
     async def status(self) -> ClusterView:
         """What this node knows of the cluster now."""
+
+    async def vitals(self) -> Vitals:
+        """The measurements for this node's metrics."""
 
     async def add_node(self, node_id: int, address: str, timeout_s: float) -> None:
         """Returns once the node is a member, also if it was one before.

@@ -19,7 +19,7 @@ class CertificateExpiry:
 
 
 def certificate_expiries(config: NodeConfig) -> tuple[CertificateExpiry, ...]:
-    """Empty without TLS. Raises OSError for a file that cannot be opened."""
+    """Empty without TLS."""
     found = []
     if config.tls is not None and (chain := _read(config.tls.certificate)):
         found.append(CertificateExpiry("node", config.tls.certificate, min(one.expires_ms for one in chain)))
@@ -48,7 +48,7 @@ def _read(path: Path) -> list[_Certificate]:
             _Certificate(one.subject, one.issuer, int(one.not_valid_after_utc.timestamp()) * 1000)
             for one in x509.load_pem_x509_certificates(path.read_bytes())
         ]
-    except (ValueError, x509.InvalidVersion) as error:
+    except (OSError, ValueError, x509.InvalidVersion) as error:
         # OpenSSL accepts more than this parser, and a certificate that works must not stop the node.
-        logger.warning("the expiry of %s is not watched, since the file cannot be parsed: %s", path, error)
+        logger.warning("the expiry of %s is not watched, since the file cannot be read: %s", path, error)
         return []

@@ -20,11 +20,13 @@ from raftsched.dispatch.pending import OnResult
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import NoQuorum, RaftschedError, TooManyRequests
+from raftsched.model.meters import DISK_BOUNDS_S, Series
 from raftsched.node.clock import SystemClock
 from raftsched.node.clock_keeper import time_for_requests_ms
 from raftsched.node.config import NodeConfig
 from raftsched.node.disk_watch import measure_disk
 from raftsched.node.engine import Engine, Outside
+from raftsched.node.vitals import Vitals, vitals_of
 from raftsched.raft.background import ThreadBackground
 from raftsched.raft.tcp_peers import TcpPeers
 from raftsched.state.machine import Machine
@@ -75,6 +77,7 @@ class Core:
         # A leader must not wait for its disk: the others would miss its heartbeats. A follower's answer has to anyway.
         self._leads = True
         self._stopping = False
+        self._log_flushes = Series(DISK_BOUNDS_S)
         self._commit_waiters: list[tuple[int, asyncio.Future[None]]] = []
         self._thread = threading.Thread(target=self._run, name="raftsched-core", daemon=True)
         self._opened: Future[None] = Future()
@@ -228,6 +231,12 @@ class Core:
         self.post(lambda: self.call_on_loop(partial(_resolve, future, self._engine.view())))
         return await future
 
+    async def vitals(self) -> Vitals:
+        """See api.ports.Core."""
+        future: asyncio.Future[Vitals] = self._loop.create_future()
+        self.post(lambda: self.call_on_loop(partial(_resolve, future, vitals_of(self._engine, self._log_flushes))))
+        return await future
+
     async def add_node(self, node_id: int, address: str, timeout_s: float) -> None:
         """See api.ports.Core."""
         await self._change(lambda done: self._engine.replica.add_node(node_id, address, done, timeout_s=timeout_s))
@@ -317,7 +326,9 @@ class Core:
             clock=SystemClock(),
             rng=random.Random(),
             transport=self._peers,
-            log_background=ThreadBackground(wake, name="raftsched-log", may_wait=lambda: not self._leads),
+            log_background=ThreadBackground(
+                wake, name="raftsched-log", may_wait=lambda: not self._leads, durations=self._log_flushes
+            ),
             snapshot_background=ThreadBackground(wake, name="raftsched-snapshots"),
             listener=self,
             verify_background=ThreadBackground(wake, name="raftsched-verify"),

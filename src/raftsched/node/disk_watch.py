@@ -8,7 +8,7 @@ import logging
 import shutil
 from collections.abc import Callable, Collection
 from pathlib import Path
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 import lmdb
 
@@ -37,6 +37,14 @@ class Usage(Protocol):
     def free(self) -> int: ...
 
 
+class DiskReading(NamedTuple):
+    """A measurement in bytes; model/disk_room.py defines room and reserve."""
+
+    free: int
+    room: int
+    reserve: int
+
+
 Measure = Callable[[Path], Usage]
 measure_disk: Measure = shutil.disk_usage
 
@@ -61,6 +69,7 @@ class DiskWatch:
         self._measure = measure
         self._started_s = now_s
         self._due_s = now_s
+        self.reading: DiskReading | None = None
         # The room of this node while it is short of it; None: there is enough.
         self.little_room: int | None = None
         # The same, from long before that on.
@@ -112,6 +121,7 @@ class DiskWatch:
             return
         reserve = disk_room.default_reserve(usage.total) if self._reserve is None else self._reserve
         room = disk_room.room(usage.free, reusable + ballast)
+        self.reading = DiskReading(usage.free, room, reserve)
         is_short = disk_room.is_short(room, reserve, was_short=self.little_room is not None)
         self.little_room = room if is_short else None
         self.full_disk = DiskView(room, reserve) if disk_room.is_nearly_short(room, usage.total, reserve) else None

@@ -7,6 +7,8 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, TypeVar
 
+from raftsched.model.meters import Series
+
 # Work that took less is expected to do so again.
 QUICK_S = 0.002
 
@@ -39,8 +41,16 @@ class ThreadBackground:
     told costs tenths of a millisecond.
     """
 
-    def __init__(self, wake: Callable[[], None], *, name: str, may_wait: Callable[[], bool] = lambda: False) -> None:
+    def __init__(
+        self,
+        wake: Callable[[], None],
+        *,
+        name: str,
+        may_wait: Callable[[], bool] = lambda: False,
+        durations: Series | None = None,
+    ) -> None:
         self._wake = wake
+        self._durations = durations or Series()
         self._may_wait = may_wait
         # The latest piece of work, wherever it was done.
         self._took_s = 0.0
@@ -86,3 +96,4 @@ class ThreadBackground:
             return None, error
         finally:
             self._took_s = time.monotonic() - began_s
+            self._durations.observe(self._took_s)

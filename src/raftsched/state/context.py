@@ -19,6 +19,7 @@ from raftsched.state.memory.queues import Queues
 from raftsched.state.memory.ready import ReadyLanes
 from raftsched.state.memory.refusals import Refusals
 from raftsched.state.memory.suspects import Suspects
+from raftsched.state.memory.tally import Tally
 from raftsched.state.memory.ticks import TickTables
 from raftsched.state.results import Effects
 from raftsched.store import keys, meta_rows, rows
@@ -32,9 +33,10 @@ T = TypeVar("T")
 
 
 class ApplyContext:
-    """One per machine and loaded store. Everything in memory is derived from the store alone."""
+    """One per machine and loaded store. Everything in memory but the tally is derived from the store alone."""
 
-    def __init__(self, store: Store, node_id: int) -> None:
+    def __init__(self, store: Store, node_id: int, tally: Tally | None = None) -> None:
+        self.tally = tally or Tally()
         self.node_id = node_id
         self.writer = Writer(store)
         self.tables = store.tables

@@ -52,9 +52,10 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import decode_profile
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.memory.refusals import is_refusal
+from raftsched.state.memory.tally import Tally
 from raftsched.state.memory.ticks import ScheduleNeed
 from raftsched.state.results import CancelNeedsWorker, Effects, Rejected, Repeated, Result
-from raftsched.state.rules import audit, due, due_lanes, graph, once, overlap
+from raftsched.state.rules import audit, census, due, due_lanes, graph, once, overlap, tallies
 from raftsched.store import keys, meta_rows, rows
 from raftsched.store.environment import DAMAGE, Store, View
 from raftsched.store.rewind_rows import RewindRow
@@ -124,6 +125,7 @@ _END_FOLLOWERS: tuple[Callable[[ApplyContext, EndedExecutions, ExecutionState], 
     follow_failures,
     graph.follow,
     overlap.follow_ends,
+    tallies.follow_ends,
     walks.follow_ends,
 )
 # Commands that hold times by their proposer's clock.
@@ -174,12 +176,13 @@ class Machine:
     def __init__(self, store: Store, *, node_id: int) -> None:
         self._store = store
         self._node_id = node_id
+        self.tally = Tally()
         self.dirty_ops = 0
         self._load()
 
     def _load(self) -> None:
         try:
-            self._context = ApplyContext(self._store, self._node_id)
+            self._context = ApplyContext(self._store, self._node_id, self.tally)
         except (*DAMAGE, *_UNREADABLE, ImpossibleState, StoreCorrupt) as error:
             raise StoreCorrupt(f"{self._store.path / 'data.mdb'} is damaged: {error}") from error
         state = self._context.state
@@ -224,6 +227,7 @@ class Machine:
         if not context.graph.is_empty:
             self._advance_graphs()
         if context.feed.changes:
+            census.follow_changes(context)
             context.feed.append(index, context.now_ms)
         writer = context.writer
         state = context.state

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 import lmdb
 
@@ -30,3 +30,10 @@ def end_keys(cursor: lmdb.Cursor[bytes], prefix: bytes) -> list[bytes]:
         return []
     seek_back(cursor, prefix.ljust(keys.MAX_KEY_BYTES, b"\xff"))
     return [first, cursor.key()]
+
+
+def find_among(cursor: lmdb.Cursor[bytes], prefix: bytes, wanted: Sequence[bytes]) -> dict[bytes, bytes]:
+    """The rows of these keys behind a prefix, in a table that has rows for few. One seek rules out most batches."""
+    if not wanted or not cursor.set_range(prefix + min(wanted)) or cursor.key() > prefix + max(wanted):
+        return {}
+    return {key: cursor.value() for key in wanted if cursor.set_key(prefix + key)}

@@ -7,6 +7,7 @@ import logging
 import os
 import shutil
 import threading
+import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, fields
@@ -17,6 +18,7 @@ import lmdb
 
 from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState, NodeDraining, OtherFormat, StoreCorrupt
+from raftsched.model.meters import DISK_BOUNDS_S, Series
 from raftsched.store import disk_space, keys, meta_rows
 from raftsched.store.durable import sync_folder
 from raftsched.store.formats import check_level, format_of_level, level_of_format
@@ -91,6 +93,7 @@ class Tables:
     crew_turns: lmdb._Database
     declared: lmdb._Database
     traces: lmdb._Database
+    census: lmdb._Database
     suspects: lmdb._Database
     audit: lmdb._Database
     audit_creates: lmdb._Database
@@ -192,6 +195,7 @@ class Store:
         self._write: lmdb.Transaction[bytes] | None = None
         self._gate = threading.Condition()
         self._readers = 0
+        self.commits = Series(DISK_BOUNDS_S)
         self._replacing = False
         self._closed = False
         # LMDB refuses a compacting copy of a file with a leaked page, and only after reading all of it.
@@ -215,11 +219,13 @@ class Store:
     def commit(self) -> None:
         """Makes what was written since the last commit durable and visible to new readers."""
         if self._write is not None:
+            began_s = time.monotonic()
             try:
                 self._write.commit()
             except DAMAGE as error:
                 raise StoreCorrupt(f"{self.path / 'data.mdb'} is damaged: {error}") from error
             self._write = None
+            self.commits.observe(time.monotonic() - began_s)
 
     def abort(self) -> None:
         """Forgets what was written since the last commit."""

@@ -33,6 +33,7 @@ _CAUSE = 8
 _PAYLOAD_BYTES = slice(9, 12)
 _PROFILE = slice(12, 16)
 _SCHEDULED_AND_PROFILE = struct.Struct(">Q4xI")
+_HEAD = struct.Struct(">QB3x4s")
 # In a state.
 _FIRED_MS = slice(0, 8)
 _FAILURES = slice(8, 10)
@@ -134,6 +135,10 @@ class Segment:
     @property
     def status(self) -> int:
         return self.state[_STATUS_AT]
+
+    @property
+    def fired_ms(self) -> int:
+        return int.from_bytes(self.state[: _FAILURES.start])
 
     @property
     def failures(self) -> int:
@@ -279,6 +284,17 @@ def tally(segments: Iterable[Segment]) -> dict[bytes, int]:
         else:
             counts.update([head[_PROFILE] for head in keys.split(one.heads, HEAD_BYTES)])
     return counts
+
+
+def jobs_by_head(one: Segment) -> dict[tuple[int, int, bytes], Sequence[int]]:
+    """The executions' jobs, by scheduled time, cause and the key of the profile."""
+    job_ids = keys.unpack_ids(one.jobs)
+    if len(one.heads) == HEAD_BYTES:
+        return {_HEAD.unpack(one.heads): job_ids}
+    groups: dict[tuple[int, int, bytes], list[int]] = {}
+    for head, job in zip(_HEAD.iter_unpack(one.heads), job_ids, strict=True):
+        groups.setdefault(head, []).append(job)
+    return dict(groups)
 
 
 def first(one: Segment) -> int:

@@ -21,6 +21,7 @@ from raftsched.store.queue_rows import RUN_COUNT
 from raftsched.store.writer import Writer
 from raftsched.v1 import job_pb2
 from tests.unit.levels import raise_level
+from tests.unit.state.census_support import check_census
 from tests.unit.state.interned import check_interned
 from tests.unit.state.queue_stats import check_queue_stats
 from tests.unit.state.search_support import check_index
@@ -298,6 +299,7 @@ class Node:
         jobs = {keys.unpack_id(key): rows.JobRow.unpack(value) for key, value in self.table("jobs")}
         executions = {keys.unpack_id(key): rows.ExecutionRow.unpack(value) for key, value in self.table("executions")}
         check_interned(self.table)
+        check_census(self.machine)
         check_index(self.machine.view())
         check_queue_stats(self.machine)
         self._check_due(jobs, executions)

@@ -19,9 +19,11 @@ from raftsched.api.http.problems import Problem, problem_of_error
 from raftsched.api.http.routes import method_not_allowed, path_not_found
 from raftsched.api.http.transcoder import Transcoder
 from raftsched.api.interceptor import access_log
+from raftsched.api.metrics.scrape import CONTENT_TYPE, Metrics
 from raftsched.api.ports import Core
 from raftsched.api.server import ApiServer
 from raftsched.model.errors import NodeDiverged, NodeDraining, NoQuorum, NotAMember, RaftschedError
+from raftsched.node.certificates import certificate_expiries
 from raftsched.node.config import NodeConfig
 from raftsched.v1 import cluster_pb2
 
@@ -52,6 +54,7 @@ class HttpServer:
         self._listener = listener
         self._access = Access(config.http, grpc_needs_certificates=config.tls is not None)
         self._transcoder = Transcoder(LocalCalls(grpc_server), self._access)
+        self._metrics = Metrics(core, grpc_server.interceptor.meters, certificate_expiries(config))
         self._runner = web.AppRunner(self._application(), handler_cancellation=True, shutdown_timeout=LAST_ANSWERS_S)
         self._accepting: asyncio.Server | None = None
         self._draining = False
@@ -62,6 +65,7 @@ class HttpServer:
         router = application.router
         router.add_get("/healthz", self._alive)
         router.add_get("/readyz", self._ready)
+        router.add_get("/metrics", self._scrape)
         router.add_get("/api/access", self._own_access)
         router.add_get("/api/openapi.json", _openapi)
         router.add_route("*", r"/api/{call:(?!access$|openapi\.json$)[\s\S]*}", self._transcoder.handle)
@@ -134,6 +138,9 @@ class HttpServer:
         if (health := self._core.health) == cluster_pb2.NODE_HEALTH_SERVING:
             return web.json_response({"status": "SERVING"})
         return problem_of_error(_NOT_READY.get(health, NoQuorum())).response()
+
+    async def _scrape(self, _request: web.Request) -> web.Response:
+        return web.Response(body=await self._metrics.scrape(), headers={"Content-Type": CONTENT_TYPE})
 
     async def _own_access(self, request: web.Request) -> web.Response:
         return web.json_response({"role": self._access.role_of(request), "tokens": self._access.has_tokens})

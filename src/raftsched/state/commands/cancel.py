@@ -125,7 +125,7 @@ def _stop_waiting(context: ApplyContext, number: int, job_row: bytes, job: rows.
     if not job.schedule:
         skip = rows.SkippedRow(reason, count, last_ms)
         context.writer.put(context.tables.skipped, keys.skipped(number, last_ms), skip.pack())
-        context.feed.skipped(job_key, reason)
+        skipped.announce(context, job_key, reason)
         return
     last_ms, _, missed = timetable.latest(job.scheduled_for_ms, context.now_ms - jitter_ms, number=tick_number)
     skipped.record(context, timetable, job_key, reason, job.scheduled_for_ms, last_ms, 1 + missed)

@@ -8,7 +8,7 @@ from raftsched.model.limits import REPLAY_MAX_EXECUTIONS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import Done, Replayed
-from raftsched.state.rules import overlap, present_handler
+from raftsched.state.rules import census, overlap, present_handler
 from raftsched.store import keys, rows
 from raftsched.v1 import event_pb2, execution_pb2
 
@@ -124,4 +124,4 @@ def _settle(
     namespace = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).namespace
     entry = keys.dead_letter(namespace, old.changed_ms, keys.unpack_id(execution_key))
     context.writer.delete(context.tables.dead_letters, entry)
-    context.state.dead_letters -= 1
+    census.count_dead_letter(context, entry, -1)

@@ -7,7 +7,7 @@ from raftsched.state.commands import delete, restamp, schedules, sessions
 from raftsched.state.commands.rewind.sweep import continue_rewind
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, LeaseEnded
-from raftsched.state.rules import backfill_steps, failures, indexing, lease_blocks, start_deadline
+from raftsched.state.rules import backfill_steps, census, failures, indexing, lease_blocks, start_deadline
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys, rows
 from raftsched.v1 import worker_pb2
@@ -37,6 +37,7 @@ def next_deadline_ms(context: ApplyContext) -> int | None:
     if (
         context.rewind.phase
         or schedules.has_stampable(context)
+        or census.is_under_way(context)
         or indexing.is_under_way(context)
         or restamp.is_under_way(context)
         or not context.graph.is_empty
@@ -75,6 +76,7 @@ def apply_tick(context: ApplyContext, command: command_pb2.Tick) -> Done:
                 break
     continue_rewind(context, min(command.limit, MAX_DEADLINES))
     schedules.stamp_some(context, min(command.limit, MAX_DEADLINES))
+    census.count_some(context, min(command.limit, ROWS_ASIDE))
     indexing.index_some(context, min(command.limit, ROWS_ASIDE))
     restamp.restamp_some(context, min(command.limit, MAX_DEADLINES))
     return Done()

@@ -6,7 +6,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.cancel import apply_cancel_job, cancel_when_leased
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import JobChanged
-from raftsched.state.rules import backfills, declarations, removal, unfinished
+from raftsched.state.rules import backfills, census, declarations, removal, unfinished
 from raftsched.state.rules.lifecycle import IS_TERMINAL
 from raftsched.state.rules.revoke import revoke
 from raftsched.store import keys, rows
@@ -110,7 +110,7 @@ def _ended(context: ApplyContext, execution_key: bytes, execution_row: bytes) ->
         namespace = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).namespace
         entry = keys.dead_letter(namespace, decoded.changed_ms, keys.unpack_id(execution_key))
         context.writer.delete(context.tables.dead_letters, entry)
-        context.state.dead_letters -= 1
+        census.count_dead_letter(context, entry, -1)
     return execution_row
 
 

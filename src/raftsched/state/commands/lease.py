@@ -14,7 +14,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ready import ReadyLanes
 from raftsched.state.memory.turns import Run
 from raftsched.state.results import Leased
-from raftsched.state.rules import failures, lease_blocks, start_deadline, traces, upstreams
+from raftsched.state.rules import failures, lease_blocks, start_deadline, tallies, traces, upstreams
 from raftsched.state.rules.lifecycle import LEASE
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import execution_columns as columns
@@ -53,6 +53,7 @@ def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
     _write(context, command.session, taken)
     if not context.is_own:
         return nothing
+    tallies.leased(context, taken)
     return _told(context, command.session, taken)
 
 

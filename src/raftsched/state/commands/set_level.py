@@ -5,7 +5,7 @@ from raftsched.model.errors import InvalidField
 from raftsched.state.commands import sweep, verify
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done
-from raftsched.state.rules import indexing
+from raftsched.state.rules import census, indexing
 from raftsched.store import keys
 from raftsched.store.formats import check_level, format_of_level
 
@@ -31,6 +31,7 @@ def _begin_level(context: ApplyContext) -> None:
     """Starts the migrations of the level just reached. Each goes on in bounded steps of later commands."""
     context.feed.begin(kept_after=context.index if context.state.jobs else 0)
     sweep.begin_level(context)
+    census.begin_level(context)
     indexing.begin_level(context)
     verify.begin_interval(context)
     if context.state.jobs:

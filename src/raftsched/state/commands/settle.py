@@ -10,7 +10,15 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, check_column, check_time, check_time_column
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.results import Settled
-from raftsched.state.rules import endings, failures, lease_blocks, missing_handlers, run_times, start_deadline
+from raftsched.state.rules import (
+    endings,
+    failures,
+    lease_blocks,
+    missing_handlers,
+    run_times,
+    start_deadline,
+    tallies,
+)
 from raftsched.state.rules.lifecycle import FAIL, RELEASE, START, SUCCEED
 from raftsched.state.rules.revoke import end_as_revoked
 from raftsched.store import execution_columns as columns
@@ -62,10 +70,12 @@ def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Settled:
             _end_lease(context, held)
             if results:
                 _keep_results(context, columns.numbers(held), [results[places.of(number)] for number in _ids(held)])
+            tallies.succeeded(context, ended)
             endings.ended(context, EndedExecutions(ended), ExecutionState.SUCCEEDED)
             return True
 
         _settle(context, block.token, places, succeed, stale)
+    tallies.stale(context, stale)
     return Settled(stale)
 
 
@@ -160,6 +170,7 @@ def apply_fail(context: ApplyContext, command: command_pb2.Fail) -> Settled:
             )
             end = failures.snooze if failure.snooze else failures.fail
             end(context, execution_key, found[execution_key], ended)
+    tallies.stale(context, stale)
     return Settled(stale)
 
 

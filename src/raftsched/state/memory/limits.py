@@ -91,6 +91,11 @@ class Limits:
         """Executions leased or running now."""
         return self._leased.get(slot, 0)
 
+    def concurrencies(self) -> list[tuple[bytes, int, int]]:
+        """The key, the leased executions and the bound of each concurrency limit. Any thread."""
+        limits = self._limits.copy().items()
+        return [(key, self.leased(slot), row.concurrency) for slot, (key, row) in limits if row.concurrency]
+
     def weight(self, tenant: int) -> int:
         row = self.find(_TENANT | tenant)
         return row.weight if row is not None else 1

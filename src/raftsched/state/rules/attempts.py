@@ -4,6 +4,7 @@ A success is not written here: the execution's own row tells of its newest attem
 """
 
 from raftsched.state.context import ApplyContext
+from raftsched.state.rules import tallies
 from raftsched.store import attempt_rows, keys, rows
 
 # Kept for each execution, the newest ones.
@@ -27,6 +28,7 @@ def record(
 
     `outcome` is a value of raftsched.v1.AttemptOutcome. What was recorded for the same lease before is replaced.
     """
+    tallies.attempt_ended(context, execution_row, outcome, started_ms, ended_ms)
     session, token = keys.unpack_pair(execution_row[rows.EXECUTION_LEASE])
     attempt = attempt_rows.AttemptRow(
         number=rows.number_at(execution_row, rows.EXECUTION_ATTEMPT),

@@ -10,7 +10,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.memory.queue_meters import Flow
-from raftsched.state.rules import attempts, due, endings, run_times
+from raftsched.state.rules import attempts, census, due, endings, run_times
 from raftsched.state.rules.lifecycle import BURY, FAIL, LOSE, SNOOZE
 from raftsched.state.rules.revoke import end_as_revoked
 from raftsched.store import keys, rows
@@ -281,5 +281,5 @@ def _bury(
     context.executions.put(execution_key, execution_row)
     entry = keys.dead_letter(namespace, context.now_ms, keys.unpack_id(execution_key))
     context.writer.put(context.tables.dead_letters, entry, b"")
-    context.state.dead_letters += 1
+    census.count_dead_letter(context, entry, 1)
     endings.one_ended(context, execution_key, execution_row, ExecutionState.DEAD_LETTER)

@@ -6,7 +6,7 @@ from raftsched.model.dag import Rule, Verdict
 from raftsched.model.dag import judge as judge_rule
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules import overlap
+from raftsched.state.rules import overlap, skipped
 from raftsched.store import keys, rows
 from raftsched.store.graph_rows import Ended, Instance, InstanceState, Kept, Outcome, Wait, Work, WorkKind
 from raftsched.v1 import event_pb2, execution_pb2
@@ -313,7 +313,7 @@ def _record_skipped(context: ApplyContext, waiting: _Waiting, instance_ms: int, 
     if context.writer.get(context.tables.skipped, key) is not None:
         return False
     context.writer.put(context.tables.skipped, key, rows.SkippedRow(reason, 1, instance_ms).pack())
-    context.feed.skipped(waiting.job_key, reason)
+    skipped.announce(context, waiting.job_key, reason)
     return True
 
 

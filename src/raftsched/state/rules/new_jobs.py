@@ -8,8 +8,9 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile, Schedule
-from raftsched.state.rules import due, traces
+from raftsched.state.rules import census, due, traces
 from raftsched.store import keys, meta_rows, rows, trace_rows
+from raftsched.store.census_rows import WATCH_LABEL
 from raftsched.v1 import event_pb2
 
 Profiles = Sequence[command_pb2.Profile]
@@ -147,6 +148,9 @@ def write_jobs(
         payload_keys = [key for key, payload in zip(job_keys, jobs.payloads, strict=True) if payload]
         writer.put_many(tables.payloads, payload_keys, [payload for payload in jobs.payloads if payload], append=True)
     traces.keep(context, trace_rows.OF_JOB, job_keys)
+    for number, labels in jobs.labels.items():
+        if WATCH_LABEL in labels:
+            census.review(context, job_keys[number])
     if starved:
         writer.put_same(tables.starved, sorted(starved), b"")
     if jobs.delayed and context.level >= levels.LEVEL_2:

@@ -2,8 +2,15 @@
 
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ticks import Timetable
+from raftsched.state.rules import tallies
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2
+
+
+def announce(context: ApplyContext, job_key: bytes, reason: int, count: int = 1) -> None:
+    """Tells the change feed and the metrics of skipped occurrences."""
+    context.feed.skipped(job_key, reason)
+    tallies.skipped(context, job_key, reason, count)
 
 
 def record(
@@ -13,6 +20,7 @@ def record(
 
     A range of the same reason that ends with the tick before `first_ms` is made longer.
     """
+    announce(context, job_key, reason, count)
     table = context.tables.skipped
     key = job_key + keys.pack_id(first_ms)
     cursor = context.writer.cursor(table)
@@ -29,7 +37,6 @@ def record(
         if before.reason == reason and is_next and last_before_ms > _scheduled_since_ms(context, job_key):
             key, count = cursor.key(), before.count + count
     context.writer.put(table, key, rows.SkippedRow(reason, count, last_ms).pack())
-    context.feed.skipped(job_key, reason)
 
 
 def _scheduled_since_ms(context: ApplyContext, job_key: bytes) -> int:
@@ -50,7 +57,7 @@ def record_one(
     # A range that begins there says more.
     if context.writer.get(context.tables.skipped, key) is None:
         context.writer.put(context.tables.skipped, key, rows.SkippedRow(reason, 1, scheduled_for_ms).pack())
-    context.feed.skipped(job_key, reason)
+    announce(context, job_key, reason)
 
 
 def record_passed(

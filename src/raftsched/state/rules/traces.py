@@ -6,6 +6,7 @@ from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.store import execution_columns as columns
 from raftsched.store import keys, rows
+from raftsched.store.cursors import find_among
 from raftsched.store.trace_rows import OF_EXECUTION, OF_JOB
 from raftsched.v1 import worker_pb2
 
@@ -49,12 +50,7 @@ def of_block(context: ApplyContext, leased: Sequence[columns.Segment]) -> list[w
 
 
 def _find(context: ApplyContext, kind: bytes, wanted: Sequence[bytes]) -> dict[bytes, bytes]:
-    """One seek rules out a block without traces, so traced jobs do not slow down the others."""
-    cursor = context.writer.cursor(context.tables.traces)
-    if not wanted or not cursor.set_range(kind + min(wanted)) or cursor.key() > kind + max(wanted):
-        return {}
-    found = context.writer.get_many(context.tables.traces, [kind + key for key in wanted])
-    return {key[keys.AFTER_KIND]: trace for key, trace in found}
+    return find_among(context.writer.cursor(context.tables.traces), kind, wanted)
 
 
 def _message(trace: bytes, execution_ids: Sequence[int], *, is_link: bool) -> worker_pb2.TraceContext:

@@ -1,0 +1,150 @@
+# Alert rules for Prometheus. Each cluster needs a scrape job of its own, whose name begins with "raftsched".
+groups:
+  - name: raftsched-cluster
+    rules:
+      - alert: RaftschedNoLeader
+        expr: raftsched_has_leader == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has no leader."
+          description: "Run `raftsched cluster status`, and bring a majority of the nodes back."
+
+      - alert: RaftschedMemberMissing
+        expr: |
+          max by (job) (raftsched_members - raftsched_members_connected) > 0
+          or count by (job) (up{job=~"raftsched.*"} == 0)
+        for: 20m
+        labels: {severity: warning}
+        annotations:
+          summary: "A member is missing."
+          description: "Start the node again, or replace it; see docs/operating/membership.md."
+
+      - alert: RaftschedMajorityMissing
+        expr: |
+          max by (job) (raftsched_members_connected / raftsched_members) <= 0.5
+          or max by (job) (up{job=~"raftsched.*"}) == 0
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "A majority of the nodes is missing, so no job starts."
+          description: "Bring the nodes back; see docs/operating/troubleshooting.md."
+
+      - alert: RaftschedLeaderChanges
+        expr: max by (job) (increase(raftsched_leader_changes_total[15m])) >= 4
+        labels: {severity: warning}
+        annotations:
+          summary: "The leader has changed four times in 15 minutes."
+          description: "Look for slow disks, overloaded machines and lost packets."
+
+      - alert: RaftschedSlowDisk
+        expr: histogram_quantile(0.99, rate(raftsched_log_fsync_seconds_bucket[5m])) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Synced writes on {{ $labels.instance }} take more than 100 ms."
+          description: "Give the data folder a faster disk, or a disk of its own."
+
+      - alert: RaftschedDiskFillingUp
+        expr: predict_linear(raftsched_disk_room_bytes[1h], 4 * 3600) < raftsched_disk_reserve_bytes
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} will be full within four hours."
+          description: "Add space or shorten retention; see docs/operating/full-disks.md."
+
+      - alert: RaftschedDiskFull
+        expr: raftsched_disk_room_bytes < raftsched_disk_reserve_bytes
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is down to its reserve."
+          description: "Add space or delete jobs; see docs/operating/full-disks.md."
+
+      - alert: RaftschedFailedCalls
+        expr: |
+          sum by (job) (rate(raftsched_rpcs_total{code=~"INTERNAL|UNAVAILABLE|RESOURCE_EXHAUSTED|DEADLINE_EXCEEDED"}[5m]))
+          / sum by (job) (rate(raftsched_rpcs_total[5m])) > 0.01
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "More than 1 % of the calls fail through no fault of their callers."
+          description: "Read the reasons in the nodes' logs."
+
+      - alert: RaftschedDiverged
+        expr: raftsched_diverged == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The state of {{ $labels.instance }} is damaged."
+          description: "Stop the node and run `raftsched repair`; see docs/operating/damage.md."
+
+      - alert: RaftschedClockOff
+        expr: abs(raftsched_clock_offset_seconds) > 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} is off by more than a second."
+          description: "Check NTP on that machine; see docs/operating/clocks.md."
+
+      - alert: RaftschedCertificateExpiring
+        expr: raftsched_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.use }} certificate of {{ $labels.instance }} expires within 14 days."
+          description: "Renew the certificate and restart the node; see docs/operating/security.md."
+
+  - name: raftsched-jobs
+    rules:
+      - alert: RaftschedQueueStalled
+        expr: |
+          min by (job, queue) (raftsched_queue_oldest_ready_seconds) > 60
+          unless on (job, queue) raftsched_queue_paused
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Executions in the queue {{ $labels.queue }} wait for more than a minute."
+          description: "Run `raftsched why --queue {{ $labels.queue }}`."
+
+      - alert: RaftschedQueueWithoutWorkers
+        expr: |
+          min by (job, queue) (raftsched_queue_ready) > 0
+          and max by (job, queue) (raftsched_queue_workers) == 0
+          unless on (job, queue) raftsched_queue_paused
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The queue {{ $labels.queue }} has ready executions but no worker."
+          description: "Start a worker with `--queue {{ $labels.queue }}`."
+
+      - alert: RaftschedFiringLate
+        expr: min by (job) (raftsched_fire_behind_seconds) > 5
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Due jobs fire more than five seconds late."
+          description: "Check the nodes' load, and spread large bursts with jitter."
+
+      - alert: RaftschedRunsMissed
+        expr: |
+          time() - max by (job, namespace, reason) (
+            raftsched_last_occurrence_timestamp_seconds{reason=~"overlap|catch_up|start_deadline|upstream"}
+          ) < 900
+        labels: {severity: warning}
+        annotations:
+          summary: "Runs in the namespace {{ $labels.namespace }} were skipped ({{ $labels.reason }})."
+          description: "Find the jobs in the dashboard; see docs/missed-and-overlapping-runs.md."
+
+      - alert: RaftschedNewDeadLetters
+        expr: |
+          time() - max by (job, namespace) (raftsched_last_occurrence_timestamp_seconds{outcome="dead_letter"}) < 900
+        labels: {severity: warning}
+        annotations:
+          summary: "Executions in the namespace {{ $labels.namespace }} have failed for good."
+          description: "Run `raftsched dead-letter list`."
+
+      - alert: RaftschedJobSilent
+        expr: time() - max by (job, namespace, name, job_id) (raftsched_job_awaited_run_timestamp_seconds) > 3600
+        labels: {severity: critical}
+        annotations:
+          summary: "The job {{ or $labels.name $labels.job_id }} was due over an hour ago and has not succeeded."
+          description: "Run `raftsched why {{ $labels.job_id }}`."

@@ -1,0 +1,14 @@
+# Scrapes the three nodes of `raftsched dev`: prometheus --config.file=cluster/monitoring/prometheus.yml
+global:
+  scrape_interval: 15s
+  evaluation_interval: 15s
+rule_files: [alerts.yml]
+scrape_configs:
+  - job_name: raftsched
+    static_configs:
+      # The HTTP port of every node, never a load balancer.
+      - targets: ["127.0.0.1:8101", "127.0.0.1:8102", "127.0.0.1:8103"]
+    # Nodes on other machines need TLS and the read token:
+    # scheme: https
+    # tls_config: {ca_file: /etc/prometheus/raftsched-ca.pem}
+    # authorization: {credentials_file: /etc/prometheus/raftsched-read.token}

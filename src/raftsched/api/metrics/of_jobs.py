@@ -1,0 +1,104 @@
+"""The metrics of jobs, queues and limits. Beyond its bound, a family names the subjects that need attention most."""
+
+import heapq
+from collections.abc import Iterator
+from itertools import chain
+
+from prometheus_client.core import Metric
+
+from raftsched.api.metrics.families import counters, gauge, gauges, histograms, largest
+from raftsched.model.meters import OTHER, Labels
+from raftsched.state.memory.limits import Limits
+from raftsched.state.memory.queues import Queues, QueueStats
+from raftsched.state.memory.tally import Tally
+from raftsched.state.queries import census, cluster
+from raftsched.store import keys
+from raftsched.store.census_rows import DEAD_COUNT, PAUSED_COUNT
+from raftsched.store.environment import View
+from raftsched.v1 import limit_pb2
+
+MOST_QUEUES = 30
+MOST_NAMESPACES = 12
+MOST_LIMITS = 15
+MOST_JOBS = 35
+# A job that is merely running does not yet displace another's series.
+_OVERDUE_AFTER_MS = 60_000
+
+
+def events(tally: Tally, now_ms: int) -> Iterator[Metric]:
+    by_outcome, occurrences = ["namespace", "outcome", "reason"], tally.occurrences.read(now_ms)
+    yield counters("occurrences_total", "Occurrences that have ended or were skipped.", by_outcome, occurrences)
+    yield gauges(
+        "last_occurrence_timestamp_seconds",
+        "The time of the latest skip or dead letter.",
+        by_outcome,
+        {key: one.last_ms / 1000 for key, one in occurrences.items() if key[1] in ("skipped", "dead_letter")},
+    )
+    by_handler = ["handler", "queue", "outcome"]
+    for build, name, text, labels, meter in (
+        (counters, "executions_finished_total", "Attempts that have ended.", by_handler, tally.finished),
+        (histograms, "execution_duration_seconds", "The length of attempts.", by_handler, tally.durations),
+        (histograms, "start_delay_seconds", "The time from due to first lease.", ["queue"], tally.start_delays),
+        (counters, "leases_lost_total", "Executions that lost their worker.", ["namespace"], tally.leases_lost),
+        (counters, "stale_results_total", "Results refused for an old token.", ["namespace"], tally.stale_results),
+    ):
+        yield build(name, text, labels, meter.read(now_ms))
+
+
+def queues(live: Queues, view: View, now_ms: int) -> Iterator[Metric]:
+    pauses = live.pauses.copy()
+    waiting = [name for name in live.longest_waiting() if name not in pauses]
+    served = heapq.nsmallest(MOST_QUEUES, list(live.crews.queues))
+    names = dict.fromkeys(chain(waiting[:MOST_QUEUES], pauses, served, cluster.queue_names(view, MOST_QUEUES)))
+    shown: dict[Labels, QueueStats] = {(name,): live.stats(name, now_ms) for name in list(names)[:MOST_QUEUES]}
+    ready = {key: one.ready for key, one in shown.items()}
+    oldest_s = {key: one.oldest_ready_age_ms / 1000 for key, one in shown.items()}
+    if len(waiting) + len(pauses) > MOST_QUEUES:
+        ready[OTHER,] = ready.get((OTHER,), 0) + max(0, live.total_ready - sum(ready.values()))
+    if len(waiting) > MOST_QUEUES:
+        oldest_s.setdefault((OTHER,), live.stats(waiting[MOST_QUEUES], now_ms).oldest_ready_age_ms / 1000)
+    yield gauges("queue_ready", "Executions that wait for a worker.", ["queue"], ready)
+    yield gauges("queue_oldest_ready_seconds", "The wait of the oldest ready execution.", ["queue"], oldest_s)
+    workers = {key: one.workers for key, one in shown.items()}
+    yield gauges("queue_workers", "Workers that serve the queue.", ["queue"], workers)
+    yield gauges("queue_paused", "1 for a paused queue.", ["queue"], {key: 1 for key in shown if shown[key].pause})
+
+
+def limits(live: Limits) -> Iterator[Metric]:
+    fullest = heapq.nlargest(MOST_LIMITS, live.concurrencies(), key=lambda one: one[1] / one[2])
+    in_use: dict[Labels, float] = {}
+    allowed: dict[Labels, float] = {}
+    for key, leased, concurrency in fullest:
+        kind = limit_pb2.LimitScope.Name(key[keys.KIND]).removeprefix("LIMIT_SCOPE_").lower()
+        labels = kind, key[keys.AFTER_KIND].decode()
+        in_use[labels], allowed[labels] = leased, concurrency
+    yield gauges("limit_in_use", "Executions that count against a concurrency limit.", ["kind", "name"], in_use)
+    yield gauges("limit_max", "Executions that a concurrency limit allows.", ["kind", "name"], allowed)
+
+
+def stored(view: View, now_ms: int) -> Iterator[Metric]:
+    counts, due_ms = cluster.counts(view), cluster.oldest_due_ms(view)
+    behind_ms = 0 if due_ms is None else max(0, now_ms - due_ms)
+    yield gauge("fire_behind_seconds", "The age of the oldest due job that has not fired.", behind_ms / 1000)
+    yield gauge("jobs", "Registered jobs.", counts.jobs)
+    yield gauge("executions_running", "Executions that workers hold.", view.state().leased)
+    yield gauge("state_bytes", "The size of the stored state.", view.used_bytes)
+    dead = largest({"default": 0} | census.by_namespace(view, DEAD_COUNT), MOST_NAMESPACES, counts.dead_letters)
+    yield gauges("dead_letters", "Dead letters that are neither replayed nor discarded.", ["namespace"], dead)
+    paused = {"default": 0} | census.by_namespace(view, PAUSED_COUNT)
+    yield gauges("paused_jobs", "Paused jobs.", ["namespace"], largest(paused, MOST_NAMESPACES, sum(paused.values())))
+
+
+def watched(view: View, now_ms: int) -> Iterator[Metric]:
+    jobs = census.watched_jobs(view, overdue_before_ms=now_ms - _OVERDUE_AFTER_MS, limit=MOST_JOBS)
+    for name, text, times_ms in (
+        ("last_success", "The time of the job's last success.", [job.last_success_ms for job in jobs]),
+        ("next_run", "The job's next scheduled time.", [job.next_run_ms for job in jobs]),
+        ("awaited_run", "The job's first scheduled time since its last success.", [job.awaited_ms for job in jobs]),
+    ):
+        yield gauges(
+            f"job_{name}_timestamp_seconds",
+            text,
+            ["namespace", "name", "job_id"],
+            {(job.namespace, job.name, str(job.id)): ms / 1000 for job, ms in zip(jobs, times_ms, strict=True) if ms},
+        )

@@ -1,0 +1,58 @@
+"""The metrics of the node itself: consensus, disk, clock and certificates."""
+
+from collections.abc import Iterator, Sequence
+
+from prometheus_client.core import Metric
+
+from raftsched.api.metrics.families import counter, gauge, gauges, histograms
+from raftsched.node.certificates import CertificateExpiry
+from raftsched.node.vitals import Vitals
+from raftsched.store.environment import Store
+from raftsched.v1 import cluster_pb2
+
+
+def consensus(vitals: Vitals) -> Iterator[Metric]:
+    view = vitals.view
+    voters = [peer for peer in view.peers if peer.is_voter]
+    yield gauge("has_leader", "1 if the node has a leader and a quorum.", view.has_quorum and bool(view.leader_id))
+    yield gauge("is_leader", "1 if the node leads.", view.leader_id == view.node_id)
+    yield counter("leader_changes_total", "Times that the node has found a new leader.", vitals.leader_changes)
+    yield gauge("members", "Voting members of the cluster.", len(voters))
+    yield gauge("members_connected", "Voters that the node reaches.", sum(peer.connected for peer in voters))
+    yield gauge("applied_index", "The last Raft entry that the node has applied.", view.applied_index)
+    yield gauge("commit_index", "The last Raft entry known to be committed.", view.commit_index)
+    yield gauge("proposals_pending", "Commands of the node that wait for a result.", vitals.proposals_pending)
+    yield gauges(
+        "peer_round_trip_seconds",
+        "The time that a peer last took to answer the leader.",
+        ["peer"],
+        {(str(peer),): took_s for peer, took_s in vitals.round_trips_s.items()},
+    )
+    yield gauge("diverged", "1 if the node's state is damaged.", view.health == cluster_pb2.NODE_HEALTH_DIVERGED)
+
+
+def disk(vitals: Vitals, store: Store) -> Iterator[Metric]:
+    yield histograms("log_fsync_seconds", "The time of a synced write to the log.", [], {(): vitals.log_flushes})
+    yield histograms("state_commit_seconds", "The time of a commit of the state.", [], {(): store.commits})
+    free, room, reserve = vitals.disk or (None, None, None)
+    yield gauge("disk_free_bytes", "Free space on the data folder's disk.", free)
+    yield gauge("disk_room_bytes", "Free space, plus the reusable space in the node's files.", room)
+    yield gauge("disk_reserve_bytes", "The room that is kept for registered jobs.", reserve)
+    yield gauge("refuses_work", "1 if new work is refused because of full disks.", vitals.refuses_work)
+
+
+def setup(vitals: Vitals, certificates: Sequence[CertificateExpiry]) -> Iterator[Metric]:
+    view, offset_ms = vitals.view, vitals.clock_offset_ms
+    yield gauge("clock_offset_seconds", "The lead of this clock on the others.", offset_ms and offset_ms / 1000)
+    yield gauges(
+        "certificate_expiry_timestamp_seconds",
+        "The time at which a certificate in use expires.",
+        ["use"],
+        {(one.use,): one.expires_ms / 1000 for one in certificates},
+    )
+    yield gauges(
+        "build_info",
+        "Always 1.",
+        ["version", "level", "cluster_id", "node_id"],
+        {(view.version, str(view.level.current), view.cluster_id, str(view.node_id)): 1},
+    )

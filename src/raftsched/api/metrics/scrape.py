@@ -1,0 +1,75 @@
+"""Answers a scrape. The core thread gives its vitals, and another thread does the rest, beside the event loop."""
+
+import asyncio
+import logging
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from prometheus_client import PROCESS_COLLECTOR, generate_latest
+from prometheus_client.core import Metric
+
+from raftsched.api.metrics import of_jobs, of_node
+from raftsched.api.metrics.calls import CallMeters
+from raftsched.api.ports import Core
+from raftsched.model.errors import RaftschedError
+from raftsched.node.certificates import CertificateExpiry
+from raftsched.node.vitals import Vitals
+from raftsched.state.machine import Machine
+from raftsched.store.environment import Store
+from raftsched.v1 import cluster_pb2
+
+log = logging.getLogger(__name__)
+
+# Every version of Prometheus reads this format.
+CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
+
+
+class Metrics:
+    """Lives on the event loop. Scrapes take turns, so that they never use more than one thread."""
+
+    def __init__(self, core: Core, calls: CallMeters, certificates: Sequence[CertificateExpiry]) -> None:
+        self._core = core
+        self._calls = calls
+        self._certificates = certificates
+        self._turn = asyncio.Lock()
+
+    async def scrape(self) -> bytes:
+        async with self._turn:
+            core = self._core
+            scrape = Scrape(await core.vitals(), core.machine, core.store, self._calls, self._certificates)
+            return await asyncio.to_thread(generate_latest, scrape)
+
+
+@dataclass(frozen=True)
+class Scrape:
+    """A prometheus_client collector for one moment. Any thread may run it."""
+
+    vitals: Vitals
+    machine: Machine
+    store: Store
+    calls: CallMeters
+    certificates: Sequence[CertificateExpiry]
+
+    def collect(self) -> Iterator[Metric]:
+        yield from of_node.consensus(self.vitals)
+        yield from of_node.disk(self.vitals, self.store)
+        yield from of_node.setup(self.vitals, self.certificates)
+        yield from self.calls.collect()
+        yield from PROCESS_COLLECTOR.collect()
+        yield from of_jobs.events(self.machine.tally, self.vitals.now_ms)
+        # The stale state of a node that is cut off would raise alerts about a healthy cluster.
+        if self.vitals.view.health == cluster_pb2.NODE_HEALTH_SERVING:
+            yield from self._of_state(self.vitals.now_ms)
+
+    def _of_state(self, now_ms: int) -> list[Metric]:
+        try:
+            with self.store.read() as view:
+                return [
+                    *of_jobs.queues(self.machine.queues, view, now_ms),
+                    *of_jobs.limits(self.machine.queues.limits),
+                    *of_jobs.stored(view, now_ms),
+                    *of_jobs.watched(view, now_ms),
+                ]
+        except RaftschedError as error:
+            log.warning("a scrape leaves out the state, which cannot be read now: %s", error)
+            return []

@@ -1,0 +1,56 @@
+"""Counters and histograms with a bounded number of label sets. One thread writes a meter; any thread may read it."""
+
+from bisect import bisect_left
+from collections.abc import Sequence
+
+# Stands for all names beyond a bound.
+OTHER = "other"
+# Long enough for a daily job to keep its series.
+IDLE_MS = 26 * 3_600_000
+
+DISK_BOUNDS_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.1, 0.25, 1.0)
+
+Labels = tuple[str, ...]
+
+
+class Series:
+    """The observations of one label set. `buckets` has a count for each bound, and one for larger values."""
+
+    __slots__ = ("bounds", "buckets", "last_ms", "sum")
+
+    def __init__(self, bounds: Sequence[float] = (), last_ms: int = 0) -> None:
+        self.bounds = bounds
+        self.buckets = [0] * (len(bounds) + 1)
+        self.sum = 0.0
+        self.last_ms = last_ms
+
+    def add(self, count: int = 1) -> None:
+        self.buckets[-1] += count
+
+    def observe(self, value: float, count: int = 1) -> None:
+        self.buckets[bisect_left(self.bounds, value)] += count
+        self.sum += value * count
+
+
+class Meter:
+    """Keeps `most` label sets. In further sets, the first `names` labels become OTHER. An idle set gives way."""
+
+    def __init__(self, *, most: int, names: int, bounds: Sequence[float] = ()) -> None:
+        self._most = most
+        self._names = names
+        self._bounds = bounds
+        self._series: dict[Labels, Series] = {}
+        self._pruned_ms = 0
+
+    def of(self, labels: Labels, now_ms: int) -> Series:
+        if abs(now_ms - self._pruned_ms) > IDLE_MS // 100:
+            self._series, self._pruned_ms = self.read(now_ms), now_ms
+        if labels not in self._series and len(self._series) >= self._most:
+            labels = (OTHER,) * self._names + labels[self._names :]
+        if (series := self._series.get(labels)) is None:
+            series = self._series[labels] = Series(self._bounds, now_ms)
+        series.last_ms = now_ms
+        return series
+
+    def read(self, now_ms: int) -> dict[Labels, Series]:
+        return {labels: one for labels, one in self._series.copy().items() if abs(now_ms - one.last_ms) < IDLE_MS}

@@ -1,0 +1,40 @@
+"""The measurements of a node itself that its metrics show, taken on the core thread at one moment."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from raftsched.dispatch.cluster_view import ClusterView
+from raftsched.model.meters import Series
+from raftsched.node.disk_watch import DiskReading
+from raftsched.node.engine import Engine
+
+
+@dataclass(frozen=True, slots=True)
+class Vitals:
+    """`disk` and `clock_offset_ms` are None until they are known."""
+
+    view: ClusterView
+    now_ms: int
+    leader_changes: int
+    proposals_pending: int
+    log_flushes: Series
+    round_trips_s: Mapping[int, float]
+    disk: DiskReading | None
+    refuses_work: bool
+    # The lead of this machine's clock on the cluster's clocks.
+    clock_offset_ms: int | None
+
+
+def vitals_of(engine: Engine, log_flushes: Series) -> Vitals:
+    behind_ms = engine.clock.offset_ms()
+    return Vitals(
+        view=engine.view(),
+        now_ms=engine.clock.wall_ms(),
+        leader_changes=engine.leader_changes,
+        proposals_pending=engine.proposals_pending,
+        log_flushes=log_flushes,
+        round_trips_s=engine.replica.round_trips_s if engine.replica.is_leader else {},
+        disk=engine.disk_watch.reading,
+        refuses_work=engine.disk_watch.refusal() is not None,
+        clock_offset_ms=None if behind_ms is None else -behind_ms,
+    )

@@ -1,0 +1,19 @@
+"""The counters and histograms of jobs that a node's metrics show. No decision reads them, and a restart resets them."""
+
+from raftsched.model.meters import Meter
+
+
+class Tally:
+    """The bounds keep a scrape below 1,000 series. rules/tallies.py does the counting."""
+
+    def __init__(self) -> None:
+        # By namespace, outcome and reason.
+        self.occurrences = Meter(most=30, names=1)
+        # By handler, queue and outcome.
+        self.finished = Meter(most=70, names=2)
+        self.durations = Meter(most=14, names=2, bounds=(0.01, 0.1, 1, 10, 60, 600, 3_600))
+        # By queue.
+        self.start_delays = Meter(most=8, names=1, bounds=(0.025, 0.1, 0.5, 1, 5, 15, 60, 600))
+        # By namespace.
+        self.leases_lost = Meter(most=8, names=1)
+        self.stale_results = Meter(most=8, names=1)

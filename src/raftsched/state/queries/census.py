@@ -1,0 +1,59 @@
+"""Reads the census for the metrics."""
+
+import heapq
+from collections.abc import Iterator
+from itertools import islice, takewhile
+from typing import NamedTuple
+
+from raftsched.state.memory.catalog import decode_profile
+from raftsched.store import keys, rows
+from raftsched.store.census_rows import WATCHED
+from raftsched.store.environment import View
+
+# A scrape reads no more rows of one kind.
+MOST_ROWS = 100_000
+
+
+class WatchedJob(NamedTuple):
+    """A time that does not exist is 0. `awaited_ms` is the first scheduled time since the last success."""
+
+    id: int
+    namespace: str
+    name: str
+    last_success_ms: int
+    next_run_ms: int
+    awaited_ms: int
+
+
+def by_namespace(view: View, kind: bytes) -> dict[str, int]:
+    """`kind` is PAUSED_COUNT or DEAD_COUNT."""
+    return {name.decode(): keys.unpack_id(count) for name, count in _rows(view, kind)}
+
+
+def watched_jobs(view: View, *, overdue_before_ms: int, limit: int) -> list[WatchedJob]:
+    """Overdue jobs come first, the latest of them last. The others follow in order of id, so the choice is steady."""
+
+    def urgency(item: tuple[bytes, bytes]) -> int:
+        _, awaited_ms = keys.unpack_pair(item[1])
+        return min(awaited_ms or overdue_before_ms, overdue_before_ms)
+
+    return [_job(view, job_key, times) for job_key, times in heapq.nsmallest(limit, _rows(view, WATCHED), urgency)]
+
+
+def _job(view: View, job_key: bytes, times: bytes) -> WatchedJob:
+    ((_, job_row),) = view.get_many(view.tables.jobs, [job_key])
+    job = rows.JobRow.unpack(job_row)
+    ((_, profile),) = view.get_many(view.tables.profiles, [job_row[rows.JOB_PROFILE]])
+    success_ms, awaited_ms = keys.unpack_pair(times)
+    next_ms = job.scheduled_for_ms if job.state == rows.JOB_WAITING else 0
+    # The next run is the earlier time after the clock was set back.
+    awaited_ms = min(filter(None, (awaited_ms, next_ms)), default=0)
+    namespace = decode_profile(job.profile, profile).message.namespace
+    return WatchedJob(keys.unpack_id(job_key), namespace, job.name, success_ms, next_ms, awaited_ms)
+
+
+def _rows(view: View, kind: bytes) -> Iterator[tuple[bytes, bytes]]:
+    cursor = view.cursor(view.tables.census)
+    if cursor.set_range(kind):
+        for key, value in takewhile(lambda item: item[0].startswith(kind), islice(cursor.iternext(), MOST_ROWS)):
+            yield key[keys.AFTER_KIND], value

@@ -1,0 +1,133 @@
+"""A real Prometheus scrapes a cluster with the files of cluster/monitoring."""
+
+import json
+import re
+import shutil
+import ssl
+import subprocess
+import urllib.parse
+import urllib.request
+from collections.abc import Iterator
+from contextlib import closing
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+
+from raftsched.client import LimitScope, SyncClient
+from tests.cluster.harness import Cluster
+from tests.cluster.processes import ROOT, Process, free_ports, until
+from tests.programs import require_program
+from tests.unit.raft.callers import make_certificate
+
+MONITORING = ROOT / "cluster" / "monitoring"
+# The rules' minutes and hours become seconds. alerts_test.yml tests their real lengths.
+QUICKER = {r" +for: .*\n": "", r"> 60\n": "> 1\n", r"> 3600\n": "> 5\n", r"< 900\n": "< 4\n"}
+TROUBLES = {"QueueStalled", "QueueWithoutWorkers", "JobSilent", "RunsMissed", "CertificateExpiring", "DiskFull"}
+TOKEN = "the-token-for-reading-0123456789"
+HUGE_RESERVE = "--disk-reserve=900TiB"
+
+
+def fetch(url: str, tls: ssl.SSLContext | None = None) -> bytes:
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=tls))
+    with opener.open(urllib.request.Request(url, headers={"Authorization": f"Bearer {TOKEN}"}), timeout=60) as answer:
+        return answer.read()
+
+
+class Prometheus(Process):
+    def __init__(self, folder: Path, cluster: Cluster) -> None:
+        rules = (MONITORING / "alerts.yml").read_text()
+        for slow, quick in QUICKER.items():
+            rules, count = re.subn(slow, quick, rules)
+            assert count, slow
+        (folder / "alerts.yml").write_text(rules)
+        scrape = {
+            "job_name": "raftsched",
+            "scheme": "https",
+            "tls_config": {"ca_file": "authority/certificate.pem"},
+            "authorization": {"credentials_file": "token"},
+            "static_configs": [{"targets": [cluster.http_url(one).removeprefix("https://") for one in cluster.nodes]}],
+        }
+        pace = {"scrape_interval": "1s", "evaluation_interval": "500ms"}
+        config = folder / "prometheus.yml"
+        config.write_text(json.dumps({"global": pace, "rule_files": ["alerts.yml"], "scrape_configs": [scrape]}))
+        self.address = f"127.0.0.1:{free_ports(1)[0]}"
+        command = [require_program("prometheus"), f"--config.file={config}", f"--web.listen-address={self.address}"]
+        super().__init__("prometheus", [*command, f"--storage.tsdb.path={folder / 'tsdb'}"], folder / "log", {})
+
+    def query(self, expression: str) -> list[dict]:
+        url = f"http://{self.address}/api/v1/query?{urllib.parse.urlencode({'query': expression})}"
+        return json.loads(fetch(url))["data"]["result"]
+
+    def troubles(self) -> set[str]:
+        return TROUBLES & {one["metric"]["alertname"].removeprefix("Raftsched") for one in self.query("ALERTS")}
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[Cluster]:
+    """Node 3 has a certificate for two days, and less room than its reserve."""
+    require_program("prometheus")
+    authority = make_certificate(tmp_path / "authority", "DNS:authority", days=400)
+    (tmp_path / "token").write_text(TOKEN)
+    with closing(Cluster(tmp_path / "cluster")) as cluster:
+        for (number, node), port in zip(cluster.nodes.items(), free_ports(3), strict=True):
+            own = make_certificate(tmp_path / f"tls-{number}", "IP:127.0.0.1", authority, days=2 if number == 3 else 90)
+            node.command += [f"--http-listen=127.0.0.1:{port}", f"--http-read-token-file={tmp_path / 'token'}"]
+            node.command += [f"--http-certificate={own / 'certificate.pem'}", f"--http-key={own / 'key.pem'}"]
+            node.command.append(HUGE_RESERVE if number == 3 else "--disk-reserve=16MiB")
+        yield cluster.start()
+
+
+@pytest.fixture
+def prometheus(tmp_path: Path, cluster: Cluster) -> Iterator[Prometheus]:
+    prometheus = Prometheus(tmp_path, cluster)
+    prometheus.start()
+    try:
+        until(lambda: prometheus.require_alive() or "ready to receive" in prometheus.tail(), "Prometheus is ready", 60)
+        yield prometheus
+    finally:
+        prometheus.kill()
+
+
+def promtool(*arguments: str, given: bytes = b"") -> None:
+    done = subprocess.run([require_program("promtool"), *arguments], cwd=MONITORING, input=given, capture_output=True)
+    assert done.returncode == 0, (done.stdout + done.stderr).decode()
+
+
+def test_promtool_passes_the_configuration_and_a_test_of_every_rule() -> None:
+    promtool("check", "config", "prometheus.yml")
+    promtool("test", "rules", "alerts_test.yml")
+    tested = re.findall(r"- name: (\w+)", (MONITORING / "alerts_test.yml").read_text())
+    assert re.findall(r"- alert: (\w+)", (MONITORING / "alerts.yml").read_text()) == tested
+
+
+def test_troubles_raise_and_clear_their_alerts_and_every_panel_has_data(
+    cluster: Cluster, prometheus: Prometheus, tmp_path: Path
+) -> None:
+    with SyncClient(list(cluster.addresses.values())) as client:
+        client.put_limit(LimitScope.QUEUE, "default", concurrency=5)
+        job = client.create(
+            "record",
+            payload={"key": "watched", "sleep_ms": 0, "failures": 0},
+            every=timedelta(seconds=1),
+            labels={"raftsched/metrics": "true"},
+        )
+        until(lambda: prometheus.troubles() == TROUBLES, "all alerts fire", 90, every_s=0.3)
+
+        cluster.nodes[3].kill()
+        cluster.nodes[3].command[-1] = "--disk-reserve=16MiB"
+        shutil.copytree(tmp_path / "tls-1", tmp_path / "tls-3", dirs_exist_ok=True)
+        cluster.nodes[3].start()
+        client.update(job.id, every=timedelta(days=1), start=timedelta(days=1))
+        cluster.start_worker("worker")
+    until(
+        lambda: prometheus.query("min(min_over_time(up[3s])) == 1") and not prometheus.troubles(), "they clear", 90, 0.3
+    )
+
+    for panel in json.loads((MONITORING / "grafana.json").read_text())["panels"]:
+        for target in panel["targets"]:
+            query = target["expr"].replace("$job", "raftsched").replace("$__rate_interval", "5m")
+            until(lambda query=query: prometheus.query(query), f"the panel {panel['title']!r} has data", every_s=0.3)
+    tls = ssl.create_default_context(cafile=tmp_path / "authority" / "certificate.pem")
+    tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    promtool("check", "metrics", given=fetch(f"{cluster.http_url(cluster.leader())}/metrics", tls))
