@@ -25,7 +25,6 @@ MONITORING = ROOT / "cluster" / "monitoring"
 QUICKER = {r" +for: .*\n": "", r"> 60\n": "> 1\n", r"> 3600\n": "> 5\n", r"< 900\n": "< 4\n"}
 TROUBLES = {"QueueStalled", "QueueWithoutWorkers", "JobSilent", "RunsMissed", "CertificateExpiring", "DiskFull"}
 TOKEN = "the-token-for-reading-0123456789"
-HUGE_RESERVE = "--disk-reserve=900TiB"
 
 
 def fetch(url: str, tls: ssl.SSLContext | None = None) -> bytes:
@@ -63,18 +62,23 @@ class Prometheus(Process):
         return TROUBLES & {one["metric"]["alertname"].removeprefix("Raftsched") for one in self.query("ALERTS")}
 
 
+def set_reserve(cluster: Cluster, number: int, size: str) -> None:
+    config = cluster.folder / f"node-{number}.toml"
+    config.write_text(re.sub(r"disk_reserve = .*", f'disk_reserve = "{size}"', config.read_text()))
+
+
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
     """Node 3 has a certificate for two days, and less room than its reserve."""
     require_program("prometheus")
     authority = make_certificate(tmp_path / "authority", "DNS:authority", days=400)
     (tmp_path / "token").write_text(TOKEN)
-    with closing(Cluster(tmp_path / "cluster")) as cluster:
+    with closing(Cluster(tmp_path / "cluster", disk_reserve="16MiB")) as cluster:
         for (number, node), port in zip(cluster.nodes.items(), free_ports(3), strict=True):
             own = make_certificate(tmp_path / f"tls-{number}", "IP:127.0.0.1", authority, days=2 if number == 3 else 90)
             node.command += [f"--http-listen=127.0.0.1:{port}", f"--http-read-token-file={tmp_path / 'token'}"]
             node.command += [f"--http-certificate={own / 'certificate.pem'}", f"--http-key={own / 'key.pem'}"]
-            node.command.append(HUGE_RESERVE if number == 3 else "--disk-reserve=16MiB")
+        set_reserve(cluster, 3, "900000GiB")
         yield cluster.start()
 
 
@@ -115,7 +119,7 @@ def test_troubles_raise_and_clear_their_alerts_and_every_panel_has_data(
         until(lambda: prometheus.troubles() == TROUBLES, "all alerts fire", 90, every_s=0.3)
 
         cluster.nodes[3].kill()
-        cluster.nodes[3].command[-1] = "--disk-reserve=16MiB"
+        set_reserve(cluster, 3, "16MiB")
         shutil.copytree(tmp_path / "tls-1", tmp_path / "tls-3", dirs_exist_ok=True)
         cluster.nodes[3].start()
         client.update(job.id, every=timedelta(days=1), start=timedelta(days=1))

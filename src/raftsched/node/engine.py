@@ -121,7 +121,6 @@ class Engine:
         self._http_urls = {config.node_id: config.http.url}
         self._verified: report_pb2.Verified | None = None
         self._was_leader = False
-        self.leader_changes = 0
         self._leader_seen: int | None = None
         self._leaderless_since_s = self.clock.monotonic()
         config.data_dir.mkdir(parents=True, exist_ok=True)
@@ -357,7 +356,6 @@ class Engine:
             self._leader_seen = leader
             self._reports.report_at_once()
             if leader is not None:
-                self.leader_changes += 1
                 logger.info("following leader", extra={"leader": leader, "term": self.replica.term})
                 self._pending.propose_all_again(self.clock.monotonic())
 

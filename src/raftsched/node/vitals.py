@@ -30,7 +30,7 @@ def vitals_of(engine: Engine, log_flushes: Series) -> Vitals:
     return Vitals(
         view=engine.view(),
         now_ms=engine.clock.wall_ms(),
-        leader_changes=engine.leader_changes,
+        leader_changes=engine.replica.leader_changes,
         proposals_pending=engine.proposals_pending,
         log_flushes=log_flushes,
         round_trips_s=engine.replica.round_trips_s if engine.replica.is_leader else {},

@@ -95,7 +95,7 @@ def cost(node: Node, monkeypatch: pytest.MonkeyPatch, **settings: Any) -> Cost:
 def test_a_one_off_costs_no_more_than_it_did(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     spent = cost(node, monkeypatch)
     assert spent.rows_written < 1.09, "the job; the rest is shared by neighbours, or by a batch"
-    assert spent.writer_calls < 0.0255, "0.005 of them keep the execution index, and 0.004 the change feed"
+    assert spent.writer_calls < 0.027, "the execution index takes 0.005, the feed 0.004 and the census 0.001"
     assert spent.entry_bytes < 24.5, "an id and two times in the Ack; Fire and Lease name no execution"
     assert spent.pages < 0.025, "the change feed takes 7 bytes"
 
@@ -103,7 +103,7 @@ def test_a_one_off_costs_no_more_than_it_did(node: Node, monkeypatch: pytest.Mon
 def test_a_recurring_job_shares_the_row_for_its_next_tick_too(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     spent = cost(node, monkeypatch, ticks_ms=minutely(64))
     assert spent.rows_written < 1.11
-    assert spent.writer_calls < 0.0275
+    assert spent.writer_calls < 0.029
     assert spent.entry_bytes < 24.5
     assert spent.pages < 0.041
 
