@@ -64,6 +64,8 @@ class History:
             return (get(tables.calendars, keys.calendar(asked.namespace, asked.name)),)
         if kind in ("put_limit", "delete_limit"):
             return (get(tables.limits, keys.limit(asked.scope, asked.name)),)
+        if kind in ("pause_queue", "resume_queue"):
+            return (get(tables.queue_pauses, asked.queue.encode()),)
         if kind == "cancel_backfill":
             return (get(tables.backfills, backfill_key(asked.backfill)),)
         if kind == "cancel_execution":

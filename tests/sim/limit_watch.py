@@ -1,4 +1,4 @@
-"""Whether limits hold at every moment: counts what is leased, and keeps buckets of its own, lease by lease."""
+"""Checks limits and the pauses of queues at every lease, with counts and buckets of its own."""
 
 from collections import Counter
 from dataclasses import dataclass, field
@@ -40,6 +40,8 @@ class LimitWatch:
             self.leased.subtract(self._slots.pop(execution))
             return
         profile = context.catalog.profile(value[rows.EXECUTION_PROFILE])
+        if context.writer.get(context.tables.queue_pauses, profile.message.queue.encode()):
+            raise Violation(f"execution {execution} was leased from a paused queue")
         slots = self._slots[execution] = slots_of(profile)
         self.leased.update(slots)
         for slot in slots:

@@ -16,8 +16,10 @@ from raftsched.api.calendar_service import CalendarService
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.dedup_service import DedupService
 from raftsched.api.execution_service import ExecutionService
+from raftsched.api.explain.service import ExplainService
 from raftsched.api.job_service import JobService
 from raftsched.api.limit_service import LimitService
+from raftsched.api.queue_service import QueueService
 from raftsched.api.worker_service import END_OF_STREAM, WorkerService
 from raftsched.api.workflow_service import WorkflowService
 from raftsched.dispatch.worker_hub import WorkerHub
@@ -187,6 +189,8 @@ class SimNode:
         gate = CoreGate(self.core)
         self._jobs = JobService(gate, self.core.wall_ms)
         self._executions = ExecutionService(gate)
+        self._queues = QueueService(gate, self.core.wall_ms)
+        self._explain = ExplainService(gate, self.core.wall_ms)
         self._limits = LimitService(gate)
         self._calendars = CalendarService(gate)
         self._bulk = BulkService(gate)
@@ -433,6 +437,9 @@ class SimNode:
             "update": self._jobs.UpdateJob,
             "reschedule": self._jobs.RescheduleJob,
             "delete": self._jobs.DeleteJob,
+            "PauseQueue": self._queues.PauseQueue,
+            "ResumeQueue": self._queues.ResumeQueue,
+            "Explain": self._explain.Explain,
             "put_limit": self._limits.PutLimit,
             "delete_limit": self._limits.DeleteLimit,
             "backfill": self._backfills.CreateBackfill,

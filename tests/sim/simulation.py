@@ -25,6 +25,7 @@ from tests.sim.loop import SimLoop
 from tests.sim.network import Network
 from tests.sim.node import ROUND_US, SimNode
 from tests.sim.searches import check_searches
+from tests.sim.on_call import OnCall
 from tests.sim.service_worker import FIRST_WORKER, ServiceWorker
 from tests.sim.settlement import StateView, is_drained, settle
 from tests.sim.specs import CHANGES_MS
@@ -83,6 +84,7 @@ class Settings:
     ahead_ms: int = 0
     # Whether workers differ in their handlers, and a few executions kill them.
     has_services: bool = False
+    pauses_queues: bool = False
     # Whether sweeps follow each other at once, in steps so small that other commands come between them.
     sweeps_always: bool = False
     # 0: the nodes never compare their whole content.
@@ -113,6 +115,7 @@ class Settings:
             has_bursts=rng.random() < 0.25,
             upgrade_share=rng.uniform(0.1, 0.8) if mixed else 0.0,
             ahead_ms=rng.choice(AHEAD_MS) if corrected else 0,
+            pauses_queues=seed % 3 == 0,
             has_services=seed % 5 == 0,
             sweeps_always=rng.random() < 0.4,
             verify_every_ms=rng.choice((0, 0, 25_000)),
@@ -230,6 +233,7 @@ class Simulation:
             if settings.ahead_ms
             else None
         )
+        self._on_call = OnCall(self.nodes, self.timeline, self._rng("on call"))
         self._look_rng = self._rng("looks")
         self._looks = self._led_looks = 0
 
@@ -252,6 +256,8 @@ class Simulation:
             part.start()
         self._until(10 * SECOND_US, lambda: self.leader() is not None, "a first leader")
         self.faults.start()
+        if self.settings.pauses_queues:
+            self._on_call.start()
         if self._upgrades:
             self._upgrades.start()
         end_us = int(self.settings.fault_s * SECOND_US)
@@ -336,6 +342,7 @@ class Simulation:
             StateView(engine.machine, engine.store, self.witness.history).check_indexes()
             if self._looks % SEARCH_EVERY_LOOKS == 1:
                 check_searches(engine.machine.view(), self._rng(f"search {self._looks}"))
+            self._on_call.look(engine.machine)
 
     # --- the end ----------------------------------------------------------------------------------------------------
 
@@ -343,6 +350,7 @@ class Simulation:
         """Ends the faults, waits until all calls have ended and everything has drained, and judges."""
         timeline = self.timeline
         timeline.note("faults are over", 0)
+        self._on_call.is_open = False
         for client in self.clients:
             client.is_open = False
         if self._upgrades:
