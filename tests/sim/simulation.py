@@ -24,8 +24,8 @@ from tests.sim.ledger import Ledger
 from tests.sim.loop import SimLoop
 from tests.sim.network import Network
 from tests.sim.node import ROUND_US, SimNode
-from tests.sim.searches import check_searches
 from tests.sim.on_call import OnCall
+from tests.sim.searches import check_searches
 from tests.sim.service_worker import FIRST_WORKER, ServiceWorker
 from tests.sim.settlement import StateView, is_drained, settle
 from tests.sim.specs import CHANGES_MS

@@ -78,9 +78,9 @@ def compare(
 
 def _with_expression(job: Job, expression: str, tz: ZoneInfo) -> JobSpec:
     if expression.strip().lower().startswith(("@every", "rate")):
-        return JobSpec(job.handler, cron=expression)
+        return JobSpec(job.handler, cron=expression, max_runs=job.max_runs)
     kept = {setting: getattr(job, setting) for setting in _KEPT if job.cron}
-    return JobSpec(job.handler, cron=expression, time_zone=tz.key, **kept)
+    return JobSpec(job.handler, cron=expression, time_zone=tz.key, max_runs=job.max_runs, **kept)
 
 
 def _compare_here(

@@ -80,6 +80,15 @@ async def test_a_comparison_keeps_removes_and_adds(desk: Desk) -> None:
     ]
 
 
+async def test_an_unchanged_interval_keeps_its_phase_and_its_runs(desk: Desk) -> None:
+    spec = JobSpec("h", every=timedelta(hours=1), max_runs=3)
+    job = await desk.client.create_spec(spec)
+    desk.fire_after(minutes=70)
+    found = await desk.client.compare_schedules(job.id, spec)
+    assert found.old == found.new
+    assert [f"{tick.time:%H:%M}" for tick in found.ticks] == ["10:00", "11:00"]
+
+
 async def test_refusals_name_their_field(desk: Desk) -> None:
     good, bad = JobSpec("h", cron="@daily"), JobSpec("h", cron="61 * * * *")
     for field, call in (

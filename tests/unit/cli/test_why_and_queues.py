@@ -31,7 +31,9 @@ def test_the_commands_of_the_answers_lead_from_a_pause_to_a_replay(cli: CommandL
         cli.wait_for_state(job, "DEAD_LETTER")
     finally:
         cli.text("queue", "resume", SHELL_QUEUE)
-    follow(cli, cli.text("why", str(job)), "--yes")
+    answer = cli.text("why", str(job))
+    assert "exit status 47, output: why-me." in answer
+    follow(cli, answer, "--yes")
     until(lambda: "replayed as" in cli.text("why", "--execution", execution), "the replay")
     cli.wait_for_state(job, "DEAD_LETTER")
     cli.text("job", "delete", str(job))

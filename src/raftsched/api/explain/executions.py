@@ -106,5 +106,8 @@ def _error_class(scene: Scene, record: ExecutionRecord) -> str:
 
 
 def _error_line(error: str) -> str:
-    line, *_ = error.strip().splitlines() or ["no error message"]
+    """The first line. If that only announces a command's output, the output's last line follows."""
+    line, *rest = error.strip().splitlines() or ["no error message"]
+    if rest and line.endswith(":"):
+        line += f" {rest[-1].strip()}"
     return line if len(line) <= _ERROR_LENGTH else line[:_ERROR_LENGTH] + "…"

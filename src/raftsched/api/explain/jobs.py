@@ -67,7 +67,7 @@ def explain_state(scene: Scene, job: JobRecord) -> list[Explanation]:
             summary = f"{name} was cancelled on {scene.at(job.row.cancelled_ms)}"
             found = say("CANCELLED", summary, "register the job again", f"audit --job {job.id}")
         case rows.JOB_COMPLETED:
-            has_ended = runs_left(scene.view, job.id, job.profile) > 0
+            has_ended = runs_left(scene.view, job.id, job.profile.max_runs) > 0
             cause = (
                 "its schedule has ended" if has_ended else f"it is limited to {counted(job.profile.max_runs, 'run')}"
             )

@@ -136,7 +136,7 @@ def _unfired_tick(job: JobRecord, plan: Plan, period: Period, items: Sequence[Oc
 def _unfired(scene: Scene, job: JobRecord, plan: Plan, tick_ms: int) -> list[Explanation]:
     if not job.waits or tick_ms <= scene.now_ms:
         return explain_state(scene, job)
-    name, left = scene.job(job.id), runs_left(scene.view, job.id, job.profile)
+    name, left = scene.job(job.id), runs_left(scene.view, job.id, job.profile.max_runs)
     if left <= _MOST_TICKS and tick_ms not in plan.ticks(job.row.scheduled_for_ms - 1, left, tick_ms):
         return [say("COMPLETED", f"{name} has only {counted(left, 'run')} left", "raise the job's max_runs")]
     return [say("NOT_DUE", f"{name} is scheduled for {scene.ahead(tick_ms)}", until_ms=tick_ms)]
@@ -150,13 +150,14 @@ def _without_record(scene: Scene, job: JobRecord, plan: Plan | None, period: Per
         return [say("NO_RECORD", summary, "a longer retention keeps more history", f"job get {job.id}")]
     if created_ms >= period.end_ms or (created_ms >= period.start_ms and plan and _first_tick(plan, period, 0)):
         summary = f"{name} was not created until {scene.at(created_ms)}"
+        if plan and plan.cron and not _first_tick(plan, period, 0):
+            return [say("NOT_CREATED_YET", summary), _not_scheduled(name, plan, period)]
         return [say("NOT_CREATED_YET", summary, "a backfill runs past ticks" if job.schedule else "")]
     if since_ms > max(created_ms, period.start_ms):
         summary = f"{absent}, and had another schedule until {scene.at(since_ms)}"
         return [say("SCHEDULE_CHANGED", summary, "the audit trail shows the change", f"audit --job {job.id}")]
     if plan:
-        summary = f"{name} has no tick on {period.words}, because it runs {plan.words}"
-        return [say("NOT_SCHEDULED", summary, "change the schedule, or trigger the job")]
+        return [_not_scheduled(name, plan, period)]
     assert job.wait is not None
     upstreams = keys.unpack_ids(job.wait.upstreams)
     summary = f"{absent}, and runs only after {scene.jobs(upstreams)}"
@@ -164,3 +165,8 @@ def _without_record(scene: Scene, job: JobRecord, plan: Plan | None, period: Per
     command = f"why {upstreams[0]} --on {day} --tz {scene.time_zone}"
     found = say("NO_RECORD", summary, "ask about its upstreams", command, blocking_job_ids=upstreams[:MOST_BLOCKING])
     return [found] if job.wait.recurring else [*explain_state(scene, job), found]
+
+
+def _not_scheduled(name: str, plan: Plan, period: Period) -> Explanation:
+    summary = f"{name} has no tick on {period.words}, because it runs {plan.words}"
+    return say("NOT_SCHEDULED", summary, "change the schedule, or trigger the job")

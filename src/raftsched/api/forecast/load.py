@@ -133,7 +133,7 @@ class _Count:
             job_row[rows.JOB_SCHEDULE],
             rows.number_at(job_row, rows.JOB_SCHEDULED_FOR),
             job_jitter_ms(job, profile.jitter_ms, profile.jitter_ms if profile.jitter_around else 0),
-            runs_left(view, job, profile),
+            runs_left(view, job, profile.max_runs),
         )
 
     def _spread(self, series: _Series) -> dict[int, int]:

@@ -1,7 +1,8 @@
 """ForecastService: checks each request, and computes its answer on a thread."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.forecast.clock_changes import list_clock_changes
@@ -12,14 +13,13 @@ from raftsched.api.messages import optional_timestamp, timestamp
 from raftsched.api.paging import Listing, Paging
 from raftsched.api.queue_service import rates_message
 from raftsched.api.recurrence import uses_calendars
-from raftsched.api.schedule_preview import MAX_TICKS, preview_new, preview_registered
+from raftsched.api.schedule_preview import MAX_TICKS, preview_changed, preview_new, preview_registered
 from raftsched.api.unknown_fields import refuse_unknown_fields
 from raftsched.api.validate import timestamp_ms
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import DAY_MS
 from raftsched.model.plans import compared
 from raftsched.state.rules.calendars import found_by
-from raftsched.store.environment import View
 from raftsched.v1 import forecast_pb2, forecast_pb2_grpc, job_pb2
 
 # The total rates are to follow a draining backlog closely.
@@ -111,17 +111,17 @@ class ForecastService(forecast_pb2_grpc.ForecastServiceServicer):
         self, request: forecast_pb2.CompareSchedulesRequest, after_ms: int, count: int
     ) -> forecast_pb2.CompareSchedulesResponse:
         with self._core.store.read() as view:
-            new_job = job_pb2.Job()
             if request.HasField("old_job"):
-                old = _preview(view, request.old_job, "old_job", after_ms, count)
+                with _about("old_job"):
+                    old = preview_new(request.old_job, after_ms, count, found_by(view))
+                with _about("new_job"):
+                    new = preview_new(request.new_job, after_ms, count, found_by(view))
             else:
                 job = requested_job(view, request)
                 old = preview_registered(view, job, after_ms, count)
-                new_job = job_pb2.Job(
-                    namespace=job.profile.namespace, name=job.row.name or None, handler=job.profile.handler
-                )
-            new_job.MergeFrom(request.new_job)
-            new, index = _preview(view, new_job, "new_job", after_ms, count), view.state().applied_index
+                with _about("new_job"):
+                    new = preview_changed(view, job, request.new_job, after_ms, count)
+            index = view.state().applied_index
         old_ms, new_ms = ([tick.ToMilliseconds() for tick in preview.ticks] for preview in (old, new))
         ticks = [
             forecast_pb2.ComparedTick(time=timestamp(time_ms), in_old=in_old, in_new=in_new)
@@ -133,9 +133,11 @@ class ForecastService(forecast_pb2_grpc.ForecastServiceServicer):
         return max(self._wall_ms(), self._core.machine.now_ms)
 
 
-def _preview(view: View, job: job_pb2.Job, field: str, after_ms: int, count: int) -> job_pb2.PreviewScheduleResponse:
+@contextmanager
+def _about(field: str) -> Iterator[None]:
+    """Makes the errors of a preview name this field instead of `job`."""
     try:
-        return preview_new(job, after_ms, count, found_by(view))
+        yield
     except InvalidField as error:
         error.field = field + error.field.removeprefix("job")
         raise

@@ -62,7 +62,7 @@ async def test_bad_questions_are_refused(desk: Desk, api: Api) -> None:
             await call
     await why(desk, job, "NOT_DUE NO_WORKER")
     await why(desk, job, "NOT_DUE", when="9998-12-31")
-    await why(desk, job, "NOT_CREATED_YET", when=datetime(1970, 1, 1, tzinfo=UTC))
+    await why(desk, job, "NOT_CREATED_YET NOT_SCHEDULED", when=datetime(1970, 1, 1, tzinfo=UTC))
     for fields, field in (({}, "job_id"), ({"queue": "default", "day": "today"}, "day")):
         async with refused() as told:
             await explain_pb2_grpc.ExplainServiceStub(api.channel).Explain(explain_pb2.ExplainRequest(**fields))
