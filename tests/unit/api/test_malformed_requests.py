@@ -15,60 +15,36 @@ from raftsched.v1 import (
     cluster_pb2,
     dedup_pb2,
     execution_pb2,
+    explain_pb2,
+    forecast_pb2,
     job_pb2,
     limit_pb2,
+    queue_pb2,
     worker_pb2,
     worker_pb2_grpc,
     workflow_pb2,
 )
 from tests.unit.api.support import Api, refused, running_api
 
+FILES = (
+    backfill_pb2,
+    calendar_pb2,
+    cluster_pb2,
+    dedup_pb2,
+    execution_pb2,
+    explain_pb2,
+    forecast_pb2,
+    job_pb2,
+    limit_pb2,
+    queue_pb2,
+    workflow_pb2,
+)
 REQUESTS: dict[str, type[Message]] = {
-    "/raftsched.v1.JobService/CreateJob": job_pb2.CreateJobRequest,
-    "/raftsched.v1.JobService/BatchCreateJobs": job_pb2.BatchCreateJobsRequest,
-    "/raftsched.v1.JobService/BulkCreateJobs": job_pb2.BulkCreateJobsRequest,
-    "/raftsched.v1.JobService/GetJob": job_pb2.GetJobRequest,
-    "/raftsched.v1.JobService/ListJobs": job_pb2.ListJobsRequest,
-    "/raftsched.v1.JobService/CancelJob": job_pb2.CancelJobRequest,
-    "/raftsched.v1.JobService/UpdateJob": job_pb2.UpdateJobRequest,
-    "/raftsched.v1.JobService/PauseJob": job_pb2.PauseJobRequest,
-    "/raftsched.v1.JobService/ResumeJob": job_pb2.ResumeJobRequest,
-    "/raftsched.v1.JobService/TriggerJob": job_pb2.TriggerJobRequest,
-    "/raftsched.v1.JobService/RescheduleJob": job_pb2.RescheduleJobRequest,
-    "/raftsched.v1.JobService/DeleteJob": job_pb2.DeleteJobRequest,
-    "/raftsched.v1.JobService/PreviewSchedule": job_pb2.PreviewScheduleRequest,
-    "/raftsched.v1.ExecutionService/GetExecution": execution_pb2.GetExecutionRequest,
-    "/raftsched.v1.ExecutionService/CancelExecution": execution_pb2.CancelExecutionRequest,
-    "/raftsched.v1.ExecutionService/ListExecutions": execution_pb2.ListExecutionsRequest,
-    "/raftsched.v1.ExecutionService/ListSkippedOccurrences": execution_pb2.ListSkippedOccurrencesRequest,
-    "/raftsched.v1.ExecutionService/ListOccurrences": execution_pb2.ListOccurrencesRequest,
-    "/raftsched.v1.ExecutionService/ListDeadLetters": execution_pb2.ListDeadLettersRequest,
-    "/raftsched.v1.ExecutionService/ListFailureGroups": execution_pb2.ListFailureGroupsRequest,
-    "/raftsched.v1.ExecutionService/ReplayDeadLetters": execution_pb2.ReplayDeadLettersRequest,
-    "/raftsched.v1.ExecutionService/DiscardDeadLetters": execution_pb2.DiscardDeadLettersRequest,
-    "/raftsched.v1.ExecutionService/GetResult": execution_pb2.GetResultRequest,
-    "/raftsched.v1.WorkflowService/CreateWorkflow": workflow_pb2.CreateWorkflowRequest,
-    "/raftsched.v1.WorkflowService/GetWorkflow": workflow_pb2.GetWorkflowRequest,
-    "/raftsched.v1.DedupService/Claim": dedup_pb2.ClaimRequest,
-    "/raftsched.v1.DedupService/Complete": dedup_pb2.CompleteRequest,
-    "/raftsched.v1.LimitService/PutLimit": limit_pb2.PutLimitRequest,
-    "/raftsched.v1.LimitService/ListLimits": limit_pb2.ListLimitsRequest,
-    "/raftsched.v1.LimitService/DeleteLimit": limit_pb2.DeleteLimitRequest,
-    "/raftsched.v1.CalendarService/PutCalendar": calendar_pb2.PutCalendarRequest,
-    "/raftsched.v1.CalendarService/GetCalendar": calendar_pb2.GetCalendarRequest,
-    "/raftsched.v1.CalendarService/ListCalendars": calendar_pb2.ListCalendarsRequest,
-    "/raftsched.v1.CalendarService/DeleteCalendar": calendar_pb2.DeleteCalendarRequest,
-    "/raftsched.v1.BackfillService/PreviewBackfill": backfill_pb2.PreviewBackfillRequest,
-    "/raftsched.v1.BackfillService/CreateBackfill": backfill_pb2.CreateBackfillRequest,
-    "/raftsched.v1.BackfillService/GetBackfill": backfill_pb2.GetBackfillRequest,
-    "/raftsched.v1.BackfillService/ListBackfills": backfill_pb2.ListBackfillsRequest,
-    "/raftsched.v1.BackfillService/CancelBackfill": backfill_pb2.CancelBackfillRequest,
-    "/raftsched.v1.ClusterService/GetStatus": cluster_pb2.GetStatusRequest,
-    "/raftsched.v1.ClusterService/StartVerification": cluster_pb2.StartVerificationRequest,
-    "/raftsched.v1.ClusterService/GetVerification": cluster_pb2.GetVerificationRequest,
-    "/raftsched.v1.ClusterService/AddNode": cluster_pb2.AddNodeRequest,
-    "/raftsched.v1.ClusterService/RemoveNode": cluster_pb2.RemoveNodeRequest,
-    "/raftsched.v1.ClusterService/TransferLeadership": cluster_pb2.TransferLeadershipRequest,
+    f"/{service.full_name}/{method.name}": getattr(file, method.input_type.name)
+    for file in FILES
+    for service in file.DESCRIPTOR.services_by_name.values()
+    for method in service.methods
+    if not method.server_streaming
 }
 NOT_OUR_FAULT = {
     grpc.StatusCode.OK,
@@ -80,24 +56,6 @@ NOT_OUR_FAULT = {
     # A min_index that is not reached within the call's deadline.
     grpc.StatusCode.DEADLINE_EXCEEDED,
 }
-
-
-def test_every_public_unary_method_is_tried() -> None:
-    services = [
-        file.services_by_name[name]
-        for file, name in (
-            (job_pb2.DESCRIPTOR, "JobService"),
-            (execution_pb2.DESCRIPTOR, "ExecutionService"),
-            (cluster_pb2.DESCRIPTOR, "ClusterService"),
-            (backfill_pb2.DESCRIPTOR, "BackfillService"),
-            (calendar_pb2.DESCRIPTOR, "CalendarService"),
-            (dedup_pb2.DESCRIPTOR, "DedupService"),
-            (limit_pb2.DESCRIPTOR, "LimitService"),
-            (workflow_pb2.DESCRIPTOR, "WorkflowService"),
-        )
-    ]
-    methods = [method for service in services for method in service.methods if not method.server_streaming]
-    assert {f"/{method.containing_service.full_name}/{method.name}" for method in methods} == set(REQUESTS)
 
 
 @pytest.mark.parametrize("method", REQUESTS)
