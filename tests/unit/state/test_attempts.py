@@ -24,11 +24,11 @@ def attempts(node: Node, execution: int = 1) -> list[attempt_rows.AttemptRow]:
 
 def test_an_execution_that_succeeds_at_once_has_one_attempt_and_costs_no_row(node: Node) -> None:
     leased = node.run(node.open_session(worker="w-1"))
-    assert attempts(node) == [attempt_rows.AttemptRow(1, UNDER_WAY, START_MS, 0, 0, "w-1", "", "")]
+    assert attempts(node) == [attempt_rows.AttemptRow(1, UNDER_WAY, START_MS, 0, 0, "w-1", "", "", leased.token)]
     node.advance(10)
     node.ack(leased.token, [1], START_MS + 5, START_MS + 6)
     assert attempts(node) == [
-        attempt_rows.AttemptRow(1, SUCCEEDED, START_MS, START_MS + 5, START_MS + 6, "w-1", "", "")
+        attempt_rows.AttemptRow(1, SUCCEEDED, START_MS, START_MS + 5, START_MS + 6, "w-1", "", "", leased.token)
     ]
     assert node.table("attempts") == []
 
