@@ -5,6 +5,7 @@ python -m bench.lists --jobs 10000000 --executions 100000000
 
 import argparse
 import asyncio
+import gc
 import importlib
 import json
 import pkgutil
@@ -151,7 +152,9 @@ def main() -> None:
     options = parser.parse_args()
     if not 1 <= options.jobs <= options.executions:
         parser.error("--jobs must be from 1 to --executions")
+    # A node starts with the same settings.
     sys.setswitchinterval(SWITCH_INTERVAL_S)
+    gc.freeze()
     with tempfile.TemporaryDirectory() as temporary:
         folder = options.data or Path(temporary)
         if not (folder / "state").exists():

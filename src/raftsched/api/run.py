@@ -1,6 +1,7 @@
 """Runs one node until it is told to stop: opens the core, serves, follows health, drains on SIGTERM or SIGINT."""
 
 import asyncio
+import gc
 import logging
 import os
 import secrets
@@ -187,6 +188,8 @@ def run_node(config: NodeConfig) -> None:
     """Runs a node in this process until SIGTERM or SIGINT. Raises what made it stop otherwise: StoreCorrupt for damage
     alone, OtherFormat, OSError where the system did not let it read or write."""
     sys.setswitchinterval(SWITCH_INTERVAL_S)
+    # A full collection would stop all threads for some 40 ms, just to walk through the imported modules.
+    gc.freeze()
     try:
         asyncio.run(Node(config).run())
     except lmdb.Error as error:
