@@ -16,6 +16,7 @@ from bench.drain_statistics import first_starts, flatness, spread, start_order
 from bench.hot_jobs import create_jobs
 from bench.measure import Snapshot, take_snapshot, used_between
 from bench.memory import PeakWatch, memory_of
+from bench.observers import observed
 from bench.worker_log import WAIT_VARIABLE, read_confirmations, start_columns
 from raftsched.v1 import cluster_pb2, execution_pb2
 from tests.cluster.harness import Cluster
@@ -23,11 +24,14 @@ from tests.cluster.processes import now_ms, until
 
 # How long creation takes at worst, when nothing better is said: decides how far ahead the jobs are due.
 SLOWEST_CREATE_PER_S = 15_000
+SLOWEST_PLAIN_PER_S = 60_000
 SLOWEST_LOAD_PER_S = 50_000
 SAMPLE_EVERY_S = 0.25
 SETTLE_BEFORE_DUE_S = 1.0
 # Executions read back one by one after the drain.
 READ_BACK = 200
+# Retries belong to the drain; the next tick of an hourly job does not.
+RETRIES_WITHIN_MS = 1_800_000
 
 Curve = Sequence[tuple[float, int]]
 
@@ -47,7 +51,9 @@ def completed(status: cluster_pb2.GetStatusResponse) -> int:
 
 
 def is_finished(status: cluster_pb2.GetStatusResponse, jobs: int, due_ms: int) -> bool:
-    still_due = status.HasField("oldest_due_time") and status.oldest_due_time.ToMilliseconds() <= due_ms
+    still_due = (
+        status.HasField("oldest_due_time") and status.oldest_due_time.ToMilliseconds() <= due_ms + RETRIES_WITHIN_MS
+    )
     return not still_due and status.executions >= jobs and completed(status) >= jobs
 
 
@@ -95,7 +101,8 @@ def node_pids(cluster: Cluster) -> dict[str, int]:
 
 def due_time_ms(arguments: argparse.Namespace) -> int:
     """A whole second, late enough for all that has to be done before."""
-    lead_s = 4 + arguments.jobs / SLOWEST_CREATE_PER_S
+    is_plain = not (arguments.settings or arguments.tenants or arguments.payload_bytes or arguments.recurring)
+    lead_s = 4 + arguments.jobs / (SLOWEST_PLAIN_PER_S if is_plain else SLOWEST_CREATE_PER_S)
     if arguments.scattered:
         lead_s = 25 + arguments.scattered / SLOWEST_LOAD_PER_S
     return (now_ms() // 1_000 + math.ceil(arguments.lead_s or lead_s)) * 1_000
@@ -116,11 +123,13 @@ def load_registry(cluster: Cluster, arguments: argparse.Namespace, due_ms: int, 
 
 
 def start(cluster: Cluster, arguments: argparse.Namespace) -> None:
+    for node in cluster.nodes.values():
+        node.command[0] = arguments.python
     cluster.start()
     options = [f"--concurrency={arguments.concurrency}"] if arguments.concurrency else []
     environment = {WAIT_VARIABLE: str(arguments.async_handler_ms)} if arguments.async_handler_ms else {}
     for number in range(arguments.workers):
-        cluster.start_worker(f"worker-{number + 1}", *options, environment=environment)
+        cluster.start_worker(f"worker-{number + 1}", *options, environment=environment, python=arguments.python)
 
 
 def measure_drain(
@@ -152,6 +161,7 @@ def measure_drain(
         if now_ms() > settled_ms:
             raise SystemExit(f"creating took {create_s:.1f} s, too long before the due time: give --lead-s")
         until(lambda: now_ms() >= settled_ms, "it is almost due", due_ms / 1_000 - time.time() + 10)
+        observers = stack.enter_context(observed(cluster, arguments.streams)) if arguments.streams else None
         before = take_snapshot(cluster)
 
         pool = stack.enter_context(ThreadPoolExecutor(1))
@@ -176,6 +186,8 @@ def measure_drain(
             **costs(arguments.jobs, empty, before, after),
         }
     )
+    if observers is not None:
+        drain.result["observers"] = observers
     if killing is not None:
         drain.result["leader_kill"] = killing.result()
     return drain

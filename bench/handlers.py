@@ -18,6 +18,23 @@ def noop(context: Context, _payload: bytes) -> None:
     note_start(context.execution_id)
 
 
+app.handler("thread")(noop)
+
+
+@app.handler("failing", inline=True)
+def failing(context: Context, _payload: bytes) -> None:
+    note_start(context.execution_id)
+    if context.attempt == 1:
+        raise ConnectionError(f"the service did not answer for job {context.job_id}")
+
+
+@app.handler("dedup")
+async def dedup(context: Context, _payload: bytes) -> None:
+    async with context.dedup() as once:
+        if not once.done:
+            note_start(context.execution_id)
+
+
 @app.handler("wait")
 async def wait(context: Context, _payload: bytes) -> None:
     note_start(context.execution_id)

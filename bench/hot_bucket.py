@@ -31,6 +31,14 @@ def parse(argv: Sequence[str] | None = None, description: str | None = __doc__) 
     parser.add_argument("--runs", type=int, default=1, help="the whole so many times, on new clusters; medians (1)")
     parser.add_argument("--payload-bytes", type=int, default=0)
     parser.add_argument("--tenants", type=int, default=0, help="jobs belong to so many tenants in turn (none)")
+    parser.add_argument("--priorities", type=int, default=1, help="jobs have so many priorities in turn (1)")
+    parser.add_argument("--settings", action="store_true", help="labels, a JSON payload, a retry policy, a run timeout")
+    parser.add_argument("--handler", default="noop", choices=("noop", "thread", "failing", "dedup"))
+    parser.add_argument("--streams", type=int, default=0, help="open event streams, beside a scrape every second")
+    parser.add_argument(
+        "--python", default=sys.executable, help="interpreter of nodes and workers, for another version"
+    )
+    parser.add_argument("--due", type=int, help="with --scattered: so many jobs are due, instead of a fifth")
     parser.add_argument("--recurring", action="store_true", help="hourly cron jobs instead of one-offs")
     parser.add_argument(
         "--scattered",
@@ -52,7 +60,7 @@ def parse(argv: Sequence[str] | None = None, description: str | None = __doc__) 
     if arguments.scattered:
         if arguments.recurring or arguments.tenants or arguments.payload_bytes:
             parser.error("--scattered goes with plain one-offs only")
-        arguments.jobs = arguments.scattered // 5
+        arguments.jobs = arguments.due or arguments.scattered // 5
     if arguments.async_handler_ms and arguments.concurrency is None:
         arguments.concurrency = 2_000
     return arguments
@@ -63,6 +71,10 @@ def name_of(arguments: argparse.Namespace) -> str:
     parts = [f"hot_bucket_{arguments.jobs}", "recurring" if arguments.recurring else "once"]
     parts += [f"{arguments.nodes}_nodes"] if arguments.nodes != 3 else []
     parts += [f"{arguments.tenants}_tenants"] if arguments.tenants else []
+    parts += [f"{arguments.priorities}_priorities"] if arguments.priorities > 1 else []
+    parts += ["settings"] if arguments.settings else []
+    parts += [arguments.handler] if arguments.handler != "noop" else []
+    parts += [f"{arguments.streams}_streams"] if arguments.streams else []
     parts += [f"{arguments.payload_bytes}_bytes"] if arguments.payload_bytes else []
     parts += [f"of_{arguments.scattered}"] if arguments.scattered else []
     parts += [f"wait_{arguments.async_handler_ms:g}_ms"] if arguments.async_handler_ms else []

@@ -5,6 +5,7 @@ shares the cores with the nodes, and its memory stays the same however many jobs
 """
 
 import argparse
+import json
 import random
 import time
 import uuid
@@ -24,10 +25,20 @@ QUEUED_BATCHES = 8
 
 def hot_job(arguments: argparse.Namespace, due_ms: int, number: int) -> job_pb2.Job:
     """The job that is due at `due_ms`, once or every hour then."""
-    job = job_pb2.Job(handler="wait" if arguments.async_handler_ms else "noop")
+    job = job_pb2.Job(handler="wait" if arguments.async_handler_ms else arguments.handler)
+    job.priority = number % arguments.priorities
     job.payload = random.randbytes(arguments.payload_bytes)
     if arguments.tenants:
         job.tenant = f"tenant-{number % arguments.tenants}"
+    if arguments.settings:
+        job.labels.update(team="billing", customer=f"customer-{number}")
+        job.payload = json.dumps({"invoice": number, "to": f"customer-{number}@example.com", "retry": True}).encode()
+        job.content_type = "application/json"
+        job.retry.max_attempts = 5
+        job.run_timeout.FromSeconds(300)
+    if arguments.handler == "failing":
+        # The usual backoff of a second would add idle time to the drain.
+        job.retry.initial_backoff.FromMilliseconds(100)
     if arguments.recurring:
         due = datetime.fromtimestamp(due_ms / 1_000, UTC)
         job.cron.expression = f"{due.second} {due.minute} * * * *"
