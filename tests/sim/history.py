@@ -66,6 +66,8 @@ class History:
             return (get(tables.limits, keys.limit(asked.scope, asked.name)),)
         if kind in ("pause_queue", "resume_queue"):
             return (get(tables.queue_pauses, asked.queue.encode()),)
+        if kind in ("ensure", "change_workflow"):
+            return tuple(key + value for key, value in context.writer.cursor(tables.declared))
         if kind == "cancel_backfill":
             return (get(tables.backfills, backfill_key(asked.backfill)),)
         if kind == "cancel_execution":

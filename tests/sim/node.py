@@ -15,6 +15,7 @@ from raftsched.api.bulk_service import BulkService
 from raftsched.api.calendar_service import CalendarService
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.dedup_service import DedupService
+from raftsched.api.ensure.service import ApplyService
 from raftsched.api.execution_service import ExecutionService
 from raftsched.api.explain.service import ExplainService
 from raftsched.api.job_service import JobService
@@ -196,6 +197,7 @@ class SimNode:
         self._bulk = BulkService(gate)
         self._dedup = DedupService(gate)
         self._backfills = BackfillService(gate, self.core.wall_ms)
+        self._apply = ApplyService(gate, self.core.wall_ms)
         self._workflows = WorkflowService(gate, self.core.wall_ms)
         self._workers = WorkerService(self.core, self._hub, self._worker_settings())
         self._peers.start()
@@ -434,6 +436,8 @@ class SimNode:
             "create": self._create,
             "batch": self._jobs.BatchCreateJobs,
             "workflow": self._workflows.CreateWorkflow,
+            "Apply": self._apply.Apply,
+            **({method: getattr(self._workflows, method)} if method.endswith("Workflow") else {}),
             "update": self._jobs.UpdateJob,
             "reschedule": self._jobs.RescheduleJob,
             "delete": self._jobs.DeleteJob,

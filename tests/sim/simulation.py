@@ -15,6 +15,7 @@ from unittest import mock
 from raftsched.dispatch import sweep_pump, tick_pump
 from raftsched.model import levels
 from raftsched.model.retention import RetentionSettings
+from tests.sim import deployments
 from tests.sim.backlogs import small_backlogs
 from tests.sim.bulk_watch import small_steps
 from tests.sim.client import REQUEST_ID_AGE_MS, SimClient
@@ -85,6 +86,8 @@ class Settings:
     # Whether workers differ in their handlers, and a few executions kill them.
     has_services: bool = False
     pauses_queues: bool = False
+    # Whether the clients are the replicas of deployments.py.
+    has_deployments: bool = False
     # Whether sweeps follow each other at once, in steps so small that other commands come between them.
     sweeps_always: bool = False
     # 0: the nodes never compare their whole content.
@@ -117,6 +120,7 @@ class Settings:
             ahead_ms=rng.choice(AHEAD_MS) if corrected else 0,
             pauses_queues=seed % 3 == 0,
             has_services=seed % 5 == 0,
+            has_deployments=seed % 20 == 19 and not corrected,
             sweeps_always=rng.random() < 0.4,
             verify_every_ms=rng.choice((0, 0, 25_000)),
         )
@@ -198,7 +202,7 @@ class Simulation:
             worker.misbehaves = True
         self.loop = SimLoop(self.timeline)
         self.clients = [
-            SimClient(
+            (deployments.Deployer if settings.has_deployments else SimClient)(
                 FIRST_CLIENT + at,
                 nodes=self.nodes,
                 timeline=self.timeline,
@@ -377,6 +381,8 @@ class Simulation:
         timeline.note("ends", 0, engine.machine.digest.hex())
         if self._corrections:
             return self._corrections.judge(StateView(engine.machine, engine.store))
+        if self.settings.has_deployments:
+            return deployments.judge(self.ledger, StateView(engine.machine, engine.store), until_ms)
         return settle(self.ledger, engine.machine, engine.store, until_ms=until_ms).summary()
 
     def _is_whole(self) -> bool:

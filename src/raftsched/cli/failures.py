@@ -137,6 +137,8 @@ def failure_of(error: errors.RaftschedError, nodes: Sequence[str] = ()) -> Failu
     if error.reason == "UNAVAILABLE":
         message = f"no node answers at {', '.join(nodes)} ({error.metadata.get('cause', message)})"
     advice = _ADVICE.get(error.reason, "")
+    if isinstance(error, errors.JobStateForbids) and (workflow := error.metadata.get("workflow_id")):
+        advice = f"see the workflow's state with: raftsched workflow get {workflow}"
     if isinstance(error, errors.JobStateForbids) and (execution := error.metadata.get("execution")):
         advice = (
             f"pause a recurring job so that no new run starts (raftsched job pause {job}), wait for the running "

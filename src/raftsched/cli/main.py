@@ -5,6 +5,7 @@ from pathlib import Path
 
 import click
 
+from raftsched.cli.apply.command import apply
 from raftsched.cli.audit_command import audit
 from raftsched.cli.backfill_commands import backfill
 from raftsched.cli.backup_commands import backup, restore
@@ -100,6 +101,7 @@ for command in (
     worker,
     job,
     workflow,
+    apply,
     execution,
     failures,
     backfill,

@@ -1,26 +1,33 @@
-"""`raftsched workflow`: registers jobs that depend on each other, and shows how far they are."""
+"""`raftsched workflow`: registers jobs that depend on each other, and acts on them together."""
 
-from collections import Counter
 from pathlib import Path
 
 import click
 
+from raftsched.cli.apply.report import print_result
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.failures import EXIT_CODES_HELP, USAGE, Failure, report
 from raftsched.cli.input_warnings import warn_about_weekdays
-from raftsched.cli.output import print_json, print_table
+from raftsched.cli.output import local_time, print_json
 from raftsched.cli.text_files import read_file
-from raftsched.cli.values import GIVEN, WholeNumber
+from raftsched.cli.values import GIVEN
 from raftsched.cli.workflow_file import TooManyNodes, parse_workflow
-from raftsched.client import Job
+from raftsched.cli.workflow_views import get, history, list_workflows, namespace_option, workflow_argument
+from raftsched.client import Ensured, WorkflowInfo, WorkflowSpec
 
 # A request holds 16 MiB; indentation and escapes make its JSON larger.
 _MAX_FILE_MIB = 128
+_request_id_option = click.option(
+    "--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: repeated commands act once."
+)
 
 
-@click.group("workflow", epilog=EXIT_CODES_HELP)
+@click.group("workflow", commands=[list_workflows, get, history], epilog=EXIT_CODES_HELP)
 def workflow() -> None:
-    """Register and inspect jobs that depend on each other."""
+    """Manage jobs that depend on each other.
+
+    WORKFLOW is an id or a name.
+    """
 
 
 @workflow.command("create", epilog=EXIT_CODES_HELP)
@@ -28,8 +35,10 @@ def workflow() -> None:
 @click.option(
     "--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: repeated commands register one workflow."
 )
+@click.option("--name", type=GIVEN, help="Name the workflow, and update or replace an earlier one of that name.")
+@namespace_option
 @connects
-def create(connection: Connection, file: Path, request_id: str | None) -> None:
+def create(connection: Connection, file: Path, name: str | None, namespace: str, request_id: str | None) -> None:
     """Register the workflow that a JSON file describes.
 
     The command registers all jobs of FILE or none; - reads standard input. Each node has a name and a job, and may have
@@ -56,46 +65,116 @@ def create(connection: Connection, file: Path, request_id: str | None) -> None:
     warn_about_weekdays(
         {text for node in nodes for text in (node.job.cron or "", *node.job.more_crons, *node.job.exclude)}
     )
-    with connection.client() as client:
-        created = client.create_workflow(nodes, request_id=request_id)
+    with connection.client(namespace) as client:
+        created = (
+            client.ensure_workflow(WorkflowSpec(name, nodes), request_id=request_id)
+            if name
+            else client.create_workflow(nodes, request_id=request_id)
+        )
     if connection.as_json:
         print_json(created)
-        return
-    verb = "was registered before as" if created.existed else "registered as"
-    click.echo(f"{verb} workflow {created.id}, {len(created.job_ids)} jobs")
+    elif isinstance(created, Ensured):
+        print_result(created, dry_run=False)
+    else:
+        verb = "was registered before as" if created.existed else "registered as"
+        click.echo(f"{verb} workflow {created.id}, {len(created.job_ids)} jobs")
 
 
-@workflow.command("get", epilog=EXIT_CODES_HELP)
-@click.argument("workflow_id", type=WholeNumber(1))
+@workflow.command("pause", epilog=EXIT_CODES_HELP)
+@workflow_argument
+@click.option("--note", default="", help="Reason for the pause.")
+@_request_id_option
 @connects
-def get(connection: Connection, workflow_id: int) -> None:
-    """Show a workflow's nodes, their states and dependencies.
+def pause(connection: Connection, workflow_id: int | str, namespace: str, note: str, request_id: str | None) -> None:
+    """Pause every node of a workflow.
+
+    Executions under way go on, but no further node starts.
 
     \b
     Examples:
-      raftsched workflow get 17
-      raftsched workflow get 17 --json
+      raftsched workflow pause etl
     """
-    with connection.client() as client:
-        nodes = list(client.workflow(workflow_id, page_size=1_000, linearizable=True))
+    with connection.client(namespace) as client:
+        _show(connection, client.pause_workflow(workflow_id, note=note, request_id=request_id))
+
+
+@workflow.command("resume", epilog=EXIT_CODES_HELP)
+@workflow_argument
+@_request_id_option
+@connects
+def resume(connection: Connection, workflow_id: int | str, namespace: str, request_id: str | None) -> None:
+    """Resume every paused node of a workflow.
+
+    \b
+    Examples:
+      raftsched workflow resume etl
+    """
+    with connection.client(namespace) as client:
+        _show(connection, client.resume_workflow(workflow_id, request_id=request_id))
+
+
+@workflow.command("cancel", epilog=EXIT_CODES_HELP)
+@workflow_argument
+@_request_id_option
+@connects
+def cancel(connection: Connection, workflow_id: int | str, namespace: str, request_id: str | None) -> None:
+    """Cancel a workflow and its unfinished executions.
+
+    Running handlers are told to stop. The history stays.
+
+    \b
+    Examples:
+      raftsched workflow cancel etl
+    """
+    with connection.client(namespace) as client:
+        _show(connection, client.cancel_workflow(workflow_id, request_id=request_id))
+
+
+@workflow.command("delete", epilog=EXIT_CODES_HELP)
+@workflow_argument
+@_request_id_option
+@connects
+def delete(connection: Connection, workflow_id: int | str, namespace: str, request_id: str | None) -> None:
+    """Cancel a workflow, and delete its jobs and history.
+
+    \b
+    Examples:
+      raftsched workflow delete etl
+    """
+    with connection.client(namespace) as client:
+        client.delete_workflow(workflow_id, request_id=request_id)
     if connection.as_json:
-        print_json({"id": workflow_id, "nodes": nodes})
-        return
-    print_table(
-        ("node", "state", "job", "handler", "depends on", "rule", "next run", "last execution"),
-        (
-            (node.name, *_job(node.job), node.depends_on, node.rule if node.depends_on else "", *_times(node.job))
-            for node in nodes
-        ),
-        empty="",
-    )
-    counts = Counter(str(node.job.state.value) if node.job else "removed" for node in nodes)
-    click.echo(f"{len(nodes)} nodes: " + ", ".join(f"{count} {state}" for state, count in sorted(counts.items())))
+        print_json({"workflow": workflow_id, "deleted": True})
+    else:
+        click.echo(f"workflow {workflow_id} is deleted")
 
 
-def _job(job: Job | None) -> tuple[object, object, object]:
-    return (job.state, job.id, job.handler) if job is not None else ("removed", None, "")
+@workflow.command("trigger", epilog=EXIT_CODES_HELP)
+@workflow_argument
+@click.option("--ignore-overlap", is_flag=True, help="Start even if a root has not finished its last run.")
+@_request_id_option
+@connects
+def trigger(
+    connection: Connection, workflow_id: int | str, namespace: str, ignore_overlap: bool, request_id: str | None
+) -> None:
+    """Start a run of a workflow now.
+
+    A recurring workflow runs beside its schedule. A one-off workflow runs now instead of later.
+
+    \b
+    Examples:
+      raftsched workflow trigger etl
+    """
+    with connection.client(namespace) as client:
+        time = client.trigger_workflow(workflow_id, ignore_overlap=ignore_overlap, request_id=request_id)
+    if connection.as_json:
+        print_json({"workflow": workflow_id, "scheduled_for": time})
+    else:
+        click.echo(f"workflow {workflow_id} runs for {local_time(time)}")
 
 
-def _times(job: Job | None) -> tuple[object, object]:
-    return (job.next_run_time, job.last_execution_id) if job is not None else (None, None)
+def _show(connection: Connection, info: WorkflowInfo) -> None:
+    if connection.as_json:
+        print_json(info)
+    else:
+        click.echo(f"workflow {info.id} is {info.state}")

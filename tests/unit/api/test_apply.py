@@ -56,7 +56,7 @@ async def test_an_application_is_created_kept_and_pruned(api: Api, sdk: Client) 
 async def test_calendars_and_limits_report_their_differences(sdk: Client) -> None:
     await sdk.apply([HOLIDAYS, LIMIT])
     calendar = await sdk.ensure_calendar(Calendar("holidays", [date(2030, 1, 1), START.date()]))
-    assert differences(calendar) == {"dates": ("", "2030-01-01")}
+    assert differences(calendar) == {"dates": ("(1 unchanged)", "2030-01-01, (1 unchanged)")}
     assert differences(await sdk.ensure_limit(replace(LIMIT, burst=5, concurrency=2))) == {"concurrency": ("", "2")}
     assert [one.concurrency async for one in sdk.limits()] == [2]
 

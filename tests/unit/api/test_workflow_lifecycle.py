@@ -2,6 +2,7 @@
 
 import asyncio
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -11,11 +12,13 @@ from raftsched.client import (
     JobSpec,
     JobStateForbids,
     Node,
+    NodeTooOld,
     OverlapRefused,
     WorkflowNotFound,
     WorkflowSpec,
     WorkflowState,
 )
+from raftsched.internal.v1 import command_pb2
 from tests.unit.api.ensure_support import (
     MINUTE,
     START,
@@ -27,7 +30,7 @@ from tests.unit.api.ensure_support import (
     run_all,
     with_ticks,
 )
-from tests.unit.api.support import Api
+from tests.unit.api.support import Api, running_api
 
 INDEX = Node("index", JobSpec("index"), depends_on=["mail"])
 
@@ -145,7 +148,9 @@ async def test_a_replacement_loses_and_repeats_no_tick(
     old = await sdk.ensure_workflow(etl(**root))
     api.core.now_ms += (60 + late_s) * 1000
     results = await asyncio.gather(*(sdk.ensure_workflow(etl(INDEX, **root)) for _ in range(20)))
-    assert [differences(one) for one in results if one.changed] == [{"nodes": ("", "index")}]
+    assert [differences(one) for one in results if one.changed] == [
+        {"nodes": ("(3 unchanged)", "index, (3 unchanged)")}
+    ]
     assert (await sdk.get_workflow(old.id)).state == "ACTIVE"
     assert run_all(api, failing=["extract"]) == [("extract", 60), ("mail", 60)]
     assert [node.job.state async for node in sdk.workflow(old.id)] == ["CANCELLED"] * 3
@@ -167,3 +172,19 @@ async def test_a_replaced_one_off_runs_only_in_its_new_form(api: Api, sdk: Clien
     api.core.now_ms += 30_000
     await sdk.ensure_workflow(etl(INDEX, delay=MINUTE))
     assert run_all(api, 30) == [("extract", 60), ("load", 60), ("mail", 60), ("index", 60)]
+
+
+async def test_a_workflow_from_level_1_is_listed_and_later_managed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("tests.unit.api.support.raise_level", lambda _store: None)
+    monkeypatch.setattr("raftsched.api.level_wait._PATIENCE_S", 0.0)
+    async with running_api(tmp_path) as api, Client([api.address]) as sdk:
+        await sdk.create_workflow(etl().nodes)
+        run_all(api, 60, failing=["load"])
+        assert [one.last_run.failed_nodes async for one in sdk.workflows()] == [("load",)]
+        for call in (sdk.pause_workflow(1), sdk.ensure_workflow(etl())):
+            with pytest.raises(NodeTooOld):
+                await call
+        api.core.apply(command_pb2.Command(set_level=command_pb2.SetLevel(level=2, release="0.2.0")))
+        assert (await sdk.pause_workflow(1)).state == "PAUSED"

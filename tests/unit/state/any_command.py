@@ -1,14 +1,19 @@
 """Extends the machine of any_order.py with the other commands and policies."""
 
+import random
+
 from hypothesis import strategies as st
 from hypothesis.stateful import invariant, precondition, rule
 
+from raftsched.api.ensure.plans import Ground
+from raftsched.api.ensure.resources import plan_all
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.transitions import TERMINAL
 from raftsched.state.results import BulkActionCreated, Done
 from raftsched.store import keys, rows
 from raftsched.v1 import bulk_pb2, execution_pb2, job_pb2, limit_pb2
 from tests.unit.state.any_order import QUEUES, AnyOrder
+from tests.unit.state.applications import drawn_application
 from tests.unit.state.support import CANCELLED, DEAD_LETTER, SUCCEEDED, create_command, profile
 
 _OF_SCHEDULE = 0
@@ -72,6 +77,22 @@ class AnyCommand(AnyOrder):
         for job in command.jobs:
             job.upstreams = keys.pack_ids(sorted(upstreams))
         self.node.do(command)
+
+    @precondition(lambda self: self.node.machine.level > 1)
+    @rule(seed=st.integers(0, 20))
+    def deploy(self, seed: int) -> None:
+        request = drawn_application(random.Random(seed), QUEUES[0])
+        for _, plan in plan_all(request, Ground.of(request, self.node.machine.view(), self.node.now_ms)):
+            if plan.writes:
+                self.node.do(plan.change)
+
+    @precondition(lambda self: self.node.table("workflows"))
+    @rule(data=st.data(), action=st.sampled_from(command_pb2.WalkAction.values()))
+    def change_workflow(self, data: st.DataObject, action: int) -> None:
+        row_key, _ = data.draw(st.sampled_from(self.node.table("workflows")))
+        key = command_pb2.WorkflowKey(id=keys.unpack_id(row_key[: keys.ID_BYTES]))
+        trigger = command_pb2.TriggerWorkflow(workflow=key, key=str(self.node.now_ms))
+        self.node.do(command_pb2.ChangeWorkflow(workflow=key, action=action) if action else trigger)
 
     @rule(how=st.sampled_from(RULES), roots=st.integers(1, 2), recurring=st.booleans())
     def create_workflow(self, how: int, roots: int, recurring: bool) -> None:

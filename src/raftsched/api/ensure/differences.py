@@ -2,7 +2,7 @@
 
 import json
 import operator
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from itertools import takewhile
 from typing import Any
 
@@ -25,10 +25,18 @@ def between(before: Mapping[str, str], after: Mapping[str, str], prefix: str = "
     return [difference(prefix + path, before.get(path, ""), after.get(path, "")) for path in paths]
 
 
+def of_messages(before: Message, after: Message) -> list[FieldDifference]:
+    """Compares two messages. Only the fields that differ are put into words."""
+    same = {field.name for field, value in before.ListFields() if getattr(after, field.name) == value}
+    return between(dict(texts(before, without=same)), dict(texts(after, without=same)))
+
+
 def of_sets(field: str, before: Iterable[str], after: Iterable[str]) -> list[FieldDifference]:
-    """Shows only the members that leave and that join."""
+    """Names the members that leave and that join, and counts the others."""
     old, new = set(before), set(after)
-    return [difference(field, ", ".join(sorted(old - new)), ", ".join(sorted(new - old)))] if old != new else []
+    kept = [f"({len(old & new):,} unchanged)"] if old & new else []
+    leaving, joining = (", ".join(sorted(members) + kept) for members in (old - new, new - old))
+    return [difference(field, leaving, joining)] if old != new else []
 
 
 def difference(field: str, before: str, after: str) -> FieldDifference:
@@ -40,9 +48,11 @@ def difference(field: str, before: str, after: str) -> FieldDifference:
     return FieldDifference(field=field, before=before, after=after)
 
 
-def texts(message: Message, prefix: str = "") -> Iterator[tuple[str, str]]:
+def texts(message: Message, prefix: str = "", without: Container[str] = ()) -> Iterator[tuple[str, str]]:
     """The path and text of each field that is set."""
     for field, value in message.ListFields():
+        if field.name in without:
+            continue
         path = prefix + field.name
         if isinstance(value, Mapping):
             yield from ((f"{path}.{key}", value[key] or '""') for key in sorted(value))

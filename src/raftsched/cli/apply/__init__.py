@@ -1,0 +1,1 @@
+"""`raftsched apply`: reads an application's files and brings them to the cluster."""

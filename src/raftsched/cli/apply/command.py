@@ -1,0 +1,106 @@
+"""The command `raftsched apply`."""
+
+import json
+from pathlib import Path
+
+import click
+
+from raftsched.cli.apply.layout import json_schema
+from raftsched.cli.apply.manifest import Manifest
+from raftsched.cli.apply.report import print_results
+from raftsched.cli.connection import Connection, connects
+from raftsched.cli.failures import EXIT_CODES_HELP, USAGE, Failure, failure_of, reported
+from raftsched.cli.input_warnings import warn_about_weekdays
+from raftsched.cli.output import print_json
+from raftsched.cli.values import GIVEN
+from raftsched.client import JobSpec, RaftschedError, WorkflowSpec
+from raftsched.client.ensure_calls import SLICE
+
+
+def _print_schema(context: click.Context, _option: click.Parameter, is_wanted: bool) -> None:
+    if is_wanted and not context.resilient_parsing:
+        click.echo(json.dumps(json_schema(), indent=2))
+        context.exit()
+
+
+@click.command("apply", epilog=EXIT_CODES_HELP)
+@click.argument(
+    "files",
+    metavar="FILE...",
+    nargs=-1,
+    required=True,
+    type=click.Path(path_type=Path, dir_okay=False, allow_dash=True),
+)
+@click.option("--dry-run", is_flag=True, help="Show the differences, and change nothing.")
+@click.option("--prune", is_flag=True, help="Remove the application's resources that these files lack.")
+@click.option("--take-over", is_flag=True, help="Take resources that belong to another application.")
+@click.option("--namespace", type=GIVEN, help="Namespace to work in, instead of the one that the files name.")
+@click.option("--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: each change is made once.")
+@click.option(
+    "--schema",
+    is_flag=True,
+    is_eager=True,
+    expose_value=False,
+    callback=_print_schema,
+    help="Print the JSON Schema of the files, and exit.",
+)
+@connects
+def apply(
+    connection: Connection,
+    files: tuple[Path, ...],
+    dry_run: bool,
+    prune: bool,
+    take_over: bool,
+    namespace: str | None,
+    request_id: str | None,
+) -> None:
+    """Create or update the jobs of TOML or YAML files.
+
+    Files hold jobs, workflows, calendars and limits by name; - reads standard input. Everything is checked before
+    anything changes. Settings that a file leaves out return to their defaults. Paused jobs stay paused, and finished
+    one-offs do not run again. Give --prune all files of the application.
+
+    \b
+    Example of a file:
+      application = "shop"
+      [jobs.nightly-report]
+      handler = "reports.nightly"
+      cron = "0 2 * * *"
+
+    \b
+    Examples:
+      raftsched apply shop.toml --dry-run
+      raftsched apply schedules/*.yaml --prune
+    """
+    with reported(as_json=connection.as_json):
+        manifest = Manifest(files)
+        application, resources = manifest.term("application"), manifest.resources
+        if (prune or take_over) and not application:
+            message = f"{files[0]}: --prune and --take-over need the key `application` at the top of a file"
+            raise Failure(message, exit_code=USAGE, reason="INVALID_FIELD", field="application")
+    jobs = [one for one in resources if isinstance(one, JobSpec)]
+    jobs += [node.job for one in resources if isinstance(one, WorkflowSpec) for node in one.nodes]
+    warn_about_weekdays({text for job in jobs for text in (job.cron or "", *job.more_crons, *job.exclude)})
+    if len(resources) > SLICE and not connection.as_json:
+        click.echo(f"checking {len(resources):,} resources", err=True)
+    with connection.client(namespace or manifest.term("namespace")) as client:
+        try:
+            results = client.apply(
+                resources,
+                application=application,
+                dry_run=dry_run,
+                prune=prune,
+                take_over=take_over,
+                progress=None if connection.as_json else _show_progress,
+                request_id=request_id,
+            )
+        except RaftschedError as error:
+            raise manifest.traced(failure_of(error, connection.addresses)) from error
+    if connection.as_json:
+        print_json({"application": application, "dry_run": dry_run, "results": results})
+    else:
+        print_results(results, dry_run=dry_run)
+
+
+def _show_progress(done: int, total: int) -> None:
+    click.echo(f"made {done:,} of {total:,} changes", err=True)

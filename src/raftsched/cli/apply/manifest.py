@@ -1,0 +1,114 @@
+"""Gathers the resources of an application's files, and traces the cluster's errors back to their lines."""
+
+import json
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from raftsched.cli.apply.documents import Document, Place, Unreadable, read_documents
+from raftsched.cli.apply.layout import FILE
+from raftsched.cli.apply.shapes import Misfit
+from raftsched.cli.failures import USAGE, Failure
+from raftsched.client import Calendar, JobSpec, LimitScope, LimitSpec, WorkflowSpec
+
+Resource = JobSpec | WorkflowSpec | Calendar | LimitSpec
+
+# Fields of the API that have another key in a file.
+_KEYS = {"expression": "cron", "more_expressions": "more_crons", "start_delay": "start", "end_delay": "end"}
+# Parts of the API's paths that a file lacks.
+_WRAPPERS = ("job", "name", "schedule", "calendar")
+
+
+@dataclass(frozen=True, slots=True)
+class _Entry:
+    resource: Resource
+    document: Document
+    place: Place
+
+
+class Manifest:
+    """The content of all files. Raises Failure."""
+
+    def __init__(self, files: Sequence[Path]) -> None:
+        # The application and the namespace, each with the first document that names it.
+        self._terms: dict[str, tuple[str, Document]] = {}
+        self._entries: dict[Place, _Entry] = {}
+        for file in dict.fromkeys(files):
+            try:
+                documents = read_documents(file)
+            except Unreadable as error:
+                where = f"{file}:{error.line}" if error.line else file
+                raise Failure(f"{where}: {error}", exit_code=USAGE, reason="INVALID_FIELD") from None
+            for document in documents:
+                try:
+                    self._add(document)
+                except Misfit as error:
+                    failure = Failure(str(error), exit_code=USAGE, reason="INVALID_FIELD")
+                    raise _placed(failure, document, error.place) from None
+
+    @property
+    def resources(self) -> list[Resource]:
+        return [entry.resource for entry in self._entries.values()]
+
+    def term(self, key: str) -> str:
+        """The files' "application" or "namespace"; empty if they name none."""
+        return self._terms[key][0] if key in self._terms else ""
+
+    def traced(self, failure: Failure) -> Failure:
+        """Rewrites a failure about a field such as "jobs[3].cron.expression" in the terms of the files."""
+        if failure.field in self._terms:
+            return _placed(failure, self._terms[failure.field][1], (failure.field,))
+        found = re.fullmatch(r"(\w+)\[(\d+)\](?:\.nodes\[(\d+)\])?(.*)", failure.field, re.DOTALL)
+        if found is None:
+            return failure
+        entry = [entry for entry in self._entries.values() if entry.place[0] == found[1]][int(found[2])]
+        place = entry.place
+        if found[3] and isinstance(entry.resource, WorkflowSpec):
+            place += ("nodes", entry.resource.nodes[int(found[3])].name)
+        for part in re.findall(r"[^.[\]]+", re.sub(r"\.(cron|interval)\.", ".", found[4])):
+            if part not in _WRAPPERS:
+                place += (int(part) if part.isdecimal() else _KEYS.get(part, part),)
+        return _placed(failure, entry.document, place)
+
+    def _add(self, document: Document) -> None:
+        content = FILE.read(document.content, ())
+        for key in ("application", "namespace"):
+            if key in content:
+                first, source = self._terms.setdefault(key, (content[key], document))
+                if not content[key]:
+                    raise Misfit((key,), "is empty; give it a value, or remove the key")
+                if first != content[key]:
+                    raise Misfit((key,), f"differs from {first!r} in {source.locate((key,))}; apply the two separately")
+        for place, resource in _resources(defaultdict(dict, content)):
+            if place in self._entries:
+                raise Misfit(place, f"is already defined in {self._entries[place].document.locate(place)}")
+            self._entries[place] = _Entry(resource, document, place)
+
+
+def _resources(content: dict[str, Any]) -> Iterator[tuple[Place, Resource]]:
+    for name, job in content["jobs"].items():
+        yield ("jobs", name), job
+    for name, given in content["workflows"].items():
+        yield ("workflows", name), WorkflowSpec(name, [*given["nodes"].values()], adopt_id=given.get("adopt_id", 0))
+    for name, given in content["calendars"].items():
+        yield ("calendars", name), Calendar(name, **given)
+    for scope, limits in content["limits"].items():
+        for name, given in limits.items():
+            yield ("limits", scope, name), LimitSpec(LimitScope(scope.upper()), name, **given)
+
+
+def _placed(failure: Failure, document: Document, place: Place) -> Failure:
+    path = "".join(map(_step, place)).removeprefix(".")
+    message = ": ".join(
+        filter(None, (document.locate(place), path, failure.message.removeprefix(f"{failure.field}: ")))
+    )
+    return Failure(message, exit_code=failure.exit_code, reason=failure.reason, field=path, advice=failure.advice)
+
+
+def _step(key: str | int) -> str:
+    if isinstance(key, int):
+        return f"[{key}]"
+    return "." + (key if re.fullmatch(r"[\w-]{1,200}", key) else json.dumps(key[:200], ensure_ascii=False))

@@ -1,0 +1,48 @@
+"""Prints the effects of an apply for people."""
+
+from collections import Counter
+from collections.abc import Sequence
+
+import click
+
+from raftsched.cli.output import harmless
+from raftsched.client import Ensured, EnsureOutcome
+
+_SIGNS = {
+    EnsureOutcome.CREATED: ("+", "green"),
+    EnsureOutcome.REVIVED: ("+", "green"),
+    EnsureOutcome.UPDATED: ("~", "yellow"),
+    EnsureOutcome.REPLACED: ("~", "yellow"),
+    EnsureOutcome.PRUNED: ("-", "red"),
+}
+_NOTES = {EnsureOutcome.ALREADY_RAN: "already ran", EnsureOutcome.IN_USE: "kept for other jobs"}
+
+
+def print_results(results: Sequence[Ensured], *, dry_run: bool) -> None:
+    """Prints each resource that needs a look, and then the totals."""
+    for result in results:
+        if result.outcome != EnsureOutcome.UNCHANGED or result.paused:
+            print_result(result, dry_run=dry_run)
+    counts = Counter(_words(result, dry_run) for result in results)
+    totals = ", ".join(f"{count:,} {words}" for words, count in sorted(counts.items())) or "nothing to apply"
+    click.echo(f"dry run: {totals}" if dry_run else totals)
+
+
+def print_result(result: Ensured, *, dry_run: bool) -> None:
+    """Prints one resource with its differences."""
+    sign, colour = _SIGNS.get(result.outcome, ("=", None))
+    line = f"{sign} {result.kind.lower()} {_shown(result.name)}: {_words(result, dry_run)}"
+    click.secho(
+        line + (f" (id {result.id})" if result.id else "") + (", stays paused" if result.paused else ""), fg=colour
+    )
+    for one in result.differences:
+        click.echo(f"    {_shown(one.field)}: {_shown(one.before)} -> {_shown(one.after)}")
+
+
+def _words(result: Ensured, dry_run: bool) -> str:
+    words = _NOTES.get(result.outcome, result.outcome.lower())
+    return f"to be {words}" if dry_run and result.changed else words
+
+
+def _shown(text: str) -> str:
+    return harmless(text).replace("\n", "\\n") or "(none)"

@@ -1,0 +1,23 @@
+"""Deployments under faults, and a planted bug that shows that their checker sees."""
+
+from dataclasses import replace
+
+import pytest
+
+from raftsched.state.commands import walks
+from tests.sim.faults import FaultPlan
+from tests.sim.simulation import Settings, simulate
+from tests.sim.timeline import Violation
+
+SETTINGS = Settings(fault_s=25.0, clients=3, plan=FaultPlan(("crashes",)), has_deployments=True)
+
+
+def test_replicas_deploy_at_once_under_faults() -> None:
+    summary = simulate(1, settings=SETTINGS).summary
+    assert all(outcome in summary for outcome in ("UPDATED", "REPLACED", "ALREADY_RAN"))
+
+
+def test_a_replacement_that_cuts_runs_short_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(walks, "_parks", lambda *_: False)
+    with pytest.raises(Violation, match="runs of a replaced workflow"):
+        simulate(1, settings=replace(SETTINGS, plan=FaultPlan(())))
