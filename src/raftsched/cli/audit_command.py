@@ -77,6 +77,9 @@ def audit(
 
 
 def _subject(record: AuditRecord) -> str:
+    kind = record.action.partition(".")[0]
+    if kind in ("bulk", "node"):
+        return f"{'bulk action' if kind == 'bulk' else kind} {record.name}"
     name = record.name if record.namespace in ("", "default") else f"{record.namespace}/{record.name}"
     jobs = f"job {record.job_id}" if record.job_id else ""
     if record.job_count > 1:

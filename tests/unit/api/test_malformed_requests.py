@@ -10,7 +10,9 @@ from google.protobuf.message import Message
 
 from raftsched.api.server import Service
 from raftsched.v1 import (
+    audit_pb2,
     backfill_pb2,
+    bulk_pb2,
     calendar_pb2,
     cluster_pb2,
     dedup_pb2,
@@ -27,7 +29,9 @@ from raftsched.v1 import (
 from tests.unit.api.support import Api, refused, running_api
 
 FILES = (
+    audit_pb2,
     backfill_pb2,
+    bulk_pb2,
     calendar_pb2,
     cluster_pb2,
     dedup_pb2,
