@@ -12,8 +12,8 @@ from raftsched.api.messages import job_message
 from raftsched.api.validate import timestamp_ms
 from raftsched.model import levels, limits
 from raftsched.state.queries.jobs import JobRecord, get_job
-from raftsched.state.queries.workflows import workflow_size
 from raftsched.store import keys
+from raftsched.store.declarations import workflow_size
 from raftsched.store.environment import View, level_of
 from raftsched.v1 import job_pb2, workflow_pb2
 

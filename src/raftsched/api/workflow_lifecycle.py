@@ -16,10 +16,9 @@ from raftsched.api.unknown_fields import refuse_unknown_fields
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
-from raftsched.state.queries.declarations import is_changing
 from raftsched.state.queries.workflow_runs import Graph
-from raftsched.state.queries.workflows import find_workflow
 from raftsched.state.results import WorkflowChanged
+from raftsched.store.declarations import find_workflow, is_changing
 from raftsched.store.environment import View
 from raftsched.v1 import job_pb2, workflow_pb2, workflow_pb2_grpc
 

@@ -9,12 +9,12 @@ from raftsched.api.messages import execution_message, job_message, optional_time
 from raftsched.api.paging import Listing, Paging
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField, WorkflowNotFound
-from raftsched.state.queries.declarations import get_declaration
 from raftsched.state.queries.jobs import get_job, get_profile
 from raftsched.state.queries.pages import PAGE_MAX_BYTES
 from raftsched.state.queries.workflow_runs import UNFINISHED, Cell, Graph, GraphNode, Run
 from raftsched.state.queries.workflows import newest_workflows, node_name
 from raftsched.store import declared_keys, keys, rows
+from raftsched.store.declarations import get_declaration
 from raftsched.store.environment import View
 from raftsched.v1 import execution_pb2, job_pb2, workflow_pb2
 

@@ -18,10 +18,11 @@ from raftsched.api.workflows import create_workflow_command
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import IdempotencyConflict, InvalidField, RaftschedError, WorkflowNotFound
-from raftsched.state.queries.workflows import find_workflow, list_nodes, workflow_size
+from raftsched.state.queries.workflows import list_nodes
 from raftsched.state.results import JobsCreated, KeyConflict
 from raftsched.state.rules.calendars import FindCalendar
 from raftsched.store import keys
+from raftsched.store.declarations import find_workflow, workflow_size
 from raftsched.store.environment import View
 from raftsched.v1 import job_pb2, workflow_pb2
 

@@ -10,6 +10,7 @@ from google.protobuf.message import Message
 
 from raftsched.api.server import Service
 from raftsched.v1 import (
+    apply_pb2,
     audit_pb2,
     backfill_pb2,
     bulk_pb2,
@@ -29,6 +30,7 @@ from raftsched.v1 import (
 from tests.unit.api.support import Api, refused, running_api
 
 FILES = (
+    apply_pb2,
     audit_pb2,
     backfill_pb2,
     bulk_pb2,

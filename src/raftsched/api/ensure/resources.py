@@ -20,10 +20,10 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.queries.calendars import get_calendar
-from raftsched.state.queries.declarations import get_declaration, limit_name, owned_keys
 from raftsched.state.rules.idempotency import FINGERPRINT_BYTES
 from raftsched.state.rules.once import was_carried_out
 from raftsched.store import declared_keys, keys, rows
+from raftsched.store.declarations import get_declaration, limit_name, owned_keys
 from raftsched.store.limit_rows import LimitRow, burst_of
 from raftsched.v1 import apply_pb2, calendar_pb2, job_pb2, limit_pb2
 

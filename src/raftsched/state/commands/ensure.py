@@ -11,11 +11,10 @@ from raftsched.state.commands.calendars import apply_delete_calendar, apply_put_
 from raftsched.state.commands.create import apply_create_jobs
 from raftsched.state.commands.put_limit import apply_delete_limit, apply_put_limit
 from raftsched.state.context import ApplyContext
-from raftsched.state.queries.declarations import guard, is_changing
-from raftsched.state.queries.workflows import workflow_size
 from raftsched.state.results import Ensured
 from raftsched.state.rules import declarations, removal
 from raftsched.store import declared_keys, keys, rows
+from raftsched.store.declarations import guard, is_changing, workflow_size
 from raftsched.v1 import apply_pb2
 
 

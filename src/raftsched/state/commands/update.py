@@ -95,6 +95,8 @@ def end_schedule(context: ApplyContext, job_key: bytes, job_row: bytes) -> int:
     settled_ms = settled_until_ms(context, job_key, job_row)
     _leave_schedule(context, job_key, job_row)
     context.writer.put(context.tables.jobs, job_key, rows.changed_job(job_row, state=rows.JOB_COMPLETED))
+    if job_row[rows.JOB_STATE] != rows.JOB_COMPLETED:
+        context.feed.job(event_pb2.EVENT_TYPE_JOB_COMPLETED, job_key, job_row)
     return settled_ms
 
 

@@ -11,10 +11,10 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import cancel, delete, pause
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
-from raftsched.state.queries.declarations import graph_work, with_prefix
 from raftsched.state.rules import overlap, unfinished
 from raftsched.state.rules.revoke import revoke
 from raftsched.store import declared_keys, keys, rows
+from raftsched.store.declarations import graph_work, with_prefix
 from raftsched.store.graph_rows import Work, WorkKind
 from raftsched.v1 import execution_pb2, worker_pb2
 

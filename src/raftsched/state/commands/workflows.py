@@ -5,11 +5,10 @@ from raftsched.model.errors import IdempotencyConflict, InvalidField, JobStateFo
 from raftsched.model.limits import PAUSE_NOTE_MAX_LENGTH
 from raftsched.state.commands import trigger, update, walks
 from raftsched.state.context import ApplyContext
-from raftsched.state.queries.declarations import is_changing
-from raftsched.state.queries.workflows import find_workflow, workflow_size
 from raftsched.state.results import WorkflowChanged
 from raftsched.state.rules import declarations, idempotency, overlap
 from raftsched.store import declared_keys, keys, rows
+from raftsched.store.declarations import find_workflow, is_changing, workflow_size
 from raftsched.v1 import execution_pb2
 from raftsched.v1.apply_pb2 import RESOURCE_KIND_WORKFLOW
 

@@ -7,11 +7,11 @@ from itertools import islice
 
 from raftsched.model.errors import WorkflowNotFound
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.queries.declarations import graph_work
 from raftsched.state.queries.executions import ExecutionRecord, execution_record
 from raftsched.state.queries.occurrences import OccurrencePosition, OccurrenceRecord, list_occurrences
-from raftsched.state.queries.workflows import node_name, workflow_size
+from raftsched.state.queries.workflows import node_name
 from raftsched.store import keys, rows
+from raftsched.store.declarations import graph_work, workflow_size
 from raftsched.store.environment import View
 from raftsched.store.executions import ExecutionReader
 from raftsched.store.graph_rows import Instance, InstanceState, Wait, WorkKind

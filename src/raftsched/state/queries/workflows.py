@@ -3,14 +3,12 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from raftsched.internal.v1 import command_pb2
-from raftsched.model.errors import StoreCorrupt, WorkflowNotFound
-from raftsched.state.queries.declarations import get_declaration
+from raftsched.model.errors import StoreCorrupt
 from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.state.queries.pages import PAGE_MAX_BYTES, Page
-from raftsched.store import declared_keys, keys, rows
-from raftsched.store.environment import Reader, View
-from raftsched.v1 import apply_pb2
+from raftsched.store import keys
+from raftsched.store.declarations import workflow_size
+from raftsched.store.environment import View
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,20 +20,6 @@ class NodeRecord:
     depends_on: Sequence[str]
 
 
-def find_workflow(reader: Reader, key: command_pb2.WorkflowKey) -> int:
-    """The workflow's id. A name may outlive its workflow. Raises WorkflowNotFound."""
-    if not key.name:
-        if workflow_size(reader, key.id) is None:
-            raise WorkflowNotFound(workflow_id=str(key.id))
-        return key.id
-    declared = get_declaration(
-        reader, declared_keys.declaration(apply_pb2.RESOURCE_KIND_WORKFLOW, key.namespace, key.name)
-    )
-    if declared is None:
-        raise WorkflowNotFound(namespace=key.namespace, name=key.name)
-    return declared.id
-
-
 def newest_workflows(view: View, before: int) -> Iterator[tuple[int, bytes | None]]:
     """The workflows below that id, newest first, each with the row of its first job that still exists."""
     cursor, jobs = view.cursor(view.tables.workflows), view.cursor(view.tables.jobs)
@@ -43,12 +27,6 @@ def newest_workflows(view: View, before: int) -> Iterator[tuple[int, bytes | Non
         before = keys.unpack_id(cursor.key()[: keys.ID_BYTES])
         end = keys.pack_id(before + (workflow_size(view, before) or 0))
         yield before, jobs.value() if jobs.set_range(keys.pack_id(before)) and jobs.key() < end else None
-
-
-def workflow_size(view: Reader, workflow: int) -> int | None:
-    """How many nodes the workflow has; None when there is no such workflow."""
-    value = view.get(view.tables.workflows, keys.pack_id(workflow))
-    return int(rows.WORKFLOW.unpack(value)[0]) if value is not None else None
 
 
 def list_nodes(

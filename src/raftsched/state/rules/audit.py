@@ -10,10 +10,10 @@ from typing import Any
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import WorkflowNotFound
 from raftsched.state.context import ApplyContext, check_column
-from raftsched.state.queries.workflows import find_workflow, workflow_size
 from raftsched.state.results import BulkActionCreated, Result
 from raftsched.store import audit_rows, keys, rows
 from raftsched.store.backfill_rows import BackfillRow, backfill_key
+from raftsched.store.declarations import find_workflow, workflow_size
 from raftsched.store.environment import Table
 from raftsched.v1 import audit_pb2
 

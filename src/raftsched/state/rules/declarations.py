@@ -7,8 +7,8 @@ from collections.abc import Mapping
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.context import ApplyContext
-from raftsched.state.queries.declarations import get_declaration, with_prefix
 from raftsched.store import declared_keys, keys, rows
+from raftsched.store.declarations import get_declaration, with_prefix
 from raftsched.v1 import apply_pb2
 
 # Removed one-offs that are remembered without an owner. An owner's one-offs are remembered until it prunes them.

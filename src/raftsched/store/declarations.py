@@ -1,4 +1,7 @@
-"""Reads of declarations, which record the owner and the requested times of a resource that is kept by name."""
+"""The reads of declarations and workflows that commands and queries share.
+
+A declaration records the owner and the requested times of a resource that is kept by name.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +10,7 @@ from collections.abc import Iterator
 import lmdb
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import WorkflowNotFound
 from raftsched.store import declared_keys, keys, rows
 from raftsched.store.environment import Reader, View
 from raftsched.store.graph_rows import Work
@@ -17,6 +21,26 @@ from raftsched.v1 import apply_pb2, limit_pb2
 def get_declaration(reader: Reader, key: bytes) -> command_pb2.Declaration | None:
     value = reader.get(reader.tables.declared, key)
     return command_pb2.Declaration.FromString(value) if value is not None else None
+
+
+def find_workflow(reader: Reader, key: command_pb2.WorkflowKey) -> int:
+    """The workflow's id. A name may outlive its workflow. Raises WorkflowNotFound."""
+    if not key.name:
+        if workflow_size(reader, key.id) is None:
+            raise WorkflowNotFound(workflow_id=str(key.id))
+        return key.id
+    declared = get_declaration(
+        reader, declared_keys.declaration(apply_pb2.RESOURCE_KIND_WORKFLOW, key.namespace, key.name)
+    )
+    if declared is None:
+        raise WorkflowNotFound(namespace=key.namespace, name=key.name)
+    return declared.id
+
+
+def workflow_size(view: Reader, workflow: int) -> int | None:
+    """How many nodes the workflow has; None when there is no such workflow."""
+    value = view.get(view.tables.workflows, keys.pack_id(workflow))
+    return int(rows.WORKFLOW.unpack(value)[0]) if value is not None else None
 
 
 def owned_keys(view: View, owner: str) -> list[bytes]:
