@@ -188,3 +188,9 @@ async def test_a_workflow_from_level_1_is_listed_and_later_managed(
                 await call
         api.core.apply(command_pb2.Command(set_level=command_pb2.SetLevel(level=2, release="0.2.0")))
         assert (await sdk.pause_workflow(1)).state == "PAUSED"
+
+
+async def test_too_many_updates_for_one_step_replace_the_workflow(sdk: Client) -> None:
+    for handler, outcome in (("old", "CREATED"), ("new", "REPLACED")):
+        more = [Node(f"n{number}", JobSpec(handler), depends_on=["mail"]) for number in range(151)]
+        assert (await sdk.ensure_workflow(etl(*more))).outcome == outcome

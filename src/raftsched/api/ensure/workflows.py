@@ -18,7 +18,7 @@ from raftsched.store.declarations import get_declaration, workflow_size
 from raftsched.v1 import apply_pb2, workflow_pb2
 
 # The nodes of a workflow change in one command. Beyond so many updates, a new workflow is far less work.
-UPDATES_MAX = 500
+UPDATES_MAX = 150
 
 Nodes = Sequence[workflow_pb2.WorkflowNode]
 
