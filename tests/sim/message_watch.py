@@ -10,6 +10,9 @@ from raftsched.internal.v1 import peer_pb2
 from raftsched.raft.replica import Replica
 from tests.sim.timeline import Violation
 
+# TCP repeats nothing, but Raft must not depend on that. Every vote arrives twice, and so does one entry in so many.
+REPEAT_EVERY = 50
+
 
 class Known(NamedTuple):
     """A leader's view of one follower."""
@@ -32,7 +35,6 @@ def take_watched(replica: Replica, source: int, message: peer_pb2.PeerMessage, t
         raise Violation(f"node {node} stays in term {replica.term}, though node {source} answers in {message.term}")
     match body:
         case "vote_reply":
-            # TCP repeats nothing, but Raft must not depend on that.
             take()
             if replica.is_leader and not was_leader:
                 _check_electors(replica)
@@ -40,6 +42,8 @@ def take_watched(replica: Replica, source: int, message: peer_pb2.PeerMessage, t
             raise Violation(f"leader {node} of term {term} is deposed by node {source}'s request for votes")
         case "append":
             shown = message.append.prev_index + len(message.append.entries)
+            if message.append.entries and shown % REPEAT_EVERY == 0:
+                take()
             if replica.commit_index > max(commit_index, shown):
                 raise Violation(f"node {node} commits {replica.commit_index}, though the logs were compared to {shown}")
         case "append_reply" if known is not None and replica.is_leader:

@@ -2,10 +2,12 @@
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import Any
 from unittest import mock
 
 from raftsched.raft import guards
+from raftsched.raft.config import RaftConfig
 from raftsched.raft.elections import Elections
 from raftsched.raft.membership_changes import MembershipChanges
 from raftsched.raft.snapshot_receiver import Incoming
@@ -13,7 +15,7 @@ from raftsched.raft.snapshots import Snapshots
 from tests.sim.bugs import Bug
 
 # These faults need Raft's traffic, and little other work.
-_LIGHT = {"workers": 1, "fault_s": 60.0, "every_s": (0.5, 3.0)}
+_LIGHT = {"workers": 1, "client_pause_s": (1.0, 6.0)}
 
 
 def _without(guard: str, stock: Callable[..., Any], shown_by: str | tuple[str, ...], *groups: str, **more: Any) -> Bug:
@@ -42,11 +44,21 @@ def _changing_at_once() -> Iterator[None]:
         yield
 
 
+@contextmanager
+def _going_back_by_one() -> Iterator[None]:
+    """With many entries in flight, so that a leader that is cut off gathers a long tail."""
+    with (
+        mock.patch.object(guards, "conflict_hint", lambda hint, _: hint),
+        mock.patch("raftsched.node.engine.RaftConfig", partial(RaftConfig, entries_in_flight=50)),
+    ):
+        yield
+
+
 _TRUNCATED = ("of the term of the present leader", "differs from the one committed")
 _NOT_ON_DISKS = "for committed: on the disks of"
 
 GUARD_BUGS = (
-    _without("tells_later_term", lambda *_: False, "stays in term", "leaders", "connections", "partitions"),
+    _without("tells_later_term", lambda *_: False, "stays in term", "partitions", "leaders", "slowness"),
     _without("disturbs_leader", lambda *_, **__: False, "is deposed by", "connections"),
     _without("uncounted_votes", lambda voters, _: voters, ("with the votes of", "a new disk"), "crashes", nodes=5),
     _without("trusted_votes", lambda votes, _: votes.keys(), "with the help of a new disk", "disks", "crashes"),
@@ -55,10 +67,10 @@ GUARD_BUGS = (
     _without("known_entries", lambda *_: 0, _TRUNCATED, "connections", "slowness"),
     _without("proves_conflict", lambda _: True, _TRUNCATED, "connections", "slowness"),
     _without("verified_commit", lambda append: append.commit_index, "the logs were compared to", "slowness", "leaders"),
-    _without("conflict_hint", lambda hint, _: hint, "entry by entry", "leaders", "connections", "slowness"),
+    Bug("conflict_hint", "no guard", _going_back_by_one, "entry by entry", ("partitions",), every_s=(2.0, 8.0)),
     _without("is_current_answer", lambda *_: True, "'s answer of term", "leaders", "connections", every_s=(0.1, 0.6)),
     _without("next_after_success", lambda _, after: after, "nothing being lost", "slowness", "connections"),
-    _without("is_stale_refusal", lambda *_: False, "repeats its probe", "leaders", "connections", "slowness"),
+    _without("is_stale_refusal", lambda *_: False, "repeats its probe", "crashes", "slowness", nodes=5),
     _without("has_lost_entries", lambda *_: False, "for lost entries", "disks"),
 )
 
