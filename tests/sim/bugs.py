@@ -197,7 +197,7 @@ BUGS = (
         "an empty disk votes",
         "#14",
         _log(AlwaysJoined),
-        ("both lead term", "lacks committed entry"),
+        "both lead term",
         ("disks", "crashes", "partitions"),
         every_s=(0.3, 1.5),
     ),

@@ -48,6 +48,7 @@ def take_watched(replica: Replica, source: int, message: peer_pb2.PeerMessage, t
                 raise Violation(f"node {node} commits {replica.commit_index}, though the logs were compared to {shown}")
         case "append_reply" if known is not None and replica.is_leader:
             _check_answer(replica, source, message, known)
+            _check_changes(replica)
 
 
 def check_refusal(replica: Replica, reply: peer_pb2.AppendReply) -> None:
@@ -68,6 +69,12 @@ def _check_answer(leader: Replica, source: int, message: peer_pb2.PeerMessage, b
             raise Violation(f"{who} counts node {source} for lost entries after {reply.last_index}")
         if before.awaits_probe and not after.awaits_probe and (before.match, before.next) == (after.match, after.next):
             raise Violation(f"{who} repeats its probe of node {source} while the first is under way")
+
+
+def _check_changes(leader: Replica) -> None:
+    uncommitted = [index for index, _ in leader._roster.history._kept if index > leader.commit_index]
+    if len(uncommitted) > 1 and leader._log.term_at(uncommitted[-1]) == leader.term:
+        raise Violation(f"leader {leader.node_id} changes the members twice at once, in the entries {uncommitted}")
 
 
 def _check_electors(leader: Replica) -> None:

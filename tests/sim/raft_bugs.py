@@ -87,12 +87,11 @@ RAFT_BUGS = (
         "changes members at once",
         "#11",
         _changing_at_once,
-        ("lacks committed entry", "with the votes of", "stopped: KeyError"),
+        "changes the members twice at once",
         ("members",),
         nodes=5,
         every_s=(0.3, 2.0),
         client_pause_s=(1.0, 6.0),
-        first_seed=9,
     ),
     Bug(
         "swallows snapshot errors",

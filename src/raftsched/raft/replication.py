@@ -104,7 +104,7 @@ class Replication:
         if reply.success:
             reply.match_index = min(reply.match_index, prev + len(append.entries))
             # The leader knows all that is committed, once an entry of its term is.
-            if not log.joined and reply.match_index >= append.commit_index and log.term_at(append.commit_index) == term:
+            if reply.match_index >= append.commit_index and log.term_at(append.commit_index) == term:
                 log.set_joined()
             if append.notice:
                 return
