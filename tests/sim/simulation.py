@@ -16,6 +16,7 @@ from raftsched.dispatch import sweep_pump, tick_pump
 from raftsched.model import levels
 from raftsched.model.retention import RetentionSettings
 from tests.sim import deployments
+from tests.sim.alert_rules import AlertRules
 from tests.sim.backlogs import small_backlogs
 from tests.sim.bulk_watch import small_steps
 from tests.sim.client import REQUEST_ID_AGE_MS, SimClient
@@ -92,6 +93,8 @@ class Settings:
     sweeps_always: bool = False
     # 0: the nodes never compare their whole content.
     verify_every_ms: int = 0
+    # Whether alert rules come and go.
+    has_alerts: bool = False
 
     @classmethod
     def drawn(cls, seed: int, *, fault_s: float, mixed: bool = False, corrected: bool = False) -> "Settings":
@@ -119,6 +122,7 @@ class Settings:
             upgrade_share=rng.uniform(0.1, 0.8) if mixed else 0.0,
             ahead_ms=rng.choice(AHEAD_MS) if corrected else 0,
             pauses_queues=seed % 3 == 0,
+            has_alerts=seed % 4 == 1,
             has_services=seed % 5 == 0,
             has_deployments=seed % 20 == 19 and not corrected,
             sweeps_always=rng.random() < 0.4,
@@ -238,6 +242,7 @@ class Simulation:
             else None
         )
         self._on_call = OnCall(self.nodes, self.timeline, self._rng("on call"))
+        self._alert_rules = AlertRules(self.nodes, self._rng("alerts"))
         self._look_rng = self._rng("looks")
         self._looks = self._led_looks = 0
 
@@ -268,6 +273,8 @@ class Simulation:
         while self.timeline.now_us < end_us:
             self.timeline.run_until(min(end_us, self.timeline.now_us + LOOK_EVERY_US))
             self._look()
+            if self.settings.has_alerts:
+                self._alert_rules.change_some()
             self._looks += 1
             self._led_looks += self.leader() is not None
         summary = self._finish()
@@ -299,7 +306,7 @@ class Simulation:
             f"{len(self.ledger.jobs)} jobs, {counts.entries} entries, {counts.elections} elections, "
             f"{counts.snapshots} snapshots, removed {self.witness.archive.summary()}, "
             f"ticks replaced {self.witness.history.replaced}, early {self.witness.due_times.early}, "
-            f"culprits {self.witness.crews.culprits}, "
+            f"culprits {self.witness.crews.culprits}, alerts {dict(self.witness.feed.raised)}, "
             f"ahead {counts.ahead}, calls {self.ledger.calls}, faults {self.faults.begun}"
         )
 
@@ -366,6 +373,7 @@ class Simulation:
         self._until(DRAIN_US, self.witness.bulk.is_idle, "all bulk actions have ended")
         until_ms = self.witness.cluster_ms
         self._until(DRAIN_US, lambda: self._is_drained(until_ms), "all that was due is done")
+        self._until(RECOVER_US, lambda: self._alert_rules.are_met(until_ms), "the open alerts are the breaches")
         self._until(RECOVER_US, self._is_even, "all nodes have applied the same")
         self._look()
         machines = [node.live.engine.machine for node in self.nodes]

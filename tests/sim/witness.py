@@ -25,6 +25,7 @@ from tests.sim.bulk_watch import BulkWatch
 from tests.sim.crew_watch import CrewWatch
 from tests.sim.disk import Disk
 from tests.sim.due_times import DueTimes
+from tests.sim.feed_watch import FeedWatch
 from tests.sim.history import History
 from tests.sim.limit_watch import LimitWatch
 from tests.sim.message_watch import check_refusal
@@ -105,6 +106,7 @@ class Witness:
         self.history = History()
         self.limits = LimitWatch()
         self.crews = CrewWatch()
+        self.feed = FeedWatch()
         self.due_times = DueTimes()
         # The replicated clock, as far as any node has applied it.
         self.cluster_ms = 0
@@ -166,6 +168,7 @@ class Witness:
             self.applied_index, self.cluster_ms = index, machine.now_ms
             self.counts.entries += 1
             self.on_new_entry(machine, entry)
+            self.feed.entry_applied(machine)
             self.history.entry_applied(machine._context)
             self._timeline.note("applied", node, (index, term, machine.digest.hex()), show=False)
         for ended in effects.leases_ended:
@@ -300,6 +303,7 @@ class Witness:
         for number, value in zip(numbers, columns.rows_of(segments), strict=True):
             status, old = value[rows.EXECUTION_STATUS], before.get(number)
             execution = keys.unpack_id(number)
+            self.feed.execution_written(machine._context.level, execution, old, value)
             self.limits.changed(machine._context, execution, value)
             if old is None:
                 row = rows.ExecutionRow.unpack(value)

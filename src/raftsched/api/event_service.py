@@ -11,9 +11,9 @@ from collections.abc import AsyncIterator
 from raftsched.api import validate
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.grpc_types import RpcContext
+from raftsched.api.level_wait import require_level_2
 from raftsched.api.ports import Core
 from raftsched.api.unknown_fields import refuse_unknown_fields
-from raftsched.model import levels
 from raftsched.model.errors import (
     FeedPositionLost,
     InvalidField,
@@ -28,9 +28,9 @@ from raftsched.model.errors import (
 from raftsched.state.queries.feed import FeedFilter, check_position, read_batch
 from raftsched.state.queries.jobs import DEFAULT_NAME
 from raftsched.store import keys
-from raftsched.store.environment import View, level_of
+from raftsched.store.environment import View
 from raftsched.store.feed_rows import FeedHead
-from raftsched.v1 import alert_pb2, cluster_pb2, event_pb2, event_pb2_grpc, job_pb2
+from raftsched.v1 import cluster_pb2, event_pb2, event_pb2_grpc, job_pb2
 
 MAX_STREAMS = 1_000
 MAX_FILTER_JOBS = 1_000
@@ -100,10 +100,10 @@ class EventService(event_pb2_grpc.EventServiceServicer):
         """The stream's first position and its filter."""
         if not self._has_leader():
             raise NoQuorum()
+        await require_level_2(self._gate, context)
         # Only the quorum can tell a node that is behind from a position that the cluster never reached.
         await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
         with self._core.store.read() as view:
-            levels.require(levels.LEVEL_2, level_of(view), field="events")
             return _first_position(view, request), _resolved(view, request)
 
 
@@ -165,23 +165,13 @@ def _check_filter(wanted: event_pb2.EventFilter) -> None:
     for event_type in set(wanted.types):
         if not event_type or event_type not in event_pb2.EventType.values():
             raise InvalidField(f"{event_type} is not an EventType such as JOB_CREATED", field="filter.types")
-    check_source(wanted, "filter")
+    validate.check_source(wanted, "filter")
     if len(wanted.job_ids) + len(wanted.job_names) > MAX_FILTER_JOBS:
         raise InvalidField(f"at most {MAX_FILTER_JOBS:,} jobs are allowed", field="filter.job_ids")
     for job in wanted.job_ids:
         validate.check_id(job, "filter.job_ids")
     for name in wanted.job_names:
         validate.check_job_name(name, "filter.job_names")
-
-
-def check_source(message: event_pb2.EventFilter | alert_pb2.AlertRule, field: str) -> None:
-    """Raises InvalidField for a namespace, queue or handler that no job can have."""
-    if message.namespace:
-        validate.check_namespace(message.namespace, f"{field}.namespace")
-    if message.queue:
-        validate.check_queue(message.queue, f"{field}.queue")
-    if message.handler:
-        validate.check_handler(message.handler, f"{field}.handler")
 
 
 def _resolved(view: View, request: event_pb2.WatchEventsRequest) -> FeedFilter:

@@ -45,6 +45,7 @@ class Listing(IntEnum):
     WORKERS = 25
     CLOCK_CHANGES = 26
     BACKFILLS = 30
+    ALERTS = 130
 
 
 class PagedRequest(Protocol):

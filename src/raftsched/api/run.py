@@ -14,6 +14,8 @@ from dataclasses import replace
 import grpc
 import lmdb
 
+from raftsched.api.alerts.courier import Courier
+from raftsched.api.alerts.sender import Sender
 from raftsched.api.http.listener import open_listener
 from raftsched.api.http.server import HttpServer
 from raftsched.api.server import ApiServer, Service
@@ -93,8 +95,10 @@ class Node:
             ),
             credentials=_server_credentials(config.tls),
             wall_ms=self._core.wall_ms,
+            alerts=config.alerts,
         )
         http = HttpServer(self._core, server, config, listener) if listener else None
+        deliveries = asyncio.create_task(self._deliver_alerts())
         try:
             await server.start()
             if http:
@@ -105,6 +109,7 @@ class Node:
             health.cancel()
             await self._drain(server, http, peers)
         finally:
+            deliveries.cancel()
             if http:
                 await http.stop()
             peers.stop()
@@ -126,6 +131,13 @@ class Node:
         await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
         for wait in waits:
             wait.cancel()
+
+    async def _deliver_alerts(self) -> None:
+        config, core = self._config, self._core
+        sender = Sender(config.alerts, config.cluster_id)
+        courier = Courier(core, sender, node_id=config.node_id, leads=lambda: core.is_leader, wall_ms=core.wall_ms)
+        core.on_outbox = courier.wake
+        await courier.run()
 
     async def _follow_health(self, server: ApiServer) -> None:
         while True:

@@ -10,6 +10,7 @@ import grpc
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection
 
+from raftsched.api.alerts.service import AlertService
 from raftsched.api.audit.service import AuditService
 from raftsched.api.backfill_service import BackfillService
 from raftsched.api.bulk_service import BulkService
@@ -28,7 +29,10 @@ from raftsched.api.limit_service import LimitService
 from raftsched.api.ports import Core
 from raftsched.api.queue_service import QueueService
 from raftsched.api.workflow_service import WorkflowService
+from raftsched.node.alerts.settings import AlertSettings
 from raftsched.v1 import (
+    alert_pb2,
+    alert_pb2_grpc,
     apply_pb2,
     apply_pb2_grpc,
     audit_pb2,
@@ -113,6 +117,7 @@ class ApiServer:
         services: Sequence[Service] = (),
         credentials: grpc.ServerCredentials | None = None,
         wall_ms: Callable[[], int] = system_wall_ms,
+        alerts: AlertSettings | None = None,
     ) -> None:
         """`listen` is "host:port", port 0 for any free one. `services` are served beside the public ones of this
         package. Without `credentials` connections are not encrypted. `wall_ms` is what "now" means in a request.
@@ -125,7 +130,7 @@ class ApiServer:
         self._server = grpc.aio.server(
             interceptors=[self.interceptor], options=SERVER_OPTIONS, maximum_concurrent_rpcs=MAX_RPCS
         )
-        self.services = (*_public_services(core, wall_ms), *services)
+        self.services = (*_public_services(core, wall_ms, alerts or AlertSettings()), *services)
         for service in self.services:
             service.add_to(self._server)
         self._health_names = ("", *(service.full_name for service in self.services))
@@ -174,7 +179,7 @@ class ApiServer:
         await self._server.stop(grace_s)
 
 
-def _public_services(core: Core, wall_ms: Callable[[], int]) -> tuple[Service, ...]:
+def _public_services(core: Core, wall_ms: Callable[[], int], alerts: AlertSettings) -> tuple[Service, ...]:
     gate = CoreGate(core)
     table = (
         (job_pb2, job_pb2_grpc.add_JobServiceServicer_to_server, JobService(gate, wall_ms)),
@@ -188,6 +193,7 @@ def _public_services(core: Core, wall_ms: Callable[[], int]) -> tuple[Service, .
         (forecast_pb2, forecast_pb2_grpc.add_ForecastServiceServicer_to_server, ForecastService(gate, wall_ms)),
         (queue_pb2, queue_pb2_grpc.add_QueueServiceServicer_to_server, QueueService(gate, wall_ms)),
         (bulk_pb2, bulk_pb2_grpc.add_BulkServiceServicer_to_server, BulkService(gate)),
+        (alert_pb2, alert_pb2_grpc.add_AlertServiceServicer_to_server, AlertService(gate, alerts)),
         (event_pb2, event_pb2_grpc.add_EventServiceServicer_to_server, EventService(gate)),
         (dedup_pb2, dedup_pb2_grpc.add_DedupServiceServicer_to_server, DedupService(gate)),
         (backfill_pb2, backfill_pb2_grpc.add_BackfillServiceServicer_to_server, BackfillService(gate, wall_ms)),

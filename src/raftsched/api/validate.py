@@ -10,7 +10,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField, ProtocolViolation
-from raftsched.v1 import worker_pb2
+from raftsched.v1 import alert_pb2, event_pb2, worker_pb2
 
 _NAMESPACE = re.compile(rf"[a-z0-9-]{{1,{limits.NAMESPACE_MAX_LENGTH}}}")
 _QUEUE = re.compile(rf"[a-z0-9._-]{{1,{limits.QUEUE_MAX_LENGTH}}}")
@@ -51,6 +51,16 @@ def check_handler(handler: str, field: str = "handler") -> None:
         raise InvalidField(
             f"1–{limits.HANDLER_MAX_LENGTH} characters of A–Z, a–z, 0–9, _ . : / and - are allowed", field=field
         )
+
+
+def check_source(message: event_pb2.EventFilter | alert_pb2.AlertRule, field: str) -> None:
+    """Raises InvalidField for a namespace, queue or handler that no job can have."""
+    if message.namespace:
+        check_namespace(message.namespace, f"{field}.namespace")
+    if message.queue:
+        check_queue(message.queue, f"{field}.queue")
+    if message.handler:
+        check_handler(message.handler, f"{field}.handler")
 
 
 def check_node_name(name: str, field: str) -> None:

@@ -39,7 +39,16 @@ _LOOK_EVERY_S = 0.3
     "--worker", "application", metavar="MODULE:APP", help="Also run a worker with these handlers; see raftsched worker."
 )
 @click.option("--shell", is_flag=True, help="Also run a worker that runs shell commands; see raftsched worker --shell.")
-def dev(folder: Path, count: str, base_port: int, application: str | None, shell: bool) -> None:
+@click.option(
+    "--allow-webhook",
+    "webhooks",
+    multiple=True,
+    metavar="URL",
+    help="Let alerts be posted to this URL and the paths below it; repeat for several.",
+)
+def dev(
+    folder: Path, count: str, base_port: int, application: str | None, shell: bool, webhooks: tuple[str, ...]
+) -> None:
     """Run a whole cluster on this machine, until Ctrl-C.
 
     Each node and worker is a separate process with its own log file. Ctrl-C drains the workers and then the nodes; a
@@ -57,7 +66,8 @@ def dev(folder: Path, count: str, base_port: int, application: str | None, shell
             raise Failure("--base-port leaves no room for all nodes", exit_code=USAGE)
         try:
             folder.mkdir(parents=True, exist_ok=True)
-            cluster = LocalCluster(folder.resolve(), range(base_port, base_port + int(count)), "dev")
+            options = [f"--allow-webhook={url}" for url in webhooks]
+            cluster = LocalCluster(folder.resolve(), range(base_port, base_port + int(count)), "dev", options)
         except OSError as error:
             raise Failure(
                 f"{error.filename or folder}: {error.strerror}",

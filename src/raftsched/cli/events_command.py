@@ -6,6 +6,7 @@ import click
 
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.failures import EXIT_CODES_HELP
+from raftsched.cli.filter_options import id_or_name
 from raftsched.cli.output import document, harmless
 from raftsched.cli.values import GIVEN, WholeNumber, any_of
 from raftsched.client import Event, EventType
@@ -61,7 +62,7 @@ def events(
             namespace=namespace or "",
             queue=queue or "",
             handler=handler or "",
-            jobs=[int(job) if job.isascii() and job.isdigit() else job for job in jobs],
+            jobs=[id_or_name(job) for job in jobs],
         ):
             if batch:
                 click.echo("\n".join(json.dumps(document(one)) if connection.as_json else _line(one) for one in batch))

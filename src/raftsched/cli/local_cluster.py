@@ -41,14 +41,14 @@ class LocalCluster:
     Leaving the `with` block kills what still runs: everything confirmed is on disk. `stop` ends it the proper way.
     """
 
-    def __init__(self, folder: Path, ports: Sequence[int], name: str) -> None:
+    def __init__(self, folder: Path, ports: Sequence[int], name: str, node_options: Sequence[str] = ()) -> None:
         self.folder = folder
         self._cluster_id = _cluster_id(folder, name)
         self.addresses = {number: f"127.0.0.1:{port}" for number, port in enumerate(ports, start=1)}
         self.nodes = {
             number: Child(
                 f"node {number}",
-                node_arguments(number, self.addresses, folder / f"node-{number}", self._cluster_id),
+                [*node_arguments(number, self.addresses, folder / f"node-{number}", self._cluster_id), *node_options],
                 folder / "logs" / f"node-{number}.log",
             )
             for number in self.addresses

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import click
 
+from raftsched.cli.alert_commands import alert
 from raftsched.cli.apply.command import apply
 from raftsched.cli.audit_command import audit
 from raftsched.cli.backfill_commands import backfill
@@ -114,6 +115,7 @@ for command in (
     audit,
     limit,
     events,
+    alert,
     crontab,
     cluster,
     repair,

@@ -76,6 +76,15 @@ _PATH = HomePath(path_type=Path)
 @http_options
 @click.option("--log-format", type=Word(LOG_FORMATS), help="Format of log lines.  [default: text]")
 @click.option("--log-level", type=Word(LOG_LEVELS), help="Lowest level to log.  [default: info]")
+@click.option(
+    "--allow-webhook",
+    "allow_webhooks",
+    cls=ListOption,
+    multiple=True,
+    envvar="RAFTSCHED_ALLOW_WEBHOOK",
+    metavar="URL",
+    help="Let alerts be posted to this URL and the paths below it; repeat for several.",
+)
 def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options: Any) -> None:
     """Run one node of a cluster, until SIGTERM or Ctrl-C.
 

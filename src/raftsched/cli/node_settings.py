@@ -11,6 +11,7 @@ from raftsched.cli.values import home_path, parse_address, parse_size, usual_wor
 from raftsched.model.durations import parse_duration_ms
 from raftsched.model.errors import InvalidField
 from raftsched.model.retention import RetentionSettings
+from raftsched.node.alerts.settings import SMTP_SECURITY, AlertSettings, SmtpSettings
 from raftsched.node.config import DEFAULT_CLUSTER_ID, NodeConfig, TlsFiles
 
 LOG_FORMATS = ("text", "json")
@@ -76,6 +77,9 @@ def node_config(settings: Mapping[str, Any]) -> NodeConfig:
             peers=dict(sorted(peers.items())),
             cluster_id=settings.get("cluster_id", DEFAULT_CLUSTER_ID),
             tls=_tls_files(settings),
+            alerts=AlertSettings(
+                allow_webhooks=tuple(settings.get("allow_webhooks", ())), **settings.get("alerts", {})
+            ),
             http=http_settings(settings),
             retention=RetentionSettings(**settings.get("retention", {})),
             **{name: settings[name] for name in _PASSED_ON if name in settings},
@@ -231,6 +235,36 @@ def _retention(key: str, value: Any, folder: Path) -> dict[str, Any]:
     return {key: settings}
 
 
+def _alerts(key: str, value: Any, folder: Path) -> dict[str, Any]:
+    readers: dict[str, _Reader] = {"allow_webhooks": _texts, "allow_emails": _texts, "authority": _path, "smtp": _smtp}
+    settings = _parts(key, value, folder, readers | {"queue_stalled_after": _duration, "certificate_notice": _duration})
+    if "authority" in settings and not settings["authority"].is_file():
+        raise ValueError(f"{key}.authority: there is no file {settings['authority']}")
+    settings["allow_emails"] = tuple(settings.get("allow_emails", ()))
+    return {"allow_webhooks": settings.pop("allow_webhooks", ()), key: settings}
+
+
+def _smtp(key: str, value: Any, folder: Path) -> dict[str, Any]:
+    readers: dict[str, _Reader] = {"server": _address, "sender": _text, "security": _choice(*SMTP_SECURITY)}
+    settings = _parts(key, value, folder, readers | {"user": _text, "password_file": _path})
+    if not {"server", "sender"} <= settings.keys():
+        raise ValueError(f'[{key}] needs server = "HOST:PORT" and sender = "ADDRESS"')
+    if path := settings.pop("password_file", None):
+        content = _with_key(f"{key}.password_file", lambda name: read_file(Path(name), max_mib=1), str(path))
+        settings["password"] = decoded(content).rstrip("\r\n")
+    try:
+        return {key: SmtpSettings(**settings)}
+    except InvalidField as error:
+        raise ValueError(f"{error.field} {error.message}") from None
+
+
+def _parts(key: str, value: Any, folder: Path, readers: Mapping[str, _Reader]) -> dict[str, Any]:
+    """Reads a table, with a reader for each of its keys."""
+    _check_table(key, value, [*readers])
+    found = (readers[part](f"{key}.{part}", one, folder) for part, one in value.items())
+    return {name.removeprefix(f"{key}."): one for settings in found for name, one in settings.items()}
+
+
 def _upgrade(key: str, value: Any, folder: Path) -> dict[str, Any]:
     _check_table(key, value, ("hold", "alarm_after"))
     settings = {"upgrade_hold": _flag(f"{key}.hold", value.get("hold", False), folder)[f"{key}.hold"]}
@@ -273,5 +307,6 @@ _KEYS: dict[str, _Reader] = {
     "tls": _tls,
     "http": _http,
     "upgrade": _upgrade,
+    "alerts": _alerts,
     "retention": _retention,
 }

@@ -21,6 +21,7 @@ from raftsched.client.alerts import (
     AlertRule,
     DeliveryAttempt,
     DeliveryState,
+    new_webhook_secret,
 )
 from raftsched.client.async_client import Client
 from raftsched.client.audit import AuditChange, AuditRecord, Caller, CallerProof
@@ -46,6 +47,8 @@ from raftsched.client.errors import (
     CalendarInUse,
     CalendarNotFound,
     CannotCallHere,
+    ChannelInUse,
+    ChannelNotFound,
     ClientClosed,
     DeadlineExceeded,
     DependencyCycle,
@@ -176,6 +179,8 @@ __all__ = [
     "CallerProof",
     "CannotCallHere",
     "CatchUpPolicy",
+    "ChannelInUse",
+    "ChannelNotFound",
     "Client",
     "ClientClosed",
     "ClockChange",
@@ -300,4 +305,5 @@ __all__ = [
     "WorkflowSpec",
     "WorkflowState",
     "enable_tracing",
+    "new_webhook_secret",
 ]

@@ -1,5 +1,7 @@
 """Alerts, their rules, channels and deliveries, as the client returns them."""
 
+import base64
+import secrets
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta
@@ -116,6 +118,11 @@ class AlertDelivery:
     attempt_count: int
     attempts: tuple[DeliveryAttempt, ...]
     retry_time: datetime | None
+
+
+def new_webhook_secret() -> str:
+    """A random secret for a webhook, in the form of Standard Webhooks."""
+    return "whsec_" + base64.b64encode(secrets.token_bytes(32)).decode()
 
 
 def skip_reason_value(number: int) -> SkipReason:

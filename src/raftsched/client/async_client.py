@@ -9,6 +9,7 @@ import grpc
 
 from raftsched.client import tracing
 from raftsched.client.addresses import chosen_addresses
+from raftsched.client.alert_calls import AlertCalls
 from raftsched.client.audit import AuditCalls
 from raftsched.client.backfill_calls import BackfillCalls
 from raftsched.client.bulk_calls import BulkCalls
@@ -37,6 +38,7 @@ M = TypeVar("M")
 
 class Client(
     EventCalls,
+    AlertCalls,
     JobCalls,
     SearchCalls,
     EnsureCalls,

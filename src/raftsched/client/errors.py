@@ -232,6 +232,18 @@ class FeedPositionLost(RaftschedError):
     default_reason = "FEED_POSITION_LOST"
 
 
+class ChannelNotFound(RaftschedError):
+    """There is no such alert channel."""
+
+    default_reason = "CHANNEL_NOT_FOUND"
+
+
+class ChannelInUse(RaftschedError):
+    """An alert rule uses the channel."""
+
+    default_reason = "CHANNEL_IN_USE"
+
+
 class CalendarNotFound(RaftschedError):
     """There is no such calendar."""
 
@@ -356,6 +368,8 @@ _BY_REASON: dict[str, type[RaftschedError]] = {
         BackfillNotFound,
         BulkActionNotFound,
         FeedPositionLost,
+        ChannelNotFound,
+        ChannelInUse,
         CalendarNotFound,
         QueueNotFound,
         CalendarInUse,

@@ -57,7 +57,7 @@ class EventCalls(JobCalls):
         for job in [jobs] if isinstance(jobs, int | str) else jobs:
             # A name is looked up once, because it may belong to another job by the time the stream is opened again.
             if isinstance(job, str):
-                wanted.job_ids.append((await self.get_by_name(job, namespace=namespace or None, linearizable=True)).id)
+                wanted.job_ids.append((await self.get_by_name(job, namespace=namespace or "", linearizable=True)).id)
             else:
                 extend(wanted, "job_ids", [job], "jobs")
         while True:

@@ -12,6 +12,7 @@ class ClientPart:
     namespace: str
     _pool: ChannelPool
     _timeout_s: float
+    _index: int
 
     def _read(self, linearizable: bool) -> Any:
         raise NotImplementedError

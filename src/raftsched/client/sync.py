@@ -97,7 +97,7 @@ def _iterating(
     return call
 
 
-async def _next(pages: AsyncIterator[list[T]]) -> list[T] | None:
+async def _next(pages: AsyncIterator[Any]) -> Any:
     return await anext(pages, None)
 
 
@@ -180,6 +180,15 @@ class SyncClient:
     bulk_actions = _iterating(Client.bulk_actions)
     audit = _iterating(Client.audit)
     watch = _iterating(Client.watch, is_paged=False)
+    alerts = _iterating(Client.alerts)
+    put_alert_rule = _blocking(Client.put_alert_rule)
+    alert_rules = _iterating(Client.alert_rules)
+    delete_alert_rule = _blocking(Client.delete_alert_rule)
+    put_alert_channel = _blocking(Client.put_alert_channel)
+    alert_channels = _iterating(Client.alert_channels)
+    delete_alert_channel = _blocking(Client.delete_alert_channel)
+    test_alert_channel = _blocking(Client.test_alert_channel)
+    alert_deliveries = _iterating(Client.alert_deliveries)
     claim_key = _blocking(Client.claim_key)
     complete_key = _blocking(Client.complete_key)
     preview_backfill = _blocking(Client.preview_backfill)

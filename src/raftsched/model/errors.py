@@ -205,6 +205,20 @@ class FeedPositionLost(RaftschedError):
     reason = "FEED_POSITION_LOST"
 
 
+class ChannelNotFound(RaftschedError):
+    """There is no such alert channel."""
+
+    code = Code.NOT_FOUND
+    reason = "CHANNEL_NOT_FOUND"
+
+
+class ChannelInUse(RaftschedError):
+    """An alert rule uses the channel."""
+
+    code = Code.FAILED_PRECONDITION
+    reason = "CHANNEL_IN_USE"
+
+
 class CalendarNotFound(RaftschedError):
     """There is no such calendar."""
 

@@ -5,6 +5,7 @@ from pathlib import Path
 
 from raftsched.model.errors import InvalidField
 from raftsched.model.retention import RetentionSettings
+from raftsched.node.alerts.settings import AlertSettings
 from raftsched.node.http_settings import HttpSettings
 from raftsched.raft.peer_connection import NO_PORT, split_address
 
@@ -54,6 +55,7 @@ class NodeConfig:
     # The interval at which the cluster verifies itself; 0: never. The leader's setting counts.
     verify_every_ms: int = 7 * 24 * 3_600_000
     tls: TlsFiles | None = None
+    alerts: AlertSettings = field(default_factory=AlertSettings, kw_only=True)
     # Where this node reaches others' ports for nodes, if that is not where everybody does, as behind a forwarded port.
     routes: dict[int, str] = field(default_factory=dict, hash=False)
     http: HttpSettings = field(default_factory=HttpSettings)

@@ -78,6 +78,9 @@ class Core:
         self._leads = True
         self._stopping = False
         self._log_flushes = Series(DISK_BOUNDS_S)
+        # Called on the loop when this node begins to lead, and when the outbox of alerts changes while it leads.
+        self.on_outbox: Callable[[], None] | None = None
+        self._outbox_version: int | None = None
         self._commit_waiters: list[tuple[int, asyncio.Future[None]]] = []
         self._thread = threading.Thread(target=self._run, name="raftsched-core", daemon=True)
         self._opened: Future[None] = Future()
@@ -344,6 +347,7 @@ class Core:
         self._leads = self._engine.replica.is_leader
         self._answer_committed()
         self._follow_health()
+        self._follow_outbox()
         self._flush_to_loop()
 
     def _follow_health(self) -> None:
@@ -351,6 +355,13 @@ class Core:
         if health != self._health:
             self._health = health
             self.call_on_loop(self._loop_side.health_changed)
+
+    def _follow_outbox(self) -> None:
+        book = self.machine.alerts
+        version = book.outbox_version if self._leads and book.channels else None
+        if version not in (None, self._outbox_version) and self.on_outbox is not None:
+            self.call_on_loop(self.on_outbox)
+        self._outbox_version = version
 
     def _take_calls(self) -> None:
         self._peers.wait(self._wait_s if self._inbox.empty() else 0.0)

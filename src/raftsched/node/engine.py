@@ -19,6 +19,7 @@ from raftsched.internal.v1 import command_pb2, report_pb2
 from raftsched.model.errors import NodeDiverged, NodeDraining, NoQuorum
 from raftsched.model.levels import LEVEL_2, Release
 from raftsched.node import damage_note
+from raftsched.node.alerts.pump import AlertPump
 from raftsched.node.clock_keeper import ClockKeeper
 from raftsched.node.cluster_clock import ClusterClock
 from raftsched.node.config import NodeConfig
@@ -197,6 +198,7 @@ class Engine:
             transport=outside.transport,
             alarm_after_s=config.upgrade_alarm_after_ms / 1000,
         )
+        self._alerts = AlertPump(config, self.machine, self.submit, self.clock, self.view, self.disk_watch.refusal)
         self._clock_keeper = ClockKeeper(self.clock, self.machine, self.replica)
         self._reports = ReportSchedule(
             config.node_id, leader=lambda: self.replica.leader_id, send_alone=outside.transport.send_report
@@ -221,7 +223,7 @@ class Engine:
         self._follow_snapshots()
         self._follow_leadership()
         now_s = self.clock.monotonic()
-        waits += (self._upgrade.step(now_s), self._clock_keeper.step(now_s))
+        waits += (self._upgrade.step(now_s), self._clock_keeper.step(now_s), self._alerts.step(now_s))
         if not self._draining:
             waits.append(self._fire_pump.step())
             waits.append(self.lease_pump.step())

@@ -15,6 +15,7 @@ from raftsched.store import keys
 from raftsched.store.backup_file import BackupHeader, read_backup
 from raftsched.store.durable import sync_folder
 from raftsched.store.environment import Store, unusable
+from raftsched.store.feed_rows import META_FEED, FeedHead
 from raftsched.store.structure import check_structure
 
 # Callers still ask for the index that an earlier cluster told them last, and what handlers guard by fencing tokens,
@@ -83,13 +84,16 @@ def _make_new(folder: Path, header: BackupHeader, backup: Path) -> None:
     store = Store(folder)
     try:
         with store.read() as view:
-            state = view.state()
+            state, feed = view.state(), FeedHead.read(view)
         if (state.applied_index, state.applied_term, state.digest.hex()) != (header.index, header.term, header.digest):
             raise StoreCorrupt(f"{backup} is damaged: its state is not the one that its header tells of")
         for key in (keys.META_MEMBERSHIP, keys.META_SHARD_OWNERS):
             store.write.delete(key, db=store.tables.meta)
         state.applied_index = _new_index(state.applied_index)
         store.write.put(keys.META_STATE, state.pack(), db=store.tables.meta)
+        if store.write.get(META_FEED, db=store.tables.meta) is not None:
+            # Readers of the old feed may have seen changes that the backup lacks, so their positions are lost.
+            store.write.put(META_FEED, FeedHead(state.applied_index, feed.size_bytes).pack(), db=store.tables.meta)
         store.commit()
     finally:
         store.close()

@@ -9,6 +9,7 @@ from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.model.suspicion import is_suspect
 from raftsched.model.transitions import ExecutionState
+from raftsched.state.memory.alerts import AlertBook
 from raftsched.state.memory.catalog import Catalog
 from raftsched.state.memory.crews import Crews
 from raftsched.state.memory.ended_executions import EndedExecutions
@@ -57,6 +58,7 @@ class ApplyContext:
         self.suspects = Suspects(self.writer, self.catalog, self.queues, self.sessions, self.executions)
         self.ticks = TickTables(self.writer, self.catalog)
         self.graph = GraphWork(self.writer)
+        self.alerts = AlertBook(self.writer)
         self.refusals = Refusals(self.writer)
         # Keys of jobs that were cancelled while more executions than one command looks at might be unfinished.
         self.cancelling = self._load_jobs(keys.META_CANCELLING)

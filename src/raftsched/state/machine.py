@@ -22,7 +22,18 @@ from raftsched.model.errors import ClockUnsure, ImpossibleState, InvalidField, O
 from raftsched.model.handler_sets import ANY_HANDLER, HandlerSet
 from raftsched.model.retention import RetentionSettings
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.commands import announce, bulk, deadlines, dedup, ensure, retention, sweep, walks, workflows
+from raftsched.state.commands import (
+    alerts,
+    announce,
+    bulk,
+    deadlines,
+    dedup,
+    ensure,
+    retention,
+    sweep,
+    walks,
+    workflows,
+)
 from raftsched.state.commands.backfill import apply_cancel_backfill, apply_create_backfill
 from raftsched.state.commands.calendars import apply_delete_calendar, apply_put_calendar
 from raftsched.state.commands.cancel import apply_cancel_job
@@ -56,6 +67,7 @@ from raftsched.state.memory.tally import Tally
 from raftsched.state.memory.ticks import ScheduleNeed
 from raftsched.state.results import CancelNeedsWorker, Effects, Rejected, Repeated, Result
 from raftsched.state.rules import audit, census, due, due_lanes, graph, once, overlap, tallies
+from raftsched.state.rules.alerts.immediate import raise_and_resolve
 from raftsched.store import keys, meta_rows, rows
 from raftsched.store.environment import DAMAGE, Store, View
 from raftsched.store.rewind_rows import RewindRow
@@ -116,6 +128,13 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
         "name_handlers": apply_name_handlers,
         "pause_queue": apply_pause_queue,
         "resume_queue": apply_resume_queue,
+        "put_alert_rule": alerts.apply_put_rule,
+        "delete_alert_rule": alerts.apply_delete_rule,
+        "put_alert_channel": alerts.apply_put_channel,
+        "delete_alert_channel": alerts.apply_delete_channel,
+        "test_alert_channel": alerts.apply_test_channel,
+        "report_alerts": alerts.apply_report,
+        "record_delivery": alerts.apply_record_delivery,
         "relay_cancel": apply_relay_cancel,
         "sweep": sweep.apply_sweep,
     },
@@ -205,6 +224,7 @@ class Machine:
         self.ready_by_queue = ChainMap(with_suspects, ready) if with_suspects else ready
         self.shard_owners = context.shard_owners
         self.queues = context.queues
+        self.alerts, self.catalog = context.alerts, context.catalog
         self.sessions = context.sessions
         self.membership = context.membership
 
@@ -228,6 +248,7 @@ class Machine:
             self._advance_graphs()
         if context.feed.changes:
             census.follow_changes(context)
+            raise_and_resolve(context)
             context.feed.append(index, context.now_ms)
         writer = context.writer
         state = context.state

@@ -102,6 +102,7 @@ class Tables:
     execution_index: lmdb._Database
     queue_pauses: lmdb._Database
     feed: lmdb._Database
+    alerts: lmdb._Database
 
 
 TABLE_NAMES = tuple(field.name for field in fields(Tables))

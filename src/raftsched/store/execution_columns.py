@@ -35,7 +35,7 @@ _PROFILE = slice(12, 16)
 _SCHEDULED_AND_PROFILE = struct.Struct(">Q4xI")
 _HEAD = struct.Struct(">QB3x4s")
 # In a state.
-_FIRED_MS = slice(0, 8)
+FIRED_MS = slice(0, 8)
 _FAILURES = slice(8, 10)
 _SUSPICION_AT = 10
 _FAILURES_AND_LOST_LEASES = slice(8, 12)
@@ -150,7 +150,7 @@ class Segment:
 
     def span_ms(self, ended_by_ms: int = 0) -> tuple[int, int]:
         """Bounds on the latest time that each of these executions has recorded. `ended_by_ms` bounds their runs."""
-        earliest_ms = int.from_bytes(max(self.state[_FIRED_MS], self.state[LEASED_MS]))
+        earliest_ms = int.from_bytes(max(self.state[FIRED_MS], self.state[LEASED_MS]))
         return earliest_ms, max(earliest_ms, ended_by_ms or max(keys.unpack_ids(self.times)))
 
     def scheduled_and_profiles(self) -> tuple[list[int], list[int]]:

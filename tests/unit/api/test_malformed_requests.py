@@ -10,6 +10,7 @@ from google.protobuf.message import Message
 
 from raftsched.api.server import Service
 from raftsched.v1 import (
+    alert_pb2,
     apply_pb2,
     audit_pb2,
     backfill_pb2,
@@ -30,6 +31,7 @@ from raftsched.v1 import (
 from tests.unit.api.support import Api, refused, running_api
 
 FILES = (
+    alert_pb2,
     apply_pb2,
     audit_pb2,
     backfill_pb2,

@@ -5,10 +5,11 @@ import lmdb
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model.errors import StoreCorrupt
+from raftsched.model.errors import FeedPositionLost, StoreCorrupt
 from raftsched.node.identity import NAME, RESTORING, Identity
 from raftsched.node.restore import restore
 from raftsched.state.machine import Machine
+from raftsched.state.queries.feed import check_position
 from raftsched.store import keys
 from raftsched.store.backup_file import backup_chunks, describe
 from raftsched.store.environment import Store
@@ -23,6 +24,7 @@ def applied(path: Path) -> Machine:
     members = command_pb2.Entry(now_ms=5, membership=command_pb2.Membership(members=NODES).SerializeToString())
     machine.apply_entry(1, 1, members.SerializeToString())
     commands = [
+        command_pb2.Command(set_level=command_pb2.SetLevel(level=2, release="0.2.0")),
         command_pb2.Command(assign_shards=command_pb2.AssignShards(owners=[2] * keys.SHARDS)),
         command_pb2.Command(open_session=command_pb2.OpenSession(worker="w", queues=["q"], ttl_ms=9_000)),
     ]
@@ -62,6 +64,15 @@ def test_a_restored_state_is_the_old_one_without_the_old_nodes(backup: Path, dat
     assert machine.membership == (0, b"")
     assert set(machine.shard_owners) == {0}
     assert len(machine.sessions) == 1
+    machine.close()
+
+
+def test_a_reader_of_the_old_feed_is_told_that_its_position_is_lost(backup: Path, data_dir: Path) -> None:
+    header = restore(backup, data_dir, OWNER)
+    machine = Machine(Store(data_dir / "state"), node_id=1)
+    check_position(machine.view(), machine.applied_index)
+    with pytest.raises(FeedPositionLost):
+        check_position(machine.view(), header.index + 1)
     machine.close()
 
 

@@ -7,11 +7,13 @@ from hypothesis.stateful import invariant, precondition, rule
 
 from raftsched.api.ensure.plans import Ground
 from raftsched.api.ensure.resources import plan_all
-from raftsched.internal.v1 import command_pb2
+from raftsched.internal.v1 import alerting_pb2, command_pb2
+from raftsched.model.alerts import IMMEDIATE_KINDS
 from raftsched.model.transitions import TERMINAL
 from raftsched.state.results import BulkActionCreated, Done
 from raftsched.store import keys, rows
 from raftsched.v1 import bulk_pb2, execution_pb2, job_pb2, limit_pb2
+from tests.unit.state.alert_support import put_channel, put_rule
 from tests.unit.state.any_order import QUEUES, AnyOrder
 from tests.unit.state.applications import drawn_application
 from tests.unit.state.support import CANCELLED, DEAD_LETTER, SUCCEEDED, create_command, profile
@@ -56,6 +58,12 @@ class AnyCommand(AnyOrder):
     """Jobs whose schedule was changed, or that are gone, are left out of the count of their ticks."""
 
     # --- callers ---
+
+    @rule(kind=st.sampled_from(IMMEDIATE_KINDS), queue=st.sampled_from(["", *QUEUES]), deletes=st.booleans())
+    def change_alert_rule(self, kind: int, queue: str, deletes: bool) -> None:
+        self.node.batch(put_channel(), put_rule(kind, name=f"r{kind}", queue=queue, channels=["ops"]))
+        if deletes:
+            self.node.do(alerting_pb2.DeleteAlertRule(namespace="default", name=f"r{kind}"))
 
     @rule(options=POLICIES, every_ms=st.sampled_from([1_000, 7_000]))
     def create_series(self, options: dict[str, object], every_ms: int) -> None:

@@ -7,14 +7,15 @@ jobs and their names (state/rules/audit.py).
 from collections.abc import Callable
 from typing import Any
 
+from raftsched.api.alerts.checks import without_secrets
 from raftsched.api.audit.changes import arguments, differences, fields_of, job_differences
 from raftsched.api.messages import timestamp
-from raftsched.internal.v1 import command_pb2
+from raftsched.internal.v1 import alerting_pb2, command_pb2
 from raftsched.state.queries.jobs import get_job
 from raftsched.store import keys
 from raftsched.store.calendar_rows import unpack_calendar
 from raftsched.store.environment import Store
-from raftsched.v1 import apply_pb2, bulk_pb2, calendar_pb2, limit_pb2
+from raftsched.v1 import alert_pb2, apply_pb2, bulk_pb2, calendar_pb2, limit_pb2
 from raftsched.v1.audit_pb2 import AuditChange, AuditRecord, Caller
 
 Describe = Callable[[Any, Store], AuditRecord]
@@ -120,6 +121,15 @@ def ensured_record(result: apply_pb2.Ensured, namespace: str) -> AuditRecord:
     return AuditRecord(action=f"{kind}.{deed}", namespace=namespace, name=result.name, changes=changes)
 
 
+def _alert_rule(put: alerting_pb2.PutAlertRule, _store: Store) -> AuditRecord:
+    rule = alert_pb2.AlertRule.FromString(put.rule)
+    return AuditRecord(namespace=rule.namespace, name=rule.name, changes=fields_of(rule, "namespace", "name"))
+
+
+def _alert_channel(put: alerting_pb2.PutAlertChannel, _store: Store) -> AuditRecord:
+    return AuditRecord(name=put.channel.name, changes=fields_of(without_secrets(put.channel), "name"))
+
+
 # By the name of the command's field in Command.op. Changes of the cluster itself are described in api/membership.py.
 ACTIONS: dict[str, tuple[str, Describe]] = {
     "create_jobs": ("job.create", _create),
@@ -144,6 +154,11 @@ ACTIONS: dict[str, tuple[str, Describe]] = {
     "delete_calendar": ("calendar.delete", _showing(name="name")),
     "pause_queue": ("queue.pause", _showing("note", name="queue")),
     "resume_queue": ("queue.resume", _showing(name="queue")),
+    "put_alert_rule": ("alert_rule.put", _alert_rule),
+    "delete_alert_rule": ("alert_rule.delete", _showing(name="name")),
+    "put_alert_channel": ("alert_channel.put", _alert_channel),
+    "delete_alert_channel": ("alert_channel.delete", _showing(name="name")),
+    "test_alert_channel": ("alert_channel.test", _showing(name="name")),
     "put_limit": ("limit.put", _limit),
     "delete_limit": ("limit.delete", _limit),
 }

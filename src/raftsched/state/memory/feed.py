@@ -132,7 +132,8 @@ class Feed:
                 raise ImpossibleState("the change feed has a size but no rows")
             key, oldest = cursor.item()
             self._writer.delete(table, key)
-            kept_after, size_bytes = keys.unpack_id(key), size_bytes - len(oldest) - _ROW_OVERHEAD_BYTES
+            kept_after = max(kept_after, keys.unpack_id(key))
+            size_bytes -= len(oldest) + _ROW_OVERHEAD_BYTES
         self._save(FeedHead(kept_after, size_bytes))
 
     def _save(self, head: FeedHead) -> None:

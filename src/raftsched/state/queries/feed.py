@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import cast
 
+from raftsched.model.alert_words import add_words
 from raftsched.model.errors import FeedPositionLost
 from raftsched.store import feed_rows, keys
 from raftsched.store.environment import View
@@ -89,6 +90,7 @@ def _add_event(
             event.ids.add(job_id=job, execution_id=execution, count=length)
     if block.alert:
         event.alert.ParseFromString(block.alert)
+        add_words(event.alert)
 
 
 def _ranges_among(block: Block, jobs: frozenset[int]) -> list[tuple[int, int, int]]:

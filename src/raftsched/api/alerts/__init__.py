@@ -1,0 +1,1 @@
+"""The alert service, and the delivery of alerts by webhook and e-mail."""

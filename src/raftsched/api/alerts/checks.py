@@ -1,0 +1,80 @@
+"""Checks the rules and channels that callers send."""
+
+import base64
+
+from yarl import URL
+
+from raftsched.api import validate
+from raftsched.model import alerts, limits
+from raftsched.model.errors import InvalidField
+from raftsched.node.alerts.settings import AlertSettings
+from raftsched.state.queries.jobs import DEFAULT_NAME
+from raftsched.v1 import alert_pb2, execution_pb2
+from raftsched.v1.alert_pb2 import AlertChannel, AlertRule
+
+# The key sizes that Standard Webhooks allows.
+_KEY_BYTES = range(24, 65)
+
+
+def checked_rule(given: AlertRule) -> AlertRule:
+    """The rule with its defaults filled in. Raises InvalidField."""
+    if len(given.labels) > limits.LABELS_MAX_COUNT:
+        raise InvalidField(f"at most {limits.LABELS_MAX_COUNT} labels are allowed", field="rule.labels")
+    for key, value in given.labels.items():
+        validate.check_label(key, value, "rule.labels")
+    validate.check_source(given, "rule")
+    if given.job_name:
+        validate.check_job_name(given.job_name, "rule.job_name")
+    if given.HasField("threshold"):
+        low_ms, high_ms = alerts.THRESHOLD_MIN_MS, alerts.THRESHOLD_MAX_MS
+        validate.duration_ms(given.threshold, "rule.threshold", low_ms=low_ms, high_ms=high_ms)
+    reasons = sorted(set(given.skip_reasons))
+    for reason in reasons:
+        if not reason or reason not in execution_pb2.SkipReason.values():
+            raise InvalidField(f"{reason} is not a SkipReason such as OVERLAP", field="rule.skip_reasons")
+    rule = AlertRule()
+    rule.CopyFrom(given)
+    rule.namespace = given.namespace or DEFAULT_NAME
+    rule.channels[:] = sorted(set(given.channels))
+    if rule.kind == alert_pb2.ALERT_KIND_SKIPPED:
+        rule.skip_reasons[:] = reasons or alerts.UNWANTED_SKIPS
+    if rule.kind == alert_pb2.ALERT_KIND_REPEATED_FAILURES:
+        rule.failures = given.failures or alerts.FAILURES_DEFAULT
+    alerts.check_rule(rule)
+    return rule
+
+
+def check_channel(channel: AlertChannel, settings: AlertSettings) -> None:
+    """Raises InvalidField, also for an address that this node's settings do not allow."""
+    alerts.check_name(channel.name, "channel.name")
+    if bool(channel.url) == bool(channel.email):
+        raise InvalidField("needs either a url or an email", field="channel")
+    if channel.url:
+        settings.allowed_url(channel.url)
+        signing_key(channel.secret)
+    elif channel.secret:
+        raise InvalidField("only webhooks are signed; leave it unset", field="channel.secret")
+    else:
+        settings.server_for(channel.email)
+
+
+def signing_key(secret: str) -> bytes:
+    """The key in a webhook's secret. Raises InvalidField."""
+    encoded = secret.removeprefix("whsec_")
+    wrong = InvalidField(
+        'must be "whsec_" and the base64 of 24 to 64 random bytes, such as whsec_$(openssl rand -base64 32)',
+        field="channel.secret",
+    )
+    try:
+        key = base64.b64decode(encoded + "=" * (-len(encoded) % 4), validate=True)
+    except ValueError:
+        raise wrong from None
+    if len(key) not in _KEY_BYTES:
+        raise wrong
+    return key
+
+
+def without_secrets(channel: AlertChannel) -> AlertChannel:
+    """The channel as answers and the audit show it: without its secret, and without the path of its URL."""
+    origin = str(URL(channel.url).origin()) if channel.url else ""
+    return AlertChannel(name=channel.name, url=origin, email=channel.email, cluster_alarms=channel.cluster_alarms)

@@ -1,0 +1,187 @@
+"""AlertService: alerts, their rules, and the channels that deliver them."""
+
+import asyncio
+import secrets
+from collections.abc import Callable, Iterator
+from typing import Any, TypeVar
+
+from raftsched.api import validate
+from raftsched.api.alerts.checks import check_channel, checked_rule, without_secrets
+from raftsched.api.core_gate import CoreGate
+from raftsched.api.grpc_types import RpcContext
+from raftsched.api.level_wait import require_level_2
+from raftsched.api.once import once
+from raftsched.api.paging import Listing, Paging, decode_text_token, encode_text_token, page_size
+from raftsched.api.unknown_fields import refuse_unknown_fields
+from raftsched.internal.v1 import alerting_pb2
+from raftsched.internal.v1.command_pb2 import Command
+from raftsched.model import alerts
+from raftsched.model.alert_words import add_words
+from raftsched.model.errors import ChannelNotFound
+from raftsched.node.alerts.settings import AlertSettings
+from raftsched.state.queries.alerts import decode_delivery, get_channel, page_of
+from raftsched.state.queries.jobs import DEFAULT_NAME
+from raftsched.store import alert_rows, keys
+from raftsched.store.environment import View
+from raftsched.v1 import alert_pb2, alert_pb2_grpc
+from raftsched.v1.alert_pb2 import Alert, AlertChannel, AlertRule
+
+T = TypeVar("T")
+Rows = Iterator[tuple[bytes, bytes]]
+
+
+class AlertService(alert_pb2_grpc.AlertServiceServicer):
+    """One per server."""
+
+    def __init__(self, gate: CoreGate, settings: AlertSettings) -> None:
+        self._gate = gate
+        self._settings = settings
+
+    async def ListAlerts(
+        self, request: alert_pb2.ListAlertsRequest, context: RpcContext
+    ) -> alert_pb2.ListAlertsResponse:
+        refuse_unknown_fields(request)
+        validate.check_namespace(request.namespace or DEFAULT_NAME)
+        scope = repr((request.resolved, request.namespace, request.job_id, request.job_name)).encode()
+        paging = Paging(request, Listing.ALERTS, scope)
+
+        def walk(view: View) -> Rows:
+            if request.resolved:
+                return alert_rows.walk_back(view, alert_rows.RESOLVED, paging.position or keys.MAX_ID)
+            return alert_rows.walk(view, alert_rows.OPEN, keys.pack_id(paging.position or 0))
+
+        def decode(value: bytes) -> Alert | None:
+            alert = Alert.FromString(value)
+            return add_words(alert) if _matches(request, alert) else None
+
+        found, last, index = await self._page(request, context, walk, decode)
+        if not request.resolved and not request.page_token and (known := await self._gate.core.status()).is_cut_off:
+            alarm = Alert(
+                kind=alert_pb2.ALERT_KIND_NO_QUORUM, node=known.node_id, raise_time=alerts.stamp(known.now_ms)
+            )
+            alarm.message = f"Node {known.node_id} cannot reach a majority of the nodes."
+            if _matches(request, alarm):
+                found.insert(0, add_words(alarm))
+        token = paging.token(alert_rows.number_of(last) if last else None)
+        return alert_pb2.ListAlertsResponse(alerts=found, next_page_token=token, index=index)
+
+    async def PutAlertRule(
+        self, request: alert_pb2.PutAlertRuleRequest, context: RpcContext
+    ) -> alert_pb2.PutAlertRuleResponse:
+        rule = checked_rule(request.rule)
+        refuse_unknown_fields(request)
+        put = alerting_pb2.PutAlertRule(rule=rule.SerializeToString(deterministic=True))
+        command = Command(put_alert_rule=put, once=once(request, "alert rule", rule.namespace, rule.name))
+        return alert_pb2.PutAlertRuleResponse(rule=rule, index=await self._change(command, context))
+
+    async def ListAlertRules(
+        self, request: alert_pb2.ListAlertRulesRequest, context: RpcContext
+    ) -> alert_pb2.ListAlertRulesResponse:
+        refuse_unknown_fields(request)
+        validate.check_namespace(request.namespace or DEFAULT_NAME)
+        prefix = alert_rows.rule(request.namespace, "") if request.namespace else alert_rows.RULES
+        found, token, index = await self._page_by_name(request, context, prefix, AlertRule.FromString)
+        return alert_pb2.ListAlertRulesResponse(rules=found, next_page_token=token, index=index)
+
+    async def DeleteAlertRule(
+        self, request: alert_pb2.DeleteAlertRuleRequest, context: RpcContext
+    ) -> alert_pb2.DeleteAlertRuleResponse:
+        refuse_unknown_fields(request)
+        delete = alerting_pb2.DeleteAlertRule(namespace=request.namespace or DEFAULT_NAME, name=request.name)
+        validate.check_namespace(delete.namespace)
+        alerts.check_name(delete.name, "name")
+        command = Command(delete_alert_rule=delete, once=once(request, "alert rule", delete.namespace, delete.name))
+        return alert_pb2.DeleteAlertRuleResponse(index=await self._change(command, context))
+
+    async def PutAlertChannel(
+        self, request: alert_pb2.PutAlertChannelRequest, context: RpcContext
+    ) -> alert_pb2.PutAlertChannelResponse:
+        refuse_unknown_fields(request)
+        check_channel(request.channel, self._settings)
+        put = alerting_pb2.PutAlertChannel(channel=request.channel)
+        command = Command(put_alert_channel=put, once=once(request, "alert channel", request.channel.name))
+        index = await self._change(command, context)
+        return alert_pb2.PutAlertChannelResponse(channel=without_secrets(request.channel), index=index)
+
+    async def ListAlertChannels(
+        self, request: alert_pb2.ListAlertChannelsRequest, context: RpcContext
+    ) -> alert_pb2.ListAlertChannelsResponse:
+        refuse_unknown_fields(request)
+        found, token, index = await self._page_by_name(
+            request, context, alert_rows.CHANNELS, lambda value: without_secrets(AlertChannel.FromString(value))
+        )
+        return alert_pb2.ListAlertChannelsResponse(channels=found, next_page_token=token, index=index)
+
+    async def DeleteAlertChannel(
+        self, request: alert_pb2.DeleteAlertChannelRequest, context: RpcContext
+    ) -> alert_pb2.DeleteAlertChannelResponse:
+        refuse_unknown_fields(request)
+        alerts.check_name(request.name, "name")
+        delete = alerting_pb2.DeleteAlertChannel(name=request.name)
+        command = Command(delete_alert_channel=delete, once=once(request, "alert channel", request.name))
+        return alert_pb2.DeleteAlertChannelResponse(index=await self._change(command, context))
+
+    async def TestAlertChannel(
+        self, request: alert_pb2.TestAlertChannelRequest, context: RpcContext
+    ) -> alert_pb2.TestAlertChannelResponse:
+        refuse_unknown_fields(request)
+        alerts.check_name(request.name, "name")
+        # A repeated request is answered with the same id.
+        message_id = alert_rows.message_id(request.name, request.request_id.encode() or secrets.token_bytes())
+        test = alerting_pb2.TestAlertChannel(name=request.name, message_id=message_id)
+        command = Command(test_alert_channel=test, once=once(request, "alert channel", request.name))
+        return alert_pb2.TestAlertChannelResponse(message_id=message_id, index=await self._change(command, context))
+
+    async def ListAlertDeliveries(
+        self, request: alert_pb2.ListAlertDeliveriesRequest, context: RpcContext
+    ) -> alert_pb2.ListAlertDeliveriesResponse:
+        refuse_unknown_fields(request)
+        alerts.check_name(request.channel, "channel")
+        prefix = alert_rows.deliveries_of(request.channel)
+        paging = Paging(request, Listing.ALERTS, prefix)
+
+        def walk(view: View) -> Rows:
+            if get_channel(view, request.channel) is None:
+                raise ChannelNotFound(f"There is no alert channel named {request.channel!r}.", field="channel")
+            return alert_rows.walk_back(view, prefix, paging.position or keys.MAX_ID)
+
+        found, last, index = await self._page(request, context, walk, decode_delivery)
+        token = paging.token(alert_rows.number_of(last) if last else None)
+        return alert_pb2.ListAlertDeliveriesResponse(deliveries=found, next_page_token=token, index=index)
+
+    async def _change(self, command: Command, context: RpcContext) -> int:
+        """Submits a command, and returns the index for its answer."""
+        await require_level_2(self._gate, context)
+        await self._gate.submit(command, context)
+        return self._gate.answered_index
+
+    async def _page(
+        self, request: Any, context: RpcContext, walk: Callable[[View], Rows], decode: Callable[[bytes], T | None]
+    ) -> tuple[list[T], bytes, int]:
+        """A page's items, the key of the last one if more follow, and the index."""
+        limit = page_size(request.page_size)
+        await self._gate.wait_readable(request.read, context)
+
+        def read() -> tuple[list[T], bytes, int]:
+            with self._gate.core.store.read() as view:
+                return *page_of(walk(view), decode, limit), view.state().applied_index
+
+        return await asyncio.to_thread(read)
+
+    async def _page_by_name(
+        self, request: Any, context: RpcContext, prefix: bytes, decode: Callable[[bytes], T]
+    ) -> tuple[list[T], str, int]:
+        """A page's items, its next token, and the index."""
+        after = decode_text_token(request.page_token, Listing.ALERTS, prefix).encode()
+        found, last, index = await self._page(
+            request, context, lambda view: alert_rows.walk(view, prefix, after), decode
+        )
+        return found, encode_text_token(Listing.ALERTS, prefix, last[len(prefix) :].decode()) if last else "", index
+
+
+def _matches(request: alert_pb2.ListAlertsRequest, alert: Alert) -> bool:
+    return (
+        (not alert.rule or request.namespace in ("", alert.namespace))
+        and request.job_id in (0, alert.job_id)
+        and request.job_name in ("", alert.job_name)
+    )

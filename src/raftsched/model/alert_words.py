@@ -1,0 +1,63 @@
+"""Puts alerts into words. The words are added when an alert is read, so they can change without a new level."""
+
+import shlex
+
+from raftsched.model.alerts import ms_of
+from raftsched.model.durations import format_duration
+from raftsched.v1 import alert_pb2, execution_pb2
+
+_SEE_RUN = "Read its attempts: raftsched execution get {execution}"
+_SEE_HISTORY = "See its history: raftsched job occurrences {job}"
+_ASK_WHY = "Ask why: raftsched why {job}"
+# The end of the message, and the next step.
+_OF_JOBS: dict[int, tuple[str, str]] = {
+    alert_pb2.ALERT_KIND_STARTS_LATE: ("started {span} late", "Check the workers and limits: raftsched queue list"),
+    alert_pb2.ALERT_KIND_NEVER_STARTED: ("has not started within {span} of its time", _ASK_WHY),
+    alert_pb2.ALERT_KIND_RUNS_TOO_LONG: (
+        "has been running for more than {span}",
+        "Check its worker, or stop it: raftsched execution cancel {execution}",
+    ),
+    alert_pb2.ALERT_KIND_SILENT: ("has not succeeded within {span} of its time", _ASK_WHY),
+    alert_pb2.ALERT_KIND_REPEATED_FAILURES: ("has failed {failures} in a row", _SEE_RUN),
+    alert_pb2.ALERT_KIND_DEAD_LETTER: (
+        "has a dead letter",
+        "Fix the cause, then run it again: raftsched dead-letter replay {execution}",
+    ),
+    alert_pb2.ALERT_KIND_SKIPPED: ("skipped an occurrence ({reason})", _SEE_HISTORY),
+}
+_MAKE_ROOM = "Make room on the disks of all nodes, or delete jobs that are no longer needed."
+_NEXT_STEPS_OF_ALARMS: dict[int, str] = {
+    alert_pb2.ALERT_KIND_QUEUE_STALLED: "Ask why: raftsched why --queue {queue}",
+    alert_pb2.ALERT_KIND_CERTIFICATE_EXPIRING: "Replace the certificate, then restart node {node}.",
+    alert_pb2.ALERT_KIND_DISK_FULL: _MAKE_ROOM,
+    alert_pb2.ALERT_KIND_NO_NEW_WORK: _MAKE_ROOM,
+    alert_pb2.ALERT_KIND_TOO_MANY_DEAD_LETTERS: "Replay or discard them. List them first: raftsched dead-letter list",
+    alert_pb2.ALERT_KIND_NODE_DOWN: "Start it again, or remove it if it is lost: raftsched cluster remove {node}",
+    alert_pb2.ALERT_KIND_NODE_BEHIND: "Upgrade that node, or remove it.",
+    alert_pb2.ALERT_KIND_CLOCK: "Check NTP on the nodes' machines.",
+    alert_pb2.ALERT_KIND_NO_QUORUM: "Start the nodes that are down, and check the network between them.",
+}
+
+
+def add_words(alert: alert_pb2.Alert) -> alert_pb2.Alert:
+    """Fills in the message and the next step of a stored alert, and returns it. An alarm brings its own message."""
+    if not alert.rule:
+        step = _NEXT_STEPS_OF_ALARMS.get(alert.kind, "See the cluster's status: raftsched cluster status")
+        alert.next_step = step.format(queue=shlex.quote(alert.queue), node=alert.node)
+    elif not alert.job_id:
+        alert.message = f"More jobs breach the rule {alert.rule} than can be reported one by one."
+        alert.next_step = "Look for a common cause: raftsched alert list"
+    else:
+        span_s = max(1, (ms_of(alert.raise_time) - ms_of(alert.since_time)) // 1000)
+        facts = {
+            "job": alert.job_id,
+            "execution": alert.execution_id,
+            "span": format_duration(span_s * 1000),
+            "failures": "1 attempt" if alert.failures == 1 else f"{alert.failures} attempts",
+            "reason": execution_pb2.SkipReason.Name(alert.skip_reason).removeprefix("SKIP_REASON_").lower(),
+        }
+        breach, step = _OF_JOBS[alert.kind]
+        job = alert.job_name or f"{alert.job_id} ({alert.handler})"
+        alert.message = f"Job {job} {breach.format_map(facts)}."
+        alert.next_step = step.format_map(facts)
+    return alert

@@ -1,0 +1,115 @@
+"""The limits of alerts, and the checks of rules that the API and the state machine share."""
+
+import re
+from typing import NamedTuple
+
+from google.protobuf.duration_pb2 import Duration
+from google.protobuf.timestamp_pb2 import Timestamp
+
+from raftsched.model import limits
+from raftsched.model.errors import InvalidField
+from raftsched.v1 import alert_pb2, execution_pb2
+
+RULES_MAX = 10_000
+CHANNELS_MAX = 1_000
+RULE_CHANNELS_MAX = 10
+THRESHOLD_MIN_MS = 1_000
+THRESHOLD_MAX_MS = 366 * limits.DAY_MS
+FAILURES_DEFAULT = 3
+FAILURES_MAX = 100
+ERROR_MAX_LENGTH = 300
+# Beyond any of these three limits, one summary alert stands for a rule's further jobs. One command may resolve all
+# open alerts of a rule, so their number also bounds its work.
+RAISED_PER_WINDOW = 100
+OPEN_PER_RULE = 200
+OPEN_IN_ALL = 20_000
+WINDOW_MS = 60_000
+RESOLVED_KEPT = 10_000
+DELIVERIES_KEPT = 5_000
+ATTEMPTS_KEPT = 5
+
+RAISED, RESOLVED, TEST = "alert.raised", "alert.resolved", "test"
+
+# A command causes these breaches, so the state machine raises them itself.
+IMMEDIATE_KINDS = (
+    alert_pb2.ALERT_KIND_STARTS_LATE,
+    alert_pb2.ALERT_KIND_REPEATED_FAILURES,
+    alert_pb2.ALERT_KIND_DEAD_LETTER,
+    alert_pb2.ALERT_KIND_SKIPPED,
+)
+# These breaches begin when nothing happens, so the leader looks for them.
+TIMED_KINDS = (alert_pb2.ALERT_KIND_NEVER_STARTED, alert_pb2.ALERT_KIND_RUNS_TOO_LONG, alert_pb2.ALERT_KIND_SILENT)
+UNWANTED_SKIPS = (
+    execution_pb2.SKIP_REASON_OVERLAP,
+    execution_pb2.SKIP_REASON_CATCH_UP,
+    execution_pb2.SKIP_REASON_START_DEADLINE,
+    execution_pb2.SKIP_REASON_UPSTREAM,
+)
+
+_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}")
+
+
+class Subject(NamedTuple):
+    """The thing that an alert is about. A subject has at most one open alert."""
+
+    kind: int
+    namespace: str = ""
+    rule: str = ""
+    job: int = 0
+    node: int = 0
+    queue: str = ""
+
+
+def subject_of(alert: alert_pb2.Alert) -> Subject:
+    if alert.rule:
+        return Subject(alert.kind, alert.namespace, alert.rule, alert.job_id)
+    return Subject(alert.kind, node=alert.node, queue=alert.queue)
+
+
+def stamp(time_ms: int) -> Timestamp:
+    return Timestamp(seconds=time_ms // 1000, nanos=time_ms % 1000 * 1_000_000)
+
+
+def ms_of(value: Timestamp | Duration) -> int:
+    """Unlike ToMilliseconds, this takes any value, so no command can make it raise."""
+    return value.seconds * 1000 + value.nanos // 1_000_000
+
+
+def kind_name(kind: int) -> str:
+    return alert_pb2.AlertKind.Name(kind).removeprefix("ALERT_KIND_")
+
+
+def check_name(name: str, field: str) -> None:
+    """Raises InvalidField unless the text can name a rule or a channel."""
+    if not _NAME.fullmatch(name):
+        raise InvalidField(
+            "must be 1–128 letters, digits, underscores, dots and hyphens, and not begin with the last two", field=field
+        )
+
+
+def check_rule(rule: alert_pb2.AlertRule) -> None:
+    """Raises InvalidField for a rule whose settings do not fit its kind."""
+    if not 0 < len(rule.namespace) <= limits.NAMESPACE_MAX_LENGTH:
+        raise InvalidField(f"must be 1–{limits.NAMESPACE_MAX_LENGTH} characters", field="rule.namespace")
+    check_name(rule.name, "rule.name")
+    kinds = sorted((*IMMEDIATE_KINDS, *TIMED_KINDS))
+    if rule.kind not in kinds:
+        raise InvalidField(f"must be one of {', '.join(map(kind_name, kinds))}", field="rule.kind")
+    for field, is_set, users in (
+        ("threshold", rule.HasField("threshold"), (alert_pb2.ALERT_KIND_STARTS_LATE, *TIMED_KINDS)),
+        ("failures", bool(rule.failures), (alert_pb2.ALERT_KIND_REPEATED_FAILURES,)),
+        ("skip_reasons", bool(rule.skip_reasons), (alert_pb2.ALERT_KIND_SKIPPED,)),
+    ):
+        if is_set != (rule.kind in users):
+            problem = "must be left out of" if is_set else "is required for"
+            raise InvalidField(f"{problem} a rule of the kind {kind_name(rule.kind)}", field=f"rule.{field}")
+    if rule.HasField("threshold") and not THRESHOLD_MIN_MS <= ms_of(rule.threshold) <= THRESHOLD_MAX_MS:
+        raise InvalidField("must be 1 second to 366 days", field="rule.threshold")
+    if rule.failures > FAILURES_MAX:
+        raise InvalidField(f"must be 1–{FAILURES_MAX}", field="rule.failures")
+    if rule.job_id and rule.job_name:
+        raise InvalidField("cannot be given together with job_id", field="rule.job_name")
+    if len(rule.channels) > RULE_CHANNELS_MAX:
+        raise InvalidField(f"at most {RULE_CHANNELS_MAX} are allowed", field="rule.channels")
+    for channel in rule.channels:
+        check_name(channel, "rule.channels")

@@ -1,0 +1,118 @@
+"""Compares the cluster's condition with its open alarms.
+
+Each node answers for its own disk and certificates. The leader answers for everything else.
+"""
+
+from collections.abc import Iterator, Sequence
+from datetime import UTC, datetime
+from itertools import islice
+
+from raftsched.dispatch.cluster_view import ClusterView
+from raftsched.internal.v1.alerting_pb2 import ReportAlerts
+from raftsched.model.alerts import Subject, subject_of
+from raftsched.model.durations import format_duration
+from raftsched.node.alerts.settings import AlertSettings
+from raftsched.node.certificates import CertificateExpiry
+from raftsched.state.machine import Machine
+from raftsched.v1 import alert_pb2
+from raftsched.v1.alert_pb2 import Alert
+
+MOST_STALLED_QUEUES = 100
+_QUEUES_A_LOOK = 1_000
+# These conditions raise their alarm only when they last, so that a restart or a late report raises none.
+PATIENCE_S: dict[int, float] = {alert_pb2.ALERT_KIND_NODE_DOWN: 60.0, alert_pb2.ALERT_KIND_CLOCK: 15.0}
+# A condition must be gone for this long. A new leader has heard the other nodes by then.
+SETTLE_S = 3.0
+_OWN_KINDS = (alert_pb2.ALERT_KIND_DISK_FULL, alert_pb2.ALERT_KIND_CERTIFICATE_EXPIRING)
+
+
+class AlarmWatch:
+    """Made anew for each term, and asked about once a second."""
+
+    def __init__(self, machine: Machine, settings: AlertSettings, certificates: Sequence[CertificateExpiry]) -> None:
+        self._machine = machine
+        self._settings = settings
+        self._certificates = certificates
+        # For each condition that differs from the open alarms: whether it holds, and since when.
+        self._differs_since_s: dict[tuple[Subject, bool], float] = {}
+        self._queues: Iterator[str] = iter(())
+
+    def look(self, view: ClusterView, report: ReportAlerts, *, takes_work: bool, now_ms: int, now_s: float) -> None:
+        """Adds the alarms to raise and to resolve to the report."""
+        found = list(self._of_this_node(view, now_ms))
+        if view.leader_id == view.node_id:
+            found += [*self._of_cluster(view, takes_work=takes_work), *self._stalled_queues(now_ms)]
+        present, alarms = {subject_of(alarm): alarm for alarm in found}, self._machine.alerts.alarms
+        differences = [(subject, True) for subject in present if subject not in alarms]
+        differences += [
+            (subject, False) for subject in alarms if subject not in present and _answers_for(view, subject)
+        ]
+        self._differs_since_s = {one: self._differs_since_s.get(one, now_s) for one in differences}
+        for (subject, holds), since_s in self._differs_since_s.items():
+            if holds and now_s - since_s >= PATIENCE_S.get(subject.kind, 0.0):
+                report.raised.append(present[subject])
+            elif not holds and now_s - since_s >= SETTLE_S:
+                report.resolved.append(alarms[subject].id)
+
+    def _of_this_node(self, view: ClusterView, now_ms: int) -> Iterator[Alert]:
+        node = view.node_id
+        if disk := view.full_disk:
+            message = (
+                f"The disk of node {node} has room for {disk.room >> 20:,} MiB; new work is refused when most nodes"
+                f" have less than {disk.reserve >> 20:,} MiB."
+            )
+            yield Alert(kind=alert_pb2.ALERT_KIND_DISK_FULL, node=node, message=message)
+        first = min(self._certificates, key=lambda one: one.expires_ms, default=None)
+        if first is not None and first.expires_ms - now_ms < self._settings.certificate_notice_ms:
+            expiry = datetime.fromtimestamp(first.expires_ms // 1000, UTC)
+            message = f"The {first.use} certificate of node {node} expires on {expiry:%Y-%m-%d at %H:%M} UTC."
+            yield Alert(kind=alert_pb2.ALERT_KIND_CERTIFICATE_EXPIRING, node=node, message=message)
+
+    def _of_cluster(self, view: ClusterView, *, takes_work: bool) -> Iterator[Alert]:
+        if not takes_work:
+            message = "The nodes' disks are nearly full, so new work is refused. Registered jobs go on."
+            yield Alert(kind=alert_pb2.ALERT_KIND_NO_NEW_WORK, message=message)
+        if 0 < view.dead_letter_quota < self._machine.counters.dead_letters:
+            message = f"There are more than {view.dead_letter_quota:,} dead letters."
+            yield Alert(kind=alert_pb2.ALERT_KIND_TOO_MANY_DEAD_LETTERS, message=message)
+        for peer in view.peers:
+            if not peer.connected:
+                message = f"Node {peer.node_id} at {peer.address} does not answer."
+                yield Alert(kind=alert_pb2.ALERT_KIND_NODE_DOWN, node=peer.node_id, message=message)
+        for kind, texts in (
+            (alert_pb2.ALERT_KIND_NODE_BEHIND, view.level.alarms),
+            (alert_pb2.ALERT_KIND_CLOCK, view.clock.alarms),
+        ):
+            if texts:
+                yield Alert(kind=kind, message=" ".join(f"{text[0].upper()}{text[1:]}." for text in texts))
+
+    def _stalled_queues(self, now_ms: int) -> Iterator[Alert]:
+        """Looks at the queues that have an alarm, and at some of the others in turn."""
+        limit_ms, queues = self._settings.queue_stalled_after_ms, self._machine.queues
+        if not limit_ms:
+            return
+        alarmed = {subject.queue: None for subject in self._machine.alerts.alarms if subject.queue}
+        others = list(islice(self._queues, _QUEUES_A_LOOK))
+        if not others:
+            self._queues = iter(list(queues.ready_since_ms))
+            others = list(islice(self._queues, _QUEUES_A_LOOK))
+        room = MOST_STALLED_QUEUES - len(alarmed)
+        for name in alarmed | dict.fromkeys(others):
+            stats = queues.stats(name, now_ms)
+            # An alarm ends at half the limit, so a queue that hovers around the limit raises only one.
+            if stats.pause or stats.oldest_ready_age_ms <= (limit_ms // 2 if name in alarmed else limit_ms):
+                continue
+            room -= name not in alarmed
+            if room < 0:
+                return
+            message = (
+                f"The queue {name} is stalled: an execution has waited for more than {format_duration(limit_ms)}"
+                f" (ready: {stats.ready:,}, workers: {stats.workers:,})."
+            )
+            yield Alert(kind=alert_pb2.ALERT_KIND_QUEUE_STALLED, queue=name, message=message)
+
+
+def _answers_for(view: ClusterView, subject: Subject) -> bool:
+    if subject.kind in _OWN_KINDS and any(peer.node_id == subject.node for peer in view.peers):
+        return subject.node == view.node_id
+    return view.leader_id == view.node_id

@@ -1,0 +1,183 @@
+"""The leader's search for jobs that breach a timed rule.
+
+It looks at every watched job once, and then again when the job's time runs out or the change feed names it. Each step
+does a bounded amount of work. When there is more to remember than it may hold, it forgets and plans another pass.
+"""
+
+import heapq
+import math
+from collections.abc import Iterator
+from itertools import islice
+from typing import NamedTuple
+
+from raftsched.internal.v1.alerting_pb2 import ReportAlerts
+from raftsched.model import alerts
+from raftsched.model.errors import FeedPositionLost
+from raftsched.state.machine import Machine
+from raftsched.state.memory.alerts import Rule, RuleGroup, rules_of_job
+from raftsched.state.queries.feed import rows_after
+from raftsched.state.queries.overdue import OverdueSearch, Since
+from raftsched.store import feed_rows, keys, rows
+
+# Work is counted in jobs passed over, of about 2 µs each. Timers, changes and the pass each get this much a step.
+STEP_WORK = 600
+_EXECUTION_WORK = 4
+_SEARCH_WORK = 10
+_FEED_BYTES_A_STEP = 16 << 10
+MOST_CHANGED = 20_000
+MOST_TIMERS = 50_000
+
+
+class _Timer(NamedTuple):
+    at_ms: int
+    # The last answer of OverdueSearch for each kind of rule.
+    known: dict[int, Since | None]
+
+
+class JobWatch:
+    """Made anew for each term, rewind of the clock and change of the timed rules."""
+
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+        self._book = machine.alerts
+        self._position = machine.applied_index
+        self._changed: dict[bytes, None] = {}
+        self._timers: dict[bytes, _Timer] = {}
+        # May also hold timers that have been replaced.
+        self._heap: list[tuple[int, bytes]] = []
+        self._pass: Iterator[bytes] | None = None
+        self._next_pass_ms: float = 0
+        # The rules for each profile, during one step.
+        self._groups: dict[bytes, list[RuleGroup]] = {}
+
+    def step(self, now_ms: int, report: ReportAlerts) -> bool:
+        """Adds its findings to the report. Returns whether work is left."""
+        self._groups.clear()
+        is_busy = self._read_feed()
+        if self._pass is None and now_ms >= self._next_pass_ms:
+            self._pass, self._next_pass_ms = self._watched_jobs(), math.inf
+        is_busy |= self._look_at_some(self._due_jobs(now_ms), now_ms, report)
+        is_busy |= self._look_at_some(self._changed_jobs(), now_ms, report)
+        if self._pass is not None and not self._look_at_some(self._pass, now_ms, report):
+            self._pass = None
+        # The report may be lost or dropped, so its jobs get another look.
+        for alert in [*report.raised, *(self._book.open[number] for number in report.resolved)]:
+            self._changed[keys.pack_id(alert.job_id)] = None
+        return is_busy or self._pass is not None or bool(self._changed)
+
+    def _read_feed(self) -> bool:
+        """Notes the jobs that have changed. Returns whether the feed has more."""
+        room_bytes = _FEED_BYTES_A_STEP
+        try:
+            for index, row in rows_after(self._machine.view(), self._position):
+                self._position = index
+                for block in feed_rows.blocks_of(row):
+                    if self._book.groups(alerts.TIMED_KINDS, block.source):
+                        self._changed.update(dict.fromkeys(keys.split_ids(block.jobs)))
+                if len(self._changed) > MOST_CHANGED:
+                    self._changed.clear()
+                    self._next_pass_ms = 0
+                    break
+                room_bytes -= len(row)
+                if room_bytes <= 0:
+                    return True
+        except FeedPositionLost:
+            self._next_pass_ms = 0
+        self._position = self._machine.applied_index
+        return False
+
+    def _changed_jobs(self) -> Iterator[bytes]:
+        for job_key in list(islice(self._changed, STEP_WORK)):
+            del self._changed[job_key]
+            yield job_key
+
+    def _due_jobs(self, now_ms: int) -> Iterator[bytes]:
+        while self._heap and self._heap[0][0] <= now_ms:
+            at_ms, job_key = heapq.heappop(self._heap)
+            is_current = job_key in self._timers and self._timers[job_key].at_ms == at_ms
+            yield job_key if is_current else keys.NO_JOB
+
+    def _watched_jobs(self) -> Iterator[bytes]:
+        """Jobs with open alerts, jobs that a rule names, and then all jobs if a rule names none.
+
+        The pass spans many transactions, so it keeps no cursor.
+        """
+        yield from list(self._book.by_job)
+        watches_unnamed = False
+        for rule in list(self._book.rules.values()):
+            message, view = rule.message, self._machine.view()
+            if message.kind in alerts.TIMED_KINDS and message.job_name:
+                yield view.get(view.tables.names, keys.job_name(message.namespace, message.job_name)) or keys.NO_JOB
+            else:
+                watches_unnamed |= message.kind in alerts.TIMED_KINDS and not message.job_id
+                yield keys.pack_id(message.job_id)
+        job_keys = [keys.NO_JOB]
+        while watches_unnamed and (job_keys := self._jobs_after(job_keys[-1])):
+            yield from job_keys
+
+    def _jobs_after(self, job_key: bytes) -> list[bytes]:
+        view = self._machine.view()
+        cursor = view.cursor(view.tables.jobs)
+        return list(islice(cursor.iternext(values=False), STEP_WORK)) if cursor.set_range(job_key + b"\0") else []
+
+    def _look_at_some(self, job_keys: Iterator[bytes], now_ms: int, report: ReportAlerts) -> bool:
+        """Returns whether the step's work ran out before the jobs did."""
+        view, work = self._machine.view(), 0
+        for job_key in job_keys:
+            job_row = view.get(view.tables.jobs, job_key)
+            if job_row and (rules := self._rules_of(job_key, job_row)):
+                search = OverdueSearch(view, self._machine.catalog, job_key, job_row)
+                self._judge(job_key, rules, search, now_ms, report)
+                work += _SEARCH_WORK * len(rules) + _EXECUTION_WORK * search.examined
+            else:
+                self._timers.pop(job_key, None)
+                work += 1
+            if work >= STEP_WORK:
+                return True
+        return False
+
+    def _rules_of(self, job_key: bytes, job_row: bytes) -> list[Rule]:
+        profile = job_row[rows.JOB_PROFILE]
+        if profile not in self._groups:
+            self._groups[profile] = self._book.groups(alerts.TIMED_KINDS, self._machine.catalog.profile(profile).source)
+        return rules_of_job(self._groups[profile], int.from_bytes(job_key), job_row) if self._groups[profile] else []
+
+    def _judge(
+        self, job_key: bytes, rules: list[Rule], search: OverdueSearch, now_ms: int, report: ReportAlerts
+    ) -> None:
+        job, timer = keys.unpack_id(job_key), self._timers.pop(job_key, None)
+        known = timer.known if timer else {}
+        next_looks_ms = []
+        for rule in rules:
+            message, alert = rule.message, rule.open.get(job)
+            before = Since(alerts.ms_of(alert.since_time), alert.execution_id) if alert else known.get(message.kind)
+            since = known[message.kind] = search.since(message.kind, before)
+            # A new leader's clock may be a little behind, which must not end a breach.
+            judged_ms = max(now_ms, before.time_ms + rule.threshold_ms) if alert and before else now_ms
+            if since is None or judged_ms < since.time_ms + rule.threshold_ms:
+                if alert is not None:
+                    report.resolved.append(alert.id)
+                if since is not None:
+                    next_looks_ms.append(since.time_ms + rule.threshold_ms)
+            elif alert is None:
+                next_looks_ms.append(now_ms + alerts.WINDOW_MS)
+                if not self._book.is_muted(rule, now_ms):
+                    facts = report.raised.add(namespace=message.namespace, rule=message.name, job_id=job)
+                    facts.execution_id = since.execution
+                    facts.since_time.CopyFrom(alerts.stamp(since.time_ms))
+        if not next_looks_ms:
+            return
+        if timer is not None and now_ms < timer.at_ms <= min(next_looks_ms):
+            self._timers[job_key] = timer
+        else:
+            self._set_timer(job_key, _Timer(min(next_looks_ms), known))
+
+    def _set_timer(self, job_key: bytes, timer: _Timer) -> None:
+        if len(self._timers) >= MOST_TIMERS:
+            self._next_pass_ms = min(self._next_pass_ms, timer.at_ms)
+            return
+        self._timers[job_key] = timer
+        heapq.heappush(self._heap, (timer.at_ms, job_key))
+        if len(self._heap) > len(self._timers) + MOST_TIMERS:
+            self._heap = [(kept.at_ms, key) for key, kept in self._timers.items()]
+            heapq.heapify(self._heap)

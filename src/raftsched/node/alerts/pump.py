@@ -1,0 +1,104 @@
+"""Runs a node's watches, and proposes their findings, one report at a time."""
+
+from collections.abc import Callable, Iterator
+from itertools import islice
+
+from raftsched.dispatch.cluster_view import ClusterView
+from raftsched.dispatch.ports import Clock, Submit
+from raftsched.internal.v1 import command_pb2
+from raftsched.internal.v1.alerting_pb2 import ReportAlerts
+from raftsched.model import alerts, levels
+from raftsched.node.alerts.alarm_watch import AlarmWatch
+from raftsched.node.alerts.job_watch import JobWatch
+from raftsched.node.certificates import certificate_expiries
+from raftsched.node.config import NodeConfig
+from raftsched.state.machine import Machine
+from raftsched.state.memory.alerts import AlertBook
+from raftsched.state.results import Result
+from raftsched.store import keys
+from raftsched.v1 import cluster_pb2
+
+# The engine steps at least once a second, so the pump adds no wake-ups to an idle node.
+LOOK_EVERY_S = 0.9
+BUSY_PAUSE_S = 0.05
+_SUMMARIES_A_REPORT = 100
+
+
+class AlertPump:
+    """Stepped on every node. `refusal` says why new work is refused, if it is."""
+
+    def __init__(
+        self,
+        config: NodeConfig,
+        machine: Machine,
+        submit: Submit,
+        clock: Clock,
+        view: Callable[[], ClusterView],
+        refusal: Callable[[], Exception | None],
+    ) -> None:
+        self._settings = config.alerts
+        self._certificates = certificate_expiries(config)
+        self._machine = machine
+        self._submit = submit
+        self._clock = clock
+        self._view = view
+        self._refusal = refusal
+        self._step_at_s = self._alarms_at_s = 0.0
+        self._is_busy = self._is_reporting = False
+        self._alarms = AlarmWatch(machine, self._settings, self._certificates)
+        self._jobs = JobWatch(machine)
+        # The circumstances for which the two watches were made.
+        self._alarms_term = 0
+        self._jobs_basis: tuple[object, ...] = ()
+
+    def step(self, now_s: float) -> float | None:
+        """Returns the seconds until its next step while it has work left."""
+        if self._is_reporting:
+            return None
+        if now_s >= self._step_at_s:
+            self._is_busy = False
+            if self._machine.level >= levels.LEVEL_2:
+                self._look(now_s)
+            self._step_at_s = now_s + (BUSY_PAUSE_S if self._is_busy else LOOK_EVERY_S)
+        return self._step_at_s - now_s if self._is_busy else None
+
+    def _look(self, now_s: float) -> None:
+        machine, view = self._machine, self._view()
+        if view.health != cluster_pb2.NODE_HEALTH_SERVING or machine.applied_term != view.term:
+            return
+        now_ms = self._clock.wall_ms()
+        leads = view.leader_id == view.node_id
+        report = ReportAlerts(seen_index=machine.applied_index, seen_term=view.term)
+        self._renew_watches(view.term)
+        if leads and any(machine.alerts.rule_counts[kind] for kind in alerts.TIMED_KINDS):
+            self._is_busy = self._jobs.step(now_ms, report)
+        if now_s >= self._alarms_at_s:
+            self._alarms_at_s = now_s + LOOK_EVERY_S
+            self._alarms.look(view, report, takes_work=self._refusal() is None, now_ms=now_ms, now_s=now_s)
+            if leads:
+                report.resolved.extend(islice(ended_summaries(machine.alerts, now_ms), _SUMMARIES_A_REPORT))
+        if findings := len(report.raised) + len(report.resolved):
+            self._is_reporting = True
+            self._submit(command_pb2.Command(report_alerts=report), findings, self._on_result)
+
+    def _renew_watches(self, term: int) -> None:
+        machine = self._machine
+        if term != self._alarms_term:
+            self._alarms_term, self._alarms = term, AlarmWatch(machine, self._settings, self._certificates)
+        basis = (term, machine.alerts, machine.alerts.timed_rules_version, machine.rewind.epoch, machine.rewind.phase)
+        if basis != self._jobs_basis:
+            self._jobs_basis, self._jobs = basis, JobWatch(machine)
+
+    def _on_result(self, _result: Result) -> None:
+        """The watches compare with the state again, so a report that failed needs no retry of its own."""
+        self._is_reporting = False
+
+
+def ended_summaries(book: AlertBook, now_ms: int) -> Iterator[int]:
+    """A summary is over when the alerts before it are, and a whole window has passed without filling up."""
+    for summary in book.by_job.get(keys.NO_JOB, {}).values():
+        rule = book.rule_of(summary)
+        if rule is None or book.is_full(rule, now_ms) or abs(now_ms - rule.filled_ms) < 2 * alerts.WINDOW_MS:
+            continue
+        if next(iter(rule.open.values())) is summary:
+            yield summary.id

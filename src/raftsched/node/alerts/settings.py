@@ -1,0 +1,106 @@
+"""The `[alerts]` settings of a node: the thresholds of alarms, and the addresses to which it may send."""
+
+import re
+from dataclasses import dataclass, field
+from pathlib import Path
+from urllib.parse import unquote
+
+from yarl import URL
+
+from raftsched.model.errors import InvalidField
+from raftsched.model.limits import DAY_MS
+
+SMTP_SECURITY = ("starttls", "tls", "none")
+URL_MAX_LENGTH = 2_048
+_DOMAIN = r"[A-Za-z0-9-]{1,63}(?:\.[A-Za-z0-9-]{1,63}){0,8}"
+# Without % and !, which some mail servers read as a route to another domain.
+_EMAIL = re.compile(rf"(?=.{{3,254}}$)[A-Za-z0-9_+'=-]+(?:\.[A-Za-z0-9_+'=-]+)*@{_DOMAIN}")
+
+
+def parse_url(text: str, field_name: str) -> URL:
+    """Reads a webhook's URL with the parser that sends to it. Raises InvalidField, without repeating the URL."""
+    wrong = InvalidField("must be a URL such as https://example.com/hooks/1, without a user name", field=field_name)
+    if len(text) > URL_MAX_LENGTH or not text.isprintable() or " " in text:
+        raise wrong
+    try:
+        url = URL(text)
+        if url.scheme not in ("http", "https") or not url.host or not url.port or "@" in url.raw_authority:
+            raise wrong
+    except ValueError:
+        raise wrong from None
+    # A receiver might resolve these to a path outside the allowed one.
+    if ".." in re.split(r"[/\\;]", unquote(url.path)):
+        raise InvalidField('must not have ".." in its path', field=field_name)
+    return url
+
+
+def check_email(address: str, field_name: str) -> None:
+    """Raises InvalidField."""
+    if not _EMAIL.fullmatch(address):
+        raise InvalidField("must be one plain address such as ops@example.com", field=field_name)
+
+
+@dataclass(frozen=True, slots=True)
+class SmtpSettings:
+    """The mail server, as "host:port". Raises InvalidField."""
+
+    server: str
+    sender: str
+    security: str = "starttls"
+    user: str = ""
+    password: str = field(default="", repr=False)
+
+    def __post_init__(self) -> None:
+        check_email(self.sender, "alerts.smtp.sender")
+        if bool(self.user) != bool(self.password):
+            raise InvalidField("and password_file must be given together", field="alerts.smtp.user")
+        if self.user and self.security == "none":
+            raise InvalidField('must be "starttls" or "tls" to send a password', field="alerts.smtp.security")
+        if not (self.user + self.password).isascii():
+            raise InvalidField("and its password must be ASCII", field="alerts.smtp.user")
+
+
+@dataclass(frozen=True, slots=True)
+class AlertSettings:
+    """By default a node sends nothing anywhere. Raises InvalidField."""
+
+    # URLs that allow themselves and the paths below them.
+    allow_webhooks: tuple[str, ...] = ()
+    # Addresses, or "@domain" for a whole domain.
+    allow_emails: tuple[str, ...] = ()
+    smtp: SmtpSettings | None = None
+    # A PEM file of authorities to trust beside the system's.
+    authority: Path | None = None
+    # 0: never.
+    queue_stalled_after_ms: int = 300_000
+    certificate_notice_ms: int = 14 * DAY_MS
+
+    def __post_init__(self) -> None:
+        for text in self.allow_webhooks:
+            if parse_url(text, "alerts.allow_webhooks").query_string or "*" in text:
+                raise InvalidField("takes the beginnings of URLs, without * or a query", field="alerts.allow_webhooks")
+        for text in self.allow_emails:
+            check_email("anybody" + text if text.startswith("@") else text, "alerts.allow_emails")
+        if self.allow_emails and self.smtp is None:
+            raise InvalidField("needs a mail server in [alerts.smtp]", field="alerts.allow_emails")
+
+    def allowed_url(self, text: str) -> URL:
+        """Raises InvalidField unless this node may post to the URL."""
+        url = parse_url(text, "channel.url")
+        for allowed in map(URL, self.allow_webhooks):
+            is_same_server = (url.scheme, url.raw_host, url.port) == (allowed.scheme, allowed.raw_host, allowed.port)
+            if is_same_server and f"{url.raw_path}/".startswith(allowed.raw_path.rstrip("/") + "/"):
+                return url
+        raise InvalidField(_not_allowed(str(url.origin()), "allow_webhooks"), field="channel.url")
+
+    def server_for(self, address: str) -> SmtpSettings:
+        """Raises InvalidField unless this node may write to the address."""
+        check_email(address, "channel.email")
+        forms = (address.lower(), address[address.index("@") :].lower())
+        if self.smtp is None or not any(allowed.lower() in forms for allowed in self.allow_emails):
+            raise InvalidField(_not_allowed(address, "allow_emails"), field="channel.email")
+        return self.smtp
+
+
+def _not_allowed(address: str, setting: str) -> str:
+    return f'is not allowed; add "{address}" to {setting} under [alerts] in the settings of every node'

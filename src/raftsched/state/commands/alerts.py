@@ -1,0 +1,167 @@
+"""The commands about alerts: rules, channels, the nodes' reports, and the outcomes of deliveries.
+
+Each function raises its errors before it writes anything.
+"""
+
+from google.protobuf.message import DecodeError
+
+from raftsched.internal.v1 import alerting_pb2
+from raftsched.model import alerts, limits
+from raftsched.model.errors import ChannelInUse, ChannelNotFound, InvalidField, JobNotFound
+from raftsched.state.context import ApplyContext
+from raftsched.state.memory.alerts import Rule, rules_of_job
+from raftsched.state.results import Done
+from raftsched.state.rules.alerts import ledger
+from raftsched.store import alert_rows, keys, rows
+from raftsched.v1 import alert_pb2
+from raftsched.v1.alert_pb2 import AlertDelivery, AlertRule
+
+
+def apply_put_rule(context: ApplyContext, command: alerting_pb2.PutAlertRule) -> Done:
+    """Raises InvalidField, ChannelNotFound or JobNotFound."""
+    try:
+        message = AlertRule.FromString(command.rule)
+    except DecodeError:
+        raise InvalidField("cannot be read", field="rule") from None
+    alerts.check_rule(message)
+    book, key = context.alerts, alert_rows.rule(message.namespace, message.name)
+    before = book.rules.get(key)
+    if before is not None and before.message == message:
+        return Done()
+    if before is None and len(book.rules) >= alerts.RULES_MAX:
+        raise InvalidField(f"there are {alerts.RULES_MAX:,} rules already; watch jobs by label instead", field="rule")
+    for name in message.channels:
+        _require_channel(context, name, "rule.channels")
+    if message.job_id:
+        job_row = context.writer.get(context.tables.jobs, keys.pack_id(message.job_id))
+        if not job_row or context.catalog.profile(job_row[rows.JOB_PROFILE]).source.namespace != message.namespace:
+            raise JobNotFound(f"The namespace {message.namespace} has no job {message.job_id}.", field="rule.job_id")
+    if before is not None and _without_channels(before.message) == _without_channels(message):
+        before.message = message
+    else:
+        if before is not None:
+            _remove_rule(context, before)
+        book.add_rule(message)
+    context.writer.put(context.tables.alerts, key, command.rule)
+    return Done()
+
+
+def _without_channels(message: AlertRule) -> AlertRule:
+    bare = AlertRule()
+    bare.CopyFrom(message)
+    bare.ClearField("channels")
+    return bare
+
+
+def apply_delete_rule(context: ApplyContext, command: alerting_pb2.DeleteAlertRule) -> Done:
+    if rule := context.alerts.rules.get(alert_rows.rule(command.namespace, command.name)):
+        _remove_rule(context, rule)
+    return Done()
+
+
+def _remove_rule(context: ApplyContext, rule: Rule) -> None:
+    for alert in list(rule.open.values()):
+        ledger.resolve(context, alert)
+    context.alerts.remove_rule(rule)
+    context.writer.delete(context.tables.alerts, rule.key)
+    context.writer.delete(context.tables.alerts, alert_rows.WINDOWS + rule.key)
+    _outdate_reports(context)
+
+
+def apply_put_channel(context: ApplyContext, command: alerting_pb2.PutAlertChannel) -> Done:
+    """A channel that newly asks for the cluster's alarms is sent the open ones. Raises InvalidField."""
+    channel, channels = command.channel, context.alerts.channels
+    alerts.check_name(channel.name, "channel.name")
+    before = channels.get(channel.name)
+    if before is None and len(channels) >= alerts.CHANNELS_MAX:
+        raise InvalidField(f"there are {alerts.CHANNELS_MAX:,} channels already; delete one first", field="channel")
+    if before != channel:
+        channels[channel.name] = channel
+        context.writer.put(context.tables.alerts, alert_rows.channel(channel.name), channel.SerializeToString())
+    if channel.cluster_alarms and not (before and before.cluster_alarms):
+        for alarm in context.alerts.alarms.values():
+            ledger.post_alert(context, channel.name, alarm, alerts.RAISED)
+    return Done()
+
+
+def apply_delete_channel(context: ApplyContext, command: alerting_pb2.DeleteAlertChannel) -> Done:
+    """Raises ChannelInUse."""
+    book, name = context.alerts, command.name
+    if name not in book.channels:
+        return Done()
+    if users := [key for key, rule in book.rules.items() if name in rule.message.channels]:
+        user = book.rules[min(users)].message
+        raise ChannelInUse(f"The rule {user.name} in {user.namespace} uses the channel; change or delete it first.")
+    del book.channels[name]
+    context.writer.delete(context.tables.alerts, alert_rows.channel(name))
+    for prefix in (alert_rows.deliveries_of(name), alert_rows.OUTBOX + alert_rows.deliveries_of(name)):
+        if gone := [key for key, _ in alert_rows.walk(context.writer, prefix)]:
+            context.writer.delete_neighbours(context.tables.alerts, gone)
+    return Done()
+
+
+def apply_test_channel(context: ApplyContext, command: alerting_pb2.TestAlertChannel) -> Done:
+    """Raises ChannelNotFound."""
+    _require_channel(context, command.name, "name")
+    ledger.post(context, AlertDelivery(channel=command.name, message_id=command.message_id, type=alerts.TEST))
+    return Done()
+
+
+def _require_channel(context: ApplyContext, name: str, field: str) -> None:
+    if name not in context.alerts.channels:
+        raise ChannelNotFound(f"There is no alert channel named {name!r}.", field=field)
+
+
+def apply_report(context: ApplyContext, command: alerting_pb2.ReportAlerts) -> Done:
+    """Drops a report that is late or repeated: it could raise an alert again after its end. Raises InvalidField."""
+    for alert in command.raised:
+        if len(alert.namespace + alert.handler + alert.queue) > limits.NAMESPACE_MAX_LENGTH + limits.QUEUE_MAX_LENGTH:
+            raise InvalidField("holds a name that is too long", field="raised")
+    decided_index = int.from_bytes(context.writer.get(context.tables.alerts, alert_rows.DECIDED) or b"")
+    if command.seen_index < decided_index or command.seen_term != context.state.applied_term:
+        return Done()
+    _outdate_reports(context)
+    for number in command.resolved:
+        if number in context.alerts.open:
+            ledger.resolve(context, context.alerts.open[number])
+    for alert in command.raised:
+        if not alert.rule:
+            ledger.raise_alarm(context, alert)
+        elif (rule := context.alerts.rule_of(alert)) and (job_row := _watched_job(context, rule, alert.job_id)):
+            ledger.raise_breach(context, rule, alert.job_id, job_row, alert)
+    return Done()
+
+
+def _watched_job(context: ApplyContext, rule: Rule, job: int) -> bytes | None:
+    """The job's row, unless the job has ended or left the rule while the report was on its way."""
+    job_row = context.writer.get(context.tables.jobs, keys.pack_id(job))
+    if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
+        return None
+    groups = context.alerts.groups([rule.message.kind], context.catalog.profile(job_row[rows.JOB_PROFILE]).source)
+    return job_row if rule in rules_of_job(groups, job, job_row) else None
+
+
+def _outdate_reports(context: ApplyContext) -> None:
+    context.writer.put(context.tables.alerts, alert_rows.DECIDED, keys.pack_id(context.index))
+
+
+def apply_record_delivery(context: ApplyContext, command: alerting_pb2.RecordDelivery) -> Done:
+    """Drops a record whose delivery is over or gone, or has had that attempt."""
+    if command.channel not in context.alerts.channels:
+        return Done()
+    value = context.writer.get(context.tables.alerts, alert_rows.delivery(command.channel, command.number))
+    delivery = AlertDelivery.FromString(value or b"")
+    expected = (alert_pb2.DELIVERY_STATE_PENDING, command.message_id, command.attempt - 1)
+    if (delivery.state, delivery.message_id, delivery.attempt_count) != expected:
+        return Done()
+    delivery.attempt_count = command.attempt
+    error = command.error[: alerts.ERROR_MAX_LENGTH]
+    delivery.attempts.add(time=alerts.stamp(context.now_ms), node=command.node, error=error)
+    del delivery.attempts[: -alerts.ATTEMPTS_KEPT]
+    if error and command.retry_after_ms:
+        delivery.retry_time.CopyFrom(alerts.stamp(context.now_ms + command.retry_after_ms))
+    else:
+        delivery.ClearField("retry_time")
+        delivery.state = alert_pb2.DELIVERY_STATE_FAILED if error else alert_pb2.DELIVERY_STATE_DELIVERED
+    ledger.save_delivery(context, delivery)
+    return Done()

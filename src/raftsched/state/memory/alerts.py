@@ -1,0 +1,170 @@
+"""The alert rules, channels and open alerts, indexed so that a job finds its own without a search."""
+
+from collections import Counter
+from collections.abc import Hashable, Iterable, Iterator
+from dataclasses import dataclass, field
+
+from raftsched.model import alerts
+from raftsched.model.alerts import Subject
+from raftsched.store import alert_rows, keys, rows
+from raftsched.store.feed_rows import Source
+from raftsched.store.writer import Writer
+from raftsched.v1.alert_pb2 import Alert, AlertChannel, AlertRule
+
+
+@dataclass(slots=True, eq=False)
+class Rule:
+    """A rule with its open alerts, by job. The summary alert has the job 0."""
+
+    key: bytes
+    message: AlertRule
+    open: dict[int, Alert] = field(default_factory=dict)
+    # See alert_rows.WINDOW.
+    window_ms: int = 0
+    raised: int = 0
+    filled_ms: int = 0
+
+    @property
+    def threshold_ms(self) -> int:
+        return alerts.ms_of(self.message.threshold)
+
+    @property
+    def anchor(self) -> Hashable:
+        """One thing that all its jobs have: an id, a name or a label. None if it watches jobs by none of these."""
+        message = self.message
+        return message.job_id or message.job_name or min(message.labels.items(), default=None)
+
+
+class RuleGroup:
+    """The rules that share a kind, a namespace, a queue and a handler."""
+
+    def __init__(self) -> None:
+        self.by_anchor: dict[Hashable, list[Rule]] = {}
+        self._least_threshold_ms: int | None = None
+
+    def __iter__(self) -> Iterator[Rule]:
+        return (rule for rules in self.by_anchor.values() for rule in rules)
+
+    @property
+    def least_threshold_ms(self) -> int:
+        if self._least_threshold_ms is None:
+            self._least_threshold_ms = min(rule.threshold_ms for rule in self)
+        return self._least_threshold_ms
+
+    def add(self, rule: Rule) -> None:
+        self.by_anchor.setdefault(rule.anchor, []).append(rule)
+        self._least_threshold_ms = None
+
+    def remove(self, rule: Rule) -> None:
+        self.by_anchor[rule.anchor].remove(rule)
+        if not self.by_anchor[rule.anchor]:
+            del self.by_anchor[rule.anchor]
+        self._least_threshold_ms = None
+
+
+def rules_of_job(groups: Iterable[RuleGroup], job: int, job_row: bytes) -> list[Rule]:
+    """The groups' rules that watch a job. They are sorted, because a restart changes their order in memory."""
+    anchors: tuple[Hashable, ...] = (None, job)
+    labels: dict[str, str] = {}
+    if len(job_row) > rows.JOB.size:
+        decoded = rows.JobRow.unpack(job_row)
+        labels = decoded.labels
+        anchors += (decoded.name, *labels.items())
+    found = [
+        rule
+        for group in groups
+        for anchor in anchors
+        for rule in group.by_anchor.get(anchor, ())
+        if all(labels.get(key) == value for key, value in rule.message.labels.items())
+    ]
+    return sorted(found, key=lambda rule: rule.key) if found else found
+
+
+class AlertBook:
+    """Mirrors the table `alerts`, which state/rules/alerts/ writes. Only the core thread uses it."""
+
+    def __init__(self, writer: Writer) -> None:
+        self.rules: dict[bytes, Rule] = {}
+        self.rule_counts: Counter[int] = Counter()
+        self._groups: dict[tuple[int, str, str, str], RuleGroup] = {}
+        self.channels = {
+            (channel := AlertChannel.FromString(value)).name: channel
+            for _, value in alert_rows.walk(writer, alert_rows.CHANNELS)
+        }
+        self.open: dict[int, Alert] = {}
+        self.alarms: dict[Subject, Alert] = {}
+        # The open alerts of each job by id, under the job's key. The summaries are under NO_JOB.
+        self.by_job: dict[bytes, dict[int, Alert]] = {}
+        # These count changes since the state was loaded, for the node's own use.
+        self.timed_rules_version = self.outbox_version = 0
+        for key, value in alert_rows.walk(writer, alert_rows.RULES):
+            rule = self.add_rule(AlertRule.FromString(value))
+            if window := writer.get(writer.tables.alerts, alert_rows.WINDOWS + key):
+                rule.window_ms, rule.raised, rule.filled_ms = alert_rows.WINDOW.unpack(window)
+        for _, value in alert_rows.walk(writer, alert_rows.OPEN):
+            self.add(Alert.FromString(value))
+
+    def groups(self, kinds: Iterable[int], source: Source) -> list[RuleGroup]:
+        """The groups whose rules may watch the jobs of a source."""
+        return [
+            group
+            for kind in kinds
+            if self.rule_counts.get(kind)
+            for queue in ("", source.queue)
+            for handler in ("", source.handler)
+            if (group := self._groups.get((kind, source.namespace, queue, handler)))
+        ]
+
+    def rule_of(self, alert: Alert) -> Rule | None:
+        return self.rules.get(alert_rows.rule(alert.namespace, alert.rule))
+
+    def is_full(self, rule: Rule, now_ms: int) -> bool:
+        """Whether the rule may raise no further alert of a single job now."""
+        if len(rule.open) >= alerts.OPEN_PER_RULE or len(self.open) >= alerts.OPEN_IN_ALL:
+            return True
+        return rule.raised >= alerts.RAISED_PER_WINDOW and 0 <= now_ms - rule.window_ms < alerts.WINDOW_MS
+
+    def is_muted(self, rule: Rule, now_ms: int) -> bool:
+        """Whether a further breach would change nothing, because the rule's summary alert stands for it."""
+        return 0 in rule.open and self.is_full(rule, now_ms)
+
+    def add_rule(self, message: AlertRule) -> Rule:
+        rule = Rule(alert_rows.rule(message.namespace, message.name), message)
+        self.rules[rule.key] = rule
+        self._groups.setdefault(_group_key(message), RuleGroup()).add(rule)
+        self._count(message.kind, 1)
+        return rule
+
+    def remove_rule(self, rule: Rule) -> None:
+        del self.rules[rule.key]
+        key = _group_key(rule.message)
+        self._groups[key].remove(rule)
+        if not self._groups[key].by_anchor:
+            del self._groups[key]
+        self._count(rule.message.kind, -1)
+
+    def _count(self, kind: int, change: int) -> None:
+        self.rule_counts[kind] += change
+        self.timed_rules_version += kind in alerts.TIMED_KINDS
+
+    def add(self, alert: Alert) -> None:
+        self.open[alert.id] = alert
+        if rule := self.rule_of(alert):
+            rule.open[alert.job_id] = alert
+            self.by_job.setdefault(keys.pack_id(alert.job_id), {})[alert.id] = alert
+        else:
+            self.alarms[alerts.subject_of(alert)] = alert
+
+    def remove(self, alert: Alert) -> None:
+        del self.open[alert.id]
+        if rule := self.rule_of(alert):
+            job_key = keys.pack_id(alert.job_id)
+            del rule.open[alert.job_id], self.by_job[job_key][alert.id]
+            if not self.by_job[job_key]:
+                del self.by_job[job_key]
+        else:
+            del self.alarms[alerts.subject_of(alert)]
+
+
+def _group_key(message: AlertRule) -> tuple[int, str, str, str]:
+    return message.kind, message.namespace, message.queue, message.handler

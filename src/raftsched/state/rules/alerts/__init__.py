@@ -1,0 +1,1 @@
+"""The rules that raise, resolve and announce alerts."""

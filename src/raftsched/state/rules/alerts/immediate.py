@@ -1,0 +1,159 @@
+"""Raises and resolves the alerts that an entry's own changes decide: late starts, failures, dead letters and skips.
+
+The changes come by the block, so a block that no rule watches costs a few lookups.
+"""
+
+from collections.abc import Iterator
+from itertools import takewhile
+from typing import cast
+
+from raftsched.model import alerts
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.context import ApplyContext
+from raftsched.state.memory import job_history
+from raftsched.state.memory.alerts import Rule, RuleGroup, rules_of_job
+from raftsched.state.memory.feed import Change
+from raftsched.state.rules.alerts import ledger
+from raftsched.store import execution_columns as columns
+from raftsched.store import keys, rows
+from raftsched.store.execution_columns import Segment
+from raftsched.v1 import event_pb2, execution_pb2
+from raftsched.v1.alert_pb2 import (
+    ALERT_KIND_DEAD_LETTER,
+    ALERT_KIND_REPEATED_FAILURES,
+    ALERT_KIND_SKIPPED,
+    ALERT_KIND_STARTS_LATE,
+    Alert,
+)
+
+_LEASED = event_pb2.EVENT_TYPE_EXECUTION_LEASED
+_SUCCEEDED = event_pb2.EVENT_TYPE_EXECUTION_SUCCEEDED
+_MAY_RAISE: dict[int, tuple[int, ...]] = {
+    _LEASED: (ALERT_KIND_STARTS_LATE,),
+    event_pb2.EVENT_TYPE_EXECUTION_FAILED: (ALERT_KIND_REPEATED_FAILURES,),
+    event_pb2.EVENT_TYPE_EXECUTION_DEAD_LETTER: (ALERT_KIND_REPEATED_FAILURES, ALERT_KIND_DEAD_LETTER),
+    event_pb2.EVENT_TYPE_JOB_SKIPPED: (ALERT_KIND_SKIPPED,),
+}
+_JOB_ENDS = (event_pb2.EVENT_TYPE_JOB_CANCELLED, event_pb2.EVENT_TYPE_JOB_DELETED)
+_RUN_ENDS = (_SUCCEEDED, event_pb2.EVENT_TYPE_EXECUTION_DEAD_LETTER, event_pb2.EVENT_TYPE_EXECUTION_CANCELLED)
+_DEALT_WITH = (event_pb2.EVENT_TYPE_EXECUTION_REPLAYED, event_pb2.EVENT_TYPE_EXECUTION_DISCARDED)
+_MAY_RESOLVE = frozenset({_LEASED, event_pb2.EVENT_TYPE_JOB_UPDATED, *_JOB_ENDS, *_RUN_ENDS, *_DEALT_WITH})
+_FIRES_NO_MORE = (rows.JOB_FIRED, rows.JOB_COMPLETED)
+
+
+def raise_and_resolve(context: ApplyContext) -> None:
+    """Runs once, at the end of an entry."""
+    book = context.alerts
+    if not book.rules:
+        return
+    for change in list(context.feed.changes):
+        if book.by_job and change.type in _MAY_RESOLVE:
+            _resolve_what_is_over(context, change)
+        if groups := book.groups(_MAY_RAISE.get(change.type, ()), change.source):
+            _raise_breaches(context, change, groups)
+
+
+def _pieces(change: Change) -> Iterator[tuple[Segment | None, list[bytes]]]:
+    """Each segment of a change with its jobs' keys. A change of jobs is one piece without a segment."""
+    if change.job_keys:
+        yield None, change.job_keys
+    for one in change.segments:
+        yield one, keys.split_ids(one.jobs)
+
+
+def _execution(one: Segment, offset: int) -> rows.ExecutionRow:
+    (execution_row,) = one.part(one.first + offset, one.first + offset + 1).rows()
+    return rows.ExecutionRow.unpack(execution_row)
+
+
+def _raise_breaches(context: ApplyContext, change: Change, groups: list[RuleGroup]) -> None:
+    book, now_ms = context.alerts, context.now_ms
+    for one, job_keys in _pieces(change):
+        if one is not None and change.type == _LEASED and not _may_be_late(context, one, groups):
+            continue
+        if all(book.is_muted(rule, now_ms) for group in groups for rule in group):
+            return
+        job_rows = dict(context.writer.get_many(context.tables.jobs, job_keys))
+        for offset, job_key in enumerate(job_keys):
+            job, job_row = int.from_bytes(job_key), job_rows.get(job_key)
+            if job_row is None:
+                continue
+            for rule in rules_of_job(groups, job, job_row):
+                if job in rule.open or book.is_muted(rule, now_ms):
+                    continue
+                facts = _skip(rule, change) if one is None else _breach(context, rule, job_row, one, offset)
+                if facts is not None:
+                    ledger.raise_breach(context, rule, job, job_row, facts)
+
+
+def _may_be_late(context: ApplyContext, one: Segment, groups: list[RuleGroup]) -> bool:
+    """A quick test for a whole segment. No execution was due before both its firing and its earliest jitter."""
+    early_ms = max(context.catalog.profile(key).early_ms for key in set(one.profile_keys()))
+    earliest_ms = min(min(one.scheduled_and_profiles()[0]) - early_ms, int.from_bytes(one.state[columns.FIRED_MS]))
+    return context.now_ms - earliest_ms > min(group.least_threshold_ms for group in groups)
+
+
+def _skip(rule: Rule, change: Change) -> Alert | None:
+    reason = cast("execution_pb2.SkipReason", change.skip_reason)
+    return Alert(skip_reason=reason) if reason in rule.message.skip_reasons else None
+
+
+def _breach(context: ApplyContext, rule: Rule, job_row: bytes, one: Segment, offset: int) -> Alert | None:
+    """The facts of the breach, if the execution's new state is one."""
+    execution = _execution(one, offset)
+    facts = Alert(execution_id=one.first + offset, error=execution.error[: alerts.ERROR_MAX_LENGTH])
+    if rule.message.kind == ALERT_KIND_STARTS_LATE:
+        delay_ms = _start_delay_ms(context, job_row, one, offset)
+        if delay_ms is None or delay_ms <= rule.threshold_ms:
+            return None
+        facts.since_time.CopyFrom(alerts.stamp(context.now_ms - delay_ms))
+    elif rule.message.kind == ALERT_KIND_REPEATED_FAILURES:
+        job_key, needed = keys.pack_id(execution.job), rule.message.failures
+        earlier = job_history.newest_first(context.writer, job_key, execution.previous, needed - execution.failures)
+        unsuccessful = takewhile(lambda found: found[1].status != ExecutionState.SUCCEEDED, earlier)
+        facts.failures = execution.failures + sum(other.failures for _, other in unsuccessful)
+        if facts.failures < needed:
+            return None
+    return facts
+
+
+def _start_delay_ms(context: ApplyContext, job_row: bytes, one: Segment, offset: int) -> int | None:
+    """The time that a leased execution has waited. None after a failure, a snooze or a lost lease."""
+    execution = _execution(one, offset)
+    if one.extra or execution.lost_leases:
+        return None
+    created_ms = rows.number_at(job_row, rows.JOB_CREATED_MS)
+    return context.now_ms - max(job_history.due_ms(context.catalog, execution), created_ms)
+
+
+def _resolve_what_is_over(context: ApplyContext, change: Change) -> None:
+    by_job = context.alerts.by_job
+    for one, job_keys in _pieces(change):
+        if by_job.keys().isdisjoint(job_keys):
+            continue
+        for offset, job_key in enumerate(job_keys):
+            for alert in list(by_job.get(job_key, {}).values()):
+                if _is_over(context, alert, change, one, offset):
+                    ledger.resolve(context, alert)
+
+
+def _is_over(context: ApplyContext, alert: Alert, change: Change, one: Segment | None, offset: int) -> bool:
+    rule = context.alerts.rule_of(alert)
+    job_row = context.writer.get(context.tables.jobs, keys.pack_id(alert.job_id))
+    if rule is None or job_row is None or change.type in _JOB_ENDS:
+        return True
+    if one is None:
+        # An update may have taken the job out of the rule.
+        return rule not in rules_of_job(context.alerts.groups([alert.kind], change.source), alert.job_id, job_row)
+    was_last = job_row[rows.JOB_STATE] in _FIRES_NO_MORE
+    if alert.kind == ALERT_KIND_STARTS_LATE and change.type == _LEASED:
+        delay_ms = _start_delay_ms(context, job_row, one, offset)
+        return delay_ms is not None and delay_ms <= rule.threshold_ms
+    if alert.kind in (ALERT_KIND_STARTS_LATE, ALERT_KIND_SKIPPED):
+        return (change.type == _LEASED and not one.extra) or (was_last and change.type in _RUN_ENDS)
+    if alert.kind == ALERT_KIND_DEAD_LETTER:
+        return change.type == _SUCCEEDED or (change.type in _DEALT_WITH and one.first + offset == alert.execution_id)
+    if alert.kind == ALERT_KIND_REPEATED_FAILURES:
+        given_up = (event_pb2.EVENT_TYPE_EXECUTION_DISCARDED, event_pb2.EVENT_TYPE_EXECUTION_CANCELLED)
+        return change.type == _SUCCEEDED or (was_last and change.type in given_up)
+    return False

@@ -1,0 +1,105 @@
+"""Raises and resolves alerts. Each step writes its row, its event and its messages together, so it happens once."""
+
+from raftsched.model import alerts
+from raftsched.state.context import ApplyContext
+from raftsched.state.memory.alerts import Rule
+from raftsched.store import alert_rows, keys, rows
+from raftsched.v1 import alert_pb2, event_pb2
+from raftsched.v1.alert_pb2 import Alert, AlertDelivery
+
+
+def raise_alarm(context: ApplyContext, alert: Alert) -> None:
+    """Does nothing if the alarm is open already."""
+    if alerts.subject_of(alert) not in context.alerts.alarms:
+        _open(context, alert)
+
+
+def raise_breach(context: ApplyContext, rule: Rule, job: int, job_row: bytes, facts: Alert) -> None:
+    """Raises a job's alert with these facts, or the rule's summary if the rule is full, unless it is open already."""
+    if job in rule.open or context.alerts.is_muted(rule, context.now_ms):
+        return
+    alert = Alert()
+    if not context.alerts.is_full(rule, context.now_ms):
+        _count(context, rule)
+        alert.CopyFrom(facts)
+        alert.job_id, alert.job_name = job, rows.JobRow.unpack(job_row).name
+        _, alert.queue, alert.handler = context.catalog.profile(job_row[rows.JOB_PROFILE]).source
+    alert.kind, alert.namespace, alert.rule = rule.message.kind, rule.message.namespace, rule.message.name
+    _open(context, alert)
+
+
+def _count(context: ApplyContext, rule: Rule) -> None:
+    if not 0 <= context.now_ms - rule.window_ms < alerts.WINDOW_MS:
+        rule.window_ms, rule.raised = context.now_ms, 0
+    rule.raised += 1
+    if rule.raised == alerts.RAISED_PER_WINDOW:
+        rule.filled_ms = context.now_ms
+    window = alert_rows.WINDOW.pack(rule.window_ms, rule.raised, rule.filled_ms)
+    context.writer.put(context.tables.alerts, alert_rows.WINDOWS + rule.key, window)
+
+
+def _open(context: ApplyContext, alert: Alert) -> None:
+    writer, table = context.writer, context.tables.alerts
+    alert.id = 1 + int.from_bytes(writer.get(table, alert_rows.RAISED) or b"")
+    alert.raise_time.CopyFrom(alerts.stamp(context.now_ms))
+    writer.put(table, alert_rows.RAISED, keys.pack_id(alert.id))
+    writer.put(table, alert_rows.open_alert(alert.id, is_alarm=not alert.rule), alert.SerializeToString())
+    context.alerts.add(alert)
+    _announce(context, alert, event_pb2.EVENT_TYPE_ALERT_RAISED, alerts.RAISED)
+
+
+def resolve(context: ApplyContext, alert: Alert) -> None:
+    """Moves an open alert to the history."""
+    writer, table = context.writer, context.tables.alerts
+    context.alerts.remove(alert)
+    alert.resolve_time.CopyFrom(alerts.stamp(context.now_ms))
+    writer.delete(table, alert_rows.open_alert(alert.id, is_alarm=not alert.rule))
+    number = alert_rows.next_number(writer, alert_rows.RESOLVED)
+    writer.put(table, alert_rows.RESOLVED + keys.pack_id(number), alert.SerializeToString())
+    if number > alerts.RESOLVED_KEPT:
+        writer.delete(table, alert_rows.RESOLVED + keys.pack_id(number - alerts.RESOLVED_KEPT))
+    _announce(context, alert, event_pb2.EVENT_TYPE_ALERT_RESOLVED, alerts.RESOLVED)
+
+
+def _announce(context: ApplyContext, alert: Alert, event_type: int, message_type: str) -> None:
+    context.feed.alert(event_type, alert)
+    if rule := context.alerts.rule_of(alert):
+        names = list(rule.message.channels)
+    else:
+        names = sorted(name for name, channel in context.alerts.channels.items() if channel.cluster_alarms)
+    for name in names:
+        post_alert(context, name, alert, message_type)
+
+
+def post_alert(context: ApplyContext, channel: str, alert: Alert, message_type: str) -> None:
+    # The alert's times keep the id unique across clusters and restores.
+    message_id = alert_rows.message_id(channel, alert.SerializeToString())
+    post(context, AlertDelivery(channel=channel, message_id=message_id, type=message_type, alert=alert))
+
+
+def post(context: ApplyContext, delivery: AlertDelivery) -> None:
+    """Adds a message to its channel's outbox. The oldest delivery makes room, even if it is still pending."""
+    writer, table = context.writer, context.tables.alerts
+    delivery.number = alert_rows.next_number(writer, alert_rows.deliveries_of(delivery.channel))
+    delivery.state = alert_pb2.DELIVERY_STATE_PENDING
+    delivery.create_time.CopyFrom(alerts.stamp(context.now_ms))
+    save_delivery(context, delivery)
+    if delivery.number > alerts.DELIVERIES_KEPT:
+        oldest = alert_rows.delivery(delivery.channel, delivery.number - alerts.DELIVERIES_KEPT)
+        writer.delete(table, oldest)
+        writer.delete(table, alert_rows.OUTBOX + oldest)
+
+
+def save_delivery(context: ApplyContext, delivery: AlertDelivery) -> None:
+    """Writes a delivery, and keeps it in the outbox while it is pending."""
+    writer, table = context.writer, context.tables.alerts
+    key = alert_rows.delivery(delivery.channel, delivery.number)
+    writer.put(table, key, delivery.SerializeToString())
+    if delivery.state == alert_pb2.DELIVERY_STATE_PENDING:
+        subject = keys.digest_key(str(part).encode() for part in alerts.subject_of(delivery.alert))
+        tried_ms = context.now_ms if delivery.attempt_count else 0
+        waiting = alert_rows.WAITING.pack(subject, tried_ms, alerts.ms_of(delivery.retry_time))
+        writer.put(table, alert_rows.OUTBOX + key, waiting)
+    else:
+        writer.delete(table, alert_rows.OUTBOX + key)
+    context.alerts.outbox_version += 1

@@ -1,0 +1,62 @@
+"""A receiver of webhooks on loopback, which verifies each message with the reference library of Standard Webhooks."""
+
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from typing import Any
+
+from standardwebhooks.webhooks import Webhook
+
+from raftsched.client import new_webhook_secret
+
+
+class Receiver(ThreadingHTTPServer):
+    """Answers with the statuses in `answers`, and then with `usual_answer`."""
+
+    def __init__(self) -> None:
+        super().__init__(("127.0.0.1", 0), _Handler)
+        self.origin = f"http://127.0.0.1:{self.server_port}"
+        self.url = f"{self.origin}/hooks/token-in-path"
+        self.secret = new_webhook_secret()
+        self.answers: list[int] = []
+        self.usual_answer = 204
+        # The webhook-id of each request, and the accepted messages by their ids.
+        self.requests: list[str] = []
+        self.accepted: dict[str, Any] = {}
+
+    def types_of(self, kind: str) -> list[str]:
+        """The types of the accepted messages about a kind of alert, in order."""
+        return [message["type"] for message in list(self.accepted.values()) if message["data"].get("kind") == kind]
+
+
+class _Handler(BaseHTTPRequestHandler):
+    server: Receiver
+
+    def do_POST(self) -> None:
+        body = self.rfile.read(int(self.headers["Content-Length"]))
+        message = Webhook(self.server.secret).verify(body, dict(self.headers))
+        status = self.server.answers.pop(0) if self.server.answers else self.server.usual_answer
+        self.server.requests.append(self.headers["webhook-id"])
+        if status < 300:
+            self.server.accepted[self.headers["webhook-id"]] = message
+        self.send_response(status)
+        self.send_header("Location", f"{self.server.origin}/hooks/moved")
+        if status == 429:
+            self.send_header("Retry-After", "120")
+        self.end_headers()
+
+    def log_message(self, *_: Any, **__: Any) -> None:
+        """Keeps the tests' output quiet."""
+
+
+@contextmanager
+def receiving() -> Iterator[Receiver]:
+    with Receiver() as receiver:
+        thread = threading.Thread(target=receiver.serve_forever, args=(0.05,))
+        thread.start()
+        try:
+            yield receiver
+        finally:
+            receiver.shutdown()
+            thread.join()
