@@ -49,4 +49,8 @@ def test_a_page_continues_with_another_member_when_its_node_dies(cluster: Cluste
     with opened(urls[2], f"OPTIONS {path}", origin=urls[1], sec_fetch_site="same-site") as response:
         assert (response.status, response.headers["Access-Control-Allow-Origin"]) == (204, urls[1])
     assert call(urls[2], f"DELETE {path}", origin=urls[1], sec_fetch_site="same-site")["status"] == "CANCELLED"
+    with opened(urls[3], "GET /api/events", last_event_id=str(created["index"])) as stream:
+        batches = (json.loads(line.removeprefix(b"data:")) for line in stream if line.startswith(b"data:"))
+        changes = until(lambda: [one["type"] for one in next(batches)["events"] if one["ids"]], "the feed resumes")
+        assert changes == ["JOB_CANCELLED"]
     cluster.nodes[1].start()

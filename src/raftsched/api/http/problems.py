@@ -91,7 +91,7 @@ class Problem(Exception):
 
     def response(self) -> web.Response:
         headers = self.headers | ({"Retry-After": "1"} if self.status in _WORTH_A_RETRY else {})
-        body = json.dumps(self.document()).encode() + b"\n"
+        body = json.dumps(self.document(), ensure_ascii=False).encode() + b"\n"
         return web.Response(status=self.status, body=body, content_type=MEDIA_TYPE, headers=headers)
 
 

@@ -9,8 +9,8 @@ MAX_DEPTH = 200
 
 
 @dataclass(frozen=True, slots=True)
-class ExactNumber:
-    """A number that a float would round or spell differently, such as 19.90."""
+class Verbatim:
+    """JSON that is written as it stands. `parse` returns one for a number that a float would change, such as 19.90."""
 
     text: str
 
@@ -36,7 +36,7 @@ def serialize(value: Any, *, split_levels: int = 0) -> bytes:
 
 
 def _text(value: Any, split_levels: int) -> str:
-    if isinstance(value, ExactNumber):
+    if isinstance(value, Verbatim):
         return value.text
     if not isinstance(value, dict | list):
         return _ENCODER.encode(value)
@@ -44,7 +44,7 @@ def _text(value: Any, split_levels: int) -> str:
         try:
             return _ENCODER.encode(value)
         except TypeError:
-            # The value holds an ExactNumber, which the library cannot write.
+            # The value holds a Verbatim, which the library cannot write.
             split_levels = 2 * MAX_DEPTH
     if isinstance(value, list):
         return "[" + ",".join([_text(item, split_levels - 1) for item in value]) + "]"
@@ -67,13 +67,13 @@ def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     return members
 
 
-def _fraction(text: str) -> float | ExactNumber:
-    return number if repr(number := float(text)) == text else ExactNumber(text)
+def _fraction(text: str) -> float | Verbatim:
+    return number if repr(number := float(text)) == text else Verbatim(text)
 
 
-def _whole(text: str) -> int | ExactNumber:
+def _whole(text: str) -> int | Verbatim:
     # Converting digits takes quadratic time.
-    return int(text) if len(text) <= 40 else ExactNumber(text)
+    return int(text) if len(text) <= 40 else Verbatim(text)
 
 
 def _constant(text: str) -> NoReturn:

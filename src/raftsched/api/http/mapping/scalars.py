@@ -12,7 +12,7 @@ from typing import Any
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from raftsched.api.http.mapping.json_text import ExactNumber
+from raftsched.api.http.mapping.json_text import Verbatim
 from raftsched.model.durations import parse_duration_ms
 
 # protobuf has two implementations of its descriptors, without a common type.
@@ -104,7 +104,7 @@ def _id(value: Any) -> int:
 
 def _number(value: Any) -> float:
     try:
-        number = float(value.text if isinstance(value, ExactNumber) else value)
+        number = float(value.text if isinstance(value, Verbatim) else value)
     except (TypeError, ValueError):
         number = math.nan
     if isinstance(value, bool) or not math.isfinite(number):

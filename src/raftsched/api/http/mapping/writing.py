@@ -9,9 +9,10 @@ from raftsched.api.http.mapping import json_text
 from raftsched.api.http.mapping.scalars import BASE64, Field, scalar_of
 from raftsched.api.http.mapping.shapes import JOB_TYPES, is_bytes, is_json, map_value, place_of, shape_of
 from raftsched.api.http.problems import problem_of_status
-from raftsched.v1 import job_pb2
+from raftsched.v1 import event_pb2, job_pb2
 
 _Getter = Callable[[Any], Any]
+_MANY_RANGES = 16
 
 
 def document_of(message: Any) -> dict[str, Any]:
@@ -45,11 +46,21 @@ def _getter(field: Field, *deeper: Field) -> _Getter:
     write = _getter(*deeper) if deeper else bytes if is_bytes(field) else scalar.write if scalar else document_of
     if map_value(field):
         return lambda message: {str(key): write(value) for key, value in sorted(getattr(message, name).items())}
+    if field.full_name == "raftsched.v1.Event.ids":
+        return _id_ranges
     if field.is_repeated:
         return lambda message: [write(value) for value in getattr(message, name)]
     if field.has_presence:
         return lambda message: write(getattr(message, name)) if message.HasField(name) else None
     return lambda message: write(getattr(message, name))
+
+
+def _id_ranges(event: event_pb2.Event) -> Any:
+    """A hot bucket of scattered ids has a range for each execution. Formatting these directly is far cheaper."""
+    if len(event.ids) < _MANY_RANGES or not event.ids[0].execution_id:
+        return [*map(document_of, event.ids)]
+    texts = [f'"job_id":"{one.job_id}","execution_id":"{one.execution_id}","count":{one.count}' for one in event.ids]
+    return json_text.Verbatim("[{" + "},{".join(texts) + "}]")
 
 
 def _forms(key: str, data: bytes, content_type: str) -> dict[str, Any]:

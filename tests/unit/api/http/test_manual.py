@@ -1,0 +1,55 @@
+"""docs/http.md lists every call and reason, and its examples work with the real curl."""
+
+import asyncio
+import json
+import re
+import subprocess
+from pathlib import Path
+from typing import Any
+
+from raftsched.api.http.mapping.shapes import keys_of
+from raftsched.api.http.problems import STATUS_OF_REASON
+from raftsched.api.http.routes import ROUTES
+from raftsched.store.backup_file import read_backup
+from tests.programs import require_program
+from tests.unit.api.http.support import Http
+from tests.unit.pages import ROOT, code_blocks
+
+PAGE = ROOT / "docs" / "http.md"
+TEXT = PAGE.read_text(encoding="utf-8")
+# Each command with its indented lines, and the comment after it.
+EXAMPLES = re.findall(r"^curl (.*\n(?: .*\n)*)(?:# (.*))?", "".join(code_blocks(PAGE, "sh")), re.MULTILINE)
+
+
+def excerpt(answer: Any, shown: Any) -> Any:
+    """The parts of an answer that the page shows."""
+    if isinstance(shown, dict):
+        return {key: excerpt(answer[key], value) for key, value in shown.items()}
+    if isinstance(shown, list):
+        return [excerpt(*pair) for pair in zip(answer, shown, strict=True)]
+    return shown if shown == "…" and answer is not None else answer
+
+
+async def test_the_examples_answer_as_their_comments_say(http: Http, tmp_path: Path) -> None:
+    curl = f"{require_program('curl')} --disable --silent --noproxy '*' --write-out '%{{stderr}}%{{http_code}}'"
+    assert len(EXAMPLES) > 25
+    for arguments, comment in EXAMPLES:
+        command = ["sh", "-c", f"API={http.url}/api; {curl} {arguments}"]
+        done = await asyncio.to_thread(subprocess.run, command, cwd=tmp_path, capture_output=True, timeout=60)
+        assert done.stderr.startswith(b"4" if '"reason"' in comment else b"2"), (arguments, done.stdout)
+        if comment:
+            assert excerpt(json.loads(done.stdout), json.loads(comment)) == json.loads(comment), arguments
+    assert read_backup(tmp_path / "cluster.backup").cluster_id == "test"
+
+
+def test_every_call_is_listed_with_keys_that_it_takes() -> None:
+    listed = dict(re.findall(r"^\| `([A-Z]+ /\S+)` \|.*\|(.*)\|$", TEXT, re.MULTILINE))
+    for route in ROUTES:
+        keys = re.findall(r"`(\w+)", listed.pop(f"{route.verb} {route.path}"))
+        assert set(keys) <= set(keys_of(route.method.input_type))
+    assert [*listed] == ["GET /api/access"]
+
+
+def test_every_reason_is_listed_with_its_status() -> None:
+    listed = re.findall(r"^\| (\d+) \| `(\w+)`", TEXT, re.MULTILINE)
+    assert {reason: int(status) for status, reason in listed} == STATUS_OF_REASON
