@@ -1,5 +1,7 @@
 """A granted block of executions as the message a worker gets."""
 
+from functools import lru_cache
+
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased
 from raftsched.v1 import worker_pb2
@@ -16,11 +18,11 @@ def lease_batch(leased: Leased) -> worker_pb2.LeaseBatch:
         traces=leased.traces,
     )
     distinct = dict.fromkeys(leased.profiles)
-    batch.kinds.extend(job_kind(leased.settings[profile_id]) for profile_id in distinct)
+    batch.MergeFromString(b"".join([_kind(leased.settings[profile_id].SerializeToString()) for profile_id in distinct]))
     if len(distinct) > 1:
         index_of = {profile_id: index for index, profile_id in enumerate(distinct)}
         batch.kind_indexes.extend(map(index_of.__getitem__, leased.profiles))
-    if max(leased.attempts) > 1:
+    if leased.attempts.count(1) < len(leased.attempts):
         batch.attempts.extend(leased.attempts)
     for execution, upstreams in leased.upstreams:
         listed = batch.upstreams.add(execution_id=execution)
@@ -30,9 +32,11 @@ def lease_batch(leased: Leased) -> worker_pb2.LeaseBatch:
     return batch
 
 
-def job_kind(profile: command_pb2.Profile) -> worker_pb2.JobKind:
-    """What a worker needs to know of a profile."""
-    return worker_pb2.JobKind(
+@lru_cache(maxsize=20_000)
+def _kind(serialized: bytes) -> bytes:
+    """A batch that holds only this profile's JobKind. Tenants take turns, so each execution may have its own."""
+    profile = command_pb2.Profile.FromString(serialized)
+    kind = worker_pb2.JobKind(
         namespace=profile.namespace,
         handler=profile.handler,
         queue=profile.queue,
@@ -41,3 +45,4 @@ def job_kind(profile: command_pb2.Profile) -> worker_pb2.JobKind:
         run_timeout_ms=profile.run_timeout_ms,
         max_attempts=profile.max_attempts,
     )
+    return worker_pb2.LeaseBatch(kinds=[kind]).SerializeToString()

@@ -10,13 +10,13 @@ Executions that share the fourth piece, which every step of their life changes, 
 """
 
 import struct
-from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import chain
 
 from raftsched.model.errors import StoreCorrupt
+from raftsched.model.sums import sums
 from raftsched.store import keys, rows
+from raftsched.store.id_runs import column_of
 
 # Executions whose ids differ in the last bits only are stored under one key.
 CHUNK_BITS = 6
@@ -32,6 +32,8 @@ STARTS, ENDS = slice(0, None, 2), slice(1, None, 2)
 _CAUSE = 8
 _PAYLOAD_BYTES = slice(9, 12)
 _PROFILE = slice(12, 16)
+# In a column of heads, read as words of four bytes.
+_PAYLOAD_WORDS, _PROFILE_WORDS = slice(2, None, 4), slice(3, None, 4)
 _SCHEDULED_AND_PROFILE = struct.Struct(">Q4xI")
 _HEAD = struct.Struct(">QB3x4s")
 # In a state.
@@ -105,17 +107,18 @@ class Segment:
 
     def part(self, first: int, end: int) -> "Segment":
         """Those from the id `first` to before `end`, which are some of them."""
-        if first == self.first and end == self.end:
+        if end - first == self.count:
             return self
+        previous, heads, times = self.previous, self.heads, self.times
         start, stop = first - self.first, end - self.first
         return Segment(
             first,
             end - first,
             self.jobs[start * JOB_BYTES : stop * JOB_BYTES],
-            _cut(self.previous, PREVIOUS_BYTES, start, stop),
-            _cut(self.heads, HEAD_BYTES, start, stop),
+            previous if len(previous) == PREVIOUS_BYTES else _cut(previous, PREVIOUS_BYTES, start, stop),
+            heads if len(heads) == HEAD_BYTES else _cut(heads, HEAD_BYTES, start, stop),
             self.state,
-            _cut(self.times, TIMES_BYTES, start, stop),
+            times if len(times) == TIMES_BYTES else _cut(times, TIMES_BYTES, start, stop),
             self.extra,
         )
 
@@ -186,7 +189,7 @@ class Segment:
 
 
 def _cut(column: bytes, width: int, start: int, stop: int) -> bytes:
-    return column if len(column) == width else _shortest(column[start * width : stop * width], width)
+    return _shortest(column[start * width : stop * width], width)
 
 
 def _shortest(column: bytes, width: int) -> bytes:
@@ -209,7 +212,13 @@ def segment(first: int, jobs: bytes, heads: Sequence[bytes], state: bytes) -> Se
 
 def within_chunks(segments: Iterable[Segment]) -> list[Segment]:
     """The same, cut where chunks begin."""
-    return [one.part(first, end) for one in segments for first, end in chunk_spans(one.first, one.end)]
+    pieces = []
+    for one in segments:
+        if one.first % CHUNK + one.count <= CHUNK:
+            pieces.append(one)
+        else:
+            pieces += [one.part(first, end) for first, end in chunk_spans(one.first, one.end)]
+    return pieces
 
 
 def chunk_spans(first: int, end: int) -> Iterator[tuple[int, int]]:
@@ -237,26 +246,17 @@ def of_row(number: int, row: bytes) -> Segment:
 def joined(segments: Iterable[Segment]) -> list[Segment]:
     """The same in as few segments as possible; they are given in order of id, and stay within their chunks."""
     found: list[list[Segment]] = []
+    end, state = 0, b""
     for one in segments:
-        if found and _go_together(found[-1][-1], one):
+        if one.first == end and end % CHUNK and one.state == state and not (one.extra or found[-1][-1].extra):
             found[-1].append(one)
         else:
             found.append([one])
-    return [_join(group) for group in found]
-
-
-def _go_together(one: Segment, other: Segment) -> bool:
-    return (
-        other.first == one.end
-        and other.state == one.state
-        and not (one.extra or other.extra)
-        and one.first >> CHUNK_BITS == other.first >> CHUNK_BITS
-    )
+        end, state = one.first + one.count, one.state
+    return [_join(group) if len(group) > 1 else group[0] for group in found]
 
 
 def _join(group: Sequence[Segment]) -> Segment:
-    if len(group) == 1:
-        return group[0]
     return Segment(
         group[0].first,
         sum(one.count for one in group),
@@ -275,14 +275,27 @@ def _join_column(pieces: Sequence[tuple[bytes, int]], width: int) -> bytes:
     return b"".join([column if len(column) == width * count else column * count for column, count in pieces])
 
 
-def tally(segments: Iterable[Segment]) -> dict[bytes, int]:
-    """How many of these executions have which profile, by its key; in order of first appearance."""
-    counts: Counter[bytes] = Counter()
+def tally(segments: Sequence[Segment]) -> dict[bytes, int]:
+    """Counts executions by the key of their profile, in order of first appearance."""
+    return sums(profile_keys(segments), head_counts(segments))
+
+
+def profile_keys(segments: Iterable[Segment]) -> Sequence[bytes]:
+    """The key of the profile in each head. A segment has one head for all of its executions, or one for each."""
+    heads = memoryview(b"".join([one.heads for one in segments])).cast("I")
+    return keys.split(heads[_PROFILE_WORDS].tobytes(), keys.SMALL_ID_BYTES)
+
+
+def scheduled_times_ms(segments: Iterable[Segment]) -> Sequence[int]:
+    """The scheduled time in each head."""
+    return keys.unpack_ids(b"".join([one.heads for one in segments]))[::2]
+
+
+def head_counts(segments: Iterable[Segment]) -> list[int]:
+    """The number of executions that each head stands for."""
+    counts: list[int] = []
     for one in segments:
-        if len(one.heads) == HEAD_BYTES:
-            counts[one.heads[_PROFILE]] += one.count
-        else:
-            counts.update([head[_PROFILE] for head in keys.split(one.heads, HEAD_BYTES)])
+        counts += (one.count,) if len(one.heads) == HEAD_BYTES else (1,) * one.count
     return counts
 
 
@@ -303,12 +316,12 @@ def first(one: Segment) -> int:
 
 
 def count(segments: Iterable[Segment]) -> int:
-    return sum(one.count for one in segments)
+    return sum([one.count for one in segments])
 
 
 def ids(segments: Iterable[Segment]) -> bytes:
     """A column."""
-    return keys.pack_ids([*chain.from_iterable([range(one.first, one.end) for one in segments])])
+    return b"".join([column_of(one.first, one.count) for one in segments])
 
 
 def jobs(segments: Iterable[Segment]) -> bytes:
@@ -341,26 +354,31 @@ def runs(ids: Iterable[int]) -> list[tuple[int, int]]:
     return found
 
 
+def runs_of(column: bytes) -> list[tuple[int, int]]:
+    """Like `runs`, for a column."""
+    first, last = int.from_bytes(column[: keys.ID_BYTES]), int.from_bytes(column[-keys.ID_BYTES :])
+    count = len(column) // keys.ID_BYTES
+    if last - first + 1 == count and column == column_of(first, count):
+        return [(first, count)]
+    return runs(keys.unpack_ids(column))
+
+
 def causes(segments: Iterable[Segment]) -> bytes:
     """The byte rows.EXECUTION_CAUSE of each."""
     return b"".join([one.head_column[_CAUSE::HEAD_BYTES] for one in segments])
 
 
 def have_payloads(segments: Iterable[Segment]) -> bool:
-    return any(
-        one.heads[_PAYLOAD_BYTES] != bytes(3) if len(one.heads) == HEAD_BYTES else any(payload_sizes([one]))
-        for one in segments
-    )
+    heads = b"".join([one.heads for one in segments])
+    return any(heads[at::HEAD_BYTES].strip(b"\0") for at in range(_PAYLOAD_BYTES.start, _PAYLOAD_BYTES.stop))
 
 
-def payload_sizes(segments: Iterable[Segment]) -> list[int]:
-    """In bytes, of each."""
-    sizes = []
-    for one in segments:
-        column = one.head_column
-        high, middle, low = (column[at::HEAD_BYTES] for at in range(_PAYLOAD_BYTES.start, _PAYLOAD_BYTES.stop))
-        sizes += [a << 16 | b << 8 | c for a, b, c in zip(high, middle, low, strict=True)]
-    return sizes
+def payload_sizes(segments: Iterable[Segment]) -> Sequence[int]:
+    """The size of each execution's payload, in bytes."""
+    heads = bytearray().join([one.head_column for one in segments])
+    total = len(heads) // HEAD_BYTES
+    heads[_CAUSE::HEAD_BYTES] = bytes(total)
+    return struct.unpack(f">{total}I", memoryview(heads).cast("I")[_PAYLOAD_WORDS].tobytes())
 
 
 # --- as they are stored ---

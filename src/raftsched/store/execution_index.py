@@ -10,7 +10,7 @@ exact. A span holds the `change_ms` of all its executions; it only grows, and go
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from functools import lru_cache
 
 from raftsched.model import levels
@@ -31,6 +31,7 @@ KINDS = (*map(int, ExecutionState), SETTLED)
 META_UNINDEXED = b"unindexed_executions"
 
 _BLOCK = 1 << BLOCK_BITS
+_ALL_BITS = (1 << _BLOCK) - 1
 _KEY = struct.Struct(">BQ")
 _SPAN = struct.Struct(">QQ")
 _SPAN_TAG = 128
@@ -86,9 +87,9 @@ def note(writer: Writer, segments: Iterable[Segment], ended_by_ms: int = 0) -> N
     """Records the present state of these executions. A bound on their runs, `ended_by_ms`, saves reading each."""
     kinds: dict[int, dict[int, int]] = {}
     times_ms: dict[int, list[int]] = {}
-    for one, end in _alike(segments, any_times=bool(ended_by_ms)):
-        kind, span = _summary(one, ended_by_ms)
-        for block, bits in _blocks(one.first, end):
+    for alike in _alike(segments, any_times=bool(ended_by_ms)):
+        kind, span = _summary(alike[0], ended_by_ms)
+        for block, bits in _bits([(one.first, one.first + one.count) for one in alike]).items():
             by_kind = kinds.setdefault(block, {})
             by_kind[kind] = by_kind.get(kind, 0) | bits
             times_ms.setdefault(block, []).extend(span)
@@ -101,10 +102,7 @@ def note(writer: Writer, segments: Iterable[Segment], ended_by_ms: int = 0) -> N
 
 def forget(writer: Writer, ranges: Iterable[tuple[int, int]], newest_until: Callable[[int], int]) -> None:
     """Drops executions that were removed. `newest_until` finds the newest id that is left, up to a given id."""
-    gone: dict[int, int] = {}
-    for first, end in ranges:
-        for block, bits in _blocks(first, end):
-            gone[block] = gone.get(block, 0) | bits
+    gone = _bits(ranges)
     _write(writer, {block: {0: bits} for block, bits in gone.items()}, {})
     for block in gone:
         for span_bits in reversed(SPAN_BITS):
@@ -114,24 +112,13 @@ def forget(writer: Writer, ranges: Iterable[tuple[int, int]], newest_until: Call
             writer.delete(writer.tables.execution_index, _span_key(span_bits, first))
 
 
-def _alike(segments: Iterable[Segment], *, any_times: bool) -> Iterator[tuple[Segment, int]]:
-    """The first segment and the end of each stretch of neighbours that have the same summary."""
-    first, end = None, 0
+def _alike(segments: Iterable[Segment], *, any_times: bool) -> Iterable[list[Segment]]:
+    """Groups segments that have the same summary."""
+    groups: dict[tuple[bytes, bytes, bytes], list[Segment]] = {}
     for one in segments:
-        if first is None:
-            first = one
-        elif (
-            one.first != end
-            or one.state != first.state
-            or one.extra
-            or first.extra
-            or not (any_times or one.times == first.times)
-        ):
-            yield first, end
-            first = one
-        end = one.end
-    if first is not None:
-        yield first, end
+        times = b"" if any_times and not one.extra else one.times
+        groups.setdefault((one.state, times, one.extra), []).append(one)
+    return groups.values()
 
 
 def _summary(one: Segment, ended_by_ms: int) -> tuple[int, tuple[int, int]]:
@@ -144,13 +131,15 @@ def _summary(one: Segment, ended_by_ms: int) -> tuple[int, tuple[int, int]]:
     return SETTLED if is_settled(execution_row) else status, (time_ms, time_ms)
 
 
-def _blocks(first: int, end: int) -> Iterator[tuple[int, int]]:
-    """Each block of a range of ids, with the range's bits in it."""
-    while first < end:
-        block, place = divmod(first, _BLOCK)
-        count = min(end - first, _BLOCK - place)
-        yield block, (1 << count) - 1 << place
-        first += count
+def _bits(ranges: Iterable[tuple[int, int]]) -> dict[int, int]:
+    """The bits of these ranges of ids, by block."""
+    found: dict[int, int] = {}
+    for first, end in ranges:
+        block, bits = first >> BLOCK_BITS, (1 << end - first) - 1 << first % _BLOCK
+        while bits:
+            found[block] = found.get(block, 0) | bits & _ALL_BITS
+            block, bits = block + 1, bits >> _BLOCK
+    return found
 
 
 def _write(writer: Writer, kinds: dict[int, dict[int, int]], spans: dict[bytes, list[int]]) -> None:

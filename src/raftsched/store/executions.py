@@ -6,7 +6,8 @@ so that what happens to one execution does not touch many. Nothing else reads or
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from bisect import bisect_left
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from heapq import merge
 from itertools import pairwise
 from typing import Protocol
@@ -24,6 +25,8 @@ from raftsched.store.writer import Writer
 
 # Fewer neighbours in one state are rows of their own, as is whatever has an extra.
 FEWEST_IN_COLUMNS = 8
+# Decoded chunks that the writing thread keeps, some 10 MB at most. When there are more, all are forgotten.
+CACHED_CHUNKS = 2_048
 
 # (first id, how many)
 Run = tuple[int, int]
@@ -58,7 +61,7 @@ class ExecutionReader:
             return row
         wanted = keys.unpack_id(number)
         chunk = wanted >> CHUNK_BITS
-        for one in columns.unpack(chunk, self._reads.get(self._columns, keys.pack_id(chunk)) or b""):
+        for one in self._chunks([chunk])[chunk]:
             if one.first <= wanted < one.end:
                 return one.part(wanted, wanted + 1).rows()[0]
         return None
@@ -83,7 +86,8 @@ class ExecutionReader:
             return found
         known = dict(found)
         others = sorted({keys.unpack_id(number) for number in asked if number not in known})
-        for one in self._in_columns([(first, first + count) for first, count in columns.runs(others)]):
+        together, _ = self._in_columns([(first, first + count) for first, count in columns.runs(others)])
+        for one in together:
             known.update(one.items())
         return [(number, row) for number in asked if (row := known.get(number)) is not None]
 
@@ -120,35 +124,39 @@ class ExecutionReader:
     def find(self, runs: Sequence[Run]) -> list[Segment]:
         """Those of these executions that exist, in this order."""
         wanted = [(first, first + count) for first, count in runs if count]
-        found = self._in_columns(wanted)
-        if columns.count(found) == sum(end - first for first, end in wanted):
+        found, gaps = self._in_columns(wanted)
+        alone = [columns.of_row(int.from_bytes(key), row) for key, row in self._find_rows(gaps)] if gaps else []
+        if not alone:
             return found
-        if all(one[1] <= other[0] for one, other in pairwise(wanted)):
-            return sorted([*found, *self._in_rows(wanted)], key=columns.first)
-        # By range, so that the order stays.
-        found = []
-        for pair in wanted:
-            found += sorted([*self._in_columns([pair]), *self._in_rows([pair])], key=columns.first)
-        return found
+        found = sorted([*found, *alone], key=columns.first)
+        if any(one[1] > other[0] for one, other in pairwise(sorted(wanted))):
+            return [one for run in runs for one in self.find([run])]
+        firsts = [one.first for one in found]
+        return [one for first, end in wanted for one in found[bisect_left(firsts, first) : bisect_left(firsts, end)]]
 
-    def _in_columns(self, ranges: Sequence[Range]) -> list[Segment]:
-        """What of these ranges is kept as columns, range by range."""
+    def _in_columns(self, ranges: Sequence[Range]) -> tuple[list[Segment], list[Range]]:
+        """The parts of these ranges that are kept as columns, and the ranges that are not; both in the given order."""
+        found, gaps = [], []
         spans = [range(first >> CHUNK_BITS, (end - 1 >> CHUNK_BITS) + 1) for first, end in ranges]
-        chunks = self._chunks({number: None for span in spans for number in span})
-        return [
-            one.part(max(first, one.first), min(end, one.end))
-            for (first, end), span in zip(ranges, spans, strict=True)
-            for number in span
-            for one in chunks.get(number, ())
-            if one.first < end and one.end > first
-        ]
-
-    def _in_rows(self, ranges: Iterable[Range]) -> list[Segment]:
-        """What of these ranges is kept as rows, in any order."""
-        return [columns.of_row(keys.unpack_id(key), row) for key, row in self._find_rows(ranges)]
+        chunks = self._chunks({number for span in spans for number in span})
+        for (first, end), span in zip(ranges, spans, strict=True):
+            at = first
+            for number in span:
+                for one in chunks[number]:
+                    if one.first >= end:
+                        break
+                    if (stop := one.first + one.count) > at:
+                        if one.first > at:
+                            gaps.append((at, one.first))
+                            at = one.first
+                        found.append(one.part(at, stop if stop < end else end))
+                        at = stop
+            if at < end:
+                gaps.append((at, end))
+        return found, gaps
 
     def _find_rows(self, ranges: Iterable[Range]) -> list[tuple[bytes, bytes]]:
-        """As _in_rows: keys and rows. Many of one id each, which is what remains of neighbours, are one call."""
+        """The keys and rows of executions in these ranges that are kept as rows, in any order."""
         alone: list[bytes] = []
         found: list[tuple[bytes, bytes]] = []
         cursor = self._reads.cursor(self._rows)
@@ -163,10 +171,10 @@ class ExecutionReader:
                     found.append((key, row))
         return found + self._reads.get_many(self._rows, alone) if alone else found
 
-    def _chunks(self, numbers: Iterable[int]) -> dict[int, list[Segment]]:
-        """The segments of those chunks that exist."""
-        found = self._reads.get_many(self._columns, map(keys.pack_id, numbers))
-        return {(number := keys.unpack_id(key)): columns.unpack(number, value) for key, value in found}
+    def _chunks(self, numbers: Collection[int]) -> dict[int, list[Segment]]:
+        """The segments of at least these chunks. A chunk that does not exist has none."""
+        found = dict(self._reads.get_many(self._columns, map(keys.pack_id, numbers)))
+        return {number: columns.unpack(number, found.get(keys.pack_id(number), b"")) for number in numbers}
 
 
 class Executions(ExecutionReader):
@@ -175,6 +183,7 @@ class Executions(ExecutionReader):
     def __init__(self, writer: Writer) -> None:
         super().__init__(writer)
         self._writer = writer
+        self._cached: dict[int, list[Segment]] = {}
         # Whether writes keep execution_index.py up to date.
         self.is_indexed = level_of(writer) >= levels.LEVEL_2
         # Told of all executions that are put, unless the caller says that they keep the `same_state`.
@@ -196,7 +205,7 @@ class Executions(ExecutionReader):
         if self.on_transition is not None and not same_state:
             self.on_transition(segments)
         pieces = columns.joined(columns.within_chunks(segments))
-        self._replace(pieces, [(one.first, one.end) for one in pieces])
+        self._replace(pieces, [(one.first, one.first + one.count) for one in pieces])
         if self.is_indexed:
             execution_index.note(self._writer, segments, ended_by_ms)
 
@@ -211,6 +220,13 @@ class Executions(ExecutionReader):
         removed = len(numbers) + (keys.unpack_id(before) if before is not None else 0)
         self._writer.put(meta, keys.META_REMOVED, keys.pack_id(removed))
 
+    def _chunks(self, numbers: Collection[int]) -> dict[int, list[Segment]]:
+        if len(self._cached) > CACHED_CHUNKS:
+            self._cached.clear()
+        if missing := [number for number in numbers if number not in self._cached]:
+            self._cached.update(super()._chunks(missing))
+        return self._cached
+
     def _replace(self, segments: Sequence[Segment], ranges: Sequence[Range]) -> None:
         """Puts segments in place of what is in these ranges; both in order of id, and cut where chunks begin."""
         new: dict[int, list[Segment]] = {}
@@ -219,42 +235,43 @@ class Executions(ExecutionReader):
         gone: dict[int, list[Range]] = {}
         for first, end in ranges:
             gone.setdefault(first >> CHUNK_BITS, []).append((first, end))
-        # What is replaced whole need not be read.
-        old = self._chunks(
-            [chunk for chunk, cut in gone.items() if sum(end - first for first, end in cut) < columns.CHUNK]
-        )
+        chunks = self._chunks(gone)
         put: dict[bytes, bytes] = {}
         alone: list[Segment] = []
+        gaps: list[Range] = []
         for chunk, cut in gone.items():
-            left = new.get(chunk, [])
-            if chunk in old:
-                left = columns.joined(sorted([*_without(old[chunk], cut), *left], key=columns.first))
-            together = [one for one in left if _is_kept_in_columns(one)]
-            alone += [one for one in left if not _is_kept_in_columns(one)]
+            old, left = chunks[chunk], new.get(chunk, [])
+            kept, replaced = _without(old, cut)
+            if kept:
+                left = columns.joined(sorted(kept + left, key=columns.first))
+            if replaced < sum([end - first for first, end in cut]):
+                gaps += cut
+            together = self._cached[chunk] = []
+            for one in left:
+                (together if one.count >= FEWEST_IN_COLUMNS and not one.extra else alone).append(one)
             if together:
                 put[keys.pack_id(chunk)] = columns.pack(together)
-            else:
+            elif old:
                 self._writer.delete(self._columns, keys.pack_id(chunk))
         if put:
             self._writer.put_many(self._columns, list(put), list(put.values()))
-        self._replace_rows(alone, ranges)
+        if alone or gaps:
+            self._replace_rows(alone, gaps)
 
     def _replace_rows(self, alone: Sequence[Segment], ranges: Sequence[Range]) -> None:
-        """These are the rows there are of these ranges, and there may be some beside them."""
+        """Writes `alone` as rows, and removes all other rows in these ranges."""
         numbers = columns.numbers(alone)
         stays = set(numbers)
-        gone = sorted([key for key, _ in self._find_rows(_adjoining(ranges)) if key not in stays])
+        rewritten = {(one.first, one.first + one.count) for one in alone}
+        others = adjoining([span for span in ranges if span not in rewritten])
+        gone = sorted([key for key, _ in self._find_rows(others) if key not in stays])
         if gone:
             self._writer.delete_many(self._rows, gone)
         if numbers:
             self._writer.put_many(self._rows, numbers, columns.rows_of(alone))
 
 
-def _is_kept_in_columns(one: Segment) -> bool:
-    return one.count >= FEWEST_IN_COLUMNS and not one.extra
-
-
-def _adjoining(ranges: Iterable[Range]) -> list[Range]:
+def adjoining(ranges: Iterable[Range]) -> list[Range]:
     """The same, with those that adjoin as one."""
     found: list[Range] = []
     for first, end in ranges:
@@ -265,20 +282,23 @@ def _adjoining(ranges: Iterable[Range]) -> list[Range]:
     return found
 
 
-def _without(segments: Iterable[Segment], ranges: Sequence[Range]) -> list[Segment]:
-    """What of these is in none of the ranges, which are in order."""
-    left = []
+def _without(segments: Iterable[Segment], ranges: Sequence[Range]) -> tuple[list[Segment], int]:
+    """The executions outside the ranges, which are in order, and the number of executions inside."""
+    left, inside = [], 0
     for one in segments:
-        at = one.first
+        at, stop = one.first, one.first + one.count
+        inside += one.count
         for first, end in ranges:
-            if end <= at or first >= one.end:
+            if end <= at or first >= stop:
                 continue
             if first > at:
                 left.append(one.part(at, first))
+                inside -= first - at
             at = end
-        if at < one.end:
-            left.append(one.part(at, one.end))
-    return left
+        if at < stop:
+            left.append(one.part(at, stop))
+            inside -= stop - at
+    return left, inside
 
 
 def beyond_gap(reader: Reader, job_key: bytes, gone: bytes) -> bytes:

@@ -131,7 +131,7 @@ LANE_PRIORITY = 4
 # Queue, priority and tenant.
 SHARE_BYTES = 9
 LANE_BYTES = 21
-LANE_HANDLER = slice(9, 13)
+LANE_TENANT, LANE_HANDLER, LANE_CONCURRENCY_KEY = slice(5, 9), slice(9, 13), slice(13, 17)
 RUN_FIRST = slice(-ID_BYTES, None)
 # suspects: as ready, after the suspicion u8. crew_turns: (prefix of a lane, digest of handlers) -> as meta_turn.
 SUSPECT_SUSPICION = 0

@@ -1,8 +1,10 @@
 """Lease: hands ready executions to a worker's session, as one block under one fencing token."""
 
 import struct
+from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from itertools import accumulate
+from operator import attrgetter
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ImpossibleState
@@ -12,7 +14,6 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.cancel import end_as_cancelled
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ready import ReadyLanes
-from raftsched.state.memory.turns import Run
 from raftsched.state.results import Leased
 from raftsched.state.rules import failures, lease_blocks, start_deadline, tallies, traces, upstreams
 from raftsched.state.rules.lifecycle import LEASE
@@ -20,6 +21,7 @@ from raftsched.state.rules.row_budget import Budget
 from raftsched.store import execution_columns as columns
 from raftsched.store import keys, rows
 from raftsched.store.execution_columns import Segment
+from raftsched.store.executions import Run
 
 # Executions one command may lease: more would hold up everything else that waits for its turn.
 MAX_EXECUTIONS = 2_000
@@ -80,10 +82,10 @@ def _startable(context: ApplyContext, taken: list[Segment]) -> list[Segment]:
     """Of what has left the ready queue, what may still be leased; the others are ended."""
     if context.cancelling:
         taken = _checked(context, taken, _without_cancelled)
-    profiles = [context.catalog.profile(key) for key in columns.tally(taken)]
-    if any(profile.message.max_elapsed_ms for profile in profiles):
+    profiles = context.catalog.profiles(columns.profile_keys(taken))
+    if any(map(attrgetter("max_elapsed_ms"), profiles)):
         taken = _checked(context, taken, failures.without_late)
-    if any(profile.start_deadline_ms for profile in profiles):
+    if any(map(attrgetter("start_deadline_ms"), profiles)):
         taken = _checked(context, taken, start_deadline.without_expired)
     return taken
 
@@ -132,7 +134,7 @@ def _within(limit: int, sizes: Sequence[int]) -> int:
 
     The first is whatever its size: it would never be leased otherwise.
     """
-    return sum(1 for total in accumulate(sizes) if total <= limit) or 1
+    return len(sizes) if sum(sizes) <= limit else bisect_right(list(accumulate(sizes)), limit) or 1
 
 
 def _checked(context: ApplyContext, taken: Sequence[Segment], check: Check) -> list[Segment]:
@@ -159,10 +161,13 @@ def _without_cancelled(
 
 
 def _write(context: ApplyContext, session: int, taken: Sequence[Segment]) -> None:
-    leased = []
-    for one in taken:
-        tail = _LEASED_TAIL.pack(one.failures + 1, session, context.token, context.now_ms)
-        leased.append(one.with_state(one.state[: columns.ATTEMPT_AT] + tail + _LEASED, columns.NO_TIMES))
+    states = {
+        state: state[: columns.ATTEMPT_AT]
+        + _LEASED_TAIL.pack(one.failures + 1, session, context.token, context.now_ms)
+        + _LEASED
+        for state, one in {one.state: one for one in taken}.items()
+    }
+    leased = [one.with_state(states[one.state], columns.NO_TIMES) for one in taken]
     context.executions.put_segments(sorted(leased, key=columns.first))
     lease_blocks.add(context, session, columns.ids(taken), columns.tally(taken))
     context.suspects.hold(session, taken[0].suspicion, columns.count(taken))
@@ -187,7 +192,7 @@ def _told(context: ApplyContext, session: int, taken: Sequence[Segment]) -> Leas
         scheduled_for_ms=scheduled_for_ms,
         attempts=attempts,
         profiles=profiles,
-        settings={number: context.catalog.profile(keys.pack_small_id(number)).message for number in set(profiles)},
+        settings={profile.id: profile.message for profile in context.catalog.profiles(columns.profile_keys(taken))},
         traces=traces.of_block(context, taken),
         payloads=_payloads(context, taken) if columns.have_payloads(taken) else (),
         upstreams=upstreams.of_executions(context, columns.numbers(taken), columns.rows_of(taken)) if depends else (),
@@ -196,8 +201,11 @@ def _told(context: ApplyContext, session: int, taken: Sequence[Segment]) -> Leas
 
 def _payloads(context: ApplyContext, taken: Sequence[Segment]) -> list[bytes]:
     job_keys = keys.split_ids(columns.jobs(taken))
-    by_job = dict(context.writer.get_many(context.tables.payloads, job_keys))
-    payloads = [by_job.get(job_key, b"") for job_key in job_keys]
+    found = context.writer.get_many(context.tables.payloads, job_keys)
+    payloads = [payload for _, payload in found]
+    if len(found) < len(job_keys):
+        by_job = dict(found)
+        payloads = [by_job.get(job_key, b"") for job_key in job_keys]
     own = [at for at, cause in enumerate(columns.causes(taken)) if cause & rows.OWN_PAYLOAD]
     if own:
         execution_keys = columns.numbers(taken)

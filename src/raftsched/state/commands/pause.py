@@ -90,7 +90,8 @@ def follow_failures(context: ApplyContext, ended: EndedExecutions, status: Execu
     """Pauses jobs that ask for it once so many of their executions in a row have become dead letters."""
     if status == ExecutionState.CANCELLED:
         return
-    asking = {profile for profile in ended.profiles if context.catalog.profile(profile).message.pause_after_failures}
+    profiles = context.catalog.profiles(ended.tally)
+    asking = {keys.pack_small_id(profile.id) for profile in profiles if profile.pause_after_failures}
     if not asking:
         return
     for _, execution_row in ended.items:

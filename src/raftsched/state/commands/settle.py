@@ -1,6 +1,8 @@
 """What a worker says of what it holds: Started, Ack, Fail and Release. Anything under a token that is over is stale."""
 
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Sequence
+from itertools import accumulate, pairwise
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
@@ -24,6 +26,7 @@ from raftsched.state.rules.revoke import end_as_revoked
 from raftsched.store import execution_columns as columns
 from raftsched.store import keys, rows
 from raftsched.store.execution_columns import Segment
+from raftsched.store.executions import adjoining
 
 # Executions one command may settle: more would hold up everything else that waits for its turn.
 MAX_EXECUTIONS = 20_000
@@ -252,28 +255,31 @@ class _Places:
     """Maps each execution id of a block to its position. A repeated id keeps its first position."""
 
     def __init__(self, executions: bytes) -> None:
-        asked = keys.unpack_ids(executions)
-        self.runs: list[tuple[int, int]] = []
-        self._places: dict[int, int] | None = None
-        if not asked:
-            return
-        self._first = asked[0]
-        if asked == tuple(range(asked[0], asked[0] + len(asked))):
-            # As a worker names them that was as quick with each.
-            self.runs = [(asked[0], len(asked))]
-            return
-        self._places = {number: at for at, number in reversed(list(enumerate(asked)))}
-        self.runs = columns.runs(sorted(self._places))
+        named = columns.runs_of(executions)
+        # The first id, length and position of each run as it was named, in order of id.
+        starts = accumulate([count for _, count in named], initial=0)
+        self._named = sorted([(first, count, at) for (first, count), at in zip(named, starts, strict=False)])
+        if any(first + count > following for (first, count, _), (following, _, _) in pairwise(self._named)):
+            places = {number: at for at, number in reversed(list(enumerate(keys.unpack_ids(executions))))}
+            self._named = sorted([(number, 1, at) for number, at in places.items()])
+        self._firsts = [first for first, _, _ in self._named]
+        spans = adjoining([(first, first + count) for first, count, _ in self._named])
+        self.runs = [(first, end - first) for first, end in spans]
 
     def of(self, number: int) -> int:
-        return number - self._first if self._places is None else self._places[number]
+        first, _, at = self._named[bisect_right(self._firsts, number) - 1]
+        return at + number - first
 
     def pick(self, one: Segment, column: bytes, width: int) -> bytes:
-        """What a column that is in the order of the block holds for these executions."""
-        if self._places is None:
-            return column[(one.first - self._first) * width : (one.end - self._first) * width]
-        places = [self._places[number] for number in range(one.first, one.end)]
-        return b"".join([column[at * width : (at + 1) * width] for at in places])
+        """The values of these executions, from a column in the order of the block."""
+        run = bisect_right(self._firsts, one.first) - 1
+        first, count, at = self._named[run]
+        start = at + one.first - first
+        if start + one.count <= at + count:
+            return column[start * width : (start + one.count) * width]
+        others = self._named[run + 1 : bisect_left(self._firsts, one.end)]
+        parts = [column[at * width : (at + count) * width] for _, count, at in others]
+        return b"".join([column[start * width : (at + count) * width], *parts])[: one.count * width]
 
 
 def _settle(context: ApplyContext, token: int, places: _Places, settle: Settle, stale: list[int]) -> None:

@@ -1,7 +1,8 @@
 """The interned rows that many jobs share: profiles, schedules and names. state/commands/sweep.py removes them."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 
 from google.protobuf.message import DecodeError
 
@@ -22,6 +23,8 @@ CACHE_ENTRIES = 50_000
 MOST_INTERNED = (1 << 32) - (1 << 24)
 # Overlap policies that have to know every unfinished execution of a job.
 _TRACKING = (job_pb2.OVERLAP_POLICY_QUEUE, job_pb2.OVERLAP_POLICY_REPLACE)
+# Equal sources are one object, so a block's are compared at a glance.
+_source = lru_cache(maxsize=1_024)(Source)
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +47,8 @@ class Profile:
     # How long before its tick an occurrence may be due at most; 0 unless the jitter lies around it.
     early_ms: int
     run_timeout_ms: int
+    max_elapsed_ms: int
+    pause_after_failures: int
     # Whether its jobs wait for others.
     depends: bool
     skips_overlap: bool
@@ -108,10 +113,12 @@ def decode_profile(profile_id: int, value: bytes) -> Profile:
             concurrency_key,
             message.concurrency_limit if concurrency_key else 0,
         ),
-        source=Source(message.namespace, message.queue, message.handler),
+        source=_source(message.namespace, message.queue, message.handler),
         jitter_ms=message.jitter_ms,
         early_ms=message.jitter_ms if message.jitter_around else 0,
         run_timeout_ms=message.run_timeout_ms,
+        max_elapsed_ms=message.max_elapsed_ms,
+        pause_after_failures=message.pause_after_failures,
         depends=message.dependency_rule != 0,
         skips_overlap=message.overlap == job_pb2.OVERLAP_POLICY_SKIP,
         fires_latest_only=message.catch_up == job_pb2.CATCH_UP_POLICY_LATEST and not message.catch_up_window_ms,
@@ -164,6 +171,13 @@ class Catalog:
                 raise ImpossibleState("a row refers to an unknown profile")
             profile = self._profiles[key] = decode_profile(keys.unpack_small_id(key), value)
         return profile
+
+    def profiles(self, profile_keys: Collection[bytes]) -> list[Profile]:
+        """Like `profile`, for many keys."""
+        try:
+            return list(map(self._profiles.__getitem__, profile_keys))
+        except KeyError:
+            return list(map(self.profile, profile_keys))
 
     def schedule(self, key: bytes) -> Schedule:
         """By the 4 bytes of its id. Raises ImpossibleState when there is none."""

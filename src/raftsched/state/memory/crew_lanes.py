@@ -5,7 +5,7 @@ so that a lease never walks past a backlog that it cannot take. Such a view is o
 later leases the same.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.memory.catalog import Catalog
@@ -36,8 +36,12 @@ class CrewLanes:
         self._queues: dict[bytes, _Queue] = {}
         self._with_views: set[bytes] = set()
 
-    def change(self, lane: bytes, by: int) -> None:
-        """So many executions more, or fewer, are ready in a lane."""
+    def change(self, changes: Iterable[tuple[bytes, int]]) -> None:
+        """So many executions more are ready in each of these lanes, or in each so many fewer."""
+        for lane, by in changes if self._with_views else self._whole.resize(changes):
+            self._change(lane, by)
+
+    def _change(self, lane: bytes, by: int) -> None:
         self._whole.change(lane, by)
         prefix, handler = lane[: keys.QUEUE_BYTES], lane[keys.LANE_HANDLER]
         queue = self._queues.get(prefix)

@@ -59,12 +59,23 @@ class Feed:
         """Records that executions have entered their present states, or else an event of the given type."""
         if not self._is_on:
             return
-        groups: dict[tuple[int, Source], list[Segment]] = {}
+        for source, parts in self.by_source(segments).items():
+            by_type: dict[int, list[Segment]] = {}
+            for one in parts:
+                by_type.setdefault(event_type or one.status, []).append(one)
+            for found_type, alike in by_type.items():
+                self._change(found_type, source).segments += alike
+
+    def by_source(self, segments: Sequence[Segment]) -> dict[Source, list[Segment]]:
+        """Groups executions by their namespace, queue and handler."""
+        sources = [profile.source for profile in self._catalog.profiles(columns.profile_keys(segments))]
+        if sources and sources.count(sources[0]) == len(sources):
+            return {sources[0]: list(segments)}
+        groups: dict[Source, list[Segment]] = {}
         for one in segments:
             for source, part in self._by_source(one):
-                groups.setdefault((event_type or one.status, source), []).append(part)
-        for (found_type, source), parts in groups.items():
-            self._change(found_type, source).segments += parts
+                groups.setdefault(source, []).append(part)
+        return groups
 
     def _by_source(self, one: Segment) -> list[tuple[Source, Segment]]:
         profiles = one.profile_keys()

@@ -11,7 +11,7 @@ execution through at a time. They have a tree of their own then, which is shut a
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right, insort
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from heapq import heappop, heappush, merge
 
 from raftsched.state.memory.limits import handler_slot, key_slot
@@ -158,6 +158,25 @@ class Lanes:
             self._siblings[share] = self._siblings.get(share, 0) + 1
             tree.bring_in(lane)
 
+    def resize(self, changes: Iterable[tuple[bytes, int]]) -> Iterable[tuple[bytes, int]]:
+        """Makes the changes that alter nothing but numbers, and returns the others, which need `change`.
+
+        All changes must have the same sign.
+        """
+        if self._limited:
+            return changes
+        counts, parked, open_counts = self._counts, self._parked, self._common.open
+        others = []
+        for lane, by in changes:
+            count, share = counts.get(lane, 0), lane[: keys.SHARE_BYTES]
+            if 0 < count < FULL and 0 < count + by < FULL and not (parked and (lane in parked or share in parked)):
+                counts[lane] = count + by
+                open_counts[share] += by
+                open_counts[lane[: keys.QUEUE_BYTES]] += by
+            else:
+                others.append((lane, by))
+        return others
+
     def count(self, lane: bytes) -> int:
         """Executions in a lane, parked or not."""
         return self._counts.get(lane, 0)
@@ -191,6 +210,19 @@ class Lanes:
                 yield found
 
         return _each_once(merge(common, *map(of_limit, others)))
+
+    def sole_lanes(self, level: bytes, last: bytes, most: int, *, inclusive: bool) -> list[bytes]:
+        """The lanes of the first `most` tenants that `around` gives, if each has only one; or else none."""
+        if self._open_trees(level[: keys.QUEUE_BYTES]):
+            return []
+        parts = self._common.parts
+        tenants = parts.get(level, [])
+        start = bisect_left(tenants, last) if inclusive else bisect_right(tenants, last)
+        chosen = tenants[start : start + most]
+        shares = [level + tenant for tenant in chosen + tenants[: min(start, most - len(chosen))]]
+        if sum(map(self._siblings.__getitem__, shares)) > len(shares):
+            return []
+        return [share + parts[share][0] for share in shares]
 
     def only(self, share: bytes) -> bytes:
         """The rest of the only lane of a share that has no other, parked or not, and is not parked itself."""

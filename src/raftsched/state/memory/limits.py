@@ -6,9 +6,11 @@ blocks say. A rate limit is a bucket that fills by the replicated clock; what it
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from dataclasses import replace
+from operator import attrgetter
 
+from raftsched.model.sums import sums
 from raftsched.state.memory.catalog import Catalog, Profile
 from raftsched.store import keys, limit_rows, rows
 from raftsched.store.writer import Writer
@@ -22,6 +24,13 @@ _TENANT = limit_pb2.LIMIT_SCOPE_TENANT << 32
 _HANDLER = limit_pb2.LIMIT_SCOPE_HANDLER << 32
 # The scope of concurrency keys, which have no limits of their own: jobs name the limit with the key.
 _KEY = 15 << 32
+# Each scope, with a profile's number in it.
+_SCOPES = (
+    (_QUEUE, attrgetter("queue")),
+    (_TENANT, attrgetter("tenant")),
+    (_HANDLER, attrgetter("handler")),
+    (_KEY, attrgetter("concurrency_key")),
+)
 
 
 def queue_slot(queue: int) -> int:
@@ -70,7 +79,7 @@ class Limits:
             self._limits[slot_of_row(key, row)] = (key, row)
         for _, value in writer.cursor(writer.tables.leases):
             for number, count in rows.LeaseRow.unpack(value).profiles:
-                self._count(catalog.profile(keys.pack_small_id(number)), count)
+                self._count([catalog.profile(keys.pack_small_id(number))], [count])
 
     def __len__(self) -> int:
         return len(self._limits)
@@ -124,32 +133,47 @@ class Limits:
         missing = EXECUTION - level_at(row, now_ms)
         return now_ms + max(0, -(-missing // row.rate))
 
-    def began(self, profiles: Iterable[tuple[Profile, int]], now_ms: int) -> None:
+    def concern_any(self, lanes: Sequence[bytes]) -> bool:
+        """Whether any of these lanes has a concurrency key, or a tenant or handler with a limit or weight."""
+        if any(map(any, {lane[keys.LANE_CONCURRENCY_KEY] for lane in lanes})):
+            return True
+        return bool(self._limits) and any(
+            scope | int.from_bytes(number) in self._limits
+            for scope, part in ((_HANDLER, keys.LANE_HANDLER), (_TENANT, keys.LANE_TENANT))
+            for number in {lane[part] for lane in lanes}
+        )
+
+    def began(self, profiles: Sequence[Profile], counts: Sequence[int], now_ms: int) -> None:
         """So many executions of these profiles have been leased."""
-        for profile, count in profiles:
-            self._count(profile, count)
-            if not self._limits:
-                continue
+        slots = self._count(profiles, counts)
+        rated = {slot for slot in slots if (row := self.find(slot)) is not None and row.rate} if self._limits else ()
+        if not rated:
+            return
+        for profile, count in zip(profiles, counts, strict=True):
             for slot in slots_of(profile):
-                found = self._limits.get(slot)
-                if found is not None and found[1].rate:
-                    key, row = found
+                if slot in rated:
+                    key, row = self._limits[slot]
                     level = level_at(row, now_ms) - count * EXECUTION
                     self.put(slot, key, replace(row, level=level, at_ms=now_ms))
 
-    def ended(self, profile: Profile, count: int) -> list[int]:
-        """So many executions of the profile are not leased any more; the slots of what may let more through now: not of
-        a mere rate, which would be asked for nothing by every worker."""
-        slots = self._count(profile, -count)
-        return [slot for slot in slots if slot >= _KEY or ((row := self.find(slot)) is not None and row.concurrency)]
+    def ended(self, profiles: Sequence[Profile], counts: Sequence[int]) -> list[int]:
+        """So many executions of these profiles are no longer leased. Returns the slots of limits that have more room.
 
-    def _count(self, profile: Profile, count: int) -> tuple[int, ...]:
-        leased = self._leased
-        slots = slots_of(profile)
-        for slot in slots:
-            number = leased.get(slot, 0) + count
-            if number:
-                leased[slot] = number
-            else:
-                del leased[slot]
+        A mere rate is not among them: every worker would ask it in vain.
+        """
+        slots, limits = self._count(profiles, [-count for count in counts]), self._limits
+        return [slot for slot in slots if slot >= _KEY or (slot in limits and limits[slot][1].concurrency)]
+
+    def _count(self, profiles: Sequence[Profile], counts: Sequence[int]) -> list[int]:
+        """Returns the slots that have changed."""
+        leased, slots = self._leased, []
+        for scope, number_of in _SCOPES:
+            for number, count in sums(list(map(number_of, profiles)), counts).items():
+                if number:
+                    slot = scope | number
+                    slots.append(slot)
+                    if total := leased.get(slot, 0) + count:
+                        leased[slot] = total
+                    else:
+                        del leased[slot]
         return slots

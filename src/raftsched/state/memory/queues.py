@@ -4,6 +4,7 @@ from collections.abc import Iterable, Mapping
 from typing import NamedTuple, Protocol
 
 from raftsched.model import levels
+from raftsched.model.sums import sums
 from raftsched.state.memory.catalog import Catalog
 from raftsched.state.memory.crews import Crews
 from raftsched.state.memory.limits import Limits, queue_slot
@@ -139,11 +140,8 @@ class Queues:
 
     def count_block(self, flow: Flow, profiles: Mapping[bytes, int]) -> None:
         """Counts executions that are tallied by the keys of their profiles."""
-        by_queue: dict[int, int] = {}
-        for key, count in profiles.items():
-            queue = self._catalog.profile(key).queue
-            by_queue[queue] = by_queue.get(queue, 0) + count
-        for queue, count in by_queue.items():
+        queues = [profile.queue for profile in self._catalog.profiles(profiles)]
+        for queue, count in sums(queues, profiles.values()).items():
             self.count(flow, queue, count)
 
     def forget(self, names: Iterable[str]) -> None:

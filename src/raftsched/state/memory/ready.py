@@ -9,15 +9,17 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.handler_sets import HandlerSet
+from raftsched.model.sums import sums
 from raftsched.state.memory.catalog import Catalog
 from raftsched.state.memory.crew_lanes import CrewLanes
 from raftsched.state.memory.crew_turns import CrewTurns
 from raftsched.state.memory.lanes import Lanes
 from raftsched.state.memory.limits import Limits
 from raftsched.state.memory.queues import Queues
-from raftsched.state.memory.turns import Run, Selection, Selector, take_in_order
+from raftsched.state.memory.selection import Portion, Selection, read_portions
+from raftsched.state.memory.turns import Selector, deal_in_order
 from raftsched.store import keys, rows
-from raftsched.store.executions import ExecutionReader
+from raftsched.store.executions import ExecutionReader, Run
 from raftsched.store.queue_rows import RUN_COUNT, RUN_READY_MS
 from raftsched.store.writer import Writer
 
@@ -49,10 +51,12 @@ class ReadyLanes:
         self.by_queue: dict[str, int] = {}
         # By name.
         self._queues: dict[str, bytes] = {}
-        self._count(self._load())
+        counts = self._load()
+        self._count(list(counts), list(counts.values()))
 
-    def _load(self) -> Iterator[tuple[bytes, int]]:
-        """Yields the lane and count of each stored run, and notes its age."""
+    def _load(self) -> dict[bytes, int]:
+        """Counts the executions of each stored lane, and notes their ages."""
+        counts: dict[bytes, int] = {}
         undated_lane, fired_ms = b"", 0
         for key, value in self._writer.cursor(self._table):
             if not key.startswith(self._head):
@@ -64,7 +68,8 @@ class ReadyLanes:
                 (execution_row,) = ExecutionReader(self._writer).get_all([key[keys.RUN_FIRST]])
                 undated_lane, fired_ms = lane, rows.number_at(execution_row, rows.EXECUTION_FIRED_MS)
             self._board.add_ready(keys.lane_queue(lane), ready_ms or fired_ms, count)
-            yield lane, count
+            counts[lane] = counts.get(lane, 0) + count
+        return counts
 
     def add_runs(self, runs: Sequence[tuple[bytes, int, int]]) -> None:
         """(lane, first id, count) each."""
@@ -74,7 +79,7 @@ class ReadyLanes:
             [self._head + lane + keys.pack_id(first) for lane, first, _ in runs],
             [keys.pack_small_id(count) + stamp for _, _, count in runs],
         )
-        for queue, count in self._count([(lane, count) for lane, _, count in runs]).items():
+        for queue, count in self._count([lane for lane, _, _ in runs], [count for _, _, count in runs]).items():
             self._board.became_ready(keys.lane_queue(queue), count)
 
     def add(self, by_lane: dict[bytes, list[int]]) -> None:
@@ -90,18 +95,6 @@ class ReadyLanes:
         partial = {queue: handlers for queue, lanes in seen.items() if lanes is not self._lanes}
         for lanes in seen.values():
             lanes.unpark_refilled(now_ms)
-        stamps: dict[int, bytes] = {}
-
-        def next_run(lane: bytes, first: int) -> Run | None:
-            prefix = self._head + lane
-            if not cursor.set_range(prefix + keys.pack_id(first)):
-                return None
-            key, value = cursor.item()
-            if not key.startswith(prefix):
-                return None
-            first = int.from_bytes(key[keys.RUN_FIRST])
-            stamps[first] = value[RUN_READY_MS]
-            return first, int.from_bytes(value[RUN_COUNT])
 
         def read_turn(prefix: bytes) -> bytes | None:
             if self._crew_turns is None:
@@ -111,37 +104,14 @@ class ReadyLanes:
 
         sole = [None] if len(limits) else [lanes.sole(queue) for queue, lanes in seen.items()]
         if all(lane is not None and not keys.lane_limited(lane)[1] for lane in sole if lane != b""):
-            selection = take_in_order([lane for lane in sole if lane], limit, next_run)
+            deal = deal_in_order({lane: self._lanes.count(lane) for lane in sole if lane}, limit)
         else:
-            selection = Selector(limits, now_ms, next_run, read_turn).select(seen, limit)
-        selection.partial, selection.stamps = partial, stamps
-        return selection
+            deal = Selector(limits, now_ms, read_turn).select(seen, limit)
+        return Selection(read_portions(cursor, self._head, deal.amounts), deal.turns, partial)
 
     def take(self, selection: Selection) -> None:
-        """Removes what was selected."""
-        gone: list[bytes] = []
-        rest: dict[bytes, bytes] = {}
-        # By queue and stamp.
-        taken: dict[tuple[bytes, bytes], int] = {}
-        for pick in selection.picks:
-            left, queue = pick.amount, pick.lane[: keys.QUEUE_BYTES]
-            for first, count in pick.runs:
-                if left <= 0:
-                    break
-                gone.append(self._head + pick.lane + keys.pack_id(first))
-                stamp = selection.stamps[first]
-                taken[queue, stamp] = taken.get((queue, stamp), 0) + count
-                if count > left:
-                    taken[queue, stamp] -= count - left
-                    rest[self._head + pick.lane + keys.pack_id(first + left)] = keys.pack_small_id(count - left) + stamp
-                left -= count
-        for (queue, stamp), count in taken.items():
-            self._board.remove_ready(keys.lane_queue(queue), int.from_bytes(stamp), count)
-        if gone:
-            self._writer.delete_many(self._table, gone)
-        if rest:
-            self._writer.put_many(self._table, list(rest), list(rest.values()))
-        self._count([(pick.lane, -pick.amount) for pick in selection.picks])
+        """Removes the selected executions, and stores the turns."""
+        lanes = self._remove_portions(selection.portions) if selection.portions else ()
         if self._crew_turns is None:
             return
         for prefix, turn in selection.turns.items():
@@ -152,7 +122,24 @@ class ReadyLanes:
             elif self._turn(prefix) != turn:
                 self._writer.put(self._meta, keys.meta_turn(prefix), turn)
                 self._turns[prefix] = turn
-        self._forget_crew_turns(pick.lane for pick in selection.picks)
+        self._forget_crew_turns(lanes)
+
+    def _remove_portions(self, portions: Sequence[Portion]) -> Sequence[bytes]:
+        """Returns the lane of each."""
+        _, amounts, _, lanes, run_keys, values = zip(*portions, strict=True)
+        self._writer.delete_many(self._table, run_keys)
+        rest = {
+            self._head + lane + keys.pack_id(first + taken): keys.pack_small_id(staying) + value[RUN_READY_MS]
+            for first, taken, staying, lane, _, value in portions
+            if staying
+        }
+        if rest:
+            self._writer.put_many(self._table, list(rest), list(rest.values()))
+        queues = [lane[: keys.QUEUE_BYTES] for lane in lanes]
+        for (queue, value), count in sums(list(zip(queues, values, strict=True)), amounts).items():
+            self._board.remove_ready(keys.lane_queue(queue), int.from_bytes(value[RUN_READY_MS]), count)
+        self._count(lanes, [-amount for amount in amounts])
+        return lanes
 
     def _forget_crew_turns(self, lanes: Iterable[bytes]) -> None:
         """Removes the crews' turns where nothing waits any more, after executions have left these lanes."""
@@ -180,7 +167,7 @@ class ReadyLanes:
             if size:
                 self._writer.put(self._table, self._head + lane + keys.pack_id(part), keys.pack_small_id(size) + stamp)
         self._board.remove_ready(keys.lane_queue(lane), int.from_bytes(stamp), 1)
-        self._count([(lane, -1)])
+        self._count([lane], [-1])
         self._forget_crew_turns([lane])
 
     def forget_queues(self, names: Iterable[str]) -> None:
@@ -249,13 +236,10 @@ class ReadyLanes:
             turn = self._turns[prefix] = self._writer.get(self._meta, keys.meta_turn(prefix))
             return turn
 
-    def _count(self, changes: Iterable[tuple[bytes, int]]) -> dict[bytes, int]:
+    def _count(self, lanes: Sequence[bytes], changes: Sequence[int]) -> dict[bytes, int]:
         """So many executions more, or fewer, are ready in these lanes. Returns the sums by queue."""
-        by_queue: dict[bytes, int] = {}
-        for lane, count in changes:
-            self._crew_lanes.change(lane, count)
-            queue = lane[: keys.QUEUE_BYTES]
-            by_queue[queue] = by_queue.get(queue, 0) + count
+        self._crew_lanes.change(zip(lanes, changes, strict=True))
+        by_queue = sums([lane[: keys.QUEUE_BYTES] for lane in lanes], changes)
         names = {self._catalog.queue_name(keys.lane_queue(queue)): queue for queue in by_queue}
         new: dict[str, int] = {}
         for name, queue in names.items():

@@ -6,120 +6,44 @@
 * Tenants of one priority take turns; a turn is as many executions as the tenant's weight.
 * The lanes of a tenant (handlers and concurrency keys) take turns of one execution; in a lane the oldest goes first.
 
-What a limit holds back counts as not there. All of this is a function of the store, not of what happens to be parked.
+Executions that a limit holds back count as absent. The deal is a function of the store, whichever lanes are parked.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
-from itertools import groupby, islice
-from typing import Generic, Protocol, TypeVar
+from itertools import islice
+from typing import Generic, NamedTuple, Protocol, TypeVar
 
-from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.memory.lanes import Lanes
 from raftsched.state.memory.limits import Limits, handler_slot, key_slot, queue_slot, tenant_slot
 from raftsched.store import keys, limit_rows
 
 PRIORITY_TURN = 10
 
-Run = tuple[int, int]
-# The run of a lane that begins at or after an execution: its first and how many; None when there is none.
-NextRun = Callable[[bytes, int], Run | None]
 # The row keys.meta_turn of a prefix.
 ReadTurn = Callable[[bytes], bytes | None]
 # A limit's slot, and how many more executions it lets through as this lease begins.
 Cap = tuple[int, int]
 
 
-@dataclass(slots=True)
-class Pick:
-    """What a lease may take of one lane: the first `amount` executions of these runs (first id, count)."""
+class Deal(NamedTuple):
+    """The executions that a lease gets of each lane, in the order of turns, and the rows keys.meta_turn after it."""
 
-    lane: bytes
-    runs: list[Run] = field(default_factory=list)
-    amount: int = 0
-    # How many of them are there although a higher priority has something to lease.
-    lifted: int = 0
-    # Executions in `runs`.
-    seen: int = 0
-    exhausted: bool = False
-
-    def taken(self) -> Iterator[Run]:
-        left = self.amount
-        for first, count in self.runs:
-            yield first, min(count, left)
-            left -= count
-            if left <= 0:
-                return
-
-    def extend(self, next_run: NextRun, wanted: int) -> int:
-        """Adds up to `wanted` more executions of the lane; how many there were."""
-        while self.seen < self.amount + wanted and not self.exhausted:
-            run = next_run(self.lane, self.runs[-1][0] + 1 if self.runs else 0)
-            if run is None:
-                self.exhausted = True
-                break
-            self.runs.append(run)
-            self.seen += run[1]
-        got = min(wanted, self.seen - self.amount)
-        self.amount += got
-        return got
+    amounts: dict[bytes, int]
+    turns: dict[bytes, bytes]
 
 
-@dataclass(slots=True)
-class Selection:
-    """Picks in the order of the lease, and the rows keys.meta_turn as they are when it is taken."""
-
-    picks: list[Pick] = field(default_factory=list)
-    turns: dict[bytes, bytes] = field(default_factory=dict)
-    # The queues that the worker can run only a part of, with its handlers: their turns are its crew's own.
-    partial: dict[bytes, HandlerSet] = field(default_factory=dict)
-    # The stored time of each run, by its first execution.
-    stamps: dict[int, bytes] = field(default_factory=dict)
-
-    def runs(self) -> list[Run]:
-        """What is leased: of one priority the oldest first, whatever its lane. What follows each other is one run, and
-        costs little more than one execution."""
-        found: list[Run] = []
-        end = 0
-        for _, picks in groupby(self.picks, _level_of):
-            for first, count in sorted([run for pick in picks for run in pick.taken()]):
-                if first == end:
-                    found[-1] = (found[-1][0], found[-1][1] + count)
-                else:
-                    found.append((first, count))
-                end = first + count
-        return found
-
-    def in_turn(self) -> list[Run]:
-        """The same lane by lane, in the order of turns."""
-        return [run for pick in self.picks for run in pick.taken()]
-
-    def cut(self, amount: int) -> None:
-        """Keeps the first `amount` executions in the order of turns only. Whose turn it is then is near enough."""
-        for pick in self.picks:
-            pick.amount = min(pick.amount, amount)
-            amount -= pick.amount
-        self.picks = [pick for pick in self.picks if pick.amount]
-
-
-def _level_of(pick: Pick) -> bytes:
-    return pick.lane[: keys.LEVEL_BYTES]
-
-
-def take_in_order(lanes: Sequence[bytes], limit: int, next_run: NextRun) -> Selection:
-    """What Selector selects, quicker, when there are no limits and no queue has more than one lane."""
-    selection = Selection()
-    for lane in lanes:
+def deal_in_order(counts: Mapping[bytes, int], limit: int) -> Deal:
+    """Deals as Selector does, but quicker. Needs lanes that are alone in their queues, and no limits."""
+    deal = Deal({}, {})
+    for lane, count in counts.items():
         if not limit:
             break
-        pick = Pick(lane)
-        limit -= pick.extend(next_run, limit)
-        selection.picks.append(pick)
-        tenant = lane[keys.LEVEL_BYTES : keys.SHARE_BYTES]
-        selection.turns[lane[: keys.LEVEL_BYTES]] = limit_rows.LEVEL_TURN.pack(tenant, 0)
-    return selection
+        deal.amounts[lane] = min(count, limit)
+        limit -= deal.amounts[lane]
+        deal.turns[lane[: keys.LEVEL_BYTES]] = limit_rows.LEVEL_TURN.pack(lane[keys.LANE_TENANT], 0)
+    return deal
 
 
 class _Member(Protocol):
@@ -194,12 +118,9 @@ class _LaneShare:
         wanted = selector.within(self._caps, wanted)
         if not wanted:
             return 0
-        pick = selector.picks.get(self.lane)
-        if pick is None:
-            pick = selector.picks[self.lane] = Pick(self.lane)
-        got = pick.extend(selector.next_run, wanted)
-        if selector.lifting:
-            pick.lifted += got
+        had = selector.amounts.get(self.lane, 0)
+        got = min(wanted, selector.lanes.count(self.lane) - had)
+        selector.amounts[self.lane] = had + got
         selector.spend(self._caps, got)
         return got
 
@@ -247,17 +168,54 @@ class _LevelShare:
         return got
 
 
+class _EvenLevel:
+    """A priority whose next tenants have one lane each, and neither weights nor limits.
+
+    It deals exactly as _LevelShare does, without an object for each tenant: a lease may serve thousands.
+    """
+
+    weight = 1
+
+    def __init__(self, selector: Selector, level: bytes, lanes: list[bytes]) -> None:
+        self._selector = selector
+        self.level = level
+        # The next in turn comes first.
+        self._lanes = lanes
+
+    def take(self, wanted: int) -> int:
+        amounts, count = self._selector.amounts, self._selector.lanes.count
+        left, last = wanted, b""
+        while left and self._lanes:
+            each = max(1, left // len(self._lanes))
+            waiting, served = iter(self._lanes), []
+            for lane in waiting:
+                had = amounts.get(lane, 0)
+                got = count(lane) - had
+                if got >= each:
+                    got = each
+                    served.append(lane)
+                if got:
+                    amounts[lane], last = had + got, lane
+                    left -= got
+                    if not left:
+                        break
+            self._lanes = [*waiting, *served]
+        if last:
+            self._selector.turns[self.level] = limit_rows.LEVEL_TURN.pack(last[keys.LANE_TENANT], 0)
+        return wanted - left
+
+
+_Level = _LevelShare | _EvenLevel
+
+
 class Selector:
     """Puts one lease together. Changes nothing but what is parked."""
 
-    def __init__(self, limits: Limits, now_ms: int, next_run: NextRun, read_turn: ReadTurn) -> None:
+    def __init__(self, limits: Limits, now_ms: int, read_turn: ReadTurn) -> None:
         # The lanes of the queue that is being dealt out.
         self.lanes: Lanes
-        self.next_run = next_run
-        self.picks: dict[bytes, Pick] = {}
+        self.amounts: dict[bytes, int] = {}
         self.turns: dict[bytes, bytes] = {}
-        # Whether a lower priority is being served ahead of a higher one.
-        self.lifting = False
         self._limits = limits
         self._now_ms = now_ms
         self._read_turn = read_turn
@@ -267,13 +225,13 @@ class Selector:
         # Slots of limits that hold back all lanes of theirs that were gathered.
         self._shut: set[int] = set()
 
-    def select(self, queues: Mapping[bytes, Lanes], limit: int) -> Selection:
+    def select(self, queues: Mapping[bytes, Lanes], limit: int) -> Deal:
         """What a lease of `limit` executions gets, taken from the queues in this order."""
         for queue, lanes in queues.items():
             self.lanes = lanes
             if limit and lanes.open_count(queue):
                 limit -= self._queue(queue, limit)
-        return Selection(list(self.picks.values()), self.turns)
+        return Deal(self.amounts, self.turns)
 
     def within(self, caps: Sequence[Cap], wanted: int) -> int:
         """As much of `wanted` as these limits let through."""
@@ -293,34 +251,31 @@ class Selector:
             self._park()
             return 0
         limit = limit if room is None else min(limit, room)
-        levels = [level for part in self.lanes.levels(queue) if (level := self._level(queue + part)) is not None]
-        taken = self._lift(queue, levels, limit) if len(levels) > 1 else 0
+        levels = [level for part in self.lanes.levels(queue) if (level := self._level(queue + part, limit))]
+        taken = lifted = self._lift(queue, levels, limit) if len(levels) > 1 else 0
         for level in levels:
             if taken == limit:
                 break
             taken += level.take(limit - taken)
         if len(levels) > 1:
-            self._note_lifted(queue, taken)
+            self._note_lifted(queue, taken, lifted)
         self._park()
         return taken
 
-    def _lift(self, queue: bytes, levels: Sequence[_LevelShare], limit: int) -> int:
+    def _lift(self, queue: bytes, levels: Sequence[_Level], limit: int) -> int:
         """Gives the lower priorities what is due to them of `limit` executions, in turn."""
         since, last = self._queue_turn(queue)
         lifted = (since + limit) // PRIORITY_TURN
         lower = [level for level in levels[1:] if level.level[keys.LANE_PRIORITY] > last]
         lower += [level for level in levels[1:] if level.level[keys.LANE_PRIORITY] <= last]
-        self.lifting = True
         turns = _Round(iter(lower))
         taken = turns.deal(lifted) if lifted else 0
-        self.lifting = False
         if turns.last is not None:
             self.turns[queue] = limit_rows.QUEUE_TURN.pack(since, turns.last.level[keys.LANE_PRIORITY])
         return taken
 
-    def _note_lifted(self, queue: bytes, taken: int) -> None:
+    def _note_lifted(self, queue: bytes, taken: int, lifted: int) -> None:
         since, last = self._queue_turn(queue)
-        lifted = sum(pick.lifted for lane, pick in self.picks.items() if lane.startswith(queue))
         since = min(max(since + taken - PRIORITY_TURN * lifted, 0), PRIORITY_TURN - 1)
         self.turns[queue] = limit_rows.QUEUE_TURN.pack(since, last)
 
@@ -329,10 +284,13 @@ class Selector:
         since, last = limit_rows.QUEUE_TURN.unpack(value) if value is not None else (0, 0)
         return since, last
 
-    def _level(self, level: bytes) -> _LevelShare | None:
+    def _level(self, level: bytes, limit: int) -> _Level | None:
         """None when limits hold all of it back."""
         value = self._read_turn(level)
         last, used = limit_rows.LEVEL_TURN.unpack(value) if value is not None else (b"", 0)
+        lanes = self.lanes.sole_lanes(level, last, limit, inclusive=used > 0)
+        if lanes and not self._limits.concern_any(lanes):
+            return _EvenLevel(self, level, lanes)
         tenants = self._tenants(level, last, used)
         first = next(tenants, None)
         if first is None:

@@ -3,8 +3,8 @@
 A block tells how many of its executions have which profile: what is leased under each limit follows from the blocks.
 """
 
-from collections import Counter
 from collections.abc import Mapping, Sequence
+from itertools import filterfalse
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.state.context import ApplyContext
@@ -15,17 +15,17 @@ from raftsched.store.execution_columns import Segment, runs, tally
 
 def add(context: ApplyContext, session: int, executions: bytes, profiles: Mapping[bytes, int]) -> None:
     """A new block under the token of this command. `profiles`: how many have which, by its key."""
-    tallies = [(context.catalog.profile(key), count) for key, count in profiles.items()]
-    timeouts = tuple(sorted({profile.run_timeout_ms for profile, _ in tallies} - {0}))
-    counts = tuple((profile.id, count) for profile, count in tallies)
-    block = rows.LeaseRow(context.now_ms, timeouts, executions, counts)
+    found, counts = context.catalog.profiles(profiles), list(profiles.values())
+    timeouts = tuple(sorted({profile.run_timeout_ms for profile in found} - {0}))
+    tallies = tuple(zip([profile.id for profile in found], counts, strict=True))
+    block = rows.LeaseRow(context.now_ms, timeouts, executions, tallies)
     context.writer.put(context.tables.leases, keys.lease(session, context.token), block.pack())
     for timeout_ms in timeouts:
         key = keys.deadline(keys.RUN_TIMEOUT, context.now_ms + timeout_ms, session, context.token)
         context.writer.put(context.tables.deadlines, key, keys.pack_id(timeout_ms))
     context.state.leased += len(executions) // keys.ID_BYTES
     context.queues.count_block(Flow.LEASED, profiles)
-    context.limits.began(tallies, context.now_ms)
+    context.limits.began(found, counts, context.now_ms)
 
 
 def find(context: ApplyContext, key: bytes) -> rows.LeaseRow | None:
@@ -67,14 +67,11 @@ def remove(context: ApplyContext, key: bytes, executions: bytes, found: Sequence
     if context.suspects.any_held_by(session):
         (execution_row,) = context.executions.get_all([executions[: keys.ID_BYTES]])
         context.suspects.hold(session, execution_row[rows.EXECUTION_SUSPICION], -(removed // keys.ID_BYTES))
-    gone = _gone(context, block, executions, found) if left else block.profiles
-    for number, count in gone:
-        profile = context.catalog.profile(keys.pack_small_id(number))
-        context.limits_eased(context.limits.ended(profile, count))
+    gone = dict(_gone(context, block, executions, found) if left else block.profiles)
+    profiles = context.catalog.profiles(list(map(keys.pack_small_id, gone)))
+    context.limits_eased(context.limits.ended(profiles, list(gone.values())))
     if left:
-        counts = Counter(dict(block.profiles))
-        counts.subtract(dict(gone))
-        kept = tuple((number, count) for number, count in counts.items() if count)
+        kept = tuple([(number, rest) for number, count in block.profiles if (rest := count - gone.get(number, 0))])
         value = rows.LeaseRow(block.leased_ms, block.run_timeouts_ms, left, kept).pack()
         context.writer.put(context.tables.leases, key, value)
         return
@@ -100,7 +97,7 @@ def _gone(
     if len(block.profiles) == 1:
         return ((block.profiles[0][0], len(executions) // keys.ID_BYTES),)
     found = found or context.executions.segments(runs(keys.unpack_ids(executions)))
-    return [(keys.unpack_small_id(key), count) for key, count in tally(found).items()]
+    return [(int.from_bytes(key), count) for key, count in tally(found).items()]
 
 
 def _without(held: bytes, gone: bytes) -> bytes:
@@ -109,5 +106,4 @@ def _without(held: bytes, gone: bytes) -> bytes:
     at = held.find(gone)
     if at >= 0 and at % keys.ID_BYTES == 0:
         return held[:at] + held[at + len(gone) :]
-    settled = set(keys.split_ids(gone))
-    return b"".join([execution_key for execution_key in keys.split_ids(held) if execution_key not in settled])
+    return b"".join(filterfalse(set(keys.split_ids(gone)).__contains__, keys.split_ids(held)))

@@ -7,10 +7,11 @@ import struct
 
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
-from raftsched.store import rows
+from raftsched.store import keys, rows
 
 # Start and end.
 _RUN = struct.Struct(">QQ")
+_STRETCH = 64
 # No smaller error of the clock leads to a rewind.
 _LATE_REPORT_MS = 30_000
 
@@ -48,8 +49,17 @@ def bounded_column(context: ApplyContext, leased_ms: int, column: bytes) -> byte
     if context.level < levels.LEVEL_2:
         return column
     # Short runs share their times, so a thousand of them have only a few different ones.
-    runs, now_ms = set(_RUN.iter_unpack(column)), context.now_ms
+    runs, now_ms = set(map(_RUN.unpack, _distinct(column))), context.now_ms
     if all(leased_ms <= started_ms <= ended_ms <= now_ms for started_ms, ended_ms in runs):
         return column
     moved = {run: _RUN.pack(*bounded(context, leased_ms, *run)) for run in runs}
     return b"".join(map(moved.__getitem__, _RUN.iter_unpack(column)))
+
+
+def _distinct(column: bytes) -> set[bytes]:
+    """The different runs of a column. Stretches of equal runs are compared in one go."""
+    found: set[bytes] = set()
+    for at in range(0, len(column), _STRETCH * _RUN.size):
+        stretch, first = column[at : at + _STRETCH * _RUN.size], column[at : at + _RUN.size]
+        found.update((first,) if stretch == first * _STRETCH else keys.split(stretch, _RUN.size))
+    return found

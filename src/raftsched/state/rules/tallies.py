@@ -1,55 +1,62 @@
 """Counts events for the metrics. Only the node that proposed a command counts its events, so nodes add up."""
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
-from operator import sub
+from collections.abc import Iterable, Mapping, Sequence
+from operator import attrgetter
 
 from raftsched.model.meters import OTHER
+from raftsched.model.sums import sums
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.store import execution_columns as columns
 from raftsched.store import keys, rows
 from raftsched.store.execution_columns import Segment
+from raftsched.store.feed_rows import Source
 from raftsched.v1 import execution_pb2
 
 
 def leased(context: ApplyContext, taken: Sequence[Segment]) -> None:
     """Call with the executions as they were before the lease. Only a first lease has a start delay."""
+    fresh = [one for one in taken if not any(one.state[columns.TOKEN])]
+    for (queue, due_ms), count in _due_times(context, fresh).items():
+        context.tally.start_delays.of((queue,), context.now_ms).observe(max(0, context.now_ms - due_ms) / 1000, count)
+
+
+def _due_times(context: ApplyContext, fresh: Sequence[Segment]) -> Mapping[tuple[str, int], int]:
+    """Counts executions by their queue and the time at which they were due."""
+    profiles = context.catalog.profiles(columns.profile_keys(fresh))
+    if (
+        not any(map(attrgetter("jitter_ms"), profiles))
+        and not any(map(attrgetter("depends"), profiles))
+        and not any(columns.causes(fresh))
+    ):
+        queues = [profile.source.queue for profile in profiles]
+        return sums(list(zip(queues, columns.scheduled_times_ms(fresh), strict=True)), columns.head_counts(fresh))
     due_times: Counter[tuple[str, int]] = Counter()
-    for one in taken:
-        if any(one.state[columns.TOKEN]):
-            continue
+    for one in fresh:
         # Neighbours with equal heads were due at the same time, apart from their jitter.
         for (scheduled_for_ms, cause, profile_key), job_ids in columns.jobs_by_head(one).items():
             profile = context.catalog.profile(profile_key)
-            queue = profile.message.queue
+            queue = profile.source.queue
             if cause or profile.depends:
                 due_times[queue, one.fired_ms] += len(job_ids)
-            elif profile.jitter_ms:
-                due_times.update((queue, profile.due_ms(job, scheduled_for_ms)) for job in job_ids)
             else:
-                due_times[queue, scheduled_for_ms] += len(job_ids)
-    for (queue, due_ms), count in due_times.items():
-        context.tally.start_delays.of((queue,), context.now_ms).observe(max(0, context.now_ms - due_ms) / 1000, count)
+                due_times.update((queue, profile.due_ms(job, scheduled_for_ms)) for job in job_ids)
+    return due_times
 
 
 def succeeded(context: ApplyContext, ended: Sequence[Segment]) -> None:
     if not context.is_own:
         return
-    runs: Counter[tuple[bytes, int]] = Counter()
-    for one in ended:
-        times_ms = keys.unpack_ids(one.times)
-        lengths_ms = list(map(sub, times_ms[columns.ENDS], times_ms[columns.STARTS]))
-        profiles = list(one.profile_keys())
-        if len(lengths_ms) == len(profiles) == 1:
-            runs[profiles[0], lengths_ms[0]] += one.count
-        else:
-            runs.update(
-                zip(profiles * (one.count // len(profiles)), lengths_ms * (one.count // len(lengths_ms)), strict=True)
-            )
-    for (profile_key, length_ms), count in runs.items():
-        _finished(context, profile_key, "succeeded", length_ms, count)
+    for source, alike in context.feed.by_source(ended).items():
+        runs = Counter(keys.split(b"".join([one.times for one in alike]), columns.TIMES_BYTES))
+        for one in alike:
+            if len(one.times) == columns.TIMES_BYTES:
+                runs[one.times] += one.count - 1
+        lengths_ms = [ended_ms - started_ms for started_ms, ended_ms in map(keys.unpack_pair, runs)]
+        for length_ms, count in sums(lengths_ms, runs.values()).items():
+            _finished(context, source, "succeeded", length_ms, count)
 
 
 def attempt_ended(context: ApplyContext, execution_row: bytes, outcome: int, started_ms: int, ended_ms: int) -> None:
@@ -62,14 +69,15 @@ def attempt_ended(context: ApplyContext, execution_row: bytes, outcome: int, sta
         return
     word = execution_pb2.AttemptOutcome.Name(outcome).removeprefix("ATTEMPT_OUTCOME_").lower()
     started_ms = started_ms or rows.number_at(execution_row, rows.EXECUTION_LEASED_MS)
-    _finished(context, profile_key, word, ended_ms - started_ms, 1)
+    _finished(context, context.catalog.profile(profile_key).source, word, ended_ms - started_ms, 1)
 
 
 def follow_ends(context: ApplyContext, ended: EndedExecutions, status: ExecutionState) -> None:
     if context.is_own:
         outcome = status.name.lower()
-        for profile_key, count in ended.tally.items():
-            context.tally.occurrences.of((_namespace(context, profile_key), outcome, ""), context.now_ms).add(count)
+        namespaces = [profile.source.namespace for profile in context.catalog.profiles(ended.tally)]
+        for namespace, count in sums(namespaces, ended.tally.values()).items():
+            context.tally.occurrences.of((namespace, outcome, ""), context.now_ms).add(count)
 
 
 def skipped(context: ApplyContext, job_key: bytes, reason: int, count: int) -> None:
@@ -89,9 +97,8 @@ def stale(context: ApplyContext, execution_ids: Iterable[int]) -> None:
             context.tally.stale_results.of((OTHER,), context.now_ms).add(gone)
 
 
-def _finished(context: ApplyContext, profile_key: bytes, outcome: str, length_ms: int, count: int) -> None:
-    settings = context.catalog.profile(profile_key).message
-    labels = settings.handler, settings.queue, outcome
+def _finished(context: ApplyContext, source: Source, outcome: str, length_ms: int, count: int) -> None:
+    labels = source.handler, source.queue, outcome
     context.tally.finished.of(labels, context.now_ms).add(count)
     # A worker that does not tell the start sends 0, so the run seems to have begun in 1970.
     if 0 <= length_ms < context.now_ms // 2:

@@ -1,0 +1,22 @@
+"""Packs a run of consecutive ids, with next to no work for each id."""
+
+from raftsched.store import keys
+
+# Ids that differ in their last byte alone.
+_PAGE = 256
+_LAST_BYTES = bytes(range(_PAGE))
+
+
+def column_of(first: int, count: int) -> bytes:
+    """The column of `count` ids from `first` on."""
+    if count == 1:
+        return keys.pack_id(first)
+    pages = []
+    while count:
+        low = first % _PAGE
+        size = min(count, _PAGE - low)
+        page = bytearray(keys.pack_id(first) * size)
+        page[keys.ID_BYTES - 1 :: keys.ID_BYTES] = _LAST_BYTES[low : low + size]
+        pages.append(page)
+        first, count = first + size, count - size
+    return b"".join(pages)
