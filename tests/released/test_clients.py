@@ -230,3 +230,10 @@ def test_an_old_worker_and_old_commands_work_at_the_new_level(cluster: MixedClus
     until(lambda: any(run.completed and run.attempt == 2 for run in cluster.runs()), "a retry succeeds")
     assert worker.terminate() == 0
     assert "SUCCEEDED" in str(old_command("job", "history", job_id))
+
+
+async def test_names_work_below_level_2(client: Client) -> None:
+    job = await client.create("named", name="by name", cron="@yearly")
+    assert (await client.update("by name", retry={"max_attempts": 7})).retry.max_attempts == 7
+    assert [one async for one in client.backfills("by name")] == []
+    assert (await client.cancel("by name")).id == job.id

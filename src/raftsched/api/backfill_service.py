@@ -10,6 +10,7 @@ from raftsched.api.canonical import canonical_bytes
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.grpc_types import RpcContext
 from raftsched.api.job_lifecycle import found
+from raftsched.api.job_names import resolve_job
 from raftsched.api.messages import duration, timestamp
 from raftsched.api.once import once
 from raftsched.api.paging import Listing, Paging
@@ -45,8 +46,7 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
     async def PreviewBackfill(
         self, request: backfill_pb2.PreviewBackfillRequest, context: RpcContext
     ) -> backfill_pb2.PreviewBackfillResponse:
-        refuse_unknown_fields(request)
-        check_id(request.job_id, "job_id")
+        await resolve_job(self._gate, request, "job_id", context)
         start_ms, end_ms = self._range(request, "")
         await self._gate.wait_readable(request.read, context)
 
@@ -66,10 +66,9 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
     async def CreateBackfill(
         self, request: backfill_pb2.CreateBackfillRequest, context: RpcContext
     ) -> backfill_pb2.CreateBackfillResponse:
-        refuse_unknown_fields(request)
+        naming = await resolve_job(self._gate, request, "backfill.job_id", context)
         asked = request.backfill
         _refuse_output(asked)
-        check_id(asked.job_id, "backfill.job_id")
         if request.HasField("request_id"):
             check_request_id(request.request_id)
         if asked.priority > limits.PRIORITY_MAX:
@@ -96,7 +95,7 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
                     backfill = _found(get_backfill(view, before), before)
                     break
             await asyncio.to_thread(self._fill, command, asked)
-            create = command_pb2.Command(create_backfill=command)
+            create = command_pb2.Command(create_backfill=command, naming=naming)
             ops = 1 + len(command.ticks_ms) // 1_000
             try:
                 created, record = await self._gate.submit_and_read(create, _read_created, context, ops=ops)
@@ -124,8 +123,7 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
     async def ListBackfills(
         self, request: backfill_pb2.ListBackfillsRequest, context: RpcContext
     ) -> backfill_pb2.ListBackfillsResponse:
-        refuse_unknown_fields(request)
-        check_id(request.job_id, "job_id")
+        await resolve_job(self._gate, request, "job_id", context)
         paging = Paging(request, Listing.BACKFILLS, keys.pack_id(request.job_id))
         await self._gate.wait_readable(request.read, context)
 

@@ -31,7 +31,10 @@ Convert = Callable[[int, FindCalendar], command_pb2.Command]
 
 
 def converted(
-    request: job_pb2.CreateJobRequest | job_pb2.BatchCreateJobsRequest, now_ms: int, find: FindCalendar
+    request: job_pb2.CreateJobRequest | job_pb2.BatchCreateJobsRequest,
+    now_ms: int,
+    find: FindCalendar,
+    naming: command_pb2.Naming | None = None,
 ) -> command_pb2.Command:
     """The command of a request, if it can be made now. Raises InvalidField and NotImplementedField."""
     refuse_unknown_fields(request)
@@ -40,6 +43,8 @@ def converted(
     batch = isinstance(request, job_pb2.BatchCreateJobsRequest)
     jobs = (request.job,) if isinstance(request, job_pb2.CreateJobRequest) else request.jobs
     command = create_jobs_command(jobs, request_id, now_ms, batch=batch, find_calendar=find)
+    if naming is not None:
+        command.naming.CopyFrom(naming)
     if command.ByteSize() > COMMAND_MAX_BYTES:
         raise InvalidField(
             f"The request makes a log entry of {command.ByteSize():,} bytes; at most {COMMAND_MAX_BYTES:,} are "

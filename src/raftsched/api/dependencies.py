@@ -28,6 +28,8 @@ def checked_rule(rule: int, field: str) -> int:
 def checked_upstreams(dependencies: job_pb2.Dependencies) -> Sequence[int]:
     """The ids of existing jobs. Raises InvalidField, the field relative to the job."""
     checked_rule(dependencies.rule, "dependencies.rule")
+    if dependencies.job_names:
+        raise InvalidField("this call takes no names", field="dependencies.job_names")
     ids = dependencies.job_ids
     if not ids:
         raise InvalidField("empty; name at least one job", field="dependencies.job_ids")

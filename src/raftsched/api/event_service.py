@@ -11,13 +11,13 @@ from collections.abc import AsyncIterator
 from raftsched.api import validate
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.grpc_types import RpcContext
+from raftsched.api.job_names import id_of
 from raftsched.api.level_wait import require_level_2
 from raftsched.api.ports import Core
 from raftsched.api.unknown_fields import refuse_unknown_fields
 from raftsched.model.errors import (
     FeedPositionLost,
     InvalidField,
-    JobNotFound,
     NodeDiverged,
     NodeDraining,
     NoQuorum,
@@ -26,8 +26,6 @@ from raftsched.model.errors import (
     TooManyRequests,
 )
 from raftsched.state.queries.feed import FeedFilter, check_position, read_batch
-from raftsched.state.queries.jobs import DEFAULT_NAME
-from raftsched.store import keys
 from raftsched.store.environment import View
 from raftsched.store.feed_rows import FeedHead
 from raftsched.v1 import cluster_pb2, event_pb2, event_pb2_grpc, job_pb2
@@ -177,12 +175,7 @@ def _check_filter(wanted: event_pb2.EventFilter) -> None:
 def _resolved(view: View, request: event_pb2.WatchEventsRequest) -> FeedFilter:
     """The request's filter, with ids in place of names. Raises JobNotFound."""
     wanted = request.filter
-    jobs = set(wanted.job_ids)
-    for name in wanted.job_names:
-        job_key = view.get(view.tables.names, keys.job_name(wanted.namespace or DEFAULT_NAME, name))
-        if job_key is None:
-            raise JobNotFound(f"There is no job named {name!r}.", field="filter.job_names", name=name)
-        jobs.add(keys.unpack_id(job_key))
+    jobs = {*wanted.job_ids, *(id_of(view, wanted.namespace, name, "filter.job_names") for name in wanted.job_names)}
     return FeedFilter(
         frozenset(wanted.types), wanted.namespace, wanted.queue, wanted.handler, frozenset(jobs), request.counts_only
     )

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.execution_listing import DeadLetterListing, ExecutionListing, FailureListing
 from raftsched.api.grpc_types import RpcContext
+from raftsched.api.job_names import resolve_job
 from raftsched.api.left_out import uses_excluding_calendars, with_left_out
 from raftsched.api.messages import (
     attempt_message,
@@ -79,8 +80,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
     async def ListSkippedOccurrences(
         self, request: execution_pb2.ListSkippedOccurrencesRequest, context: RpcContext
     ) -> execution_pb2.ListSkippedOccurrencesResponse:
-        refuse_unknown_fields(request)
-        check_id(request.job_id, "job_id")
+        await resolve_job(self._gate, request, "job_id", context)
         paging = Paging(request, Listing.SKIPPED, keys.pack_id(request.job_id))
         await self._gate.wait_readable(request.read, context)
         with self._core.store.read() as view:
@@ -105,8 +105,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
     async def ListOccurrences(
         self, request: execution_pb2.ListOccurrencesRequest, context: RpcContext
     ) -> execution_pb2.ListOccurrencesResponse:
-        refuse_unknown_fields(request)
-        check_id(request.job_id, "job_id")
+        await resolve_job(self._gate, request, "job_id", context)
         start_ms, end_ms = _range_ms(request)
         paging = Paging(request, Listing.OCCURRENCES, keys.pack_ids((request.job_id, start_ms, end_ms)))
         await self._gate.wait_readable(request.read, context)

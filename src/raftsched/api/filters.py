@@ -5,11 +5,12 @@ import re
 from collections.abc import Sequence
 
 from raftsched.api import validate
+from raftsched.api.job_names import id_of
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.model.failure_groups import GROUP_ID_LENGTH
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.queries.jobs import DEFAULT_NAME, find_job_by_name, interned_id
+from raftsched.state.queries.jobs import interned_id
 from raftsched.store import keys
 from raftsched.store.environment import View
 from raftsched.v1.execution_pb2 import ExecutionFilter
@@ -61,11 +62,7 @@ def resolved_execution_filter(view: View, wanted: ExecutionFilter) -> ExecutionF
     _check_known(view, wanted)
     resolved = copy.deepcopy(wanted)
     if wanted.job_name:
-        namespace = wanted.namespace or DEFAULT_NAME
-        job = find_job_by_name(view, namespace, wanted.job_name)
-        if job is None:
-            raise JobNotFound(field="filter.job_name", namespace=namespace, name=wanted.job_name)
-        resolved.job_id, resolved.job_name = job.id, ""
+        resolved.job_id, resolved.job_name = id_of(view, wanted.namespace, wanted.job_name, "filter.job_name"), ""
     elif wanted.job_id and view.get(view.tables.jobs, keys.pack_id(wanted.job_id)) is None:
         raise JobNotFound(field="filter.job_id", job_id=str(wanted.job_id))
     return resolved

@@ -7,12 +7,12 @@ from collections.abc import Callable
 from raftsched.api.convert import future_or_now_ms
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.grpc_types import RpcContext
+from raftsched.api.job_names import resolve_job
 from raftsched.api.job_update import update_command
 from raftsched.api.messages import job_message, timestamp
 from raftsched.api.once import once
 from raftsched.api.recurrence import calendars_for, leaves_out
-from raftsched.api.unknown_fields import refuse_unknown_fields
-from raftsched.api.validate import check_id, check_payload, check_request_id, check_text
+from raftsched.api.validate import check_payload, check_request_id, check_text
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import EtagMismatch, InvalidField, JobNotFound, RaftschedError
@@ -21,13 +21,6 @@ from raftsched.state.results import Triggered
 from raftsched.state.rules.once import was_carried_out
 from raftsched.v1 import job_pb2, job_pb2_grpc
 
-Mutation = (
-    job_pb2.PauseJobRequest
-    | job_pb2.ResumeJobRequest
-    | job_pb2.TriggerJobRequest
-    | job_pb2.RescheduleJobRequest
-    | job_pb2.DeleteJobRequest
-)
 # Updates without an etag are made of the job as it is; so often it may change meanwhile.
 UPDATE_ROUNDS = 20
 
@@ -41,23 +34,22 @@ class JobLifecycle(job_pb2_grpc.JobServiceServicer):
         self._core = gate.core
 
     async def PauseJob(self, request: job_pb2.PauseJobRequest, context: RpcContext) -> job_pb2.PauseJobResponse:
-        _check(request)
+        naming = await resolve_job(self._gate, request, "id", context)
         check_text(request.note, limits.PAUSE_NOTE_MAX_LENGTH, "note")
         pause = command_pb2.PauseJob(job=request.id, note=request.note)
-        command = command_pb2.Command(pause_job=pause, once=once(request, "job", request.id))
+        command = command_pb2.Command(pause_job=pause, once=once(request, "job", request.id), naming=naming)
         job = await self._change(command, request.id, context)
         return job_pb2.PauseJobResponse(job=job, index=self._gate.answered_index)
 
     async def ResumeJob(self, request: job_pb2.ResumeJobRequest, context: RpcContext) -> job_pb2.ResumeJobResponse:
-        _check(request)
+        naming = await resolve_job(self._gate, request, "id", context)
         resume = command_pb2.ResumeJob(job=request.id)
-        command = command_pb2.Command(resume_job=resume, once=once(request, "job", request.id))
+        command = command_pb2.Command(resume_job=resume, once=once(request, "job", request.id), naming=naming)
         job = await self._change(command, request.id, context)
         return job_pb2.ResumeJobResponse(job=job, index=self._gate.answered_index)
 
     async def UpdateJob(self, request: job_pb2.UpdateJobRequest, context: RpcContext) -> job_pb2.UpdateJobResponse:
-        refuse_unknown_fields(request)
-        check_id(request.job.id, "job.id")
+        naming = await resolve_job(self._gate, request, "job.id", context)
         carried_out_once = once(request, "job", request.job.id)
         for _ in range(UPDATE_ROUNDS):
             # Not older than what the caller may have read the etag of.
@@ -77,7 +69,7 @@ class JobLifecycle(job_pb2_grpc.JobServiceServicer):
                 update = command_pb2.UpdateJob(job=stored.id, etag=stored.etag)
             elif request.etag and request.etag != stored.etag:
                 raise EtagMismatch(field="etag", job_id=str(request.job.id))
-            command = command_pb2.Command(update_job=update, once=carried_out_once)
+            command = command_pb2.Command(update_job=update, once=carried_out_once, naming=naming)
             try:
                 job = await self._change(command, request.job.id, context)
             except EtagMismatch:
@@ -102,17 +94,19 @@ class JobLifecycle(job_pb2_grpc.JobServiceServicer):
     async def RescheduleJob(
         self, request: job_pb2.RescheduleJobRequest, context: RpcContext
     ) -> job_pb2.RescheduleJobResponse:
-        _check(request)
+        naming = await resolve_job(self._gate, request, "id", context)
         if not request.HasField("run_at"):
             raise InvalidField("unset; give a time", field="run_at")
         run_at_ms = future_or_now_ms(request.run_at, "run_at", self._wall_ms())
         reschedule = command_pb2.RescheduleJob(job=request.id, due_ms=run_at_ms)
-        command = command_pb2.Command(reschedule_job=reschedule, once=once(request, "job", request.id))
+        command = command_pb2.Command(reschedule_job=reschedule, once=once(request, "job", request.id), naming=naming)
         job = await self._change(command, request.id, context)
         return job_pb2.RescheduleJobResponse(job=job, index=self._gate.answered_index)
 
     async def TriggerJob(self, request: job_pb2.TriggerJobRequest, context: RpcContext) -> job_pb2.TriggerJobResponse:
-        _check(request)
+        naming = await resolve_job(self._gate, request, "id", context)
+        if request.HasField("request_id"):
+            check_request_id(request.request_id)
         check_payload(request.payload)
         if request.ignore_overlap and request.refuse_overlap:
             raise InvalidField("contradicts ignore_overlap; set only one of them", field="refuse_overlap")
@@ -124,7 +118,7 @@ class JobLifecycle(job_pb2_grpc.JobServiceServicer):
             refuse_overlap=request.refuse_overlap,
             key=request.request_id if request.HasField("request_id") else str(uuid.uuid4()),
         )
-        triggered = await self._gate.submit(command_pb2.Command(trigger_job=trigger), context)
+        triggered = await self._gate.submit(command_pb2.Command(trigger_job=trigger, naming=naming), context)
         assert isinstance(triggered, Triggered)
         return job_pb2.TriggerJobResponse(
             execution_id=triggered.execution,
@@ -134,9 +128,11 @@ class JobLifecycle(job_pb2_grpc.JobServiceServicer):
         )
 
     async def DeleteJob(self, request: job_pb2.DeleteJobRequest, context: RpcContext) -> job_pb2.DeleteJobResponse:
-        _check(request)
+        naming = await resolve_job(self._gate, request, "id", context)
         delete = command_pb2.DeleteJob(job=request.id)
-        await self._gate.submit(command_pb2.Command(delete_job=delete, once=once(request, "job", request.id)), context)
+        await self._gate.submit(
+            command_pb2.Command(delete_job=delete, once=once(request, "job", request.id), naming=naming), context
+        )
         return job_pb2.DeleteJobResponse(index=self._gate.answered_index)
 
     async def _change(self, command: command_pb2.Command, job_id: int, context: RpcContext) -> job_pb2.Job:
@@ -159,10 +155,3 @@ def found(record: JobRecord | None, **key: str) -> JobRecord:
 def outside_batch(field: str) -> str:
     """One job that is created or updated reaches the state machine as a batch; its caller knows it as "job"."""
     return "job" + field.removeprefix("jobs[0]") if field.startswith("jobs[0]") else field
-
-
-def _check(request: Mutation) -> None:
-    refuse_unknown_fields(request)
-    check_id(request.id)
-    if request.HasField("request_id"):
-        check_request_id(request.request_id)

@@ -16,6 +16,7 @@ from raftsched.api.grpc_types import RpcContext
 from raftsched.api.interceptor import log_refusal
 from raftsched.api.job_lifecycle import JobLifecycle, found, outside_batch
 from raftsched.api.job_listing import JobListing
+from raftsched.api.job_names import checked_name, id_of, resolve_job, resolve_upstreams
 from raftsched.api.messages import job_message
 from raftsched.api.once import once
 from raftsched.api.recurrence import calendars_for, leaves_out, no_calendar, uses_calendars
@@ -23,7 +24,7 @@ from raftsched.api.repeats import describes_jobs
 from raftsched.api.schedule_preview import DEFAULT_TICKS, MAX_TICKS, preview_new
 from raftsched.api.unknown_fields import refuse_own_unknown_fields, refuse_unknown_fields
 from raftsched.api.unstoppable import DROP_TIMEOUT_S, Unstoppable
-from raftsched.api.validate import check_id, check_job_name, check_namespace, timestamp_ms
+from raftsched.api.validate import check_id, timestamp_ms
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import (
     IdempotencyConflict,
@@ -33,7 +34,7 @@ from raftsched.model.errors import (
     RaftschedError,
 )
 from raftsched.model.limits import BATCH_MAX_JOBS, BULK_MAX_REQUESTS
-from raftsched.state.queries.jobs import DEFAULT_NAME, JobRecord, find_job_by_name, get_job
+from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.state.queries.waiting import job_wait_reason
 from raftsched.state.results import CancelNeedsWorker, CreatedEach, JobsCreated, KeyConflict, Rejected, Result
 from raftsched.store import keys
@@ -106,8 +107,7 @@ class JobService(JobLifecycle):
         if key == "id":
             check_id(request.id)
         else:
-            check_job_name(request.name.name, "name.name")
-            check_namespace(request.name.namespace or DEFAULT_NAME, "name.namespace")
+            checked_name(request.name, "name")
         await self._gate.wait_readable(request.read, context)
         with self._core.store.read() as view:
             record = _look_up(view, request)
@@ -141,10 +141,9 @@ class JobService(JobLifecycle):
         return response
 
     async def CancelJob(self, request: job_pb2.CancelJobRequest, context: RpcContext) -> job_pb2.CancelJobResponse:
-        refuse_unknown_fields(request)
-        check_id(request.id)
+        naming = await resolve_job(self._gate, request, "id", context)
         cancel = command_pb2.Command(
-            cancel_job=command_pb2.CancelJob(job=request.id), once=once(request, "job", request.id)
+            cancel_job=command_pb2.CancelJob(job=request.id), once=once(request, "job", request.id), naming=naming
         )
         job = await self._cancelling.run(self._cancel(cancel, context))
         return job_pb2.CancelJobResponse(job=job_message(job), index=self._gate.answered_index)
@@ -157,8 +156,9 @@ class JobService(JobLifecycle):
         read: Callable[[View, Result], T],
     ) -> tuple[JobsCreated, T]:
         """Raises IdempotencyConflict, NameTaken, InvalidField and what the core raises."""
+        naming = await resolve_upstreams(self._gate, request, jobs, context)
         command = await creation_command(
-            self._gate, context, partial(converted, request), jobs, request.request_id, self._wall_ms()
+            self._gate, context, partial(converted, request, naming=naming), jobs, request.request_id, self._wall_ms()
         )
         result, found_then = await self._gate.submit_and_read(command, read, context, ops=len(jobs))
         if isinstance(result, KeyConflict):
@@ -188,9 +188,9 @@ class JobService(JobLifecycle):
     async def _create_together(
         self, requests: Sequence[job_pb2.CreateJobRequest], context: RpcContext
     ) -> dict[int, job_pb2.CreateJobResponse | RaftschedError]:
-        """Answers by position. Those are left out that need a call of their own: their schedule leaves out times, they
-        cannot be made now but may have been before, differ from what used their key first, or made what has been
-        removed since."""
+        """Answers by position. Requests that need a call of their own are left out: their schedule leaves out times,
+        they give upstreams by name, they cannot be made now but may have been before, they differ from the first
+        request with their key, or their job has been removed since."""
         now_ms = self._wall_ms()
         commands: dict[int, command_pb2.Command] = {}
         for number, request in enumerate(requests):
@@ -335,7 +335,5 @@ def _read_nothing(_view: View, _result: Result) -> None:
 
 
 def _look_up(view: View, request: job_pb2.GetJobRequest) -> JobRecord:
-    if request.WhichOneof("key") == "id":
-        return found(get_job(view, request.id), job_id=str(request.id))
-    namespace = request.name.namespace or DEFAULT_NAME
-    return found(find_job_by_name(view, namespace, request.name.name), namespace=namespace, name=request.name.name)
+    job_id = request.id or id_of(view, request.name.namespace, request.name.name)
+    return found(get_job(view, job_id), job_id=str(job_id))

@@ -68,6 +68,7 @@ class Client(
             is RAFTSCHED_CALLER, or else user@host. An empty name states nothing.
 
     Many methods share these arguments:
+        job_id, job, workflow: An id, or as a string a name in the client's namespace.
         request_id: Makes a change happen once, however often it is sent. The client makes up an id for its own retries.
             Pass your own to repeat a call safely after an error or a restart.
         linearizable: Makes a read see every client's changes. Otherwise a read sees at least this client's changes,

@@ -2,10 +2,12 @@
 
 from collections.abc import AsyncIterator
 from datetime import datetime, timedelta
+from functools import partial
 
 from raftsched.client import convert
 from raftsched.client.backfills import Backfill, BackfillPreview, backfill_value
 from raftsched.client.fields import assign, build, set_duration, set_time
+from raftsched.client.names import change_job, id_of, pages_of_job
 from raftsched.client.part import ClientPart
 from raftsched.v1 import backfill_pb2
 
@@ -14,13 +16,14 @@ class BackfillCalls(ClientPart):
     """A part of Client."""
 
     async def preview_backfill(
-        self, job_id: int, start: datetime, end: datetime, *, linearizable: bool = False
+        self, job_id: int | str, start: datetime, end: datetime, *, linearizable: bool = False
     ) -> BackfillPreview:
         """Counts the job's scheduled times in a range, and how many of them have run. Changes nothing.
 
         The range includes `start` and excludes `end`. Raises InvalidField for more than 100,000 times, JobStateForbids
         and JobNotFound.
         """
+        job_id = await id_of(self, job_id, linearizable=linearizable)
         request = build(backfill_pb2.PreviewBackfillRequest, job_id=job_id, read=self._read(linearizable))
         set_time(request.start, start, "start")
         set_time(request.end, end, "end")
@@ -31,7 +34,7 @@ class BackfillCalls(ClientPart):
 
     async def create_backfill(
         self,
-        job_id: int,
+        job_id: int | str,
         start: datetime,
         end: datetime,
         *,
@@ -46,14 +49,17 @@ class BackfillCalls(ClientPart):
         and the errors of `preview_backfill`.
         """
         request = build(backfill_pb2.CreateBackfillRequest, request_id=convert.request_id(request_id))
-        assign(request.backfill, "job_id", job_id)
         set_time(request.backfill.start, start, "start")
         set_time(request.backfill.end, end, "end")
         if interval is not None:
             set_duration(request.backfill.interval, interval, "interval")
         assign(request.backfill, "priority", priority)
-        answer: backfill_pb2.CreateBackfillResponse = await self._mutate(
-            lambda stubs: stubs.backfills.CreateBackfill, request
+        answer: backfill_pb2.CreateBackfillResponse = await change_job(
+            self,
+            job_id,
+            partial(self._mutate, lambda stubs: stubs.backfills.CreateBackfill),
+            request,
+            "backfill.job_id",
         )
         return backfill_value(answer.backfill)
 
@@ -63,10 +69,14 @@ class BackfillCalls(ClientPart):
         answer: backfill_pb2.GetBackfillResponse = await self._call(lambda stubs: stubs.backfills.GetBackfill, request)
         return backfill_value(answer.backfill)
 
-    def backfills(self, job_id: int, *, page_size: int = 0, linearizable: bool = False) -> AsyncIterator[Backfill]:
+    def backfills(
+        self, job_id: int | str, *, page_size: int = 0, linearizable: bool = False
+    ) -> AsyncIterator[Backfill]:
         """The backfills of a job, newest first, page by page as they are consumed."""
-        request = build(backfill_pb2.ListBackfillsRequest, job_id=job_id, page_size=page_size)
-        return self._pages(
+        request = build(backfill_pb2.ListBackfillsRequest, page_size=page_size)
+        return pages_of_job(
+            self,
+            job_id,
             lambda stubs: stubs.backfills.ListBackfills,
             request,
             linearizable,

@@ -48,6 +48,19 @@ NEW_FIELDS: dict[str, NewField] = {
     "raftsched.v1.Job.start_delay": NewField("0.2.0"),
     "raftsched.v1.Job.end_delay": NewField("0.2.0"),
     "raftsched.v1.GetWorkflowRequest.name": NewField("0.2.0"),
+    "raftsched.v1.CancelJobRequest.name": NewField("0.2.0"),
+    "raftsched.v1.PauseJobRequest.name": NewField("0.2.0"),
+    "raftsched.v1.ResumeJobRequest.name": NewField("0.2.0"),
+    "raftsched.v1.TriggerJobRequest.name": NewField("0.2.0"),
+    "raftsched.v1.RescheduleJobRequest.name": NewField("0.2.0"),
+    "raftsched.v1.DeleteJobRequest.name": NewField("0.2.0"),
+    "raftsched.v1.UpdateJobRequest.job_name": NewField("0.2.0"),
+    "raftsched.v1.ListSkippedOccurrencesRequest.job_name": NewField("0.2.0"),
+    "raftsched.v1.ListOccurrencesRequest.job_name": NewField("0.2.0"),
+    "raftsched.v1.PreviewBackfillRequest.job_name": NewField("0.2.0"),
+    "raftsched.v1.ListBackfillsRequest.job_name": NewField("0.2.0"),
+    "raftsched.v1.CreateBackfillRequest.job_name": NewField("0.2.0"),
+    "raftsched.v1.Dependencies.job_names": NewField("0.2.0"),
 }
 
 

@@ -11,6 +11,7 @@ from raftsched.client.fields import (
     EPOCH,
     as_span,
     assign,
+    counted_from,
     extend,
     member_name,
     require,
@@ -43,7 +44,7 @@ def set_schedule(job: job_pb2.Job, spec: values.JobSpec, *, is_needed: bool) -> 
     elif spec.cron is not None:
         _set_cron(job.cron, spec)
     elif spec.depends_on:
-        extend(job.dependencies, "job_ids", spec.depends_on, "depends_on")
+        _set_upstreams(job.dependencies, spec.depends_on)
         set_rule(job.dependencies, spec.rule)
     elif spec.every is not None:
         set_duration(job.interval.every, spec.every, "every")
@@ -122,3 +123,11 @@ def calendar_value(calendar: calendar_pb2.Calendar) -> Calendar:
 def set_rule(message: Message, rule: values.DependencyRule) -> None:
     if rule is not values.DependencyRule.UNSPECIFIED:
         assign(message, "rule", f"DEPENDENCY_RULE_{member_name(values.DependencyRule, rule, 'rule')}")
+
+
+def _set_upstreams(dependencies: job_pb2.Dependencies, upstreams: Iterable[int | str]) -> None:
+    if isinstance(upstreams, str | bytes) or not isinstance(upstreams, Iterable):
+        raise InvalidField("must be a sequence of ids and names", field="depends_on")
+    for position, upstream in enumerate(upstreams):
+        with counted_from(position):
+            extend(dependencies, "job_names" if isinstance(upstream, str) else "job_ids", [upstream], "depends_on")

@@ -49,7 +49,7 @@ class CreateCalls(ClientPart):
         gap: GapPolicy = GapPolicy.UNSPECIFIED,
         fold: FoldPolicy = FoldPolicy.UNSPECIFIED,
         calendars: Sequence[CalendarUse | str] = (),
-        depends_on: Sequence[int] = (),
+        depends_on: Sequence[int | str] = (),
         rule: DependencyRule = DependencyRule.UNSPECIFIED,
         payload: Any = None,
         content_type: str = "",

@@ -6,6 +6,7 @@ from datetime import datetime
 
 from raftsched.client import convert
 from raftsched.client.fields import build, counted_from, extend, set_time
+from raftsched.client.names import pages_of_job
 from raftsched.client.part import ClientPart
 from raftsched.client.values import (
     Execution,
@@ -44,10 +45,14 @@ class ExecutionCalls(ClientPart):
         )
         return convert.execution_value(answer.execution)
 
-    def executions(self, job_id: int, *, page_size: int = 0, linearizable: bool = False) -> AsyncIterator[Execution]:
+    def executions(
+        self, job_id: int | str, *, page_size: int = 0, linearizable: bool = False
+    ) -> AsyncIterator[Execution]:
         """The executions of a job, newest first, page by page as they are consumed."""
-        request = build(execution_pb2.ListExecutionsRequest, job_id=job_id, page_size=page_size)
-        return self._pages(
+        request = build(execution_pb2.ListExecutionsRequest, page_size=page_size)
+        return pages_of_job(
+            self,
+            job_id,
             lambda stubs: stubs.executions.ListExecutions,
             request,
             linearizable,
@@ -56,11 +61,13 @@ class ExecutionCalls(ClientPart):
         )
 
     def skipped(
-        self, job_id: int, *, page_size: int = 0, linearizable: bool = False
+        self, job_id: int | str, *, page_size: int = 0, linearizable: bool = False
     ) -> AsyncIterator[SkippedOccurrence]:
         """The occurrences of a job that did not run, with the reason, oldest first."""
-        request = build(execution_pb2.ListSkippedOccurrencesRequest, job_id=job_id, page_size=page_size)
-        return self._pages(
+        request = build(execution_pb2.ListSkippedOccurrencesRequest, page_size=page_size)
+        return pages_of_job(
+            self,
+            job_id,
             lambda stubs: stubs.executions.ListSkippedOccurrences,
             request,
             linearizable,
@@ -70,7 +77,7 @@ class ExecutionCalls(ClientPart):
 
     def occurrences(
         self,
-        job_id: int,
+        job_id: int | str,
         *,
         start: datetime | None = None,
         end: datetime | None = None,
@@ -78,12 +85,14 @@ class ExecutionCalls(ClientPart):
         linearizable: bool = False,
     ) -> AsyncIterator[Occurrence]:
         """The outcome of each scheduled time of a job, newest first, from `start` up to but excluding `end`."""
-        request = build(execution_pb2.ListOccurrencesRequest, job_id=job_id, page_size=page_size)
+        request = build(execution_pb2.ListOccurrencesRequest, page_size=page_size)
         if start is not None:
             set_time(request.start, start, "start")
         if end is not None:
             set_time(request.end, end, "end")
-        return self._pages(
+        return pages_of_job(
+            self,
+            job_id,
             lambda stubs: stubs.executions.ListOccurrences,
             request,
             linearizable,

@@ -3,11 +3,11 @@
 from dataclasses import dataclass
 from datetime import date, datetime
 from enum import StrEnum
-from typing import Any
 
 from raftsched.client.fields import assign, build, enum_value, optional_time, set_time
+from raftsched.client.names import key_fields
 from raftsched.client.part import ClientPart
-from raftsched.v1 import explain_pb2, job_pb2
+from raftsched.v1 import explain_pb2
 
 
 class ExplainReason(StrEnum):
@@ -101,7 +101,7 @@ class ExplainCalls(ClientPart):
             when: Asks about the minute from a datetime on, or about a day: a date, "yesterday" or "sunday".
             time_zone: The zone of that day and of the times in sentences. Default: the job's own, or else UTC.
         """
-        request = build(explain_pb2.ExplainRequest, **job_subject(job, namespace or self.namespace))
+        request = build(explain_pb2.ExplainRequest, **key_fields(job, namespace or self.namespace, "job_"))
         if isinstance(when, datetime):
             set_time(request.time, when, "when")
         elif when is not None:
@@ -124,13 +124,6 @@ class ExplainCalls(ClientPart):
         request.read.CopyFrom(self._read(linearizable))
         answer: explain_pb2.ExplainResponse = await self._call(lambda stubs: stubs.explain.Explain, request)
         return _explanation(answer.explanation, tuple(map(_explanation, answer.also)))
-
-
-def job_subject(job: int | str, namespace: str) -> dict[str, Any]:
-    """The field of a request that names a job by its id or its name."""
-    if isinstance(job, str):
-        return {"job_name": build(job_pb2.JobName, namespace=namespace, name=job)}
-    return {"job_id": job}
 
 
 def _explanation(message: explain_pb2.Explanation, also: tuple[Explanation, ...] = ()) -> Explanation:

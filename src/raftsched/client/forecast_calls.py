@@ -5,8 +5,8 @@ from datetime import UTC, datetime
 
 from raftsched.client import convert, forecasts
 from raftsched.client.delays import with_times
-from raftsched.client.explanations import job_subject
 from raftsched.client.fields import build, enum_value, optional_time, set_time, span_value, time_value, within
+from raftsched.client.names import key_fields
 from raftsched.client.part import ClientPart
 from raftsched.client.queues import rates_value
 from raftsched.client.values import JobSpec
@@ -50,7 +50,7 @@ class ForecastCalls(ClientPart):
             with within("old_job"):
                 subject = {"old_job": convert.job_message(old, self.namespace)}
         else:
-            subject = job_subject(old, new_job.namespace)
+            subject = key_fields(old, new_job.namespace, "job_")
         request = build(forecast_pb2.CompareSchedulesRequest, new_job=new_job, count=count, **subject)
         if after is not None:
             set_time(request.after, after, "after")

@@ -232,7 +232,7 @@ class SyncClient:
                 self._run(created.add(batch))
         return created.ids
 
-    def wait_result(self, job: Job | Triggered | int, timeout: float | timedelta | None = None) -> bytes:
+    def wait_result(self, job: Job | Triggered | int | str, timeout: float | timedelta | None = None) -> bytes:
         timeout_s = timeout_seconds(timeout)
         return self._run(self._client.wait_result(job, timeout), timeout_s)
 

@@ -80,15 +80,18 @@ async def update_on_any_release(client: ClientPart, request: job_pb2.UpdateJobRe
     try:
         return await _send(client, request)
     except NodeTooOld:
+        if request.HasField("job_name"):
+            raise
         request = with_times(request, datetime.now(UTC))
     except IdempotencyConflict:
         # The first call with this request_id may have sent whole fields.
         async with rest_of_timeout(client, began_s, request.request_id):
-            if any("." in path for path in request.update_mask.paths) and (job := await _if_done(client, request)):
+            has_parts = any("." in path for path in request.update_mask.paths)
+            if has_parts and request.job.id and (job := await _if_done(client, request)):
                 return job
         raise
     except InvalidField as refusal:
-        if refusal.field != "update_mask" or "name the whole field" not in refusal.message:
+        if not request.job.id or refusal.field != "update_mask" or "name the whole field" not in refusal.message:
             raise
     async with rest_of_timeout(client, began_s, request.request_id):
         return await _update_whole_fields(client, request)

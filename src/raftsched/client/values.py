@@ -99,7 +99,7 @@ class JobSpec:
         delay: Runs the job once, this long after its registration by the cluster's clock. A timedelta, or seconds.
         cron: Runs the job at each tick of this expression: five fields, or six with seconds first.
         every: Runs the job at this interval, 1 s to 10 years.
-        depends_on: Runs the job after the jobs with these ids, up to 500.
+        depends_on: Runs the job after the jobs with these ids or names, up to 500.
 
     Details of the schedule:
         start: No tick comes before this time, and an interval counts from it. Default: the registration.
@@ -160,7 +160,7 @@ class JobSpec:
     gap: GapPolicy = GapPolicy.UNSPECIFIED
     fold: FoldPolicy = FoldPolicy.UNSPECIFIED
     calendars: Sequence[CalendarUse | str] = ()
-    depends_on: Sequence[int] = ()
+    depends_on: Sequence[int | str] = ()
     rule: DependencyRule = DependencyRule.UNSPECIFIED
     payload: Any = None
     content_type: str = ""

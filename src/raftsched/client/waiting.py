@@ -22,17 +22,17 @@ _NEVER_RUNS = (JobState.CANCELLED, JobState.COMPLETED, JobState.UPSTREAM_FAILED)
 class WaitCalls(WorkflowCalls):
     """A part of Client."""
 
-    async def get(self, job_id: int, *, linearizable: bool = False) -> Job:
+    async def get(self, job_id: int | str, *, linearizable: bool = False) -> Job:
         raise NotImplementedError
 
     async def get_execution(self, execution_id: int, *, linearizable: bool = False) -> Execution:
         raise NotImplementedError
 
-    async def wait_result(self, job: Job | Triggered | int, timeout: float | timedelta | None = None) -> bytes:  # noqa: ASYNC109
+    async def wait_result(self, job: Job | Triggered | int | str, timeout: float | timedelta | None = None) -> bytes:  # noqa: ASYNC109
         """Waits until the job has succeeded, through all its retries, and returns its handler's result.
 
-        `job` is a job, a job's id or the answer of `trigger`. A recurring job gives the result of its newest execution,
-        or of its first if it has not run yet. `timeout` is in seconds; None waits without a limit.
+        `job` is a job, its id or name, or the answer of `trigger`. A recurring job gives the result of its newest
+        execution, or of its first if it has not run yet. `timeout` is in seconds; None waits without a limit.
 
         Raises JobFailed if the job became a dead letter, was cancelled or can no longer run. Raises WaitTimeout, which
         is a TimeoutError, when the time is over; the job goes on. Raises JobNotFound.
@@ -65,7 +65,7 @@ class _Watch:
     Reads are linearizable: a node that is cut off would show an old state for ever.
     """
 
-    def __init__(self, client: WaitCalls, job: Job | Triggered | int) -> None:
+    def __init__(self, client: WaitCalls, job: Job | Triggered | int | str) -> None:
         self._client = client
         self._execution_id: int | None = None
         self.seen = "no node has answered"
@@ -80,6 +80,7 @@ class _Watch:
         """The result; None while there may still be one. Raises JobFailed."""
         if self._execution_id is None:
             job = await self._client.get(self._job_id, linearizable=True)
+            self._job_id = job.id
             self.seen = f"job {job.id} is {job.state}"
             if job.last_execution_id is None:
                 if job.state in _NEVER_RUNS:

@@ -3,11 +3,11 @@
 from collections.abc import AsyncIterator, Iterable
 from datetime import datetime
 from functools import partial
-from typing import Any
 
 from raftsched.client import convert
 from raftsched.client.delays import create_on_any_release
 from raftsched.client.fields import build, member_name, set_time, time_value, within
+from raftsched.client.names import key_fields
 from raftsched.client.part import ClientPart
 from raftsched.client.values import Node, NodeState, Workflow
 from raftsched.client.workflow_values import (
@@ -19,7 +19,7 @@ from raftsched.client.workflow_values import (
     run_value,
     workflow_value,
 )
-from raftsched.v1 import execution_pb2, job_pb2, workflow_pb2
+from raftsched.v1 import execution_pb2, workflow_pb2
 
 
 def _node(number: int, node: Node, namespace: str) -> workflow_pb2.WorkflowNode:
@@ -51,7 +51,7 @@ class WorkflowCalls(ClientPart):
         self, workflow_id: int | str, *, page_size: int = 0, linearizable: bool = False
     ) -> AsyncIterator[NodeState]:
         """The nodes of a workflow, by id or name, with their jobs, in order of creation. Raises WorkflowNotFound."""
-        request = build(workflow_pb2.GetWorkflowRequest, **self._workflow_key(workflow_id), page_size=page_size)
+        request = build(workflow_pb2.GetWorkflowRequest, **key_fields(workflow_id, self.namespace), page_size=page_size)
         return self._pages(
             lambda stubs: stubs.workflows.GetWorkflow,
             request,
@@ -87,7 +87,7 @@ class WorkflowCalls(ClientPart):
 
     async def get_workflow(self, workflow: int | str, *, linearizable: bool = False) -> WorkflowInfo:
         """The workflow with this id or name. Raises WorkflowNotFound."""
-        key = self._workflow_key(workflow)
+        key = key_fields(workflow, self.namespace)
         request = build(workflow_pb2.GetWorkflowRunRequest, **key, page_size=1, read=self._read(linearizable))
         return workflow_value((await self._call(lambda stubs: stubs.workflows.GetWorkflowRun, request)).workflow)
 
@@ -98,7 +98,7 @@ class WorkflowCalls(ClientPart):
 
         The default is the newest run of all, or the coming run of a workflow that has had none.
         """
-        request = build(workflow_pb2.GetWorkflowRunRequest, **self._workflow_key(workflow))
+        request = build(workflow_pb2.GetWorkflowRunRequest, **key_fields(workflow, self.namespace))
         if scheduled_for is not None:
             set_time(request.scheduled_for, scheduled_for, "scheduled_for")
         nodes: list[NodeRun] = []
@@ -114,7 +114,9 @@ class WorkflowCalls(ClientPart):
         self, workflow: int | str, *, page_size: int = 0, linearizable: bool = False
     ) -> AsyncIterator[WorkflowRun]:
         """A workflow's runs, newest first. Raises WorkflowNotFound."""
-        request = build(workflow_pb2.ListWorkflowRunsRequest, **self._workflow_key(workflow), page_size=page_size)
+        request = build(
+            workflow_pb2.ListWorkflowRunsRequest, **key_fields(workflow, self.namespace), page_size=page_size
+        )
         return self._pages(
             lambda stubs: stubs.workflows.ListWorkflowRuns, request, linearizable, lambda page: page.runs, run_value
         )
@@ -123,28 +125,28 @@ class WorkflowCalls(ClientPart):
         self, workflow: int | str, *, note: str = "", request_id: str | None = None
     ) -> WorkflowInfo:
         """Pauses every node that is still to run. Executions under way go on."""
-        key = self._workflow_key(workflow)
+        key = key_fields(workflow, self.namespace)
         request = build(workflow_pb2.PauseWorkflowRequest, **key, note=note, request_id=convert.request_id(request_id))
         answer = await self._mutate(lambda stubs: stubs.workflows.PauseWorkflow, request)
         return workflow_value(answer.workflow)
 
     async def resume_workflow(self, workflow: int | str, *, request_id: str | None = None) -> WorkflowInfo:
         """Resumes every paused node. The roots' catch-up policy handles missed ticks."""
-        key = self._workflow_key(workflow)
+        key = key_fields(workflow, self.namespace)
         request = build(workflow_pb2.ResumeWorkflowRequest, **key, request_id=convert.request_id(request_id))
         answer = await self._mutate(lambda stubs: stubs.workflows.ResumeWorkflow, request)
         return workflow_value(answer.workflow)
 
     async def cancel_workflow(self, workflow: int | str, *, request_id: str | None = None) -> WorkflowInfo:
         """Cancels every node and its unfinished executions. Running handlers are told to stop."""
-        key = self._workflow_key(workflow)
+        key = key_fields(workflow, self.namespace)
         request = build(workflow_pb2.CancelWorkflowRequest, **key, request_id=convert.request_id(request_id))
         answer = await self._mutate(lambda stubs: stubs.workflows.CancelWorkflow, request)
         return workflow_value(answer.workflow)
 
     async def delete_workflow(self, workflow: int | str, *, request_id: str | None = None) -> None:
         """Cancels a workflow, and removes its jobs with their history."""
-        key = self._workflow_key(workflow)
+        key = key_fields(workflow, self.namespace)
         request = build(workflow_pb2.DeleteWorkflowRequest, **key, request_id=convert.request_id(request_id))
         await self._mutate(lambda stubs: stubs.workflows.DeleteWorkflow, request)
 
@@ -156,7 +158,7 @@ class WorkflowCalls(ClientPart):
         Raises OverlapRefused if a root's overlap policy forbids the run and `ignore_overlap` is not set. Raises
         JobStateForbids if the workflow is paused, is cancelled, or has had its only run.
         """
-        key = self._workflow_key(workflow)
+        key = key_fields(workflow, self.namespace)
         request = build(
             workflow_pb2.TriggerWorkflowRequest,
             **key,
@@ -165,11 +167,6 @@ class WorkflowCalls(ClientPart):
         )
         answer = await self._mutate(lambda stubs: stubs.workflows.TriggerWorkflow, request)
         return time_value(answer.scheduled_for)
-
-    def _workflow_key(self, workflow: int | str) -> dict[str, Any]:
-        if isinstance(workflow, str):
-            return {"name": build(job_pb2.JobName, namespace=self.namespace, name=workflow)}
-        return {"id": workflow}
 
     async def get_result(self, execution_id: int, *, linearizable: bool = False) -> bytes:
         """The value that an execution's handler returned, as bytes; empty if it returned nothing.

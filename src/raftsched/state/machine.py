@@ -65,8 +65,8 @@ from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.memory.refusals import is_refusal
 from raftsched.state.memory.tally import Tally
 from raftsched.state.memory.ticks import ScheduleNeed
-from raftsched.state.results import CancelNeedsWorker, Effects, Rejected, Repeated, Result
-from raftsched.state.rules import audit, census, due, due_lanes, graph, once, overlap, tallies
+from raftsched.state.results import Effects, Rejected, Result
+from raftsched.state.rules import audit, census, due, due_lanes, graph, naming, once, overlap, tallies
 from raftsched.state.rules.alerts.immediate import raise_and_resolve
 from raftsched.store import keys, meta_rows, rows
 from raftsched.store.environment import DAMAGE, Store, View
@@ -303,8 +303,10 @@ class Machine:
                 raise ClockUnsure("The cluster's clock was set back while the request was on its way; try again.")
             if command.audit.action and context.level >= levels.LEVEL_2:
                 apply = partial(audit.apply_recorded, command, apply)
+            if command.HasField("naming") and context.level >= levels.LEVEL_2:
+                apply = partial(naming.apply_named, command.naming, apply)
             if command.HasField("once"):
-                result = _apply_once(context, apply, name, command)
+                result = once.apply_once(command.once, apply, context, getattr(command, name))
             else:
                 result = apply(context, getattr(command, name))
         except _FATAL:
@@ -485,13 +487,3 @@ def _function_of(name: str, level: int) -> _Apply | None:
         if name in _APPLY_FROM_LEVEL[since]:
             return _APPLY_FROM_LEVEL[since][name]
     return _APPLY.get(name)
-
-
-def _apply_once(context: ApplyContext, apply: _Apply, name: str, command: command_pb2.Command) -> Result:
-    once.check(command.once)
-    if once.was_carried_out(context.writer, command.once):
-        return Repeated()
-    result = apply(context, getattr(command, name))
-    if not isinstance(result, CancelNeedsWorker):
-        once.remember(context, command.once)
-    return result

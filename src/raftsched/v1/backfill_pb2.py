@@ -27,37 +27,37 @@ from google.protobuf import timestamp_pb2 as google_dot_protobuf_dot_timestamp__
 from raftsched.v1 import job_pb2 as raftsched_dot_v1_dot_job__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1braftsched/v1/backfill.proto\x12\x0craftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16raftsched/v1/job.proto\"\xc9\x02\n\x08\x42\x61\x63kfill\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x0e\n\x06job_id\x18\x02 \x01(\x04\x12)\n\x05start\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\'\n\x03\x65nd\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12+\n\x08interval\x18\x05 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x10\n\x08priority\x18\x06 \x01(\r\x12*\n\x05state\x18\n \x01(\x0e\x32\x1b.raftsched.v1.BackfillState\x12\r\n\x05total\x18\x0b \x01(\x04\x12\r\n\x05\x66ired\x18\x0c \x01(\x04\x12\x13\n\x0bpassed_over\x18\r \x01(\x04\x12/\n\x0b\x63reate_time\x18\x0e \x01(\x0b\x32\x1a.google.protobuf.Timestamp\"\xa5\x01\n\x16PreviewBackfillRequest\x12\x0e\n\x06job_id\x18\x01 \x01(\x04\x12)\n\x05start\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\'\n\x03\x65nd\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\'\n\x04read\x18\x04 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"L\n\x17PreviewBackfillResponse\x12\r\n\x05total\x18\x01 \x01(\x04\x12\x13\n\x0bpassed_over\x18\x02 \x01(\x04\x12\r\n\x05index\x18\x03 \x01(\x04\"i\n\x15\x43reateBackfillRequest\x12(\n\x08\x62\x61\x63kfill\x18\x01 \x01(\x0b\x32\x16.raftsched.v1.Backfill\x12\x17\n\nrequest_id\x18\x02 \x01(\tH\x00\x88\x01\x01\x42\r\n\x0b_request_id\"Q\n\x16\x43reateBackfillResponse\x12(\n\x08\x62\x61\x63kfill\x18\x01 \x01(\x0b\x32\x16.raftsched.v1.Backfill\x12\r\n\x05index\x18\x02 \x01(\x04\"I\n\x12GetBackfillRequest\x12\n\n\x02id\x18\x01 \x01(\x04\x12\'\n\x04read\x18\x02 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"N\n\x13GetBackfillResponse\x12(\n\x08\x62\x61\x63kfill\x18\x01 \x01(\x0b\x32\x16.raftsched.v1.Backfill\x12\r\n\x05index\x18\x02 \x01(\x04\"v\n\x14ListBackfillsRequest\x12\x0e\n\x06job_id\x18\x01 \x01(\x04\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12\'\n\x04read\x18\x04 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"j\n\x15ListBackfillsResponse\x12)\n\tbackfills\x18\x01 \x03(\x0b\x32\x16.raftsched.v1.Backfill\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\x12\r\n\x05index\x18\x03 \x01(\x04\"K\n\x15\x43\x61ncelBackfillRequest\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x17\n\nrequest_id\x18\x02 \x01(\tH\x00\x88\x01\x01\x42\r\n\x0b_request_id\"Q\n\x16\x43\x61ncelBackfillResponse\x12(\n\x08\x62\x61\x63kfill\x18\x01 \x01(\x0b\x32\x16.raftsched.v1.Backfill\x12\r\n\x05index\x18\x02 \x01(\x04*\x82\x01\n\rBackfillState\x12\x1e\n\x1a\x42\x41\x43KFILL_STATE_UNSPECIFIED\x10\x00\x12\x1a\n\x16\x42\x41\x43KFILL_STATE_RUNNING\x10\x01\x12\x17\n\x13\x42\x41\x43KFILL_STATE_DONE\x10\x02\x12\x1c\n\x18\x42\x41\x43KFILL_STATE_CANCELLED\x10\x03\x32\xd9\x03\n\x0f\x42\x61\x63kfillService\x12^\n\x0fPreviewBackfill\x12$.raftsched.v1.PreviewBackfillRequest\x1a%.raftsched.v1.PreviewBackfillResponse\x12[\n\x0e\x43reateBackfill\x12#.raftsched.v1.CreateBackfillRequest\x1a$.raftsched.v1.CreateBackfillResponse\x12R\n\x0bGetBackfill\x12 .raftsched.v1.GetBackfillRequest\x1a!.raftsched.v1.GetBackfillResponse\x12X\n\rListBackfills\x12\".raftsched.v1.ListBackfillsRequest\x1a#.raftsched.v1.ListBackfillsResponse\x12[\n\x0e\x43\x61ncelBackfill\x12#.raftsched.v1.CancelBackfillRequest\x1a$.raftsched.v1.CancelBackfillResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1braftsched/v1/backfill.proto\x12\x0craftsched.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16raftsched/v1/job.proto\"\xc9\x02\n\x08\x42\x61\x63kfill\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x0e\n\x06job_id\x18\x02 \x01(\x04\x12)\n\x05start\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\'\n\x03\x65nd\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12+\n\x08interval\x18\x05 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x10\n\x08priority\x18\x06 \x01(\r\x12*\n\x05state\x18\n \x01(\x0e\x32\x1b.raftsched.v1.BackfillState\x12\r\n\x05total\x18\x0b \x01(\x04\x12\r\n\x05\x66ired\x18\x0c \x01(\x04\x12\x13\n\x0bpassed_over\x18\r \x01(\x04\x12/\n\x0b\x63reate_time\x18\x0e \x01(\x0b\x32\x1a.google.protobuf.Timestamp\"\xce\x01\n\x16PreviewBackfillRequest\x12\x0e\n\x06job_id\x18\x01 \x01(\x04\x12)\n\x05start\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\'\n\x03\x65nd\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\'\n\x04read\x18\x04 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\x12\'\n\x08job_name\x18\x05 \x01(\x0b\x32\x15.raftsched.v1.JobName\"L\n\x17PreviewBackfillResponse\x12\r\n\x05total\x18\x01 \x01(\x04\x12\x13\n\x0bpassed_over\x18\x02 \x01(\x04\x12\r\n\x05index\x18\x03 \x01(\x04\"\x92\x01\n\x15\x43reateBackfillRequest\x12(\n\x08\x62\x61\x63kfill\x18\x01 \x01(\x0b\x32\x16.raftsched.v1.Backfill\x12\x17\n\nrequest_id\x18\x02 \x01(\tH\x00\x88\x01\x01\x12\'\n\x08job_name\x18\x03 \x01(\x0b\x32\x15.raftsched.v1.JobNameB\r\n\x0b_request_id\"Q\n\x16\x43reateBackfillResponse\x12(\n\x08\x62\x61\x63kfill\x18\x01 \x01(\x0b\x32\x16.raftsched.v1.Backfill\x12\r\n\x05index\x18\x02 \x01(\x04\"I\n\x12GetBackfillRequest\x12\n\n\x02id\x18\x01 \x01(\x04\x12\'\n\x04read\x18\x02 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\"N\n\x13GetBackfillResponse\x12(\n\x08\x62\x61\x63kfill\x18\x01 \x01(\x0b\x32\x16.raftsched.v1.Backfill\x12\r\n\x05index\x18\x02 \x01(\x04\"\x9f\x01\n\x14ListBackfillsRequest\x12\x0e\n\x06job_id\x18\x01 \x01(\x04\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12\'\n\x04read\x18\x04 \x01(\x0b\x32\x19.raftsched.v1.ReadOptions\x12\'\n\x08job_name\x18\x05 \x01(\x0b\x32\x15.raftsched.v1.JobName\"j\n\x15ListBackfillsResponse\x12)\n\tbackfills\x18\x01 \x03(\x0b\x32\x16.raftsched.v1.Backfill\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\x12\r\n\x05index\x18\x03 \x01(\x04\"K\n\x15\x43\x61ncelBackfillRequest\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x17\n\nrequest_id\x18\x02 \x01(\tH\x00\x88\x01\x01\x42\r\n\x0b_request_id\"Q\n\x16\x43\x61ncelBackfillResponse\x12(\n\x08\x62\x61\x63kfill\x18\x01 \x01(\x0b\x32\x16.raftsched.v1.Backfill\x12\r\n\x05index\x18\x02 \x01(\x04*\x82\x01\n\rBackfillState\x12\x1e\n\x1a\x42\x41\x43KFILL_STATE_UNSPECIFIED\x10\x00\x12\x1a\n\x16\x42\x41\x43KFILL_STATE_RUNNING\x10\x01\x12\x17\n\x13\x42\x41\x43KFILL_STATE_DONE\x10\x02\x12\x1c\n\x18\x42\x41\x43KFILL_STATE_CANCELLED\x10\x03\x32\xd9\x03\n\x0f\x42\x61\x63kfillService\x12^\n\x0fPreviewBackfill\x12$.raftsched.v1.PreviewBackfillRequest\x1a%.raftsched.v1.PreviewBackfillResponse\x12[\n\x0e\x43reateBackfill\x12#.raftsched.v1.CreateBackfillRequest\x1a$.raftsched.v1.CreateBackfillResponse\x12R\n\x0bGetBackfill\x12 .raftsched.v1.GetBackfillRequest\x1a!.raftsched.v1.GetBackfillResponse\x12X\n\rListBackfills\x12\".raftsched.v1.ListBackfillsRequest\x1a#.raftsched.v1.ListBackfillsResponse\x12[\n\x0e\x43\x61ncelBackfill\x12#.raftsched.v1.CancelBackfillRequest\x1a$.raftsched.v1.CancelBackfillResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'raftsched.v1.backfill_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_BACKFILLSTATE']._serialized_start=1446
-  _globals['_BACKFILLSTATE']._serialized_end=1576
+  _globals['_BACKFILLSTATE']._serialized_start=1571
+  _globals['_BACKFILLSTATE']._serialized_end=1701
   _globals['_BACKFILL']._serialized_start=135
   _globals['_BACKFILL']._serialized_end=464
   _globals['_PREVIEWBACKFILLREQUEST']._serialized_start=467
-  _globals['_PREVIEWBACKFILLREQUEST']._serialized_end=632
-  _globals['_PREVIEWBACKFILLRESPONSE']._serialized_start=634
-  _globals['_PREVIEWBACKFILLRESPONSE']._serialized_end=710
-  _globals['_CREATEBACKFILLREQUEST']._serialized_start=712
-  _globals['_CREATEBACKFILLREQUEST']._serialized_end=817
-  _globals['_CREATEBACKFILLRESPONSE']._serialized_start=819
-  _globals['_CREATEBACKFILLRESPONSE']._serialized_end=900
-  _globals['_GETBACKFILLREQUEST']._serialized_start=902
-  _globals['_GETBACKFILLREQUEST']._serialized_end=975
-  _globals['_GETBACKFILLRESPONSE']._serialized_start=977
-  _globals['_GETBACKFILLRESPONSE']._serialized_end=1055
-  _globals['_LISTBACKFILLSREQUEST']._serialized_start=1057
-  _globals['_LISTBACKFILLSREQUEST']._serialized_end=1175
-  _globals['_LISTBACKFILLSRESPONSE']._serialized_start=1177
-  _globals['_LISTBACKFILLSRESPONSE']._serialized_end=1283
-  _globals['_CANCELBACKFILLREQUEST']._serialized_start=1285
-  _globals['_CANCELBACKFILLREQUEST']._serialized_end=1360
-  _globals['_CANCELBACKFILLRESPONSE']._serialized_start=1362
-  _globals['_CANCELBACKFILLRESPONSE']._serialized_end=1443
-  _globals['_BACKFILLSERVICE']._serialized_start=1579
-  _globals['_BACKFILLSERVICE']._serialized_end=2052
+  _globals['_PREVIEWBACKFILLREQUEST']._serialized_end=673
+  _globals['_PREVIEWBACKFILLRESPONSE']._serialized_start=675
+  _globals['_PREVIEWBACKFILLRESPONSE']._serialized_end=751
+  _globals['_CREATEBACKFILLREQUEST']._serialized_start=754
+  _globals['_CREATEBACKFILLREQUEST']._serialized_end=900
+  _globals['_CREATEBACKFILLRESPONSE']._serialized_start=902
+  _globals['_CREATEBACKFILLRESPONSE']._serialized_end=983
+  _globals['_GETBACKFILLREQUEST']._serialized_start=985
+  _globals['_GETBACKFILLREQUEST']._serialized_end=1058
+  _globals['_GETBACKFILLRESPONSE']._serialized_start=1060
+  _globals['_GETBACKFILLRESPONSE']._serialized_end=1138
+  _globals['_LISTBACKFILLSREQUEST']._serialized_start=1141
+  _globals['_LISTBACKFILLSREQUEST']._serialized_end=1300
+  _globals['_LISTBACKFILLSRESPONSE']._serialized_start=1302
+  _globals['_LISTBACKFILLSRESPONSE']._serialized_end=1408
+  _globals['_CANCELBACKFILLREQUEST']._serialized_start=1410
+  _globals['_CANCELBACKFILLREQUEST']._serialized_end=1485
+  _globals['_CANCELBACKFILLRESPONSE']._serialized_start=1487
+  _globals['_CANCELBACKFILLRESPONSE']._serialized_end=1568
+  _globals['_BACKFILLSERVICE']._serialized_start=1704
+  _globals['_BACKFILLSERVICE']._serialized_end=2177
 # @@protoc_insertion_point(module_scope)

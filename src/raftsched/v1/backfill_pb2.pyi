@@ -50,16 +50,18 @@ class Backfill(_message.Message):
     def __init__(self, id: _Optional[int] = ..., job_id: _Optional[int] = ..., start: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., end: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., interval: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., priority: _Optional[int] = ..., state: _Optional[_Union[BackfillState, str]] = ..., total: _Optional[int] = ..., fired: _Optional[int] = ..., passed_over: _Optional[int] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class PreviewBackfillRequest(_message.Message):
-    __slots__ = ("job_id", "start", "end", "read")
+    __slots__ = ("job_id", "start", "end", "read", "job_name")
     JOB_ID_FIELD_NUMBER: _ClassVar[int]
     START_FIELD_NUMBER: _ClassVar[int]
     END_FIELD_NUMBER: _ClassVar[int]
     READ_FIELD_NUMBER: _ClassVar[int]
+    JOB_NAME_FIELD_NUMBER: _ClassVar[int]
     job_id: int
     start: _timestamp_pb2.Timestamp
     end: _timestamp_pb2.Timestamp
     read: _job_pb2.ReadOptions
-    def __init__(self, job_id: _Optional[int] = ..., start: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., end: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
+    job_name: _job_pb2.JobName
+    def __init__(self, job_id: _Optional[int] = ..., start: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., end: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ..., job_name: _Optional[_Union[_job_pb2.JobName, _Mapping]] = ...) -> None: ...
 
 class PreviewBackfillResponse(_message.Message):
     __slots__ = ("total", "passed_over", "index")
@@ -72,12 +74,14 @@ class PreviewBackfillResponse(_message.Message):
     def __init__(self, total: _Optional[int] = ..., passed_over: _Optional[int] = ..., index: _Optional[int] = ...) -> None: ...
 
 class CreateBackfillRequest(_message.Message):
-    __slots__ = ("backfill", "request_id")
+    __slots__ = ("backfill", "request_id", "job_name")
     BACKFILL_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    JOB_NAME_FIELD_NUMBER: _ClassVar[int]
     backfill: Backfill
     request_id: str
-    def __init__(self, backfill: _Optional[_Union[Backfill, _Mapping]] = ..., request_id: _Optional[str] = ...) -> None: ...
+    job_name: _job_pb2.JobName
+    def __init__(self, backfill: _Optional[_Union[Backfill, _Mapping]] = ..., request_id: _Optional[str] = ..., job_name: _Optional[_Union[_job_pb2.JobName, _Mapping]] = ...) -> None: ...
 
 class CreateBackfillResponse(_message.Message):
     __slots__ = ("backfill", "index")
@@ -104,16 +108,18 @@ class GetBackfillResponse(_message.Message):
     def __init__(self, backfill: _Optional[_Union[Backfill, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
 
 class ListBackfillsRequest(_message.Message):
-    __slots__ = ("job_id", "page_size", "page_token", "read")
+    __slots__ = ("job_id", "page_size", "page_token", "read", "job_name")
     JOB_ID_FIELD_NUMBER: _ClassVar[int]
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     READ_FIELD_NUMBER: _ClassVar[int]
+    JOB_NAME_FIELD_NUMBER: _ClassVar[int]
     job_id: int
     page_size: int
     page_token: str
     read: _job_pb2.ReadOptions
-    def __init__(self, job_id: _Optional[int] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
+    job_name: _job_pb2.JobName
+    def __init__(self, job_id: _Optional[int] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ..., job_name: _Optional[_Union[_job_pb2.JobName, _Mapping]] = ...) -> None: ...
 
 class ListBackfillsResponse(_message.Message):
     __slots__ = ("backfills", "next_page_token", "index")

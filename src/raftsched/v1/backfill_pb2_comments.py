@@ -13,6 +13,9 @@ COMMENTS = {
     'raftsched.v1.Backfill.state': 'Output only, from here on.',
     'raftsched.v1.Backfill.total': 'Three counts: all scheduled times in the range, the times that this backfill fired, and the times that it left out because they had run or wait to run. Once retention has removed executions, all times before the oldest kept execution count as run.',
     'raftsched.v1.BackfillState.BACKFILL_STATE_DONE': 'Everything has fired.',
+    'raftsched.v1.PreviewBackfillRequest.job_name': 'Finds the job by its name instead of its id.',
     'raftsched.v1.CreateBackfillRequest.request_id': "Repeating the request with this id returns the same backfill, even if the job's schedule has changed since.",
+    'raftsched.v1.CreateBackfillRequest.job_name': 'Finds the job by its name instead of backfill.job_id.',
+    'raftsched.v1.ListBackfillsRequest.job_name': 'Finds the job by its name instead of its id.',
     'raftsched.v1.CancelBackfillRequest.request_id': 'Works like PauseJobRequest.request_id, among the requests about one backfill.',
 }

@@ -259,16 +259,18 @@ class SkippedOccurrence(_message.Message):
     def __init__(self, scheduled_for: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., reason: _Optional[_Union[SkipReason, str]] = ..., count: _Optional[int] = ..., last_scheduled_for: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class ListSkippedOccurrencesRequest(_message.Message):
-    __slots__ = ("job_id", "page_size", "page_token", "read")
+    __slots__ = ("job_id", "page_size", "page_token", "read", "job_name")
     JOB_ID_FIELD_NUMBER: _ClassVar[int]
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     READ_FIELD_NUMBER: _ClassVar[int]
+    JOB_NAME_FIELD_NUMBER: _ClassVar[int]
     job_id: int
     page_size: int
     page_token: str
     read: _job_pb2.ReadOptions
-    def __init__(self, job_id: _Optional[int] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
+    job_name: _job_pb2.JobName
+    def __init__(self, job_id: _Optional[int] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ..., job_name: _Optional[_Union[_job_pb2.JobName, _Mapping]] = ...) -> None: ...
 
 class ListSkippedOccurrencesResponse(_message.Message):
     __slots__ = ("occurrences", "next_page_token", "index")
@@ -399,20 +401,22 @@ class DiscardDeadLettersResponse(_message.Message):
     def __init__(self, index: _Optional[int] = ...) -> None: ...
 
 class ListOccurrencesRequest(_message.Message):
-    __slots__ = ("job_id", "start", "end", "page_size", "page_token", "read")
+    __slots__ = ("job_id", "start", "end", "page_size", "page_token", "read", "job_name")
     JOB_ID_FIELD_NUMBER: _ClassVar[int]
     START_FIELD_NUMBER: _ClassVar[int]
     END_FIELD_NUMBER: _ClassVar[int]
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     READ_FIELD_NUMBER: _ClassVar[int]
+    JOB_NAME_FIELD_NUMBER: _ClassVar[int]
     job_id: int
     start: _timestamp_pb2.Timestamp
     end: _timestamp_pb2.Timestamp
     page_size: int
     page_token: str
     read: _job_pb2.ReadOptions
-    def __init__(self, job_id: _Optional[int] = ..., start: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., end: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
+    job_name: _job_pb2.JobName
+    def __init__(self, job_id: _Optional[int] = ..., start: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., end: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ..., job_name: _Optional[_Union[_job_pb2.JobName, _Mapping]] = ...) -> None: ...
 
 class Occurrence(_message.Message):
     __slots__ = ("scheduled_for", "last_scheduled_for", "count", "execution", "skipped", "queued")

@@ -319,12 +319,14 @@ class Interval(_message.Message):
     def __init__(self, every: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., start: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., end: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class Dependencies(_message.Message):
-    __slots__ = ("job_ids", "rule")
+    __slots__ = ("job_ids", "rule", "job_names")
     JOB_IDS_FIELD_NUMBER: _ClassVar[int]
     RULE_FIELD_NUMBER: _ClassVar[int]
+    JOB_NAMES_FIELD_NUMBER: _ClassVar[int]
     job_ids: _containers.RepeatedScalarFieldContainer[int]
     rule: DependencyRule
-    def __init__(self, job_ids: _Optional[_Iterable[int]] = ..., rule: _Optional[_Union[DependencyRule, str]] = ...) -> None: ...
+    job_names: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, job_ids: _Optional[_Iterable[int]] = ..., rule: _Optional[_Union[DependencyRule, str]] = ..., job_names: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class RetryPolicy(_message.Message):
     __slots__ = ("max_attempts", "initial_backoff", "max_backoff", "multiplier", "jitter", "backoff", "max_elapsed", "non_retryable_errors")
@@ -536,12 +538,14 @@ class ListJobsResponse(_message.Message):
     def __init__(self, jobs: _Optional[_Iterable[_Union[Job, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ..., progress: _Optional[_Union[SearchProgress, _Mapping]] = ...) -> None: ...
 
 class CancelJobRequest(_message.Message):
-    __slots__ = ("id", "request_id")
+    __slots__ = ("id", "request_id", "name")
     ID_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
     id: int
     request_id: str
-    def __init__(self, id: _Optional[int] = ..., request_id: _Optional[str] = ...) -> None: ...
+    name: JobName
+    def __init__(self, id: _Optional[int] = ..., request_id: _Optional[str] = ..., name: _Optional[_Union[JobName, _Mapping]] = ...) -> None: ...
 
 class CancelJobResponse(_message.Message):
     __slots__ = ("job", "index")
@@ -552,16 +556,18 @@ class CancelJobResponse(_message.Message):
     def __init__(self, job: _Optional[_Union[Job, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
 
 class UpdateJobRequest(_message.Message):
-    __slots__ = ("job", "update_mask", "etag", "request_id")
+    __slots__ = ("job", "update_mask", "etag", "request_id", "job_name")
     JOB_FIELD_NUMBER: _ClassVar[int]
     UPDATE_MASK_FIELD_NUMBER: _ClassVar[int]
     ETAG_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    JOB_NAME_FIELD_NUMBER: _ClassVar[int]
     job: Job
     update_mask: _field_mask_pb2.FieldMask
     etag: str
     request_id: str
-    def __init__(self, job: _Optional[_Union[Job, _Mapping]] = ..., update_mask: _Optional[_Union[_field_mask_pb2.FieldMask, _Mapping]] = ..., etag: _Optional[str] = ..., request_id: _Optional[str] = ...) -> None: ...
+    job_name: JobName
+    def __init__(self, job: _Optional[_Union[Job, _Mapping]] = ..., update_mask: _Optional[_Union[_field_mask_pb2.FieldMask, _Mapping]] = ..., etag: _Optional[str] = ..., request_id: _Optional[str] = ..., job_name: _Optional[_Union[JobName, _Mapping]] = ...) -> None: ...
 
 class UpdateJobResponse(_message.Message):
     __slots__ = ("job", "index")
@@ -572,14 +578,16 @@ class UpdateJobResponse(_message.Message):
     def __init__(self, job: _Optional[_Union[Job, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
 
 class PauseJobRequest(_message.Message):
-    __slots__ = ("id", "note", "request_id")
+    __slots__ = ("id", "note", "request_id", "name")
     ID_FIELD_NUMBER: _ClassVar[int]
     NOTE_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
     id: int
     note: str
     request_id: str
-    def __init__(self, id: _Optional[int] = ..., note: _Optional[str] = ..., request_id: _Optional[str] = ...) -> None: ...
+    name: JobName
+    def __init__(self, id: _Optional[int] = ..., note: _Optional[str] = ..., request_id: _Optional[str] = ..., name: _Optional[_Union[JobName, _Mapping]] = ...) -> None: ...
 
 class PauseJobResponse(_message.Message):
     __slots__ = ("job", "index")
@@ -590,12 +598,14 @@ class PauseJobResponse(_message.Message):
     def __init__(self, job: _Optional[_Union[Job, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
 
 class ResumeJobRequest(_message.Message):
-    __slots__ = ("id", "request_id")
+    __slots__ = ("id", "request_id", "name")
     ID_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
     id: int
     request_id: str
-    def __init__(self, id: _Optional[int] = ..., request_id: _Optional[str] = ...) -> None: ...
+    name: JobName
+    def __init__(self, id: _Optional[int] = ..., request_id: _Optional[str] = ..., name: _Optional[_Union[JobName, _Mapping]] = ...) -> None: ...
 
 class ResumeJobResponse(_message.Message):
     __slots__ = ("job", "index")
@@ -606,18 +616,20 @@ class ResumeJobResponse(_message.Message):
     def __init__(self, job: _Optional[_Union[Job, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
 
 class TriggerJobRequest(_message.Message):
-    __slots__ = ("id", "payload", "ignore_overlap", "refuse_overlap", "request_id")
+    __slots__ = ("id", "payload", "ignore_overlap", "refuse_overlap", "request_id", "name")
     ID_FIELD_NUMBER: _ClassVar[int]
     PAYLOAD_FIELD_NUMBER: _ClassVar[int]
     IGNORE_OVERLAP_FIELD_NUMBER: _ClassVar[int]
     REFUSE_OVERLAP_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
     id: int
     payload: bytes
     ignore_overlap: bool
     refuse_overlap: bool
     request_id: str
-    def __init__(self, id: _Optional[int] = ..., payload: _Optional[bytes] = ..., ignore_overlap: _Optional[bool] = ..., refuse_overlap: _Optional[bool] = ..., request_id: _Optional[str] = ...) -> None: ...
+    name: JobName
+    def __init__(self, id: _Optional[int] = ..., payload: _Optional[bytes] = ..., ignore_overlap: _Optional[bool] = ..., refuse_overlap: _Optional[bool] = ..., request_id: _Optional[str] = ..., name: _Optional[_Union[JobName, _Mapping]] = ...) -> None: ...
 
 class TriggerJobResponse(_message.Message):
     __slots__ = ("execution_id", "scheduled_for", "skipped", "index")
@@ -632,14 +644,16 @@ class TriggerJobResponse(_message.Message):
     def __init__(self, execution_id: _Optional[int] = ..., scheduled_for: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., skipped: _Optional[bool] = ..., index: _Optional[int] = ...) -> None: ...
 
 class RescheduleJobRequest(_message.Message):
-    __slots__ = ("id", "run_at", "request_id")
+    __slots__ = ("id", "run_at", "request_id", "name")
     ID_FIELD_NUMBER: _ClassVar[int]
     RUN_AT_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
     id: int
     run_at: _timestamp_pb2.Timestamp
     request_id: str
-    def __init__(self, id: _Optional[int] = ..., run_at: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., request_id: _Optional[str] = ...) -> None: ...
+    name: JobName
+    def __init__(self, id: _Optional[int] = ..., run_at: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., request_id: _Optional[str] = ..., name: _Optional[_Union[JobName, _Mapping]] = ...) -> None: ...
 
 class RescheduleJobResponse(_message.Message):
     __slots__ = ("job", "index")
@@ -650,12 +664,14 @@ class RescheduleJobResponse(_message.Message):
     def __init__(self, job: _Optional[_Union[Job, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
 
 class DeleteJobRequest(_message.Message):
-    __slots__ = ("id", "request_id")
+    __slots__ = ("id", "request_id", "name")
     ID_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
     id: int
     request_id: str
-    def __init__(self, id: _Optional[int] = ..., request_id: _Optional[str] = ...) -> None: ...
+    name: JobName
+    def __init__(self, id: _Optional[int] = ..., request_id: _Optional[str] = ..., name: _Optional[_Union[JobName, _Mapping]] = ...) -> None: ...
 
 class PreviewScheduleRequest(_message.Message):
     __slots__ = ("job", "after", "count")

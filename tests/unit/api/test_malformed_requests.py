@@ -2,51 +2,20 @@
 
 import random
 from collections.abc import AsyncIterator
+from importlib import import_module
+from pkgutil import iter_modules
 from typing import Any
 
 import grpc
 import pytest
 from google.protobuf.message import Message
 
+from raftsched import v1
 from raftsched.api.server import Service
-from raftsched.v1 import (
-    alert_pb2,
-    apply_pb2,
-    audit_pb2,
-    backfill_pb2,
-    bulk_pb2,
-    calendar_pb2,
-    cluster_pb2,
-    dedup_pb2,
-    execution_pb2,
-    explain_pb2,
-    forecast_pb2,
-    job_pb2,
-    limit_pb2,
-    queue_pb2,
-    worker_pb2,
-    worker_pb2_grpc,
-    workflow_pb2,
-)
+from raftsched.v1 import worker_pb2, worker_pb2_grpc
 from tests.unit.api.support import Api, refused, running_api
 
-FILES = (
-    alert_pb2,
-    apply_pb2,
-    audit_pb2,
-    backfill_pb2,
-    bulk_pb2,
-    calendar_pb2,
-    cluster_pb2,
-    dedup_pb2,
-    execution_pb2,
-    explain_pb2,
-    forecast_pb2,
-    job_pb2,
-    limit_pb2,
-    queue_pb2,
-    workflow_pb2,
-)
+FILES = [import_module(f"{v1.__name__}.{one.name}") for one in iter_modules(v1.__path__) if one.name.endswith("_pb2")]
 REQUESTS: dict[str, type[Message]] = {
     f"/{service.full_name}/{method.name}": getattr(file, method.input_type.name)
     for file in FILES

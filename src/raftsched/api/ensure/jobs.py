@@ -6,6 +6,7 @@ from raftsched.api.convert import CommandBuilder
 from raftsched.api.ensure import differences
 from raftsched.api.ensure.comparison import Comparison, asked_times, asks_for_another_run, recurs
 from raftsched.api.ensure.plans import Ground, Plan
+from raftsched.api.job_names import with_upstream_ids
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import JobNotFound, JobStateForbids, NameTaken
 from raftsched.state.queries.jobs import JobRecord, find_job_by_name
@@ -15,6 +16,7 @@ from raftsched.v1 import apply_pb2, job_pb2
 
 def plan_job(job: job_pb2.Job, ground: Ground) -> Plan:
     """Raises errors whose fields are relative to the job, which has a namespace and a name."""
+    job = with_upstream_ids(ground.view, job)
     plan, asked = Plan(ground, apply_pb2.RESOURCE_KIND_JOB, job.namespace, job.name), asked_times(job)
     stored = find_job_by_name(ground.view, job.namespace, job.name)
     if stored is not None and stored.workflow:

@@ -11,7 +11,7 @@ from raftsched.api.explain.periods import day_period, explain_period, minute_per
 from raftsched.api.explain.queues import explain_queue
 from raftsched.api.explain.scene import Scene, reason_of, say
 from raftsched.api.grpc_types import RpcContext
-from raftsched.api.job_subject import requested_job
+from raftsched.api.job_names import requested_job
 from raftsched.api.unknown_fields import refuse_unknown_fields
 from raftsched.api.validate import check_id, check_queue, timestamp_ms
 from raftsched.dispatch.cluster_view import ClusterView

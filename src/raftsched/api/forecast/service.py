@@ -8,7 +8,7 @@ from raftsched.api.core_gate import CoreGate
 from raftsched.api.forecast.clock_changes import list_clock_changes
 from raftsched.api.forecast.load import MINUTE_MS, Load, count_load
 from raftsched.api.grpc_types import RpcContext
-from raftsched.api.job_subject import requested_job
+from raftsched.api.job_names import requested_job
 from raftsched.api.messages import optional_timestamp, timestamp
 from raftsched.api.paging import Listing, Paging
 from raftsched.api.queue_service import rates_message

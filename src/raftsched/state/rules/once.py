@@ -5,15 +5,31 @@ succeeded is remembered by the request_id of its caller, beside the keys of jobs
 not: it may be tried again.
 """
 
+from collections.abc import Callable
+from typing import Any
+
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import IdempotencyConflict, InvalidField
 from raftsched.model.limits import REQUEST_ID_MAX_LENGTH
 from raftsched.state.context import ApplyContext
+from raftsched.state.results import CancelNeedsWorker, Repeated, Result
 from raftsched.state.rules import idempotency
 from raftsched.store import keys
 from raftsched.store.environment import Reader
 
 MAX_ABOUT_BYTES = 1_000
+
+
+def apply_once(
+    once: command_pb2.Once, apply: Callable[[ApplyContext, Any], Result], context: ApplyContext, operation: Any
+) -> Result:
+    check(once)
+    if was_carried_out(context.writer, once):
+        return Repeated()
+    result = apply(context, operation)
+    if not isinstance(result, CancelNeedsWorker):
+        remember(context, once)
+    return result
 
 
 def was_carried_out(reader: Reader, once: command_pb2.Once) -> bool:
