@@ -5,11 +5,12 @@ The usual accounting knows one job for each payload, so seeds with deployments h
 
 import asyncio
 from collections import Counter, defaultdict
+from contextlib import suppress
 
-from raftsched.model.errors import JobStateForbids, NodeTooOld, OverlapRefused, WorkflowNotFound
+from raftsched.model.errors import JobNotFound, JobStateForbids, NodeTooOld, OverlapRefused, WorkflowNotFound
 from raftsched.store import keys, rows
 from raftsched.v1 import apply_pb2, job_pb2, workflow_pb2
-from tests.sim.client import NoAnswer, SimClient
+from tests.sim.client import REPEATS_WITHIN_MS, NoAnswer, SimClient
 from tests.sim.ledger import Ledger
 from tests.sim.settlement import StateView
 from tests.sim.timeline import Violation
@@ -30,6 +31,7 @@ class Deployer(SimClient):
             self._operate,
             self._operate,
             self._hold,
+            self._cancel_by_name,
             self._deploy_other,
         )
         while self.is_open:
@@ -50,6 +52,19 @@ class Deployer(SimClient):
     async def _deploy_other(self) -> None:
         foreign = job("foreign", name="foreign", cron={"expression": "*/5 * * * * *"})
         await self._call("Apply", apply_pb2.ApplyRequest(application="other", jobs=[foreign], prune=True))
+
+    async def _cancel_by_name(self) -> None:
+        """Sends the same cancel again after the name has passed to a new job."""
+        passing = job("passing", name="passing", cron={"expression": "0 0 29 2 *"})
+        cancel = self._named(job_pb2.CancelJobRequest(name=job_pb2.JobName(name="passing")))
+        began_ms, cancelled = self._cluster_ms(), set()
+        for _ in range(2):
+            await self._call("Apply", apply_pb2.ApplyRequest(jobs=[passing]))
+            # Retention may have removed the cancelled job.
+            with suppress(JobNotFound):
+                cancelled.add((await self._call("cancel", cancel)).job.id)
+        if len(cancelled) > 1 and self._cluster_ms() - began_ms < REPEATS_WITHIN_MS:
+            raise Violation(f"one request has cancelled the jobs {sorted(cancelled)}")
 
     async def _hold(self) -> None:
         if "held" not in self._ledger.calls:

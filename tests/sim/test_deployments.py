@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from raftsched.state.commands import walks
+from raftsched.state.rules import naming
 from tests.sim.faults import FaultPlan
 from tests.sim.simulation import Settings, simulate
 from tests.sim.timeline import Violation
@@ -20,4 +21,10 @@ def test_replicas_deploy_at_once_under_faults() -> None:
 def test_a_replacement_that_cuts_runs_short_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(walks, "_parks", lambda *_: False)
     with pytest.raises(Violation, match="runs of a replaced workflow"):
+        simulate(1, settings=replace(SETTINGS, plan=FaultPlan(())))
+
+
+def test_a_repeat_that_follows_a_name_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(naming, "apply_named", lambda _, apply, *arguments: apply(*arguments))
+    with pytest.raises(Violation, match="one request has cancelled"):
         simulate(1, settings=replace(SETTINGS, plan=FaultPlan(())))

@@ -8,9 +8,10 @@ import click
 
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.failures import EXIT_CODES_HELP, Failure
-from raftsched.cli.filter_options import id_or_name
+from raftsched.cli.names import JOB, any_namespace
 from raftsched.cli.output import document, duration_ms, harmless, local_time, print_json, print_table
 from raftsched.cli.values import DURATION, GIVEN, PAIR, WholeNumber, Word, any_of
+from raftsched.cli.watching import connects_and_watches
 from raftsched.client import (
     Alert,
     AlertChannel,
@@ -33,7 +34,9 @@ _limit_option = click.option(
 _namespace_option = click.option(
     "--namespace", type=GIVEN, default="default", show_default=True, help="Namespace of the rule."
 )
-_any_namespace_option = click.option("--namespace", type=GIVEN, help="Only this namespace.  [default: all]")
+_any_namespace_option = click.option(
+    "--namespace", type=any_namespace, metavar="TEXT", help="Match this namespace.  [default: all]"
+)
 
 
 @click.group("alert", epilog=EXIT_CODES_HELP)
@@ -56,11 +59,13 @@ def channel() -> None:
 
 @alert.command("list", epilog=EXIT_CODES_HELP)
 @click.option("--resolved", is_flag=True, help="List the resolved alerts instead, newest first.")
-@click.option("--job", type=GIVEN, metavar="JOB", help="Only the job with this id or name.")
+@click.option("--job", type=JOB, metavar="JOB", help="Match the job with this id or name.")
 @_any_namespace_option
 @_limit_option
-@connects
-def list_alerts(connection: Connection, resolved: bool, job: str | None, namespace: str | None, limit: int) -> None:
+@connects_and_watches
+def list_alerts(
+    connection: Connection, resolved: bool, job: int | str | None, namespace: str | None, limit: int
+) -> None:
     """List the open alerts and alarms, each with its next step.
 
     \b
@@ -69,14 +74,14 @@ def list_alerts(connection: Connection, resolved: bool, job: str | None, namespa
       raftsched alert list --resolved --job nightly-report
     """
     with connection.client() as client:
-        found = client.alerts(resolved=resolved, job=job and id_or_name(job), namespace=namespace or "")
+        found = client.alerts(resolved=resolved, job=job, namespace=namespace or "")
         _list(connection, "alerts", found, limit, _print_alerts)
 
 
 @rule.command("put", epilog=EXIT_CODES_HELP)
 @click.argument("name", type=GIVEN)
 @click.argument("kind", type=_KIND, metavar="KIND")
-@click.option("--job", type=GIVEN, metavar="JOB", help="Watch only the job with this id or name.")
+@click.option("--job", type=JOB, metavar="JOB", help="Watch only the job with this id or name.")
 @click.option(
     "--label",
     "labels",
@@ -108,7 +113,7 @@ def put_rule(
     connection: Connection,
     name: str,
     kind: str,
-    job: str | None,
+    job: int | str | None,
     labels: tuple[tuple[str, str], ...],
     queue: str | None,
     handler: str | None,
@@ -141,7 +146,7 @@ def put_rule(
         stored = client.put_alert_rule(
             name,
             AlertKind(kind.upper()),
-            job=job and id_or_name(job),
+            job=job,
             labels=dict(labels),
             queue=queue or "",
             handler=handler or "",
@@ -286,7 +291,7 @@ def send_test(connection: Connection, name: str) -> None:
 @channel.command("history", epilog=EXIT_CODES_HELP)
 @click.argument("name", type=GIVEN)
 @_limit_option
-@connects
+@connects_and_watches
 def history(connection: Connection, name: str, limit: int) -> None:
     """List a channel's messages, newest first.
 

@@ -5,29 +5,37 @@ from zoneinfo import ZoneInfo
 
 import click
 
-from raftsched.cli.connection import Connection, connects
+from raftsched.cli.connection import Connection
 from raftsched.cli.failures import EXIT_CODES_HELP
-from raftsched.cli.filter_options import id_or_name, past_time
+from raftsched.cli.filter_options import past_time
+from raftsched.cli.names import JOB, any_namespace
 from raftsched.cli.output import print_json, print_table
 from raftsched.cli.values import GIVEN, ZONE, WholeNumber
+from raftsched.cli.watching import connects_and_watches
 from raftsched.client import AuditChange, AuditRecord
 
 
 @click.command("audit", epilog=EXIT_CODES_HELP)
-@click.argument("subject", type=GIVEN, required=False, metavar="[JOB]")
-@click.option("--job", type=GIVEN, metavar="JOB", help="Match one job by its id or name, like the argument.")
-@click.option("--namespace", default="", help="Match this namespace.  [default: all; default for a job's name]")
+@click.argument("subject", type=JOB, required=False, metavar="[JOB]")
+@click.option("--job", type=JOB, metavar="JOB", help="Match one job by its id or name, like the argument.")
+@click.option(
+    "--namespace",
+    type=any_namespace,
+    metavar="TEXT",
+    default="",
+    help="Match this namespace.  [default: all; default for a job's name]",
+)
 @click.option("--caller", type=GIVEN, metavar="NAME", help="Match this caller; ann also finds ann@host and CN=ann.")
 @click.option("--action", type=GIVEN, metavar="NAME", help="Match an action such as job.pause, or a kind such as job.")
 @click.option("--since", metavar="TIME", help="Earliest time: '12h', 'yesterday 22:00'.")
 @click.option("--until", metavar="TIME", help="First time to leave out.")
 @click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of times without an offset.")
 @click.option("--limit", type=WholeNumber(1), default=50, show_default=True, help="Maximum number of rows.")
-@connects
+@connects_and_watches
 def audit(
     connection: Connection,
-    subject: str | None,
-    job: str | None,
+    subject: int | str | None,
+    job: int | str | None,
     namespace: str,
     caller: str | None,
     action: str | None,
@@ -52,7 +60,7 @@ def audit(
     job = subject or job
     with connection.client() as client:
         records = client.audit(
-            id_or_name(job) if job else None,
+            job,
             namespace=namespace,
             caller=caller or "",
             action=action or "",

@@ -8,9 +8,12 @@ import click
 
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.failures import EXIT_CODES_HELP
+from raftsched.cli.names import chosen_job, job_argument
 from raftsched.cli.output import print_facts, print_json, print_table
 from raftsched.cli.schedule_options import moment
 from raftsched.cli.values import DURATION, GIVEN, ZONE, WholeNumber
+from raftsched.cli.waiting import conclude, wait_option
+from raftsched.cli.watching import connects_and_watches
 from raftsched.client import Backfill
 
 
@@ -20,7 +23,7 @@ def backfill() -> None:
 
 
 @backfill.command("preview", epilog=EXIT_CODES_HELP)
-@click.argument("job_id", type=WholeNumber(1))
+@job_argument
 @click.option(
     "--start", required=True, metavar="TIME", help="Start of the range, such as 2030-01-31T00:00Z or '2d ago'."
 )
@@ -29,7 +32,15 @@ def backfill() -> None:
 )
 @click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of times without an offset.")
 @connects
-def preview(connection: Connection, job_id: int, start: str, end: str, tz: ZoneInfo | None) -> None:
+def preview(
+    connection: Connection,
+    job_id: int | str | None,
+    name: str | None,
+    namespace: str,
+    start: str,
+    end: str,
+    tz: ZoneInfo | None,
+) -> None:
     """Count the runs that a backfill would start.
 
     The command shows how many scheduled times the range holds and how many need no run. It changes nothing.
@@ -39,8 +50,8 @@ def preview(connection: Connection, job_id: int, start: str, end: str, tz: ZoneI
       raftsched backfill preview 42 --start 2026-01-01T00:00Z --end 2026-02-01T00:00Z
     """
     first, last = _range(start, end, tz)
-    with connection.client() as client:
-        found = client.preview_backfill(job_id, first, last, linearizable=True)
+    with connection.client(namespace) as client:
+        found = client.preview_backfill(chosen_job(job_id, name), first, last, linearizable=True)
     if connection.as_json:
         print_json(found)
         return
@@ -51,7 +62,7 @@ def preview(connection: Connection, job_id: int, start: str, end: str, tz: ZoneI
 
 
 @backfill.command("create", epilog=EXIT_CODES_HELP)
-@click.argument("job_id", type=WholeNumber(1))
+@job_argument
 @click.option(
     "--start", required=True, metavar="TIME", help="Start of the range, such as 2030-01-31T00:00Z or '2d ago'."
 )
@@ -66,16 +77,20 @@ def preview(connection: Connection, job_id: int, start: str, end: str, tz: ZoneI
     "--priority", type=WholeNumber(0, 9), default=0, show_default=True, help="Priority of the backfill's executions."
 )
 @click.option("--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: repeated commands create one backfill.")
+@wait_option
 @connects
 def create(
     connection: Connection,
-    job_id: int,
+    job_id: int | str | None,
+    name: str | None,
+    namespace: str,
     start: str,
     end: str,
     tz: ZoneInfo | None,
     interval: int | None,
     priority: int,
     request_id: str | None,
+    wait: bool,
 ) -> None:
     """Run a job for the missed times of a range.
 
@@ -86,24 +101,23 @@ def create(
       raftsched backfill create 42 --start 2026-01-01T00:00Z --end 2026-02-01T00:00Z --interval 10s
     """
     first, last = _range(start, end, tz)
-    with connection.client() as client:
+    with connection.client(namespace) as client:
         created = client.create_backfill(
-            job_id,
+            chosen_job(job_id, name),
             first,
             last,
             interval=None if interval is None else timedelta(milliseconds=interval),
             priority=priority,
             request_id=request_id,
         )
-    if connection.as_json:
-        print_json(created)
-    else:
-        click.echo(f"backfill {created.id} of job {job_id} runs: {created.total} scheduled times")
+    if not connection.as_json:
+        click.echo(f"backfill {created.id} of job {created.job_id} runs: {created.total} scheduled times")
+    conclude(connection, created, lambda waiter: waiter.backfill(created), wait=wait)
 
 
 @backfill.command("get", epilog=EXIT_CODES_HELP)
 @click.argument("backfill_id", type=WholeNumber(1))
-@connects
+@connects_and_watches
 def get(connection: Connection, backfill_id: int) -> None:
     """Show the progress of a backfill.
 
@@ -134,18 +148,20 @@ def get(connection: Connection, backfill_id: int) -> None:
 
 
 @backfill.command("list", epilog=EXIT_CODES_HELP)
-@click.argument("job_id", type=WholeNumber(1))
+@job_argument
 @click.option("--limit", type=WholeNumber(1), default=100, show_default=True, help="Maximum number of rows.")
-@connects
-def list_backfills(connection: Connection, job_id: int, limit: int) -> None:
+@connects_and_watches
+def list_backfills(
+    connection: Connection, job_id: int | str | None, name: str | None, namespace: str, limit: int
+) -> None:
     """List the backfills of a job, newest first.
 
     \b
     Examples:
-      raftsched backfill list 42
+      raftsched backfill list nightly
     """
-    with connection.client() as client:
-        found = list(islice(client.backfills(job_id, linearizable=True), limit + 1))
+    with connection.client(namespace) as client:
+        found = list(islice(client.backfills(chosen_job(job_id, name), linearizable=True), limit + 1))
     more = len(found) > limit
     if connection.as_json:
         print_json({"backfills": found[:limit], "more": more})

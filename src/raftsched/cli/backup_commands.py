@@ -16,6 +16,7 @@ from raftsched.cli.data_folder import locked
 from raftsched.cli.failures import EXIT_CODES_HELP, UNAVAILABLE, USAGE, Failure, reported
 from raftsched.cli.node_stubs import cluster_stub, first_answer
 from raftsched.cli.output import print_facts, print_json
+from raftsched.cli.progress import Show, progress
 from raftsched.cli.values import HomePath, WholeNumber
 from raftsched.client import NodeHealth, SyncClient
 from raftsched.model.errors import RaftschedError
@@ -58,8 +59,9 @@ def backup(connection: Connection, file: Path, without_quorum: bool) -> None:
         try:
             addresses = [_knows_most(connection, client)] if without_quorum else _order(connection, client)
             request = cluster_pb2.BackupRequest(without_quorum=without_quorum)
-            with _beside(file) as partial:
-                address = _fetch(request, addresses, connection.credentials(), partial)
+            with _beside(file) as partial, progress(connection, "a node copies its data") as show:
+                address = _fetch(request, addresses, connection.credentials(), partial, show)
+                show("checking the backup")
                 header = read_backup(partial)
                 if file.exists():
                     raise Failure(f"another command has written {file} meanwhile; the file is left unchanged")
@@ -120,6 +122,7 @@ def _fetch(
     addresses: Sequence[str],
     credentials: grpc.ChannelCredentials | None,
     file: Path,
+    show: Show,
 ) -> str:
     """Writes what the first node that can make one sends; returns its address."""
 
@@ -127,6 +130,7 @@ def _fetch(
         with cluster_stub(address, credentials) as stub, file.open("wb") as opened:
             for piece in stub.Backup(request):
                 opened.write(piece.data)
+                show(f"received {opened.tell() >> 20:,} MiB")
             opened.flush()
             os.fsync(opened.fileno())
         return address

@@ -11,6 +11,7 @@ from raftsched.cli.connection import Connection, connects
 from raftsched.cli.failures import ERROR, EXIT_CODES_HELP
 from raftsched.cli.output import print_facts, print_json, print_table
 from raftsched.cli.values import WholeNumber
+from raftsched.cli.watching import connects_and_watches
 from raftsched.client import BulkAction, BulkKind, BulkState, RaftschedError, SyncClient
 
 # The verb, its participle and its object.
@@ -40,7 +41,7 @@ def bulk() -> None:
 
 @bulk.command("list", epilog=EXIT_CODES_HELP)
 @click.option("--limit", type=WholeNumber(1), default=20, show_default=True, help="Maximum number of rows.")
-@connects
+@connects_and_watches
 def list_actions(connection: Connection, limit: int) -> None:
     """List bulk actions, newest first.
 
@@ -65,7 +66,7 @@ def list_actions(connection: Connection, limit: int) -> None:
 @bulk.command("get", epilog=EXIT_CODES_HELP)
 @click.argument("action_id", type=WholeNumber(1))
 @click.option("--wait", is_flag=True, help="Show the progress until the action ends.")
-@connects
+@connects_and_watches
 def get(connection: Connection, action_id: int, wait: bool) -> None:
     """Show a bulk action with its progress.
 

@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from raftsched.cli.bulk_commands import WORDS, counted, follow, report
-from raftsched.cli.connection import Connection, connects
+from raftsched.cli.connection import Connection, connects, request_id_option
 from raftsched.cli.failures import USAGE, Failure
 from raftsched.cli.filter_options import (
     Command,
@@ -18,7 +18,7 @@ from raftsched.cli.filter_options import (
     job_filter_options,
 )
 from raftsched.cli.output import print_json
-from raftsched.cli.values import GIVEN, WholeNumber
+from raftsched.cli.values import WholeNumber
 from raftsched.client import BulkKind, SyncClient
 
 # Most actions end within this time, so the command tells their outcome even without --wait.
@@ -26,7 +26,7 @@ SHORT_WAIT_S = 2.0
 
 _FILTERS = {"job": job_filter_options, "execution": execution_filter_options, "dead letter": dead_letter_filter_options}
 _NAMED_BY = {
-    "job": "either the job's id or its --name",
+    "job": "either the job's id or its name",
     "execution": "the execution's id",
     "dead letter": "the executions' ids",
 }
@@ -37,10 +37,8 @@ _OPTIONS = (
     click.option("--all", "takes_all", is_flag=True, help="Take everything in the namespace, without a filter."),
     click.option("--dry-run", is_flag=True, help="Only count the matches."),
     click.option("--yes", "-y", is_flag=True, help="Do not ask before acting on the matches."),
-    click.option("--wait", is_flag=True, help="Show the progress until all matches are done."),
-    click.option(
-        "--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: repeated commands start one action."
-    ),
+    request_id_option,
+    click.option("--wait", is_flag=True, help="Wait for the end, and show the progress."),
 )
 
 
@@ -72,12 +70,12 @@ def connects_in_bulk(kind: BulkKind, *naming: str, lists_all: bool = False) -> C
             is_listed = lists_all and manner == _Manner(takes_all=True) and not is_filtered and namespace != "*"
             if is_named == (is_filtered or manner.takes_all):
                 raise click.UsageError(f"give {_NAMED_BY[noun]}, or --all, or a filter")
-            if is_named and (manner.dry_run or manner.wait or manner.request_id):
-                raise click.UsageError("--dry-run, --wait and --request-id go with a filter or --all")
+            if is_named and manner.dry_run:
+                raise click.UsageError("--dry-run goes with a filter or --all")
             if is_named or is_listed:
-                if "namespace" in inspect.signature(function).parameters:
-                    named["namespace"] = namespace
-                function(connection, **named)
+                offered = {"namespace": namespace, "request_id": manner.request_id, "wait": manner.wait}
+                taken = inspect.signature(function).parameters
+                function(connection, **named, **{name: value for name, value in offered.items() if name in taken})
                 return
             with connection.client() as client:
                 where = _similar(client, like, where) if like else where

@@ -7,9 +7,10 @@ from typing import Any
 import click
 import grpc
 
-from raftsched.cli.connection import Connection, connects
+from raftsched.cli.connection import Connection
 from raftsched.cli.failures import EXIT_CODES_HELP, UNAVAILABLE
 from raftsched.cli.output import document, print_facts, print_json, print_table
+from raftsched.cli.watching import connects_and_watches
 from raftsched.client import Alarm, AlarmKind, ClusterStatus, Kept, NodeHealth, NodeRole, SyncClient
 from raftsched.client.errors import RaftschedError, Unavailable
 
@@ -46,7 +47,7 @@ def cluster() -> None:
 
 
 @cluster.command("status", epilog=EXIT_CODES_HELP)
-@connects
+@connects_and_watches
 def status(connection: Connection) -> None:
     """Show the nodes, the leader, queues, workers and counts.
 

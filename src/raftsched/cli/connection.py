@@ -15,7 +15,7 @@ import click
 import grpc
 
 from raftsched.cli.failures import USAGE, Failure, reported
-from raftsched.cli.values import ADDRESS, DURATION, ListOption
+from raftsched.cli.values import ADDRESS, DURATION, GIVEN, ListOption
 from raftsched.client import SyncClient, channels
 from raftsched.client.addresses import DEFAULT_NODES
 from raftsched.node.config import TlsFiles
@@ -23,6 +23,10 @@ from raftsched.node.config import TlsFiles
 DEFAULT_TIMEOUT_MS = 10_000
 
 F = TypeVar("F", bound=Callable[..., Any])
+
+request_id_option = click.option(
+    "--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: repeated commands act once."
+)
 
 
 @dataclass(frozen=True)
@@ -56,7 +60,7 @@ class Connection:
         """A client for the time of a command; its errors end the command with a message and an exit code."""
         with (
             reported(as_json=self.as_json, nodes=self.addresses),
-            _warnings_shown(as_json=self.as_json),
+            warnings_shown(as_json=self.as_json),
             SyncClient(
                 self.addresses,
                 namespace or "default",
@@ -68,7 +72,7 @@ class Connection:
 
 
 @contextmanager
-def _warnings_shown(*, as_json: bool) -> Iterator[None]:
+def warnings_shown(*, as_json: bool) -> Iterator[None]:
     """Prints the client's warning that no node answers. With --json, standard error holds one document and no more."""
     handler = logging.NullHandler() if as_json else logging.StreamHandler(sys.stderr)
     channels.logger.addHandler(handler)
@@ -118,6 +122,14 @@ def chosen_connection(nodes: tuple[str, ...] = (), timeout_ms: int | None = None
         as_json=as_json or general.as_json,
         tls=general.tls,
     )
+
+
+def typed_connection(context: click.Context) -> Connection:
+    """The connection of an unfinished command line. No command runs during tab completion."""
+    general = context.find_root().params
+    files: list[Any] = [general.get(f"tls_{part}") for part in ("certificate", "key", "authority")]
+    nodes = context.params.get("nodes") or general.get("nodes") or ()
+    return Connection(nodes, tls=TlsFiles(*files) if all(files) else None)
 
 
 def connects(function: Callable[..., None]) -> Callable[..., None]:

@@ -24,6 +24,7 @@ from raftsched.cli.crontab_jobs import (
 from raftsched.cli.crontab_users import is_user, suspected_users, user_notes
 from raftsched.cli.failures import ERROR, EXIT_CODES_HELP, USAGE, Failure, reported
 from raftsched.cli.output import harmless, local_time, print_json, print_table, shortened
+from raftsched.cli.progress import progress
 from raftsched.cli.shell_handler import read_payload
 from raftsched.cli.text_files import decoded, read_file
 from raftsched.cli.values import DURATION, ZONE, WholeNumber, Word, local_zone_name, wall_clock_ms
@@ -176,8 +177,10 @@ def import_crontab(
     if dry_run:
         lines += [_line(one, "would register") for one in planned]
     else:
-        with connection.client(namespace) as client:
-            lines += [_register(client, one, sync=sync) for one in planned]
+        with connection.client(namespace) as client, progress(connection, "importing") as show:
+            for done, one in enumerate(planned):
+                show(f"imported {done:,} of {len(planned):,} lines")
+                lines.append(_register(client, one, sync=sync))
             lines += _of_lines_that_went(client, {one.name for one in planned}, options, sync=sync and not is_spoiled)
     lines.sort(key=lambda line: line.line or 1_000_000)
     if connection.as_json:

@@ -10,6 +10,7 @@ from raftsched.cli.connection import Connection
 from raftsched.cli.failures import ERROR, EXIT_CODES_HELP
 from raftsched.cli.output import print_json, print_table
 from raftsched.cli.values import WholeNumber
+from raftsched.cli.waiting import conclude
 from raftsched.client import BulkKind, Execution, JobNotFound, JobState, RaftschedError, SyncClient
 from raftsched.client.execution_calls import BATCH_REPLAYS
 
@@ -25,7 +26,9 @@ def dead_letter() -> None:
 @dead_letter.command("replay", epilog=EXIT_CODES_HELP)
 @click.argument("execution_ids", type=WholeNumber(1), nargs=-1)
 @connects_in_bulk(BulkKind.REPLAY_DEAD_LETTERS, "execution_ids", lists_all=True)
-def replay(connection: Connection, execution_ids: tuple[int, ...], namespace: str) -> None:
+def replay(
+    connection: Connection, execution_ids: tuple[int, ...], namespace: str, request_id: str | None, wait: bool
+) -> None:
     """Run dead letters again.
 
     Each dead letter gets a new execution at once, with a full set of attempts. Repeating the command starts nothing
@@ -36,6 +39,8 @@ def replay(connection: Connection, execution_ids: tuple[int, ...], namespace: st
 
     With a filter, the command counts the matches, asks, and starts a bulk action; see `raftsched bulk`. A bare --all
     lists each new execution instead; for very many dead letters, use --all --yes.
+
+    With ids, --wait waits for the new executions. With a filter, it waits until all of them have been created.
 
     \b
     Examples:
@@ -50,13 +55,11 @@ def replay(connection: Connection, execution_ids: tuple[int, ...], namespace: st
             letters = [one.execution for one in client.dead_letters(namespace=namespace, linearizable=True)]
             pairs, refused = _replay_each(client, letters)
         else:
-            pairs = list(zip(execution_ids, client.replay(execution_ids), strict=True))
-    if connection.as_json:
-        told: dict[str, Any] = {"replayed": [{"execution_id": before, "replayed_as": after} for before, after in pairs]}
-        if refused:
-            told["refused"] = [{"execution_id": number, "reason": reason} for number, reason in refused.items()]
-        print_json(told)
-    else:
+            pairs = list(zip(execution_ids, client.replay(execution_ids, request_id=request_id), strict=True))
+    told: dict[str, Any] = {"replayed": [{"execution_id": before, "replayed_as": after} for before, after in pairs]}
+    if refused:
+        told["refused"] = [{"execution_id": number, "reason": reason} for number, reason in refused.items()]
+    if not connection.as_json:
         print_table(
             ("dead letter", "replayed as"),
             pairs,
@@ -64,6 +67,7 @@ def replay(connection: Connection, execution_ids: tuple[int, ...], namespace: st
         )
         if refused:
             print_table(("dead letter", "not replayed"), refused.items(), empty="", title="\nrefused")
+    conclude(connection, told, lambda waiter: waiter.executions(new for _, new in pairs), wait=wait)
     if refused:
         raise SystemExit(ERROR)
 
@@ -104,7 +108,7 @@ def _is_over(client: SyncClient, job_id: int) -> bool:
 @dead_letter.command("discard", epilog=EXIT_CODES_HELP)
 @click.argument("execution_ids", type=WholeNumber(1), nargs=-1)
 @connects_in_bulk(BulkKind.DISCARD_DEAD_LETTERS, "execution_ids")
-def discard(connection: Connection, execution_ids: tuple[int, ...]) -> None:
+def discard(connection: Connection, execution_ids: tuple[int, ...], request_id: str | None) -> None:
     """Discard dead letters for good.
 
     Discarded executions leave the list. Retention later removes them like other finished executions.
@@ -117,7 +121,7 @@ def discard(connection: Connection, execution_ids: tuple[int, ...]) -> None:
       raftsched dead-letter discard --until '30d ago'
     """
     with connection.client() as client:
-        client.discard(execution_ids)
+        client.discard(execution_ids, request_id=request_id)
     if connection.as_json:
         print_json({"discarded": execution_ids})
     else:

@@ -6,7 +6,7 @@ import click
 
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.failures import EXIT_CODES_HELP
-from raftsched.cli.filter_options import id_or_name
+from raftsched.cli.names import JOB, QUEUE, any_namespace
 from raftsched.cli.output import document, harmless
 from raftsched.cli.values import GIVEN, WholeNumber, any_of
 from raftsched.client import Event, EventType
@@ -19,14 +19,19 @@ from raftsched.client import Event, EventType
     type=any_of(EventType),
     multiple=True,
     metavar="TYPE",
-    help="Only events of this type, such as job_created or execution_dead_letter; repeat for several.",
+    help="Match events of this type, such as job_created or execution_dead_letter; repeat for several.",
 )
 @click.option(
-    "--job", "jobs", type=GIVEN, multiple=True, metavar="JOB", help="Only this id or name; repeat for several."
+    "--job", "jobs", type=JOB, multiple=True, metavar="JOB", help="Match this id or name; repeat for several."
 )
-@click.option("--namespace", type=GIVEN, help="Only this namespace.  [default: all, and the cluster's alarms]")
-@click.option("--queue", type=GIVEN, help="Only this queue.")
-@click.option("--handler", type=GIVEN, help="Only this handler.")
+@click.option(
+    "--namespace",
+    type=any_namespace,
+    metavar="TEXT",
+    help="Match this namespace.  [default: all, and the cluster's alarms]",
+)
+@click.option("--queue", type=QUEUE, help="Match this queue.")
+@click.option("--handler", type=GIVEN, help="Match this handler.")
 @click.option("--after", type=WholeNumber(0), metavar="INDEX", help="Start after this index.  [default: now]")
 @click.option("--from-oldest", is_flag=True, help="Start with the oldest event that is kept.")
 @click.option("--no-follow", is_flag=True, help="Print the events that are kept, and end.")
@@ -34,7 +39,7 @@ from raftsched.client import Event, EventType
 def events(
     connection: Connection,
     types: tuple[str, ...],
-    jobs: tuple[str, ...],
+    jobs: tuple[int | str, ...],
     namespace: str | None,
     queue: str | None,
     handler: str | None,
@@ -62,7 +67,7 @@ def events(
             namespace=namespace or "",
             queue=queue or "",
             handler=handler or "",
-            jobs=[id_or_name(job) for job in jobs],
+            jobs=jobs,
         ):
             if batch:
                 click.echo("\n".join(json.dumps(document(one)) if connection.as_json else _line(one) for one in batch))

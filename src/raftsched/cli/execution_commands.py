@@ -12,8 +12,12 @@ from raftsched.cli.bulk_options import connects_in_bulk
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.failures import EXIT_CODES_HELP
 from raftsched.cli.output import harmless, print_facts, print_json, print_table, shortened
+from raftsched.cli.progress import progress
 from raftsched.cli.values import WholeNumber
+from raftsched.cli.waiting import Waiter
+from raftsched.cli.watching import connects_and_watches
 from raftsched.client import Attempt, AttemptOutcome, BulkKind, Execution, ExecutionState, SkippedOccurrence, SyncClient
+from raftsched.model.failure_groups import main_line
 
 # Occurrences that are looked at for those that were skipped.
 _LOOKED_AT = 10_000
@@ -35,7 +39,7 @@ def execution() -> None:
 
 @execution.command("get", epilog=EXIT_CODES_HELP)
 @click.argument("execution_id", type=WholeNumber(1))
-@connects
+@connects_and_watches
 def get(connection: Connection, execution_id: int) -> None:
     """Show an execution and its latest attempts.
 
@@ -87,7 +91,7 @@ def result(connection: Connection, execution_id: int) -> None:
 @execution.command("cancel", epilog=EXIT_CODES_HELP)
 @click.argument("execution_id", type=WholeNumber(1), required=False)
 @connects_in_bulk(BulkKind.CANCEL_EXECUTIONS, "execution_id")
-def cancel(connection: Connection, execution_id: int) -> None:
+def cancel(connection: Connection, execution_id: int, request_id: str | None, wait: bool) -> None:
     """Cancel an execution.
 
     A running handler is asked to stop. If the handler carries on, the execution is cancelled when the handler ends, or
@@ -101,7 +105,10 @@ def cancel(connection: Connection, execution_id: int) -> None:
       raftsched execution cancel --queue mail --state pending
     """
     with connection.client() as client:
-        found = client.cancel_execution(execution_id)
+        found = client.cancel_execution(execution_id, request_id=request_id)
+        if wait:
+            with progress(connection, "waiting for the handler to stop") as show:
+                found = Waiter(client, show).ended(found)
     if connection.as_json:
         print_json(found)
     elif found.state is ExecutionState.CANCELLED:
@@ -164,7 +171,7 @@ def print_executions(executions: list[Execution]) -> None:
                 one.end_time - one.start_time if one.start_time and one.end_time else None,
                 one.worker,
                 # Of an attempt before the one that did it.
-                None if one.state == ExecutionState.SUCCEEDED else shortened(one.wait_reason or one.error),
+                None if one.state == ExecutionState.SUCCEEDED else shortened(one.wait_reason or main_line(one.error)),
             )
             for one in executions
         ),

@@ -1,6 +1,7 @@
 """How commands end: exit codes, and errors as people and programs read them on standard error."""
 
 import json
+import shlex
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, NoReturn
@@ -16,12 +17,15 @@ USAGE = 2
 NOT_FOUND = 3
 CONFLICT = 4
 UNAVAILABLE = 5
+# Shells report Ctrl-C with this code.
+INTERRUPTED = 130
 
 EXIT_CODES_HELP = "See `raftsched --help` for the exit codes."
 EXIT_CODES_TABLE = """\b
 Exit codes:
   0  success
-  1  some items were refused, or an error that is not listed below
+  1  some items were refused, the work of --wait has failed, or an error
+     that is not listed below
   2  wrong usage, or a value that the cluster does not allow
   3  no such job, name, execution, backfill, workflow, calendar or node
   4  conflict with the current state, such as a taken name, a reused
@@ -70,9 +74,7 @@ _ADVICE = {
     "JOB_NOT_FOUND": "see the ids with: raftsched job list",
     "EXECUTION_NOT_FOUND": "see the ids with: raftsched job history JOB, or: raftsched dead-letter list",
     "UNKNOWN_NAME": "check the spelling against: raftsched job list",
-    "NAME_TAKEN": "choose another --name, or change the existing job: raftsched job get --name NAME, then "
-    "raftsched job "
-    "update JOB",
+    "NAME_TAKEN": "choose another --name, or change the existing job: raftsched job update NAME",
     "IDEMPOTENCY_CONFLICT": "use a new --request-id, or leave it out",
     "JOB_RUNNING": "pause a recurring job so that no new run starts (raftsched job pause JOB), wait until the running "
     "execution has ended (raftsched job history JOB), then cancel again",
@@ -140,6 +142,9 @@ def failure_of(error: errors.RaftschedError, nodes: Sequence[str] = ()) -> Failu
     if error.reason == "UNAVAILABLE":
         message = f"no node answers at {', '.join(nodes)} ({error.metadata.get('cause', message)})"
     advice = _ADVICE.get(error.reason, "")
+    if isinstance(error, errors.JobNotFound) and (name := error.metadata.get("name")):
+        message = message.removeprefix(f"{error.field}: ")
+        advice = f"search with: raftsched job list --namespace '*' --search {shlex.quote(name[:4])}"
     if isinstance(error, errors.JobStateForbids) and (workflow := error.metadata.get("workflow_id")):
         advice = f"see the workflow's state with: raftsched workflow get {workflow}"
     if isinstance(error, errors.JobStateForbids) and (execution := error.metadata.get("execution")):

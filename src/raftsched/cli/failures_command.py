@@ -4,12 +4,14 @@ import shlex
 
 import click
 
-from raftsched.cli.connection import Connection, connects
+from raftsched.cli.connection import Connection
 from raftsched.cli.failures import EXIT_CODES_HELP
-from raftsched.cli.filter_options import as_options, dead_letter_filter_options, id_or_name
+from raftsched.cli.filter_options import as_options, dead_letter_filter_options
 from raftsched.cli.list_commands import search_progress
+from raftsched.cli.names import JOB
 from raftsched.cli.output import harmless, print_facts, print_json, print_table
-from raftsched.cli.values import GIVEN, WholeNumber
+from raftsched.cli.values import WholeNumber
+from raftsched.cli.watching import connects_and_watches
 from raftsched.client import Execution, ExecutionState, Failures
 from raftsched.client.filters import DeadLetterFilter
 
@@ -17,7 +19,7 @@ _FAILED = (ExecutionState.FAILED, ExecutionState.DEAD_LETTER)
 
 
 @click.command("failures", epilog=EXIT_CODES_HELP)
-@click.argument("failed_job", metavar="[JOB]", type=GIVEN, required=False)
+@click.argument("failed_job", metavar="[JOB]", type=JOB, required=False)
 @dead_letter_filter_options
 @click.option("--limit", type=WholeNumber(1), default=20, show_default=True, help="Maximum number of groups.")
 @click.option(
@@ -27,9 +29,9 @@ _FAILED = (ExecutionState.FAILED, ExecutionState.DEAD_LETTER)
     show_default=True,
     help="Stop after about this many failures.",
 )
-@connects
+@connects_and_watches
 def failures(
-    connection: Connection, failed_job: str | None, where: DeadLetterFilter, limit: int, count_up_to: int
+    connection: Connection, failed_job: int | str | None, where: DeadLetterFilter, limit: int, count_up_to: int
 ) -> None:
     """Show failures, grouped by their kind of error.
 
@@ -43,10 +45,12 @@ def failures(
     """
     if failed_job and "job" in where:
         raise click.UsageError("give either JOB or --job")
+    # With --watch, the next round gets the same dictionary.
+    where = where.copy()
     latest, found = None, Failures(groups=(), complete=True)
     with connection.client() as client, search_progress(connection) as show:
         if failed_job:
-            of_job: DeadLetterFilter = {**where, "job": id_or_name(failed_job)}
+            of_job: DeadLetterFilter = {**where, "job": failed_job}
             latest = next(client.find_executions(state=_FAILED, page_size=1, linearizable=True, **of_job), None)
         if latest is not None:
             where["failure_group"] = latest.failure_group
@@ -64,7 +68,7 @@ def failures(
         _print_failure(latest)
     elif failed_job:
         click.echo(harmless(f"no failed execution of job {failed_job} was found"))
-        click.echo(f"if it did not run at all, see: {_command(connection, 'why', failed_job, *_namespace(where))}")
+        click.echo(f"if it did not run at all, see: {_command(connection, 'why', str(failed_job), *_namespace(where))}")
         return
     _print_groups(found, limit, title="similar failures" if latest else "")
     if group := next((group for group in found.groups[:limit] if group.dead_letters), None):

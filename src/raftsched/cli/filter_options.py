@@ -9,6 +9,7 @@ from zoneinfo import ZoneInfo
 import click
 
 from raftsched.cli.moments import parse_past_ms
+from raftsched.cli.names import JOB, QUEUE
 from raftsched.cli.output import document
 from raftsched.cli.values import GIVEN, PAIR, ZONE, any_of, local_zone_name, parse_zone, wall_clock_ms
 from raftsched.client import ExecutionState, JobState
@@ -31,7 +32,7 @@ _SHARED: Options = {
     "namespace": _option("--namespace", None, "Namespace to work in, or '*' for all.  [default: default]", type=str),
     "name_contains": _option("--search", None, "Match a part of the job's name, in upper or lower case."),
     "handler": _option("--handler", None, "Match this handler."),
-    "queue": _option("--queue", None, "Match this queue."),
+    "queue": _option("--queue", None, "Match this queue.", type=QUEUE),
     "labels": _option("--label", "KEY=VALUE", "Match this label; repeat to require several.", type=PAIR, multiple=True),
 }
 _JOBS: Options = {
@@ -47,7 +48,7 @@ _JOBS: Options = {
 }
 _DEAD_LETTERS: Options = {
     **_SHARED,
-    "job": _option("--job", "JOB", "Match one job, by its id or name."),
+    "job": _option("--job", "JOB", "Match one job, by its id or name.", type=JOB),
     "since": _option("--since", "TIME", "Match executions whose latest event is no older: '12h', 'yesterday 22:00'."),
     "until": _option("--until", "TIME", "Match executions whose latest event is before this time."),
     "tz": _option("--tz", "ZONE", "Time zone of times without an offset.  [default: this machine's]", type=ZONE),
@@ -89,10 +90,6 @@ def as_options(where: Mapping[str, Any]) -> list[str]:
     return words
 
 
-def id_or_name(text: str) -> int | str:
-    return int(text) if text.isascii() and text.isdigit() and len(text) <= len(str(2**64)) else text
-
-
 def _with_options(function: Command, options: Options) -> Command:
     @functools.wraps(function)
     def with_filter(*arguments: Any, **named: Any) -> None:
@@ -110,8 +107,6 @@ def _value(name: str, value: Any, zone: ZoneInfo | None) -> Any:
     match name:
         case "labels":
             return dict(value)
-        case "job":
-            return id_or_name(value)
         case "since" | "until":
             return past_time(value, zone, f"--{name}")
         case "state" if isinstance(value, str):

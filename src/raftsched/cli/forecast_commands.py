@@ -8,11 +8,12 @@ import click
 
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.failures import EXIT_CODES_HELP, USAGE, Failure, reported
+from raftsched.cli.names import JOB, namespace_option
 from raftsched.cli.output import harmless, print_facts, print_json, print_table
 from raftsched.cli.previews import instant, local_plan, local_preview, preview_notes
 from raftsched.cli.schedule_options import moment
 from raftsched.cli.values import GIVEN, ZONE, WholeNumber
-from raftsched.cli.why_command import id_or_name, look_up
+from raftsched.cli.watching import connects_and_watches
 from raftsched.client import ComparedTick, Job, JobSpec, ScheduleComparison
 from raftsched.model.cron_input import resolved
 from raftsched.model.errors import RaftschedError
@@ -29,8 +30,8 @@ _KEPT = ("exclude", "gap", "fold", "calendars", "start", "end")
 
 @click.command("compare", epilog=EXIT_CODES_HELP)
 @click.argument("expressions", nargs=-1, type=GIVEN, metavar="[OLD] NEW")
-@click.option("--job", type=GIVEN, help="Id or name of a job whose schedule stands for OLD.")
-@click.option("--namespace", default="", help="Namespace of the job's name.  [default: default]")
+@click.option("--job", type=JOB, help="Id or name of a job whose schedule stands for OLD.")
+@namespace_option
 @click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of the expressions.  [default: the job's, or UTC]")
 @click.option("--old-tz", type=ZONE, metavar="ZONE", help="Time zone of OLD, if it differs.")
 @click.option("--after", type=GIVEN, default="now", metavar="TIME", help="Compare the ticks after this time.")
@@ -39,7 +40,7 @@ _KEPT = ("exclude", "gap", "fold", "calendars", "start", "end")
 def compare(
     connection: Connection,
     expressions: tuple[str, ...],
-    job: str | None,
+    job: int | str | None,
     namespace: str,
     tz: ZoneInfo | None,
     old_tz: ZoneInfo | None,
@@ -58,8 +59,8 @@ def compare(
     if len(expressions) != (1 if job else 2) or (job and old_tz):
         raise click.UsageError("give two expressions in quotes, or --job and one expression without --old-tz")
     if job:
-        with connection.client() as client:
-            found = look_up(client, id_or_name(job), namespace)
+        with connection.client(namespace) as client:
+            found = client.get(job)
             tz = tz or zone(found.time_zone or "UTC")
             new = _with_expression(found, expressions[0], tz)
             answer = client.compare_schedules(found.id, new, after=moment(after, tz, "--after"), count=count)
@@ -107,7 +108,7 @@ def _compare_here(
 
 @click.command("load", epilog=EXIT_CODES_HELP)
 @click.option("--minutes", type=WholeNumber(1, 1_440), default=60, show_default=True, help="Minutes to look ahead.")
-@connects
+@connects_and_watches
 def load(connection: Connection, minutes: int) -> None:
     """Show the backlog and the load of the coming minutes.
 

@@ -1,4 +1,6 @@
-"""Groups the many options of `job create` and `job update` under headings in their help pages."""
+"""Puts headings into long help pages: the list of commands, and the options of `job create` and `job update`."""
+
+from typing import Any
 
 import click
 
@@ -29,3 +31,23 @@ class JobCommand(click.Command):
 
 def _section_of(flag: str) -> str:
     return next((title for title, starts in _SECTIONS.items() if flag.startswith(tuple(starts.split()))), _GENERAL)
+
+
+class MainGroup(click.Group):
+    """Lists its commands under headings, in the order of their registration."""
+
+    def __init__(self, *arguments: Any, **settings: Any) -> None:
+        super().__init__(*arguments, **settings)
+        self._sections: dict[str, tuple[click.Command, ...]] = {}
+
+    def add_section(self, title: str, *commands: click.Command) -> None:
+        self._sections[title] = commands
+        for command in commands:
+            self.add_command(command)
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002
+        width = max(map(len, self.commands))
+        with formatter.section("Commands"):
+            for title, commands in self._sections.items():
+                with formatter.section(title):
+                    formatter.write_dl([(str(one.name).ljust(width), one.get_short_help_str(80)) for one in commands])

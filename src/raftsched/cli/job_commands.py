@@ -12,19 +12,22 @@ from raftsched.cli.execution_commands import newest_skipped, print_executions
 from raftsched.cli.failures import EXIT_CODES_HELP, failure_of
 from raftsched.cli.help_sections import JobCommand
 from raftsched.cli.job_spec import job_spec, read_payload
+from raftsched.cli.names import JOB, chosen_job, job_argument, jobs_argument, namespace_option
 from raftsched.cli.output import local_time, print_facts, print_json, print_table
 from raftsched.cli.schedule_options import (
     schedule_facts,
     schedule_options,
     schedule_text,
 )
-from raftsched.cli.values import DURATION, GIVEN, PAIR, JobId, WholeNumber, Word
+from raftsched.cli.several_jobs import change_each
+from raftsched.cli.values import DURATION, GIVEN, PAIR, WholeNumber, Word
+from raftsched.cli.waiting import conclude, wait_option
+from raftsched.cli.watching import connects_and_watches
 from raftsched.client import (
     Backoff,
     BulkKind,
     Job,
     SkippedOccurrence,
-    SyncClient,
     Unavailable,
 )
 
@@ -37,7 +40,10 @@ _BACKOFFS = ("exponential", "fixed", "linear")
 
 @click.group("job", epilog=EXIT_CODES_HELP)
 def job() -> None:
-    """Register, inspect, change and cancel jobs."""
+    """Register, inspect, change and cancel jobs.
+
+    JOB is an id or a name.
+    """
 
 
 @job.command("create", cls=JobCommand, epilog=EXIT_CODES_HELP)
@@ -50,10 +56,10 @@ def job() -> None:
 @schedule_options
 @click.option(
     "--depends-on",
-    type=WholeNumber(1),
+    type=JOB,
     multiple=True,
     metavar="JOB",
-    help="Run after the job with this id has ended; repeat for several.",
+    help="Run after the job with this id or name has ended; repeat for several.",
 )
 @click.option("--rule", type=Word(_RULES), help="Required outcome of the jobs in --depends-on.  [default: all_success]")
 @click.option("--payload", metavar="TEXT", help="Payload that the handler receives unchanged.")
@@ -64,7 +70,7 @@ def job() -> None:
     help="File with the payload; - reads standard input.",
 )
 @click.option("--content-type", default="", metavar="TYPE", help="Media type of the payload.")
-@click.option("--namespace", default="", help="Namespace to work in.  [default: default]")
+@namespace_option
 @click.option("--name", type=GIVEN, help="Name of the job; unique among the unfinished jobs of its namespace.")
 @click.option("--queue", default="", help="Queue from which workers take the job.  [default: default]")
 @click.option(
@@ -183,6 +189,7 @@ def job() -> None:
     help="Maximum of simultaneous executions for --concurrency-key.",
 )
 @click.option("--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: repeated commands register one job.")
+@wait_option
 @connects
 def create(
     connection: Connection,
@@ -190,6 +197,7 @@ def create(
     payload: str | None,
     payload_file: Path | None,
     request_id: str | None,
+    wait: bool,
     **options: Any,
 ) -> None:
     """Register a job that runs HANDLER.
@@ -214,29 +222,26 @@ def create(
             if error.request_id:
                 failure.advice = f"repeat it with --request-id {error.request_id}: it will not be done twice"
             raise failure from error
-    if connection.as_json:
-        print_json(created)
-        return
-    verb = "was registered before as" if created.existed else "registered as"
-    click.echo(f"{verb} job {created.id}", nl=False)
-    click.echo(f", next run {local_time(created.next_run_time)}" if created.next_run_time else "")
+    if not connection.as_json:
+        verb = "was registered before as" if created.existed else "registered as"
+        click.echo(f"{verb} job {created.id}", nl=False)
+        click.echo(f", next run {local_time(created.next_run_time)}" if created.next_run_time else "")
+    conclude(connection, created, lambda waiter: waiter.job(created.id), wait=wait)
 
 
 @job.command("get", epilog=EXIT_CODES_HELP)
-@click.argument("job_id", type=JobId(1), required=False)
-@click.option("--name", type=GIVEN, help="Find the job by its name instead of its id.")
-@click.option("--namespace", default="", help="Namespace for --name.  [default: default]")
-@connects
-def get(connection: Connection, job_id: int | None, name: str | None, namespace: str) -> None:
-    """Show one job, by its id or by --name.
+@job_argument
+@connects_and_watches
+def get(connection: Connection, job_id: int | str | None, name: str | None, namespace: str) -> None:
+    """Show one job, by its id or name.
 
     \b
     Examples:
       raftsched job get 42
-      raftsched job get --name nightly --json
+      raftsched job get nightly --json
     """
-    with connection.client() as client:
-        found = find_job(client, job_id, name, namespace)
+    with connection.client(namespace) as client:
+        found = client.get(chosen_job(job_id, name), linearizable=True)
     if connection.as_json:
         print_json(found)
     else:
@@ -244,10 +249,11 @@ def get(connection: Connection, job_id: int | None, name: str | None, namespace:
 
 
 @job.command("cancel", epilog=EXIT_CODES_HELP)
-@click.argument("job_id", type=JobId(1), required=False)
-@click.option("--name", type=GIVEN, help="Find the job by its name instead of its id.")
+@jobs_argument
 @connects_in_bulk(BulkKind.CANCEL_JOBS, "job_id", "name")
-def cancel(connection: Connection, job_id: int | None, name: str | None, namespace: str) -> None:
+def cancel(
+    connection: Connection, job_id: tuple[int | str, ...], name: str | None, namespace: str, request_id: str | None
+) -> None:
     """Cancel a job, so that it never runs again.
 
     The command is refused while an execution of the job is running. Repeating the command is harmless.
@@ -256,27 +262,27 @@ def cancel(connection: Connection, job_id: int | None, name: str | None, namespa
 
     \b
     Examples:
-      raftsched job cancel 42
-      raftsched job cancel --name nightly
+      raftsched job cancel 42 43
+      raftsched job cancel nightly
       raftsched job cancel --label campaign=spring
     """
-    with connection.client() as client:
-        cancelled = client.cancel(find_id(client, job_id, name, namespace))
-    if connection.as_json:
-        print_json(cancelled)
-    else:
-        click.echo(f"job {cancelled.id} is cancelled")
+    change_each(
+        connection,
+        lambda client, one: client.cancel(one, request_id=request_id),
+        lambda one: f"job {one.id} is cancelled",
+        job_id=job_id,
+        name=name,
+        namespace=namespace,
+    )
 
 
 @job.command("history", epilog=EXIT_CODES_HELP)
-@click.argument("job_id", type=JobId(1), required=False)
-@click.option("--name", type=GIVEN, help="Find the job by its name instead of its id.")
-@click.option("--namespace", default="", help="Namespace for --name.  [default: default]")
+@job_argument
 @click.option(
     "--limit", type=WholeNumber(1), default=20, show_default=True, help="Maximum number of rows in each table."
 )
-@connects
-def history(connection: Connection, job_id: int | None, name: str | None, namespace: str, limit: int) -> None:
+@connects_and_watches
+def history(connection: Connection, job_id: int | str | None, name: str | None, namespace: str, limit: int) -> None:
     """Show a job's latest executions and skipped ticks.
 
     The newest come first. Skipped ticks are listed with their reason, back to the oldest execution shown. Use
@@ -285,10 +291,10 @@ def history(connection: Connection, job_id: int | None, name: str | None, namesp
     \b
     Examples:
       raftsched job history 42
-      raftsched job history --name nightly --limit 200 --json
+      raftsched job history nightly --limit 200 --json
     """
-    with connection.client() as client:
-        found = find_job(client, job_id, name, namespace)
+    with connection.client(namespace) as client:
+        found = client.get(chosen_job(job_id, name), linearizable=True)
         executions = list(islice(client.executions(found.id, linearizable=True), limit))
         skipped = newest_skipped(client, found.id, executions, limit)
     if connection.as_json:
@@ -306,16 +312,6 @@ def _print_skipped(skipped: list[SkippedOccurrence]) -> None:
         empty="",
         title="\nskipped occurrences",
     )
-
-
-def find_job(client: SyncClient, job_id: int | None, name: str | None, namespace: str) -> Job:
-    """The job that a command names by its id or by --name. Raises UsageError unless it is one of both."""
-    if (job_id is None) == (name is None):
-        raise click.UsageError("give either the job's id or --name")
-    if name is not None:
-        return client.get_by_name(name, namespace=namespace, linearizable=True)
-    assert job_id is not None
-    return client.get(job_id, linearizable=True)
 
 
 def job_facts(job: Job) -> list[tuple[str, Any]]:
@@ -373,8 +369,3 @@ def job_facts(job: Job) -> list[tuple[str, Any]]:
         ("content type", job.content_type),
         ("payload", job.payload),
     ]
-
-
-def find_id(client: SyncClient, job_id: int | None, name: str | None, namespace: str) -> int:
-    """Works like find_job, without asking for a job whose id is given."""
-    return find_job(client, job_id, name, namespace).id if job_id is None or name is not None else job_id

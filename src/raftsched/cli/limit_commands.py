@@ -9,6 +9,7 @@ from raftsched.cli.connection import Connection, connects
 from raftsched.cli.failures import EXIT_CODES_HELP
 from raftsched.cli.output import print_json, print_table
 from raftsched.cli.values import GIVEN, WholeNumber, Word
+from raftsched.cli.watching import connects_and_watches
 from raftsched.client import Limit, LimitScope
 
 _SCOPE = Word([scope.lower() for scope in LimitScope if scope != LimitScope.UNSPECIFIED])
@@ -78,7 +79,7 @@ def put(
 
 @limit.command("list", epilog=EXIT_CODES_HELP)
 @click.option("--limit", "count", type=WholeNumber(1), default=100, show_default=True, help="Maximum number of rows.")
-@connects
+@connects_and_watches
 def list_limits(connection: Connection, count: int) -> None:
     """List all limits with their number of leased executions.
 

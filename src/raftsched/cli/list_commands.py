@@ -10,12 +10,13 @@ from typing import Any
 
 import click
 
-from raftsched.cli.connection import Connection, connects
+from raftsched.cli.connection import Connection
 from raftsched.cli.failures import EXIT_CODES_HELP
 from raftsched.cli.filter_options import dead_letter_filter_options, execution_filter_options, job_list_options
 from raftsched.cli.output import print_json, print_table, shortened
 from raftsched.cli.schedule_options import schedule_summary
 from raftsched.cli.values import WholeNumber, any_of
+from raftsched.cli.watching import connects_and_watches
 from raftsched.client import DeadLetter, Execution, ExecutionState, Job, JobOrder, RunOutcome
 from raftsched.client.filters import ALL_NAMESPACES, DeadLetterFilter, ExecutionFilter, JobFilter
 from raftsched.model.failure_groups import main_line
@@ -42,7 +43,7 @@ _limit_option = click.option(
 @job_list_options
 @click.option("--sort", type=any_of(JobOrder), default="oldest", show_default=True, help="Order of the jobs.")
 @_limit_option
-@connects
+@connects_and_watches
 def list_jobs(connection: Connection, where: JobFilter, sort: str, limit: int) -> None:
     """List jobs with their last and next runs.
 
@@ -66,7 +67,7 @@ def list_jobs(connection: Connection, where: JobFilter, sort: str, limit: int) -
 @click.command("list", epilog=EXIT_CODES_HELP)
 @execution_filter_options
 @_limit_option
-@connects
+@connects_and_watches
 def list_executions(connection: Connection, where: ExecutionFilter, limit: int) -> None:
     """List the executions of all jobs, newest first.
 
@@ -85,7 +86,7 @@ def list_executions(connection: Connection, where: ExecutionFilter, limit: int) 
 @dead_letter_filter_options
 @click.option("--newest", is_flag=True, help="List the newest first. A list of all namespaces always does.")
 @_limit_option
-@connects
+@connects_and_watches
 def list_dead_letters(connection: Connection, where: DeadLetterFilter, newest: bool, limit: int) -> None:
     """List dead letters, oldest first.
 
@@ -198,5 +199,5 @@ def _dead_letter_row(one: DeadLetter) -> dict[str, Any]:
         "handler": one.handler,
         "attempts": one.execution.attempt,
         "dead since": one.dead_time,
-        "error": shortened(one.execution.error),
+        "error": shortened(main_line(one.execution.error)),
     }

@@ -22,6 +22,7 @@ from raftsched.cli.events_command import events
 from raftsched.cli.execution_commands import execution
 from raftsched.cli.failures import EXIT_CODES_TABLE
 from raftsched.cli.failures_command import failures
+from raftsched.cli.help_sections import MainGroup
 from raftsched.cli.input_warnings import print_warnings
 from raftsched.cli.job_commands import job
 from raftsched.cli.lifecycle_commands import delete, pause, reschedule, resume, trigger
@@ -47,6 +48,7 @@ _PATH = HomePath(path_type=Path)
 
 @click.group(
     "raftsched",
+    cls=MainGroup,
     epilog=EXIT_CODES_TABLE,
     context_settings={"max_content_width": 110, "help_option_names": ["-h", "--help"]},
 )
@@ -95,33 +97,11 @@ def main(
 
 
 main.result_callback()(print_warnings)
-for command in (
-    node,
-    dev,
-    demo,
-    worker,
-    job,
-    workflow,
-    apply,
-    execution,
-    failures,
-    backfill,
-    why,
-    queue,
-    schedule,
-    calendar,
-    dead_letter,
-    bulk,
-    audit,
-    limit,
-    events,
-    alert,
-    crontab,
-    cluster,
-    repair,
-    restore,
-):
-    main.add_command(command)
+main.add_section("Start", demo, dev, worker)
+main.add_section("Define work", job, workflow, apply, crontab, schedule, calendar, limit)
+main.add_section("Find out", why, failures, execution, audit, events, alert)
+main.add_section("Step in", dead_letter, queue, backfill, bulk)
+main.add_section("Operate", node, cluster, repair, restore)
 for command in (delete, pause, resume, reschedule, trigger, update, occurrences):
     job.add_command(command)
 job.add_command(list_jobs)

@@ -7,31 +7,30 @@ from zoneinfo import ZoneInfo
 
 import click
 
-from raftsched.cli.connection import Connection, connects
+from raftsched.cli.connection import Connection
 from raftsched.cli.failures import EXIT_CODES_HELP
-from raftsched.cli.job_commands import find_job
+from raftsched.cli.names import chosen_job, job_argument
 from raftsched.cli.output import print_json, print_table
 from raftsched.cli.schedule_options import moment
-from raftsched.cli.values import GIVEN, ZONE, JobId, WholeNumber
+from raftsched.cli.values import ZONE, WholeNumber
+from raftsched.cli.watching import connects_and_watches
 from raftsched.client import Occurrence
 
 _MAX_SHOWN = 100_000
 
 
 @click.command("occurrences", epilog=EXIT_CODES_HELP)
-@click.argument("job_id", type=JobId(1), required=False)
-@click.option("--name", type=GIVEN, help="Find the job by its name instead of its id.")
-@click.option("--namespace", default="", help="Namespace for --name.  [default: default]")
+@job_argument
 @click.option("--start", metavar="TIME", help="Earliest scheduled time to show, such as 2030-01-31T00:00Z or '2d ago'.")
 @click.option("--end", metavar="TIME", help="Show only scheduled times before this time.")
 @click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of times without an offset.")
 @click.option(
     "--limit", type=WholeNumber(1, _MAX_SHOWN), default=100, show_default=True, help="Maximum number of rows."
 )
-@connects
+@connects_and_watches
 def occurrences(
     connection: Connection,
-    job_id: int | None,
+    job_id: int | str | None,
     name: str | None,
     namespace: str,
     start: str | None,
@@ -46,10 +45,10 @@ def occurrences(
     \b
     Examples:
       raftsched job occurrences 42
-      raftsched job occurrences --name nightly --start 2026-03-01 --end 2026-04-01 --tz Europe/Berlin --json
+      raftsched job occurrences nightly --start 2026-03-01 --end 2026-04-01 --tz Europe/Berlin --json
     """
-    with connection.client() as client:
-        found = find_job(client, job_id, name, namespace)
+    with connection.client(namespace) as client:
+        found = client.get(chosen_job(job_id, name), linearizable=True)
         listed = client.occurrences(
             found.id,
             start=moment(start, tz, "--start") if start else None,

@@ -6,16 +6,18 @@ from typing import Any, TypeVar
 
 import click
 
-from raftsched.cli.connection import Connection, connects
+from raftsched.cli.connection import Connection, connects, request_id_option
 from raftsched.cli.failures import EXIT_CODES_HELP
+from raftsched.cli.names import QUEUE
 from raftsched.cli.output import duration_ms, print_facts, print_json, print_table, shortened
-from raftsched.cli.values import GIVEN, WholeNumber
+from raftsched.cli.values import WholeNumber
+from raftsched.cli.watching import connects_and_watches
 from raftsched.client import Queue, WorkerStatus
 from raftsched.model.phrases import rough_span
 
 T = TypeVar("T")
 
-_NAME = click.argument("name", type=GIVEN)
+_NAME = click.argument("name", type=QUEUE)
 _LIMIT = click.option(
     "--limit", type=WholeNumber(1, 1_000_000), default=100, show_default=True, help="Maximum number of rows."
 )
@@ -30,7 +32,7 @@ def queue() -> None:
 @click.option("--prefix", default="", help="Show only queues whose name begins with this text.")
 @click.option("--busy", is_flag=True, help="Show only queues that are paused or have ready or running executions.")
 @_LIMIT
-@connects
+@connects_and_watches
 def list_queues(connection: Connection, prefix: str, busy: bool, limit: int) -> None:
     """List queues with their backlog, its age, and their rates.
 
@@ -48,7 +50,7 @@ def list_queues(connection: Connection, prefix: str, busy: bool, limit: int) -> 
 
 @queue.command("get", epilog=EXIT_CODES_HELP)
 @_NAME
-@connects
+@connects_and_watches
 def get(connection: Connection, name: str) -> None:
     """Show one queue.
 
@@ -63,8 +65,9 @@ def get(connection: Connection, name: str) -> None:
 @queue.command("pause", epilog=EXIT_CODES_HELP)
 @_NAME
 @click.option("--note", default="", help="Reason for the pause, which `queue get` and `why` show.")
+@request_id_option
 @connects
-def pause(connection: Connection, name: str, note: str) -> None:
+def pause(connection: Connection, name: str, note: str, request_id: str | None) -> None:
     """Stop handing a queue's executions to workers.
 
     Jobs still fire and wait in the queue. Executions that workers hold already go on.
@@ -74,13 +77,14 @@ def pause(connection: Connection, name: str, note: str) -> None:
       raftsched queue pause mail --note "provider is down"
     """
     with connection.client() as client:
-        _print_queue(connection, client.pause_queue(name, note=note))
+        _print_queue(connection, client.pause_queue(name, note=note, request_id=request_id))
 
 
 @queue.command("resume", epilog=EXIT_CODES_HELP)
 @_NAME
+@request_id_option
 @connects
-def resume(connection: Connection, name: str) -> None:
+def resume(connection: Connection, name: str, request_id: str | None) -> None:
     """Hand a paused queue's executions to workers again.
 
     \b
@@ -88,13 +92,13 @@ def resume(connection: Connection, name: str) -> None:
       raftsched queue resume mail
     """
     with connection.client() as client:
-        _print_queue(connection, client.resume_queue(name))
+        _print_queue(connection, client.resume_queue(name, request_id=request_id))
 
 
 @queue.command("workers", epilog=EXIT_CODES_HELP)
-@click.argument("name", type=GIVEN, required=False)
+@click.argument("name", type=QUEUE, required=False)
 @_LIMIT
-@connects
+@connects_and_watches
 def workers(connection: Connection, name: str | None, limit: int) -> None:
     """List the workers of one queue, or of all.
 

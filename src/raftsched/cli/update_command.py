@@ -12,15 +12,16 @@ from click.core import ParameterSource
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.failures import EXIT_CODES_HELP
 from raftsched.cli.help_sections import JobCommand
-from raftsched.cli.job_commands import create, find_id, job_facts
+from raftsched.cli.job_commands import create, job_facts
 from raftsched.cli.job_spec import chosen_retention, chosen_retry, job_spec, read_payload
+from raftsched.cli.names import JOB, chosen_job
 from raftsched.cli.output import cell, local_time, print_json, shortened
-from raftsched.cli.values import GIVEN, JobId, Word, parse_zone
+from raftsched.cli.values import GIVEN, Word, parse_zone
 from raftsched.client import EtagMismatch, Job, JobSpec, Retention, RetryPolicy, SyncClient
 from raftsched.client.updates import ROUNDS
 
 # These options of `job create` cannot be changed, or mean something else here.
-_NOT_SHARED = ("handler", "namespace", "request_id", "nodes", "timeout_ms", "as_json", "depends_on", "rule")
+_NOT_SHARED = ("handler", "namespace", "request_id", "wait", "nodes", "timeout_ms", "as_json", "depends_on", "rule")
 # All others are fields of JobSpec by their own names.
 FIELD_OF_OPTION = {
     "payload_file": "payload",
@@ -62,8 +63,8 @@ UNSETTABLE = {
 
 
 @click.command("update", cls=JobCommand, epilog=EXIT_CODES_HELP)
-@click.argument("job_id", type=JobId(1), required=False)
-@click.option("--namespace", default="", help="Namespace in which --name finds the job.")
+@click.argument("job_id", metavar="JOB", type=JOB, required=False)
+@click.option("--namespace", default="", help="Namespace of the job's name.")
 @click.option("--handler", type=GIVEN, help="The function that a worker runs.")
 @click.option("--etag", default="", help="Fail if the job has changed since `job get` showed this etag.")
 @click.option(
@@ -76,7 +77,7 @@ UNSETTABLE = {
 @connects
 def update(
     connection: Connection,
-    job_id: int | None,
+    job_id: int | str | None,
     namespace: str,
     handler: str | None,
     etag: str,
@@ -89,20 +90,20 @@ def update(
     --label or --calendar, replaces its whole list. --unset takes a setting back to its default. A tick that is already
     due fires once under the old settings, and executions under way keep theirs.
 
-    Without JOB_ID, --name finds the job. With JOB_ID, --name renames it.
+    Without JOB, --name finds the job. With JOB, --name renames it.
 
     \b
     Examples:
       raftsched job update 42 --cron "0 3 * * *"
-      raftsched job update --name nightly --tz Europe/Berlin --calendar holidays
+      raftsched job update nightly --tz Europe/Berlin --calendar holidays
       raftsched job update 42 --priority 7 --max-attempts 10 --etag 5f0c7d3a91b2e846
       raftsched job update 42 --unset start-deadline --unset jitter
     """
     dropped = _unset_options(unset)
     is_found_by_name = job_id is None
-    if job_id is None:
-        with connection.client() as client:
-            job_id = find_id(client, None, options["name"] or None, namespace)
+    if not isinstance(job_id, int):
+        with connection.client(namespace) as client:
+            job_id = client.get(job_id or chosen_job(None, options["name"]), linearizable=True).id
     if "tz" not in dropped and options["tz"] is None and (options["start"] or options["end"]):
         # The job keeps its zone, so times without an offset are read in that zone.
         with connection.client() as client:

@@ -115,15 +115,6 @@ class WholeNumber(click.IntRange):
     name = "number"
 
 
-class JobId(WholeNumber):
-    """For commands that take a job's name too."""
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        if isinstance(value, str) and not value.removeprefix("-").isdigit():
-            self.fail(f"{value!r} is not a valid number; a job's name is given as --name {value}", param, ctx)
-        return super().convert(value, param, ctx)
-
-
 class Word(click.Choice):  # type: ignore[type-arg]  # Choice is not generic in click 8.1.
     """A choice of words that may be written in any case, and with hyphens or underscores."""
 

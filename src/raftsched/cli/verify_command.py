@@ -12,6 +12,7 @@ from raftsched.cli.connection import Connection, connects
 from raftsched.cli.failures import EXIT_CODES_HELP
 from raftsched.cli.node_stubs import cluster_stub, first_answer
 from raftsched.cli.output import print_json, print_table
+from raftsched.cli.progress import Show, progress
 from raftsched.cli.values import DURATION
 from raftsched.client import NodeStatus
 from raftsched.client.errors import RaftschedError, Unavailable
@@ -69,11 +70,11 @@ def verify(connection: Connection, wait_ms: int) -> None:
       raftsched cluster verify
       raftsched --json cluster verify --wait 10m
     """
-    with connection.client() as client:
+    with connection.client() as client, progress(connection, "verifying") as show:
         nodes = sorted(client.status().nodes, key=lambda node: node.id)
         credentials = connection.credentials()
         index = _start(connection.nodes or [node.address for node in nodes], credentials)
-        verdicts = _follow(nodes, index, credentials, wait_s=wait_ms / 1000)
+        verdicts = _follow(nodes, index, credentials, wait_s=wait_ms / 1000, show=show)
     if connection.as_json:
         print_json({"index": index, "nodes": [_document(one) for one in verdicts]})
     else:
@@ -98,6 +99,7 @@ def _follow(
     credentials: grpc.ChannelCredentials | None,
     *,
     wait_s: float,
+    show: Show = lambda _: None,
     now: Callable[[], float] = time.monotonic,
 ) -> list[NodeVerdict]:
     """Asks every node until all have finished, or are not heard of, or time is up."""
@@ -109,6 +111,7 @@ def _follow(
         for one in verdicts:
             _ask(one, index, credentials, now)
         now_s = now()
+        show("; ".join(f"node {node.id}: {one.verdict}" for node, one in zip(nodes, verdicts, strict=True)))
         if any(one.verdict in {_UNFINISHED, "RUNNING"} for one in verdicts):
             finished_s = None
         elif finished_s is None:

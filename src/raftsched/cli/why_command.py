@@ -5,28 +5,30 @@ from zoneinfo import ZoneInfo
 
 import click
 
-from raftsched.cli.connection import Connection, connects
+from raftsched.cli.connection import Connection
 from raftsched.cli.failures import EXIT_CODES_HELP
+from raftsched.cli.names import JOB, QUEUE, chosen_job, name_option, namespace_option
 from raftsched.cli.output import console, harmless, print_json
 from raftsched.cli.schedule_options import moment
 from raftsched.cli.values import GIVEN, ZONE, WholeNumber
-from raftsched.client import Explanation, Job, SyncClient
+from raftsched.cli.watching import connects_and_watches
+from raftsched.client import Explanation
 from raftsched.model.zones import zone
 
 
 @click.command("why", epilog=EXIT_CODES_HELP)
-@click.argument("job", type=GIVEN, required=False)
-@click.option("--name", type=GIVEN, help="Name of the job, even if it consists of digits.")
-@click.option("--namespace", default="", help="Namespace of the job's name.  [default: default]")
+@click.argument("job", type=JOB, required=False)
+@name_option
+@namespace_option
 @click.option("--execution", type=WholeNumber(1), metavar="ID", help="Explain this execution instead of a job.")
-@click.option("--queue", type=GIVEN, help="Explain this queue instead of a job.")
+@click.option("--queue", type=QUEUE, help="Explain this queue instead of a job.")
 @click.option("--on", "day", type=GIVEN, metavar="DAY", help="Ask about a day: sunday, yesterday or 2030-01-31.")
 @click.option("--at", type=GIVEN, metavar="TIME", help="Ask about one scheduled minute, such as 2030-01-31T02:00Z.")
 @click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of --on, --at and the answer.  [default: the job's]")
-@connects
+@connects_and_watches
 def why(
     connection: Connection,
-    job: str | None,
+    job: int | str | None,
     name: str | None,
     namespace: str,
     execution: int | None,
@@ -51,18 +53,18 @@ def why(
     if (day and at) or ((day or at) and not (job or name)):
         raise click.UsageError("give either --on or --at, and only for a job")
     time_zone = tz.key if tz else ""
-    with connection.client() as client:
+    with connection.client(namespace) as client:
         if execution is not None:
             answer = client.explain_execution(execution, time_zone=time_zone)
         elif queue is not None:
             answer = client.explain_queue(queue, time_zone=time_zone)
         else:
-            subject = name or id_or_name(job or "")
+            subject = chosen_job(job, name)
             if at and tz is None:
-                found = look_up(client, subject, namespace)
+                found = client.get(subject)
                 tz = zone(found.time_zone) if found.time_zone else None
             when = moment(at, tz, "--at") if at else day
-            answer = client.explain(subject, when=when, time_zone=time_zone, namespace=namespace)
+            answer = client.explain(subject, when=when, time_zone=time_zone)
     if connection.as_json:
         print_json(answer)
         return
@@ -70,15 +72,6 @@ def why(
     for other in answer.also:
         click.echo()
         _print(other, "Also: ")
-
-
-def id_or_name(text: str) -> int | str:
-    """Digits are an id."""
-    return int(text) if text.isascii() and text.isdigit() and len(text) <= 20 else text
-
-
-def look_up(client: SyncClient, job: int | str, namespace: str) -> Job:
-    return client.get(job) if isinstance(job, int) else client.get_by_name(job, namespace=namespace)
 
 
 def _print(explanation: Explanation, prefix: str) -> None:

@@ -5,21 +5,20 @@ from pathlib import Path
 import click
 
 from raftsched.cli.apply.report import print_result
-from raftsched.cli.connection import Connection, connects
+from raftsched.cli.connection import Connection, connects, request_id_option
 from raftsched.cli.failures import EXIT_CODES_HELP, USAGE, Failure, report
 from raftsched.cli.input_warnings import warn_about_weekdays
+from raftsched.cli.names import namespace_option, workflow_argument
 from raftsched.cli.output import local_time, print_json
 from raftsched.cli.text_files import read_file
 from raftsched.cli.values import GIVEN
+from raftsched.cli.waiting import conclude, wait_option
 from raftsched.cli.workflow_file import TooManyNodes, parse_workflow
-from raftsched.cli.workflow_views import get, history, list_workflows, namespace_option, workflow_argument
-from raftsched.client import Ensured, WorkflowInfo, WorkflowSpec
+from raftsched.cli.workflow_views import get, history, list_workflows
+from raftsched.client import Ensured, Workflow, WorkflowInfo, WorkflowSpec
 
 # A request holds 16 MiB; indentation and escapes make its JSON larger.
 _MAX_FILE_MIB = 128
-_request_id_option = click.option(
-    "--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: repeated commands act once."
-)
 
 
 @click.group("workflow", commands=[list_workflows, get, history], epilog=EXIT_CODES_HELP)
@@ -37,8 +36,11 @@ def workflow() -> None:
 )
 @click.option("--name", type=GIVEN, help="Name the workflow, and update or replace an earlier one of that name.")
 @namespace_option
+@wait_option
 @connects
-def create(connection: Connection, file: Path, name: str | None, namespace: str, request_id: str | None) -> None:
+def create(
+    connection: Connection, file: Path, name: str | None, namespace: str, request_id: str | None, wait: bool
+) -> None:
     """Register the workflow that a JSON file describes.
 
     The command registers all jobs of FILE or none; - reads standard input. Each node has a name and a job, and may have
@@ -71,9 +73,15 @@ def create(connection: Connection, file: Path, name: str | None, namespace: str,
             if name
             else client.create_workflow(nodes, request_id=request_id)
         )
-    if connection.as_json:
-        print_json(created)
-    elif isinstance(created, Ensured):
+    if not connection.as_json:
+        _print_created(created)
+    conclude(
+        connection, created, lambda waiter: waiter.workflow(created.id or name or ""), wait=wait, namespace=namespace
+    )
+
+
+def _print_created(created: Ensured | Workflow) -> None:
+    if isinstance(created, Ensured):
         print_result(created, dry_run=False)
     else:
         verb = "was registered before as" if created.existed else "registered as"
@@ -83,7 +91,7 @@ def create(connection: Connection, file: Path, name: str | None, namespace: str,
 @workflow.command("pause", epilog=EXIT_CODES_HELP)
 @workflow_argument
 @click.option("--note", default="", help="Reason for the pause.")
-@_request_id_option
+@request_id_option
 @connects
 def pause(connection: Connection, workflow_id: int | str, namespace: str, note: str, request_id: str | None) -> None:
     """Pause every node of a workflow.
@@ -100,7 +108,7 @@ def pause(connection: Connection, workflow_id: int | str, namespace: str, note: 
 
 @workflow.command("resume", epilog=EXIT_CODES_HELP)
 @workflow_argument
-@_request_id_option
+@request_id_option
 @connects
 def resume(connection: Connection, workflow_id: int | str, namespace: str, request_id: str | None) -> None:
     """Resume every paused node of a workflow.
@@ -115,7 +123,7 @@ def resume(connection: Connection, workflow_id: int | str, namespace: str, reque
 
 @workflow.command("cancel", epilog=EXIT_CODES_HELP)
 @workflow_argument
-@_request_id_option
+@request_id_option
 @connects
 def cancel(connection: Connection, workflow_id: int | str, namespace: str, request_id: str | None) -> None:
     """Cancel a workflow and its unfinished executions.
@@ -132,7 +140,7 @@ def cancel(connection: Connection, workflow_id: int | str, namespace: str, reque
 
 @workflow.command("delete", epilog=EXIT_CODES_HELP)
 @workflow_argument
-@_request_id_option
+@request_id_option
 @connects
 def delete(connection: Connection, workflow_id: int | str, namespace: str, request_id: str | None) -> None:
     """Cancel a workflow, and delete its jobs and history.
@@ -152,10 +160,16 @@ def delete(connection: Connection, workflow_id: int | str, namespace: str, reque
 @workflow.command("trigger", epilog=EXIT_CODES_HELP)
 @workflow_argument
 @click.option("--ignore-overlap", is_flag=True, help="Start even if a root has not finished its last run.")
-@_request_id_option
+@request_id_option
+@wait_option
 @connects
 def trigger(
-    connection: Connection, workflow_id: int | str, namespace: str, ignore_overlap: bool, request_id: str | None
+    connection: Connection,
+    workflow_id: int | str,
+    namespace: str,
+    ignore_overlap: bool,
+    request_id: str | None,
+    wait: bool,
 ) -> None:
     """Start a run of a workflow now.
 
@@ -163,14 +177,14 @@ def trigger(
 
     \b
     Examples:
-      raftsched workflow trigger etl
+      raftsched workflow trigger etl --wait
     """
     with connection.client(namespace) as client:
         time = client.trigger_workflow(workflow_id, ignore_overlap=ignore_overlap, request_id=request_id)
-    if connection.as_json:
-        print_json({"workflow": workflow_id, "scheduled_for": time})
-    else:
+    if not connection.as_json:
         click.echo(f"workflow {workflow_id} runs for {local_time(time)}")
+    answer = {"workflow": workflow_id, "scheduled_for": time}
+    conclude(connection, answer, lambda waiter: waiter.workflow(workflow_id, time), wait=wait, namespace=namespace)
 
 
 def _show(connection: Connection, info: WorkflowInfo) -> None:

@@ -1,7 +1,7 @@
 """`raftsched workflow list`, `get` and `history`."""
 
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from itertools import islice
 from typing import Any
@@ -9,31 +9,25 @@ from zoneinfo import ZoneInfo
 
 import click
 
-from raftsched.cli.connection import Connection, connects
+from raftsched.cli.connection import Connection
 from raftsched.cli.failures import EXIT_CODES_HELP
+from raftsched.cli.names import any_namespace, workflow_argument
 from raftsched.cli.output import cell, print_facts, print_json, print_table, shortened
 from raftsched.cli.schedule_options import time_or_delay
 from raftsched.cli.values import GIVEN, ZONE, WholeNumber, any_of
+from raftsched.cli.watching import connects_and_watches
 from raftsched.client import NodeRun, NodeState, NodeTooOld, WorkflowInfo, WorkflowRun, WorkflowState
-
-namespace_option = click.option("--namespace", default="", help="Namespace to work in.  [default: default]")
-
-
-def workflow_argument(function: Callable[..., None]) -> Callable[..., None]:
-    """Adds WORKFLOW, which is an id if it is all digits and otherwise a name, and --namespace."""
-
-    def key(_context: click.Context, _argument: click.Parameter, text: str) -> int | str:
-        return int(text) if text.isdecimal() and len(text) < 100 else text
-
-    return click.argument("workflow_id", metavar="WORKFLOW", type=GIVEN, callback=key)(namespace_option(function))
+from raftsched.model.failure_groups import main_line
 
 
 @click.command("list", epilog=EXIT_CODES_HELP)
-@click.option("--namespace", default="", help="Only this namespace.  [default: all]")
-@click.option("--state", type=any_of(WorkflowState), help="Only workflows in this state.")
-@click.option("--search", default="", metavar="TEXT", help="Only workflows with this text in their name.")
-@click.option("--limit", type=WholeNumber(0), default=100, show_default=True, help="Most workflows to show; 0: all.")
-@connects
+@click.option(
+    "--namespace", type=any_namespace, metavar="TEXT", default="", help="Match this namespace.  [default: all]"
+)
+@click.option("--state", type=any_of(WorkflowState), help="Match workflows in this state.")
+@click.option("--search", default="", metavar="TEXT", help="Match a part of the workflow's name.")
+@click.option("--limit", type=WholeNumber(0), default=100, show_default=True, help="Maximum number of rows (0: all).")
+@connects_and_watches
 def list_workflows(connection: Connection, namespace: str, state: str | None, search: str, limit: int) -> None:
     """List workflows with their last runs, newest first.
 
@@ -69,7 +63,7 @@ def list_workflows(connection: Connection, namespace: str, state: str | None, se
         empty="no workflow matches",
     )
     if has_more:
-        click.echo("there are older workflows; --limit 0 shows all", err=True)
+        click.echo(f"there are more than {limit}: see --limit")
 
 
 @click.command("get", epilog=EXIT_CODES_HELP)
@@ -77,8 +71,8 @@ def list_workflows(connection: Connection, namespace: str, state: str | None, se
 @click.option(
     "--at", type=GIVEN, metavar="TIME", help="Show the newest run at or before this time.  [default: the newest run]"
 )
-@click.option("--tz", type=ZONE, help="Time zone of --at, if it has no offset.")
-@connects
+@click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of --at, if it has no offset.")
+@connects_and_watches
 def get(connection: Connection, workflow_id: int | str, namespace: str, at: str | None, tz: ZoneInfo | None) -> None:
     """Show a workflow, and each node's state in one run.
 
@@ -112,8 +106,8 @@ def get(connection: Connection, workflow_id: int | str, namespace: str, at: str 
 
 @click.command("history", epilog=EXIT_CODES_HELP)
 @workflow_argument
-@click.option("--limit", type=WholeNumber(0), default=20, show_default=True, help="Most runs to show; 0: all.")
-@connects
+@click.option("--limit", type=WholeNumber(0), default=20, show_default=True, help="Maximum number of rows (0: all).")
+@connects_and_watches
 def history(connection: Connection, workflow_id: int | str, namespace: str, limit: int) -> None:
     """List a workflow's runs, newest first.
 
@@ -171,7 +165,7 @@ def _node_row(node: NodeRun) -> tuple[object, ...]:
         took,
         node.depends_on,
         node.rule if node.depends_on else "",
-        shortened(error),
+        shortened(main_line(error)),
     )
 
 

@@ -16,7 +16,7 @@ _LONGEST_PAUSE_S = 1.0
 # The look at the end of the timeout may take this long, so that a timeout of 0 still returns a result that is there.
 LAST_LOOK_S = 1.0
 
-_NEVER_RUNS = (JobState.CANCELLED, JobState.COMPLETED, JobState.UPSTREAM_FAILED)
+NEVER_RUNS = (JobState.CANCELLED, JobState.COMPLETED, JobState.UPSTREAM_FAILED)
 
 
 class WaitCalls(WorkflowCalls):
@@ -47,11 +47,14 @@ class WaitCalls(WorkflowCalls):
                     waited_s = now_s() - began_s
                     if waited_s >= timeout_s:
                         raise TimeoutError
-                    pause_s = max(_SHORTEST_PAUSE_S, waited_s * _PAUSE_SHARE)
-                    await asyncio.sleep(min(pause_s, _LONGEST_PAUSE_S, timeout_s - waited_s))
+                    await asyncio.sleep(min(pause_after_s(waited_s), timeout_s - waited_s))
         except TimeoutError:
             raise WaitTimeout(f"No result after {timeout_s:g} s: {watch.seen}.") from None
         return result
+
+
+def pause_after_s(waited_s: float) -> float:
+    return min(max(_SHORTEST_PAUSE_S, waited_s * _PAUSE_SHARE), _LONGEST_PAUSE_S)
 
 
 def timeout_seconds(timeout: float | timedelta | None) -> float:
@@ -83,7 +86,7 @@ class _Watch:
             self._job_id = job.id
             self.seen = f"job {job.id} is {job.state}"
             if job.last_execution_id is None:
-                if job.state in _NEVER_RUNS:
+                if job.state in NEVER_RUNS:
                     raise JobFailed(f"{self.seen} and has not run", metadata={"state": job.state})
                 return None
             self._execution_id = job.last_execution_id

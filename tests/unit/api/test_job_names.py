@@ -108,7 +108,7 @@ async def test_upstreams_by_name(sdk: Client) -> None:
     a, b = [(await sdk.create("h", name=name, cron="@daily")).id for name in "ab"]
     first, gathered = await asyncio.gather(*(sdk.create("h", depends_on=["b", a], request_id=key) for key in "rs"))
     (batched,) = await sdk.create_many([JobSpec("h", depends_on=["a", "b"])])
-    await sdk.ensure("ensured", "h", depends_on=["a", "b"])
+    await sdk.ensure_job(JobSpec("h", name="ensured", depends_on=["a", "b"]))
     for job in (first, gathered, await sdk.get(batched), await sdk.get("ensured")):
         assert job.depends_on == (a, b)
     await sdk.update("b", name="former")

@@ -4,7 +4,7 @@ import click
 import pytest
 
 from raftsched.cli.failures import CONFLICT, NOT_FOUND, failure_of
-from raftsched.cli.lifecycle_commands import pause, trigger
+from raftsched.cli.lifecycle_commands import reschedule, trigger
 from raftsched.client import errors
 
 
@@ -34,7 +34,7 @@ def test_who_is_to_repeat_a_command_is_given_the_id_without_which_it_would_be_do
     error.request_id = "k1"
     with click.Context(trigger):
         assert failure_of(error).advice.startswith("repeat it with --request-id k1: it will not be done twice")
-    with click.Context(pause):
+    with click.Context(reschedule):
         assert failure_of(error).advice.startswith("repeat the command: it will not be done twice")
 
 

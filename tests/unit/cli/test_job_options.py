@@ -78,7 +78,7 @@ def test_numbers_that_mean_nothing_are_refused(arguments: tuple[str, ...]) -> No
 
 
 @pytest.mark.parametrize(
-    "arguments", [("job", "create", "x", "--depends-on", "foo"), ("execution", "get", "foo"), ("job", "get", "foo")]
+    "arguments", [("job", "create", "x", "--priority", "foo"), ("execution", "get", "foo"), ("backfill", "get", "foo")]
 )
 def test_what_is_no_number_is_called_that(arguments: tuple[str, ...]) -> None:
     assert "'foo' is not a valid number" in refusal(*arguments)

@@ -107,7 +107,7 @@ async def test_times_of_any_zone_become_utc_and_payloads_keep_their_kind() -> No
         ("labels[a]", JobSpec("h", run_at=NOW, labels={"a": 1})),  # type: ignore[dict-item]
         ("labels", JobSpec("h", run_at=NOW, labels={1: "a"})),  # type: ignore[dict-item]
         ("cron", JobSpec("h", cron=["@daily"])),  # type: ignore[arg-type]
-        ("depends_on[1]", JobSpec("h", depends_on=[1, "x"])),  # type: ignore[list-item]
+        ("depends_on[1]", JobSpec("h", depends_on=["x", 1.5])),  # type: ignore[list-item]
         ("retry.max_attempts", JobSpec("h", run_at=NOW, retry=RetryPolicy(max_attempts=-1))),
         ("retention.max_executions", JobSpec("h", run_at=NOW, retention=Retention(max_executions=-1))),
         ("overlap", JobSpec("h", run_at=NOW, overlap="SOMETIMES")),  # type: ignore[arg-type]
@@ -128,7 +128,7 @@ async def test_what_cannot_be_sent_is_refused_with_its_field(field: str, spec: J
 async def test_a_value_of_another_kind_is_named_with_what_would_be_right() -> None:
     async with Client(["127.0.0.1:1"]) as client:
         for call, field in (
-            (client.get("foo"), "id"),  # type: ignore[arg-type]
+            (client.get(1.5), "id"),  # type: ignore[arg-type]
             (client.cancel_execution(-1), "id"),
             (client.pause(1, note=5), "note"),  # type: ignore[arg-type]
             (client.replay([1, "x"]), "execution_ids[1]"),  # type: ignore[list-item]
