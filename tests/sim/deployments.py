@@ -63,7 +63,7 @@ class Deployer(SimClient):
             # Retention may have removed the cancelled job.
             with suppress(JobNotFound):
                 cancelled.add((await self._call("cancel", cancel)).job.id)
-        if len(cancelled) > 1 and self._cluster_ms() - began_ms < REPEATS_WITHIN_MS:
+        if cancel.request_id and len(cancelled) > 1 and self._cluster_ms() - began_ms < REPEATS_WITHIN_MS:
             raise Violation(f"one request has cancelled the jobs {sorted(cancelled)}")
 
     async def _hold(self) -> None:

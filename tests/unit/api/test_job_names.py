@@ -13,8 +13,8 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Rejected
 from raftsched.store import keys
 from raftsched.v1 import job_pb2
+from tests.unit.api.methods import REQUESTS
 from tests.unit.api.support import Api, refused
-from tests.unit.api.test_malformed_requests import REQUESTS
 
 DAY = timedelta(days=1)
 CHANGES: dict[str, Callable[[Client, datetime], Awaitable[Any]]] = {

@@ -2,27 +2,17 @@
 
 import random
 from collections.abc import AsyncIterator
-from importlib import import_module
-from pkgutil import iter_modules
 from typing import Any
 
 import grpc
 import pytest
 from google.protobuf.message import Message
 
-from raftsched import v1
 from raftsched.api.server import Service
 from raftsched.v1 import worker_pb2, worker_pb2_grpc
+from tests.unit.api.methods import REQUESTS
 from tests.unit.api.support import Api, refused, running_api
 
-FILES = [import_module(f"{v1.__name__}.{one.name}") for one in iter_modules(v1.__path__) if one.name.endswith("_pb2")]
-REQUESTS: dict[str, type[Message]] = {
-    f"/{service.full_name}/{method.name}": getattr(file, method.input_type.name)
-    for file in FILES
-    for service in file.DESCRIPTOR.services_by_name.values()
-    for method in service.methods
-    if not method.server_streaming
-}
 NOT_OUR_FAULT = {
     grpc.StatusCode.OK,
     grpc.StatusCode.INVALID_ARGUMENT,

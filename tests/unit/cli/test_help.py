@@ -2,7 +2,6 @@
 
 import inspect
 import re
-from collections.abc import Iterator
 
 import click
 import pytest
@@ -10,17 +9,9 @@ from click.testing import CliRunner
 
 from raftsched.cli.main import main
 from raftsched.model import errors
+from tests.unit.cli.all_commands import COMMANDS
 
 VAGUE_START = re.compile(r"(?:^|[.:;!?]\s+)(?:what|who|those|which|of|as)\s.{0,40}", re.IGNORECASE)
-
-
-def commands(command: click.Command, path: str = "") -> Iterator[tuple[str, click.Command]]:
-    yield path, command
-    for name, child in getattr(command, "commands", {}).items():
-        yield from commands(child, f"{path} {name}".strip())
-
-
-COMMANDS = dict(commands(main))
 
 
 @pytest.mark.parametrize("path", COMMANDS)

@@ -11,8 +11,8 @@ from click.testing import CliRunner
 from raftsched.cli.main import main
 from raftsched.cli.names import IdOrName
 from raftsched.cli.processes import free_ports
+from tests.unit.cli.all_commands import COMMANDS
 from tests.unit.cli.conftest import CommandLine
-from tests.unit.cli.test_help import COMMANDS
 
 YEARLY = ("job", "create", "named", "--queue", "named", "--every", "365d")
 
