@@ -1,9 +1,10 @@
 """Turns a handler's exception into a report: its text and traceback in at most 4 KiB, and its effect on retries."""
 
 import traceback
-from dataclasses import dataclass
 from datetime import timedelta
-from types import TracebackType
+from functools import lru_cache
+from types import CodeType, TracebackType
+from typing import NamedTuple
 
 from raftsched.client.outcomes import PermanentError, RetryAfter, Snooze, checked_delay
 
@@ -20,10 +21,15 @@ REPLACED_STOP_ITERATION = "coroutine raised StopIteration"
 # A handler's process imports the worker's script under this name.
 _SPAWNED_MAIN = "__mp_main__"
 _OWN_FOLDER = __file__.rpartition("/")[0] + "/"
+# Python may add more than the message to these: a source line, or a suggestion.
+_EMBELLISHED = (SyntaxError, NameError, AttributeError, ImportError)
+_MAX_REMEMBERED = 1_000
+
+# Formatted tracebacks, by each frame's code and instruction. An entry holds its code objects, so their ids stay taken.
+_tracebacks: dict[tuple[int, ...], tuple[str, list[CodeType]]] = {}
 
 
-@dataclass(frozen=True, slots=True)
-class Report:
+class Report(NamedTuple):
     """How a handler ended that did not return. `classes` are the names of its error's class and of those that it
     derives from; with `snooze` it was no failure."""
 
@@ -78,13 +84,20 @@ def _report_of(error: BaseException) -> Report:
         # The cause names the real failure.
         return Report(text, classes=class_names(error.__cause__ or error), retry_after_ms=_ms(error.delay))
     permanent = isinstance(error, PermanentError) or (isinstance(error, PlainFailure) and error.permanent)
-    return Report(text, permanent=permanent, classes=class_names(error))
+    return Report(text, permanent, class_names(error))
 
 
 def class_names(error: BaseException) -> tuple[str, ...]:
     """The error's class and those that it derives from: "module.Class", and "ValueError" for what is built in."""
+    kind: type = type(error)
+    # A metaclass may make its classes unhashable.
+    return _class_names(kind) if type(kind) is type else _class_names.__wrapped__(kind)
+
+
+@lru_cache(maxsize=_MAX_REMEMBERED)
+def _class_names(error_class: type) -> tuple[str, ...]:
     names = []
-    for kind in type(error).__mro__[:-1][:MAX_CLASSES]:
+    for kind in error_class.__mro__[:-1][:MAX_CLASSES]:
         module = "__main__" if kind.__module__ == _SPAWNED_MAIN else kind.__module__
         name = kind.__qualname__ if module == "builtins" else f"{module}.{kind.__qualname__}"
         names.append(name.encode(errors="replace").decode()[:MAX_CLASS_LENGTH])
@@ -105,11 +118,26 @@ def describe(error: BaseException) -> str:
     current: BaseException | None = error
     while current is not None and id(current) not in seen and len(parts) <= _MAX_CAUSES:
         seen.add(id(current))
-        lines = "".join(traceback.format_exception_only(current)).rstrip().removeprefix(f"{_SPAWNED_MAIN}.")
-        frames = "".join(traceback.format_list(_frames(current.__traceback__))).rstrip()
+        lines = _heading(current).rstrip().removeprefix(f"{_SPAWNED_MAIN}.")
+        frames = _frames(current.__traceback__)
         parts.append(f"{lines}\n{frames}" if frames else lines)
         current = _cause(current)
     return cut("\ncaused by: ".join(parts))
+
+
+def _heading(error: BaseException) -> str:
+    """The text of `traceback.format_exception_only`. That function is slow, as it reads the frames of all causes."""
+    try:
+        message = str(error)
+    except Exception:  # noqa: BLE001 - the traceback module has words for a broken __str__
+        message = None
+    if message is None or isinstance(error, _EMBELLISHED) or hasattr(error, "__notes__"):
+        return "".join(traceback.format_exception_only(error))
+    kind = type(error)
+    name = kind.__qualname__
+    if kind.__module__ not in ("builtins", "__main__"):
+        name = f"{kind.__module__}.{name}"
+    return f"{name}: {message}" if message else name
 
 
 def _cause(error: BaseException) -> BaseException | None:
@@ -134,6 +162,18 @@ def cut(text: str) -> str:
     return text.encode(errors="replace")[:MAX_ERROR_BYTES].decode(errors="ignore")
 
 
-def _frames(trace: TracebackType | None) -> list[traceback.FrameSummary]:
-    frames = [frame for frame in traceback.extract_tb(trace) if not frame.filename.startswith(_OWN_FOLDER)]
-    return frames[-_MAX_FRAMES:]
+def _frames(trace: TracebackType | None) -> str:
+    """The user's innermost frames. Formatting them parses their source, so the text is remembered."""
+    places: list[int] = []
+    step = trace
+    while step is not None:
+        places += id(step.tb_frame.f_code), step.tb_lasti
+        step = step.tb_next
+    known = _tracebacks.get(tuple(places))
+    if known is None:
+        if len(_tracebacks) >= _MAX_REMEMBERED:
+            _tracebacks.clear()
+        frames = [frame for frame in traceback.extract_tb(trace) if not frame.filename.startswith(_OWN_FOLDER)]
+        text = "".join(traceback.format_list(frames[-_MAX_FRAMES:])).rstrip()
+        known = _tracebacks[tuple(places)] = text, [frame.f_code for frame, _ in traceback.walk_tb(trace)]
+    return known[0]

@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Sequence
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import ProtocolViolation
 from raftsched.model.limits import (
     BACKOFF_MAX_MS,
@@ -11,6 +12,7 @@ from raftsched.model.limits import (
     ERROR_MAX_BYTES,
     RESULT_MAX_BYTES,
 )
+from raftsched.store import similar_texts
 from raftsched.store.keys import ID_BYTES, pack_ids
 from raftsched.v1 import worker_pb2
 
@@ -20,6 +22,8 @@ MAX_HELD_TOKENS = 100_000
 # Executions that one command settles. A failure writes several rows.
 COMPLETED_AT_ONCE = 2_000
 FAILED_AT_ONCE = 1_000
+# Each block of failures rewrites its lease, whereas single failures do that together.
+MAX_FAILED_BLOCKS = 50
 # All results of a message go through the log in one piece.
 MAX_RESULT_BYTES = 8 * 1024 * 1024
 RESULT_TOO_LARGE = "raftsched.ResultTooLarge"
@@ -94,6 +98,45 @@ def _without_too_large(completed: worker_pb2.Completed, too_large: worker_pb2.Fa
                 permanent=True,
             )
     return fitting
+
+
+def fail_commands(fail: worker_pb2.Fail, level: int) -> list[tuple[command_pb2.Command, int]]:
+    """The commands, each with its number of operations. Raises ProtocolViolation."""
+    count = _check_items(len(fail.failures), "fail.failures")
+    if level >= levels.LEVEL_2:
+        parts = [fail.failures[first : first + FAILED_AT_ONCE] for first in range(0, count, FAILED_AT_ONCE)]
+        commands = [(command, len(part)) for part in parts if (command := _in_blocks(part)) is not None]
+        if commands and len(commands) == len(parts):
+            return commands
+    return in_parts(*fail_command(fail))
+
+
+def _in_blocks(failures: Sequence[worker_pb2.Failure]) -> command_pb2.Command | None:
+    """A Fail in which similar failures form blocks. None leaves unusual and invalid messages to `fail_command`."""
+    kinds: dict[tuple[object, ...], dict[int, worker_pb2.Failure]] = {}
+    for one in failures:
+        kind = one.token, one.permanent, one.retry_after_ms, one.snooze, one.error_class, *one.error_bases[:]
+        kinds.setdefault(kind, {})[one.execution_id] = one
+    if len(kinds) > MAX_FAILED_BLOCKS or len(set().union(*kinds.values())) < len(failures):
+        return None
+    command = command_pb2.Command()
+    for by_id in kinds.values():
+        executions = sorted(by_id)
+        alike = [by_id[execution] for execution in executions]
+        first, started_ms, ended_ms = alike[0], [one.started_ms for one in alike], [one.ended_ms for one in alike]
+        if first.snooze or min(started_ms + ended_ms) < 0 or not 0 <= first.retry_after_ms <= BACKOFF_MAX_MS:
+            return None
+        command.fail.blocks.add(
+            token=first.token,
+            executions=pack_ids(executions),
+            started_ms=pack_ids(started_ms),
+            ended_ms=pack_ids(ended_ms),
+            errors=similar_texts.pack([one.error.encode()[:ERROR_MAX_BYTES].decode(errors="ignore") for one in alike]),
+            permanent=first.permanent,
+            error_classes=_error_classes(first),
+            retry_after_ms=first.retry_after_ms,
+        )
+    return command
 
 
 def fail_command(fail: worker_pb2.Fail) -> tuple[command_pb2.Command, int]:

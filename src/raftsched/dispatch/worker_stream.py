@@ -8,14 +8,14 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
+from raftsched.dispatch.failure_log import FailureLog
 from raftsched.dispatch.lease_encoding import lease_batch
 from raftsched.dispatch.lease_pace import LeasePace
 from raftsched.dispatch.lease_pump import LeasePump
 from raftsched.dispatch.worker_hub import WorkerHub, cancel_message
 from raftsched.dispatch.worker_messages import (
     ack_commands,
-    fail_command,
-    in_parts,
+    fail_commands,
     release_command,
     renew_command,
     started_command,
@@ -67,6 +67,9 @@ class StreamCore(Protocol):
     @property
     def lease_pump(self) -> LeasePump: ...
 
+    @property
+    def level(self) -> int: ...
+
     def submit_nowait(
         self, command: command_pb2.Command, ops: int, on_result: Callable[[Result], None], timeout_s: float
     ) -> None:
@@ -115,6 +118,7 @@ class WorkerStream:
         # Used on the core thread. None for a worker that sends no receipts.
         self._pace: LeasePace | None = None
         self._now_s = asyncio.get_running_loop().time
+        self._failure_log = FailureLog()
         self.worker = ""
 
     def has_carried(self, token: int) -> bool:
@@ -183,6 +187,7 @@ class WorkerStream:
 
     def closed(self) -> None:
         """The stream is gone. Its leases stay with the session."""
+        self._failure_log.end_period()
         if self.session:
             self._hub.remove(self)
             self._core.post(lambda: self._core.lease_pump.close(self._id))
@@ -205,8 +210,8 @@ class WorkerStream:
             change = self._withdraw if message.credit.withdraw else self._credit
             change(message.credit.total)
         elif kind == "fail":
-            self._settle(in_parts(*fail_command(message.fail)), message.fail.sequence)
-            self._log_failures(message.fail)
+            self._settle(fail_commands(message.fail, self._core.level), message.fail.sequence)
+            self._failure_log.add(self.session, self.worker, message.fail.failures)
         elif kind == "heartbeat":
             self._heartbeat(message.heartbeat)
         elif kind == "started":
@@ -362,20 +367,6 @@ class WorkerStream:
             extra={"session": self.session, "worker": self.worker, "token": token, "executions": list(executions)}
             | more,
         )
-
-    def _log_failures(self, fail: worker_pb2.Fail) -> None:
-        for failure in fail.failures:
-            execution_log.info(
-                "attempt put off" if failure.snooze else "attempt failed",
-                extra={
-                    "session": self.session,
-                    "worker": self.worker,
-                    "token": failure.token,
-                    "execution": failure.execution_id,
-                    "permanent": failure.permanent,
-                    "error": failure.error.partition("\n")[0][:200],
-                },
-            )
 
     def _on_leased(self, leased: Leased) -> None:
         """On the core thread: a block for this stream."""

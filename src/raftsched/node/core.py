@@ -106,6 +106,10 @@ class Core:
         return self._engine.machine
 
     @property
+    def level(self) -> int:
+        return self.machine.level
+
+    @property
     def lease_pump(self) -> LeasePump:
         return self._engine.lease_pump
 

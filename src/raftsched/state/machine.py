@@ -42,6 +42,7 @@ from raftsched.state.commands.create import apply_create_jobs
 from raftsched.state.commands.create_each import apply_create_each
 from raftsched.state.commands.dead_letters import apply_discard_dead_letters, apply_replay_dead_letters
 from raftsched.state.commands.delete import apply_delete_job
+from raftsched.state.commands.fail import apply_fail
 from raftsched.state.commands.fire import apply_fire
 from raftsched.state.commands.leadership import apply_assign_shards, apply_leader_started, apply_membership
 from raftsched.state.commands.lease import apply_lease, leasable_from_ms
@@ -55,7 +56,7 @@ from raftsched.state.commands.rewind.sweep import begin_rewind
 from raftsched.state.commands.schedules import apply_extend_ticks
 from raftsched.state.commands.sessions import apply_close_session, apply_open_session, apply_renew
 from raftsched.state.commands.set_level import apply_set_level
-from raftsched.state.commands.settle import apply_ack, apply_fail, apply_release, apply_started
+from raftsched.state.commands.settle import apply_ack, apply_release, apply_started
 from raftsched.state.commands.trigger import apply_trigger_job
 from raftsched.state.commands.update import apply_reschedule_job, apply_update_job
 from raftsched.state.commands.verify import apply_verify

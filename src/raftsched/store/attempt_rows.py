@@ -8,6 +8,14 @@ from raftsched.store.rows import TEXT_LENGTH, pack_text
 # attempts: (execution, token) -> number u16, outcome u8 (raftsched.v1.AttemptOutcome), leased_ms u64, started_ms u64,
 #   ended_ms u64, then worker and error's class, each: u16 length, utf-8; then error utf-8
 ATTEMPT = struct.Struct(">HBQQQ")
+# An execution shows only its newest attempts.
+MAX_ATTEMPTS = 10
+# The execution's row has more of the newest error.
+ERROR_MAX_BYTES = 1_024
+
+
+def cut_error(error: str) -> str:
+    return error.encode()[:ERROR_MAX_BYTES].decode(errors="ignore")
 
 
 @dataclass(frozen=True, slots=True)

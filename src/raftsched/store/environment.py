@@ -101,6 +101,7 @@ class Tables:
     bulk_actions: lmdb._Database
     execution_index: lmdb._Database
     queue_pauses: lmdb._Database
+    shared_attempts: lmdb._Database
     feed: lmdb._Database
     alerts: lmdb._Database
 

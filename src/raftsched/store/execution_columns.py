@@ -17,6 +17,7 @@ from raftsched.model.errors import StoreCorrupt
 from raftsched.model.sums import sums
 from raftsched.store import keys, rows
 from raftsched.store.id_runs import column_of
+from raftsched.store.similar_texts import Texts
 
 # Executions whose ids differ in the last bits only are stored under one key.
 CHUNK_BITS = 6
@@ -47,6 +48,10 @@ TOKEN = slice(22, 30)
 LEASED_MS = slice(30, 38)
 LEASE_AND_STATUS = slice(14, 39)
 _STATUS_AT = 38
+# In an extra.
+_CHANGED_MS = slice(0, 8)
+_FIRST_BEGAN_MS = slice(16, 24)
+_ERRORS_AT = rows.EXECUTION_EXTRA.size
 NO_TIMES = bytes(TIMES_BYTES)
 _PREVIOUS_AT = JOB_BYTES
 _HEAD_AT = _PREVIOUS_AT + PREVIOUS_BYTES
@@ -57,14 +62,16 @@ assert _TIMES_AT + TIMES_BYTES == rows.EXECUTION_BYTES
 # Place of the first in its chunk, count, flags; then the pieces, the state before the others.
 _HEADER = struct.Struct(">BBB")
 _PREVIOUS_EACH, _HEAD_EACH, _TIMES_EACH = 1, 2, 4
+# With this flag the length of an extra follows the pieces, and then the extra.
+_HAS_EXTRA = 8
 
 
 @dataclass(slots=True)
 class Segment:
     """`count` executions from the id `first` on, all in one state. Never changed: what is other is another one.
 
-    `jobs` has a value for each. `previous`, `heads` and `times` have one for each, or one for all. Only a segment of
-    one execution has an `extra`: what its row holds beyond the fixed part.
+    `jobs` has a value for each. `previous`, `heads` and `times` have one for each, or one for all. The `extra` is the
+    rows' tail: numbers that all share, then the errors (similar_texts.py). At level 1 only single executions have one.
     """
 
     first: int
@@ -85,6 +92,12 @@ class Segment:
         """The row of each."""
         if self.count == 1:
             return [self.jobs + self.previous + self.heads + self.state + self.times + self.extra]
+        if not self.extra:
+            return self._fixed_rows()
+        shared, errors = self.extra[:_ERRORS_AT], Texts(self.extra[_ERRORS_AT:])
+        return [row + shared + errors.text(at) for at, row in enumerate(self._fixed_rows())]
+
+    def _fixed_rows(self) -> list[bytes]:
         previous, heads, times = self._each(self.previous, 8), self._each(self.heads, 16), self._each(self.times, 16)
         state = self.state
         if isinstance(previous, bytes) and isinstance(heads, bytes) and isinstance(times, bytes):
@@ -119,7 +132,7 @@ class Segment:
             heads if len(heads) == HEAD_BYTES else _cut(heads, HEAD_BYTES, start, stop),
             self.state,
             times if len(times) == TIMES_BYTES else _cut(times, TIMES_BYTES, start, stop),
-            self.extra,
+            self.extra and self.extra[:_ERRORS_AT] + Texts(self.extra[_ERRORS_AT:]).part(start, stop),
         )
 
     def with_state(self, state: bytes, times: bytes) -> "Segment":
@@ -151,6 +164,14 @@ class Segment:
     def suspicion(self) -> int:
         return self.state[_SUSPICION_AT]
 
+    @property
+    def changed_ms(self) -> int:
+        return int.from_bytes(self.extra[_CHANGED_MS])
+
+    @property
+    def first_began_ms(self) -> int:
+        return int.from_bytes(self.extra[_FIRST_BEGAN_MS])
+
     def span_ms(self, ended_by_ms: int = 0) -> tuple[int, int]:
         """Bounds on the latest time that each of these executions has recorded. `ended_by_ms` bounds their runs."""
         earliest_ms = int.from_bytes(max(self.state[FIRED_MS], self.state[LEASED_MS]))
@@ -173,6 +194,17 @@ class Segment:
     def with_status(self, status: bytes, times: bytes) -> "Segment":
         """As with_state, where only the status is another."""
         return self.with_state(self.state[:_STATUS_AT] + status, times)
+
+    def failed(self, status: bytes, times: bytes, extra: bytes, *, clears_suspicion: bool) -> "Segment":
+        """The executions with one more failure."""
+        counts = struct.pack(">HB", self.failures + 1, 0 if clears_suspicion else self.suspicion)
+        state = self.state[: _FAILURES.start] + counts + self.state[_SUSPICION_AT + 1 : _STATUS_AT] + status
+        times = _shortest(times, TIMES_BYTES)
+        return Segment(self.first, self.count, self.jobs, self.previous, self.heads, state, times, extra)
+
+    def after_backoff(self, status: bytes) -> "Segment":
+        state, extra = self.state[:_STATUS_AT] + status, keys.pack_id(0) + self.extra[_CHANGED_MS.stop :]
+        return Segment(self.first, self.count, self.jobs, self.previous, self.heads, state, self.times, extra)
 
     def given_back(self, status: bytes) -> "Segment":
         """As with_status, of what a worker has not begun: where no attempt was before this one, there was none."""
@@ -385,16 +417,19 @@ def payload_sizes(segments: Iterable[Segment]) -> Sequence[int]:
 
 
 def pack(segments: Iterable[Segment]) -> bytes:
-    """The value of a chunk: its segments in order of id, none of which has an extra."""
+    """The value of a chunk: its segments in order of id."""
     parts: list[bytes] = []
     for one in segments:
         flags = (
             (len(one.previous) > PREVIOUS_BYTES) * _PREVIOUS_EACH
             | (len(one.heads) > HEAD_BYTES) * _HEAD_EACH
             | (len(one.times) > TIMES_BYTES) * _TIMES_EACH
+            | (_HAS_EXTRA if one.extra else 0)
         )
         header = _HEADER.pack(one.first & (CHUNK - 1), one.count, flags)
         parts += (header, one.state, one.jobs, one.previous, one.heads, one.times)
+        if one.extra:
+            parts += (keys.pack_small_id(len(one.extra)), one.extra)
     return b"".join(parts)
 
 
@@ -412,7 +447,10 @@ def unpack(chunk: int, value: bytes) -> list[Segment]:
         previous_at = jobs_at + JOB_BYTES * count
         heads_at = previous_at + PREVIOUS_BYTES * (count if flags & _PREVIOUS_EACH else 1)
         times_at = heads_at + HEAD_BYTES * (count if flags & _HEAD_EACH else 1)
-        end = times_at + TIMES_BYTES * (count if flags & _TIMES_EACH else 1)
+        end = extra_at = times_end = times_at + TIMES_BYTES * (count if flags & _TIMES_EACH else 1)
+        if flags & _HAS_EXTRA:
+            extra_at += keys.SMALL_ID_BYTES
+            end = extra_at + int.from_bytes(value[times_end:extra_at])
         found.append(
             Segment(
                 first_id + place,
@@ -421,7 +459,8 @@ def unpack(chunk: int, value: bytes) -> list[Segment]:
                 value[previous_at:heads_at],
                 value[heads_at:times_at],
                 value[state_at:jobs_at],
-                value[times_at:end],
+                value[times_at:times_end],
+                value[extra_at:end],
             )
         )
     if end != len(value):

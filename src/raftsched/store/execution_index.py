@@ -116,8 +116,8 @@ def _alike(segments: Iterable[Segment], *, any_times: bool) -> Iterable[list[Seg
     """Groups segments that have the same summary."""
     groups: dict[tuple[bytes, bytes, bytes], list[Segment]] = {}
     for one in segments:
-        times = b"" if any_times and not one.extra else one.times
-        groups.setdefault((one.state, times, one.extra), []).append(one)
+        tail = one.extra[: rows.EXECUTION_EXTRA.size]
+        groups.setdefault((one.state, b"" if any_times else one.times, tail), []).append(one)
     return groups.values()
 
 
@@ -126,6 +126,8 @@ def _summary(one: Segment, ended_by_ms: int) -> tuple[int, tuple[int, int]]:
     status = one.status
     if not one.extra:
         return 0 if status == _SUCCEEDED else status, one.span_ms(ended_by_ms)
+    if status != _DEAD_LETTER:
+        return status, one.span_ms(ended_by_ms)
     (execution_row,) = one.rows()
     time_ms = change_ms(execution_row)
     return SETTLED if is_settled(execution_row) else status, (time_ms, time_ms)

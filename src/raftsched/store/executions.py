@@ -23,9 +23,11 @@ from raftsched.store.environment import Reader, Tables, level_of
 from raftsched.store.execution_columns import CHUNK_BITS, Segment
 from raftsched.store.writer import Writer
 
-# Fewer neighbours in one state are rows of their own, as is whatever has an extra.
+# Fewer neighbours in one state are rows of their own.
 FEWEST_IN_COLUMNS = 8
-# Decoded chunks that the writing thread keeps, some 10 MB at most. When there are more, all are forgotten.
+# So are neighbours whose errors differ much: a change to one execution copies its whole chunk.
+EXTRA_BYTES_EACH = 256
+# Decoded chunks that the writing thread keeps, some 40 MB at most. When there are more, all are forgotten.
 CACHED_CHUNKS = 2_048
 
 # (first id, how many)
@@ -248,7 +250,7 @@ class Executions(ExecutionReader):
                 gaps += cut
             together = self._cached[chunk] = []
             for one in left:
-                (together if one.count >= FEWEST_IN_COLUMNS and not one.extra else alone).append(one)
+                (together if is_kept_in_columns(one) else alone).append(one)
             if together:
                 put[keys.pack_id(chunk)] = columns.pack(together)
             elif old:
@@ -269,6 +271,10 @@ class Executions(ExecutionReader):
             self._writer.delete_many(self._rows, gone)
         if numbers:
             self._writer.put_many(self._rows, numbers, columns.rows_of(alone))
+
+
+def is_kept_in_columns(one: Segment) -> bool:
+    return one.count >= FEWEST_IN_COLUMNS and len(one.extra) <= EXTRA_BYTES_EACH * one.count
 
 
 def adjoining(ranges: Iterable[Range]) -> list[Range]:

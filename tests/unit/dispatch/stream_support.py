@@ -30,6 +30,7 @@ class LoopOnlyCore:
         self.lease_pump = LeasePump(machine=self.views, submit=self.pump_submitted, clock=ManualClock())
         self.submitted = Submitted()
         self.sessions = {7}
+        self.level = 1
 
     def submit_nowait(
         self, command: command_pb2.Command, ops: int, on_result: Callable[[Result], None], timeout_s: float

@@ -8,9 +8,11 @@ import sys
 import traceback
 from collections.abc import Iterator
 from contextvars import ContextVar
+from functools import partial
 
 from raftsched.client.context import Context, log_fields
 from raftsched.client.failures import PlainFailure, Report, users_traceback
+from raftsched.client.worker.log_repeats import Repeats
 
 # Failures are logged in the name of the module that runs handlers.
 logger = logging.getLogger("raftsched.client.worker.runners")
@@ -44,8 +46,29 @@ def name_executions_in_logs() -> None:
             handler.addFilter(add_execution_fields)
 
 
-def log_failure(context: Context, error: BaseException, report: Report) -> None:
-    """Logs how a handler ended that did not return."""
+class FailureLog:
+    """Logs the handlers that did not return. Above DEBUG, repeats of a handler and error class are summed up."""
+
+    def __init__(self) -> None:
+        self._failures = Repeats(partial(_sum_up, logging.WARNING, "failures"))
+        self._snoozes = Repeats(partial(_sum_up, logging.INFO, "snoozes"))
+
+    def add(self, handler: str, context: Context, error: BaseException, report: Report) -> None:
+        repeats = self._snoozes if report.snooze else self._failures
+        kind = f"{handler} with {report.classes[0]}" if report.classes else handler
+        if logger.isEnabledFor(logging.DEBUG) or repeats.admits(kind, report.error):
+            _log_failure(context, error, report)
+
+    def close(self) -> None:
+        self._failures.end_period()
+        self._snoozes.end_period()
+
+
+def _sum_up(level: int, events: str, kind: str, count: int, last: str) -> None:
+    logger.log(level, "%d more %s of %s; the last: %s", count, events, kind, last, extra={"count": count})
+
+
+def _log_failure(context: Context, error: BaseException, report: Report) -> None:
     fields = log_fields(*context.location)
     if report.snooze:
         logger.info("handler put its execution off: %s", report.error, extra=fields)

@@ -3,9 +3,10 @@
 import asyncio
 import logging
 import time
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import lru_cache
 from itertools import islice
 from typing import Protocol
 
@@ -91,7 +92,8 @@ class Outbox:
         self._dirty: list[HeldBlock] = []
         self._result_bytes = 0
         self._error_bytes = 0
-        self._failures: list[tuple[HeldBlock, worker_pb2.Failure]] = []
+        # The block, execution id, start, end and report of each.
+        self._failures: list[tuple[HeldBlock, int, int, int, Report]] = []
         self._sent: dict[int, _Sent] = {}
         # Messages that wait for a stream, or for room in the window.
         self._waiting: deque[_Sent] = deque()
@@ -133,19 +135,7 @@ class Outbox:
 
     def failed(self, block: HeldBlock, execution_id: int, started_ms: int, ended_ms: int, report: Report) -> None:
         """The handler failed, or has put the execution off."""
-        failure = worker_pb2.Failure(
-            token=block.token,
-            execution_id=execution_id,
-            started_ms=started_ms,
-            ended_ms=ended_ms,
-            error=report.error,
-            permanent=report.permanent,
-            error_class=report.classes[0] if report.classes else "",
-            error_bases=report.classes[1:],
-            retry_after_ms=report.retry_after_ms,
-            snooze=report.snooze,
-        )
-        self._failures.append((block, failure))
+        self._failures.append((block, execution_id, started_ms, ended_ms, report))
         self._error_bytes += len(report.error)
         self.pending += 1
         if self._timer is None:
@@ -264,13 +254,24 @@ class Outbox:
 
     def _take_failures(self) -> _Sent:
         message = worker_pb2.WorkerMessage()
-        message.fail.failures.extend(failure for _, failure in self._failures)
-        blocks = [(block, 1) for block, _ in self._failures]
+        add, snoozed = message.fail.failures.add, 0
+        for block, execution_id, started_ms, ended_ms, report in self._failures:
+            failure = add(
+                token=block.token,
+                execution_id=execution_id,
+                started_ms=started_ms,
+                ended_ms=ended_ms,
+                error=report.error,
+            )
+            failure.MergeFromString(
+                _kind_fields(report.classes, report.permanent, report.retry_after_ms, report.snooze)
+            )
+            snoozed += report.snooze
+        blocks = Counter([failed[0] for failed in self._failures])
         self._failures.clear()
-        snoozed = sum(failure.snooze for failure in message.fail.failures)
         self.counts.snoozed += snoozed
-        self.counts.failed += len(blocks) - snoozed
-        return _Sent(message, blocks, len(blocks), self._error_bytes)
+        self.counts.failed += blocks.total() - snoozed
+        return _Sent(message, list(blocks.items()), blocks.total(), self._error_bytes)
 
     def _send_new(self, sent: _Sent) -> None:
         self.unconfirmed += sent.executions
@@ -329,3 +330,15 @@ class Outbox:
     def _retry_later(self, sequence: int) -> None:
         """The node has no quorum to ask: elsewhere there may be one, but not at once."""
         asyncio.get_running_loop().call_later(_RETRY_AFTER_S, self._repeat, [sequence])
+
+
+@lru_cache(maxsize=256)
+def _kind_fields(classes: tuple[str, ...], permanent: bool, retry_after_ms: int, snooze: bool) -> bytes:
+    """The fields that similar failures share, serialized: merging them is faster than setting them."""
+    return worker_pb2.Failure(
+        permanent=permanent,
+        error_class=classes[0] if classes else "",
+        error_bases=classes[1:],
+        retry_after_ms=retry_after_ms,
+        snooze=snooze,
+    ).SerializeToString()

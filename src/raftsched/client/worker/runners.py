@@ -21,7 +21,7 @@ from raftsched.client.failures import RUN_TIMEOUT_CLASS, PlainFailure, Report, a
 from raftsched.client.results import encode_result
 from raftsched.client.worker.handlers import Handler, Mode
 from raftsched.client.worker.leases import HeldBlock, Released
-from raftsched.client.worker.logs import current_execution, log_failure
+from raftsched.client.worker.logs import FailureLog, current_execution
 from raftsched.client.worker.processes import HandlerProcesses
 from raftsched.client.worker.threads import DaemonThreads
 
@@ -108,6 +108,7 @@ class RunnerPool:
         self._concurrency = concurrency
         self._watcher = watcher
         self._closing = False
+        self._failure_log = FailureLog()
         self._threads = DaemonThreads(concurrency, "raftsched-handler")
         self._processes = HandlerProcesses(processes, self._threads)
         self._waiting: deque[HeldBlock] = deque()
@@ -250,6 +251,7 @@ class RunnerPool:
             for task in late:
                 task.cancel()
         self._threads.close()
+        self._failure_log.close()
 
     def _stop(self, runner: _Runner, context: Context, reason: StopReason) -> bool:
         if context.stop_reason is not None and (
@@ -413,7 +415,7 @@ class RunnerPool:
         report = report_of(error)
         # Before the log, which may raise: filters and the error's text are the user's.
         block.outbox.failed(block, block.ids[index], context.started_ms, ended_ms, report)
-        log_failure(context, error, report)
+        self._failure_log.add(block.kind(index).handler, context, error, report)
 
     def _look(self) -> None:
         """Finds handlers that have run for long: to report them, and to end those whose time is up."""

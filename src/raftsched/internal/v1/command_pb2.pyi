@@ -679,10 +679,32 @@ class CompletedBlock(_message.Message):
     def __init__(self, token: _Optional[int] = ..., executions: _Optional[bytes] = ..., started_ms: _Optional[bytes] = ..., ended_ms: _Optional[bytes] = ..., results: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class Fail(_message.Message):
-    __slots__ = ("failures",)
+    __slots__ = ("failures", "blocks")
     FAILURES_FIELD_NUMBER: _ClassVar[int]
+    BLOCKS_FIELD_NUMBER: _ClassVar[int]
     failures: _containers.RepeatedCompositeFieldContainer[FailedExecution]
-    def __init__(self, failures: _Optional[_Iterable[_Union[FailedExecution, _Mapping]]] = ...) -> None: ...
+    blocks: _containers.RepeatedCompositeFieldContainer[FailedBlock]
+    def __init__(self, failures: _Optional[_Iterable[_Union[FailedExecution, _Mapping]]] = ..., blocks: _Optional[_Iterable[_Union[FailedBlock, _Mapping]]] = ...) -> None: ...
+
+class FailedBlock(_message.Message):
+    __slots__ = ("token", "executions", "started_ms", "ended_ms", "errors", "permanent", "error_classes", "retry_after_ms")
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    EXECUTIONS_FIELD_NUMBER: _ClassVar[int]
+    STARTED_MS_FIELD_NUMBER: _ClassVar[int]
+    ENDED_MS_FIELD_NUMBER: _ClassVar[int]
+    ERRORS_FIELD_NUMBER: _ClassVar[int]
+    PERMANENT_FIELD_NUMBER: _ClassVar[int]
+    ERROR_CLASSES_FIELD_NUMBER: _ClassVar[int]
+    RETRY_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
+    token: int
+    executions: bytes
+    started_ms: bytes
+    ended_ms: bytes
+    errors: bytes
+    permanent: bool
+    error_classes: _containers.RepeatedScalarFieldContainer[str]
+    retry_after_ms: int
+    def __init__(self, token: _Optional[int] = ..., executions: _Optional[bytes] = ..., started_ms: _Optional[bytes] = ..., ended_ms: _Optional[bytes] = ..., errors: _Optional[bytes] = ..., permanent: _Optional[bool] = ..., error_classes: _Optional[_Iterable[str]] = ..., retry_after_ms: _Optional[int] = ...) -> None: ...
 
 class FailedExecution(_message.Message):
     __slots__ = ("token", "execution", "started_ms", "ended_ms", "error", "permanent", "error_classes", "retry_after_ms", "snooze")

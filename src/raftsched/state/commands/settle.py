@@ -1,27 +1,24 @@
-"""What a worker says of what it holds: Started, Ack, Fail and Release. Anything under a token that is over is stale."""
+"""Started, Ack and Release: a worker's reports on its leases. A report under a token that is over is stale."""
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Sequence
 from itertools import accumulate, pairwise
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels, limits
+from raftsched.model import limits
 from raftsched.model.errors import InvalidField
-from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, check_column, check_time, check_time_column
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.results import Settled
 from raftsched.state.rules import (
     endings,
-    failures,
     lease_blocks,
-    missing_handlers,
     run_times,
     start_deadline,
     tallies,
 )
-from raftsched.state.rules.lifecycle import FAIL, RELEASE, START, SUCCEED
+from raftsched.state.rules.lifecycle import RELEASE, START, SUCCEED
 from raftsched.state.rules.revoke import end_as_revoked
 from raftsched.store import execution_columns as columns
 from raftsched.store import keys, rows
@@ -50,7 +47,7 @@ def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Settled:
         check_time_column(block.ended_ms, f"{field}.ended_ms", count)
         if block.results:
             _check_results(block.results, f"{field}.results", count)
-    _check_total(sum(len(block.executions) for block in command.blocks) // keys.ID_BYTES)
+    check_total(sum(len(block.executions) for block in command.blocks) // keys.ID_BYTES)
     stale: list[int] = []
     for block in command.blocks:
         places = _Places(block.executions)
@@ -137,77 +134,6 @@ def _without_unwanted(context: ApplyContext, held: Sequence[Segment]) -> list[Se
     return context.executions.segments(columns.runs(keys.unpack_ids(b"".join(kept))))
 
 
-def apply_fail(context: ApplyContext, command: command_pb2.Fail) -> Settled:
-    """Raises InvalidField, having written nothing."""
-    _check_total(len(command.failures))
-    for place, failure in enumerate(command.failures):
-        check_time(failure.started_ms, f"failures[{place}].started_ms")
-        check_time(failure.ended_ms, f"failures[{place}].ended_ms")
-        _check_failure(failure, f"failures[{place}]")
-    asked = [keys.pack_id(failure.execution) for failure in command.failures]
-    found = dict(context.executions.get_many(asked))
-    # By lease block, so that each is rewritten once.
-    accepted: dict[bytes, dict[bytes, command_pb2.FailedExecution]] = {}
-    stale: list[int] = []
-    for execution_key, failure in zip(asked, command.failures, strict=True):
-        execution_row = found.get(execution_key)
-        if execution_row is None or execution_row[rows.EXECUTION_TOKEN] != keys.pack_id(failure.token):
-            stale.append(failure.execution)
-        elif execution_row[_STATUS] in FAIL:
-            accepted.setdefault(execution_row[rows.EXECUTION_LEASE], {}).setdefault(execution_key, failure)
-        elif not failures.failed_already(execution_row):
-            stale.append(failure.execution)
-    for lease, of_block in accepted.items():
-        for execution_key in _release_refused(context, lease, of_block, found):
-            del of_block[execution_key]
-        if of_block:
-            lease_blocks.remove(context, lease, b"".join(of_block))
-        for execution_key, failure in of_block.items():
-            leased_ms = rows.number_at(found[execution_key], rows.EXECUTION_LEASED_MS)
-            ended = failures.Failure(
-                *run_times.bounded(context, leased_ms, failure.started_ms, failure.ended_ms),
-                failure.error.encode()[: limits.ERROR_MAX_BYTES].decode(errors="ignore"),
-                permanent=failure.permanent,
-                classes=failure.error_classes,
-                retry_after_ms=failure.retry_after_ms,
-            )
-            end = failures.snooze if failure.snooze else failures.fail
-            end(context, execution_key, found[execution_key], ended)
-    tallies.stale(context, stale)
-    return Settled(stale)
-
-
-def _release_refused(
-    context: ApplyContext, lease: bytes, failed: dict[bytes, command_pb2.FailedExecution], found: dict[bytes, bytes]
-) -> list[bytes]:
-    """Takes back, unrun, the executions that a worker of 0.1.0 failed for want of a handler. Returns their keys."""
-    refused = [
-        execution_key
-        for execution_key, failure in failed.items()
-        if HANDLER_MISSING_CLASS in failure.error_classes and found[execution_key][_STATUS] in RELEASE
-    ]
-    if not refused or context.level < levels.LEVEL_2:
-        return []
-    session, token = keys.unpack_pair(lease)
-    profiles = (context.catalog.profile(found[execution_key][rows.EXECUTION_PROFILE]) for execution_key in refused)
-    if not missing_handlers.remember(context, session, (profile.message.handler for profile in profiles)):
-        return []
-    block = command_pb2.LeasedBlock(token=token, executions=b"".join(refused))
-    apply_release(context, command_pb2.Release(blocks=[block]))
-    return refused
-
-
-def _check_failure(failure: command_pb2.FailedExecution, field: str) -> None:
-    if not 0 <= failure.retry_after_ms <= limits.BACKOFF_MAX_MS:
-        raise InvalidField("is out of range", field=f"{field}.retry_after_ms")
-    if failure.snooze and (failure.permanent or not failure.retry_after_ms):
-        raise InvalidField("goes with retry_after_ms, and not with permanent", field=f"{field}.snooze")
-    if len(failure.error_classes) > limits.ERROR_CLASSES_MAX_COUNT or any(
-        len(name) > limits.ERROR_CLASS_MAX_LENGTH for name in failure.error_classes
-    ):
-        raise InvalidField("holds too many names, or one that is too long", field=f"{field}.error_classes")
-
-
 def make_ready(context: ApplyContext, segments: Sequence[Segment]) -> None:
     """Puts executions of one block that have become PENDING into their ready queue."""
     lanes: dict[bytes, list[int]] = {}
@@ -225,7 +151,7 @@ def _check_blocks(blocks: Iterable[command_pb2.LeasedBlock]) -> None:
     for number, block in enumerate(blocks):
         check_column(block.executions, f"blocks[{number}].executions")
         total += len(block.executions) // keys.ID_BYTES
-    _check_total(total)
+    check_total(total)
 
 
 def _check_results(results: Sequence[bytes], field: str, count: int) -> None:
@@ -246,7 +172,7 @@ def _keep_results(context: ApplyContext, execution_keys: Sequence[bytes], result
         context.writer.put_many(context.tables.results, [key for key, _ in kept], [value for _, value in kept])
 
 
-def _check_total(total: int) -> None:
+def check_total(total: int) -> None:
     if total > MAX_EXECUTIONS:
         raise InvalidField(f"names {total} executions; at most {MAX_EXECUTIONS} fit in a command", field="blocks")
 

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from itertools import islice
 
-from raftsched.store import keys, rows
+from raftsched.store import keys, rows, shared_attempts
 from raftsched.store.environment import View
 
 
@@ -47,7 +47,7 @@ def kept(view: View) -> Kept:
     tables = view.tables
     return Kept(
         skipped_ranges=view.entries(tables.skipped),
-        attempts=view.entries(tables.attempts),
+        attempts=view.entries(tables.attempts) + shared_attempts.count(view),
         # Each key has two rows, the second for the time when it goes.
         request_ids=view.entries(tables.idempotency) // 2,
         dedup_keys=view.entries(tables.dedup) // 2,

@@ -9,7 +9,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.failures import failure_of
 from raftsched.state.queries.jobs import get_profile
 from raftsched.state.queries.pages import Page
-from raftsched.store import attempt_rows, keys, rows
+from raftsched.store import attempt_rows, keys, rows, shared_attempts
 from raftsched.store.environment import View
 from raftsched.store.execution_index import change_ms
 from raftsched.store.executions import ExecutionReader
@@ -52,15 +52,9 @@ def get_execution(view: View, execution: int) -> ExecutionRecord | None:
 
 def attempts_of(view: View, record: ExecutionRecord) -> list[attempt_rows.AttemptRow]:
     """The newest attempts of an execution, oldest first; the one that is under way or has succeeded is the last."""
-    execution_key, row = keys.pack_id(record.id), record.row
-    found = []
-    cursor = view.cursor(view.tables.attempts)
-    if cursor.set_range(execution_key):
-        for key, value in cursor.iternext():
-            if not key.startswith(execution_key):
-                break
-            _, token = keys.unpack_pair(key)
-            found.append(replace(attempt_rows.AttemptRow.unpack(value), token=token))
+    row = record.row
+    found = list(shared_attempts.newest_first(view, record.id))
+    found.reverse()
     outcome = _NEWEST_OUTCOME.get(row.status)
     if outcome is not None:
         newest = attempt_rows.AttemptRow(

@@ -1,9 +1,7 @@
 """Reads the class and the group of an execution's error."""
 
 from raftsched.model.failure_groups import FailureGroup, group_of
-from raftsched.store import keys, rows
-from raftsched.store.attempt_rows import AttemptRow
-from raftsched.store.cursors import rows_beyond
+from raftsched.store import rows, shared_attempts
 from raftsched.store.environment import View
 from raftsched.v1 import execution_pb2
 
@@ -19,11 +17,7 @@ def failure_of(view: View, execution: int, execution_row: bytes) -> FailureGroup
     error = error_of(execution_row)
     if not error and not any(execution_row[rows.EXECUTION_FAILURES]):
         return None
-    execution_key = keys.pack_id(execution)
-    for key, value in rows_beyond(view.cursor(view.tables.attempts), execution_key + keys.LAST_ID, backwards=True):
-        if not key.startswith(execution_key):
-            break
-        attempt = AttemptRow.unpack(value)
+    for attempt in shared_attempts.newest_first(view, execution):
         # The cluster may have put its reason for giving up before the attempt's error, or in its place.
         if attempt.outcome in _FAILED and (start := error.find(attempt.error)) >= 0:
             return group_of(attempt.error_class, error[start:])

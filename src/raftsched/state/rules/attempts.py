@@ -3,14 +3,14 @@
 A success is not written here: the execution's own row tells of its newest attempt.
 """
 
+from collections.abc import Sequence
+
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import tallies
-from raftsched.store import attempt_rows, keys, rows
-
-# Kept for each execution, the newest ones.
-MAX_ATTEMPTS = 10
-# Of each error; the execution's row has more of the newest.
-ERROR_MAX_BYTES = 1_024
+from raftsched.store import attempt_rows, keys, rows, shared_attempts
+from raftsched.store import execution_columns as columns
+from raftsched.store.attempt_rows import MAX_ATTEMPTS
+from raftsched.store.executions import is_kept_in_columns
 
 
 def record(
@@ -26,7 +26,7 @@ def record(
 ) -> None:
     """Keeps how the attempt of a leased or running execution ended, `execution_row` being its row until then.
 
-    `outcome` is a value of raftsched.v1.AttemptOutcome. What was recorded for the same lease before is replaced.
+    `outcome` is a value of raftsched.v1.AttemptOutcome. It replaces an earlier record of the same lease.
     """
     tallies.attempt_ended(context, execution_row, outcome, started_ms, ended_ms)
     session, token = keys.unpack_pair(execution_row[rows.EXECUTION_LEASE])
@@ -38,9 +38,31 @@ def record(
         ended_ms=ended_ms,
         worker=_worker(context, session),
         error_class=error_class,
-        error=error.encode()[:ERROR_MAX_BYTES].decode(errors="ignore"),
+        error=attempt_rows.cut_error(error),
+        token=token,
     )
-    context.writer.put(context.tables.attempts, keys.attempt(execution_key, token), attempt.pack())
+    _put(context, execution_key, attempt)
+
+
+def record_failed(context: ApplyContext, failed: Sequence[columns.Segment], outcome: int, error_class: str) -> None:
+    """Like `record`, for executions of one lease as their failures have left them."""
+    tallies.attempts_ended(context, failed, outcome)
+    session, _ = keys.unpack_pair(failed[0].state[columns.LEASE])
+    common = attempt_rows.AttemptRow(0, outcome, 0, 0, 0, _worker(context, session), error_class, "")
+    shared = []
+    for one in failed:
+        # Newer attempts do not push shared ones out, so only the first few are shared.
+        if is_kept_in_columns(one) and one.failures <= MAX_ATTEMPTS:
+            shared.append(one)
+            continue
+        for execution_key, execution_row in one.items():
+            _put(context, execution_key, shared_attempts.attempt_of(common, execution_row))
+    if shared:
+        shared_attempts.add(context.writer, common, shared)
+
+
+def _put(context: ApplyContext, execution_key: bytes, attempt: attempt_rows.AttemptRow) -> None:
+    context.writer.put(context.tables.attempts, keys.attempt(execution_key, attempt.token), attempt.pack())
     for key in _kept(context, execution_key)[:-MAX_ATTEMPTS]:
         context.writer.delete(context.tables.attempts, key)
 

@@ -58,39 +58,47 @@ def fail(context: ApplyContext, execution_key: bytes, execution_row: bytes, fail
         return
     profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
     context.queues.count(Flow.FAILED, profile.queue, 1)
-    settings = profile.message
     failures = rows.number_at(execution_row, rows.EXECUTION_FAILURES) + 1
-    timed_out = RUN_TIMEOUT_CLASS in failure.classes
-    outcome = execution_pb2.ATTEMPT_OUTCOME_TIMED_OUT if timed_out else execution_pb2.ATTEMPT_OUTCOME_FAILED
-    _record(context, execution_key, execution_row, outcome, failure)
+    _record(context, execution_key, execution_row, outcome_of(failure.classes), failure)
     first_began_ms = _first_began_ms(execution_row)
     execution_row = rows.changed_execution(
         execution_row, failures=failures, started_ms=failure.started_ms, ended_ms=failure.ended_ms
     )
-    execution = keys.unpack_id(execution_key)
-    retry_ms = context.now_ms + (
-        failure.retry_after_ms
-        or backoff_ms(
-            execution,
-            failures,
-            initial_ms=settings.initial_backoff_ms,
-            max_ms=settings.max_backoff_ms,
-            multiplier=settings.multiplier,
-            jitter=settings.backoff_jitter,
-            backoff=settings.backoff,
-        )
-    )
-    is_last = (
-        failure.permanent
-        or failures >= settings.max_attempts
-        or (settings.non_retryable_errors and not is_retryable(failure.classes, settings.non_retryable_errors))
-    )
-    is_late = not is_last and _is_too_late(profile, first_began_ms, retry_ms)
-    if is_last or is_late:
+    retry_ms = context.now_ms + delay_ms(profile, keys.unpack_id(execution_key), failures, failure)
+    was_last = is_last(profile, failures, failure)
+    is_late = not was_last and is_too_late(profile, first_began_ms, retry_ms)
+    if was_last or is_late:
         error = _too_late(profile, failure.error) if is_late else failure.error
         _bury(context, execution_key, execution_row, profile.namespace, first_began_ms, error)
         return
     _wait(context, execution_key, execution_row, FAIL[execution_row[_STATUS]], retry_ms, first_began_ms, failure.error)
+
+
+def outcome_of(classes: Sequence[str]) -> int:
+    timed_out = RUN_TIMEOUT_CLASS in classes
+    return execution_pb2.ATTEMPT_OUTCOME_TIMED_OUT if timed_out else execution_pb2.ATTEMPT_OUTCOME_FAILED
+
+
+def is_last(profile: Profile, failures: int, failure: Failure) -> bool:
+    """Whether no attempt follows this failure. `failures` includes it."""
+    settings = profile.message
+    if failure.permanent or failures >= settings.max_attempts:
+        return True
+    return bool(settings.non_retryable_errors) and not is_retryable(failure.classes, settings.non_retryable_errors)
+
+
+def delay_ms(profile: Profile, execution: int, failures: int, failure: Failure) -> int:
+    """The time from this failure to the next attempt."""
+    settings = profile.message
+    return failure.retry_after_ms or backoff_ms(
+        execution,
+        failures,
+        initial_ms=settings.initial_backoff_ms,
+        max_ms=settings.max_backoff_ms,
+        multiplier=settings.multiplier,
+        jitter=settings.backoff_jitter,
+        backoff=settings.backoff,
+    )
 
 
 def snooze(context: ApplyContext, execution_key: bytes, execution_row: bytes, failure: Failure) -> None:
@@ -107,7 +115,7 @@ def snooze(context: ApplyContext, execution_key: bytes, execution_row: bytes, fa
     first_began_ms = rows.number_at(execution_row, rows.EXECUTION_FIRST_BEGAN_MS)
     retry_ms = context.now_ms + failure.retry_after_ms
     execution_row = rows.changed_execution(execution_row, started_ms=failure.started_ms, ended_ms=failure.ended_ms)
-    if _is_too_late(profile, first_began_ms, retry_ms):
+    if is_too_late(profile, first_began_ms, retry_ms):
         _bury(
             context,
             execution_key,
@@ -130,9 +138,9 @@ def snooze(context: ApplyContext, execution_key: bytes, execution_row: bytes, fa
 
 def may_end_by_timeout(context: ApplyContext, execution_row: bytes) -> bool:
     """Whether a run timeout of the present attempt may make the execution a dead letter."""
-    settings = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).message
-    is_last = rows.number_at(execution_row, rows.EXECUTION_FAILURES) + 1 >= settings.max_attempts
-    return is_last or not is_retryable((RUN_TIMEOUT_CLASS,), settings.non_retryable_errors)
+    profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
+    failures = rows.number_at(execution_row, rows.EXECUTION_FAILURES) + 1
+    return is_last(profile, failures, Failure(0, 0, "", classes=(RUN_TIMEOUT_CLASS,)))
 
 
 def lose(
@@ -189,7 +197,7 @@ def without_late(
     for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
         profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
         first_began_ms = rows.number_at(execution_row, rows.EXECUTION_FIRST_BEGAN_MS)
-        if not _is_too_late(profile, first_began_ms, context.now_ms):
+        if not is_too_late(profile, first_began_ms, context.now_ms):
             kept_keys.append(execution_key)
             kept.append(execution_row)
             continue
@@ -235,7 +243,7 @@ def _error_of(execution_row: bytes) -> str:
     return execution_row[rows.EXECUTION_ERROR].decode(errors="replace")
 
 
-def _is_too_late(profile: Profile, first_began_ms: int, begins_ms: int) -> bool:
+def is_too_late(profile: Profile, first_began_ms: int, begins_ms: int) -> bool:
     """Whether the job's policy has no attempt begin then."""
     limit_ms = profile.message.max_elapsed_ms
     return limit_ms > 0 and first_began_ms > 0 and begins_ms > first_began_ms + limit_ms
@@ -279,7 +287,11 @@ def _bury(
         execution_row, status=status, changed_ms=context.now_ms, first_began_ms=first_began_ms, error=error
     )
     context.executions.put(execution_key, execution_row)
-    entry = keys.dead_letter(namespace, context.now_ms, keys.unpack_id(execution_key))
+    list_dead_letter(context, namespace, keys.unpack_id(execution_key))
+    endings.one_ended(context, execution_key, execution_row, ExecutionState.DEAD_LETTER)
+
+
+def list_dead_letter(context: ApplyContext, namespace: int, execution: int) -> None:
+    entry = keys.dead_letter(namespace, context.now_ms, execution)
     context.writer.put(context.tables.dead_letters, entry, b"")
     census.count_dead_letter(context, entry, 1)
-    endings.one_ended(context, execution_key, execution_row, ExecutionState.DEAD_LETTER)

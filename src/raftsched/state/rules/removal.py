@@ -6,7 +6,7 @@ import lmdb
 
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import backfills, declarations, graph, traces
-from raftsched.store import keys, rows, trace_rows
+from raftsched.store import keys, rows, shared_attempts, trace_rows
 from raftsched.v1 import event_pb2
 
 # Backfills that go with their job; each is some hundred rows at most, and hardly any job has had more.
@@ -25,6 +25,7 @@ def remove_executions(context: ApplyContext, execution_keys: Sequence[bytes], ex
     context.executions.delete(execution_keys)
     for table in (context.tables.attempts, context.tables.results, context.tables.execution_payloads):
         _remove_prefixed(context, table, execution_keys)
+    shared_attempts.forget(context.writer, execution_keys)
     traces.forget(context, trace_rows.OF_EXECUTION, execution_keys)
     rewind = context.rewind
     for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):

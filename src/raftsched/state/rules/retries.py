@@ -5,20 +5,24 @@ from collections.abc import Sequence
 from raftsched.model.errors import ImpossibleState
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.lifecycle import RETRY
-from raftsched.store import keys, rows
+from raftsched.store import execution_columns as columns
+from raftsched.store import keys
 
 
 def make_retries_ready(context: ApplyContext, execution_keys: Sequence[bytes]) -> None:
     """The backoff of these executions is over: they are ready again."""
-    execution_rows = context.executions.get_all(execution_keys)
-    values = []
+    places = {execution: at for at, execution in enumerate(keys.unpack_ids(b"".join(execution_keys)))}
+    waiting = context.executions.segments(columns.runs(sorted(places)))
+    if any(one.status not in RETRY for one in waiting):
+        raise ImpossibleState("an execution waits for its backoff though it has not failed")
+    context.executions.put_segments([one.after_backoff(RETRY[one.status]) for one in waiting])
     lanes: dict[bytes, list[int]] = {}
-    for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
-        after = RETRY.get(execution_row[rows.EXECUTION_STATUS])
-        if after is None:
-            raise ImpossibleState("an execution waits for its backoff though it has not failed")
-        values.append(rows.changed_execution(execution_row, status=after, changed_ms=0))
-        lane = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).lane
-        lanes.setdefault(lane, []).append(keys.unpack_id(execution_key))
-    context.executions.put_many(execution_keys, values)
+    # The digests of level 1 depend on the order of the lanes.
+    for one in sorted(waiting, key=lambda one: places[one.first]):
+        profiles = one.profile_keys()
+        if len(profiles) == 1:
+            lanes.setdefault(context.catalog.profile(profiles[0]).lane, []).extend(range(one.first, one.end))
+            continue
+        for execution, profile in enumerate(profiles, one.first):
+            lanes.setdefault(context.catalog.profile(profile).lane, []).append(execution)
     context.ready.add(lanes)

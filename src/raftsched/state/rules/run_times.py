@@ -28,14 +28,20 @@ def bounded(context: ApplyContext, leased_ms: int, started_ms: int, ended_ms: in
     return ended_ms - length_ms if started_ms else 0, ended_ms
 
 
+def is_reported_late(context: ApplyContext, ended_ms: int) -> bool:
+    """Whether `before_backoff` moves a run that ended then."""
+    return context.level >= levels.LEVEL_2 and context.now_ms - ended_ms > _LATE_REPORT_MS
+
+
 def before_backoff(context: ApplyContext, execution_row: bytes) -> bytes:
     """Moves a run that was reported very late up to now, when its backoff begins. The list of attempts keeps its times.
 
     The clock may have jumped ahead since the run, and a rewind tells by the row's end which clock a backoff went by.
     """
-    late_ms = context.now_ms - rows.number_at(execution_row, rows.EXECUTION_ENDED_MS)
-    if context.level < levels.LEVEL_2 or late_ms <= _LATE_REPORT_MS:
+    ended_ms = rows.number_at(execution_row, rows.EXECUTION_ENDED_MS)
+    if not is_reported_late(context, ended_ms):
         return execution_row
+    late_ms = context.now_ms - ended_ms
     started_ms = rows.number_at(execution_row, rows.EXECUTION_STARTED_MS)
     return rows.changed_execution(
         execution_row,

@@ -47,6 +47,16 @@ def _due_times(context: ApplyContext, fresh: Sequence[Segment]) -> Mapping[tuple
 
 
 def succeeded(context: ApplyContext, ended: Sequence[Segment]) -> None:
+    _runs_ended(context, ended, "succeeded", 0)
+
+
+def attempts_ended(context: ApplyContext, ended: Sequence[Segment], outcome: int) -> None:
+    """Like `attempt_ended`, for executions of one lease that have failed."""
+    word = execution_pb2.AttemptOutcome.Name(outcome).removeprefix("ATTEMPT_OUTCOME_").lower()
+    _runs_ended(context, ended, word, keys.unpack_id(ended[0].state[columns.LEASED_MS]))
+
+
+def _runs_ended(context: ApplyContext, ended: Sequence[Segment], outcome: str, default_start_ms: int) -> None:
     if not context.is_own:
         return
     for source, alike in context.feed.by_source(ended).items():
@@ -54,9 +64,11 @@ def succeeded(context: ApplyContext, ended: Sequence[Segment]) -> None:
         for one in alike:
             if len(one.times) == columns.TIMES_BYTES:
                 runs[one.times] += one.count - 1
-        lengths_ms = [ended_ms - started_ms for started_ms, ended_ms in map(keys.unpack_pair, runs)]
+        lengths_ms = [
+            ended_ms - (started_ms or default_start_ms) for started_ms, ended_ms in map(keys.unpack_pair, runs)
+        ]
         for length_ms, count in sums(lengths_ms, runs.values()).items():
-            _finished(context, source, "succeeded", length_ms, count)
+            _finished(context, source, outcome, length_ms, count)
 
 
 def attempt_ended(context: ApplyContext, execution_row: bytes, outcome: int, started_ms: int, ended_ms: int) -> None:

@@ -1,0 +1,60 @@
+"""Logs the failures that one worker stream reports. Above DEBUG, one line sums up all but the first few of a period."""
+
+import asyncio
+import logging
+from collections import Counter
+from collections.abc import Sequence
+
+from raftsched.v1 import worker_pb2
+
+logger = logging.getLogger("raftsched.execution")
+
+PERIOD_S = 10.0
+IN_FULL = 20
+_MAX_CLASSES = 20
+
+
+class FailureLog:
+    """Lives on the event loop."""
+
+    def __init__(self) -> None:
+        self._room = IN_FULL
+        self._left_out = 0
+        self._classes: Counter[str] = Counter()
+        self._fields: dict[str, object] = {}
+        self._timer: asyncio.TimerHandle | None = None
+
+    def add(self, session: int, worker: str, failures: Sequence[worker_pb2.Failure]) -> None:
+        if not logger.isEnabledFor(logging.INFO):
+            return
+        if self._timer is None:
+            self._timer = asyncio.get_running_loop().call_later(PERIOD_S, self.end_period)
+        shown = len(failures) if logger.isEnabledFor(logging.DEBUG) else self._room
+        self._room = max(0, self._room - len(failures))
+        self._fields.update(session=session, worker=worker)
+        for one in failures[:shown]:
+            fields = {"token": one.token, "execution": one.execution_id, "permanent": one.permanent}
+            logger.info(
+                "attempt put off" if one.snooze else "attempt failed",
+                extra={**self._fields, **fields, "error": _first_line(one.error)},
+            )
+        if rest := failures[shown:]:
+            self._left_out += len(rest)
+            self._fields["error"] = _first_line(rest[-1].error)
+            for name, count in Counter([one.error_class for one in rest]).items():
+                if name and (_first_line(name) in self._classes or len(self._classes) < _MAX_CLASSES):
+                    self._classes[_first_line(name)] += count
+
+    def end_period(self) -> None:
+        """Logs the number of attempts that were left out, their classes and the last error."""
+        if self._timer is not None:
+            self._timer.cancel()
+        if self._left_out:
+            fields = {"count": self._left_out, "classes": dict(self._classes)}
+            logger.info("more attempts failed or were put off", extra={**self._fields, **fields})
+        self._room, self._left_out, self._timer = IN_FULL, 0, None
+        self._classes.clear()
+
+
+def _first_line(text: str) -> str:
+    return text.partition("\n")[0][:200]

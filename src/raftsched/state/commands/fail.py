@@ -1,0 +1,128 @@
+"""Fail: attempts have failed, or were put off. A report under a token that is over is stale."""
+
+from collections.abc import Iterator, Sequence
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels, limits
+from raftsched.model.errors import InvalidField
+from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
+from raftsched.state.commands.settle import apply_release, check_total
+from raftsched.state.context import ApplyContext, check_column, check_time, check_time_column
+from raftsched.state.results import Settled
+from raftsched.state.rules import failures, lease_blocks, missing_handlers, run_times, tallies
+from raftsched.state.rules.failed_blocks import fail_block
+from raftsched.state.rules.lifecycle import FAIL, RELEASE
+from raftsched.store import keys, rows, similar_texts
+
+_STATUS = rows.EXECUTION_STATUS
+
+
+def apply_fail(context: ApplyContext, command: command_pb2.Fail) -> Settled:
+    """Raises InvalidField, having written nothing."""
+    blocks = command.blocks if context.level >= levels.LEVEL_2 else ()
+    check_total(len(command.failures) + sum(len(block.executions) for block in blocks) // keys.ID_BYTES)
+    for place, block in enumerate(blocks):
+        _check_block(block, f"blocks[{place}]")
+    for place, failure in enumerate(command.failures):
+        check_time(failure.started_ms, f"failures[{place}].started_ms")
+        check_time(failure.ended_ms, f"failures[{place}].ended_ms")
+        _check_failure(failure, f"failures[{place}]")
+    singly = list(command.failures)
+    for block in blocks:
+        if left := fail_block(context, block):
+            singly += _failures_at(block, left)
+    return _fail_singly(context, singly)
+
+
+def _failures_at(block: command_pb2.FailedBlock, places: Sequence[int]) -> Iterator[command_pb2.FailedExecution]:
+    asked, started_ms, ended_ms = map(keys.unpack_ids, (block.executions, block.started_ms, block.ended_ms))
+    errors = similar_texts.Texts(block.errors)
+    for at in places:
+        yield command_pb2.FailedExecution(
+            token=block.token,
+            execution=asked[at],
+            started_ms=started_ms[at],
+            ended_ms=ended_ms[at],
+            error=errors.text(at).decode(),
+            permanent=block.permanent,
+            error_classes=block.error_classes,
+            retry_after_ms=block.retry_after_ms,
+        )
+
+
+def _fail_singly(context: ApplyContext, reported: Sequence[command_pb2.FailedExecution]) -> Settled:
+    asked = [keys.pack_id(failure.execution) for failure in reported]
+    found = dict(context.executions.get_many(asked))
+    # By lease block, so that each is rewritten once.
+    accepted: dict[bytes, dict[bytes, command_pb2.FailedExecution]] = {}
+    stale: list[int] = []
+    for execution_key, failure in zip(asked, reported, strict=True):
+        execution_row = found.get(execution_key)
+        if execution_row is None or execution_row[rows.EXECUTION_TOKEN] != keys.pack_id(failure.token):
+            stale.append(failure.execution)
+        elif execution_row[_STATUS] in FAIL:
+            accepted.setdefault(execution_row[rows.EXECUTION_LEASE], {}).setdefault(execution_key, failure)
+        elif not failures.failed_already(execution_row):
+            stale.append(failure.execution)
+    for lease, of_block in accepted.items():
+        for execution_key in _release_refused(context, lease, of_block, found):
+            del of_block[execution_key]
+        if of_block:
+            lease_blocks.remove(context, lease, b"".join(of_block))
+        for execution_key, failure in of_block.items():
+            leased_ms = rows.number_at(found[execution_key], rows.EXECUTION_LEASED_MS)
+            ended = failures.Failure(
+                *run_times.bounded(context, leased_ms, failure.started_ms, failure.ended_ms),
+                failure.error.encode()[: limits.ERROR_MAX_BYTES].decode(errors="ignore"),
+                permanent=failure.permanent,
+                classes=failure.error_classes,
+                retry_after_ms=failure.retry_after_ms,
+            )
+            end = failures.snooze if failure.snooze else failures.fail
+            end(context, execution_key, found[execution_key], ended)
+    tallies.stale(context, stale)
+    return Settled(stale)
+
+
+def _release_refused(
+    context: ApplyContext, lease: bytes, failed: dict[bytes, command_pb2.FailedExecution], found: dict[bytes, bytes]
+) -> list[bytes]:
+    """Takes back, unrun, the executions that a worker of 0.1.0 failed for want of a handler. Returns their keys."""
+    refused = [
+        execution_key
+        for execution_key, failure in failed.items()
+        if HANDLER_MISSING_CLASS in failure.error_classes and found[execution_key][_STATUS] in RELEASE
+    ]
+    if not refused or context.level < levels.LEVEL_2:
+        return []
+    session, token = keys.unpack_pair(lease)
+    profiles = (context.catalog.profile(found[execution_key][rows.EXECUTION_PROFILE]) for execution_key in refused)
+    if not missing_handlers.remember(context, session, (profile.message.handler for profile in profiles)):
+        return []
+    block = command_pb2.LeasedBlock(token=token, executions=b"".join(refused))
+    apply_release(context, command_pb2.Release(blocks=[block]))
+    return refused
+
+
+def _check_failure(failure: command_pb2.FailedExecution | command_pb2.FailedBlock, field: str) -> None:
+    if not 0 <= failure.retry_after_ms <= limits.BACKOFF_MAX_MS:
+        raise InvalidField("is out of range", field=f"{field}.retry_after_ms")
+    is_snooze = isinstance(failure, command_pb2.FailedExecution) and failure.snooze
+    if is_snooze and (failure.permanent or not failure.retry_after_ms):
+        raise InvalidField("goes with retry_after_ms, and not with permanent", field=f"{field}.snooze")
+    if len(failure.error_classes) > limits.ERROR_CLASSES_MAX_COUNT or any(
+        len(name) > limits.ERROR_CLASS_MAX_LENGTH for name in failure.error_classes
+    ):
+        raise InvalidField("holds too many names, or one that is too long", field=f"{field}.error_classes")
+
+
+def _check_block(block: command_pb2.FailedBlock, field: str) -> None:
+    check_column(block.executions, f"{field}.executions")
+    asked = keys.unpack_ids(block.executions)
+    if list(asked) != sorted(set(asked)):
+        raise InvalidField("must ascend", field=f"{field}.executions")
+    check_time_column(block.started_ms, f"{field}.started_ms", len(asked))
+    check_time_column(block.ended_ms, f"{field}.ended_ms", len(asked))
+    if not similar_texts.is_valid(block.errors, len(asked), limits.ERROR_MAX_BYTES):
+        raise InvalidField(f"is not a column of {len(asked)} error texts", field=f"{field}.errors")
+    _check_failure(block, field)

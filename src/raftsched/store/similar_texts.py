@@ -1,0 +1,61 @@
+"""A column of texts that differ little, such as the errors of many jobs during one outage.
+
+The column holds a template with holes, then each text's fillings for them. Equal texts have no holes and no fillings,
+so a plain text is a column too. The two separators are bytes that UTF-8 never uses.
+"""
+
+from collections.abc import Sequence
+from itertools import chain, zip_longest
+
+_HOLE, _NEXT = b"\xfe", b"\xff"
+_TO_SPACES = bytes.maketrans(_HOLE + _NEXT, b"  ")
+
+
+def pack(texts: Sequence[str]) -> bytes:
+    """The column of one or more texts. Each line gets at most one hole."""
+    template: list[bytes] = []
+    holes: list[list[bytes]] = []
+    breaks = min([text.count("\n") for text in texts])
+    for lines in zip(*[text.split("\n", breaks) for text in texts], strict=True):
+        if lines.count(lines[0]) == len(lines):
+            template.append(lines[0].encode())
+            continue
+        start = _common_start(lines)
+        rests = [line.removeprefix(start) for line in lines]
+        end = _common_start([rest[::-1] for rest in rests])[::-1]
+        template.append(start.encode() + _HOLE + end.encode())
+        holes.append([rest.removesuffix(end).encode() for rest in rests])
+    return _NEXT.join([b"\n".join(template), *map(_HOLE.join, zip(*holes, strict=True))])
+
+
+def _common_start(texts: Sequence[str]) -> str:
+    lowest, highest = min(texts), max(texts)
+    return next((lowest[:at] for at, letter in enumerate(lowest) if letter != highest[at]), lowest)
+
+
+class Texts:
+    """A column that was opened for reading."""
+
+    def __init__(self, column: bytes) -> None:
+        self._template, *self._fillings = column.split(_NEXT)
+
+    def text(self, at: int) -> bytes:
+        if not self._fillings:
+            return self._template
+        pairs = zip_longest(self._template.split(_HOLE), self._fillings[at].split(_HOLE), fillvalue=b"")
+        return b"".join(chain.from_iterable(pairs))
+
+    def part(self, start: int, stop: int) -> bytes:
+        """The column of some of the texts. The column of a single text is that text."""
+        return self.text(start) if stop == start + 1 else _NEXT.join([self._template, *self._fillings[start:stop]])
+
+
+def is_valid(column: bytes, count: int, max_bytes: int) -> bool:
+    """Whether the column holds `count` texts of at most `max_bytes` in UTF-8."""
+    try:
+        column.translate(_TO_SPACES).decode()
+    except UnicodeDecodeError:
+        return False
+    template, *fillings = column.replace(_HOLE, b"").split(_NEXT)
+    is_whole = len(fillings) == (count if _HOLE in column else 0) and count > 0
+    return is_whole and len(template) + max(map(len, fillings), default=0) <= max_bytes
