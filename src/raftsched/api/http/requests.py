@@ -21,7 +21,7 @@ from raftsched.v1 import job_pb2
 
 def request_message(route: Route, request: web.Request, variables: Mapping[str, str], body: bytes) -> Any:
     """Raises Problem."""
-    message = GetMessageClass(route.method.input_type)()
+    message: Any = GetMessageClass(route.method.input_type)()
     document = parse_body(body)
     if document and not route.has_body:
         raise Problem("MALFORMED_REQUEST", f"{route.verb} takes its input in the URL, not in a body.")
