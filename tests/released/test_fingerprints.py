@@ -62,7 +62,8 @@ def requests() -> list[Message]:
     for key, method in RELEASES[0].document("surface")["api"].items():
         if key.startswith("method "):
             descriptor = descriptor_pool.Default().FindMessageTypeByName(method[0][1:])
-            for _ in range(20 if "request_id" in descriptor.fields_by_name else 0):
+            key_field = descriptor.fields_by_name.get("request_id")
+            for _ in range(20 if key_field and key_field.full_name not in NEW_FIELDS else 0):
                 made.append(message_factory.GetMessageClass(descriptor)())
                 fill(made[-1], rng)
                 made[-1].request_id = "id"

@@ -18,12 +18,12 @@ from raftsched.api.unknown_fields import refuse_unknown_fields
 from raftsched.api.validate import check_id, check_request_id, check_text
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
+from raftsched.model.bulk_kinds import ON_EXECUTIONS
 from raftsched.model.errors import InvalidField, RaftschedError
 from raftsched.state.queries import bulk_search
 from raftsched.state.queries.search.steps import take
 from raftsched.state.results import BulkActionCreated
 from raftsched.state.rules import bulk_actions
-from raftsched.state.rules.bulk_actions import ON_EXECUTIONS
 from raftsched.state.rules.idempotency import FINGERPRINT_BYTES
 from raftsched.store import keys
 from raftsched.store.environment import View

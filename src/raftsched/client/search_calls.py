@@ -24,6 +24,7 @@ _MAX_HANDLERS = 10
 class JobOrder(StrEnum):
     """The order of a list of jobs."""
 
+    UNSPECIFIED = "UNSPECIFIED"  # the same as OLDEST
     OLDEST = "OLDEST"
     NEWEST = "NEWEST"
     NEXT_RUN = "NEXT_RUN"  # jobs without a next run come last

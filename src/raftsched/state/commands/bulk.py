@@ -11,6 +11,7 @@ from google.protobuf.message import DecodeError
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import errors, limits
+from raftsched.model.bulk_kinds import ON_EXECUTIONS
 from raftsched.model.errors import InvalidField, TooManyBulkActions
 from raftsched.state.commands.cancel import apply_cancel_job
 from raftsched.state.commands.cancel_execution import apply_cancel_execution
@@ -45,7 +46,7 @@ def apply_create_bulk_action(context: ApplyContext, command: command_pb2.CreateB
     running = bulk_actions.running(view)
     if len(running) >= MOST_RUNNING:
         raise TooManyBulkActions(limit=str(MOST_RUNNING))
-    newest = context.state.executions if asked.kind in bulk_actions.ON_EXECUTIONS else context.state.jobs
+    newest = context.state.executions if asked.kind in ON_EXECUTIONS else context.state.jobs
     status = bulk_pb2.BulkAction(
         id=next(bulk_actions.newest_first(view), 0) + 1,
         state=bulk_pb2.BULK_STATE_RUNNING,
@@ -88,7 +89,7 @@ def apply_bulk_step(context: ApplyContext, command: command_pb2.BulkStep) -> Don
     else:
         stored.passed = max(stored.passed, command.passed_after)
     status.changed += len(changed)
-    if action.kind in bulk_actions.ON_EXECUTIONS:
+    if action.kind in ON_EXECUTIONS:
         changed = audit.jobs_of_executions(context, [*map(keys.pack_id, changed)])
     audit.link_jobs(context, stored.record, changed)
     if stored.passed >= action.newest_id:

@@ -5,12 +5,12 @@ import sys
 from collections.abc import Iterator
 from itertools import takewhile
 
+from raftsched.model.bulk_kinds import ON_EXECUTIONS
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.queries.jobs import derived_state, get_profile
 from raftsched.state.queries.search import executions, jobs
 from raftsched.state.queries.search.matchers import LOOKUP_COST
 from raftsched.state.queries.search.steps import Step, take
-from raftsched.state.rules.bulk_actions import ON_EXECUTIONS
 from raftsched.store import rows
 from raftsched.store.environment import View
 from raftsched.v1 import bulk_pb2, job_pb2

@@ -8,12 +8,6 @@ from raftsched.store import bulk_rows, keys
 from raftsched.store.environment import Reader, View
 from raftsched.v1 import bulk_pb2
 
-ON_EXECUTIONS = (
-    bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS,
-    bulk_pb2.BULK_KIND_DISCARD_DEAD_LETTERS,
-    bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS,
-)
-
 
 def get_action(reader: Reader, number: int) -> command_pb2.StoredBulkAction:
     """Raises BulkActionNotFound."""
