@@ -1,5 +1,6 @@
 import asyncio
 import threading
+from unittest import mock
 
 import pytest
 
@@ -29,3 +30,36 @@ async def test_what_a_coroutine_gives_to_a_thread_is_done_raised_and_given_up() 
     stuck = executor.submit(threading.Event().wait)
     await asyncio.wait_for(asyncio.get_running_loop().shutdown_default_executor(), 30)
     assert not stuck.done()
+
+
+async def test_no_call_waits_for_blocked_calls_even_while_the_loop_is_busy() -> None:
+    threads = DaemonThreads(20, "test")
+    barrier = threading.Barrier(11, timeout=30)
+    for _ in range(20):
+        calls = [asyncio.create_task(threads.run(call)) for _ in range(10) for call in (int, barrier.wait)]
+        await asyncio.sleep(0)
+        assert sum([barrier.wait(), *await asyncio.gather(*calls)]) == sum(range(11))
+    threads.close()
+
+
+async def test_results_do_not_wait_for_a_blocked_call() -> None:
+    threads = DaemonThreads(3, "test")
+    free = threading.Event()
+    first, blocked, last = [asyncio.create_task(threads.run(call)) for call in (bool, free.wait, bool)]
+    await asyncio.wait_for(asyncio.gather(first, last), 30)
+    free.set()
+    assert await blocked
+    threads.close()
+
+
+async def test_calls_that_end_together_share_a_wake_up_of_the_loop() -> None:
+    threads = DaemonThreads(50, "test")
+    loop = asyncio.get_running_loop()
+    ran = threading.Semaphore(0)
+    with mock.patch.object(loop, "call_soon_threadsafe", wraps=loop.call_soon_threadsafe) as wake:
+        calls = asyncio.gather(*(threads.run(ran.release) for _ in range(50)))
+        await asyncio.sleep(0)
+        assert all(ran.acquire(timeout=30) for _ in range(50))
+        assert wake.call_count <= 1
+        await asyncio.wait_for(calls, 30)
+    threads.close()

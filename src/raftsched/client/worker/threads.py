@@ -10,6 +10,7 @@ import contextvars
 import queue
 import threading
 import time
+from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any, ParamSpec, TypeVar
@@ -19,16 +20,24 @@ from raftsched.client.failures import REPLACED_STOP_ITERATION
 P = ParamSpec("P")
 T = TypeVar("T")
 
-_Task = tuple[asyncio.AbstractEventLoop, "asyncio.Future[Any]", Callable[[], Any]]
-
 
 class DaemonThreads:
-    """Up to `limit` threads, started as needed. Callers must not have more than `limit` calls under way."""
+    """Up to `limit` threads of one event loop, started as needed. At most `limit` calls may be under way.
+
+    Waking a thread or the loop costs more than a short handler, so one wake-up serves all calls that wait. Before a
+    thread begins a call, it makes sure that another thread is coming for the rest: no call waits for a slow one.
+    """
 
     def __init__(self, limit: int, name: str) -> None:
         self._limit = limit
         self._name = name
-        self._tasks: queue.SimpleQueue[_Task | None] = queue.SimpleQueue()
+        self._calls: deque[tuple[asyncio.Future[Any], Callable[[], Any]]] = deque()
+        self._ended: deque[tuple[asyncio.Future[Any], Any, BaseException | None]] = deque()
+        # True wakes a thread, and False ends one.
+        self._bell: queue.SimpleQueue[bool] = queue.SimpleQueue()
+        # The side that was woken clears its flag before it looks for work, so no wake-up is lost.
+        self._is_thread_coming = False
+        self._is_loop_coming = False
         self._threads = 0
         self._busy = 0
 
@@ -42,7 +51,8 @@ class DaemonThreads:
             threading.Thread(target=self._serve, name=f"{self._name}-{self._threads + 1}", daemon=True).start()
             self._threads += 1
         self._busy += 1
-        self._tasks.put((loop, future, lambda: context.run(function, *args, **kwargs)))
+        self._calls.append((future, lambda: context.run(function, *args, **kwargs)))
+        self._wake_thread()
         result, error = await future
         if error is None:
             return result
@@ -55,27 +65,48 @@ class DaemonThreads:
     def close(self) -> None:
         """Lets the threads end, each when it has nothing to do any more."""
         for _ in range(self._threads):
-            self._tasks.put(None)
+            self._bell.put(False)
+
+    def _wake_thread(self) -> None:
+        if not self._is_thread_coming:
+            self._is_thread_coming = True
+            self._bell.put(True)
 
     def _serve(self) -> None:
-        while (task := self._tasks.get()) is not None:
-            loop, future, call = task
-            result: Any = None
-            error: BaseException | None = None
-            try:
-                result = call()
-            except BaseException as raised:  # noqa: BLE001 - it is the handler's, and is raised where that is awaited
-                error = raised
+        while self._bell.get():
+            self._is_thread_coming = False
+            while self._calls:
+                self._call_next()
+
+    def _call_next(self) -> None:
+        try:
+            future, call = self._calls.popleft()
+        except IndexError:
+            # Another thread was quicker.
+            return
+        if self._calls:
+            self._wake_thread()
+        loop = future.get_loop()
+        try:
+            self._ended.append((future, call(), None))
+        except BaseException as error:  # noqa: BLE001 - it is the handler's, and is raised where that is awaited
+            self._ended.append((future, None, error))
+        # The traceback refers to this frame, and the future will refer to the error.
+        del future, call
+        if not self._is_loop_coming:
+            self._is_loop_coming = True
             # The loop may be closed if the worker did not wait for this handler; nobody needs the result then.
             with contextlib.suppress(RuntimeError):
-                loop.call_soon_threadsafe(self._settle, future, result, error)
-            del task, future, call, result, error
+                loop.call_soon_threadsafe(self._settle)
 
-    def _settle(self, future: "asyncio.Future[Any]", result: Any, error: BaseException | None) -> None:
-        self._busy -= 1
-        if not future.cancelled():
-            # Not set_exception: a future refuses StopIteration, and GeneratorExit would close the awaiting coroutines.
-            future.set_result((result, error))
+    def _settle(self) -> None:
+        self._is_loop_coming = False
+        while self._ended:
+            future, result, error = self._ended.popleft()
+            self._busy -= 1
+            if not future.cancelled():
+                # Not set_exception: a future refuses StopIteration, and GeneratorExit would close awaiting coroutines.
+                future.set_result((result, error))
 
 
 class ThreadsLeftBehind(ThreadPoolExecutor):
