@@ -1,4 +1,8 @@
-"""Results on their way while no node is connected."""
+"""Results gather into few messages: during an outage, and while the worker has work in stock."""
+
+import asyncio
+
+import pytest
 
 from raftsched.client.failures import Report
 from raftsched.client.worker.leases import HeldBlock
@@ -56,3 +60,26 @@ async def test_results_of_an_outage_are_told_in_few_messages_when_it_is_over() -
     assert told == {execution: blocks[execution % 2].token for execution in range(1, 6_001)}
     assert (counts.succeeded, counts.failed, counts.confirmed, outbox.unconfirmed) == (4_000, 2_000, 6_000, 0)
     assert settled == {1: 3_000, 2: 3_000}
+
+
+@pytest.mark.parametrize(("stock", "together"), [(0, 1), (3, 3), (1_000, 6)])
+async def test_results_gather_for_a_bounded_time_while_work_is_in_stock(stock: int, together: int) -> None:
+    route, flushed = Stream(), asyncio.Event()
+
+    def has_stock(count: int) -> bool:
+        if count < stock:
+            # Another handler ends before the next look.
+            asyncio.get_running_loop().call_soon(outbox.succeeded, block, count + 1, 1_000, 2_000)
+        return count < stock
+
+    outbox = Outbox(
+        choose_route=lambda _avoid: route,
+        settled=lambda _block, _count: None,
+        on_flush=flushed.set,
+        counts=OutboxCounts(),
+        has_stock=has_stock,
+    )
+    block = HeldBlock(worker_pb2.LeaseBatch(token=1), handlers=(), outbox=outbox, received_ms=0, received_s=0.0)
+    outbox.succeeded(block, 1, 1_000, 2_000)
+    await asyncio.wait_for(flushed.wait(), 30)
+    assert [len(message.ack.leases[0].execution_ids) for message in route.messages] == [together]

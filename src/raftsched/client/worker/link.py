@@ -346,7 +346,9 @@ class Link:
             return 0
         if session.outbox.is_backed_up or session.outbox.unconfirmed > _MOST_UNCONFIRMED:
             return 0
-        return self._target() - self.pool.unfinished - self._outstanding()
+        free = self._target() - self.pool.unfinished - self._outstanding()
+        # Each grant becomes a lease and a log entry, so a worker with work in stock saves its credit up.
+        return 0 if self.pool.has_stock(free) else free
 
     def _grant_rest(self) -> None:
         self._credit_timer = None

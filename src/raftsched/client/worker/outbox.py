@@ -17,9 +17,12 @@ from raftsched.v1 import worker_pb2
 
 logger = logging.getLogger(__name__)
 
-# A message costs some 150 µs, whatever is in it; an execution in it some 50 ns.
+# A message and its log entry cost the cluster as much as a hundred executions, so results gather for a moment.
 _FLUSH_AFTER_S = 0.002
-_FLUSH_AT = 1_024
+# A worker with work in stock puts the flush off, by so long and so often.
+_LINGER_S = 0.01
+_MOST_LINGERS = 5
+_FLUSH_AT = 2_000
 # Bytes of results and error texts. A heartbeat cannot overtake a message that is being sent, and a proxy may end a
 # stream after 1 MiB.
 _FLUSH_AT_BYTES = 32 * 1024
@@ -71,7 +74,8 @@ class OutboxCounts:
 
 class Outbox:
     """Results under one session. `settled(block, count)` is called for what is confirmed, accepted or stale;
-    `on_flush` after results have left, when new work may be asked for."""
+    `on_flush` after results have left, when new work may be asked for. Results gather for longer while
+    `has_stock(their number)` is true."""
 
     def __init__(
         self,
@@ -81,6 +85,7 @@ class Outbox:
         on_flush: Callable[[], None],
         counts: OutboxCounts,
         heartbeat_interval_s: float = 2.5,
+        has_stock: Callable[[int], bool] = lambda _count: False,
     ) -> None:
         self.counts = counts
         # Results that were not sent yet, and those that were sent and not confirmed.
@@ -89,6 +94,7 @@ class Outbox:
         self._choose_route = choose_route
         self._settled = settled
         self._on_flush = on_flush
+        self._has_stock = has_stock
         self._dirty: list[HeldBlock] = []
         self._result_bytes = 0
         self._error_bytes = 0
@@ -228,7 +234,13 @@ class Outbox:
         self._result_bytes += len(result)
 
     def _start_timer(self) -> None:
-        self._timer = asyncio.get_running_loop().call_later(_FLUSH_AFTER_S, self.flush)
+        self._timer = asyncio.get_running_loop().call_later(_FLUSH_AFTER_S, self._flush_or_linger, _MOST_LINGERS)
+
+    def _flush_or_linger(self, lingers: int) -> None:
+        if lingers and self._has_stock(self.pending):
+            self._timer = asyncio.get_running_loop().call_later(_LINGER_S, self._flush_or_linger, lingers - 1)
+        else:
+            self.flush()
 
     def _take_completed(self) -> _Sent:
         message = worker_pb2.WorkerMessage()

@@ -35,6 +35,7 @@ _MOST_AT_ONCE = 64
 _LOOK_EVERY_S = 0.05
 # Executions reported as started at one look: each may take a message, and a node takes only so many a second.
 _MOST_REPORTED = 100
+_LEAST_STOCK = 128
 _MOST_BLOCKERS = 1_000
 # A handler that goes on for so long after it was stopped is told of.
 _STUCK_AFTER_S = 60.0
@@ -122,6 +123,8 @@ class RunnerPool:
         # How many handlers were stuck at the last look.
         self._stuck = 0
         self._breathing = 0
+        # The time of the latest check for a suspended machine.
+        self._awake_ms = 0
         self._burst = 1
         self._spawn_soon = False
         self._look_timer: asyncio.TimerHandle | None = None
@@ -139,6 +142,10 @@ class RunnerPool:
     def running(self) -> int:
         """Handlers that have begun and not ended."""
         return sum(runner.current is not None for runner in self._runners)
+
+    def has_stock(self, count: int) -> bool:
+        """Whether many executions wait for a slot, and more than `count`. Acks and credit are not urgent then."""
+        return self.unfinished - self._concurrency > max(count, _LEAST_STOCK)
 
     def running_contexts(self) -> list[Context]:
         """Returns the executions whose handlers have begun and not ended."""
@@ -341,6 +348,7 @@ class RunnerPool:
             runner.mode = mode
             runner.current = context
             set_current(context)
+            finished_before = self.finished
             error: BaseException | None = None
             result = b""
             try:
@@ -377,7 +385,13 @@ class RunnerPool:
             if cancelling() or copy_context() != clean:
                 return
             started_ms = ended_ms
-            if not 0 <= ended_ms - slice_began_ms < _SLICE_MS:
+            if self.finished > finished_before + 1:
+                # Other handlers have ended meanwhile, so the loop has had its turn.
+                slice_began_ms = ended_ms
+                if ended_ms != self._awake_ms:
+                    self._awake_ms = ended_ms
+                    self._watcher.notice_sleep()
+            elif not 0 <= ended_ms - slice_began_ms < _SLICE_MS:
                 if waiting:
                     self._watcher.notice_sleep()
                     await self._breathe()

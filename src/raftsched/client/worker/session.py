@@ -81,6 +81,7 @@ class Session:
             settled=self._book.settle,
             on_flush=on_flush,
             counts=counts,
+            has_stock=pool.has_stock,
             heartbeat_interval_s=self.heartbeat_interval_s,
         )
 
