@@ -1,4 +1,4 @@
-"""A create as the client library sends it when it has several: in one message, here with its own repetition."""
+"""Creates, claims and completions in bulk calls, each beside its own repetition."""
 
 import zlib
 from collections.abc import Iterator
@@ -6,9 +6,10 @@ from typing import Any
 
 from google.rpc import error_details_pb2
 
+from raftsched.api.dedup_service import DedupService
 from raftsched.api.job_service import JobService
 from raftsched.model.errors import RaftschedError
-from raftsched.v1 import job_pb2
+from raftsched.v1 import dedup_pb2, job_pb2
 from tests.sim.calls import CallContext
 from tests.sim.timeline import Violation
 
@@ -29,6 +30,19 @@ async def create_in_bulk(
     if second.HasField("created") and second.created.job.id != first.created.job.id:
         raise Violation(f"one request came to the jobs {first.created.job.id} and {second.created.job.id}")
     return first.created
+
+
+async def change_key(service: DedupService, request: Any, context: Any) -> Any:
+    """Answers like Claim or Complete. Every second request goes in bulk."""
+    is_claim = isinstance(request, dedup_pb2.ClaimRequest)
+    if zlib.crc32(request.SerializeToString()) % 2:
+        return await (service.Claim(request, context) if is_claim else service.Complete(request, context))
+    bulk = dedup_pb2.BulkChangeKeysRequest()
+    (bulk.claims if is_claim else bulk.completions).extend([request, request])
+    first, _ = (await service.BulkChangeKeys(bulk, context)).outcomes
+    if first.HasField("error"):
+        raise _error_of(first.error)
+    return first.claim if is_claim else first.completion
 
 
 def _error_of(refusal: job_pb2.CreateError) -> RaftschedError:

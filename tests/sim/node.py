@@ -35,7 +35,7 @@ from raftsched.raft.log import RaftLog
 from raftsched.raft.replica import Replica
 from raftsched.state.results import LeaseEnded
 from raftsched.v1 import job_pb2, worker_pb2
-from tests.sim.bulk import create_in_bulk, goes_in_bulk
+from tests.sim.bulk import change_key, create_in_bulk, goes_in_bulk
 from tests.sim.calls import Answer, CallContext, StreamContext
 from tests.sim.clocks import SimClock
 from tests.sim.core import SimCore, SimEngine
@@ -195,7 +195,7 @@ class SimNode:
         self._limits = LimitService(gate)
         self._calendars = CalendarService(gate)
         self._bulk = BulkService(gate)
-        self._dedup = DedupService(gate)
+        self._change_key = partial(change_key, DedupService(gate))
         self._backfills = BackfillService(gate, self.core.wall_ms)
         self._apply = ApplyService(gate, self.core.wall_ms)
         self._workflows = WorkflowService(gate, self.core.wall_ms)
@@ -461,10 +461,10 @@ class SimNode:
             "PreviewBulkAction": self._bulk.PreviewBulkAction,
             "CreateBulkAction": self._bulk.CreateBulkAction,
             "CancelBulkAction": self._bulk.CancelBulkAction,
-            "claim": self._dedup.Claim,
+            "claim": self._change_key,
             "put_calendar": self._calendars.PutCalendar,
             "delete_calendar": self._calendars.DeleteCalendar,
-            "complete": self._dedup.Complete,
+            "complete": self._change_key,
         }
         context = CallContext(self.loop, deadline_s)
         key = object()

@@ -1,15 +1,19 @@
-"""DedupService: keys that handlers claim, so that what may run twice takes effect once."""
+"""DedupService: keys that handlers claim, so that a handler that runs twice takes effect once."""
+
+from collections.abc import Sequence
+from functools import lru_cache
 
 from raftsched.api import validate
 from raftsched.api.core_gate import CoreGate
+from raftsched.api.errors import outcome_error
 from raftsched.api.grpc_types import RpcContext
 from raftsched.api.job_settings import DEFAULT_NAMESPACE
 from raftsched.api.messages import timestamp
 from raftsched.api.unknown_fields import refuse_unknown_fields
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
-from raftsched.state.results import KeyClaimed
+from raftsched.state.results import KeyClaimed, KeysChanged, Rejected, Result
 from raftsched.v1 import dedup_pb2, dedup_pb2_grpc
 
 
@@ -21,25 +25,60 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
 
     async def Claim(self, request: dedup_pb2.ClaimRequest, context: RpcContext) -> dedup_pb2.ClaimResponse:
         refuse_unknown_fields(request)
-        namespace = _checked_namespace(request.namespace)
-        _check_key(request.key)
-        validate.check_id(request.execution_id, "execution_id")
-        validate.check_id(request.token, "token")
-        keep_ms = limits.DEDUP_KEEP_DEFAULT_MS
-        if request.HasField("keep"):
-            keep_ms = validate.duration_ms(
-                request.keep, "keep", low_ms=limits.DEDUP_KEEP_MIN_MS, high_ms=limits.DEDUP_KEEP_MAX_MS
+        result = await self._gate.submit(command_pb2.Command(claim_key=_claim_command(request)), context)
+        return self._outcome(result).claim
+
+    async def Complete(self, request: dedup_pb2.CompleteRequest, context: RpcContext) -> dedup_pb2.CompleteResponse:
+        refuse_unknown_fields(request)
+        result = await self._gate.submit(command_pb2.Command(complete_key=_complete_command(request)), context)
+        return self._outcome(result).completion
+
+    async def BulkChangeKeys(
+        self, request: dedup_pb2.BulkChangeKeysRequest, context: RpcContext
+    ) -> dedup_pb2.BulkChangeKeysResponse:
+        count, most = len(request.completions) + len(request.claims), limits.DEDUP_BULK_MAX_REQUESTS
+        if not 1 <= count <= most:
+            raise InvalidField(
+                f"{count:,} claims and completions; 1–{most} are allowed", field="claims", limit=str(most)
             )
-        command = command_pb2.ClaimKey(
-            namespace=namespace,
-            key=request.key,
-            execution=request.execution_id,
-            token=request.token,
-            keep_ms=keep_ms,
-        )
-        result = await self._gate.submit(command_pb2.Command(claim_key=command), context)
-        assert isinstance(result, KeyClaimed)
-        return dedup_pb2.ClaimResponse(
+        refuse_unknown_fields(request)
+        command = command_pb2.Command()
+        completions, claims = command.change_keys.completions, command.change_keys.claims
+        invalid: dict[int, Rejected] = {}
+        for position, completion in enumerate(request.completions):
+            try:
+                completions.append(_complete_command(completion))
+            except InvalidField as error:
+                invalid[position] = Rejected(error)
+        for position, claim in enumerate(request.claims, len(request.completions)):
+            try:
+                claims.append(_claim_command(claim))
+            except InvalidField as error:
+                invalid[position] = Rejected(error)
+        results = list(await self._change(command, context)) if len(invalid) < count else []
+        for position, rejected in invalid.items():
+            results.insert(position, rejected)
+        # The claims of one lease usually have equal results.
+        outcomes = {result: self._outcome(result) for result in set(results)}
+        return dedup_pb2.BulkChangeKeysResponse(outcomes=[outcomes[result] for result in results])
+
+    async def _change(self, command: command_pb2.Command, context: RpcContext) -> Sequence[Result]:
+        """Submits a ChangeKeys. At level 1, each of its parts becomes a command."""
+        completions, claims = command.change_keys.completions, command.change_keys.claims
+        if self._gate.core.machine.level >= levels.LEVEL_2:
+            changed = await self._gate.submit(command, context, ops=len(completions) + len(claims))
+            assert isinstance(changed, KeysChanged)
+            return changed.results
+        parts = [command_pb2.Command(complete_key=completion) for completion in completions]
+        parts += [command_pb2.Command(claim_key=claim) for claim in claims]
+        return [result for result, _ in await self._gate.submit_many(parts, lambda _view, _result: None, context)]
+
+    def _outcome(self, result: Result) -> dedup_pb2.KeyOutcome:
+        if isinstance(result, Rejected):
+            return dedup_pb2.KeyOutcome(error=outcome_error(result.error))
+        if not isinstance(result, KeyClaimed):
+            return dedup_pb2.KeyOutcome(completion=dedup_pb2.CompleteResponse(index=self._gate.answered_index))
+        claim = dedup_pb2.ClaimResponse(
             claimed=result.claimed,
             completed=result.completed,
             result=result.result,
@@ -47,25 +86,38 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
             expire_time=timestamp(result.expiry_ms),
             index=self._gate.answered_index,
         )
+        return dedup_pb2.KeyOutcome(claim=claim)
 
-    async def Complete(self, request: dedup_pb2.CompleteRequest, context: RpcContext) -> dedup_pb2.CompleteResponse:
-        refuse_unknown_fields(request)
-        namespace = _checked_namespace(request.namespace)
-        _check_key(request.key)
-        validate.check_id(request.token, "token")
-        if len(request.result) > limits.RESULT_MAX_BYTES:
-            raise InvalidField(
-                f"{len(request.result):,} bytes are too many; at most {limits.RESULT_MAX_BYTES:,} are allowed",
-                field="result",
-                limit=str(limits.RESULT_MAX_BYTES),
-            )
-        command = command_pb2.CompleteKey(
-            namespace=namespace, key=request.key, token=request.token, result=request.result
+
+def _claim_command(request: dedup_pb2.ClaimRequest) -> command_pb2.ClaimKey:
+    namespace = _checked_namespace(request.namespace)
+    key, execution, token = request.key, request.execution_id, request.token
+    _check_key(key)
+    validate.check_id(execution, "execution_id")
+    validate.check_id(token, "token")
+    keep_ms = limits.DEDUP_KEEP_DEFAULT_MS
+    if request.HasField("keep"):
+        keep_ms = validate.duration_ms(
+            request.keep, "keep", low_ms=limits.DEDUP_KEEP_MIN_MS, high_ms=limits.DEDUP_KEEP_MAX_MS
         )
-        await self._gate.submit(command_pb2.Command(complete_key=command), context)
-        return dedup_pb2.CompleteResponse(index=self._gate.answered_index)
+    return command_pb2.ClaimKey(namespace=namespace, key=key, execution=execution, token=token, keep_ms=keep_ms)
 
 
+def _complete_command(request: dedup_pb2.CompleteRequest) -> command_pb2.CompleteKey:
+    namespace = _checked_namespace(request.namespace)
+    key, token, result = request.key, request.token, request.result
+    _check_key(key)
+    validate.check_id(token, "token")
+    if len(result) > limits.RESULT_MAX_BYTES:
+        raise InvalidField(
+            f"{len(result):,} bytes are too many; at most {limits.RESULT_MAX_BYTES:,} are allowed",
+            field="result",
+            limit=str(limits.RESULT_MAX_BYTES),
+        )
+    return command_pb2.CompleteKey(namespace=namespace, key=key, token=token, result=result)
+
+
+@lru_cache(maxsize=256)
 def _checked_namespace(given: str) -> str:
     namespace = given or DEFAULT_NAMESPACE
     validate.check_namespace(namespace)

@@ -4,6 +4,7 @@ from google.protobuf import any_pb2
 from google.rpc import error_details_pb2, status_pb2
 
 from raftsched.model.errors import RaftschedError
+from raftsched.v1 import job_pb2
 from raftsched.version import VERSION
 
 DOMAIN = "raftsched"
@@ -47,3 +48,9 @@ def _packed(message: error_details_pb2.ErrorInfo | error_details_pb2.BadRequest)
     packed = any_pb2.Any()
     packed.Pack(message)
     return packed
+
+
+def outcome_error(error: RaftschedError) -> job_pb2.CreateError:
+    """The error of one request among the many of a bulk call."""
+    status = status_of(error)
+    return job_pb2.CreateError(code=status.code, message=status.message, details=status.details)

@@ -11,7 +11,7 @@ from typing import TypeVar
 from raftsched.api.convert import job_difference
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.creation import THREAD_FROM_JOBS, as_one, converted, creation_command, is_plain
-from raftsched.api.errors import status_of
+from raftsched.api.errors import outcome_error
 from raftsched.api.grpc_types import RpcContext
 from raftsched.api.interceptor import log_refusal
 from raftsched.api.job_lifecycle import JobLifecycle, found, outside_batch
@@ -325,9 +325,7 @@ async def _take_turns(number: int) -> None:
 def _outcome(answer: job_pb2.CreateJobResponse | RaftschedError) -> job_pb2.CreateOutcome:
     if not isinstance(answer, RaftschedError):
         return job_pb2.CreateOutcome(created=answer)
-    status = status_of(answer)
-    error = job_pb2.CreateError(code=status.code, message=status.message, details=status.details)
-    return job_pb2.CreateOutcome(error=error)
+    return job_pb2.CreateOutcome(error=outcome_error(answer))
 
 
 def _read_nothing(_view: View, _result: Result) -> None:

@@ -23,7 +23,7 @@ from raftsched.client.event_calls import EventCalls
 from raftsched.client.execution_calls import ExecutionCalls
 from raftsched.client.explanations import ExplainCalls
 from raftsched.client.forecast_calls import ForecastCalls
-from raftsched.client.gathered import GatheredCreates
+from raftsched.client.gathered import GatheredCreates, GatheredKeys
 from raftsched.client.job_calls import JobCalls
 from raftsched.client.key_calls import KeyCalls
 from raftsched.client.limit_calls import LimitCalls
@@ -92,6 +92,7 @@ class Client(
         self.namespace = namespace
         self._timeout_s = checked_timeout(timeout_s)
         self._creates = GatheredCreates(self._pool, timeout_s)
+        self._keys = GatheredKeys(self._pool, timeout_s)
         # The highest Raft index in any answer: reads ask for at least that.
         self._index = 0
 
@@ -103,6 +104,7 @@ class Client(
     async def close(self) -> None:
         """Closes the connections; calls under way fail with ClientClosed."""
         self._creates.close()
+        self._keys.close()
         await self._pool.close()
 
     async def __aenter__(self) -> Self:
@@ -135,7 +137,7 @@ class Client(
             single: job_pb2.CreateJobResponse = await self._mutate(lambda stubs: stubs.jobs.CreateJob, request)
             return single
         try:
-            answer = await self._creates.create(request)
+            answer: job_pb2.CreateJobResponse = await self._creates.call(request)
         except RaftschedError as error:
             self._refused(error, request.request_id)
             raise

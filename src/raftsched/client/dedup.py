@@ -112,7 +112,13 @@ class Dedup:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         if error is None and not self.done:
-            await _to_its_end(self._complete())
+            try:
+                await self._complete()
+            except asyncio.CancelledError:
+                # A stopped handler still completes its key, or the block would run again. A second cancel ends this.
+                with contextlib.suppress(Exception):
+                    await self._complete()
+                raise
 
     def __enter__(self) -> Self:
         return self._entered(self._calls.wait(self._claim()))
@@ -153,15 +159,3 @@ class Dedup:
         )
         if refused is not None:
             raise PlainFailure(f"{refused}; the key {self.key!r} is completed without it", permanent=True)
-
-
-async def _to_its_end(call: Coroutine[Any, Any, None]) -> None:
-    """Awaits the call also when the handler is stopped, or its time is up, meanwhile: what its block has done would be
-    done again. Only a second cancel ends the call."""
-    task = asyncio.create_task(call)
-    try:
-        await asyncio.shield(task)
-    except asyncio.CancelledError:
-        with contextlib.suppress(Exception):
-            await task
-        raise

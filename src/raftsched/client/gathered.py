@@ -1,47 +1,52 @@
-"""Creates that are asked for while others are under way: they go together, since a call costs more than a job."""
+"""Joins concurrent creates, or claims and completions of keys, into bulk calls. A call costs more than its work."""
 
 import asyncio
+import contextvars
 import copy
+from abc import ABC, abstractmethod
 from collections import deque
+from collections.abc import Iterable, Sequence
 from functools import partial
 from itertools import chain
+from typing import Any
 
 import grpc
 
 from raftsched.client.channels import ChannelPool, Stubs, error_of, final, more_telling
 from raftsched.client.compatibility import is_unknown_field
 from raftsched.client.errors import ClientClosed, RaftschedError, from_refusal
-from raftsched.v1 import job_pb2
+from raftsched.v1 import dedup_pb2, job_pb2
 
-# What one BulkCreateJobs takes, less what the requests' tags and lengths add to their bytes; see job.proto.
+# The limits of job.proto and dedup.proto. The bytes leave room for the requests' tags and lengths.
 BULK_REQUESTS = 1_000
+BULK_KEYS = 250
 BULK_BYTES = 1_000_000
 # Calls under way at once; what is asked for meanwhile goes when one of them ends. Further calls make smaller messages,
 # and each costs as much as dozens of creates.
 MOST_CALLS = 2
 # Nobody waits longer for another's call to end: its node may hang while the others do not.
 PATIENCE_S = 0.25
-# So long all go singly after a node did not know BulkCreateJobs: it may be replaced by a newer one.
+# Requests go singly for so long after a node did not know the bulk call. The node may be upgraded meanwhile.
 SINGLY_S = 60.0
 
 
 class _Asked:
-    """One create that somebody waits for."""
+    """One request that somebody waits for."""
 
     __slots__ = ("answer", "deadline_s", "error", "request", "size")
 
-    def __init__(self, request: job_pb2.CreateJobRequest, deadline_s: float, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, request: Any, deadline_s: float, loop: asyncio.AbstractEventLoop) -> None:
         self.request = request
         self.size = request.ByteSize()
         self.deadline_s = deadline_s
         # Why it has no answer though it was sent with others: it may be carried out all the same.
         self.error: RaftschedError | None = None
         # None: it is to go by itself.
-        self.answer: asyncio.Future[job_pb2.CreateJobResponse | None] = loop.create_future()
+        self.answer: asyncio.Future[Any] = loop.create_future()
 
 
-class GatheredCreates:
-    """The creates of one client, each of which may take `timeout_s`."""
+class _Gathered(ABC):
+    """A client's requests for one bulk call, each of which may take `timeout_s`."""
 
     def __init__(self, pool: ChannelPool, timeout_s: float) -> None:
         self._pool = pool
@@ -53,32 +58,44 @@ class GatheredCreates:
         self._singly_until_s = 0.0
         self._loop: asyncio.AbstractEventLoop | None = None
 
-    async def create(self, request: job_pb2.CreateJobRequest) -> job_pb2.CreateJobResponse:
-        """As ChannelPool.call of CreateJob: the same answer, the same errors."""
+    @abstractmethod
+    def _room(self) -> int:
+        """The most requests for a call that begins now; 0 if they should wait for a call under way."""
+
+    @abstractmethod
+    def _single(self, request: Any, stubs: Stubs) -> Any:
+        """The method that takes this request alone."""
+
+    @abstractmethod
+    async def _bulk(self, stubs: Stubs, together: Sequence[_Asked], **options: object) -> Iterable[tuple[_Asked, Any]]:
+        """Makes the bulk call, and pairs each request with its outcome."""
+
+    async def call(self, request: Any) -> Any:
+        """Gives the same answer and the same errors as ChannelPool.call of the request alone."""
         loop = asyncio.get_running_loop()
-        self._pool.enter_loop()
+        if loop is not self._loop or not self._waiting:
+            self._pool.enter_loop()
         if loop is not self._loop:
-            # What the one before has left undone ended with it.
+            # The previous loop's requests ended with that loop.
             self._loop = loop
             self._waiting, self._under_way, self._messages = deque(), {}, {}
-        deadline_s = loop.time() + self._timeout_s
+        now_s = loop.time()
+        deadline_s = now_s + self._timeout_s
         before: RaftschedError | None = None
-        if self._singly_until_s <= loop.time():
+        if self._singly_until_s <= now_s:
             asked = _Asked(request, deadline_s, loop)
             self._waiting.append(asked)
             if len(self._waiting) == 1:
-                # Not at once: who asks in the same turn of the loop goes along.
-                loop.call_soon(self._send)
+                self._send_soon()
             answer = await asked.answer
             if answer is not None:
                 return answer
             before = asked.error
         call = self._begin()
         try:
-            single: job_pb2.CreateJobResponse = await self._pool.call(
-                lambda stubs: stubs.jobs.CreateJob, request, timeout_s=deadline_s - loop.time(), before=before
+            return await self._pool.call(
+                partial(self._single, request), request, timeout_s=deadline_s - loop.time(), before=before
             )
-            return single
         finally:
             self._end(call)
 
@@ -87,12 +104,18 @@ class GatheredCreates:
         for asked in (*self._waiting, *chain.from_iterable(self._messages.values())):
             if not asked.answer.done():
                 asked.answer.set_exception(ClientClosed())
+        self._waiting.clear()
         for task in self._messages:
             task.cancel()
 
+    def _send_soon(self) -> None:
+        """Lets the requests of this turn of the loop go along. A shared call has the context of none of its callers."""
+        if self._loop is not None and not self._loop.is_closed():
+            self._loop.call_soon(self._send, context=contextvars.Context())
+
     def _send(self) -> None:
-        while self._waiting and len(self._under_way) < MOST_CALLS:
-            together = self._take()
+        while self._waiting and (room := self._room()):
+            together = self._take(room)
             if len(together) == 1:
                 together[0].answer.set_result(None)
             elif together:
@@ -100,11 +123,11 @@ class GatheredCreates:
                 self._messages[task] = together
                 task.add_done_callback(self._messages.pop)
 
-    def _take(self) -> list[_Asked]:
-        """The first of those who still wait, as many as go into one message."""
+    def _take(self, room: int) -> list[_Asked]:
+        """The oldest requests that are still awaited, as many as go into one message."""
         taken: list[_Asked] = []
         size = 0
-        while self._waiting and len(taken) < BULK_REQUESTS:
+        while self._waiting and len(taken) < room:
             asked = self._waiting[0]
             if not asked.answer.done():
                 size += asked.size
@@ -124,7 +147,8 @@ class GatheredCreates:
         timer = self._under_way.pop(call, None)
         if timer is not None:
             timer.cancel()
-            self._send()
+            if self._waiting:
+                self._send_soon()
 
     async def _carry(self, together: list[_Asked], call: object) -> None:
         """Has them answered by one message, sent to as many nodes as it takes. Where that fails each goes by itself, if
@@ -161,20 +185,19 @@ class GatheredCreates:
         left = [asked for asked in together if not asked.answer.done()]
         if not left:
             return
-        request = job_pb2.BulkCreateJobsRequest(requests=[asked.request for asked in left])
         try:
-            answer: job_pb2.BulkCreateJobsResponse = await stubs.jobs.BulkCreateJobs(request, **options)
+            outcomes = await self._bulk(stubs, left, **options)
         except grpc.aio.AioRpcError as failure:
             if (broken := error_of(failure, mutates=True)).retryable:
                 for asked in left:
                     asked.error = more_telling(copy.copy(broken), asked.error, mutates=True)
             raise
         again: RaftschedError | None = None
-        for asked, outcome in zip(left, answer.outcomes, strict=True):
+        for asked, outcome in outcomes:
             if asked.answer.done():
                 continue
-            if outcome.HasField("created"):
-                asked.answer.set_result(outcome.created)
+            if (kind := outcome.WhichOneof("outcome")) not in ("error", None):
+                asked.answer.set_result(getattr(outcome, kind))
                 continue
             error = from_refusal(outcome.error)
             if error.retryable:
@@ -187,3 +210,36 @@ class GatheredCreates:
                 asked.answer.set_exception(final(error, asked.error, mutates=True))
         if again is not None:
             raise again
+
+
+class GatheredCreates(_Gathered):
+    """Takes the requests of CreateJob."""
+
+    def _room(self) -> int:
+        return BULK_REQUESTS if len(self._under_way) < MOST_CALLS else 0
+
+    def _single(self, _request: Any, stubs: Stubs) -> Any:
+        return stubs.jobs.CreateJob
+
+    async def _bulk(self, stubs: Stubs, together: Sequence[_Asked], **options: object) -> Iterable[tuple[_Asked, Any]]:
+        request = job_pb2.BulkCreateJobsRequest(requests=[asked.request for asked in together])
+        return zip(together, (await stubs.jobs.BulkCreateJobs(request, **options)).outcomes, strict=True)
+
+
+class GatheredKeys(_Gathered):
+    """Takes the requests of Claim and Complete."""
+
+    def _room(self) -> int:
+        # A worker has one request for each handler slot at most, so a second call would halve the size of both.
+        return BULK_KEYS if not self._under_way or len(self._waiting) >= BULK_KEYS else 0
+
+    def _single(self, request: Any, stubs: Stubs) -> Any:
+        return stubs.dedup.Claim if type(request) is dedup_pb2.ClaimRequest else stubs.dedup.Complete
+
+    async def _bulk(self, stubs: Stubs, together: Sequence[_Asked], **options: object) -> Iterable[tuple[_Asked, Any]]:
+        completions = [asked for asked in together if type(asked.request) is dedup_pb2.CompleteRequest]
+        claims = [asked for asked in together if type(asked.request) is dedup_pb2.ClaimRequest]
+        request = dedup_pb2.BulkChangeKeysRequest(
+            completions=[asked.request for asked in completions], claims=[asked.request for asked in claims]
+        )
+        return zip(completions + claims, (await stubs.dedup.BulkChangeKeys(request, **options)).outcomes, strict=True)

@@ -1,16 +1,20 @@
 """The client's calls about keys that handlers claim; see `Context.dedup` for the usual way."""
 
 from datetime import timedelta
+from functools import lru_cache
 
 from raftsched.client import convert
 from raftsched.client.fields import build, set_duration
+from raftsched.client.gathered import GatheredKeys
 from raftsched.client.part import ClientPart
 from raftsched.client.values import KeyClaim
 from raftsched.v1 import dedup_pb2
 
 
 class KeyCalls(ClientPart):
-    """A part of Client."""
+    """A part of Client. Concurrent calls share their requests to the cluster."""
+
+    _keys: GatheredKeys
 
     async def claim_key(
         self, key: str, *, execution_id: int, token: int, namespace: str = "", keep: timedelta | None = None
@@ -30,8 +34,9 @@ class KeyCalls(ClientPart):
         )
         if keep is not None:
             set_duration(request.keep, keep, "keep")
-        answer: dedup_pb2.ClaimResponse = await self._call(lambda stubs: stubs.dedup.Claim, request)
-        return convert.claim_value(answer)
+        answer: dedup_pb2.ClaimResponse = await self._keys.call(request)
+        self._index = max(self._index, answer.index)
+        return _claim_value(answer.SerializeToString())
 
     async def complete_key(self, key: str, *, token: int, result: bytes = b"", namespace: str = "") -> None:
         """Marks a claimed key as done. Later claims get `result`, of up to 64 KiB.
@@ -41,4 +46,11 @@ class KeyCalls(ClientPart):
         request = build(
             dedup_pb2.CompleteRequest, namespace=namespace or self.namespace, key=key, token=token, result=result
         )
-        await self._call(lambda stubs: stubs.dedup.Complete, request)
+        answer: dedup_pb2.CompleteResponse = await self._keys.call(request)
+        self._index = max(self._index, answer.index)
+
+
+@lru_cache(maxsize=4)
+def _claim_value(answer: bytes) -> KeyClaim:
+    """Cached, because the claims of one bulk call usually get equal answers."""
+    return convert.claim_value(dedup_pb2.ClaimResponse.FromString(answer))

@@ -103,6 +103,8 @@ RETENTION_AGE_MAX_MS = 10 * YEAR_MS
 RETENTION_EXECUTIONS_MAX = 100_000
 # What a handler claims lives as long as what might run again; longer than a year it is a database.
 DEDUP_KEY_MAX_LENGTH = 200
+# Each answer may hold a result of the largest size.
+DEDUP_BULK_MAX_REQUESTS = 250
 DEDUP_KEEP_MIN_MS = SECOND_MS
 DEDUP_KEEP_DEFAULT_MS = 7 * DAY_MS
 DEDUP_KEEP_MAX_MS = YEAR_MS

@@ -126,6 +126,7 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
         "change_workflow": workflows.apply_change_workflow,
         "trigger_workflow": workflows.apply_trigger_workflow,
         "ensure": ensure.apply_ensure,
+        "change_keys": dedup.apply_change_keys,
         "name_handlers": apply_name_handlers,
         "pause_queue": apply_pause_queue,
         "resume_queue": apply_resume_queue,

@@ -5,6 +5,7 @@ Results are never serialized: each replica computes its own, and only the origin
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import RaftschedError
@@ -183,8 +184,7 @@ class Reclaimed:
     done: bool
 
 
-@dataclass(frozen=True, slots=True)
-class KeyClaimed:
+class KeyClaimed(NamedTuple):
     """Whether the key is the caller's; else whether it is completed, with the result. `token` is the owner's."""
 
     claimed: bool
@@ -192,6 +192,13 @@ class KeyClaimed:
     result: bytes
     token: int
     expiry_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class KeysChanged:
+    """Answer to ChangeKeys: the result of each completion, then of each claim."""
+
+    results: Sequence["Done | KeyClaimed | Rejected"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -242,6 +249,7 @@ Result = (
     | Leased
     | Renewed
     | KeyClaimed
+    | KeysChanged
     | Reclaimed
     | Settled
     | VerificationStarted

@@ -1,15 +1,14 @@
-"""What the rows of the table `dedup` hold: who has claimed a key, and what for. Big-endian, as all rows."""
+"""The rows of the table `dedup`: the owner and the result of each key. Big-endian, as all rows."""
 
 import struct
-from dataclasses import dataclass
+from typing import NamedTuple
 
 # expiry_ms u64, keep_ms u64, execution u64, token u64, completed u8, then the result
 _ROW = struct.Struct(">QQQQB")
 
 
-@dataclass(frozen=True, slots=True)
-class DedupRow:
-    """Who has claimed a key, decoded; `result` once it is completed."""
+class DedupRow(NamedTuple):
+    """A key's claim, decoded. `result` is set once the key is completed."""
 
     expiry_ms: int
     keep_ms: int

@@ -2,9 +2,11 @@ import datetime
 
 from google.protobuf import duration_pb2 as _duration_pb2
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
+from raftsched.v1 import job_pb2 as _job_pb2
+from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Mapping as _Mapping
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
 from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
@@ -56,3 +58,27 @@ class CompleteResponse(_message.Message):
     INDEX_FIELD_NUMBER: _ClassVar[int]
     index: int
     def __init__(self, index: _Optional[int] = ...) -> None: ...
+
+class BulkChangeKeysRequest(_message.Message):
+    __slots__ = ("completions", "claims")
+    COMPLETIONS_FIELD_NUMBER: _ClassVar[int]
+    CLAIMS_FIELD_NUMBER: _ClassVar[int]
+    completions: _containers.RepeatedCompositeFieldContainer[CompleteRequest]
+    claims: _containers.RepeatedCompositeFieldContainer[ClaimRequest]
+    def __init__(self, completions: _Optional[_Iterable[_Union[CompleteRequest, _Mapping]]] = ..., claims: _Optional[_Iterable[_Union[ClaimRequest, _Mapping]]] = ...) -> None: ...
+
+class BulkChangeKeysResponse(_message.Message):
+    __slots__ = ("outcomes",)
+    OUTCOMES_FIELD_NUMBER: _ClassVar[int]
+    outcomes: _containers.RepeatedCompositeFieldContainer[KeyOutcome]
+    def __init__(self, outcomes: _Optional[_Iterable[_Union[KeyOutcome, _Mapping]]] = ...) -> None: ...
+
+class KeyOutcome(_message.Message):
+    __slots__ = ("completion", "claim", "error")
+    COMPLETION_FIELD_NUMBER: _ClassVar[int]
+    CLAIM_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    completion: CompleteResponse
+    claim: ClaimResponse
+    error: _job_pb2.CreateError
+    def __init__(self, completion: _Optional[_Union[CompleteResponse, _Mapping]] = ..., claim: _Optional[_Union[ClaimResponse, _Mapping]] = ..., error: _Optional[_Union[_job_pb2.CreateError, _Mapping]] = ...) -> None: ...

@@ -45,6 +45,11 @@ class DedupServiceStub:
                 request_serializer=raftsched_dot_v1_dot_dedup__pb2.CompleteRequest.SerializeToString,
                 response_deserializer=raftsched_dot_v1_dot_dedup__pb2.CompleteResponse.FromString,
                 _registered_method=True)
+        self.BulkChangeKeys = channel.unary_unary(
+                '/raftsched.v1.DedupService/BulkChangeKeys',
+                request_serializer=raftsched_dot_v1_dot_dedup__pb2.BulkChangeKeysRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_dedup__pb2.BulkChangeKeysResponse.FromString,
+                _registered_method=True)
 
 
 class DedupServiceServicer:
@@ -67,6 +72,13 @@ class DedupServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def BulkChangeKeys(self, request, context):
+        """Completes and claims many keys. Each request is answered as by Complete or Claim, and fails alone. Safe to repeat.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_DedupServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -79,6 +91,11 @@ def add_DedupServiceServicer_to_server(servicer, server):
                     servicer.Complete,
                     request_deserializer=raftsched_dot_v1_dot_dedup__pb2.CompleteRequest.FromString,
                     response_serializer=raftsched_dot_v1_dot_dedup__pb2.CompleteResponse.SerializeToString,
+            ),
+            'BulkChangeKeys': grpc.unary_unary_rpc_method_handler(
+                    servicer.BulkChangeKeys,
+                    request_deserializer=raftsched_dot_v1_dot_dedup__pb2.BulkChangeKeysRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_dedup__pb2.BulkChangeKeysResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -136,6 +153,33 @@ class DedupService:
             '/raftsched.v1.DedupService/Complete',
             raftsched_dot_v1_dot_dedup__pb2.CompleteRequest.SerializeToString,
             raftsched_dot_v1_dot_dedup__pb2.CompleteResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def BulkChangeKeys(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.DedupService/BulkChangeKeys',
+            raftsched_dot_v1_dot_dedup__pb2.BulkChangeKeysRequest.SerializeToString,
+            raftsched_dot_v1_dot_dedup__pb2.BulkChangeKeysResponse.FromString,
             options,
             channel_credentials,
             insecure,

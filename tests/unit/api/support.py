@@ -19,6 +19,7 @@ from raftsched.api.ports import Look
 from raftsched.api.server import ApiServer, Service
 from raftsched.dispatch.cluster_view import ClusterView, DiskView, PeerView, VerificationView
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import DisksNearlyFull, NoQuorum, RaftschedError
 from raftsched.model.instants import TickSearch
 from raftsched.state.machine import Machine
@@ -36,9 +37,9 @@ R = TypeVar("R")
 class LocalCore:
     """See raftsched.api.ports.Core. Tests turn its attributes to make the node or its worker behave."""
 
-    def __init__(self, path: Path, map_size: int | None = 1 << 30) -> None:
+    def __init__(self, path: Path, map_size: int | None = 1 << 30, level: int = levels.HIGHEST) -> None:
         self.store = Store(path / "state", map_size=map_size)
-        raise_level(self.store)
+        raise_level(self.store, level)
         self.machine = Machine(self.store, node_id=1)
         self.now_ms = START_MS
         self.health: int = cluster_pb2.NODE_HEALTH_SERVING
@@ -249,9 +250,11 @@ class Api:
 
 
 @asynccontextmanager
-async def running_api(path: Path, *, services: tuple[Service, ...] = ()) -> AsyncIterator[Api]:
+async def running_api(
+    path: Path, *, services: tuple[Service, ...] = (), level: int = levels.HIGHEST
+) -> AsyncIterator[Api]:
     """Serves until the block ends."""
-    core = LocalCore(path)
+    core = LocalCore(path, level=level)
     try:
         async with another_node(core, services=services) as api:
             yield api

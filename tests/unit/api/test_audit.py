@@ -30,7 +30,7 @@ START = datetime.fromtimestamp(START_MS / 1000, UTC)
 
 READS = re.compile("Get|List|Preview|Explain|Compare|Watch|Backup")
 # The work of workers and handlers, and a check that changes no data.
-UNAUDITED = {"Connect", "Claim", "Complete", "StartVerification"}
+UNAUDITED = {"Connect", "Claim", "Complete", "BulkChangeKeys", "StartVerification"}
 # Raft makes these changes; they have tests of their own below.
 BY_RAFT = {"AddNode", "RemoveNode", "TransferLeadership"}
 # These are described by their plan, in `ensured_record`.

@@ -1,5 +1,7 @@
 """DedupService over a real channel."""
 
+import asyncio
+from pathlib import Path
 from typing import Any
 
 import grpc
@@ -7,8 +9,10 @@ import pytest
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
+from raftsched.api.dedup_service import DedupService
+from raftsched.client import Client, InvalidField, KeyClaim, KeyNotOwned, LeaseOver
 from raftsched.v1 import dedup_pb2, dedup_pb2_grpc, job_pb2
-from tests.unit.api.support import START_MS, Api, refused
+from tests.unit.api.support import START_MS, Api, refused, running_api
 
 
 @pytest.fixture
@@ -77,3 +81,50 @@ async def test_a_completion_that_cannot_be_is_refused(stub: Any) -> None:
         async with refused() as told:
             await stub.Complete(dedup_pb2.CompleteRequest(**fields))
         assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, field)
+
+
+@pytest.mark.parametrize("count", [0, 251])
+async def test_a_bulk_call_has_a_bounded_number_of_requests(stub: Any, count: int) -> None:
+    async with refused() as told:
+        await stub.BulkChangeKeys(dedup_pb2.BulkChangeKeysRequest(claims=[dedup_pb2.ClaimRequest()] * count))
+    assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, "claims")
+
+
+@pytest.mark.parametrize(("level", "knows_bulk"), [(2, True), (1, True), (1, False)])
+async def test_concurrent_requests_each_get_their_own_answer(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, level: int, knows_bulk: bool
+) -> None:
+    async def unknown(_service: DedupService, _request: object, context: Any) -> None:
+        await context.abort(grpc.StatusCode.UNIMPLEMENTED, "Method not found!")
+
+    if not knows_bulk:
+        monkeypatch.setattr(DedupService, "BulkChangeKeys", unknown)
+    async with running_api(tmp_path, level=level) as api, Client([api.address]) as client:
+        execution, token, _ = await run_one(api)
+        await client.claim_key("a", execution_id=execution, token=token)
+        answers = await asyncio.gather(
+            client.claim_key("\n", execution_id=execution, token=token),
+            client.complete_key("", token=token),
+            client.claim_key("b", execution_id=execution, token=token),
+            client.complete_key("a", token=token, result=b"r"),
+            client.claim_key("c", execution_id=execution, token=token + 1),
+            client.complete_key("d", token=token),
+            return_exceptions=True,
+        )
+        assert [*map(type, answers)] == [InvalidField, InvalidField, KeyClaim, type(None), LeaseOver, KeyNotOwned]
+        again = await asyncio.gather(*(client.claim_key(key, execution_id=execution, token=token) for key in "ab"))
+        assert [(one.claimed, one.completed, one.result) for one in again] == [(False, True, b"r"), (True, False, b"")]
+
+
+@pytest.mark.parametrize(("count", "result"), [(500, b""), (40, bytes(64 * 1024))], ids=["many", "large"])
+async def test_concurrent_handlers_share_few_log_entries(api: Api, sdk: Client, count: int, result: bytes) -> None:
+    execution, token, _ = await run_one(api)
+    before = api.core.machine.applied_index
+
+    async def handle(key: str) -> None:
+        assert (await sdk.claim_key(key, execution_id=execution, token=token)).claimed
+        await sdk.complete_key(key, token=token, result=result)
+
+    await asyncio.gather(*(handle(str(number)) for number in range(count)))
+    # Four, unless a slow machine makes the client repeat a call.
+    assert api.core.machine.applied_index - before <= 8

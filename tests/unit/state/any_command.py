@@ -221,7 +221,8 @@ class AnyCommand(AnyOrder):
         token = data.draw(st.sampled_from([block.token for block in self.blocks] or [1]))
         claim = command_pb2.ClaimKey(namespace="default", key=key, execution=1, token=token, keep_ms=5_000)
         complete = command_pb2.CompleteKey(namespace="default", key=key, token=token, result=b"r")
-        self.node.batch(*[claim, complete][: data.draw(st.integers(1, 2))])
+        both = command_pb2.ChangeKeys(completions=[complete], claims=[claim])
+        self.node.batch(*data.draw(st.sampled_from([[claim], [claim, complete], [both]])))
 
     # --- pumps ---
 

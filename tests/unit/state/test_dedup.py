@@ -1,5 +1,7 @@
 """Keys that handlers claim: one owner at a time, results for those who come later, an end to all of it."""
 
+import random
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -8,8 +10,10 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField, KeyNotOwned, LeaseOver
 from raftsched.state.commands import dedup
-from raftsched.state.results import Done, KeyClaimed
+from raftsched.state.results import Done, KeyClaimed, KeysChanged, Rejected, Result
+from raftsched.store import keys
 from tests.unit.state.support import START_MS, Node, replayed
+from tests.unit.state.test_costs import count_calls
 
 DAY_MS = limits.DAY_MS
 
@@ -167,3 +171,53 @@ def test_claims_are_the_same_on_every_replica(node: Node, tmp_path_factory: pyte
     assert other.dump() == node.dump()
     assert other.machine.digest == node.machine.digest
     other.machine.close()
+
+
+def comparable(result: Result) -> object:
+    return (result.error.reason, result.error.field) if isinstance(result, Rejected) else result
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_keys_changed_together_end_as_if_changed_one_by_one(node: Node, tmp_path: Path, seed: int) -> None:
+    rng = random.Random(seed)
+    session = node.open_session()
+    runs = [
+        (one, leased.token) for leased in (node.run(session, 40), node.run(session, 3)) for one in leased.executions
+    ]
+    asking = [*runs, (1, runs[-1][1]), (0, 0), (keys.MAX_ID, 1)]
+    singly = replayed(node, tmp_path / "singly")
+    seen = set()
+    for ending, ending_token in rng.sample(runs, 30):
+        command = command_pb2.ChangeKeys()
+        for execution, token in rng.choices(asking, k=20):
+            named = {"namespace": rng.choice("ab"), "key": "k" * rng.randrange(8), "token": token}
+            if rng.random() < 0.3:
+                command.completions.add(**named, result=b"%d" % execution)
+            else:
+                command.claims.add(**named, execution=execution, keep_ms=1_000)
+        results = node.want(KeysChanged, command).results
+        assert [*map(comparable, results)] == [*map(comparable, singly.batch(*command.completions, *command.claims))]
+        assert node.table("dedup") == singly.table("dedup")
+        seen |= {result[:2] if isinstance(result, KeyClaimed) else comparable(result) for result in results}
+        for one in (node, singly):
+            one.ack(ending_token, [ending])
+            one.advance(300)
+    singly.machine.close()
+    assert len(seen) == 7, "three answers to claims, a completion and three refusals"
+
+
+def test_a_key_in_a_block_costs_five_rows_and_no_look_at_its_execution(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    leased = node.run(node.open_session(), 100)
+    claims, completions = command_pb2.ChangeKeys(), command_pb2.ChangeKeys()
+    for execution in leased.executions:
+        named = {"namespace": "default", "key": f"{execution}@{START_MS}", "token": leased.token}
+        claims.claims.add(**named, execution=execution, keep_ms=DAY_MS)
+        completions.completions.add(**named)
+    node.machine.commit()
+    calls = count_calls(monkeypatch)
+    node.batch(claims, completions)
+    assert node.machine.dirty_ops == 500
+    assert calls.total() <= 710
+    assert len(node.entries[-1]) <= 8_000

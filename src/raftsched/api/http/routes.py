@@ -92,6 +92,7 @@ ROUTES = (
     EVENTS,
     Route("POST", "/api/dedup-keys:claim", "Dedup.Claim"),
     Route("POST", "/api/dedup-keys:complete", "Dedup.Complete"),
+    Route("POST", "/api/dedup-keys:bulk-change", "Dedup.BulkChangeKeys"),
     Route("GET", "/api/status", "Cluster.GetStatus"),
     Route("POST", "/api/verification", "Cluster.StartVerification"),
     Route("GET", "/api/verification", "Cluster.GetVerification"),

@@ -107,7 +107,7 @@ def repair_claim(context: ApplyContext, key: bytes, value: bytes) -> None:
     if claim.completed and claim.expiry_ms > expiry_ms:
         context.writer.delete(context.tables.dedup, keys.dedup_expiry(claim.expiry_ms, key))
         context.writer.put(context.tables.dedup, keys.dedup_expiry(expiry_ms, key), b"")
-        context.writer.put(context.tables.dedup, key, replace(claim, expiry_ms=expiry_ms).pack())
+        context.writer.put(context.tables.dedup, key, claim._replace(expiry_ms=expiry_ms).pack())
 
 
 def _move_deadline(context: ApplyContext, deadline: bytes, time_ms: int) -> None:
