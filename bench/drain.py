@@ -17,6 +17,7 @@ from bench.hot_jobs import create_jobs
 from bench.measure import Snapshot, take_snapshot, used_between
 from bench.memory import PeakWatch, memory_of
 from bench.observers import observed
+from bench.viewers import open_pages
 from bench.worker_log import WAIT_VARIABLE, read_confirmations, start_columns
 from raftsched.v1 import cluster_pb2, execution_pb2
 from tests.cluster.harness import Cluster
@@ -153,6 +154,8 @@ def measure_drain(
             job_ids = load_registry(cluster, arguments, due_ms, folder / "registry")
             create_s = time.monotonic() - began
         start(cluster, arguments)
+        if arguments.pages:
+            stack.enter_context(open_pages(cluster, arguments.pages))
         empty = take_snapshot(cluster)
         if not arguments.scattered:
             due_ms = due_time_ms(arguments)

@@ -50,6 +50,7 @@ def parse(argv: Sequence[str] | None = None, description: str | None = __doc__) 
     parser.add_argument("--async-handler-ms", type=float, default=0, help="handlers are coroutines that wait so long")
     parser.add_argument("--concurrency", type=int, help="handlers at once in a worker (its default; 2,000 if async)")
     parser.add_argument("--kill-leader", action="store_true", help="kill -9 of the leader at 30 percent of the drain")
+    parser.add_argument("--pages", type=int, default=0, help="dashboards that are open meanwhile; needs Chromium (0)")
     parser.add_argument("--creators", type=int, default=3, help="concurrent batch creates (3)")
     parser.add_argument("--session-ttl-ms", type=int, default=10_000)
     parser.add_argument("--lead-s", type=float, help="from the first create to the due time (by the number of jobs)")
@@ -78,6 +79,7 @@ def name_of(arguments: argparse.Namespace) -> str:
     parts += [f"{arguments.payload_bytes}_bytes"] if arguments.payload_bytes else []
     parts += [f"of_{arguments.scattered}"] if arguments.scattered else []
     parts += [f"wait_{arguments.async_handler_ms:g}_ms"] if arguments.async_handler_ms else []
+    parts += [f"{arguments.pages}_pages"] if arguments.pages else []
     parts += ["kill"] if arguments.kill_leader else []
     return "_".join(parts)
 

@@ -207,7 +207,7 @@ def test_state_names_the_fields_of_rows_and_tells_keys_from_rows() -> None:
 
 def test_every_folder_of_the_package_is_a_known_layer() -> None:
     folders = {path.name for path in PACKAGE.iterdir() if path.is_dir() and path.name != "__pycache__"}
-    assert folders <= {*LAYERS, "client", "v1", "internal"}
+    assert folders <= {*LAYERS, "client", "dashboard", "v1", "internal"}
 
 
 def test_no_test_module_is_imported() -> None:

@@ -67,6 +67,7 @@ def test_the_wheel_holds_the_package_and_the_licence(wheel: Path) -> None:
     metadata = wheel / f"raftsched-{VERSION}.dist-info"
     assert set(wheel.iterdir()) == {wheel / "raftsched", metadata}
     assert not files_in(ROOT / "src" / "raftsched") - files_in(wheel / "raftsched")
+    assert {"index.html", "main.js", "lib/dom.js", "styles/theme.css"} <= files_in(wheel / "raftsched" / "dashboard")
     assert (metadata / "licenses" / "LICENSE").read_bytes() == (ROOT / "LICENSE").read_bytes()
 
 

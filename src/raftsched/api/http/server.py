@@ -13,6 +13,7 @@ from raftsched.api.http import sites
 from raftsched.api.http.access import Access
 from raftsched.api.http.calls import LocalCalls
 from raftsched.api.http.connection import Connection, connection_of
+from raftsched.api.http.dashboard import Dashboard
 from raftsched.api.http.listener import Listener
 from raftsched.api.http.openapi.document import document_bytes
 from raftsched.api.http.problems import Problem, problem_of_error
@@ -63,6 +64,7 @@ class HttpServer:
         application = web.Application(middlewares=[self._answer])
         application.on_response_prepare.append(_add_headers)
         router = application.router
+        Dashboard(self._core).add_routes(router)
         router.add_get("/healthz", self._alive)
         router.add_get("/readyz", self._ready)
         router.add_get("/metrics", self._scrape)

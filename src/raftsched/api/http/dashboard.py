@@ -1,0 +1,60 @@
+"""Serves the dashboard's files from memory. They hold no data of the cluster, so they need no token."""
+
+import hashlib
+import re
+from collections.abc import Mapping
+from functools import cache
+from pathlib import Path
+
+from aiohttp import web
+
+from raftsched.api.http.sites import member_origins
+from raftsched.api.ports import Core
+
+FOLDER = Path(__file__).parents[2] / "dashboard"
+
+_CONTENT_TYPES = {".js": "text/javascript", ".css": "text/css", ".svg": "image/svg+xml"}
+# With trusted types and no policy, the browser refuses to turn any string into markup or code.
+_POLICY = (
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src {sources}; base-uri 'none'; "
+    "form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
+)
+# A policy has no way to name an IPv6 address.
+_SOURCE = re.compile(r"https?://[a-z0-9.-]+(:[0-9]+)?")
+
+
+class Dashboard:
+    """Reads the files at the node's start, so that a release installed meanwhile cannot mix with the running API."""
+
+    def __init__(self, core: Core) -> None:
+        self._core = core
+        self._files = _files()
+        # Browsers would otherwise find the modules one level of imports at a time.
+        modules = [name for name in self._files if name.endswith(".js")]
+        links = "".join(f'<link rel="modulepreload" href="dashboard/{name}">\n' for name in modules)
+        self._page = (FOLDER / "index.html").read_text(encoding="utf-8").replace("</head>", f"{links}</head>")
+
+    def add_routes(self, router: web.UrlDispatcher) -> None:
+        router.add_get("/", self._send_page)
+        router.add_get("/dashboard/{name:.+}", self._send_file)
+
+    async def _send_page(self, _request: web.Request) -> web.Response:
+        sources = ["'self'", *sorted(filter(_SOURCE.fullmatch, await member_origins(self._core)))]
+        headers = {"Content-Security-Policy": _POLICY.format(sources=" ".join(sources))}
+        return web.Response(text=self._page, content_type="text/html", headers=headers)
+
+    async def _send_file(self, request: web.Request) -> web.Response:
+        name = request.match_info["name"]
+        if (body := self._files.get(name)) is None:
+            raise web.HTTPNotFound
+        etag = f'"{hashlib.sha256(body).hexdigest()[:16]}"'
+        headers = {"ETag": etag, "Cache-Control": "no-cache"}
+        if etag in request.headers.get("If-None-Match", ""):
+            return web.Response(status=304, headers=headers)
+        return web.Response(body=body, content_type=_CONTENT_TYPES[Path(name).suffix], charset="utf-8", headers=headers)
+
+
+@cache
+def _files() -> Mapping[str, bytes]:
+    paths = sorted(path for path in FOLDER.rglob("*") if path.suffix in _CONTENT_TYPES)
+    return {path.relative_to(FOLDER).as_posix(): path.read_bytes() for path in paths}

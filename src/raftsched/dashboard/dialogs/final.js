@@ -1,0 +1,12 @@
+// A button for a change that cannot be undone. It asks first.
+
+import { h } from "../lib/dom.js";
+import { action } from "../ui/action.js";
+import { ask } from "../ui/dialog.js";
+
+/** @param {string} verb @param {string} subject @param {string} effect @param {() => Promise<unknown>} submit */
+export function finalAction(verb, subject, effect, submit) {
+  const body = () => h("p", {}, `${effect} This cannot be undone.`);
+  const question = { title: `${verb} ${subject}?`, verb: `Yes, ${verb.toLowerCase()}`, final: true, body, submit };
+  return action(verb, () => ask(question), { look: "bad", about: subject });
+}

@@ -1,0 +1,41 @@
+// Sets a new limit, or changes one.
+
+import { change } from "../api/change.js";
+import { ask } from "../ui/dialog.js";
+import { field, fields } from "../ui/fields.js";
+
+const SCOPES = { QUEUE: "Queue", TENANT: "Tenant", HANDLER: "Handler" };
+
+/** @param {Api.Limit} [limit] */
+export function askLimit(limit) {
+  const form = {
+    scope: limit?.scope ?? "QUEUE",
+    name: limit?.name ?? "",
+    concurrency: `${limit?.concurrency || ""}`,
+    rate: `${limit?.rate_per_s || ""}`,
+    burst: `${limit?.burst || ""}`,
+    weight: `${limit?.weight || ""}`,
+  };
+  const number = { type: "number", min: 1, placeholder: "No limit" };
+  const body = () =>
+    fields(
+      !limit && [
+        field("Applies to", form, "scope", { choices: SCOPES }),
+        field("Name", form, "name", { required: true }),
+      ],
+      field("Runs at once", form, "concurrency", number),
+      field("Runs per second", form, "rate", { ...number, min: 0.001, step: 0.001 }),
+      form.rate && field("Burst", form, "burst", { ...number, placeholder: "Same as the rate" }),
+      form.scope === "TENANT" && field("Weight", form, "weight", { ...number, placeholder: "1" }),
+    );
+  const submit = () =>
+    change("PUT /api/limits/{scope}/{name}", {
+      scope: form.scope,
+      name: form.name,
+      concurrency: Number(form.concurrency),
+      rate_per_s: Number(form.rate),
+      burst: form.rate ? Number(form.burst) : 0,
+      weight: form.scope === "TENANT" ? Number(form.weight) : 0,
+    });
+  ask({ title: limit ? `Edit the limit on ${limit.name}` : "Set a limit", verb: "Save", body, submit });
+}

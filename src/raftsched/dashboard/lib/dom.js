@@ -1,0 +1,110 @@
+// Describes elements as plain objects, and updates the document to match them.
+//
+// Strings only ever become text nodes or attribute values, so users' texts stay text. Elements are changed in place,
+// so focus, selection, scroll positions and typed text survive a refresh.
+
+/**
+ * Attributes by name. `key` identifies an item of a list, `on…` sets a listener, `style` is an object, and `mounted`
+ * is called once the element is in the document.
+ * @typedef {Record<string, unknown>} Props
+ */
+/** @typedef {{tag: string, props: Props, children: Child[]}} View */
+/** @typedef {View | string | number | false | null | undefined | ChildList} Child */
+/** @typedef {Child[]} ChildList */
+/** @typedef {{node: ChildNode, view?: View | string}} Drawn */
+
+const SVG = "http://www.w3.org/2000/svg";
+const PROPERTIES = /^(on[a-z]+|value|selected)$/;
+
+/** @type {WeakMap<Element, Map<string, Drawn>>} */
+const drawnChildren = new WeakMap();
+
+/**
+ * @param {string} selector a tag and its classes, such as "p.muted"
+ * @param {Props} props
+ * @param {...Child} children
+ * @returns {View}
+ */
+export function h(selector, props = {}, ...children) {
+  const [tag, ...classes] = selector.split(".");
+  if (props.class) classes.push(String(props.class));
+  return { tag, props: { ...props, class: classes.join(" ") || undefined }, children };
+}
+
+/** @param {Element} parent @param {Child[]} children */
+export function render(parent, children) {
+  const before = drawnChildren.get(parent) ?? new Map();
+  const views = new Map(identified(children, ""));
+  for (const [id, { node }] of before) {
+    if (!views.has(id)) node.remove();
+  }
+  /** @type {Map<string, Drawn>} */
+  const after = new Map();
+  let next = parent.firstChild;
+  for (const [id, view] of views) {
+    const drawn = before.get(id) ?? { node: create(view, parent) };
+    // Moving a node would take its focus and selection away, so its siblings move around it.
+    if (drawn.node === next || (drawn.view && isInUse(drawn.node))) next = drawn.node.nextSibling;
+    else parent.insertBefore(drawn.node, next);
+    update(drawn, view);
+    after.set(id, drawn);
+  }
+  drawnChildren.set(parent, after);
+}
+
+/**
+ * Flattens children. A child without a key is identified by its position, and absent siblings count.
+ * @param {Child[]} children @param {string} prefix
+ * @returns {Generator<[string, View | string]>}
+ */
+function* identified(children, prefix) {
+  for (const [position, child] of children.entries()) {
+    if (Array.isArray(child)) yield* identified(child, `${prefix}${position}.`);
+    else if (typeof child === "object" && child)
+      yield [`${prefix}${child.tag} ${child.props.key ?? `@${position}`}`, child];
+    else if (child || child === 0) yield [`${prefix}${position}`, String(child)];
+  }
+}
+
+/** @param {Node} node */
+function isInUse(node) {
+  const selection = getSelection();
+  return node.contains(selection?.isCollapsed === false ? selection.anchorNode : document.activeElement);
+}
+
+/** @param {View | string} view @param {Element} parent */
+function create(view, parent) {
+  if (typeof view === "string") return document.createTextNode("");
+  const isSvg = view.tag === "svg" || parent.namespaceURI === SVG;
+  const element = isSvg ? document.createElementNS(SVG, view.tag) : document.createElement(view.tag);
+  const { mounted } = view.props;
+  if (typeof mounted === "function") queueMicrotask(() => mounted(element));
+  return element;
+}
+
+/** @param {Drawn} drawn @param {View | string} view */
+function update(drawn, view) {
+  if (drawn.view === view) return;
+  if (typeof view === "string") {
+    drawn.node.nodeValue = view;
+  } else {
+    const element = /** @type {HTMLElement} */ (drawn.node);
+    const old = typeof drawn.view === "object" ? drawn.view.props : {};
+    for (const name in { ...old, ...view.props }) {
+      if (old[name] !== view.props[name]) setProp(element, name, view.props[name]);
+    }
+    render(element, view.children);
+  }
+  drawn.view = view;
+}
+
+/** @param {HTMLElement} element @param {string} name @param {unknown} value */
+function setProp(element, name, value) {
+  if (name === "key" || name === "mounted") return;
+  // Setting the value that a field already has would wipe out a half-typed date or number.
+  if (name === "value" && element instanceof HTMLInputElement && element.value === value) return;
+  if (name === "style") Object.assign(element.style, value);
+  else if (PROPERTIES.test(name)) Reflect.set(element, name, value ?? null);
+  else if (value === undefined || (value === false && !name.startsWith("aria-"))) element.removeAttribute(name);
+  else element.setAttribute(name, String(value));
+}

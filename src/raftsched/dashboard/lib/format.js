@@ -1,0 +1,37 @@
+// Writes numbers and names for people.
+
+const EXACT = new Intl.NumberFormat("en", { maximumFractionDigits: 3 });
+const ROUGH = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
+
+/** @param {number} value */
+export const count = (value) => EXACT.format(value);
+
+/** @param {number} value */
+export const roughly = (value) => ROUGH.format(value);
+
+/** @param {number} value @param {string} noun */
+export const plural = (value, noun) => `${count(value)} ${noun}${value === 1 ? "" : "s"}`;
+
+/** @param {number} perSecond */
+export function rate(perSecond) {
+  return perSecond > 0 && perSecond < 1 ? `${Math.ceil(perSecond * 60)}/min` : `${count(Math.round(perSecond))}/s`;
+}
+
+/** @param {string} text */
+export const capitalized = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+
+/** @param {string} text */
+export const sentence = (text) => text && capitalized(text) + (/[.?!]$/.test(text) ? "" : ".");
+
+/**
+ * Turns DEAD_LETTER and DeadLetter into "Dead letter".
+ * @param {string} name
+ */
+export const words = (name) => capitalized(name.replace(/_|(?<=[a-z])(?=[A-Z])/g, " ").toLowerCase());
+
+/** @param {string[]} items */
+export const listed = (items) =>
+  items.length > 1 ? `${items.slice(0, -1).join(", ")} and ${items.at(-1)}` : items.join("");
+
+/** @template T @param {T[]} items @param {(item: T) => number} amount */
+export const sum = (items, amount) => items.reduce((total, item) => total + amount(item), 0);

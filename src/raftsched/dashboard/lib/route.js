@@ -1,0 +1,52 @@
+// Keeps the view in the address, as in #/jobs/42?day=2026-03-29, so that every view has a link.
+
+import { redraw } from "./redraw.js";
+
+/** @typedef {Record<string, string | undefined>} Query */
+
+/** @returns {{path: string, query: Query}} */
+export function route() {
+  const [path, ...search] = location.hash.replace(/^#\/?/, "").split("?");
+  return { path, query: Object.fromEntries(new URLSearchParams(search.join("?"))) };
+}
+
+/**
+ * Returns the link to a view.
+ * @param {string} path @param {Query} query
+ */
+export function href(path, query = {}) {
+  const search = new URLSearchParams();
+  for (const [name, value] of Object.entries(query)) {
+    if (value) search.set(name, value);
+  }
+  return `#/${path}${search.size ? `?${search}` : ""}`;
+}
+
+/**
+ * Returns the link to this view with other parameters, on its first page.
+ * @param {Query} changes
+ */
+export function hrefWith(changes) {
+  const { path, query } = route();
+  return href(path, { ...query, cursor: undefined, ...changes });
+}
+
+/**
+ * Changes parameters without adding to the browser's history.
+ * @param {Query} changes
+ */
+export function refine(changes) {
+  history.replaceState(null, "", hrefWith(changes));
+  redraw();
+}
+
+/** @param {string} path @param {Query} [query] */
+export function go(path, query) {
+  location.hash = href(path, query);
+}
+
+/**
+ * Undoes percent-encoding. Unlike decodeURIComponent, it accepts a stray percent sign.
+ * @param {string} part
+ */
+export const decoded = (part) => new URLSearchParams(`=${part.replace(/[&+]/g, encodeURIComponent)}`).get("") ?? "";

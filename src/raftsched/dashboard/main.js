@@ -1,0 +1,45 @@
+// Starts the dashboard. docs/dashboard.md describes its folders.
+
+import { keepFresh } from "./api/live.js";
+import { dropUnused } from "./api/readings.js";
+import { session } from "./api/session.js";
+import { render } from "./lib/dom.js";
+import { preferences } from "./lib/preferences.js";
+import { drawWith, redraw } from "./lib/redraw.js";
+import { go, route } from "./lib/route.js";
+import { frame } from "./shell/frame.js";
+import { signIn } from "./shell/sign-in.js";
+import { closeDialog } from "./ui/dialog.js";
+
+const SEARCH = 'input[type="search"]';
+const place = () => `${route().path} ${route().query.cursor}`;
+
+let drawnPlace = place();
+let wantsSearch = false;
+
+function draw() {
+  if (document.documentElement.dataset.theme !== preferences.theme)
+    document.documentElement.dataset.theme = preferences.theme;
+  render(document.body, [session.needsToken ? signIn() : frame()]);
+  dropUnused();
+  document.title = `${document.querySelector("h1")?.textContent} · raftsched`;
+  if (place() !== drawnPlace) {
+    drawnPlace = place();
+    closeDialog();
+    scrollTo(0, 0);
+    document.querySelector("main")?.focus({ preventScroll: true });
+  }
+  if (wantsSearch) /** @type {HTMLElement | null} */ (document.querySelector(SEARCH))?.focus();
+  wantsSearch = false;
+}
+
+addEventListener("hashchange", redraw);
+addEventListener("keydown", (event) => {
+  if (event.key !== "/" || document.activeElement?.closest("input, textarea, select, dialog")) return;
+  event.preventDefault();
+  if (!document.querySelector(SEARCH)) go("jobs");
+  wantsSearch = true;
+  draw();
+});
+drawWith(draw);
+keepFresh();

@@ -1,0 +1,76 @@
+// The things that move ticks: calendars and clock changes.
+
+import { change, mayChange } from "../api/change.js";
+import { read } from "../api/readings.js";
+import { askCalendar } from "../dialogs/calendar.js";
+import { finalAction } from "../dialogs/final.js";
+import { h } from "../lib/dom.js";
+import { count, plural } from "../lib/format.js";
+import { route } from "../lib/route.js";
+import { day, moment, ms, now, wallTime } from "../lib/time.js";
+import { clockChanges } from "../panels/clock-changes.js";
+import { action } from "../ui/action.js";
+import { exact } from "../ui/filters.js";
+import { card, empty, heading } from "../ui/layout.js";
+import { PAGE_SIZE, paged } from "../ui/loaded.js";
+import { table, twoLines } from "../ui/table.js";
+
+const SHOWN_DAYS = 4;
+
+export function calendarsPage() {
+  const { namespace = "default", cursor } = route().query;
+  const reading = read("GET /api/calendars", { namespace, limit: PAGE_SIZE, cursor }, { everyMs: 9000 });
+  return [
+    heading("Calendars", {
+      detail: "Holidays, freezes and clock changes",
+      actions: action("Add a calendar", () => askCalendar(namespace), { look: "primary" }),
+    }),
+    card(
+      `Calendars in ${namespace}`,
+      exact("namespace", "Another namespace"),
+      paged(reading, empty("No calendars", "A calendar names the days that schedules leave out."), (calendars) =>
+        table(calendars, ({ name }) => name, [
+          [
+            "Calendar",
+            ({ name, dates, windows }) =>
+              twoLines(name, [
+                plural(dates.length, "day"),
+                windows.length > 0 && `, ${plural(windows.length, "window")}`,
+              ]),
+            "wide",
+          ],
+          ["Coming", coming],
+          mayChange() && ["Actions", actions, "actions"],
+        ]),
+      ),
+    ),
+    clockChanges(),
+  ];
+}
+
+/** @param {Api.Calendar} calendar */
+function coming({ dates, windows }) {
+  const today = wallTime(now()).slice(0, 10);
+  const all = [
+    ...windows
+      .filter(({ end }) => ms(end ?? 0) > now())
+      .map(({ start, end }) => `${moment(start ?? 0)} to ${moment(end ?? 0)}`),
+    ...dates.filter((date) => date >= today).map((date) => day(date, "UTC")),
+  ];
+  const rest = all.slice(SHOWN_DAYS);
+  return [
+    all.slice(0, SHOWN_DAYS).join(" · ") || "Nothing ahead",
+    rest.length > 0 && h("details", {}, h("summary", {}, `${count(rest.length)} more`), rest.join(" · ")),
+  ];
+}
+
+/** @param {Api.Calendar} calendar */
+function actions(calendar) {
+  const { namespace, name } = calendar;
+  return [
+    action("Edit", () => askCalendar(namespace, calendar), { about: name }),
+    finalAction("Delete", name, "The calendar is removed, unless a schedule uses it.", () =>
+      change("DELETE /api/calendars/{name}", { namespace, name }),
+    ),
+  ];
+}

@@ -1,0 +1,31 @@
+// The audit trail, and the latest bulk actions.
+
+import { read } from "../api/readings.js";
+import { route } from "../lib/route.js";
+import { auditList } from "../panels/audit.js";
+import { bulkList } from "../panels/bulk-actions.js";
+import { chip, exact, filters, period, since } from "../ui/filters.js";
+import { card, columns, empty, heading } from "../ui/layout.js";
+import { loaded, PAGE_SIZE, paged } from "../ui/loaded.js";
+
+export function changesPage() {
+  const { caller, action, namespace, job, cursor } = route().query;
+  const records = read(
+    "GET /api/audit",
+    { caller, action, namespace, job_id: job, start: since(), limit: PAGE_SIZE, cursor },
+    { typed: true },
+  );
+  const bulks = read("GET /api/bulk-actions", { limit: 20 });
+  return [
+    heading("Changes", { detail: "Every change with its caller, newest first" }),
+    filters(exact("caller"), exact("action", "Action, as job.pause"), exact("namespace"), period(), chip("job")),
+    columns(
+      card("Audit trail", undefined, paged(records, empty("No changes found"), auditList)),
+      card(
+        "Bulk actions",
+        undefined,
+        loaded(bulks, ({ items }) => (items.length ? bulkList(items) : empty("No bulk actions yet"))),
+      ),
+    ),
+  ];
+}

@@ -1,0 +1,93 @@
+// Dead letters and runs that wait for a retry, grouped by cause.
+
+import { mergedGroups } from "../api/failures.js";
+import { read } from "../api/readings.js";
+import { bulkAction } from "../dialogs/bulk.js";
+import { h } from "../lib/dom.js";
+import { count, plural } from "../lib/format.js";
+import { route } from "../lib/route.js";
+import { bulkProgress } from "../panels/bulk-actions.js";
+import { chip, exact, filters, period, search, since } from "../ui/filters.js";
+import { empty, heading, link, notice, sheet } from "../ui/layout.js";
+import { age, loaded } from "../ui/loaded.js";
+import { ago } from "../ui/times.js";
+
+const SHOWN_GROUPS = 100;
+
+export function failuresPage() {
+  const { q, namespace, handler, cause } = route().query;
+  const executions = { error_contains: q, namespace, handler, failure_group: cause, since: since() };
+  const reading = read("GET /api/failure-groups", executions, { typed: true, all: true, pages: 20 });
+  const groups = mergedGroups(reading.data?.items ?? []);
+  const isFiltered = Object.values(executions).some(Boolean);
+  return [
+    heading("Failures", {
+      detail: "Dead letters have failed for good, and stay until you replay or discard them",
+      actions: groups.some(({ dead_letters }) => dead_letters) && [
+        bulkAction("Replay all", "REPLAY_DEAD_LETTERS", { executions }),
+        bulkAction("Discard all", "DISCARD_DEAD_LETTERS", { executions }),
+      ],
+    }),
+    filters(search("Search in errors"), period(), exact("handler"), exact("namespace"), chip("cause")),
+    bulkProgress(),
+    age(reading),
+    loaded(reading, ({ next_cursor }) => [
+      next_cursor &&
+        notice(
+          "busy",
+          reading.pending ? "Counting…" : "These counts cover only the newest runs.",
+          "Replay and Discard count all matches before they act.",
+        ),
+      groups
+        .slice(0, SHOWN_GROUPS)
+        .map((group) => groupCard(group, { executions: { ...executions, failure_group: group.id } })),
+      groups.length > SHOWN_GROUPS &&
+        h("p.muted", {}, `Search to see ${plural(groups.length - SHOWN_GROUPS, "rarer cause")}.`),
+      !groups.length && !next_cursor && sheet(empty(isFiltered ? "No failure matches" : "Nothing is failing")),
+    ]),
+  ];
+}
+
+/** @param {Api.FailureGroup} group @param {import("../dialogs/bulk.js").Selection} selection */
+function groupCard(
+  { id, error_class, pattern, count: total, dead_letters, first_time, last_time, handlers, example },
+  selection,
+) {
+  const title = error_class || "Error";
+  const about = `${title}: ${pattern}`;
+  return h(
+    "article.card",
+    { key: id },
+    h(
+      "header",
+      {},
+      h(
+        "div.row",
+        {},
+        h("h2", {}, title),
+        dead_letters > 0 && h("span.badge.bad", {}, plural(dead_letters, "dead letter")),
+        total > dead_letters && h("span.badge.warn", {}, `${count(total - dead_letters)} retrying`),
+      ),
+      h(
+        "div.row",
+        {},
+        dead_letters > 0 && [
+          bulkAction("Replay", "REPLAY_DEAD_LETTERS", selection, about),
+          bulkAction("Discard", "DISCARD_DEAD_LETTERS", selection, about),
+        ],
+      ),
+    ),
+    pattern && h("pre", {}, pattern),
+    h(
+      "div.row.spread",
+      {},
+      h("span.muted", {}, `In ${handlers.join(", ")} · first `, ago(first_time), ", latest ", ago(last_time)),
+      h(
+        "div.row.links",
+        {},
+        example && link(`Latest: ${example.job_name || `run ${example.execution_id}`}`, `runs/${example.execution_id}`),
+        link("All runs", "runs", { ...route().query, q: undefined, cause: id, status: "unresolved" }),
+      ),
+    ),
+  );
+}

@@ -1,0 +1,84 @@
+// One job: why it does or does not run, its past, its future, and its settings.
+
+import { change } from "../api/change.js";
+import { read } from "../api/readings.js";
+import { askEdit } from "../dialogs/edit-job.js";
+import { finalAction } from "../dialogs/final.js";
+import { askPause } from "../dialogs/pause.js";
+import { askTrigger } from "../dialogs/trigger.js";
+import { go } from "../lib/route.js";
+import { auditList } from "../panels/audit.js";
+import { backfills } from "../panels/backfills.js";
+import { comingTicks } from "../panels/coming-ticks.js";
+import { explainJob } from "../panels/explanation.js";
+import { occurrenceHistory, occurrenceRibbon } from "../panels/occurrences.js";
+import { settings } from "../panels/settings.js";
+import { action } from "../ui/action.js";
+import { dataCard, dataOf } from "../ui/data.js";
+import { card, columns, empty, heading, link } from "../ui/layout.js";
+import { loaded, loadedPage } from "../ui/loaded.js";
+import { jobName, scheduleName } from "../ui/names.js";
+import { badge } from "../ui/status.js";
+import { tell } from "../ui/toast.js";
+
+const STILL_TO_RUN = ["SCHEDULED", "BLOCKED", "PAUSED"];
+
+/** @param {string} id */
+export function jobPage(id) {
+  return loadedPage(`Job ${id}`, read("GET /api/jobs/{job_id}", { job_id: id }), (job) => {
+    const { job_id } = job;
+    const recurs = job.type === "recurring";
+    const audit = read("GET /api/audit", { job_id, limit: 5 }, { everyMs: 9000, pages: 5 });
+    const changes = card(
+      "Changes",
+      link("All changes", "changes", { job: job_id ?? "" }),
+      loaded(audit, ({ items }) => (items.length ? auditList(items) : empty("No recent changes"))),
+    );
+    return [
+      heading(jobName(job), {
+        parent: link("Jobs", "jobs"),
+        badge: badge(job.status),
+        detail: [scheduleName(job), job.cron && ` · ${job.cron.time_zone}`],
+        actions: actions(job),
+      }),
+      explainJob(job_id),
+      occurrenceRibbon(job),
+      columns(
+        [
+          occurrenceHistory(job),
+          recurs && STILL_TO_RUN.includes(job.status ?? "") && comingTicks(job),
+          recurs && backfills(job),
+          !recurs && changes,
+        ],
+        [settings(job), dataCard("Payload", dataOf(job, "payload")), recurs && changes],
+      ),
+    ];
+  });
+}
+
+/** @param {Api.Job} job */
+function actions(job) {
+  const { job_id, status } = job;
+  const name = jobName(job);
+  const isOpen = STILL_TO_RUN.includes(status ?? "");
+  const pause = () =>
+    askPause(name, "The job does not fire until it is resumed. Runs under way go on.", (note) =>
+      change("POST /api/jobs/{job_id}:pause", { job_id, note }),
+    );
+  return [
+    status !== "CANCELLED" && action("Run now", () => askTrigger(job), { look: "primary" }),
+    status === "PAUSED"
+      ? action("Resume", () => change("POST /api/jobs/{job_id}:resume", { job_id }))
+      : isOpen && action("Pause", pause),
+    isOpen && action("Edit", () => askEdit(job)),
+    (isOpen || status === "ACTIVE") &&
+      finalAction("Cancel", name, "The job never runs again, and its history stays.", () =>
+        change("DELETE /api/jobs/{job_id}", { job_id }),
+      ),
+    finalAction("Delete", name, "The job and its history are removed.", async () => {
+      await change("POST /api/jobs/{job_id}:delete", { job_id });
+      tell(`Deleted ${name}.`);
+      go("jobs");
+    }),
+  ];
+}

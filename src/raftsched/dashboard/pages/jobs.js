@@ -1,0 +1,128 @@
+// The list of jobs, with search, filters, and actions on all that match.
+
+import { mayChange } from "../api/change.js";
+import { status } from "../api/cluster.js";
+import { read } from "../api/readings.js";
+import { SMALL_RIBBON_CELLS, smallRibbon } from "../charts/small-ribbon.js";
+import { bulkAction } from "../dialogs/bulk.js";
+import { h } from "../lib/dom.js";
+import { count } from "../lib/format.js";
+import { href, route } from "../lib/route.js";
+import { bulkProgress } from "../panels/bulk-actions.js";
+import { chip, chosen, exact, filter, filters, search } from "../ui/filters.js";
+import { empty, heading, link, NOTHING, prose, sheet } from "../ui/layout.js";
+import { PAGE_SIZE, paged } from "../ui/loaded.js";
+import { inNamespace, jobName, scheduleName } from "../ui/names.js";
+import { badge, runStatus } from "../ui/status.js";
+import { table, twoLines } from "../ui/table.js";
+import { ago } from "../ui/times.js";
+
+const STATUSES = {
+  "": "Any status",
+  SCHEDULED: "Scheduled",
+  PAUSED: "Paused",
+  ACTIVE: "Active",
+  BLOCKED: "Awaits upstreams",
+  DEAD_LETTER: "Dead letter",
+  UPSTREAM_FAILED: "Upstream failed",
+  SUCCEEDED: "Succeeded",
+  COMPLETED: "Completed",
+  CANCELLED: "Cancelled",
+};
+const OUTCOMES = {
+  "": "Any last run",
+  DEAD_LETTER: "Last run failed",
+  FAILED: "Last run is retrying",
+  SUCCEEDED: "Last run succeeded",
+};
+const ORDERS = { "": "Oldest first", NEWEST: "Newest first", NEXT_RUN: "Next run first" };
+
+export const NO_JOBS = empty(
+  "No jobs yet",
+  prose("Register one with the SDK, `raftsched job create` or `POST /api/jobs`."),
+);
+
+export function jobsPage() {
+  const { q, namespace, handler, queue, label, cursor } = route().query;
+  const outcome = chosen("outcome", OUTCOMES);
+  const where = {
+    name_contains: q?.trim(),
+    namespace,
+    handler,
+    queue,
+    status: chosen("status", STATUSES),
+    last_outcomes: outcome && [outcome],
+  };
+  const page = { order: chosen("order", ORDERS), recent_runs: SMALL_RIBBON_CELLS, limit: PAGE_SIZE, cursor };
+  const reading = read(
+    "GET /api/jobs",
+    { ...where, ...page, labels: label ? [label] : [] },
+    { typed: true, everyMs: 3000 },
+  );
+  const [key, ...value] = label?.split("=") ?? [];
+  const selection = { jobs: { ...where, labels: label ? { [key]: value.join("=") } : undefined } };
+  const isFiltered = Object.values(selection.jobs).some(Boolean);
+  const total = status().data?.jobs;
+  const id = /^#?(\d+)$/.exec(q ?? "")?.[1];
+  return [
+    heading("Jobs", {
+      detail: `${count(total ?? 0)} registered`,
+      actions: mayChange() &&
+        !!total && [
+          h("span.muted.lead", {}, isFiltered ? "All that match:" : "All jobs:"),
+          bulkAction("Pause", "PAUSE_JOBS", selection),
+          bulkAction("Resume", "RESUME_JOBS", selection),
+          // Two tired clicks must not end every job of the cluster.
+          isFiltered && [
+            bulkAction("Cancel", "CANCEL_JOBS", selection),
+            bulkAction("Delete", "DELETE_JOBS", selection),
+          ],
+        ],
+    }),
+    filters(
+      search("Search by name or id"),
+      filter("Status", "status", { choices: STATUSES }),
+      filter("Last run", "outcome", { choices: OUTCOMES }),
+      exact("handler"),
+      exact("namespace"),
+      filter("Order", "order", { choices: ORDERS }),
+      chip("queue"),
+      chip("label"),
+    ),
+    bulkProgress(),
+    id && link(`Open job ${id}`, `jobs/${id}`),
+    sheet(paged(reading, total === 0 ? NO_JOBS : empty("No job matches", link("Clear the filters", "jobs")), jobTable)),
+  ];
+}
+
+/** @param {Api.Job[]} jobs */
+function jobTable(jobs) {
+  return table(jobs, ({ job_id }) => job_id, [
+    [
+      "Job",
+      (job) =>
+        twoLines(
+          link(jobName(job), `jobs/${job.job_id}`),
+          inNamespace(job.namespace, job.name ? job.handler : `in ${job.queue}`),
+        ),
+    ],
+    ["Schedule", (job) => twoLines(scheduleName(job), job.cron?.time_zone)],
+    ["Recent", ({ recent_runs }) => smallRibbon(recent_runs)],
+    ["Last run", ({ last_run }) => (last_run ? lastRun(last_run) : NOTHING)],
+    [
+      "Next run",
+      ({ status, next_run_at }) =>
+        ["SCHEDULED", "ACTIVE", "SUCCEEDED", "DEAD_LETTER"].includes(status ?? "") ? ago(next_run_at) : badge(status),
+    ],
+  ]);
+}
+
+/** @param {Api.Run} run */
+function lastRun({ execution_id, outcome, attempt, end_time, scheduled_for, error }) {
+  return h(
+    "a.caption",
+    { href: href(`runs/${execution_id}`), title: error || undefined },
+    badge(runStatus({ status: outcome, attempt })),
+    h("span.detail", {}, ago(end_time ?? scheduled_for)),
+  );
+}

@@ -1,0 +1,69 @@
+// Limits on queues, tenants and handlers, and how full each is.
+
+import { change, mayChange } from "../api/change.js";
+import { read } from "../api/readings.js";
+import { meter } from "../charts/meter.js";
+import { finalAction } from "../dialogs/final.js";
+import { askLimit } from "../dialogs/limit.js";
+import { count, words } from "../lib/format.js";
+import { route } from "../lib/route.js";
+import { action } from "../ui/action.js";
+import { empty, heading, NOTHING, sheet } from "../ui/layout.js";
+import { PAGE_SIZE, paged } from "../ui/loaded.js";
+import { queueLink } from "../ui/names.js";
+import { table, twoLines } from "../ui/table.js";
+
+export function limitsPage() {
+  const reading = read("GET /api/limits", { limit: PAGE_SIZE, cursor: route().query.cursor });
+  return [
+    heading("Limits", {
+      detail: "Bounds on concurrency and rate, exact for the whole cluster",
+      actions: action("Set a limit", () => askLimit(), { look: "primary" }),
+    }),
+    sheet(
+      paged(reading, empty("No limits", "Runs start as fast as workers take them."), (limits) =>
+        table(limits, ({ scope, name }) => `${scope} ${name}`, [
+          [
+            "Limit",
+            ({ scope, name, weight }) =>
+              twoLines(scope === "QUEUE" ? queueLink(name) : name, [
+                words(scope ?? ""),
+                weight > 1 && `, weight ${weight}`,
+              ]),
+          ],
+          ["Running", inUse, "wide"],
+          [
+            "Rate",
+            ({ rate_per_s, burst }) =>
+              rate_per_s ? twoLines(`${count(rate_per_s)}/s`, burst > 0 && `burst ${count(burst)}`) : NOTHING,
+            "number",
+          ],
+          mayChange() && ["Actions", actions, "actions"],
+        ]),
+      ),
+    ),
+  ];
+}
+
+/** @param {Api.Limit} limit */
+function inUse({ name, leased, concurrency }) {
+  if (!concurrency) return count(leased);
+  const isFull = leased >= concurrency;
+  return [
+    `${count(leased)} of ${count(concurrency)}`,
+    isFull && ", full",
+    meter(name, leased / concurrency, isFull ? "warn" : "busy"),
+  ];
+}
+
+/** @param {Api.Limit} limit */
+function actions(limit) {
+  const { scope, name } = limit;
+  const about = `the limit on ${name}`;
+  return [
+    action("Edit", () => askLimit(limit), { about }),
+    finalAction("Delete", about, "Runs that it holds back start at once.", () =>
+      change("DELETE /api/limits/{scope}/{name}", { scope, name }),
+    ),
+  ];
+}

@@ -1,0 +1,141 @@
+// The overview: is the cluster healthy, and what waits, fails and runs?
+
+import { status } from "../api/cluster.js";
+import { read } from "../api/readings.js";
+import { h } from "../lib/dom.js";
+import { count, plural, rate } from "../lib/format.js";
+import { href } from "../lib/route.js";
+import { clock, duration, durationMs, MINUTE_MS, ms, now } from "../lib/time.js";
+import { backlog } from "../panels/backlog.js";
+import { health } from "../panels/health.js";
+import { loadAhead } from "../panels/load-ahead.js";
+import { queueTable } from "../panels/queue-table.js";
+import { card, empty, heading, link, sheet } from "../ui/layout.js";
+import { loaded } from "../ui/loaded.js";
+import { table, twoLines } from "../ui/table.js";
+import { ago } from "../ui/times.js";
+import { NO_JOBS } from "./jobs.js";
+import { NO_WORKERS } from "./workers.js";
+
+const ROWS = 5;
+const RARELY = { everyMs: 9000, pages: 1 };
+
+export function overviewPage() {
+  const load = read("GET /api/load", {});
+  const queues = read("GET /api/queues", { busy: true, limit: 200 }, { pages: 3 });
+  const longest =
+    queues.data?.items.toSorted(
+      (one, other) => durationMs(other.oldest_ready_age) - durationMs(one.oldest_ready_age),
+    ) ?? [];
+  return [
+    heading("Overview"),
+    health(),
+    status().data?.jobs === 0 && sheet(NO_JOBS),
+    figures(load.data, longest[0]),
+    h(
+      "div.pairs",
+      {},
+      backlog(load),
+      loadAhead(load),
+      card(
+        "Busy queues",
+        link("All queues", "queues"),
+        loaded(queues, () =>
+          longest.length ? queueTable(longest.slice(0, ROWS), false) : empty("All queues are idle"),
+        ),
+      ),
+      card("Failures by cause", link("All failures", "failures"), failing()),
+      card("Running now", link("All running", "runs", { status: "running" }), running(load.data?.running)),
+      card("Busiest workers", link("All workers", "workers"), loaded(status(), busiest)),
+    ),
+  ];
+}
+
+/** @param {Api.GetLoadResponse | undefined} load @param {Api.QueueStatus | undefined} slowest */
+function figures(load, slowest) {
+  const seen = status().data;
+  if (!load || !seen) return undefined;
+  const waitMs = Math.max(
+    durationMs(slowest?.oldest_ready_age),
+    load.oldest_overdue_time ? now() - ms(load.oldest_overdue_time) : 0,
+  );
+  /** @param {string} name @param {string} value @param {string} detail @param {string} to @param {string | false} [tone] */
+  const figure = (name, value, detail, to, tone) =>
+    h(
+      "a.card",
+      { href: to, class: tone },
+      h("span.muted", {}, name),
+      h("strong", {}, value),
+      h("span.detail", {}, detail),
+    );
+  return h(
+    "div.figures",
+    {},
+    figure(
+      "Waiting",
+      count(load.overdue + load.ready),
+      waitMs ? `the oldest for ${duration(waitMs)}` : "no delay",
+      href("queues"),
+      waitMs > MINUTE_MS && "warn",
+    ),
+    figure(
+      "Running",
+      count(load.running),
+      `${plural(seen.workers.length, "worker")} connected`,
+      href("runs", { status: "running" }),
+    ),
+    figure(
+      "Succeeding",
+      rate(load.rates?.succeeded_per_s ?? 0),
+      "in the last seconds",
+      href("runs", { status: "succeeded" }),
+    ),
+    figure(
+      "Dead letters",
+      count(seen.dead_letters),
+      load.rates?.failed_per_s ? `attempts fail at ${rate(load.rates.failed_per_s)}` : "no new failures",
+      href("failures"),
+      seen.dead_letters > 0 && "bad",
+    ),
+  );
+}
+
+function failing() {
+  return loaded(read("GET /api/failure-groups", {}, RARELY), ({ items, next_cursor }) =>
+    items.length
+      ? table(items.slice(0, ROWS), ({ id }) => id, [
+          [
+            "Cause",
+            ({ error_class, pattern, example }) =>
+              twoLines(link(error_class || "Error", `runs/${example?.execution_id}`), h("span.clamped", {}, pattern)),
+          ],
+          ["Runs", (group) => `${count(group.count)}${next_cursor ? "+" : ""}`, "number"],
+          ["Latest", ({ last_time }) => ago(last_time), "number"],
+        ])
+      : empty(next_cursor ? "No failures among the latest runs" : "Nothing is failing"),
+  );
+}
+
+/** @param {number | undefined} total */
+function running(total) {
+  if (total === 0) return empty("Nothing is running");
+  return loaded(read("GET /api/executions", { statuses: ["LEASED", "RUNNING"], limit: ROWS }, RARELY), ({ items }) =>
+    items.length
+      ? table(items, (run) => run.execution_id, [
+          ["Run", (run) => link(run.job_name || run.handler, `runs/${run.execution_id}`)],
+          ["Worker", (run) => run.worker],
+          ["Since", (run) => clock(run.start_time ?? run.lease_time ?? now()), "number"],
+        ])
+      : empty("No run was under way at the last look"),
+  );
+}
+
+/** @param {Api.GetStatusResponse} seen */
+function busiest({ workers }) {
+  if (!workers.length) return NO_WORKERS;
+  return table(workers.toSorted((one, other) => other.leased - one.leased).slice(0, ROWS), ({ session }) => session, [
+    ["Worker", ({ name }) => name],
+    ["Queues", ({ queues }) => h("span.muted.clamped", {}, queues.join(", "))],
+    ["Running", ({ leased }) => count(leased), "number"],
+  ]);
+}

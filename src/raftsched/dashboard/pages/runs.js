@@ -1,0 +1,59 @@
+// The executions of all jobs, newest first.
+
+import { read } from "../api/readings.js";
+import { bulkAction } from "../dialogs/bulk.js";
+import { words } from "../lib/format.js";
+import { route } from "../lib/route.js";
+import { bulkProgress } from "../panels/bulk-actions.js";
+import { runTable } from "../panels/run-table.js";
+import { chip, chosen, exact, filter, filters, period, search, since } from "../ui/filters.js";
+import { empty, heading, link, sheet } from "../ui/layout.js";
+import { PAGE_SIZE, paged } from "../ui/loaded.js";
+
+/** @type {Record<string, NonNullable<Api.Execution["status"]>[]>} */
+const STATUSES = {
+  running: ["LEASED", "RUNNING"],
+  waiting: ["PENDING", "SNOOZED"],
+  retrying: ["FAILED"],
+  dead_letter: ["DEAD_LETTER"],
+  unresolved: ["FAILED", "DEAD_LETTER"],
+  succeeded: ["SUCCEEDED"],
+  cancelled: ["CANCELLED"],
+};
+const CHOICES = { "": "Any status", ...Object.fromEntries(Object.keys(STATUSES).map((key) => [key, words(key)])) };
+
+export function runsPage() {
+  const { q, namespace, handler, queue, cause, cursor } = route().query;
+  const kind = chosen("status", STATUSES);
+  const executions = {
+    name_contains: q?.trim(),
+    namespace,
+    handler,
+    queue,
+    failure_group: cause,
+    since: since(),
+    statuses: kind ? STATUSES[kind] : undefined,
+    unresolved: kind === "unresolved",
+  };
+  const reading = read("GET /api/executions", { ...executions, limit: PAGE_SIZE, cursor }, { typed: true });
+  const areUnfinished = ["running", "waiting", "retrying"].includes(kind ?? "");
+  const id = /^#?(\d+)$/.exec(q ?? "")?.[1];
+  return [
+    heading("Runs", {
+      detail: "The executions of all jobs, newest first",
+      actions: areUnfinished && bulkAction("Cancel all that match", "CANCEL_EXECUTIONS", { executions }),
+    }),
+    filters(
+      search("Search by job name or run id"),
+      filter("Status", "status", { choices: CHOICES }),
+      period(),
+      exact("handler"),
+      exact("queue"),
+      exact("namespace"),
+      chip("cause"),
+    ),
+    bulkProgress(),
+    id && link(`Open run ${id}`, `runs/${id}`),
+    sheet(paged(reading, empty("No runs found"), runTable)),
+  ];
+}

@@ -1,0 +1,43 @@
+// The connected workers.
+
+import { read } from "../api/readings.js";
+import { h } from "../lib/dom.js";
+import { count, plural } from "../lib/format.js";
+import { route } from "../lib/route.js";
+import { empty, heading, prose, sheet } from "../ui/layout.js";
+import { PAGE_SIZE, paged } from "../ui/loaded.js";
+import { queueLink } from "../ui/names.js";
+import { badge } from "../ui/status.js";
+import { table, twoLines } from "../ui/table.js";
+
+const SHOWN_HANDLERS = 3;
+
+export const NO_WORKERS = empty("No worker is connected", prose("Start one with `raftsched worker MODULE:APP`."));
+
+export const workersPage = () => [
+  heading("Workers", { detail: "The processes that run handlers" }),
+  sheet(workerList()),
+];
+
+/** @param {string} [queue] */
+export function workerList(queue) {
+  return paged(
+    read("GET /api/workers", { queue, limit: PAGE_SIZE, cursor: route().query.cursor }),
+    NO_WORKERS,
+    (workers) =>
+      table(workers, ({ session }) => session, [
+        ["Worker", ({ name, session }) => twoLines(name, `Session ${session}`)],
+        ["Queues", ({ queues }) => h("div.row", {}, queues.map(queueLink)), "wide"],
+        [
+          "Handlers",
+          ({ handlers }) =>
+            handlers.length > SHOWN_HANDLERS
+              ? h("details", {}, h("summary", {}, plural(handlers.length, "handler")), handlers.join(", "))
+              : handlers.join(", ") || "Any",
+          "wide",
+        ],
+        ["Status", ({ draining }) => badge(draining ? "DRAINING" : "SERVING")],
+        ["Running", ({ leased }) => count(leased), "number"],
+      ]),
+  );
+}

@@ -1,0 +1,148 @@
+// One workflow as a live graph, for its newest run or for a chosen tick.
+
+import { change } from "../api/change.js";
+import { read } from "../api/readings.js";
+import { graph } from "../charts/graph.js";
+import { ribbon } from "../charts/ribbon.js";
+import { finalAction } from "../dialogs/final.js";
+import { askPause } from "../dialogs/pause.js";
+import { h } from "../lib/dom.js";
+import { count, plural, words } from "../lib/format.js";
+import { hrefWith, refine, route } from "../lib/route.js";
+import { moment } from "../lib/time.js";
+import { runLength } from "../panels/run-table.js";
+import { action } from "../ui/action.js";
+import { ask } from "../ui/dialog.js";
+import { card, code, facts, heading, link } from "../ui/layout.js";
+import { loaded, loadedPage } from "../ui/loaded.js";
+import { errorLine, jobLink, runLink, scheduleName, workflowName } from "../ui/names.js";
+import { badge, look, skipReason } from "../ui/status.js";
+import { ago, at } from "../ui/times.js";
+
+/** @param {Api.WorkflowRun} run */
+export const nodeCounts = ({ counts }) =>
+  counts.map((one) => `${count(one.count)} ${look(one.status).label.toLowerCase()}`).join(", ");
+
+/** @param {string} workflow_id */
+export function workflowPage(workflow_id) {
+  const { tick, node, view } = route().query;
+  const reading = read(
+    "GET /api/workflows/{workflow_id}/run",
+    { workflow_id, scheduled_for: tick },
+    { all: true, typed: true },
+  );
+  const runs = read("GET /api/workflows/{workflow_id}/runs", { workflow_id, limit: 40 }, { pages: 2 });
+  return loadedPage(`Workflow ${workflow_id}`, reading, ({ workflow, run, nodes }) => {
+    if (!workflow) return undefined;
+    const selected = nodes.find(({ name }) => name === node) ?? nodes.find(({ status }) => status === "FAILED");
+    const whole = view === "whole";
+    const zoom = h(
+      "button",
+      { onclick: () => refine({ view: whole ? "" : "whole" }) },
+      whole ? "Actual size" : "Fit to screen",
+    );
+    return [
+      heading(workflowName(workflow), {
+        parent: link("Workflows", "workflows"),
+        badge: badge(workflow.status),
+        detail: [
+          scheduleName(workflow),
+          workflow.cron && ` · ${workflow.cron.time_zone}`,
+          workflow.next_run_at && [" · next ", ago(workflow.next_run_at)],
+          workflow.pause_note && ` · ${workflow.pause_note}`,
+        ],
+        actions: actions(workflow),
+      }),
+      card(
+        "Runs",
+        tick && h("a", { href: hrefWith({ tick: undefined }) }, "Follow the newest"),
+        loaded(runs, ({ items }) =>
+          items.length ? ribbon(items.map((one) => cell(one, run))) : h("p.muted", {}, "No runs yet."),
+        ),
+      ),
+      card(
+        "Graph",
+        [run && at(run.scheduled_for), finder(nodes), zoom],
+        graph(nodes, { selected: selected?.name, select, whole }),
+      ),
+      selected && nodeCard(selected),
+    ];
+  });
+}
+
+/** @param {string} node */
+const select = (node) => refine({ node });
+
+/** @param {Api.NodeRun[]} nodes */
+function finder(nodes) {
+  /** @param {{target: HTMLInputElement}} event */
+  const oninput = ({ target }) =>
+    select(nodes.find(({ name }) => name.toLowerCase().includes(target.value.toLowerCase()))?.name ?? "");
+  return (
+    nodes.length > 12 &&
+    h("input", { type: "search", "aria-label": "Find a node", placeholder: "Find a node", oninput })
+  );
+}
+
+/** @param {Api.WorkflowRun} run @param {Api.WorkflowRun | null} shown */
+function cell(run, shown) {
+  const tick = run.scheduled_for ?? "";
+  return {
+    key: tick,
+    status: run.status,
+    when: moment(tick),
+    note: nodeCounts(run),
+    href: hrefWith({ tick }),
+    current: tick === shown?.scheduled_for,
+  };
+}
+
+/** @param {Api.NodeRun} node */
+function nodeCard({ name, job_id, handler, depends_on, rule, status, execution, skip_reason }) {
+  return card(
+    `Node ${name}`,
+    badge(status),
+    facts({
+      Error: execution?.error && code(errorLine(execution.error)),
+      Job: jobLink({ job_id, handler }),
+      Run: execution && runLink(execution.execution_id),
+      Worker: execution?.worker,
+      Duration: execution && runLength(execution),
+
+      Skipped: skip_reason && skipReason(skip_reason),
+      Upstreams: depends_on.join(", "),
+      Rule: rule && words(rule),
+    }),
+  );
+}
+
+/** @param {Api.Workflow} workflow */
+function actions(workflow) {
+  const { id: workflow_id, status } = workflow;
+  const name = workflowName(workflow);
+  const isOpen = status !== "COMPLETED" && status !== "CANCELLED";
+  const pause = () =>
+    askPause(name, "No further node fires. Runs under way go on.", (note) =>
+      change("POST /api/workflows/{workflow_id}:pause", { workflow_id, note }),
+    );
+  const trigger = () =>
+    ask({
+      title: `Run ${name} now`,
+      verb: "Run now",
+      body: () => h("p", {}, `This starts a run of ${plural(workflow.node_count, "node")}.`),
+      submit: async () => {
+        await change("POST /api/workflows/{workflow_id}:trigger", { workflow_id });
+        refine({ tick: undefined });
+      },
+    });
+  return [
+    status === "SCHEDULED" && action("Run now", trigger, { look: "primary" }),
+    status === "PAUSED"
+      ? action("Resume", () => change("POST /api/workflows/{workflow_id}:resume", { workflow_id }))
+      : isOpen && action("Pause", pause),
+    isOpen &&
+      finalAction("Cancel", name, "Every node and its unfinished runs are cancelled.", () =>
+        change("DELETE /api/workflows/{workflow_id}", { workflow_id }),
+      ),
+  ];
+}

@@ -1,0 +1,48 @@
+// The list of workflows.
+
+import { read } from "../api/readings.js";
+import { plural } from "../lib/format.js";
+import { route } from "../lib/route.js";
+import { exact, filters, search } from "../ui/filters.js";
+import { empty, heading, link, NOTHING, prose, sheet } from "../ui/layout.js";
+import { PAGE_SIZE, paged } from "../ui/loaded.js";
+import { inNamespace, scheduleName, workflowName } from "../ui/names.js";
+import { badge } from "../ui/status.js";
+import { table, twoLines } from "../ui/table.js";
+import { ago } from "../ui/times.js";
+import { nodeCounts } from "./workflow.js";
+
+export function workflowsPage() {
+  const { q, namespace, cursor } = route().query;
+  const reading = read(
+    "GET /api/workflows",
+    { search: q, namespace, limit: PAGE_SIZE, cursor },
+    { typed: true, everyMs: 3000 },
+  );
+  return [
+    heading("Workflows", { detail: "Graphs of jobs that depend on each other" }),
+    filters(search("Search by name"), exact("namespace")),
+    sheet(
+      paged(reading, empty("No workflows found", prose("Register one with the SDK or `raftsched apply`.")), (items) =>
+        table(items, ({ id }) => id, [
+          [
+            "Workflow",
+            (one) =>
+              twoLines(
+                link(workflowName(one), `workflows/${one.id}`),
+                inNamespace(one.namespace, plural(one.node_count, "node")),
+              ),
+          ],
+          ["Status", ({ status }) => badge(status)],
+          ["Schedule", (one) => twoLines(scheduleName(one), one.cron?.time_zone)],
+          [
+            "Last run",
+            ({ last_run }) => (last_run ? twoLines(badge(last_run.status), nodeCounts(last_run)) : NOTHING),
+            "wide",
+          ],
+          ["Next run", ({ next_run_at }) => ago(next_run_at)],
+        ]),
+      ),
+    ),
+  ];
+}

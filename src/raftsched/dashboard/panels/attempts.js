@@ -1,0 +1,68 @@
+// A run's leases on one time axis, with their fencing tokens. This settles the question "did it run twice?".
+
+import { h } from "../lib/dom.js";
+import { plural } from "../lib/format.js";
+import { duration, moment, ms, now } from "../lib/time.js";
+import { block } from "../ui/data.js";
+import { card, code, empty } from "../ui/layout.js";
+import { errorLine } from "../ui/names.js";
+import { badge, look } from "../ui/status.js";
+
+/** @param {Api.Execution} run */
+export function attempts(run) {
+  const all = run.attempts;
+  if (!all.length) return card("Attempts", undefined, empty("No worker has taken this run"));
+  const spans = all.map(({ lease_time, start_time, end_time }) => {
+    const endMs = ms(end_time ?? run.end_time ?? now());
+    return [ms(start_time ?? lease_time ?? endMs), endMs];
+  });
+  const firstMs = Math.min(...spans.flat());
+  const lengthMs = Math.max(...spans.flat()) - firstMs;
+  /** @param {number} timeMs */
+  const x = (timeMs) => `${((timeMs - firstMs) / (lengthMs || 1)) * 100}%`;
+  const lastFailure = all.findLast(({ error }) => error);
+  return card(
+    "Attempts",
+    `${duration(lengthMs)} from first to last`,
+    h("p", {}, verdict(run)),
+    h(
+      "ol.lines.attempts",
+      {},
+      all.map((attempt, position) => {
+        const [startMs, endMs] = spans[position];
+        const outcome = attempt.outcome ?? run.status;
+        // The execution keeps more of the newest error than its attempt does.
+        const error = (attempt === lastFailure && run.error) || attempt.error;
+        return h(
+          "li",
+          { class: look(outcome).tone },
+          h(
+            "div.row.spread",
+            {},
+            h("div.row", {}, h("strong", {}, `Attempt ${attempt.number}`), badge(outcome)),
+            h("span.detail", {}, `${moment(startMs)} · ${duration(endMs - startMs)}`),
+          ),
+          h("svg.span", { "aria-hidden": true }, h("line", { x1: x(startMs), x2: x(endMs), y1: 5, y2: 5 })),
+          h(
+            "p.detail",
+            {},
+            `Worker ${attempt.worker || "unknown"}`,
+            attempt.token && [" · fencing token ", code(attempt.token)],
+          ),
+          error && h("details", { open: attempt === lastFailure }, h("summary", {}, errorLine(error)), block(error)),
+        );
+      }),
+    ),
+  );
+}
+
+/** @param {Api.Execution} run */
+function verdict({ attempts: all, lost_leases, attempt }) {
+  if (lost_leases || all.some(({ outcome }) => outcome === "TIMED_OUT")) {
+    return "A lease ended without an answer from its worker, so the handler may have run twice. Only the result under the highest fencing token counts.";
+  }
+  if (all[0].number > 1) return `The latest of ${plural(attempt, "attempt")}. No lease was lost.`;
+  return all.length === 1
+    ? "One lease, so the handler did not run twice."
+    : "Each attempt ended before the next began. No lease was lost.";
+}

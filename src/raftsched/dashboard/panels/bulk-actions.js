@@ -1,0 +1,56 @@
+// Bulk actions with their progress. The cluster carries them out, so they go on when the page is closed.
+
+import { change } from "../api/change.js";
+import { read } from "../api/readings.js";
+import { meter } from "../charts/meter.js";
+import { h } from "../lib/dom.js";
+import { count, words } from "../lib/format.js";
+import { ms, now } from "../lib/time.js";
+import { action } from "../ui/action.js";
+import { card, link } from "../ui/layout.js";
+import { callerName } from "../ui/names.js";
+import { badge } from "../ui/status.js";
+import { ago } from "../ui/times.js";
+
+const RECENT_MS = 30_000;
+
+/** Shows the actions that are under way or have just ended. */
+export function bulkProgress() {
+  const { data } = read("GET /api/bulk-actions", { limit: 5 });
+  const recent = data?.items.filter(({ end_time }) => !end_time || now() - ms(end_time) < RECENT_MS) ?? [];
+  return recent.length > 0 && card("Bulk actions", link("Earlier ones", "changes"), bulkList(recent));
+}
+
+/** @param {Api.BulkAction[]} actions */
+export const bulkList = (actions) => h("ul.lines", {}, actions.map(line));
+
+/** @param {Api.BulkAction} bulk */
+function line({ id, kind, status, changed, expected, refused, refusals, progress, caller, create_time }) {
+  const stop =
+    status === "RUNNING" &&
+    action("Stop", () => change("POST /api/bulk-actions/{id}:cancel", { id }), { about: `bulk action ${id}` });
+  return h(
+    "li",
+    { key: id },
+    h(
+      "div.row.spread",
+      {},
+      h(
+        "span",
+        {},
+        h("strong", {}, words(kind ?? "")),
+        `: ${count(changed)}`,
+        expected > 0 && ` of ${count(expected)}`,
+      ),
+      h("div.row", {}, h("span.detail", {}, callerName(caller), " · ", ago(create_time)), badge(status), stop),
+    ),
+    status === "RUNNING" && meter(`Bulk action ${id}`, progress),
+    refused > 0 &&
+      h(
+        "details",
+        {},
+        h("summary", {}, `${count(refused)} refused`),
+        refusals.map((one) => h("p.detail", {}, `#${one.id}: ${one.message}`)),
+      ),
+  );
+}

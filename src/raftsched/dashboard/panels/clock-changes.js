@@ -1,0 +1,67 @@
+// The coming clock changes in the time zones of all schedules, and the ticks that they move.
+
+import { read } from "../api/readings.js";
+import { h } from "../lib/dom.js";
+import { count, plural, sum } from "../lib/format.js";
+import { MINUTE_MS } from "../lib/time.js";
+import { card, code, empty } from "../ui/layout.js";
+import { loaded } from "../ui/loaded.js";
+import { ago } from "../ui/times.js";
+
+const SHOWN_SCHEDULES = 20;
+
+export function clockChanges() {
+  const reading = read("GET /api/clock-changes", { limit: 1000 }, { all: true, everyMs: 5 * MINUTE_MS });
+  return card(
+    "Coming clock changes",
+    "all schedules, one year ahead",
+    loaded(reading, ({ items, next_cursor }) => {
+      // Each page of the API covers a part of the schedules.
+      const changes = [...Map.groupBy(items, ({ time, time_zone }) => `${time} ${time_zone}`)].sort(([one], [other]) =>
+        one.localeCompare(other),
+      );
+      return [
+        h(
+          "ul.lines",
+          {},
+          changes.map(([, parts]) => line(parts)),
+        ),
+        next_cursor
+          ? h("p.muted", {}, "The list does not cover all schedules yet.")
+          : !items.length && empty("No schedule meets a clock change"),
+      ];
+    }),
+  );
+}
+
+/** @param {Api.ClockChange[]} parts */
+function line(parts) {
+  const [{ time_zone, time, note }] = parts;
+  const affected = parts.flatMap((part) => part.affected);
+  const moved = sum(affected, ({ jobs }) => jobs);
+  return h(
+    "li.stack.tight",
+    {},
+    h(
+      "div.row.spread",
+      {},
+      h("div.row", {}, h("strong", {}, time_zone), h("span.muted", {}, ago(time))),
+      h(
+        "span.badge",
+        { class: moved ? "warn" : "plain" },
+        `${count(moved)} of ${plural(
+          sum(parts, ({ jobs }) => jobs),
+          "job",
+        )} affected`,
+      ),
+    ),
+    h("p", {}, note),
+    affected
+      .slice(0, SHOWN_SCHEDULES)
+      .map(({ expression, jobs, mark }) =>
+        h("p.detail", {}, code(expression), ` (${plural(jobs, "job")}): `, mark?.note),
+      ),
+    affected.length > SHOWN_SCHEDULES &&
+      h("p.detail", {}, `And ${plural(affected.length - SHOWN_SCHEDULES, "more schedule")}.`),
+  );
+}

@@ -1,0 +1,67 @@
+// The answer to "why does this not run?", with the next step and links to whatever is in the way.
+
+import { read } from "../api/readings.js";
+import { h } from "../lib/dom.js";
+import { route } from "../lib/route.js";
+import { readerZone } from "../lib/time.js";
+import { notice, prose } from "../ui/layout.js";
+import { loaded } from "../ui/loaded.js";
+import { jobLink, runLink } from "../ui/names.js";
+
+const FURTHER_FACTS = 2;
+const BAD = ["NO_QUORUM", "DISKS_FULL", "NO_WORKER", "NO_HANDLER", "FAILED", "UPSTREAM_FAILED"];
+const CALM = [
+  "NOT_DUE",
+  "IDLE",
+  "RUNNING",
+  "JITTER",
+  "COMPLETED",
+  "CANCELLED",
+  "NOT_SCHEDULED",
+  "NOT_CREATED_YET",
+  "UPSTREAM_UNFINISHED",
+];
+
+/** @param {string | null} job_id @param {{day?: string, time?: string}} [when] */
+export const explainJob = (job_id, when) =>
+  explanation(read("GET /api/jobs/{job_id}/explanation", { job_id, ...when, time_zone: readerZone() }));
+
+/** @param {string} execution_id */
+export const explainRun = (execution_id) =>
+  explanation(read("GET /api/executions/{execution_id}/explanation", { execution_id, time_zone: readerZone() }));
+
+/** @param {string} name */
+export const explainQueue = (name) =>
+  explanation(read("GET /api/queues/{name}/explanation", { name, time_zone: readerZone() }));
+
+/** @param {import("../api/readings.js").Reading<Api.ExplainResponse>} reading */
+function explanation(reading) {
+  return loaded(reading, ({ explanation: main, also }) => {
+    // The ribbon shows the good news among the further facts.
+    const trouble = also.filter((fact) => ["bad", "warn"].includes(toneOf(fact))).slice(0, FURTHER_FACTS);
+    return (
+      main &&
+      h(
+        "div.stack.tight.explanation",
+        {},
+        [main, ...trouble].map((fact) => notice(toneOf(fact), prose(fact.summary), advice(fact))),
+      )
+    );
+  });
+}
+
+/** @param {Api.Explanation} fact */
+function toneOf({ reason }) {
+  if (reason === "SUCCEEDED") return "good";
+  if (CALM.includes(reason ?? "")) return "busy";
+  return BAD.includes(reason ?? "") ? "bad" : "warn";
+}
+
+/** @param {Api.Explanation} fact */
+function advice({ reason, remedy, execution_id, blocking_job_ids, blocking_execution_ids }) {
+  const runs = [...new Set([execution_id, ...blocking_execution_ids])].filter(
+    (id) => id && route().path !== `runs/${id}`,
+  );
+  const links = [...runs.map(runLink), ...blocking_job_ids.map((job_id) => jobLink({ job_id }))];
+  return [reason !== "NOT_DUE" && prose(remedy), links.map((one, at) => [at ? ", " : " ", one])];
+}

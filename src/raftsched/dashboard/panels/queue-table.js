@@ -1,0 +1,47 @@
+// Queues with their backlog, and the button that pauses or resumes a queue.
+
+import { change, mayChange } from "../api/change.js";
+import { askPause } from "../dialogs/pause.js";
+import { h } from "../lib/dom.js";
+import { count, rate } from "../lib/format.js";
+import { duration, durationMs, MINUTE_MS } from "../lib/time.js";
+import { action } from "../ui/action.js";
+import { NOTHING } from "../ui/layout.js";
+import { queueLink } from "../ui/names.js";
+import { badge } from "../ui/status.js";
+import { table } from "../ui/table.js";
+
+/** @param {Api.QueueStatus} queue */
+export const queueBadge = ({ pause, ready, workers }) =>
+  pause ? badge("PAUSED") : ready > 0 && !workers && badge("NO_WORKER");
+
+/** @param {Api.QueueStatus} queue */
+export function oldestWait({ oldest_ready_age }) {
+  const ageMs = durationMs(oldest_ready_age);
+  return oldest_ready_age ? h("span", { class: ageMs > MINUTE_MS && "warn inked" }, duration(ageMs)) : NOTHING;
+}
+
+/** @param {Api.QueueStatus} queue */
+export function queueSwitch({ name, pause }) {
+  if (pause) return action("Resume", () => change("POST /api/queues/{name}:resume", { name }), { about: name });
+  const effect = "Workers take nothing more from this queue. Its jobs still fire, and runs under way go on.";
+  return action(
+    "Pause",
+    () => askPause(name, effect, (note) => change("POST /api/queues/{name}:pause", { name, note })),
+    { about: name },
+  );
+}
+
+/** @param {Api.QueueStatus[]} queues */
+export function queueTable(queues, whole = true) {
+  return table(queues, ({ name }) => name, [
+    ["Queue", (queue) => h("div.caption", {}, queueLink(queue.name), queueBadge(queue))],
+    ["Waiting", ({ ready }) => count(ready), "number"],
+    ["Longest wait", oldestWait, "number"],
+    ["Running", ({ running }) => count(running), "number"],
+    whole && ["Workers", ({ workers }) => count(workers), "number"],
+    whole && ["Succeeding", ({ rates }) => rate(rates?.succeeded_per_s ?? 0), "number"],
+    whole && ["Failing", ({ rates }) => rate(rates?.failed_per_s ?? 0), "number"],
+    whole && mayChange() && ["Actions", queueSwitch, "actions"],
+  ]);
+}

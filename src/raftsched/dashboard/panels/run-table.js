@@ -1,0 +1,42 @@
+// A table of executions across jobs.
+
+import { h } from "../lib/dom.js";
+import { sentence } from "../lib/format.js";
+import { duration, ms, now } from "../lib/time.js";
+import { link } from "../ui/layout.js";
+import { errorLine, inNamespace } from "../ui/names.js";
+import { badge, runStatus } from "../ui/status.js";
+import { table, twoLines } from "../ui/table.js";
+import { at } from "../ui/times.js";
+
+/** @param {Api.Execution} run */
+export function runLength({ status, lease_time, start_time, end_time }) {
+  const start = start_time ?? lease_time;
+  const end = status === "RUNNING" || status === "LEASED" ? now() : end_time;
+  return start && end ? duration(ms(end) - ms(start)) : "";
+}
+
+/** @param {Api.Execution} run */
+export function runNote(run) {
+  if (run.replayed_as) return `Replayed as run ${run.replayed_as}`;
+  if (run.discarded) return "Discarded";
+  return run.wait_reason ? sentence(run.wait_reason) : errorLine(run.error);
+}
+
+/** @param {Api.Execution[]} runs */
+export function runTable(runs) {
+  return table(runs, (run) => run.execution_id, [
+    [
+      "Run",
+      (run) =>
+        twoLines(
+          link(run.job_name || run.handler, `runs/${run.execution_id}`),
+          inNamespace(run.namespace, `Run ${run.execution_id}`),
+        ),
+    ],
+    ["Status", (run) => twoLines(badge(runStatus(run)), h("span.clamped", {}, runNote(run))), "wide"],
+    ["Scheduled for", (run) => at(run.scheduled_for)],
+    ["Worker", (run) => run.worker],
+    ["Duration", runLength, "number"],
+  ]);
+}

@@ -1,0 +1,85 @@
+// A job's settings in words. Settings that are not in use are left out.
+
+import { h } from "../lib/dom.js";
+import { count, plural, words } from "../lib/format.js";
+import { duration, durationMs } from "../lib/time.js";
+import { card, code, facts, link } from "../ui/layout.js";
+import { jobLink, queueLink } from "../ui/names.js";
+import { at } from "../ui/times.js";
+
+/** @param {string | null | undefined} length */
+const span = (length) => (durationMs(length) ? duration(durationMs(length), 4) : "");
+
+/** @param {...(string | number | false | null | undefined)} parts */
+const joined = (...parts) => parts.filter(Boolean).join(", ");
+
+/** @param {import("../lib/dom.js").Child[] | undefined} items */
+const each = (items) => !!items?.length && items.map((item) => h("div", {}, item));
+
+/** @param {Api.Job} job */
+export function settings(job) {
+  const { retry, retention } = job;
+  return card(
+    "Settings",
+    `Job ${job.job_id}`,
+    facts({
+      Handler: link(job.handler, "jobs", { handler: job.handler }),
+      Queue: queueLink(job.queue),
+      Namespace: job.namespace,
+      ...timing(job),
+      Priority: job.priority,
+      Tenant: job.tenant,
+      Attempts:
+        retry && joined(`Up to ${retry.max_attempts}`, retry.max_elapsed && `within ${span(retry.max_elapsed)}`),
+      Backoff:
+        retry &&
+        retry.max_attempts > 1 &&
+        joined(
+          words(retry.backoff ?? "EXPONENTIAL"),
+          `${span(retry.initial_backoff) || "0 s"} to ${span(retry.max_backoff)}`,
+        ),
+      "Never retried": retry?.non_retryable_errors.join(", "),
+      "Run timeout": span(job.run_timeout),
+      "Concurrency key": job.concurrency_key && `${job.concurrency_key}, ${job.concurrency_limit} at once`,
+      "Pauses after": job.pause_after_failures && `${plural(job.pause_after_failures, "dead letter")} in a row`,
+      Keeps: joined(span(retention?.max_age), retention?.max_executions && plural(retention.max_executions, "run")),
+      Labels: each(Object.entries(job.labels).map((pair) => link(pair.join("="), "jobs", { label: pair.join("=") }))),
+      Created: at(job.create_time),
+    }),
+  );
+}
+
+/** @param {Api.Job} job */
+function timing(job) {
+  const { cron, dependencies, namespace } = job;
+  const { start, end } = cron ?? job.interval ?? {};
+  return {
+    Workflow: job.workflow_id && link(`Workflow ${job.workflow_id}`, `workflows/${job.workflow_id}`),
+    Upstreams:
+      dependencies &&
+      h(
+        "div.row",
+        {},
+        dependencies.job_ids.map((job_id) => jobLink({ job_id })),
+      ),
+    Rule: dependencies?.rule && words(dependencies.rule),
+    "Runs at": job.run_at && at(job.run_at),
+    Cron: cron && each([cron.expression, ...cron.more_expressions].map(code)),
+    Except: each(cron?.exclude.map(code)),
+    Calendars: each(cron?.calendars.map(({ calendar }) => link(calendar, "calendars", { namespace }))),
+    Starts: start && at(start),
+    Ends: end && at(end),
+    "Most runs": job.max_runs,
+    Jitter: joined(span(job.jitter), job.jitter_mode === "AROUND" && "either way"),
+    "Start deadline": span(job.start_deadline),
+    Overlap: job.overlap && joined(words(job.overlap), job.overlap_limit && `up to ${job.overlap_limit}`),
+    "Catch-up":
+      job.catch_up &&
+      joined(
+        words(job.catch_up),
+        job.catch_up_limit && `up to ${count(job.catch_up_limit)}`,
+        job.catch_up_window && `within ${span(job.catch_up_window)}`,
+        job.catch_up_interval && `${span(job.catch_up_interval)} apart`,
+      ),
+  };
+}

@@ -1,0 +1,58 @@
+// Puts the current page between the navigation and the truth line, and reports the loss of a node.
+
+import { followMembers, status } from "../api/cluster.js";
+import { session } from "../api/session.js";
+import { h } from "../lib/dom.js";
+import { sentence } from "../lib/format.js";
+import { redraw } from "../lib/redraw.js";
+import { route } from "../lib/route.js";
+import { clock } from "../lib/time.js";
+import { dialog } from "../ui/dialog.js";
+import { notice } from "../ui/layout.js";
+import { look } from "../ui/status.js";
+import { toast } from "../ui/toast.js";
+import { currentPage } from "./routes.js";
+import { sidebar } from "./sidebar.js";
+import { truthLine } from "./truth-line.js";
+
+export function frame() {
+  followMembers();
+  return h(
+    "div.shell",
+    {},
+    h("button.bypass.unseen", { onclick: () => document.querySelector("main")?.focus() }, "Skip to content"),
+    sidebar(),
+    h("main.stack", { key: route().path, tabindex: -1 }, connection(), currentPage()),
+    truthLine(),
+    dialog(),
+    toast(),
+  );
+}
+
+function connection() {
+  const { data, problem, readMs } = status();
+  /** @param {import("../lib/dom.js").Child} message */
+  const alert = (message) => h("div", { role: "alert" }, message);
+  if (problem && data) {
+    return alert(
+      notice("bad", sentence(problem.message), `This page shows data from ${clock(readMs)}, and keeps trying.`),
+    );
+  }
+  if (data && data.health !== "SERVING") {
+    const title = `Node ${data.node} is not serving: ${look(data.health).label.toLowerCase()}.`;
+    return alert(notice("bad", title, "Its data may be out of date, and changes may fail."));
+  }
+  if (!session.leftUrl) return undefined;
+  const onclick = () => {
+    session.leftUrl = "";
+    redraw();
+  };
+  return alert(
+    notice(
+      "busy",
+      `The node at ${new URL(session.leftUrl).host} stopped serving.`,
+      `This page continues with ${new URL(session.url).host}.`,
+      h("button", { onclick }, "Dismiss"),
+    ),
+  );
+}

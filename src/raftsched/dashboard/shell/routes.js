@@ -1,0 +1,58 @@
+// The table of pages, in the groups and the order of the navigation.
+
+import { decoded, route } from "../lib/route.js";
+import { alertsPage } from "../pages/alerts.js";
+import { calendarsPage } from "../pages/calendars.js";
+import { changesPage } from "../pages/changes.js";
+import { failuresPage } from "../pages/failures.js";
+import { jobPage } from "../pages/job.js";
+import { jobsPage } from "../pages/jobs.js";
+import { limitsPage } from "../pages/limits.js";
+import { nodesPage } from "../pages/nodes.js";
+import { overviewPage } from "../pages/overview.js";
+import { queuePage } from "../pages/queue.js";
+import { queuesPage } from "../pages/queues.js";
+import { runPage } from "../pages/run.js";
+import { runsPage } from "../pages/runs.js";
+import { workersPage } from "../pages/workers.js";
+import { workflowPage } from "../pages/workflow.js";
+import { workflowsPage } from "../pages/workflows.js";
+import { empty, heading, link, sheet } from "../ui/layout.js";
+
+/** @import {Child} from "../lib/dom.js" */
+/**
+ * `page` shows the path itself, and `item` a path with an id after it.
+ * @typedef {{path: string, title: string, shape: import("../ui/icon.js").IconName, page: () => Child,
+ *   item?: (id: string) => Child}} Section
+ */
+
+/** @type {Section[][]} */
+export const SECTIONS = [
+  [
+    { path: "", title: "Overview", shape: "pulse", page: overviewPage },
+    { path: "failures", title: "Failures", shape: "warning", page: failuresPage },
+    { path: "alerts", title: "Alerts", shape: "bell", page: alertsPage },
+  ],
+  [
+    { path: "jobs", title: "Jobs", shape: "clock", page: jobsPage, item: jobPage },
+    { path: "runs", title: "Runs", shape: "play", page: runsPage, item: runPage },
+    { path: "workflows", title: "Workflows", shape: "graph", page: workflowsPage, item: workflowPage },
+    { path: "calendars", title: "Calendars", shape: "calendar", page: calendarsPage },
+  ],
+  [
+    { path: "queues", title: "Queues", shape: "stack", page: queuesPage, item: queuePage },
+    { path: "workers", title: "Workers", shape: "chip", page: workersPage },
+    { path: "limits", title: "Limits", shape: "gauge", page: limitsPage },
+    { path: "nodes", title: "Nodes", shape: "server", page: nodesPage },
+    { path: "changes", title: "Changes", shape: "pen", page: changesPage },
+  ],
+];
+
+export function currentPage() {
+  const [first, id] = route().path.split("/");
+  const section = SECTIONS.flat().find(({ path }) => path === first);
+  const page = id ? section?.item?.(decoded(id)) : section?.page();
+  return (
+    page ?? [heading("Page not found"), sheet(empty("This address leads nowhere", link("Go to the overview", "")))]
+  );
+}

@@ -1,0 +1,36 @@
+// Shows a payload or a result, which the API sends as JSON, as text or in base64.
+
+import { Problem } from "../api/client.js";
+import { h } from "../lib/dom.js";
+import { card } from "./layout.js";
+
+/** @typedef {{text: string, form: "JSON" | "Text" | "Base64"}} Data */
+
+/** @param {object} owner @param {"payload" | "result"} name @returns {Data | undefined} */
+export function dataOf(owner, name) {
+  const [json, text, base64] = ["", "_text", "_base64"].map((suffix) => Reflect.get(owner, name + suffix));
+  if (text !== undefined) return { text, form: "Text" };
+  if (base64 !== undefined) return { text: base64, form: "Base64" };
+  return json === null || json === undefined ? undefined : { text: JSON.stringify(json, null, 2), form: "JSON" };
+}
+
+/**
+ * Returns the fields of a request that carry an edited payload. Throws a Problem for broken JSON.
+ * @param {string} text @param {Data | undefined} original
+ */
+export function payloadFields(text, original) {
+  if (original?.form === "Base64") return { payload_base64: text };
+  try {
+    if (original?.form === "JSON" && text) JSON.parse(text);
+  } catch (error) {
+    throw new Problem(400, `The payload is not valid JSON: ${/** @type {Error} */ (error).message}`);
+  }
+  return { payload_text: text };
+}
+
+/** @param {string} text */
+export const block = (text) => h("pre", { tabindex: 0 }, text);
+
+/** @param {string} title @param {Data | undefined} data @param {string} [note] */
+export const dataCard = (title, data, note) =>
+  card(title, data?.form, data ? block(data.text) : h("p.muted", {}, "Empty"), note && h("p.detail", {}, note));

@@ -1,0 +1,52 @@
+// Labelled fields for forms.
+
+import { h } from "../lib/dom.js";
+import { redraw } from "../lib/redraw.js";
+
+/** @import {Child, Props} from "../lib/dom.js" */
+/** @typedef {Props & {choices?: Record<string, string>, hint?: string}} Options */
+
+/**
+ * Returns a menu if there are `choices`, a text area if there are `rows`, and an input otherwise.
+ * @param {string} value @param {(value: string) => void} set @param {Options} options
+ */
+export function control(value, set, { choices, ...props }) {
+  /** @param {{target: HTMLInputElement}} event */
+  const oninput = ({ target }) => set(target.value);
+  if (!choices) {
+    return h(props.rows ? "textarea" : "input", {
+      spellcheck: "false",
+      autocapitalize: "none",
+      ...props,
+      value,
+      oninput,
+    });
+  }
+  const options = Object.entries(choices).map(([key, text]) =>
+    h("option", { key, value: key, selected: key === value }, text),
+  );
+  return h("select", { ...props, oninput }, options);
+}
+
+/**
+ * Returns a field that edits `form[name]`.
+ * @template {string} K @param {string} label @param {Record<K, string>} form @param {NoInfer<K>} name @param {Options} options
+ */
+export function field(label, form, name, { hint, ...options } = {}) {
+  const id = `field-${name}`;
+  /** @param {string} value */
+  const set = (value) => {
+    form[name] = value;
+    redraw();
+  };
+  return h(
+    "div.field",
+    {},
+    h("label", { for: id }, label),
+    control(form[name], set, { id, "aria-describedby": hint && `${id}-hint`, ...options }),
+    hint && h("p.detail", { id: `${id}-hint` }, hint),
+  );
+}
+
+/** @param {...Child} content */
+export const fields = (...content) => h("div.fields", {}, content);

@@ -1,0 +1,72 @@
+// Shows an answer, or its absence: still loading, refused, or empty.
+
+import { status } from "../api/cluster.js";
+import { reload } from "../api/readings.js";
+import { h } from "../lib/dom.js";
+import { sentence } from "../lib/format.js";
+import { hrefWith, route } from "../lib/route.js";
+import { clock } from "../lib/time.js";
+import { empty, heading, notice, prose } from "./layout.js";
+
+/** @import {Reading} from "../api/readings.js" */
+/** @import {Child} from "../lib/dom.js" */
+
+export const PAGE_SIZE = 50;
+const OLD_MS = 25_000;
+
+/** @template T @param {Reading<T>} reading @param {(data: T) => Child} show @returns {Child} */
+export function loaded({ data, problem }, show) {
+  if (!problem) return [undefined, data ? show(data) : h("div.loading", {}, h("span.unseen", {}, "Loading"))];
+  const retry = h("button", { type: "button", onclick: () => reload() }, "Try again");
+  const mayPass = ![400, 404, 422].includes(problem.status);
+  const message = notice(
+    "warn",
+    prose(sentence(problem.message)),
+    data && "The data below may be out of date.",
+    mayPass && retry,
+  );
+  // The frame of the page reports an outage once for all views.
+  return [!(data && !problem.status) && message, data && show(data)];
+}
+
+/**
+ * Works like `loaded` for a page whose real heading needs the answer.
+ * @template T @param {string} title @param {Reading<T>} reading @param {(data: T) => Child} show
+ */
+export const loadedPage = (title, reading, show) => [!reading.data && heading(title), loaded(reading, show)];
+
+/**
+ * Shows a page of a list, with links to further pages.
+ * @template T
+ * @param {Reading<{items: T[], next_cursor: string | null, progress?: Api.SearchProgress | null}>} reading
+ * @param {Child} none @param {(items: T[]) => Child} show
+ */
+export function paged(reading, none, show) {
+  return loaded(reading, ({ items, next_cursor, progress }) => {
+    const searched = progress && `${Math.floor(progress.fraction * 100)} % searched`;
+    const first = route().query.cursor && h("a.button", { href: hrefWith({}) }, "First page");
+    const next =
+      next_cursor &&
+      (reading.pending
+        ? h("span.muted", {}, "Searching…")
+        : h("a.button", { href: hrefWith({ cursor: next_cursor }) }, items.length ? "Next page" : "Search further"));
+    return [
+      age(reading),
+      items.length ? show(items) : next_cursor ? empty("No match so far", searched) : none,
+      (first || next) && h("nav.row", { "aria-label": "Pages of the list" }, first, next),
+    ];
+  });
+}
+
+/**
+ * Says so if a long search has not been repeated lately.
+ * @param {Reading<unknown>} reading
+ */
+export function age({ readMs, pending }) {
+  const again = h("button", { onclick: () => reload() }, "Search again");
+  return (
+    !pending &&
+    status().readMs - readMs > OLD_MS &&
+    h("div.row.muted", {}, `These results are from ${clock(readMs)}.`, again)
+  );
+}

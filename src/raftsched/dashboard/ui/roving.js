@@ -1,0 +1,18 @@
+// Lets arrow keys move among the many items of a chart, which then needs only one stop of the Tab key.
+
+/** @param {KeyboardEvent & {currentTarget: Element}} event */
+export function rove(event) {
+  const items = /** @type {HTMLElement[]} */ ([...event.currentTarget.querySelectorAll("[tabindex]")]);
+  const at = items.indexOf(/** @type {HTMLElement} */ (event.target));
+  const to = {
+    ArrowLeft: at - 1,
+    ArrowUp: at - 1,
+    ArrowRight: at + 1,
+    ArrowDown: at + 1,
+    Home: 0,
+    End: items.length - 1,
+  }[event.key];
+  if (to === undefined || event.altKey || event.metaKey) return;
+  event.preventDefault();
+  items[to]?.focus();
+}

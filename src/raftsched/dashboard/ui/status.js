@@ -1,0 +1,75 @@
+// Gives every state its word, colour and shape, the same on all pages.
+
+import { h } from "../lib/dom.js";
+import { words } from "../lib/format.js";
+import { icon } from "./icon.js";
+
+/** @type {Record<string, [import("./layout.js").Tone, import("./icon.js").IconName, string?]>} */
+const LOOKS = {
+  SUCCEEDED: ["good", "check"],
+  RETRIED: ["good", "retry", "Succeeded on retry"],
+  DONE: ["good", "check"],
+  DELIVERED: ["good", "check"],
+  SERVING: ["good", "check"],
+  ACTIVE: ["busy", "play"],
+  RUNNING: ["busy", "play"],
+  LEASED: ["busy", "play", "Running"],
+  PENDING: ["busy", "clock", "Waiting"],
+  QUEUED: ["busy", "clock"],
+  SNOOZED: ["busy", "clock"],
+  JOINING: ["busy", "clock"],
+  RETRYING: ["warn", "retry"],
+  PAUSED: ["warn", "pause"],
+  DRAINING: ["warn", "pause"],
+  LEASE_LOST: ["warn", "warning"],
+  UPSTREAM_FAILED: ["warn", "skip"],
+  FAILED: ["bad", "cross"],
+  DEAD_LETTER: ["bad", "cross"],
+  TIMED_OUT: ["bad", "clock"],
+  NO_QUORUM: ["bad", "warning"],
+  NO_WORKER: ["bad", "warning"],
+  DIVERGED: ["bad", "warning"],
+  UNREACHABLE: ["bad", "cross"],
+  SCHEDULED: ["plain", "clock"],
+  WAITING: ["plain", "clock", "Not started"],
+  BLOCKED: ["plain", "clock", "Awaits upstreams"],
+  COMPLETED: ["plain", "check"],
+  CONNECTED: ["plain", "check"],
+  SKIPPED: ["plain", "skip"],
+};
+
+/** @type {Record<string, string>} */
+const SKIP_REASONS = {
+  OVERLAP: "The previous run had not finished",
+  CATCH_UP: "The time was missed, and the catch-up policy left it out",
+  CANCELLED: "The job was cancelled",
+  PAUSED: "The job was paused",
+  START_DEADLINE: "No worker took it before its start deadline",
+  CALENDAR: "A calendar excludes this time",
+  UPDATED: "The schedule was changed",
+  UPSTREAM: "Its upstreams did not meet the dependency rule",
+};
+
+/** @param {string | null} status */
+export function look(status) {
+  const [tone, shape, label] = LOOKS[status ?? ""] ?? ["plain", "dash"];
+  return { tone, shape, label: label ?? words(status ?? "unknown") };
+}
+
+/** @param {string | null} status */
+export function badge(status) {
+  const { tone, shape, label } = look(status);
+  return h("span.badge", { class: tone }, icon(shape), label);
+}
+
+/**
+ * Returns the state to show for an execution. The API's FAILED means that another attempt will follow.
+ * @param {{status: string | null, attempt: number}} execution
+ */
+export function runStatus({ status, attempt }) {
+  if (status === "FAILED") return "RETRYING";
+  return status === "SUCCEEDED" && attempt > 1 ? "RETRIED" : status;
+}
+
+/** @param {string} reason */
+export const skipReason = (reason) => SKIP_REASONS[reason.toUpperCase()] ?? words(reason);

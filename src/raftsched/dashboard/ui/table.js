@@ -1,0 +1,42 @@
+// A table whose rows become labelled blocks where it is too narrow for its columns.
+
+import { h } from "../lib/dom.js";
+
+/** @import {Child} from "../lib/dom.js" */
+
+/**
+ * A heading, the content of a cell, and the cell's kind: `wide` takes the spare room, `actions` hides its heading.
+ * @template T
+ * @typedef {[string, (row: T) => Child, ("number" | "wide" | "actions")?]} Column
+ */
+
+/** @template T @param {T[]} rows @param {(row: T) => unknown} key @param {(Column<T> | false)[]} wanted */
+export function table(rows, key, wanted) {
+  const columns = wanted.filter((column) => column !== false);
+  const headings = columns.map(([name, , kind]) =>
+    h("th", { scope: "col", class: kind }, kind === "actions" ? h("span.unseen", {}, name) : name),
+  );
+  /** @param {T} row */
+  const cells = (row) =>
+    columns.map(([name, content, kind]) => h("td", { class: kind, "data-label": name }, content(row)));
+  return h(
+    "div.table",
+    { class: columns.length > 4 && "many" },
+    h(
+      "table",
+      {},
+      h("thead", {}, h("tr", {}, headings)),
+      h(
+        "tbody",
+        {},
+        rows.map((row) => h("tr", { key: key(row) }, cells(row))),
+      ),
+    ),
+  );
+}
+
+/**
+ * The content of a cell with a second, quieter line.
+ * @param {Child} first @param {Child} second
+ */
+export const twoLines = (first, second) => [h("div", {}, first), second && h("div.detail", {}, second)];

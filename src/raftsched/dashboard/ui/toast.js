@@ -1,0 +1,28 @@
+// Reports the outcome of an action. A failure stays until it is dismissed.
+
+import { h } from "../lib/dom.js";
+import { redraw } from "../lib/redraw.js";
+import { notice } from "./layout.js";
+
+/** @import {Child} from "../lib/dom.js" */
+
+const SHOWN_MS = 8000;
+
+/** @type {Child} */
+let message;
+let timer = 0;
+
+/** @param {Child} text @param {import("./layout.js").Tone} tone */
+export function tell(text, tone = "good") {
+  clearTimeout(timer);
+  message = notice(tone, text, undefined, h("button", { onclick: dismiss }, "Dismiss"));
+  if (tone === "good") timer = setTimeout(dismiss, SHOWN_MS);
+  redraw();
+}
+
+function dismiss() {
+  message = undefined;
+  redraw();
+}
+
+export const toast = () => h("div.toast", { role: "status" }, message);

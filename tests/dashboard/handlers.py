@@ -1,0 +1,40 @@
+"""The worker of the web shop that the dashboard's tests and its picture show."""
+
+import asyncio
+
+from raftsched.client import Context, Worker
+
+# The command line says which nodes.
+app = Worker(["127.0.0.1:1"])
+
+
+@app.handler("billing.invoice")
+async def invoice(context: Context) -> dict[str, int]:
+    day = context.scheduled_for.toordinal()
+    if day % 13 == 0 or (day % 6 == 0 and context.attempt == 1):
+        raise TimeoutError(f"the ledger did not confirm batch {day} within 30 s")
+    return {"invoices": day % 977}
+
+
+@app.handler("mail.send")
+async def send(context: Context) -> bytes:
+    if bounce := context.json().get("bounce"):
+        raise ConnectionRefusedError(bounce)
+    return context.payload
+
+
+@app.handler("warehouse.step")
+async def step(context: Context) -> None:
+    if context.payload:
+        raise ValueError(f"column {context.json()['missing']} is missing from the export")
+
+
+@app.handler("images.resize")
+async def resize(_context: Context) -> None:
+    await asyncio.sleep(0.2)
+
+
+@app.handler("search.reindex")
+async def reindex(_context: Context) -> None:
+    """Runs until it is cancelled."""
+    await asyncio.Event().wait()

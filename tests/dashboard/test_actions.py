@@ -1,0 +1,224 @@
+"""Every action changes the real cluster, from a desktop and from a phone."""
+
+import re
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.cluster.processes import until
+from tests.dashboard.shop import Shop, from_now, quiet_hour
+from tests.dashboard.visitor import Visitor
+
+pytestmark = pytest.mark.cluster
+
+# JavaScript's numbers cannot hold this one.
+LARGE = 2**63 + 1
+
+
+def test_a_newcomer_finds_a_failure_and_runs_it_again(visitor: Visitor, shop: Shop, name: str) -> None:
+    run = shop.dead_letter(name, f"no mailbox for {name}", order=LARGE)
+    visitor.open(shop.url)
+    visitor.navigate("Failures")
+    visitor.main.get_by_role("link", name=f"Latest: {name}").click()
+    first, second = shop.get(f"executions/{run}")["attempts"]
+    visitor.sees(f"no mailbox for {name}", "worker-1", first["token"], second["token"], within=visitor.card("Attempts"))
+    visitor.inspect()
+
+    visitor.press("Replay")
+    visitor.sees("Started byReplay")
+    replay = shop.get(f"executions/{run}")["replayed_as"]
+    visitor.press(f"Discard run {replay}")
+    visitor.confirm("Yes, discard")
+    assert shop.get(f"executions/{replay}")["discarded"]
+
+    visitor.press("Run again")
+    offered = visitor.dialog.get_by_label("Payload").input_value()
+    visitor.fill("Payload", "{broken")
+    visitor.press("Run now", visitor.dialog)
+    visitor.sees("not valid JSON", within=visitor.dialog)
+    visitor.inspect()
+    visitor.fill("Payload", offered.replace("bounce", "note"))
+    visitor.confirm("Run now")
+    visitor.sees(f'"order": {LARGE}', within=visitor.card("Result"))
+    visitor.sees("this run only", within=visitor.card("Payload"))
+
+
+def test_a_job_is_run_paused_backfilled_and_deleted(visitor: Visitor, shop: Shop, name: str) -> None:
+    job = shop.job(name, queue=name, cron_expr=f"0 {quiet_hour()} * * *")
+    visitor.open(shop.url, f"jobs/{job}")
+    visitor.press("Run now")
+    visitor.confirm("Run now")
+    visitor.sees(re.compile("no worker serves", re.IGNORECASE))
+    visitor.press(f"Cancel run {shop.run_of(job, 'PENDING')}")
+    visitor.confirm("Yes, cancel")
+    visitor.sees("Cancelled", within=visitor.heading)
+
+    visitor.page.go_back()
+    visitor.press("Pause")
+    visitor.fill("Reason", "stocktaking")
+    visitor.confirm("Pause")
+    assert shop.get(f"jobs/{job}")["pause_note"] == "stocktaking"
+    visitor.sees("dashboard (unverified)", within=visitor.card("Changes"))
+    visitor.press("Resume")
+    visitor.sees("Scheduled", within=visitor.heading)
+
+    visitor.press("Backfill")
+    visitor.fill("Seconds between runs", "3600")
+    visitor.sees("7 ticks will run", within=visitor.dialog)
+    visitor.inspect()
+    visitor.confirm("Start backfill")
+    visitor.card("Backfills").get_by_role("button", name="Stop").click()
+    visitor.sees("Cancelled", "of 7 fired", within=visitor.card("Backfills"))
+
+    visitor.press(f"Cancel {name}")
+    visitor.confirm("Yes, cancel")
+    visitor.sees("Cancelled", within=visitor.heading)
+    visitor.expected_refusals.add(404)
+    visitor.press(f"Delete {name}")
+    visitor.confirm("Yes, delete")
+    expect(visitor.page).to_have_title("Jobs · raftsched")
+    assert shop.get(f"jobs?name_contains={name}")["items"] == []
+
+
+def test_an_edit_shows_its_effect_and_overwrites_nobody(visitor: Visitor, shop: Shop, name: str) -> None:
+    job = shop.job(name, cron={"expression": "0 9 * * *", "time_zone": "Europe/Berlin"}, payload={"order": LARGE})
+    visitor.expected_refusals |= {400, 409, 412, 422}
+    visitor.open(shop.url, f"jobs/{job}")
+    visitor.press("Edit")
+    visitor.fill("Cron expression", "61 2 * * *")
+    visitor.sees("61", within=visitor.dialog.locator(".notice"))
+    visitor.fill("Cron expression", "30 2 * * *")
+    before, after = (visitor.dialog.get_by_role("list", name=side) for side in ("Before", "After"))
+    visitor.sees("+ ", "02:30", within=after)
+    expect(before.get_by_role("listitem")).to_have_text([re.compile("09:00")] * 20)
+    visitor.sees("Clock change", within=visitor.dialog)
+    visitor.inspect()
+    visitor.fill("Attempts", "7")
+    visitor.fill("Payload", f"[{LARGE}]")
+    visitor.dialog.get_by_label("If runs overlap").select_option("QUEUE")
+    visitor.confirm("Save")
+    saved = shop.get(f"jobs/{job}")
+    assert [saved[key] for key in ("cron_expr", "max_attempts", "payload", "overlap")] == [
+        "30 2 * * *",
+        7,
+        [LARGE],
+        "QUEUE",
+    ]
+
+    visitor.sees("Daily at 02:30", within=visitor.heading)
+    visitor.press("Edit")
+    visitor.fill("Priority", "1")
+    shop.call("PATCH", f"jobs/{job}", priority=9)
+    visitor.press("Save", visitor.dialog)
+    visitor.sees("changed", within=visitor.dialog.get_by_role("alert"))
+    assert shop.get(f"jobs/{job}")["priority"] == 9
+
+    once = shop.job(f"{name}-once", run_at=from_now(days=2))
+    day = from_now(days=5)[:10]
+    visitor.open(shop.url, f"jobs/{once}")
+    visitor.press("Edit")
+    visitor.fill("Runs at (Asia/Tokyo)", f"{day}T12:00")
+    visitor.confirm("Save")
+    assert shop.get(f"jobs/{once}")["next_run_at"] == f"{day}T03:00:00Z"
+
+
+def test_bulk_actions_count_first_and_spare_other_jobs(visitor: Visitor, shop: Shop, name: str) -> None:
+    for number in range(3):
+        job = shop.job(f"{name}-{number}", queue=name, cron_expr=f"0 {quiet_hour()} * * *")
+        shop.call("POST", f"jobs/{job}:trigger")
+    visitor.open(shop.url, f"runs?status=waiting&queue={name}")
+    visitor.press("Cancel all that match")
+    visitor.sees("Found 3 unfinished runs", within=visitor.dialog)
+    visitor.inspect()
+    visitor.confirm("Cancel them")
+    visitor.sees("No runs found")
+
+    visitor.navigate("Jobs")
+    visitor.main.get_by_role("searchbox").fill(name)
+    expect(visitor.row("")).to_have_count(3)
+    for verb, statuses in {"Pause": ["PAUSED"], "Resume": ["SCHEDULED"], "Cancel": ["CANCELLED"], "Delete": []}.items():
+        visitor.press(verb)
+        visitor.sees("Found 3 ", within=visitor.dialog)
+        visitor.confirm(f"{verb} them")
+        visitor.sees(f"{verb} jobs: 3 of 3", within=visitor.card("Bulk actions").get_by_role("listitem").first)
+        assert [job["status"] for job in shop.get(f"jobs?name_contains={name}")["items"]] == statuses * 3
+    assert shop.get("jobs/refresh-prices")["status"] == "SCHEDULED"
+
+
+def test_failures_are_replayed_and_discarded_by_cause(visitor: Visitor, shop: Shop, name: str) -> None:
+    full = [shop.dead_letter(f"{name}-{number}", f"{name}: mailbox {number} is full") for number in (11, 12)]
+    other = shop.dead_letter(name, f"{name}: unknown domain")
+    visitor.open(shop.url, f"failures?q={name}")
+    for cause, verb, found in (("is full", "Replay", "2 dead letters"), ("unknown domain", "Discard", "1 dead letter")):
+        visitor.main.get_by_role("article").filter(has_text=cause).get_by_text(verb, exact=True).click()
+        visitor.sees(f"Found {found}", within=visitor.dialog)
+        visitor.confirm(f"{verb} them")
+    until(lambda: all(shop.get(f"executions/{run}")["replayed_as"] for run in full), "both are replayed")
+    until(lambda: shop.get(f"executions/{other}")["discarded"], "the other is discarded")
+    until(lambda: len(shop.get(f"dead-letter?name_contains={name}")["items"]) == 2, "the replays have failed too")
+    visitor.press("Discard all")
+    visitor.confirm("Discard them")
+    visitor.sees("No failure matches")
+
+
+def test_a_workflow_is_run_paused_and_cancelled(visitor: Visitor, shop: Shop, name: str) -> None:
+    shop.workflow(name, {"fetch": [], "store": ["fetch"]})
+    visitor.open(shop.url, f"workflows/{name}")
+    succeeded = visitor.card("Runs").get_by_role("link", name="2 succeeded")
+    for runs in (1, 2):
+        visitor.press("Run now")
+        visitor.confirm("Run now")
+        expect(succeeded).to_have_count(runs)
+    visitor.main.get_by_role("option", name="store: Succeeded").click()
+    node = next(node for node in shop.get(f"workflows/{name}/run")["nodes"] if node["name"] == "store")
+    newer, older = shop.get(f"jobs/{node['job_id']}/executions")["items"]
+    visitor.sees(f"Run {newer['execution_id']}", within=visitor.card("Node store"))
+    visitor.press("Fit to screen")
+    visitor.sees("Actual size")
+    succeeded.first.click()
+    visitor.sees(f"Run {older['execution_id']}", within=visitor.card("Node store"))
+
+    visitor.press("Pause")
+    visitor.confirm("Pause")
+    visitor.press("Resume")
+    visitor.sees("Scheduled", within=visitor.heading)
+    visitor.press(f"Cancel {name}")
+    visitor.confirm("Yes, cancel")
+    visitor.sees("Cancelled", within=visitor.heading)
+
+
+def test_changes_of_queues_limits_and_calendars(visitor: Visitor, shop: Shop, name: str) -> None:
+    visitor.open(shop.url, "limits")
+    visitor.press("Set a limit")
+    visitor.fill("Name", name)
+    visitor.fill("Runs at once", "4")
+    visitor.inspect()
+    visitor.confirm("Save")
+    visitor.press(f"Edit the limit on {name}")
+    visitor.fill("Runs per second", "2.5")
+    visitor.confirm("Save")
+    visitor.sees("0 of 4", "2.5/s", within=visitor.row(name))
+
+    visitor.navigate("Queues")
+    visitor.press(f"Pause {name}")
+    visitor.confirm("Pause")
+    assert shop.get(f"queues/{name}")["pause"]
+    visitor.press(f"Resume {name}")
+    expect(visitor.row(name)).not_to_contain_text("Paused")
+    visitor.page.go_back()
+    visitor.press(f"Delete the limit on {name}")
+    visitor.confirm("Yes, delete")
+    expect(visitor.row(name)).to_have_count(0)
+
+    visitor.navigate("Calendars")
+    visitor.press("Add a calendar")
+    visitor.fill("Name", name)
+    visitor.fill("Days", "2040-12-25")
+    visitor.confirm("Save")
+    visitor.press(f"Edit {name}")
+    visitor.fill("Days", "2040-12-25\n2040-12-26")
+    visitor.confirm("Save")
+    visitor.sees("Tue 25 Dec 2040 · Wed 26 Dec 2040", within=visitor.row(name))
+    visitor.press(f"Delete {name}")
+    visitor.confirm("Yes, delete")
+    expect(visitor.row(name)).to_have_count(0)

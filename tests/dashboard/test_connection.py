@@ -1,0 +1,120 @@
+"""The page asks for a token, outlives its node, and rests while nobody looks."""
+
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import expect
+
+from raftsched.v1 import job_pb2
+from tests.cluster.harness import Cluster
+from tests.cluster.processes import until
+from tests.dashboard.shop import Shop
+from tests.dashboard.visitor import Visitor
+
+pytestmark = pytest.mark.cluster
+
+TOKENS = {role: f"{role}-{'0123456789' * 4}" for role in ("read", "write")}
+
+
+@pytest.fixture
+def guarded(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Cluster]:
+    """An empty cluster of the given size that asks for tokens."""
+    with closing(Cluster(tmp_path / "cluster", nodes=request.param)) as cluster:
+        for role, token in TOKENS.items():
+            (tmp_path / role).write_text(token)
+            for node in cluster.nodes.values():
+                node.command.append(f"--http-{role}-token-file={tmp_path / role}")
+        cluster.start()
+        until(lambda: (seen := cluster.status(1)) and seen.level == seen.highest_level, "the level has risen")
+        until(lambda: (seen := cluster.status(1)) and all(node.http_url for node in seen.nodes), "all have met")
+        yield cluster
+
+
+def sign_in(visitor: Visitor, token: str) -> None:
+    visitor.main.get_by_label("Token").fill(token)
+    visitor.press("Sign in")
+
+
+@pytest.mark.parametrize(("screen", "guarded"), [("phone", 1)], indirect=["guarded"])
+def test_a_reader_signs_in_to_an_empty_cluster(visitor: Visitor, guarded: Cluster) -> None:
+    visitor.expected_refusals |= {401, 404}
+    url = guarded.http_url(1)
+    visitor.open(url, "limits")
+    sign_in(visitor, "wrong")
+    visitor.sees("does not know this token")
+    visitor.inspect()
+    sign_in(visitor, TOKENS["read"])
+    visitor.sees("No limits")
+    visitor.sees("Read-only", within=visitor.truth)
+    expect(visitor.main.get_by_role("button")).to_have_count(0)
+    empty = {"": "No jobs yet", "failures": "Nothing is failing", "workflows": "No workflows", "nowhere": "not found"}
+    for view, text in empty.items():
+        visitor.open(url, view)
+        visitor.sees(text)
+    visitor.open(url, "jobs/77")
+    visitor.sees("job", within=visitor.main.locator(".notice"))
+
+    visitor.open_menu()
+    visitor.page.get_by_label("Theme").select_option("light")
+    visitor.page.reload()
+    expect(visitor.page.locator("html")).to_have_css("color-scheme", "light")
+    visitor.open_menu()
+    visitor.press("Sign out", visitor.page.get_by_role("banner"))
+    visitor.page.reload()
+    visitor.sees("Sign in")
+
+
+@pytest.mark.parametrize(("screen", "guarded"), [("desktop", 3)], indirect=["guarded"])
+def test_the_page_continues_on_another_node(visitor: Visitor, guarded: Cluster) -> None:
+    visitor.expected_refusals.add(401)
+    guarded.api.create(job_pb2.Job(name="leap", handler="idle", interval={"every": {"seconds": 86_400}}))
+    url = guarded.http_url(1)
+    visitor.open(url, "jobs")
+    sign_in(visitor, TOKENS["write"])
+    visitor.sees("confirmed by 3 of 3 · all digests equal", within=visitor.truth)
+
+    guarded.nodes[1].kill()
+    guarded.wait_serving([2, 3])
+    visitor.sees("stopped serving", "This page continues with")
+    visitor.main.get_by_role("link", name="leap").click()
+    visitor.press("Pause")
+    visitor.confirm("Pause")
+    visitor.sees("Paused", within=visitor.heading)
+    visitor.navigate("Nodes")
+    visitor.sees("Unreachable", within=visitor.row("Node 1"))
+
+    guarded.nodes[3].kill()
+    visitor.sees("Node 2 is not serving: no quorum")
+    guarded.nodes[2].kill()
+    visitor.sees("No node answers", "keeps trying", "Follower")
+    visitor.inspect()
+
+
+@pytest.mark.parametrize("screen", ["desktop"])
+@pytest.mark.parametrize("rest", ["hidden", "frozen"])
+def test_a_resting_page_asks_nothing(visitor: Visitor, shop: Shop, name: str, rest: str) -> None:
+    page = visitor.page
+
+    def toggle() -> None:
+        if rest == "frozen":
+            visitor.truth.get_by_role("button").click()
+        else:
+            # A headless browser has no tabs to switch between.
+            page.evaluate("""() => {
+                Object.defineProperty(document, "hidden", {value: !document.hidden, configurable: true});
+                document.dispatchEvent(new Event("visibilitychange"));
+            }""")
+
+    page.clock.install()
+    visitor.open(shop.url, f"workflows?q={name}-{rest}")
+    visitor.sees("No workflows found")
+    visitor.sees("as of entry", within=visitor.truth)
+    toggle()
+    page.evaluate("() => { const real = fetch; window.calls = 0; window.fetch = (...all) => (calls++, real(...all)) }")
+    shop.workflow(f"{name}-{rest}", {"only": []})
+    page.clock.run_for(600_000)
+    assert page.evaluate("calls") == 0
+    toggle()
+    visitor.sees(f"{name}-{rest}")

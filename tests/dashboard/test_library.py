@@ -1,0 +1,88 @@
+"""The dashboard's calculations, called in the browser."""
+
+import itertools
+import random
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from typing import Any
+
+import pytest
+from playwright.sync_api import Browser, Page
+
+from tests.dashboard.shop import Shop
+
+pytestmark = pytest.mark.cluster
+
+Call = Callable[..., Any]
+
+
+@pytest.fixture(scope="module")
+def page(browser: Browser, shop: Shop) -> Iterator[Page]:
+    with closing(browser.new_page()) as page:
+        page.goto(f"{shop.url}/#/nodes", timeout=120_000)
+        yield page
+
+
+@pytest.fixture
+def call(page: Page) -> Call:
+    script = "async ([file, name, ...all]) => (await import(`/dashboard/${file}.js`))[name](...all)"
+    return lambda *arguments: page.evaluate(script, list(arguments))
+
+
+def test_cron_expressions_get_right_words_or_none(call: Call) -> None:
+    words = {
+        "*/5 * * * *": "Every 5 minutes",
+        "*/10 * * * * *": "Every 10 seconds",
+        "7 */6 * * *": "Every 6 hours at :07",
+        "0 9,17 * * mon-fri": "Weekdays at 09:00 and 17:00",
+        "5 4 * * 6,7": "Saturdays and Sundays at 04:05",
+        "@monthly": "Monthly on day 1 at 00:00",
+        **dict.fromkeys(["*/7 * * * *", "0 0 1 * 1", "0 0 * 2 *", "0 0 * * 5#3", "0 0 * * 0-7", "5 0 0 * * *"]),
+    }
+    assert {expression: call("lib/cron-words", "cronWords", expression) for expression in words} == words
+
+
+def test_typed_times_follow_clock_changes(call: Call) -> None:
+    for zone, typed, instant in (
+        ("Europe/Berlin", "2027-03-28T02:30", "2027-03-28T01:30"),
+        ("Europe/Berlin", "2027-03-28T24:00", "2027-03-28T22:00"),
+        ("Europe/Berlin", "2027-10-31T02:30", "2027-10-31T00:30"),
+        ("America/St_Johns", "2027-01-01T00:00", "2027-01-01T03:30"),
+    ):
+        assert call("lib/time", "fromWallTime", typed, zone) == f"{instant}:00.000Z"
+
+
+def test_a_drain_is_measured_from_its_peak(call: Call) -> None:
+    def drain(*sizes: int) -> Any:
+        return call("lib/drain", "drain", [{"ms": 5_000 * step, "size": size} for step, size in enumerate(sizes)])
+
+    assert drain(0, 2_000_000, 1_750_000, 1_500_000) == {"perSecond": 50_000, "leftMs": 30_000}
+    assert [drain(9), drain(9, 9), drain(5, 9), drain(9, 0)] == [None] * 4
+
+
+def test_500_nodes_do_not_overlap_and_all_edges_point_right(page: Page) -> None:
+    dice = random.Random(1)
+    graph = {f"{node}": [*map(str, dice.sample(range(node), min(node, dice.randrange(4))))] for node in range(500)}
+    nodes = [{"name": name, "depends_on": graph[name]} for name in sorted(graph)]
+    script = """async (nodes) => (await import("/dashboard/lib/layers.js")).layers(nodes)
+        .map(({name, column, row}) => ({name, column, row}))"""
+    places = page.evaluate(script, nodes)
+    columns = {place["name"]: place["column"] for place in places}
+    assert columns.keys() == graph.keys()
+    assert all(columns[upstream] < columns[name] for name in graph for upstream in graph[name])
+    for above, below in itertools.pairwise(places):
+        assert (above["column"], above["row"]) < (below["column"], below["row"])
+
+
+def test_any_reordering_keeps_the_focused_element(page: Page) -> None:
+    orders = ["".join(order) for order in itertools.permutations("abcde", 4) if "a" in order]
+    random.Random(1).shuffle(orders)
+    script = """async (orders) => {
+        const {h, render} = await import("/dashboard/lib/dom.js");
+        const list = document.body.appendChild(document.createElement("div"));
+        const draw = (keys) => render(list, [...keys].map((key) => h("button", {key}, key)));
+        draw("a");
+        list.firstChild.focus();
+        return orders.map((order) => (draw(order), document.activeElement.textContent === "a" && list.textContent));
+    }"""
+    assert page.evaluate(script, orders) == orders

@@ -1,0 +1,23 @@
+"""The dashboard's files pass their type check, lint and format, and follow the rules of the house."""
+
+from raftsched.api.http.dashboard import FOLDER
+from tests.dashboard.tools import HERE, check_style, check_types
+
+
+def test_types_hold_and_calls_match_the_openapi_document() -> None:
+    assert check_types() == ""
+
+
+def test_biome_finds_nothing() -> None:
+    assert "No fixes applied" in check_style()
+
+
+def test_files_say_their_job_and_are_short() -> None:
+    texts = {path: path.read_text() for path in FOLDER.rglob("*") if path.suffix in (".js", ".css")}
+    assert [
+        path for path, text in texts.items() if not text.startswith(("// ", "/* ")) or text.count("\n") >= 500
+    ] == []
+
+
+def test_the_lock_file_names_no_registry() -> None:
+    assert '"resolved"' not in (HERE / "package-lock.json").read_text(), "use --omit-lockfile-registry-resolved"

@@ -1,0 +1,61 @@
+"""Turns the OpenAPI document into the TypeScript namespace `Api`, which the dashboard's JSDoc comments refer to."""
+
+import json
+from typing import Any
+
+from raftsched.api.http.openapi.document import document
+
+Schema = dict[str, Any]
+
+
+def declarations() -> str:
+    api = document()
+    types = [f"type {name} = {type_of(schema)};" for name, schema in api["components"]["schemas"].items()]
+    calls = [
+        f'"{verb.upper()} {path}": {{request: {request_of(operation)}, answer: {answer_of(operation)}}};'
+        for path, operations in api["paths"].items()
+        for verb, operation in operations.items()
+    ]
+    return "\n".join(["declare namespace Api {", *types, "interface Calls {", *calls, "}}"])
+
+
+def request_of(operation: Schema) -> str:
+    """One object holds the parameters of path and query, and the body. Any id of an answer may be null."""
+    parameters = "".join(
+        f'"{one["name"]}"{"" if one["required"] else "?"}: {type_of(one["schema"])} | null;'
+        for one in operation.get("parameters", ())
+        if one["in"] != "header"
+    )
+    return f"{{{parameters}}} & {json_of(operation.get('requestBody', {}))}"
+
+
+def answer_of(operation: Schema) -> str:
+    return json_of(next(answer for status, answer in operation["responses"].items() if status.startswith("2")))
+
+
+def json_of(message: Schema) -> str:
+    media = message.get("content", {}).get("application/json")
+    return type_of(media["schema"]) if media else "object"
+
+
+def type_of(schema: Schema) -> str:
+    match schema:
+        case {"$ref": reference}:
+            return reference.rpartition("/")[2]
+        case {"enum": values}:
+            return " | ".join(map(json.dumps, values))
+        case {"anyOf": choices}:
+            return " | ".join(map(type_of, choices))
+        case {"type": [*kinds]}:
+            return " | ".join(type_of(schema | {"type": kind}) for kind in kinds)
+        case {"type": "array", "items": item}:
+            return f"({type_of(item)})[]"
+        case {"type": "object", "properties": properties}:
+            required = schema.get("required", ())
+            keys = (f"{key}{'' if key in required else '?'}: {type_of(value)};" for key, value in properties.items())
+            return f"{{{''.join(keys)}}}"
+        case {"type": "object", "additionalProperties": value}:
+            return f"Record<string, {type_of(value)}>"
+        case {"type": kind}:
+            return "number" if kind == "integer" else kind
+    return "unknown"
