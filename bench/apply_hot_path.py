@@ -39,6 +39,7 @@ CASES = {
     "run_timeout": {"run_timeout_ms": 60_000},
     "four_profiles": {"profiles": 4},
     "thousand_tenants": {"tenants": 1_000},
+    "priorities": {"tenants": 50, "priorities": 3},
 }
 
 
@@ -96,14 +97,16 @@ def create_command(
     run_timeout_ms: int = 0,
     jitter_ms: int = 0,
     tenants: int = 0,
+    priorities: int = 1,
 ) -> command_pb2.CreateJobs:
     create = command_pb2.CreateJobs()
-    profiles = tenants or profiles
+    profiles = tenants * priorities or profiles
     for number in range(profiles):
         profile = command_pb2.Profile(
             namespace="default",
             handler="bench" if tenants else f"bench.{number}",
-            tenant=f"tenant-{number}" if tenants else "",
+            tenant=f"tenant-{number // priorities}" if tenants else "",
+            priority=number % priorities,
             queue=QUEUE,
             max_attempts=3,
             multiplier=2.0,

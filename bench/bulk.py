@@ -3,20 +3,26 @@ at some hundred thousand jobs a second. A node that finds such a store and no lo
 with a restored backup; so do the nodes of a new cluster that are all given the same.
 """
 
+import os
 import random
 import shutil
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
 from raftsched.api.job_settings import job_settings, profile_bytes
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.node import identity
 from raftsched.node.config import DEFAULT_CLUSTER_ID
 from raftsched.node.identity import Identity
+from raftsched.state.context import ApplyContext
 from raftsched.state.machine import Machine
 from raftsched.state.results import Result
+from raftsched.state.rules import due as due_index
+from raftsched.store import keys, rows
 from raftsched.store.environment import Store
 from raftsched.v1 import job_pb2
 
@@ -49,12 +55,15 @@ class Due:
 class Registry:
     """One store that grows. `folder` becomes the store's folder: a node's data folder / "state"."""
 
-    def __init__(self, folder: Path, *, seed: int = 1) -> None:
+    def __init__(self, folder: Path, *, seed: int = 1, level: int = levels.HIGHEST) -> None:
         self.folder = folder
         self._random = random.Random(seed)
         self.machine = Machine(Store(folder), node_id=NODE)
         self.now_ms = max(self.machine.now_ms, time.time_ns() // 1_000_000)
         self.jobs = self.machine.counters.jobs
+        # Before the first job, a level has nothing to migrate.
+        for higher in range(self.machine.level + 1, level + 1):
+            self.apply(command_pb2.Command(set_level={"level": higher, "release": levels.RELEASE_OF_LEVEL[higher]}))
 
     def apply(self, command: command_pb2.Command) -> Result:
         """One entry with this command; returns its result."""
@@ -75,7 +84,7 @@ class Registry:
             due_ms = dict(zip(picked, times_ms, strict=True))
             for number in range(size):
                 step_ms = LATER_STEP_MS * (self.jobs + number)
-                at_ms = due_ms.get(number) or later_ms + step_ms + self._random.randrange(LATER_SPREAD_MS)
+                at_ms = due_ms.get(number) or later_ms + step_ms + int(self._random.random() * LATER_SPREAD_MS)
                 create.jobs.add(due_ms=at_ms)
             created = self.apply(command_pb2.Command(create_jobs=create))
             first = created.job_ids.start  # type: ignore[union-attr]
@@ -111,11 +120,32 @@ def _portions(count: int, due: Sequence[Due]) -> Iterator[tuple[int, list[int]]]
         yield size, due_here
 
 
+def move_due(folder: Path, job_ids: Sequence[int], due_ms: int) -> None:
+    """Gives a closed store's earliest jobs another time. It edits their rows: commands would take ten times as long."""
+    with closing(Store(folder)) as store:
+        context = ApplyContext(store, NODE)
+        context.now_ms = keys.MAX_MS - 1
+        taken, _ = due_index.take(context, range(keys.SHARDS), len(job_ids))
+        job_keys = sorted(taken.jobs)
+        assert b"".join(job_keys) == keys.pack_ids(job_ids), "these are not the earliest jobs"
+        due_index.put_jobs(context, job_ids, [due_ms] * len(job_ids), rows.DUE_FIRST)
+        for at in range(0, len(job_keys), BATCH):
+            some = job_keys[at : at + BATCH]
+            job_rows = context.writer.get_all(store.tables.jobs, some)
+            context.writer.put_many(
+                store.tables.jobs, some, [rows.changed_job(job_row, scheduled_for_ms=due_ms) for job_row in job_rows]
+            )
+            store.commit()
+
+
 def give_state(store: Path, data_dirs: Mapping[int, Path]) -> None:
     """Copies a closed store to nodes that have no data yet, by their numbers."""
     for node, data_dir in data_dirs.items():
         (data_dir / "state").mkdir(parents=True)
         shutil.copyfile(store / "data.mdb", data_dir / "state" / "data.mdb")
+        # Otherwise the node's first commit would have to flush the whole copy.
+        with (data_dir / "state" / "data.mdb").open("rb") as copy:
+            os.fsync(copy.fileno())
         claim(data_dir, node)
 
 

@@ -1,17 +1,22 @@
 """One run of the hot bucket: a cluster, its workers, the jobs, the drain, and what was seen of it."""
 
 import argparse
+import atexit
 import math
 import random
+import shutil
+import sys
+import tempfile
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, ExitStack, nullcontext
+from contextlib import AbstractContextManager, ExitStack, closing, nullcontext
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 from typing import Any
 
-from bench.bulk import Due, Registry, give_state
+from bench.bulk import Due, Registry, give_state, move_due
 from bench.drain_statistics import first_starts, flatness, spread, start_order
 from bench.hot_jobs import create_jobs
 from bench.measure import Snapshot, take_snapshot, used_between
@@ -19,6 +24,7 @@ from bench.memory import PeakWatch, memory_of
 from bench.observers import observed
 from bench.viewers import open_pages
 from bench.worker_log import WAIT_VARIABLE, read_confirmations, start_columns
+from raftsched.model import levels
 from raftsched.v1 import cluster_pb2, execution_pb2
 from tests.cluster.harness import Cluster
 from tests.cluster.processes import now_ms, until
@@ -26,7 +32,8 @@ from tests.cluster.processes import now_ms, until
 # How long creation takes at worst, when nothing better is said: decides how far ahead the jobs are due.
 SLOWEST_CREATE_PER_S = 15_000
 SLOWEST_PLAIN_PER_S = 60_000
-SLOWEST_LOAD_PER_S = 50_000
+# Jobs of a registry that are moved to their time, and that are copied to one node.
+SLOWEST_MOVE_PER_S, SLOWEST_COPY_PER_S = 100_000, 1_000_000
 SAMPLE_EVERY_S = 0.25
 SETTLE_BEFORE_DUE_S = 1.0
 # Executions read back one by one after the drain.
@@ -105,22 +112,29 @@ def due_time_ms(arguments: argparse.Namespace) -> int:
     is_plain = not (arguments.settings or arguments.tenants or arguments.payload_bytes or arguments.recurring)
     lead_s = 4 + arguments.jobs / (SLOWEST_PLAIN_PER_S if is_plain else SLOWEST_CREATE_PER_S)
     if arguments.scattered:
-        lead_s = 25 + arguments.scattered / SLOWEST_LOAD_PER_S
+        lead_s = 10 + arguments.jobs / SLOWEST_MOVE_PER_S + arguments.nodes * arguments.scattered / SLOWEST_COPY_PER_S
     return (now_ms() // 1_000 + math.ceil(arguments.lead_s or lead_s)) * 1_000
 
 
-def load_registry(cluster: Cluster, arguments: argparse.Namespace, due_ms: int, folder: Path) -> list[int]:
-    """Gives every node the same registry; returns the ids of the jobs that are due."""
-    registry = Registry(folder)
-    try:
-        handler = "wait" if arguments.async_handler_ms else "noop"
-        later_ms = due_ms + 86_400_000
-        due = registry.add(arguments.scattered, [Due(due_ms, arguments.jobs)], later_ms=later_ms, handler=handler)
-    finally:
-        registry.close()
+@cache
+def built_registry(size: int, due: int, handler: str, level: int, data: Path | None) -> tuple[Path, list[int]]:
+    """The folder of a store that serves all runs of this process, and the ids of its earliest jobs."""
+    folder = Path(tempfile.mkdtemp(prefix="raftsched-registry-", dir=data))
+    atexit.register(shutil.rmtree, folder)
+    with closing(Registry(folder, level=level)) as registry:
+        later_ms = registry.now_ms + 7 * 86_400_000
+        return folder, registry.add(size, [Due(registry.now_ms, due)], later_ms=later_ms, handler=handler)
+
+
+def load_registry(cluster: Cluster, arguments: argparse.Namespace) -> tuple[list[int], int]:
+    """Gives every node the same registry. Returns the ids of the jobs that are due, and their time."""
+    handler = "wait" if arguments.async_handler_ms else arguments.handler
+    level = levels.HIGHEST if arguments.python == sys.executable else levels.LEVEL_1
+    folder, job_ids = built_registry(arguments.scattered, arguments.jobs, handler, level, arguments.data)
+    due_ms = due_time_ms(arguments)
+    move_due(folder, job_ids, due_ms)
     give_state(folder, {number: cluster.data_dir(number) for number in cluster.nodes})
-    (folder / "data.mdb").unlink()
-    return due
+    return job_ids, due_ms
 
 
 def start(cluster: Cluster, arguments: argparse.Namespace) -> None:
@@ -150,8 +164,7 @@ def measure_drain(
         stack.callback(cluster.close)
         due_ms, create_s, began = 0, 0.0, time.monotonic()
         if arguments.scattered:
-            due_ms = due_time_ms(arguments)
-            job_ids = load_registry(cluster, arguments, due_ms, folder / "registry")
+            job_ids, due_ms = load_registry(cluster, arguments)
             create_s = time.monotonic() - began
         start(cluster, arguments)
         if arguments.pages:

@@ -7,6 +7,8 @@ from unittest import mock
 
 from raftsched.dispatch import fire_ahead, fire_pump
 from raftsched.state.memory import lanes
+from raftsched.state.rules import fire_order
+from raftsched.store import ready_runs
 
 # Whose jobs come in bursts, under a limit of one at a time.
 TENANT = "c"
@@ -19,6 +21,8 @@ OTHERS = (4, 10)
 
 _SMALL = (
     (lanes, "FULL", 4),
+    (fire_order, "FEW_LANES", 1),
+    (ready_runs, "MOST_LISTED", 2),
     (fire_ahead, "FULL", 4),
     (fire_ahead, "CHUNK_ROWS", 6),
     (fire_ahead, "STEP_ROWS", 60),

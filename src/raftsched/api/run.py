@@ -202,6 +202,8 @@ def run_node(config: NodeConfig) -> None:
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     # A full collection would stop all threads for some 40 ms, just to walk through the imported modules.
     gc.freeze()
+    # A batch makes thousands of short-lived tuples. At the default of 700 they are walked through several times.
+    gc.set_threshold(20_000)
     try:
         asyncio.run(Node(config).run())
     except lmdb.Error as error:

@@ -14,6 +14,8 @@ from raftsched.state.results import Fired, Result
 
 # Rows a command moves: enough to be batch-wise, little enough that an entry applies in some 10 ms.
 FIRE_LIMIT = 2_000
+# The limit after a light Fire. It takes no longer, and gives each lane a longer run of neighbours.
+LIGHT_FIRE_LIMIT = 5_000
 # More than this ready in every served queue serves nobody: it would only make LMDB's working set larger.
 READY_ENOUGH = 8_192
 # In a queue of several priorities or tenants, what is due later may have to go first; only what is ready is dealt out.
@@ -42,6 +44,7 @@ class FirePump:
         self._clock = clock
         self._served_queues = served_queues
         self._in_flight = False
+        self._was_light = False
         self._not_before_s = 0.0
         self._owners: tuple[int, ...] = ()
         self._shards: list[int] = []
@@ -74,7 +77,7 @@ class FirePump:
         if not self._backlog_is_low():
             return self._ahead.wait_s if self._ahead.is_active else None
         self._in_flight = True
-        fire = command_pb2.Fire(shards=self._shards, limit=FIRE_LIMIT)
+        fire = command_pb2.Fire(shards=self._shards, limit=LIGHT_FIRE_LIMIT if self._was_light else FIRE_LIMIT)
         self._submit(command_pb2.Command(fire=fire), FIRE_LIMIT, self._on_result)
         return None
 
@@ -94,6 +97,7 @@ class FirePump:
     def _on_result(self, result: Result) -> None:
         self._in_flight = False
         self._looked_at_index = -1
+        self._was_light = isinstance(result, Fired) and result.more and result.is_light
         if not isinstance(result, Fired) or result.count == 0:
             self._not_before_s = self._clock.monotonic() + CLOCK_BEHIND_WAIT_S
 

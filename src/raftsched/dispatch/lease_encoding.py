@@ -1,10 +1,12 @@
 """A granted block of executions as the message a worker gets."""
 
-from functools import lru_cache
-
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased
 from raftsched.v1 import worker_pb2
+
+# Tenants take turns, so each execution of a block may have a kind of its own.
+_CACHED_KINDS = 20_000
+_kinds: dict[int, tuple[command_pb2.Profile, bytes]] = {}
 
 
 def lease_batch(leased: Leased) -> worker_pb2.LeaseBatch:
@@ -18,7 +20,7 @@ def lease_batch(leased: Leased) -> worker_pb2.LeaseBatch:
         traces=leased.traces,
     )
     distinct = dict.fromkeys(leased.profiles)
-    batch.MergeFromString(b"".join([_kind(leased.settings[profile_id].SerializeToString()) for profile_id in distinct]))
+    batch.MergeFromString(b"".join([_kind(profile_id, leased.settings[profile_id]) for profile_id in distinct]))
     if len(distinct) > 1:
         index_of = {profile_id: index for index, profile_id in enumerate(distinct)}
         batch.kind_indexes.extend(map(index_of.__getitem__, leased.profiles))
@@ -32,10 +34,13 @@ def lease_batch(leased: Leased) -> worker_pb2.LeaseBatch:
     return batch
 
 
-@lru_cache(maxsize=20_000)
-def _kind(serialized: bytes) -> bytes:
-    """A batch that holds only this profile's JobKind. Tenants take turns, so each execution may have its own."""
-    profile = command_pb2.Profile.FromString(serialized)
+def _kind(profile_id: int, profile: command_pb2.Profile) -> bytes:
+    """A serialized batch that holds only this profile's JobKind."""
+    known = _kinds.get(profile_id)
+    if known is not None and known[0] is profile:
+        return known[1]
+    if len(_kinds) >= _CACHED_KINDS:
+        _kinds.clear()
     kind = worker_pb2.JobKind(
         namespace=profile.namespace,
         handler=profile.handler,
@@ -45,4 +50,6 @@ def _kind(serialized: bytes) -> bytes:
         run_timeout_ms=profile.run_timeout_ms,
         max_attempts=profile.max_attempts,
     )
-    return worker_pb2.LeaseBatch(kinds=[kind]).SerializeToString()
+    serialized = worker_pb2.LeaseBatch(kinds=[kind]).SerializeToString()
+    _kinds[profile_id] = profile, serialized
+    return serialized

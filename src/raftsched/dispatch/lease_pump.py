@@ -12,7 +12,7 @@ from raftsched.state.results import Leased, Result
 from raftsched.store.keys import pack_ids
 
 # Executions a command leases: beyond this a batch gains nothing and a worker's loss costs more.
-LEASE_LIMIT = 1_000
+LEASE_LIMIT = 2_000
 # A lease block becomes one message to the worker.
 PAYLOAD_BYTES_LIMIT = 16 << 20
 # Executions a stream is granted at once, whatever credit it gives: what a worker hoards nobody else can run.
@@ -27,7 +27,7 @@ REFILL_WAIT_MAX_S = 0.4
 # would be entries of the log for nothing.
 OTHERS_FIRST_S = 0.02
 # Unless there is enough for everybody.
-ENOUGH_FOR_ALL = LEASE_LIMIT
+ENOUGH_FOR_ALL = 1_000
 # Streams that may ask for something of a queue in one step; the others' turn comes with the next.
 STREAMS_AT_ONCE = 200
 # How often the handlers of all streams are compared with the state, which other nodes' commands change too.

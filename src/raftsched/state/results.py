@@ -130,6 +130,8 @@ class Fired:
 
     count: int
     more: bool
+    # Whether many jobs fired, and each cost little.
+    is_light: bool = field(default=False, compare=False)
 
 
 @dataclass(frozen=True, slots=True)

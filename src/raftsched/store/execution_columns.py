@@ -10,13 +10,15 @@ Executions that share the fourth piece, which every step of their life changes, 
 """
 
 import struct
-from collections.abc import Iterable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 
 from raftsched.model.errors import StoreCorrupt
 from raftsched.model.sums import sums
 from raftsched.store import keys, rows
-from raftsched.store.id_runs import column_of
+from raftsched.store.id_runs import adjoining, column_of
 from raftsched.store.similar_texts import Texts
 
 # Executions whose ids differ in the last bits only are stored under one key.
@@ -235,8 +237,8 @@ def segment(first: int, jobs: bytes, heads: Sequence[bytes], state: bytes) -> Se
     one = heads[0]
     if heads.count(one) == len(heads):
         return Segment(first, len(heads), jobs, one[:PREVIOUS_BYTES], one[PREVIOUS_BYTES:], state)
-    previous = b"".join([head[:PREVIOUS_BYTES] for head in heads])
-    head_column = b"".join([head[PREVIOUS_BYTES:] for head in heads])
+    words = memoryview(b"".join(heads)).cast("Q")
+    previous, head_column = words[::3].tobytes(), keys.interleave(words[1::3].tobytes(), words[2::3].tobytes())
     return Segment(
         first, len(heads), jobs, _shortest(previous, PREVIOUS_BYTES), _shortest(head_column, HEAD_BYTES), state
     )
@@ -307,15 +309,18 @@ def _join_column(pieces: Sequence[tuple[bytes, int]], width: int) -> bytes:
     return b"".join([column if len(column) == width * count else column * count for column, count in pieces])
 
 
-def tally(segments: Sequence[Segment]) -> dict[bytes, int]:
+def tally(segments: Sequence[Segment]) -> Mapping[bytes, int]:
     """Counts executions by the key of their profile, in order of first appearance."""
-    return sums(profile_keys(segments), head_counts(segments))
+    if all(len(one.heads) == HEAD_BYTES for one in segments):
+        return sums([one.heads[_PROFILE] for one in segments], [one.count for one in segments])
+    heads = memoryview(b"".join([one.head_column for one in segments])).cast("I")
+    return _tally_of(heads[_PROFILE_WORDS].tobytes())
 
 
-def profile_keys(segments: Iterable[Segment]) -> Sequence[bytes]:
-    """The key of the profile in each head. A segment has one head for all of its executions, or one for each."""
-    heads = memoryview(b"".join([one.heads for one in segments])).cast("I")
-    return keys.split(heads[_PROFILE_WORDS].tobytes(), keys.SMALL_ID_BYTES)
+@lru_cache(maxsize=32)
+def _tally_of(profiles: bytes) -> Mapping[bytes, int]:
+    """Several rules ask for the tally of one block, at its lease and again at its end."""
+    return Counter(keys.split(profiles, keys.SMALL_ID_BYTES))
 
 
 def scheduled_times_ms(segments: Iterable[Segment]) -> Sequence[int]:
@@ -351,9 +356,14 @@ def count(segments: Iterable[Segment]) -> int:
     return sum([one.count for one in segments])
 
 
+def spans(segments: Iterable[Segment]) -> list[tuple[int, int]]:
+    """The first id and the end of each stretch of neighbours."""
+    return adjoining([(one.first, one.first + one.count) for one in segments])
+
+
 def ids(segments: Iterable[Segment]) -> bytes:
     """A column."""
-    return b"".join([column_of(one.first, one.count) for one in segments])
+    return b"".join([column_of(first, end - first) for first, end in spans(segments)])
 
 
 def jobs(segments: Iterable[Segment]) -> bytes:

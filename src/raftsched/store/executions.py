@@ -21,6 +21,7 @@ from raftsched.store import execution_index, keys
 from raftsched.store.cursors import seek_back
 from raftsched.store.environment import Reader, Tables, level_of
 from raftsched.store.execution_columns import CHUNK_BITS, Segment
+from raftsched.store.id_runs import adjoining
 from raftsched.store.writer import Writer
 
 # Fewer neighbours in one state are rows of their own.
@@ -275,17 +276,6 @@ class Executions(ExecutionReader):
 
 def is_kept_in_columns(one: Segment) -> bool:
     return one.count >= FEWEST_IN_COLUMNS and len(one.extra) <= EXTRA_BYTES_EACH * one.count
-
-
-def adjoining(ranges: Iterable[Range]) -> list[Range]:
-    """The same, with those that adjoin as one."""
-    found: list[Range] = []
-    for first, end in ranges:
-        if found and found[-1][1] == first:
-            found[-1] = (found[-1][0], end)
-        else:
-            found.append((first, end))
-    return found
 
 
 def _without(segments: Iterable[Segment], ranges: Sequence[Range]) -> tuple[list[Segment], int]:

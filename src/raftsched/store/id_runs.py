@@ -1,4 +1,6 @@
-"""Packs a run of consecutive ids, with next to no work for each id."""
+"""Packs and joins runs of consecutive ids, with next to no work for each id."""
+
+from collections.abc import Iterable
 
 from raftsched.store import keys
 
@@ -20,3 +22,16 @@ def column_of(first: int, count: int) -> bytes:
         pages.append(page)
         first, count = first + size, count - size
     return b"".join(pages)
+
+
+def adjoining(ranges: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
+    """Joins each range (first id, end) with the next, if that begins at its end."""
+    found: list[tuple[int, int]] = []
+    start = stop = 0
+    for first, end in ranges:
+        if first != stop:
+            if start < stop:
+                found.append((start, stop))
+            start = first
+        stop = end
+    return [*found, (start, stop)] if start < stop else found

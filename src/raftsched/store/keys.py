@@ -121,7 +121,7 @@ def due_ms_of(key: bytes) -> int:
     return int(_ID.unpack(key[DUE_MS])[0])
 
 
-# ready: (lane, first execution u64) -> queue_rows. A lane is (queue u32, 255 - priority u8, tenant u32, handler u32,
+# ready: (lane, first execution u64) -> ready_runs. A lane is (queue u32, 255 - priority u8, tenant u32, handler u32,
 # concurrency key u32, concurrency limit u32): executions of one lane are within the same limits. Handlers, concurrency
 # keys and the rest are interned; 0: no concurrency key.
 QUEUE_BYTES = 4

@@ -1,11 +1,7 @@
-"""Rows of queues: the runs of ready executions, and pauses."""
+"""The rows of paused queues."""
 
 import struct
 from dataclasses import dataclass
-
-# ready, suspects: -> count u32, and from level 2 on the time at which the run became ready u64
-RUN_COUNT = slice(0, 4)
-RUN_READY_MS = slice(4, None)
 
 # queue_pauses: name utf-8 -> paused_ms u64, length of the caller u16, caller utf-8, note utf-8. From level 2 on.
 _PAUSE = struct.Struct(">QH")

@@ -122,3 +122,12 @@ def test_where_priorities_and_tenants_meet_what_is_due_becomes_ready_however_muc
     pump, submitted, _ = make(views, "default")
     assert pump.step() is None
     assert submitted.commands == []
+
+
+def test_fires_are_larger_while_they_are_light_and_more_is_due() -> None:
+    pump, submitted, _ = make(Views(due_ms=0), "default")
+    pump.step()
+    for more, is_light in ((True, True), (True, False), (False, True)):
+        submitted.answer(Fired(2_000, more, is_light))
+        pump.step()
+    assert [command.fire.limit for command in submitted.commands] == [2_000, 5_000, 2_000, 2_000]

@@ -5,7 +5,7 @@ from collections import Counter, defaultdict
 from raftsched.state.machine import Machine
 from raftsched.state.queries.jobs import get_profile
 from raftsched.store import keys, rows
-from raftsched.store.queue_rows import RUN_COUNT, RUN_READY_MS
+from raftsched.store.ready_runs import RUN_COUNT, RUN_READY_MS
 
 
 def check_queue_stats(machine: Machine) -> None:

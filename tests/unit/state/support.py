@@ -17,7 +17,7 @@ from raftsched.state.rules import due
 from raftsched.store import keys, limit_rows, rows
 from raftsched.store.environment import TABLE_NAMES, Store
 from raftsched.store.executions import Executions
-from raftsched.store.queue_rows import RUN_COUNT
+from raftsched.store.ready_runs import RUN_COUNT, ids_of
 from raftsched.store.writer import Writer
 from raftsched.v1 import job_pb2
 from tests.unit.levels import raise_level
@@ -365,8 +365,9 @@ class Node:
         ordinary = [(0, key, value) for key, value in self.table("ready")]
         for suspicion, key, value in ordinary + [(key[0], key[1:], value) for key, value in self.table("suspects")]:
             first, count = keys.unpack_id(key[keys.RUN_FIRST]), keys.unpack_small_id(value[RUN_COUNT])
-            assert count > 0
-            for execution in range(first, first + count):
+            ids = ids_of(key, value)
+            assert (ids[0], len(ids), sorted(ids)) == (first, count, list(ids))
+            for execution in ids:
                 settings = self.machine.profile(executions[execution].profile)
                 own = executions[execution].suspicion
                 assert suspicion == (own if is_suspect(own) else 0)

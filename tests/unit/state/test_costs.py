@@ -4,9 +4,10 @@ Most of a node's time goes into rows, pages and calls of the state machine; each
 counted when it was set. Who needs more has to say why here.
 """
 
+import random
 import re
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -21,6 +22,7 @@ from raftsched.state.results import Fired
 from raftsched.store import keys
 from raftsched.store.writer import Writer
 from raftsched.v1 import limit_pb2
+from tests.unit.state.mixed_support import mixed_command
 from tests.unit.state.support import ALL_SHARDS, MINUTE_MS, Node, ack_command, create_command, minutely
 
 JOBS = 12_000
@@ -38,6 +40,14 @@ class Cost:
     writer_calls: float
     entry_bytes: float
     pages: float
+
+
+@pytest.fixture
+def unchecked(tmp_path: Path) -> Iterator[Node]:
+    """A node without the final check of every row, which takes many times as long as a drain."""
+    made = Node(tmp_path / "state")
+    yield made
+    made.machine.close()
 
 
 def written_bytes() -> int:
@@ -73,14 +83,20 @@ def drain(node: Node, session: int) -> None:
 
 
 def cost(node: Node, monkeypatch: pytest.MonkeyPatch, **settings: Any) -> Cost:
-    session = node.open_session(ttl_ms=3_600_000)
     for _ in range(0, JOBS, 4_000):
         node.create(4_000, due_ms=node.now_ms + MINUTE_MS, **settings)
+    return cost_of_drain(node, monkeypatch)
+
+
+def cost_of_drain(node: Node, monkeypatch: pytest.MonkeyPatch, *, fired_ahead: int = 0) -> Cost:
+    session = node.open_session(ttl_ms=3_600_000)
     node.machine.commit()
     node.entries.clear()
     node.advance(MINUTE_MS)
     calls = count_calls(monkeypatch)
     rows_before, bytes_before = node.machine.dirty_ops, written_bytes()
+    for _ in range(0, fired_ahead, 4_000):
+        node.fire(4_000)
     drain(node, session)
     rows = node.machine.dirty_ops - rows_before
     node.machine.commit()
@@ -120,6 +136,55 @@ def test_what_tenants_have_in_turn_is_leased_and_ended_side_by_side(node: Node) 
         node.ack(leased.token, leased.executions, node.now_ms, node.now_ms)
     rows_written = (node.machine.dirty_ops - rows_before) / JOBS
     assert rows_written < 2.6, "one in the ready queue each; 3.7 when neighbours were leased at different times"
+
+
+@pytest.mark.parametrize(
+    ("tenants", "priorities", "settings", "most_rows", "most_pages"),
+    [
+        (50, 3, {}, 1.32, 0.037),
+        (50, 3, {"every_ms": MINUTE_MS}, 1.34, 0.037),
+        (4_000, 1, {}, 3.1, 0.037),
+        (
+            1,
+            3,
+            {"labels": {"team": "billing"}, "payloads": [bytes(70)] * 4_000, "run_timeout_ms": MINUTE_MS},
+            1.12,
+            0.028,
+        ),
+    ],
+    ids=["priorities", "recurring", "tenants", "settings"],
+)
+def test_jobs_of_random_lanes_stay_neighbours(
+    unchecked: Node,
+    monkeypatch: pytest.MonkeyPatch,
+    *,
+    tenants: int,
+    priorities: int,
+    settings: dict[str, Any],
+    most_rows: float,
+    most_pages: float,
+) -> None:
+    rng = random.Random(1)
+    for _ in range(0, JOBS, 4_000):
+        unchecked.do(mixed_command(4_000, tenants, priorities, rng, due_ms=unchecked.now_ms + MINUTE_MS, **settings))
+    spent = cost_of_drain(unchecked, monkeypatch, fired_ahead=JOBS)
+    assert spent.rows_written < most_rows
+    assert spent.pages < most_pages
+    assert spent.writer_calls < 0.027
+    assert spent.entry_bytes < 24.5
+
+
+def test_a_job_among_others_that_are_not_due_costs_its_own_rows_alone(
+    unchecked: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    command = create_command(4_000, due_ms=unchecked.now_ms + 60 * MINUTE_MS)
+    for job in command.jobs[::4]:
+        job.due_ms = unchecked.now_ms + MINUTE_MS
+    for _ in range(0, JOBS, 1_000):
+        unchecked.do(command)
+    spent = cost_of_drain(unchecked, monkeypatch)
+    assert spent.rows_written < 2.1, "the job and its due row"
+    assert spent.pages < 0.083
 
 
 def test_an_ack_of_many_is_bytes_and_not_messages() -> None:

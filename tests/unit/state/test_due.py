@@ -125,11 +125,21 @@ class DueIndex(RuleBasedStateMachine):
         absent = [keys.due(job, START_MS + 250) for job in data.draw(st.lists(st.integers(1, MOST_JOBS), max_size=3))]
         assert due.remove_named(self.context, [*absent, *named]) == {key: self.kinds.pop(key) for key in named}
 
-    @rule(shards=st.sets(st.sampled_from(SHARDS)), limit=st.integers(1, 200))
-    def take(self, shards: set[int], limit: int) -> None:
+    @rule(shards=st.sets(st.sampled_from(SHARDS)), limit=st.integers(1, 200), level=st.sampled_from((1, 2)))
+    def take(self, shards: set[int], limit: int, level: int) -> None:
+        self.context.level = level
         taken, more = due.take(self.context, sorted(shards), limit)
         ready = self.ready(shards)
         asked = ready[:limit]
+        if level == 2:
+            # The same seconds, but any of the shards may give its oldest.
+            left = dict(self.node.table("due"))
+            gone = [key for key in ready if key not in left]
+            seconds = [sorted(keys.due_ms_of(key) // 1_000 for key in some) for some in (gone, asked)]
+            assert seconds[0] == seconds[1]
+            newest = {key[keys.DUE_SHARD]: key for key in gone}
+            assert all(key > newest.get(key[keys.DUE_SHARD], b"") for key in left)
+            asked = sorted(gone, key=lambda key: key[keys.DUE_SHARD.stop :])
         jobs = [key for key in asked if self.kinds[key] != rows.DUE_RETRY]
         assert taken.jobs == [key[keys.DUE_JOB] for key in jobs]
         assert taken.places == [key[keys.DUE_PLACE] for key in jobs]

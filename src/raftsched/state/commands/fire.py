@@ -7,29 +7,30 @@ ticks recorded as skipped, and on the tick that the job waits for next.
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
-from itertools import chain
 from operator import itemgetter
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState, InvalidField
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.memory.catalog import Profile, Schedule
 from raftsched.state.memory.ticks import Timetable
 from raftsched.state.results import Fired
-from raftsched.state.rules import catch_up, due, fire_singly, ran_ahead, skipped
+from raftsched.state.rules import catch_up, due, fire_order, fire_singly, ran_ahead, skipped
 from raftsched.state.rules.due import Taken
 from raftsched.state.rules.lifecycle import IS_TERMINAL, status
 from raftsched.state.rules.retries import make_retries_ready
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys, rows
 from raftsched.store.execution_columns import Segment, segment
+from raftsched.store.id_runs import column_of
 from raftsched.v1 import execution_pb2
 
 # What one command may fire: more would hold up everything else that waits for its turn.
 MAX_FIRED = 10_000
-# As many as a lease of a busy worker takes, more or less.
-LEASED_TOGETHER = 1_000
+# A Fire is light if it moves at least so many jobs, and writes at most so many rows for each.
+LIGHT_FROM, LIGHT_ROWS = 1_000, 1.2
 
 _WAITING = bytes((rows.JOB_WAITING,))
 _FIRED = bytes((rows.JOB_FIRED,))
@@ -44,6 +45,7 @@ _AFTER_TICK = rows.JOB_AFTER_SCHEDULED_FOR
 _EXECUTION_HEAD = rows.JOB_EXECUTION_HEAD
 _PAYLOAD_AND_PROFILE = rows.JOB_PAYLOAD_AND_PROFILE
 _PROFILE_AND_SCHEDULE = rows.JOB_PROFILE_AND_SCHEDULE
+_UP_TO_SCHEDULE = slice(rows.JOB_SCHEDULE.stop)
 _STATUS = rows.EXECUTION_STATUS
 
 _DUE_MS = keys.DUE_MS
@@ -51,17 +53,18 @@ _DUE_MS = keys.DUE_MS
 
 @dataclass(frozen=True, slots=True)
 class _Jobs:
-    """Jobs that are due: where each waited (keys.DUE_PLACE), its key and its row."""
+    """Jobs that are due: where each waited (keys.DUE_PLACE), its key, its row and its lane."""
 
     places: Sequence[bytes]
     keys: Sequence[bytes]
     rows: Sequence[bytes]
+    lanes: Sequence[bytes]
 
     def __len__(self) -> int:
         return len(self.keys)
 
     def by(self, labels: Sequence[bytes]) -> Iterable[tuple[bytes, "_Jobs"]]:
-        """Those that share a label, in order of each label's first appearance. Free when all labels are equal."""
+        """Groups the jobs by label, in order of first appearance. A single label stands for all."""
         if labels.count(labels[0]) == len(labels):
             return ((labels[0], self),)
         numbers = range(len(labels))
@@ -71,7 +74,10 @@ class _Jobs:
         """Those with these numbers, the first being 0. Free when that is all in their order."""
         if numbers == range(len(self)):
             return self
-        return _Jobs(*([column[number] for number in numbers] for column in (self.places, self.keys, self.rows)))
+        columns = self.places, self.keys, self.rows, self.lanes
+        if len(numbers) > 1:
+            return _Jobs(*map(itemgetter(*numbers), columns))
+        return _Jobs(*([column[number] for number in numbers] for column in columns))
 
 
 @dataclass(slots=True)
@@ -88,23 +94,18 @@ class _Batch:
     due_jobs: list[int] = field(default_factory=list)
     due_ms: list[int] = field(default_factory=list)
     starved_keys: list[bytes] = field(default_factory=list)
-    runs: list[tuple[bytes, int, int]] = field(default_factory=list)
+    # The lane of each new execution.
+    lanes: list[bytes] = field(default_factory=list)
     # Jobs that are fired one by one, once all this is written: where each waited, its key and its row.
     singly: list[tuple[bytes, bytes, bytes]] = field(default_factory=list)
 
-    def add(self, lanes: Iterable[tuple[bytes, int]], job_keys: Sequence[bytes], heads: Sequence[bytes]) -> list[bytes]:
-        """A new execution of each of these jobs becomes ready, in lanes that so many of them in turn belong to; their
-        keys. `heads`: the second and third pieces of their rows."""
+    def add(self, jobs: _Jobs, heads: Sequence[bytes]) -> bytes:
+        """Makes an execution of each job ready, and returns the column of their ids. See `segment` for `heads`."""
         first = self.next_execution
-        self.executions.append(segment(first, b"".join(job_keys), heads, self.new_state))
-        for lane, count in lanes:
-            if self.runs and self.runs[-1][0] == lane:
-                _, run_first, run_count = self.runs[-1]
-                self.runs[-1] = (lane, run_first, run_count + count)
-            else:
-                self.runs.append((lane, self.next_execution, count))
-            self.next_execution += count
-        return keys.pack_id_range(first, len(job_keys))
+        self.executions.append(segment(first, b"".join(jobs.keys), heads, self.new_state))
+        self.lanes += jobs.lanes
+        self.next_execution += len(jobs)
+        return column_of(first, len(jobs))
 
     def add_singly(self, jobs: _Jobs) -> None:
         self.singly += zip(jobs.places, jobs.keys, jobs.rows, strict=True)
@@ -126,6 +127,7 @@ def apply_fire(context: ApplyContext, command: command_pb2.Fire) -> Fired:
     shards = sorted(set(command.shards))
     if shards and shards[-1] >= keys.SHARDS:
         raise InvalidField(f"is not below {keys.SHARDS}", field="shards")
+    rows_before = context.writer.written_rows
     if command.ahead:
         taken, more = _take_ahead(context, command.ahead), False
     else:
@@ -146,7 +148,10 @@ def apply_fire(context: ApplyContext, command: command_pb2.Fire) -> Fired:
     if (batch.due_jobs or batch.singly) and not more:
         due_ms = due.next_due_ms(context, shards)
         more = due_ms is not None and due_ms <= context.now_ms
-    return Fired(len(taken) - left, more)
+    count, written = len(taken) - left, context.writer.written_rows - rows_before
+    return Fired(
+        count, more, is_light=len(batch.job_keys) >= LIGHT_FROM and written <= LIGHT_ROWS * len(batch.job_keys)
+    )
 
 
 def _take_ahead(context: ApplyContext, column: bytes) -> Taken:
@@ -176,27 +181,46 @@ def _fire_singly(context: ApplyContext, jobs: Sequence[tuple[bytes, bytes, bytes
 
 
 def _fire_jobs(context: ApplyContext, taken: Taken, batch: _Batch) -> None:
+    """Fires jobs together if they have the same schedule and rules for firing, whatever their lanes."""
     job_rows = context.writer.get_all(context.tables.jobs, taken.jobs)
-    if {job_row[_STATE] for job_row in job_rows} != {rows.JOB_WAITING}:
+    # The two extremes have a beginning in common only if all rows have it. Rows begin with state and newest execution.
+    lowest, highest = min(job_rows), max(job_rows)
+    if not lowest[_STATE] == highest[_STATE] == rows.JOB_WAITING:
         raise ImpossibleState("a job is in the due index though it does not wait")
-    found = _Jobs(taken.places, taken.jobs, job_rows)
+    samples = [lowest] if lowest[_UP_TO_SCHEDULE] == highest[_UP_TO_SCHEDULE] else job_rows
+    profiles = context.catalog.profiles([job_row[rows.JOB_PROFILE] for job_row in samples])
+    repeats = len(job_rows) // len(samples)
+    found = _Jobs(taken.places, taken.jobs, job_rows, [profile.lane for profile in profiles] * repeats)
+    if context.level < levels.LEVEL_2:
+        _fire_by_profile(context, found, batch)
+        return
+    kinds = [profile.firing + job_row[rows.JOB_SCHEDULE] for profile, job_row in zip(profiles, samples, strict=True)]
+    for _, alike in found.by(kinds):
+        jobs = alike.some(fire_order.as_leased(context, alike.lanes))
+        profile, schedule = context.catalog.profile(jobs.rows[0][rows.JOB_PROFILE]), jobs.rows[0][rows.JOB_SCHEDULE]
+        if not profile.fires_in_batches:
+            batch.add_singly(alike)
+        elif schedule != rows.NO_SCHEDULE:
+            _fire_recurring(context, profile, context.catalog.schedule(schedule), jobs, batch)
+        elif profile.skips_overlap and highest[_LAST] != keys.NO_EXECUTION:
+            _fire_one_offs(jobs.some(_never_run(jobs, range(len(jobs)), batch)), batch)
+        else:
+            _fire_one_offs(jobs, batch)
+
+
+def _fire_by_profile(context: ApplyContext, found: _Jobs, batch: _Batch) -> None:
+    """Fires jobs in the order of level 1, where only one-offs that follow each other share a batch across profiles."""
     one_offs: list[tuple[bytes, Sequence[int]]] = []
-    # Rows begin with the state, which is the same, and the newest execution.
-    any_has_run = max(job_rows)[_LAST] != keys.NO_EXECUTION
 
     def fire_one_offs() -> None:
         if one_offs:
-            lanes, chosen = _in_lease_order(one_offs)
-            _fire_one_offs(lanes, found.some(chosen), batch)
+            _fire_one_offs(found.some(fire_order.of_level_1(one_offs)), batch)
             one_offs.clear()
 
-    for label, same in grouped([job_row[_PROFILE_AND_SCHEDULE] for job_row in job_rows], range(len(found))):
+    for label, same in grouped([job_row[_PROFILE_AND_SCHEDULE] for job_row in found.rows], range(len(found))):
         profile, schedule = context.catalog.profile(label[: keys.SMALL_ID_BYTES]), label[keys.SMALL_ID_BYTES :]
         if profile.fires_in_batches and schedule == rows.NO_SCHEDULE:
-            if any_has_run and profile.skips_overlap:
-                same = _never_run(found, same, batch)
-            if same:
-                # Neighbours together, since each may have a tenant of its own.
+            if same := _never_run(found, same, batch) if profile.skips_overlap else same:
                 one_offs.append((profile.lane, same))
             continue
         fire_one_offs()
@@ -218,25 +242,11 @@ def _never_run(found: _Jobs, one_offs: Sequence[int], batch: _Batch) -> Sequence
     return [at for at in one_offs if found.rows[at][_LAST] == keys.NO_EXECUTION]
 
 
-def _in_lease_order(by_lane: Sequence[tuple[bytes, Sequence[int]]]) -> tuple[list[tuple[bytes, int]], Sequence[int]]:
-    """Orders new executions the way leases will hand them out. Returns (lane, count) pairs and the jobs' positions.
-
-    Executions that are leased together then have neighbouring ids, and cost little more than one.
-    """
-    if len(by_lane) == 1:
-        lane, jobs = by_lane[0]
-        return [(lane, len(jobs))], jobs
-    each = max(1, LEASED_TOGETHER // len(by_lane))
-    parts = [(at, lane, jobs[at : at + each]) for lane, jobs in by_lane for at in range(0, len(jobs), each)]
-    parts.sort(key=itemgetter(0, 1))
-    return [(lane, len(jobs)) for _, lane, jobs in parts], list(chain.from_iterable([jobs for _, _, jobs in parts]))
-
-
-def _fire_one_offs(lanes: Sequence[tuple[bytes, int]], jobs: _Jobs, batch: _Batch) -> None:
-    """`lanes`: as in _Batch.add."""
-    execution_keys = batch.add(lanes, jobs.keys, [job_row[_EXECUTION_HEAD] for job_row in jobs.rows])
-    batch.job_keys += jobs.keys
-    batch.job_values += _stamped(jobs.rows, _FIRED, execution_keys)
+def _fire_one_offs(jobs: _Jobs, batch: _Batch) -> None:
+    if jobs:
+        executions = batch.add(jobs, [job_row[_EXECUTION_HEAD] for job_row in jobs.rows])
+        batch.job_keys += jobs.keys
+        batch.job_values += _stamped(jobs.rows, _FIRED, executions)
 
 
 def _fire_recurring(context: ApplyContext, profile: Profile, schedule: Schedule, jobs: _Jobs, batch: _Batch) -> None:
@@ -260,7 +270,7 @@ def _fire_recurring(context: ApplyContext, profile: Profile, schedule: Schedule,
             else:
                 free = same_step
             if free:
-                _advance(profile, step, free, batch)
+                _advance(step, free, batch)
             _wait(profile, schedule, tick_ms, step, same_step, batch)
 
 
@@ -314,14 +324,14 @@ def _busy_executions(context: ApplyContext, jobs: _Jobs) -> frozenset[bytes]:
     return frozenset(busy)
 
 
-def _advance(profile: Profile, step: _Step, jobs: _Jobs, batch: _Batch) -> None:
+def _advance(step: _Step, jobs: _Jobs, batch: _Batch) -> None:
     """Fires the jobs and lets each wait for its next tick."""
     tick = keys.pack_id(step.fire_ms)
     heads = [job_row[_LAST] + tick + job_row[_PAYLOAD_AND_PROFILE] for job_row in jobs.rows]
-    execution_keys = batch.add(((profile.lane, len(jobs)),), jobs.keys, heads)
+    executions = batch.add(jobs, heads)
     state, following = _stamp(step)
     batch.job_keys += jobs.keys
-    batch.job_values += _stamped(jobs.rows, state, execution_keys, following)
+    batch.job_values += _stamped(jobs.rows, state, executions, following)
 
 
 def _skip(context: ApplyContext, timetable: Timetable, step: _Step, jobs: _Jobs, batch: _Batch) -> None:
@@ -341,9 +351,7 @@ def _stamp(step: _Step) -> tuple[bytes, bytes]:
     return _WAITING, keys.pack_id(step.next_ms)
 
 
-def _stamped(
-    job_rows: Sequence[bytes], state: bytes, execution_keys: Sequence[bytes], tick: bytes = b""
-) -> list[bytes]:
+def _stamped(job_rows: Sequence[bytes], state: bytes, executions: bytes, tick: bytes = b"") -> list[bytes]:
     """The rows in another state, each with its newest execution and, if given, the tick that all wait for."""
     joined = bytearray(b"".join(job_rows))
     width, count = rows.JOB.size, len(job_rows)
@@ -352,12 +360,11 @@ def _stamped(
         after = _AFTER_TICK if tick else _AFTER_LAST
         return [
             state + execution_key + tick + job_row[after]
-            for execution_key, job_row in zip(execution_keys, job_rows, strict=True)
+            for execution_key, job_row in zip(keys.split_ids(executions), job_rows, strict=True)
         ]
-    column = b"".join(execution_keys)
     joined[::width] = state * count
     for at in range(keys.ID_BYTES):
-        joined[_LAST.start + at :: width] = column[at :: keys.ID_BYTES]
+        joined[_LAST.start + at :: width] = executions[at :: keys.ID_BYTES]
     for at, byte in enumerate(tick, _TICK.start):
         joined[at::width] = bytes((byte,)) * count
     return keys.split(joined, width)
@@ -385,9 +392,14 @@ def _write(context: ApplyContext, batch: _Batch) -> None:
     if batch.executions:
         context.executions.put_segments(batch.executions)
         context.state.executions = batch.next_execution - 1
-        context.ready.add_runs(batch.runs)
+        context.ready.add_new(batch.executions[0].first, batch.lanes)
     if batch.job_keys:
         writer.put_many(tables.jobs, batch.job_keys, batch.job_values)
-    due.put_jobs(context, batch.due_jobs, batch.due_ms, rows.DUE_TICK)
+    due_jobs, due_ms = batch.due_jobs, batch.due_ms
+    if context.level >= levels.LEVEL_2 and due_jobs != sorted(due_jobs):
+        # Back in order of id, neighbours share their due rows again.
+        due_jobs, times_ms = sorted(due_jobs), dict(zip(due_jobs, due_ms, strict=True))
+        due_ms = [times_ms[job] for job in due_jobs]
+    due.put_jobs(context, due_jobs, due_ms, rows.DUE_TICK)
     if batch.starved_keys:
         writer.put_same(tables.starved, batch.starved_keys, b"")

@@ -82,7 +82,7 @@ def _startable(context: ApplyContext, taken: list[Segment]) -> list[Segment]:
     """Of what has left the ready queue, what may still be leased; the others are ended."""
     if context.cancelling:
         taken = _checked(context, taken, _without_cancelled)
-    profiles = context.catalog.profiles(columns.profile_keys(taken))
+    profiles = context.catalog.profiles(columns.tally(taken))
     if any(map(attrgetter("max_elapsed_ms"), profiles)):
         taken = _checked(context, taken, failures.without_late)
     if any(map(attrgetter("start_deadline_ms"), profiles)):
@@ -192,7 +192,7 @@ def _told(context: ApplyContext, session: int, taken: Sequence[Segment]) -> Leas
         scheduled_for_ms=scheduled_for_ms,
         attempts=attempts,
         profiles=profiles,
-        settings={profile.id: profile.message for profile in context.catalog.profiles(columns.profile_keys(taken))},
+        settings={profile.id: profile.message for profile in context.catalog.profiles(columns.tally(taken))},
         traces=traces.of_block(context, taken),
         payloads=_payloads(context, taken) if columns.have_payloads(taken) else (),
         upstreams=upstreams.of_executions(context, columns.numbers(taken), columns.rows_of(taken)) if depends else (),

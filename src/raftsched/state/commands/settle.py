@@ -23,7 +23,7 @@ from raftsched.state.rules.revoke import end_as_revoked
 from raftsched.store import execution_columns as columns
 from raftsched.store import keys, rows
 from raftsched.store.execution_columns import Segment
-from raftsched.store.executions import adjoining
+from raftsched.store.id_runs import adjoining
 
 # Executions one command may settle: more would hold up everything else that waits for its turn.
 MAX_EXECUTIONS = 20_000

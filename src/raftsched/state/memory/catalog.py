@@ -62,6 +62,8 @@ class Profile:
     start_deadline_ms: int
     # Whether one-offs, and ticks that are not late, fire in batches: no rule asks for a look at each.
     fires_in_batches: bool
+    # Equal for profiles whose jobs fire by the same rules.
+    firing: bytes
 
     def jitter_of(self, job: int) -> int:
         """How long after its tick each occurrence of this job is due; less than 0: before it."""
@@ -97,6 +99,8 @@ def decode_profile(profile_id: int, value: bytes) -> Profile:
     tracks_unfinished = message.overlap in _TRACKING or (
         message.overlap == job_pb2.OVERLAP_POLICY_ALLOW and message.overlap_limit > 0
     )
+    fires_in_batches = not tracks_unfinished and not message.start_deadline_ms and not message.max_runs
+    catching_up = message.catch_up, message.catch_up_window_ms, message.catch_up_interval_ms
     return Profile(
         id=profile_id,
         message=message,
@@ -127,7 +131,10 @@ def decode_profile(profile_id: int, value: bytes) -> Profile:
         or (OVERLAP_QUEUE_DEFAULT if message.overlap == job_pb2.OVERLAP_POLICY_QUEUE else 0),
         tracks_unfinished=tracks_unfinished,
         start_deadline_ms=message.start_deadline_ms,
-        fires_in_batches=not tracks_unfinished and not message.start_deadline_ms and not message.max_runs,
+        fires_in_batches=fires_in_batches,
+        firing=repr(
+            (fires_in_batches, message.overlap, message.jitter_ms, message.jitter_around, *catching_up)
+        ).encode(),
     )
 
 

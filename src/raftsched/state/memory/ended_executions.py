@@ -1,6 +1,6 @@
 """Executions that end together, as they were written: by their profiles, or one by one."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import cached_property
 
 from raftsched.store import keys
@@ -19,7 +19,7 @@ class EndedExecutions:
         return cls([of_row(keys.unpack_id(execution_key), execution_row)])
 
     @cached_property
-    def tally(self) -> dict[bytes, int]:
+    def tally(self) -> Mapping[bytes, int]:
         """The number of executions by the key of their profile."""
         return tally(self._segments)
 

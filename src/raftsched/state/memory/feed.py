@@ -36,7 +36,7 @@ class Change:
         return b"".join(self.job_keys or [one.jobs for one in self.segments])
 
     def block(self) -> Block:
-        runs = keys.pack_ids([number for one in self.segments for number in (one.first, one.count)])
+        runs = keys.pack_ids([number for first, end in columns.spans(self.segments) for number in (first, end - first)])
         return Block(self.type, self.source, self.jobs, runs, self.skip_reason, self.alert)
 
 
@@ -68,7 +68,7 @@ class Feed:
 
     def by_source(self, segments: Sequence[Segment]) -> dict[Source, list[Segment]]:
         """Groups executions by their namespace, queue and handler."""
-        sources = [profile.source for profile in self._catalog.profiles(columns.profile_keys(segments))]
+        sources = [profile.source for profile in self._catalog.profiles(columns.tally(segments))]
         if sources and sources.count(sources[0]) == len(sources):
             return {sources[0]: list(segments)}
         groups: dict[Source, list[Segment]] = {}

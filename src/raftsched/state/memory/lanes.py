@@ -13,6 +13,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from heapq import heappop, heappush, merge
+from itertools import repeat
 
 from raftsched.state.memory.limits import handler_slot, key_slot
 from raftsched.store import keys
@@ -180,6 +181,10 @@ class Lanes:
     def count(self, lane: bytes) -> int:
         """Executions in a lane, parked or not."""
         return self._counts.get(lane, 0)
+
+    def counts(self, lanes: Iterable[bytes]) -> Iterator[int]:
+        """Like `count`, for many lanes."""
+        return map(self._counts.get, lanes, repeat(0))
 
     @property
     def has_full(self) -> bool:

@@ -143,6 +143,12 @@ class Limits:
             for number in {lane[part] for lane in lanes}
         )
 
+    def of_limited_tenants(self, lanes: Sequence[bytes]) -> set[bytes]:
+        """The lanes whose tenants have a limit or weight."""
+        if not self._limits:
+            return set()
+        return {lane for lane in lanes if _TENANT | int.from_bytes(lane[keys.LANE_TENANT]) in self._limits}
+
     def began(self, profiles: Sequence[Profile], counts: Sequence[int], now_ms: int) -> None:
         """So many executions of these profiles have been leased."""
         slots = self._count(profiles, counts)
@@ -168,7 +174,11 @@ class Limits:
         """Returns the slots that have changed."""
         leased, slots = self._leased, []
         for scope, number_of in _SCOPES:
-            for number, count in sums(list(map(number_of, profiles)), counts).items():
+            numbers = list(map(number_of, profiles))
+            # Most profiles of a block differ in their tenants alone.
+            for number, count in (
+                zip(numbers, counts, strict=True) if scope == _TENANT else sums(numbers, counts).items()
+            ):
                 if number:
                     slot = scope | number
                     slots.append(slot)

@@ -1,4 +1,4 @@
-"""The execution queue: PENDING executions as runs of consecutive ids, in lanes of like executions (see keys.lane).
+"""The execution queue: PENDING executions as runs (store/ready_runs.py), in lanes of like executions (see keys.lane).
 
 A lease takes from the front of lanes; which lanes, and how much of each, is dealt out in turns.py.
 """
@@ -6,6 +6,8 @@ A lease takes from the front of lanes; which lanes, and how much of each, is dea
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import groupby
+from operator import ne
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.handler_sets import HandlerSet
@@ -18,9 +20,9 @@ from raftsched.state.memory.limits import Limits
 from raftsched.state.memory.queues import Queues
 from raftsched.state.memory.selection import Portion, Selection, read_portions
 from raftsched.state.memory.turns import Selector, deal_in_order
-from raftsched.store import keys, rows
+from raftsched.store import keys, limit_rows, ready_runs, rows
 from raftsched.store.executions import ExecutionReader, Run
-from raftsched.store.queue_rows import RUN_COUNT, RUN_READY_MS
+from raftsched.store.ready_runs import RUN_COUNT, RUN_READY_MS
 from raftsched.store.writer import Writer
 
 # Turns kept in memory; when there are more, all are forgotten and read anew.
@@ -79,7 +81,29 @@ class ReadyLanes:
             [self._head + lane + keys.pack_id(first) for lane, first, _ in runs],
             [keys.pack_small_id(count) + stamp for _, _, count in runs],
         )
-        for queue, count in self._count([lane for lane, _, _ in runs], [count for _, _, count in runs]).items():
+        self._became_ready([lane for lane, _, _ in runs], [count for _, _, count in runs])
+
+    def add_new(self, first: int, lanes: Sequence[bytes]) -> None:
+        """Adds the executions of one Fire, given the first id and the lane of each."""
+        if lanes[0] == lanes[-1] and lanes.count(lanes[0]) == len(lanes):
+            self.add_runs([(lanes[0], first, len(lanes))])
+            return
+        stamp, distinct = self._board.stamp(), dict.fromkeys(lanes)
+        if len(distinct) == len(lanes):
+            self.add_runs([(lane, number, 1) for number, lane in enumerate(lanes, first)])
+        elif not stamp or sum(map(ne, lanes, lanes[1:])) < len(distinct):
+            # Level 1 has no lists, and lanes that come one after the other need none.
+            self.add_runs(list(_stretches(first, lanes)))
+        else:
+            by_lane: dict[bytes, list[int]] = {lane: [] for lane in distinct}
+            for number, lane in enumerate(lanes, first):
+                by_lane[lane].append(number)
+            runs = [run for lane, ids in by_lane.items() for run in ready_runs.pack(self._head + lane, ids, stamp)]
+            self._writer.put_many(self._table, *zip(*runs, strict=True))
+            self._became_ready(list(by_lane), list(map(len, by_lane.values())))
+
+    def _became_ready(self, lanes: Sequence[bytes], counts: Sequence[int]) -> None:
+        for queue, count in self._count(lanes, counts).items():
             self._board.became_ready(keys.lane_queue(queue), count)
 
     def add(self, by_lane: dict[bytes, list[int]]) -> None:
@@ -128,16 +152,11 @@ class ReadyLanes:
         """Returns the lane of each."""
         _, amounts, _, lanes, run_keys, values = zip(*portions, strict=True)
         self._writer.delete_many(self._table, run_keys)
-        rest = {
-            self._head + lane + keys.pack_id(first + taken): keys.pack_small_id(staying) + value[RUN_READY_MS]
-            for first, taken, staying, lane, _, value in portions
-            if staying
-        }
-        if rest:
-            self._writer.put_many(self._table, list(rest), list(rest.values()))
-        queues = [lane[: keys.QUEUE_BYTES] for lane in lanes]
-        for (queue, value), count in sums(list(zip(queues, values, strict=True)), amounts).items():
-            self._board.remove_ready(keys.lane_queue(queue), int.from_bytes(value[RUN_READY_MS]), count)
+        if rests := [ready_runs.rest_of(key, value, taken) for _, taken, staying, _, key, value in portions if staying]:
+            self._writer.put_many(self._table, *zip(*rests, strict=True))
+        ages = [lane[: keys.QUEUE_BYTES] + value[RUN_READY_MS] for lane, value in zip(lanes, values, strict=True)]
+        for age, count in sums(ages, amounts).items():
+            self._board.remove_ready(keys.lane_queue(age), int.from_bytes(age[keys.QUEUE_BYTES :]), count)
         self._count(lanes, [-amount for amount in amounts])
         return lanes
 
@@ -153,19 +172,16 @@ class ReadyLanes:
 
     def remove(self, lane: bytes, execution: int) -> None:
         """Takes one execution out of the middle. Raises ImpossibleState when it is not there."""
-        cursor = self._writer.cursor(self._table)
-        found = cursor.set_range(self._head + lane + keys.pack_id(execution + 1))
-        if not (cursor.prev() if found else cursor.last()) or not cursor.key().startswith(self._head + lane):
+        found = ready_runs.find(self._writer.cursor(self._table), self._head + lane, execution)
+        if found is None:
             raise ImpossibleState(f"execution {execution} is PENDING but not in the ready queue")
-        key, value = cursor.item()
-        count, stamp = keys.unpack_small_id(value[RUN_COUNT]), value[RUN_READY_MS]
-        first = keys.unpack_id(key[keys.RUN_FIRST])
-        if execution >= first + count:
-            raise ImpossibleState(f"execution {execution} is PENDING but not in the ready queue")
+        key, value = found
+        ids, stamp = ready_runs.ids_of(key, value), value[RUN_READY_MS]
+        at = ids.index(execution)
         self._writer.delete(self._table, key)
-        for part, size in ((first, execution - first), (execution + 1, first + count - execution - 1)):
-            if size:
-                self._writer.put(self._table, self._head + lane + keys.pack_id(part), keys.pack_small_id(size) + stamp)
+        for part in (ids[:at], ids[at + 1 :]):
+            for run in ready_runs.pack(self._head + lane, part, stamp):
+                self._writer.put(self._table, *run)
         self._board.remove_ready(keys.lane_queue(lane), int.from_bytes(stamp), 1)
         self._count([lane], [-1])
         self._forget_crew_turns([lane])
@@ -208,6 +224,14 @@ class ReadyLanes:
     def count(self, lane: bytes) -> int:
         """Executions that are ready in a lane."""
         return self._lanes.count(lane)
+
+    def counts(self, lanes: Iterable[bytes]) -> Iterator[int]:
+        return self._lanes.counts(lanes)
+
+    def last_tenant(self, level: bytes) -> bytes:
+        """The tenant that was served last at a priority of a queue; empty if none was."""
+        turn = self._turn(level)
+        return limit_rows.LEVEL_TURN.unpack(turn)[0] if turn else b""
 
     @property
     def has_full_lane(self) -> bool:
@@ -252,6 +276,14 @@ class ReadyLanes:
             # A new dict, since other threads may be walking through this one; once, for there may be very many queues.
             self.by_queue = {**self.by_queue, **new}
         return by_queue
+
+
+def _stretches(first: int, lanes: Iterable[bytes]) -> Iterator[tuple[bytes, int, int]]:
+    """The lane, first id and length of each stretch of executions in one lane."""
+    for lane, alike in groupby(lanes):
+        count = len(list(alike))
+        yield lane, first, count
+        first += count
 
 
 def _runs(ids: Sequence[int]) -> Iterator[Run]:

@@ -3,15 +3,16 @@
 from collections.abc import Mapping
 from dataclasses import dataclass
 from itertools import groupby
-from operator import itemgetter
 
 import lmdb
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.handler_sets import HandlerSet
+from raftsched.store import execution_columns as columns
 from raftsched.store import keys
-from raftsched.store.executions import Run
-from raftsched.store.queue_rows import RUN_COUNT
+from raftsched.store.executions import Range, Run
+from raftsched.store.id_runs import adjoining
+from raftsched.store.ready_runs import RUN_COUNT, RUN_IDS, ids_of
 
 # The front of a stored run: the first execution, how many are taken, how many stay, the lane, the key and the value.
 Portion = tuple[int, int, int, bytes, bytes, bytes]
@@ -28,19 +29,25 @@ class Selection:
 
     def runs(self) -> list[Run]:
         """The executions in the order of the block: within a priority the oldest first. Neighbours make one run."""
-        found: list[Run] = []
-        start = end = 0
+        spans: list[Range] = []
         for _, portions in groupby(self.portions, _level_of):
-            for first, taken, _, _, _, _ in sorted(portions, key=itemgetter(0)):
-                if first != end:
-                    found.append((start, end - start))
-                    start = first
-                end = first + taken
-        return [(first, count) for first, count in (*found, (start, end - start)) if count]
+            ids: list[int] = []
+            runs: list[Run] = []
+            for first, taken, _, _, _, value in portions:
+                if taken == 1:
+                    ids.append(first)
+                elif listed := value[RUN_IDS]:
+                    ids += keys.unpack_ids(listed[: taken * keys.ID_BYTES])
+                else:
+                    runs.append((first, taken))
+            spans += [(first, first + count) for first, count in sorted(runs + columns.runs(sorted(ids)))]
+        return [(first, end - first) for first, end in adjoining(spans)]
 
     def in_turn(self) -> list[Run]:
         """The same executions lane by lane, in the order of turns."""
-        return [(first, taken) for first, taken, *_ in self.portions]
+        return columns.runs(
+            [number for _, taken, _, _, key, value in self.portions for number in ids_of(key, value)[:taken]]
+        )
 
     def cut(self, amount: int) -> None:
         """Keeps only the first `amount` executions in the order of turns. The stored turns stay near enough."""

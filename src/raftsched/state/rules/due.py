@@ -15,12 +15,15 @@ from itertools import accumulate, islice
 
 import lmdb
 
+from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
+from raftsched.store.id_runs import column_of
 
 # Rows read at once: little when a shard has few in a bucket, more as it turns out to have many.
-FIRST_CHUNK = 64
+FIRST_CHUNK = 8
 CHUNK_GROWTH = 4
+_AFTER_SHARD = slice(keys.DUE_SHARD.stop, None)
 
 # A key, and what it stands for: a kind, and of neighbours how many.
 DueRow = tuple[bytes, bytes]
@@ -47,7 +50,7 @@ class Taken:
             self.places.append(key[keys.DUE_PLACE])
         else:
             count = value[rows.DUE_COUNT]
-            self.jobs += keys.pack_id_range(keys.unpack_id(key[keys.DUE_JOB]), count)
+            self.jobs += keys.split_ids(column_of(keys.unpack_id(key[keys.DUE_JOB]), count))
             self.places += [key[keys.DUE_PLACE]] * count
 
 
@@ -123,7 +126,43 @@ def next_due_ms(context: ApplyContext, shards: Sequence[int]) -> int | None:
 
 
 def take(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[Taken, bool]:
-    """Up to `limit` of what is due by the replicated clock, and whether more is."""
+    """Takes up to `limit` keys that are due by the replicated clock, and tells whether more are due.
+
+    The shards advance side by side, so that one command, and one commit, changes neighbouring pages of jobs.
+    """
+    if context.level < levels.LEVEL_2:
+        return _take_shard_by_shard(context, shards, limit)
+    cursor, now_ms = context.writer.cursor(context.tables.due), context.now_ms
+    heads = sorted(head for shard in shards if (head := _due_head(cursor, shard, now_ms)))
+    share = max(keys.NEIGHBOURS, limit // max(1, len(heads)))
+    found: list[DueRow] = []
+    left = limit
+    while heads and left > 0:
+        due_ms, _, shard = heapq.heappop(heads)
+        # Up to the end of the second in which another shard has something due.
+        until_ms = min(now_ms, heads[0][0] // 1000 * 1000 + 999) if heads else now_ms
+        due_rows, count, _ = _read_range(cursor, shard, due_ms, until_ms, min(left, share))
+        context.writer.delete_neighbours(context.tables.due, [key for key, _ in due_rows])
+        left -= count
+        if left < 0:
+            due_rows[-1] = _cut(context, due_rows[-1], -left)
+        found += due_rows
+        if head := _due_head(cursor, shard, now_ms):
+            heapq.heappush(heads, head)
+    taken = Taken()
+    for key, value in sorted(found, key=lambda due_row: due_row[0][_AFTER_SHARD]):
+        taken.add(key, value)
+    return taken, bool(heads)
+
+
+def _due_head(cursor: lmdb.Cursor[bytes], shard: int, now_ms: int) -> tuple[int, bytes, int] | None:
+    """The time, the key without its shard, and the shard of a shard's first row, if that row is due."""
+    due_ms = _head_ms(cursor, shard)
+    return (due_ms, cursor.key()[_AFTER_SHARD], shard) if due_ms is not None and due_ms <= now_ms else None
+
+
+def _take_shard_by_shard(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[Taken, bool]:
+    """Like `take`, in the order of level 1: within a second, one shard is emptied before the next."""
     cursor = context.writer.cursor(context.tables.due)
     now_ms = context.now_ms
     heads = []

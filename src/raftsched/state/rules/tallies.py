@@ -25,14 +25,12 @@ def leased(context: ApplyContext, taken: Sequence[Segment]) -> None:
 
 def _due_times(context: ApplyContext, fresh: Sequence[Segment]) -> Mapping[tuple[str, int], int]:
     """Counts executions by their queue and the time at which they were due."""
-    profiles = context.catalog.profiles(columns.profile_keys(fresh))
-    if (
-        not any(map(attrgetter("jitter_ms"), profiles))
-        and not any(map(attrgetter("depends"), profiles))
-        and not any(columns.causes(fresh))
-    ):
-        queues = [profile.source.queue for profile in profiles]
-        return sums(list(zip(queues, columns.scheduled_times_ms(fresh), strict=True)), columns.head_counts(fresh))
+    profiles = context.catalog.profiles(columns.tally(fresh))
+    queues = {profile.source.queue for profile in profiles}
+    is_shifted = any(map(attrgetter("jitter_ms"), profiles)) or any(map(attrgetter("depends"), profiles))
+    if len(queues) == 1 and not is_shifted and not any(columns.causes(fresh)):
+        by_time = sums(columns.scheduled_times_ms(fresh), columns.head_counts(fresh))
+        return {(queue, due_ms): count for queue in queues for due_ms, count in by_time.items()}
     due_times: Counter[tuple[str, int]] = Counter()
     for one in fresh:
         # Neighbours with equal heads were due at the same time, apart from their jitter.

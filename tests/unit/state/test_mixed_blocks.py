@@ -1,0 +1,89 @@
+"""Blocks of many lanes: the batch paths hand out the same jobs as the paths that look at each."""
+
+import random
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.state.memory.lanes import Lanes
+from raftsched.state.results import Fired
+from raftsched.store import keys, ready_runs
+from raftsched.v1 import limit_pb2
+from tests.unit.state.mixed_support import mixed_command
+from tests.unit.state.support import ALL_SHARDS, CANCELLED, MINUTE_MS, Node, create_command
+
+
+def play(node: Node, seed: int) -> list[list[int]]:
+    """Fires, leases, releases, cancels and acknowledges at random. Returns the jobs of each lease."""
+    rng, blocks = random.Random(seed), []
+    with closing(node.machine):
+        session = node.open_session(ttl_ms=3_600_000)
+        tenants, priorities = rng.choice((4, 12, 60)), rng.choice((1, 3))
+        for step in range(12):
+            if step == 8:
+                node.do(command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_TENANT, name="tenant-1", weight=3))
+            settings = rng.choice([{}, {}, {"every_ms": MINUTE_MS}, {"payloads": [bytes(10)] * 150}, {"handler": "x"}])
+            node.do(mixed_command(150, tenants, priorities, rng, **(settings if step > 2 else {})))
+            node.fire()
+            node.do(command_pb2.CancelJob(job=150 * step + rng.randint(1, 150)))
+            for limit in rng.choices((1, 7, 40, 130), k=3):
+                leased = node.lease(session, limit, payload_bytes_limit=200)
+                blocks.append(sorted(leased.jobs))
+                ids = [execution for _, execution in sorted(zip(leased.jobs, leased.executions, strict=True))]
+                rng.shuffle(ids)
+                node.do(command_pb2.Release(blocks=[{"token": leased.token, "executions": keys.pack_ids(ids[:3])}]))
+                assert node.ack(leased.token, ids[3:]) == []
+        node.check()
+    return blocks
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_shortcuts_and_the_order_of_ids_change_no_lease(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
+) -> None:
+    quick = Node(tmp_path / "quick")
+    blocks = play(quick, seed)
+    monkeypatch.setattr(Lanes, "sole_lanes", lambda *_arguments, **_options: [])
+    monkeypatch.setattr(Lanes, "resize", lambda _lanes, changes: changes)
+    plain = Node(tmp_path / "plain")
+    assert play(plain, seed) == blocks
+    assert plain.machine.digest == quick.machine.digest
+    assert play(Node(tmp_path / "old", level=1), seed) == blocks
+
+
+def test_a_lease_of_any_size_takes_neighbours_however_uneven_the_tenants_are(node: Node) -> None:
+    node.do(mixed_command(3_000, 12, 1, random.Random(1)))
+    node.fire(3_000)
+    session, first = node.open_session(), 1
+    for limit in (1, 17, 1_700, 5, 1_277):
+        assert list(node.lease(session, limit).executions) == list(range(first, first + limit))
+        first += limit
+        node.machine.commit()
+        node.reopen()
+
+
+def test_a_listed_execution_is_found_behind_one_that_came_to_its_lane_later(node: Node) -> None:
+    node.create(100, tenants=[f"tenant-{number}" for number in range(10)])
+    node.fire()
+    key, value = node.table("ready")[0]
+    assert list(ready_runs.ids_of(key, value)) == list(range(1, 100, 10))
+    ready, lanes = node.machine._context.ready, [key[: keys.LANE_BYTES] for key, _ in node.table("ready")]
+    ready.remove(lanes[1], 12)
+    ready.add({lanes[0]: [12]})
+    node.do(command_pb2.CancelJob(job=21))
+    assert node.state_of(21) == CANCELLED
+    assert set(node.lease(node.open_session()).executions) == set(range(1, 101)) - {21}
+
+
+def test_shards_that_are_due_together_fire_side_by_side(node: Node) -> None:
+    node.create(5_000)
+    node.fire(1_000)
+    assert max(node.lease(node.open_session()).jobs) < 2 * keys.SHARDS * keys.NEIGHBOURS
+
+
+@pytest.mark.parametrize(("tenants", "is_light"), [(50, True), (1_000, False)])
+def test_a_fire_is_light_if_its_jobs_share_their_rows(node: Node, tenants: int, is_light: bool) -> None:
+    node.do(create_command(1_000, tenants=[f"tenant-{number}" for number in range(tenants)]))
+    assert node.want(Fired, command_pb2.Fire(shards=ALL_SHARDS, limit=1_000)).is_light == is_light
