@@ -15,9 +15,10 @@ from raftsched.model.errors import InvalidField
 from raftsched.model.retry import RUN_TIMEOUT_CLASS
 from raftsched.state.queries.cluster import kept
 from raftsched.state.queries.executions import attempts_of, get_execution
+from raftsched.state.queries.search.executions import newest_first
 from raftsched.state.results import Settled
 from raftsched.store import keys
-from raftsched.v1 import worker_pb2
+from raftsched.v1 import execution_pb2, worker_pb2
 from tests.unit.state.support import LEASED, SUCCEEDED, Node, create_command, profile
 from tests.unit.state.test_costs import PAGE_BYTES, count_calls, written_bytes
 
@@ -174,3 +175,17 @@ def test_a_failure_and_its_retry_cost_no_more_than_they_did(node: Node, monkeypa
     node.machine.commit()
     assert (written_bytes() - bytes_before) / PAGE_BYTES / jobs < 0.045
     assert node.state_of(jobs) == SUCCEEDED
+
+
+@pytest.mark.parametrize("wanted", [{}, {"error_class": "Down"}, {"error_contains": "no answer"}])
+def test_a_search_by_error_finds_failures_that_share_a_row(node: Node, wanted: dict[str, Any]) -> None:
+    leased = node.run(node.open_session(), 40)
+    send(node, report(node, leased.token, leased.executions[:30], error_class="Down"))
+    walk = newest_first(node.machine.view(), execution_pb2.ExecutionFilter(**wanted), 40, only_failed=True)
+    assert [step.position for step in walk if step.found] == list(range(30, 0, -1))
+
+
+def test_a_report_on_the_highest_ids_is_stale(node: Node) -> None:
+    leased, highest = node.run(node.open_session()), list(range(keys.MAX_ID - 19, keys.MAX_ID + 1))
+    assert send(node, report(node, leased.token, highest)) == highest
+    assert node.fail(leased.token, highest) == node.ack(leased.token, highest) == highest

@@ -124,7 +124,7 @@ class ExecutionMatcher(_Matcher):
             return False
         if segment.count == 1:
             return True
-        if self._needs_error or (self.is_timed and not self.overlaps(*segment.span_ms())):
+        if (self._needs_error and not segment.extra) or (self.is_timed and not self.overlaps(*segment.span_ms())):
             return False
         self.cost += DECODE_COST
         return not self._names or any(map(self._profile_matches, execution_columns.tally([segment])))
