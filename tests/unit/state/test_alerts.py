@@ -280,3 +280,18 @@ def test_histories_are_bounded_and_go_with_their_channel(
     assert kept() == [3, 4, 4]
     node.do(alerting_pb2.DeleteAlertChannel(name="ops"))
     assert kept() == [3, 0, 0]
+
+
+def test_a_profile_may_be_swept_in_the_entry_of_its_last_lease(node: Node, session: int) -> None:
+    node.do(put_rule(ALERT_KIND_STARTS_LATE))
+    deleted, late = node.create(2, tenants=("a", "b"))
+    node.fire()
+    node.advance(MINUTE_MS)
+    node.batch(
+        command_pb2.Lease(session=session, queues=["default"], limit=2),
+        command_pb2.CloseSession(session=session),
+        command_pb2.DeleteJob(job=deleted),
+        command_pb2.Sweep(limit=1_000),
+    )
+    assert len(node.table("profiles")) == 1
+    assert story(node) == [f"+{late}"]

@@ -169,6 +169,9 @@ class Catalog:
     def cached_profile(self, profile_id: int) -> Profile | None:
         return self._profiles.get(keys.pack_small_id(profile_id))
 
+    def has_profile(self, key: bytes) -> bool:
+        return key in self._profiles or self._writer.get(self._tables.profiles, key) is not None
+
     def profile(self, key: bytes) -> Profile:
         """By the 4 bytes of its id. Raises ImpossibleState when there is none."""
         profile = self._profiles.get(key)

@@ -1,6 +1,7 @@
 """Raises and resolves the alerts that an entry's own changes decide: late starts, failures, dead letters and skips.
 
-The changes come by the block, so a block that no rule watches costs a few lookups.
+The changes come by the block, so a block that no rule watches costs a few lookups. Later commands of the entry may
+have removed a change's job, its execution and even its profile.
 """
 
 from collections.abc import Iterator
@@ -88,7 +89,8 @@ def _raise_breaches(context: ApplyContext, change: Change, groups: list[RuleGrou
 
 def _may_be_late(context: ApplyContext, one: Segment, groups: list[RuleGroup]) -> bool:
     """A quick test for a whole segment. No execution was due before both its firing and its earliest jitter."""
-    early_ms = max(context.catalog.profile(key).early_ms for key in set(one.profile_keys()))
+    profile_keys = filter(context.catalog.has_profile, set(one.profile_keys()))
+    early_ms = max((context.catalog.profile(key).early_ms for key in profile_keys), default=0)
     earliest_ms = min(min(one.scheduled_and_profiles()[0]) - early_ms, int.from_bytes(one.state[columns.FIRED_MS]))
     return context.now_ms - earliest_ms > min(group.least_threshold_ms for group in groups)
 
@@ -120,7 +122,7 @@ def _breach(context: ApplyContext, rule: Rule, job_row: bytes, one: Segment, off
 def _start_delay_ms(context: ApplyContext, job_row: bytes, one: Segment, offset: int) -> int | None:
     """The time that a leased execution has waited. None after a failure, a snooze or a lost lease."""
     execution = _execution(one, offset)
-    if one.extra or execution.lost_leases:
+    if one.extra or execution.lost_leases or not context.catalog.has_profile(keys.pack_small_id(execution.profile)):
         return None
     created_ms = rows.number_at(job_row, rows.JOB_CREATED_MS)
     return context.now_ms - max(job_history.due_ms(context.catalog, execution), created_ms)
