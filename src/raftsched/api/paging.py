@@ -6,7 +6,7 @@ import binascii
 import struct
 import zlib
 from base64 import b64decode, urlsafe_b64encode
-from enum import IntEnum
+from enum import IntEnum, unique
 from hashlib import blake2b
 from typing import Protocol
 
@@ -20,31 +20,32 @@ _CHECKSUM = struct.Struct(">I")
 _VERSION = 1
 
 
+@unique
 class Listing(IntEnum):
-    """Which list a token belongs to."""
+    """The list that a token belongs to."""
 
     JOBS = 1
     EXECUTIONS = 2
     SKIPPED = 3
     DEAD_LETTERS = 4
+    WORKFLOW = 5
+    OCCURRENCES = 6
+    LIMITS = 8
     NEWEST_JOBS = 11
     JOBS_BY_NEXT_RUN = 12
     NEWEST_DEAD_LETTERS = 13
     FAILURE_GROUPS = 14
-    LIMITS = 8
-    WORKFLOW = 5
-    WORKFLOWS = 90
-    WORKFLOW_RUNS = 91
-    WORKFLOW_RUN = 92
-    OCCURRENCES = 6
-    AUDIT = 14
     BULK_ACTIONS = 15
     BULK_PREVIEW = 16
+    AUDIT = 17
     CALENDARS = 20
     QUEUES = 24
     WORKERS = 25
     CLOCK_CHANGES = 26
     BACKFILLS = 30
+    WORKFLOWS = 90
+    WORKFLOW_RUNS = 91
+    WORKFLOW_RUN = 92
     ALERTS = 130
 
 
@@ -112,7 +113,7 @@ def decode_text_token(token: str, listing: Listing, scope: bytes) -> str:
     if not token:
         return ""
     head, _, tail = token.partition(".")
-    decode_token(head, listing, scope)
+    decode_token(head or token, listing, scope)
     try:
         return b64decode(tail + "=" * (-len(tail) % 4), altchars=b"-_", validate=True).decode()
     except ValueError:

@@ -4,7 +4,7 @@ import base64
 
 import pytest
 
-from raftsched.api.paging import Listing, decode_token, encode_token, page_size
+from raftsched.api.paging import Listing, decode_text_token, decode_token, encode_token, page_size
 from raftsched.model.errors import InvalidField
 
 TOKEN = encode_token(Listing.JOBS, b"filter", 12_345)
@@ -62,3 +62,14 @@ def test_a_page_too_large_is_refused(requested: int) -> None:
     with pytest.raises(InvalidField) as caught:
         page_size(requested)
     assert caught.value.field == "page_size"
+
+
+def test_the_audit_refuses_a_token_of_the_failure_groups() -> None:
+    with pytest.raises(InvalidField, match="another list"):
+        decode_token(encode_token(Listing.FAILURE_GROUPS, b"", 1), Listing.AUDIT, b"")
+
+
+@pytest.mark.parametrize("token", [".", ".AA"])
+def test_a_token_by_name_needs_its_head(token: str) -> None:
+    with pytest.raises(InvalidField, match="earlier answer"):
+        decode_text_token(token, Listing.QUEUES, b"")
