@@ -16,7 +16,16 @@ from raftsched import v1
 from raftsched.api.audit.actions import ACTIONS
 from raftsched.api.callers import CALLER_KEY, NAME_MAX_BYTES
 from raftsched.api.server import ApiServer
-from raftsched.client import Calendar, Client, IdempotencyConflict, InvalidField, JobSpec, LimitScope, RaftschedError
+from raftsched.client import (
+    Calendar,
+    Client,
+    IdempotencyConflict,
+    InvalidField,
+    JobNotFound,
+    JobSpec,
+    LimitScope,
+    RaftschedError,
+)
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import QuorumAtRisk
 from raftsched.model.retention import RetentionSettings
@@ -82,7 +91,8 @@ async def test_a_job_is_found_with_all_its_changes_even_after_its_deletion(api: 
     expected += ["dead_letter.replay", "backfill.create", "backfill.cancel", "job.cancel", "job.delete"]
     assert await actions(ann) == await actions(ann, job, page_size=2) == await actions(ann, "nightly") == expected
     assert {(str(one.caller), one.caller.address) async for one in ann.audit()} == {("ann@büro (stated)", "127.0.0.1")}
-    assert await actions(ann, "nightly", namespace="other") == []
+    with pytest.raises(JobNotFound, match="no job named 'nightly' in the namespace other"):
+        await actions(ann, "nightly", namespace="other")
     assert await actions(ann, action="backfill") == ["backfill.create", "backfill.cancel"]
 
 
@@ -143,7 +153,8 @@ async def test_a_batch_costs_one_row_and_is_found_by_each_job(api: Api, ann: Cli
             assert [(one.job_id, one.job_count) async for one in ann.audit(job)] == [(batch[0], 4)]
     for gathered in await asyncio.gather(*(ann.create("h") for _ in range(10))):
         assert await actions(ann, gathered.id, caller="ann") == ["job.create"]
-    assert await actions(ann, 1_000) == []
+    with pytest.raises(JobNotFound):
+        await actions(ann, 1_000)
 
 
 async def test_a_rare_caller_is_found_over_short_pages(api: Api, ann: Client, monkeypatch: pytest.MonkeyPatch) -> None:

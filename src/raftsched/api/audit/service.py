@@ -10,7 +10,7 @@ from raftsched.api.grpc_types import RpcContext
 from raftsched.api.paging import Listing, Paging
 from raftsched.api.unknown_fields import refuse_unknown_fields
 from raftsched.api.validate import check_job_name, check_namespace, check_text, timestamp_ms
-from raftsched.model.errors import InvalidField
+from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.state.queries.audit import Wanted, list_records
 from raftsched.state.queries.jobs import DEFAULT_NAME, find_job_by_name
 from raftsched.store import keys
@@ -32,12 +32,18 @@ class AuditService(audit_pb2_grpc.AuditServiceServicer):
         below, job = paging.pair or (keys.MAX_ID, 0)
         await self._gate.wait_readable(request.read, context)
         with self._gate.core.store.read() as view:
+            if wanted.job > view.state().jobs:
+                raise JobNotFound(field="filter.job_id", job_id=str(wanted.job))
             if wanted.name and not paging.pair and (named := find_job_by_name(view, wanted.namespace, wanted.name)):
                 job = named.id
             if wanted.name and not job:
                 # The job is gone. The newest record with its name leads to its id, and so to all its records.
                 page = list_records(view, Wanted(namespace=wanted.namespace, name=wanted.name), below=below, limit=1)
                 job, below = page.records[0].job_id if page.records else 0, keys.MAX_ID
+                if not job and page.last is None:
+                    message = f"There is no job named {wanted.name!r} in the namespace {wanted.namespace}."
+                    advice = "If it was deleted, ask by its id."
+                    raise JobNotFound(f"{message} {advice}", namespace=wanted.namespace, name=wanted.name)
             if job or not wanted.name:
                 wanted = replace(wanted, job=job, namespace="", name="") if job else wanted
                 page = list_records(view, wanted, below=below, limit=paging.limit)
