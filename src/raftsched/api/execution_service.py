@@ -124,7 +124,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
                     index=_index(view),
                 )
 
-        # Ticks that calendars left out are evaluated anew: up to a second, or a few.
+        # Ticks that calendars left out are evaluated anew, which takes some tens of milliseconds.
         return await asyncio.to_thread(look)
 
     async def ListDeadLetters(

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from itertools import groupby
 
 from raftsched.api.recurrence import ticks_per_day
+from raftsched.model.cron import parse_cron
 from raftsched.model.left_out import left_out, may_leave_out
 from raftsched.model.limits import DAY_MS
 from raftsched.state.queries.jobs import JobRecord
@@ -17,8 +18,9 @@ from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.v1 import execution_pb2
 
-# One page looks at so many, and what is left of a day, which takes a second; the next one goes on from there.
-MAX_TICKS = 50_000
+# A page ends with the day or hour in which it has looked at so many ticks. Each takes about 10 µs.
+MAX_TICKS = 2_500
+_HOUR_MS = DAY_MS // 24
 
 
 def uses_excluding_calendars(job: JobRecord) -> bool:
@@ -45,10 +47,13 @@ def with_left_out(
     ticks_ms: list[int] = []
     reached_ms = until_ms
     looked_at, each_day = 0, ticks_per_day(job.schedule)
+    each_hour = sum(len(parse_cron(expression).seconds_of_hour) for expression in schedule.expressions)
+    step_ms, each_step = (DAY_MS, each_day) if each_day <= MAX_TICKS else (_HOUR_MS, each_hour)
     while reached_ms > from_ms and looked_at < MAX_TICKS:
-        before_ms, reached_ms = reached_ms, max(from_ms, reached_ms - DAY_MS)
-        if may_leave_out(schedule, reached_ms, before_ms):
-            looked_at += each_day
+        is_near = may_leave_out(schedule, reached_ms - DAY_MS, reached_ms)
+        before_ms, reached_ms = reached_ms, max(from_ms, reached_ms - (step_ms if is_near else DAY_MS))
+        if is_near and may_leave_out(schedule, reached_ms, before_ms):
+            looked_at += each_step
             ticks_ms = [*left_out(schedule, reached_ms, before_ms), *ticks_ms]
     items = _merged(page.items, ticks_ms)
     following = page.next

@@ -143,13 +143,14 @@ async def test_a_long_closed_time_is_told_in_several_pages(api: Api) -> None:
             page = await api.executions.ListOccurrences(request)
         assert threads
         assert threading.get_ident() not in threads, "other calls have their turn"
+        assert sum(one.count for one in page.occurrences) <= 3_600
         count += sum(one.count for one in page.occurrences)
         pages += 1
         if not page.next_page_token:
             break
         request.page_token = page.next_page_token
     assert count == 2 * 86_400
-    assert 1 < pages < 5
+    assert pages == 48
 
 
 async def test_a_page_looks_at_so_many_times_however_few_are_left_out(
