@@ -11,7 +11,7 @@ import click
 from raftsched.cli.moments import parse_past_ms
 from raftsched.cli.names import JOB, QUEUE
 from raftsched.cli.output import document
-from raftsched.cli.values import GIVEN, PAIR, ZONE, any_of, local_zone_name, parse_zone, wall_clock_ms
+from raftsched.cli.values import GIVEN, PAIR, ZONE, Word, any_of, local_zone_name, parse_zone, wall_clock_ms
 from raftsched.client import ExecutionState, JobState
 from raftsched.client.fields import EPOCH
 
@@ -22,6 +22,16 @@ Options = dict[str, tuple[str, dict[str, Any]]]
 # A person who asks for running or failed executions means these states too.
 _ALSO_MEANT = {"running": ("leased",), "failed": ("dead_letter",)}
 _STATES_HELP = "repeat for several. Running includes leased, and failed includes dead_letter."
+
+
+class _JobStateWord(Word):
+    """Points to --last when it is given a state that only runs have."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        word = str(value).lower()
+        if word not in self.choices and word in any_of(ExecutionState).choices:
+            self.fail(f"{word} is a state of runs; use --last {word} to match jobs by their last run", param, ctx)
+        return super().convert(value, param, ctx)
 
 
 def _option(flag: str, metavar: str | None, text: str, **settings: Any) -> tuple[str, dict[str, Any]]:
@@ -37,7 +47,7 @@ _SHARED: Options = {
 }
 _JOBS: Options = {
     **_SHARED,
-    "state": _option("--state", None, "Match jobs in this state.", type=any_of(JobState)),
+    "state": _option("--state", None, "Match jobs in this state.", type=_JobStateWord(any_of(JobState).choices)),
     "last_outcome": _option(
         "--last",
         None,

@@ -1,10 +1,12 @@
-"""The times of --since and --until lie in the past unless they say otherwise."""
+"""The options that choose jobs and executions: times lie in the past, and a wrong state gets advice."""
 
 from datetime import datetime
 from zoneinfo import ZoneInfo
 
 import pytest
+from click.testing import CliRunner
 
+from raftsched.cli.main import main
 from raftsched.cli.moments import parse_past_ms
 
 
@@ -27,3 +29,10 @@ def berlin_ms(text: str) -> int:
 )
 def test_times_are_read_looking_back(text: str, meant: str) -> None:
     assert parse_past_ms(text, ZoneInfo("Europe/Berlin"), berlin_ms("10T08:00")) == berlin_ms(meant)
+
+
+@pytest.mark.parametrize(("verb", "state"), [("list", "failed"), ("pause", "RUNNING")])
+def test_a_state_of_runs_points_to_last(verb: str, state: str) -> None:
+    result = CliRunner().invoke(main, ["job", verb, "--state", state])
+    assert result.exit_code == 2
+    assert f"use --last {state.lower()}" in result.output
