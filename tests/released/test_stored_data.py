@@ -52,6 +52,7 @@ async def _read_and_go_on(release: Released, addresses: list[str]) -> None:
     facts = release.document("facts")
     async with Client(addresses) as client, asyncio.timeout(120):
         assert stored.differences(facts["found"], await stored.read(client, facts["ids"]), "") == []
+        await _ask_as_on_call(client, facts["ids"]["jobs"], facts["ids"]["workflows"])
         # The stored workflow waits for a worker of this queue.
         app = Worker(addresses, queues=["unserved", "default"])
         app.handler("ok")(stored.ok)
@@ -61,3 +62,11 @@ async def _read_and_go_on(release: Released, addresses: list[str]) -> None:
             await asyncio.sleep(0.05)
         app.stop()
         await serving
+
+
+async def _ask_as_on_call(client: Client, jobs: dict[str, int], workflows: dict[str, int]) -> None:
+    """Searches and explanations cover the rows that were written before their indexes existed."""
+    assert [one.job_id async for one in client.find_executions(error_class="PermanentError")] == [jobs["dead letter"]]
+    assert {one.id async for one in client.workflows()} == set(workflows.values())
+    assert "the mail server is down" in (await client.explain(jobs["paused"])).summary
+    assert "no worker serves the queue unserved" in (await client.explain(jobs["nobody serves it"])).summary

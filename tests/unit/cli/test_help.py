@@ -2,6 +2,7 @@
 
 import inspect
 import re
+from pathlib import Path
 
 import click
 import pytest
@@ -37,3 +38,14 @@ def test_the_version_and_tab_completion_are_offered() -> None:
     assert "version" in CliRunner().invoke(main, ["-V"]).stdout
     typed = {"_RAFTSCHED_COMPLETE": "bash_complete", "COMP_WORDS": "raftsched dead", "COMP_CWORD": "1"}
     assert "dead-letter" in CliRunner().invoke(main, env=typed).stdout
+
+
+@pytest.mark.parametrize("file", ["cluster/monitoring/alerts.yml", "src/raftsched/model/alert_words.py"])
+def test_the_commands_that_alerts_advise_exist(file: str) -> None:
+    advice = re.findall(
+        r'(?:`|: )raftsched ([a-z]+(?:[ -][a-z]+)*)([^`"]*)', (Path(__file__).parents[3] / file).read_text()
+    )
+    assert advice
+    for path, rest in advice:
+        flags = {flag for option in COMMANDS[path].params for flag in option.opts}
+        assert set(re.findall(r"--[a-z-]+", rest)) <= flags

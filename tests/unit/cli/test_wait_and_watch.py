@@ -1,6 +1,7 @@
 """--wait turns the outcome of work into an exit code, and --watch shows changes."""
 
 import json
+import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -60,6 +61,15 @@ def test_a_trigger_waits_through_the_overlap_queue(
 
     monkeypatch.setattr(waiting, "pause_after_s", release)
     assert waited(cli, 0, "job", "trigger", "held")["execution_id"] is None
+
+
+def test_a_cancel_waits_until_the_handler_has_stopped(cli: CommandLine) -> None:
+    cli.text(*shell_job("sleep 600"), "--name", "endless", "--cron", "0 0 29 2 *")
+    execution = str(cli.document("job", "trigger", "endless", *HERE)["execution_id"])
+    while (state := cli.document("execution", "get", execution)["state"]) in ("PENDING", "LEASED"):
+        time.sleep(0.1)
+    assert state == "RUNNING"
+    assert cli.text("execution", "cancel", execution, "--wait") == f"execution {execution} is cancelled\n"
 
 
 @both_ends
