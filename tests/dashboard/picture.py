@@ -34,7 +34,7 @@ def main() -> None:
         shop.start_worker("media-1", "--concurrency=128", queues=("images",))
         add_daily_business(shop)
         add_load(shop)
-        visitor = Visitor(browser.new_page(viewport={"width": 1360, "height": 860}, device_scale_factor=1.5))
+        visitor = Visitor(browser.new_page(viewport={"width": 1360, "height": 830}, device_scale_factor=1.5))
         visitor.open(shop.url)
         let_last("the backlog drains", 30)
         visitor.sees("Draining at")

@@ -8,11 +8,14 @@ from pathlib import Path
 
 from aiohttp import web
 
+from raftsched.api.http.joined_modules import join_modules
 from raftsched.api.http.sites import member_origins
 from raftsched.api.ports import Core
 
 FOLDER = Path(__file__).parents[2] / "dashboard"
 
+# Later styles override earlier ones.
+_STYLES = ("theme", "shell", "content", "controls", "charts")
 _CONTENT_TYPES = {".js": "text/javascript", ".css": "text/css", ".svg": "image/svg+xml"}
 # With trusted types and no policy, the browser refuses to turn any string into markup or code.
 _POLICY = (
@@ -29,10 +32,7 @@ class Dashboard:
     def __init__(self, core: Core) -> None:
         self._core = core
         self._files = _files()
-        # Browsers would otherwise find the modules one level of imports at a time.
-        modules = [name for name in self._files if name.endswith(".js")]
-        links = "".join(f'<link rel="modulepreload" href="dashboard/{name}">\n' for name in modules)
-        self._page = (FOLDER / "index.html").read_text(encoding="utf-8").replace("</head>", f"{links}</head>")
+        self._page = (FOLDER / "index.html").read_text(encoding="utf-8")
 
     def add_routes(self, router: web.UrlDispatcher) -> None:
         router.add_get("/", self._send_page)
@@ -57,4 +57,7 @@ class Dashboard:
 @cache
 def _files() -> Mapping[str, bytes]:
     paths = sorted(path for path in FOLDER.rglob("*") if path.suffix in _CONTENT_TYPES)
-    return {path.relative_to(FOLDER).as_posix(): path.read_bytes() for path in paths}
+    texts = {path.relative_to(FOLDER).as_posix(): path.read_text(encoding="utf-8") for path in paths}
+    texts["all.js"] = join_modules({name: text for name, text in texts.items() if name.endswith(".js")})
+    texts["all.css"] = "\n".join(texts[f"styles/{name}.css"] for name in _STYLES)
+    return {name: text.encode() for name, text in texts.items()}

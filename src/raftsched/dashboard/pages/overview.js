@@ -84,12 +84,7 @@ function figures(load, slowest) {
       `${plural(seen.workers.length, "worker")} connected`,
       href("runs", { status: "running" }),
     ),
-    figure(
-      "Succeeding",
-      rate(load.rates?.succeeded_per_s ?? 0),
-      "in the last seconds",
-      href("runs", { status: "succeeded" }),
-    ),
+    figure("Succeeding", rate(load.rates?.succeeded_per_s ?? 0), "right now", href("runs", { status: "succeeded" })),
     figure(
       "Dead letters",
       count(seen.dead_letters),

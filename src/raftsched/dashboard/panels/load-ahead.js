@@ -40,7 +40,7 @@ export function loadAhead(load) {
             ? [`${total}, with a peak of `, h("strong", {}, `${count(peak)} at ${time(dues.indexOf(peak))}`), "."]
             : "Nothing comes due.",
         ),
-        plot(`${total} by minute`, top, [0, 15, 30, 45, 60].map(time), bars),
+        plot(`${total} by minute`, top, [0, 20, 40, 60].map(time), bars),
       ];
     }),
   );

@@ -1,0 +1,32 @@
+"""Joins the dashboard's ES modules into one, because some 90 requests to a busy node would delay the first view.
+
+Each module becomes a function that returns its exports. This is right for named imports without cycles, and for
+exported constants, functions and classes. Any other form is refused.
+"""
+
+import posixpath
+import re
+from collections.abc import Mapping
+from graphlib import TopologicalSorter
+
+_IMPORT = re.compile(r'^import (\{(?:\s*\w+,)*\s*\w*\s*\}) from "(\.[^"]+)";', re.MULTILINE)
+_EXPORT = re.compile(r"^export (?=(?:const|class|function|async function) (\w+))", re.MULTILINE)
+_OTHER_FORM = re.compile(r"^(import|export)\b.*", re.MULTILINE)
+
+
+def join_modules(sources: Mapping[str, str]) -> str:
+    """`sources` has the text of each path. Raises ValueError for a cycle, or for a form that cannot be joined."""
+    imports = {path: [_target(path, line) for line in _IMPORT.finditer(text)] for path, text in sources.items()}
+    parts = (_as_function(path, sources[path]) for path in TopologicalSorter(imports).static_order())
+    return "\n".join(["const $modules = {};", *parts])
+
+
+def _target(path: str, line: re.Match[str]) -> str:
+    return posixpath.normpath(posixpath.join(posixpath.dirname(path), line[2]))
+
+
+def _as_function(path: str, text: str) -> str:
+    body = _IMPORT.sub(lambda line: f'const {line[1]} = $modules["{_target(path, line)}"];', _EXPORT.sub("", text))
+    if other := _OTHER_FORM.search(body):
+        raise ValueError(f"{path} cannot be joined because of this line: {other[0]}")
+    return f'$modules["{path}"] = (() => {{\n{body}\nreturn {{ {", ".join(_EXPORT.findall(text))} }};\n}})();\n'
