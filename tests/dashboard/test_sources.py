@@ -9,7 +9,7 @@ def test_types_hold_and_calls_match_the_openapi_document() -> None:
 
 
 def test_biome_finds_nothing() -> None:
-    assert "No fixes applied" in check_style()
+    assert check_style() == ""
 
 
 def test_files_say_their_job_and_are_short() -> None:
