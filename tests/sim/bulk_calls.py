@@ -1,7 +1,7 @@
 """The bulk actions that simulated clients start, repeat and cancel. bulk_watch.py judges their steps."""
 
+from raftsched.model.bulk_kinds import ON_EXECUTIONS
 from raftsched.model.errors import JobNotFound, NodeTooOld, UnknownName
-from raftsched.state.rules.bulk_actions import ON_EXECUTIONS
 from raftsched.v1 import bulk_pb2
 from tests.sim.handlers import HANDLERS
 from tests.sim.lifecycle_calls import LifecycleCalls
