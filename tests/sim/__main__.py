@@ -20,6 +20,7 @@ def main() -> int:
     kind = parser.add_mutually_exclusive_group()
     kind.add_argument("--corrected", action="store_true", help="set all clocks ahead for a while, then right")
     kind.add_argument("--mixed", action="store_true", help="upgrade each cluster from the previous release")
+    parser.add_argument("--consensus", action="store_true", help="many faults and few jobs, to try Raft quickly")
     parser.add_argument("--keep-going", action="store_true", help="go on after a violation")
     parser.add_argument("--jobs", type=int, default=1, help="processes (default 1)")
     parser.add_argument("--quiet", action="store_true", help="a short line for each seed")
@@ -33,7 +34,9 @@ def main() -> int:
     else:
         seeds = (given.seed,)
     return run(
-        verdicts(seeds, given.minutes, given.jobs, mixed=given.mixed, corrected=given.corrected),
+        verdicts(
+            seeds, given.minutes, given.jobs, mixed=given.mixed, corrected=given.corrected, consensus=given.consensus
+        ),
         keep_going=given.keep_going,
         quiet=given.quiet,
     )

@@ -6,6 +6,7 @@ from unittest import mock
 
 from raftsched.dispatch import bulk_pump
 from raftsched.internal.v1 import command_pb2
+from raftsched.model.bulk_kinds import ON_EXECUTIONS
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import bulk_actions
@@ -78,7 +79,7 @@ def _action(context: ApplyContext, number: int) -> bulk_pb2.BulkAction:
 
 
 def _row(context: ApplyContext, action: bulk_pb2.BulkAction, item: int) -> bytes | None:
-    if action.kind in bulk_actions.ON_EXECUTIONS:
+    if action.kind in ON_EXECUTIONS:
         return context.executions.get(keys.pack_id(item))
     return context.writer.get(context.tables.jobs, keys.pack_id(item))
 
@@ -87,7 +88,7 @@ def _is_other(context: ApplyContext, action: bulk_pb2.BulkAction, item: int) -> 
     """Whether the item exists, and contradicts a filter of bulk_calls.py."""
     if (row := _row(context, action, item)) is None:
         return False
-    if action.kind in bulk_actions.ON_EXECUTIONS:
+    if action.kind in ON_EXECUTIONS:
         return context.catalog.profile(row[rows.EXECUTION_PROFILE]).message.handler != action.executions.handler
     return action.jobs.name_contains not in rows.JobRow.unpack(row).name
 
@@ -95,7 +96,7 @@ def _is_other(context: ApplyContext, action: bulk_pb2.BulkAction, item: int) -> 
 def _is_owed(context: ApplyContext, action: bulk_pb2.BulkAction, item: int) -> bool:
     if (row := _row(context, action, item)) is None or _is_other(context, action, item):
         return False
-    if action.kind in bulk_actions.ON_EXECUTIONS:
+    if action.kind in ON_EXECUTIONS:
         execution = rows.ExecutionRow.unpack(row)
         if action.kind == bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS:
             return execution.status not in TERMINAL and not execution.cancel_requested

@@ -1,10 +1,11 @@
 """Many seeds, one after the other or in several processes."""
 
+import gc
 import multiprocessing
 import time
 import traceback
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
 from tests.sim.simulation import Outcome, Settings, simulate
@@ -30,11 +31,15 @@ class Verdict:
         )
 
 
-def judge(seed: int, *, minutes: float, mixed: bool, corrected: bool) -> Verdict:
+def judge(seed: int, *, minutes: float, mixed: bool, corrected: bool, consensus: bool) -> Verdict:
     """Runs one seed."""
     began_s = time.process_time()
+    if not gc.get_freeze_count():
+        # Each collection would look at all imported modules again.
+        gc.freeze()
+    settings = Settings.drawn(seed, fault_s=minutes * 60, mixed=mixed, corrected=corrected)
     try:
-        outcome = simulate(seed, settings=Settings.drawn(seed, fault_s=minutes * 60, mixed=mixed, corrected=corrected))
+        outcome = simulate(seed, settings=_for_consensus(settings) if consensus else settings)
     except Violation as error:
         return Verdict(seed, time.process_time() - began_s, violation=str(error))
     except Exception:  # noqa: BLE001  the simulator's own fault, perhaps; other seeds may go on
@@ -42,12 +47,19 @@ def judge(seed: int, *, minutes: float, mixed: bool, corrected: bool) -> Verdict
     return Verdict(seed, time.process_time() - began_s, outcome)
 
 
-def verdicts(seeds: Iterable[int], minutes: float, jobs: int, *, mixed: bool, corrected: bool) -> Iterator[Verdict]:
+def _for_consensus(settings: Settings) -> Settings:
+    plan = replace(settings.plan, every_s=(0.1, 2.5))
+    return replace(settings, plan=plan, workers=1, clients=1, client_pause_s=(0.5, 3.0), has_bursts=False)
+
+
+def verdicts(
+    seeds: Iterable[int], minutes: float, jobs: int, *, mixed: bool, corrected: bool, consensus: bool
+) -> Iterator[Verdict]:
     """In the order in which they come."""
-    one = partial(judge, minutes=minutes, mixed=mixed, corrected=corrected)
+    one = partial(judge, minutes=minutes, mixed=mixed, corrected=corrected, consensus=consensus)
     if jobs <= 1:
         yield from map(one, seeds)
         return
     # Now and then a new process: what seeds leave behind in memory slows later ones down.
-    with multiprocessing.get_context("forkserver").Pool(jobs, maxtasksperchild=20) as pool:
+    with multiprocessing.get_context("forkserver").Pool(jobs, maxtasksperchild=50) as pool:
         yield from pool.imap_unordered(one, seeds)
