@@ -99,4 +99,8 @@ def _waiting(scene: Scene, job: JobRecord, name: str) -> list[Explanation]:
     if tick_ms <= scene.now_ms:
         return [say("JITTER", f"{name} has a jitter, which delays {delayed}", until_ms=due_ms)]
     summary = f"{name} is not due until {scene.ahead(due_ms)}"
+    if job.schedule is None:
+        # A triggered one-off would run again at its time.
+        command = f"job reschedule {job.id} --run-at now"
+        return [say("NOT_DUE", summary, "reschedule the job to run it now", command, until_ms=due_ms)]
     return [say("NOT_DUE", summary, "trigger the job to run it now", f"job trigger {job.id}", until_ms=due_ms)]

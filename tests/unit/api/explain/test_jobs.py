@@ -33,6 +33,11 @@ async def test_a_job_waits_for_its_time_its_jitter_and_its_turn(desk: Desk) -> N
     await why(desk, job, "COMPLETED", when="tomorrow")
 
 
+async def test_the_advice_for_a_one_off_does_not_run_it_twice(desk: Desk) -> None:
+    job = await desk.create(delay=timedelta(days=1))
+    assert (await why(desk, job, "NOT_DUE")).command == f"raftsched job reschedule {job} --run-at now"
+
+
 async def test_a_mistyped_queue_shows_before_the_job_is_due(desk: Desk) -> None:
     job = await desk.create(cron=DAILY, queue="typo")
     await why(desk, job, "NOT_DUE NO_WORKER")
