@@ -5,7 +5,6 @@ counted when it was set. Who needs more has to say why here.
 """
 
 import random
-import re
 from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -20,16 +19,13 @@ from raftsched.state.memory.limits import Limits
 from raftsched.state.memory.ready import ReadyLanes
 from raftsched.state.results import Fired
 from raftsched.store import keys
-from raftsched.store.writer import Writer
 from raftsched.v1 import limit_pb2
+from tests.unit.state.cost_support import PAGE_BYTES, count_calls, written_bytes
 from tests.unit.state.mixed_support import mixed_command
 from tests.unit.state.support import ALL_SHARDS, MINUTE_MS, Node, ack_command, create_command, minutely
 
 JOBS = 12_000
 BATCH = 1_500
-PAGE_BYTES = 4_096
-# Calls of the writer, whatever the number of rows each is for.
-CALLS = ("get", "get_many", "get_all", "cursor", "put", "put_many", "put_same", "delete", "delete_many")
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,28 +44,6 @@ def unchecked(tmp_path: Path) -> Iterator[Node]:
     made = Node(tmp_path / "state")
     yield made
     made.machine.close()
-
-
-def written_bytes() -> int:
-    """What this process has handed to the kernel."""
-    found = re.search(r"^wchar: (\d+)$", Path("/proc/self/io").read_text(), re.MULTILINE)
-    assert found is not None
-    return int(found[1])
-
-
-def count_calls(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
-    calls: Counter[str] = Counter()
-
-    def counted(name: str, method: Callable[..., Any]) -> Callable[..., Any]:
-        def call(*arguments: Any, **options: Any) -> Any:
-            calls[name] += 1
-            return method(*arguments, **options)
-
-        return call
-
-    for name in CALLS:
-        monkeypatch.setattr(Writer, name, counted(name, getattr(Writer, name)))
-    return calls
 
 
 def drain(node: Node, session: int) -> None:

@@ -12,8 +12,8 @@ from raftsched.model.errors import InvalidField, KeyNotOwned, LeaseOver
 from raftsched.state.commands import dedup
 from raftsched.state.results import Done, KeyClaimed, KeysChanged, Rejected, Result
 from raftsched.store import keys
+from tests.unit.state.cost_support import count_calls
 from tests.unit.state.support import START_MS, Node, replayed
-from tests.unit.state.test_costs import count_calls
 
 DAY_MS = limits.DAY_MS
 

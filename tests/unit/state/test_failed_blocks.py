@@ -19,8 +19,8 @@ from raftsched.state.queries.search.executions import newest_first
 from raftsched.state.results import Settled
 from raftsched.store import keys
 from raftsched.v1 import execution_pb2, worker_pb2
+from tests.unit.state.cost_support import PAGE_BYTES, count_calls, written_bytes
 from tests.unit.state.support import LEASED, SUCCEEDED, Node, create_command, profile
-from tests.unit.state.test_costs import PAGE_BYTES, count_calls, written_bytes
 
 FRAMES = '  File "/srv/billing/invoices.py", line 28, in send\n    answer = service.post(invoice)\n' * 3
 POLICIES = (

@@ -150,7 +150,7 @@ def take(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[Take
         if head := _due_head(cursor, shard, now_ms):
             heapq.heappush(heads, head)
     taken = Taken()
-    for key, value in sorted(found, key=lambda due_row: due_row[0][_AFTER_SHARD]):
+    for key, value in sorted(found, key=lambda item: item[0][_AFTER_SHARD]):
         taken.add(key, value)
     return taken, bool(heads)
 

@@ -1,0 +1,37 @@
+"""Measures work in function calls and written bytes."""
+
+import re
+from collections import Counter
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from raftsched.store.writer import Writer
+
+# Calls of the writer, whatever the number of rows each is for.
+CALLS = ("get", "get_many", "get_all", "cursor", "put", "put_many", "put_same", "delete", "delete_many")
+PAGE_BYTES = 4_096
+
+
+def count_calls(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
+    calls: Counter[str] = Counter()
+
+    def counted(name: str, method: Callable[..., Any]) -> Callable[..., Any]:
+        def call(*arguments: Any, **options: Any) -> Any:
+            calls[name] += 1
+            return method(*arguments, **options)
+
+        return call
+
+    for name in CALLS:
+        monkeypatch.setattr(Writer, name, counted(name, getattr(Writer, name)))
+    return calls
+
+
+def written_bytes() -> int:
+    """What this process has handed to the kernel."""
+    found = re.search(r"^wchar: (\d+)$", Path("/proc/self/io").read_text(), re.MULTILINE)
+    assert found is not None
+    return int(found[1])
