@@ -38,7 +38,8 @@ def _record_data(python: str, made: Path, scratch: Path) -> None:
     """Fills a cluster, backs it up and kills its nodes."""
     with closing(MixedCluster(scratch / "data")) as cluster:
         cluster.start_all(python)
-        facts = output_of(python, "-m", "tests.released.stored", *cluster.addresses.values())
+        # From standard input, so that the stored tracebacks name no folder.
+        facts = output_of(python, "-", *cluster.addresses.values(), given=(HERE / "stored.py").read_text())
         cluster.operate("backup", scratch / "cluster.backup")
     _pack(made / "facts.json.xz", facts.encode())
     _pack(made / "cluster.backup.xz", (scratch / "cluster.backup").read_bytes())
