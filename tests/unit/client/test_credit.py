@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftsched.client.worker.credit import CreditLine, CreditPolicy, spread
+from raftsched.client.worker.credit import CreditLine, CreditPolicy, lump, spread
 
 
 class Clock:
@@ -54,3 +54,15 @@ def test_all_that_is_free_is_granted_and_as_evenly_as_it_can_be(free: int, outst
     if free:
         level = max(line.outstanding for line, grant in zip(lines, grants, strict=True) if grant)
         assert all(line.outstanding >= level - len(lines) for line in lines)
+
+
+def test_only_quick_workers_wait_for_a_lump_of_credit() -> None:
+    assert lump(4_096, slots=100, streams=3) == 910
+    assert lump(4_096, slots=2_000, streams=3) == lump(50, slots=1, streams=1) == 0
+
+
+def test_every_empty_stream_gets_a_lump_even_while_all_slots_are_taken() -> None:
+    for streams in range(1, 8):
+        for target in range(400, 5_000, 7):
+            least = max(1, lump(target, slots=100, streams=streams))
+            assert len(spread(target - 100, [CreditLine() for _ in range(streams)], least=least)) == streams

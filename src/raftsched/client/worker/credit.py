@@ -7,6 +7,11 @@ from dataclasses import dataclass
 
 # Held work should begin within about this.
 _WINDOW_S = 0.5
+# A worker is quick if it asks for so many executions for each of its handler slots.
+_QUICK_PER_SLOT = 4
+# Smaller grants are not worth waiting for, and larger ones save little more.
+_SMALLEST_LUMP = 128
+_LARGEST_LUMP = 1_000
 
 
 class CreditPolicy:
@@ -48,6 +53,15 @@ class CreditLine:
         """Counts executions that have arrived, possibly on credit that was withdrawn meanwhile."""
         self.received += count
         self.granted = max(self.granted, self.received)
+
+
+def lump(target: int, *, slots: int, streams: int) -> int:
+    """The least credit that a quick worker grants a stream at once; 0 for any other worker.
+
+    A grant comes back as a lease, whose ack frees the same credit again. Small grants would therefore stay small.
+    """
+    size = min(2 * target // (3 * streams), _LARGEST_LUMP)
+    return size if size >= _SMALLEST_LUMP and target >= _QUICK_PER_SLOT * slots else 0
 
 
 def spread(free: int, lines: Sequence[CreditLine], *, least: int = 1) -> list[CreditLine]:

@@ -12,7 +12,7 @@ import grpc
 from raftsched.client.context import StopReason
 from raftsched.client.dedup import HandlerCalls
 from raftsched.client.errors import HandlersStuck, RaftschedError
-from raftsched.client.worker.credit import CreditPolicy, spread
+from raftsched.client.worker.credit import CreditPolicy, lump, spread
 from raftsched.client.worker.handlers import HandlerRegistry
 from raftsched.client.worker.loop_watch import LoopWatch
 from raftsched.client.worker.outbox import OutboxCounts, Route
@@ -307,7 +307,9 @@ class Link:
         """Grants credit for what the worker can take on: much of it at once, the rest a little later."""
         self._stalls.update()
         streams = sum(stream.usable for stream in self._streams)
-        if streams and self._credit_timer is None and self._free_credit() > 0:
+        if streams and (least := lump(self._target(), slots=self._slots, streams=streams)):
+            self._grant(least)
+        elif streams and self._credit_timer is None and self._free_credit() > 0:
             self._grant(max(1, self._target() // (_CREDIT_STEPS * streams)))
             if self._free_credit() > 0:
                 self._credit_timer = asyncio.get_running_loop().call_later(_CREDIT_WAIT_S, self._grant_rest)
