@@ -27,7 +27,9 @@ _FLUSH_AT = 2_000
 # stream after 1 MiB.
 _FLUSH_AT_BYTES = 32 * 1024
 _LARGEST_WINDOW_BYTES = 1 << 20
-_FLUSH_FAILURES_AT = 256
+_FLUSH_FAILURES_AT = 1_000
+# A line that has proved fast takes more error texts in a message: this share of the window.
+_ERRORS_WINDOW_SHARE = 0.25
 # A node says `retry` when the quorum did not answer it for 5 s: only one that is gone is silent for longer.
 _CONFIRM_TIMEOUT_S = 6.0
 _LONGEST_CONFIRM_TIMEOUT_S = 30.0
@@ -146,7 +148,9 @@ class Outbox:
         self.pending += 1
         if self._timer is None:
             self._start_timer()
-        elif len(self._failures) >= _FLUSH_FAILURES_AT or self._error_bytes >= _FLUSH_AT_BYTES:
+        elif len(self._failures) >= _FLUSH_FAILURES_AT or (
+            self._error_bytes >= _FLUSH_AT_BYTES and self._error_bytes >= self._window.size_bytes * _ERRORS_WINDOW_SHARE
+        ):
             self.flush()
 
     def flush(self) -> None:
