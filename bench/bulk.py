@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from raftsched.api.job_settings import job_settings, profile_bytes
+from raftsched.api.workflows import create_workflow_command
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.node import identity
@@ -24,7 +25,7 @@ from raftsched.state.results import Result
 from raftsched.state.rules import due as due_index
 from raftsched.store import keys, rows
 from raftsched.store.environment import Store
-from raftsched.v1 import job_pb2
+from raftsched.v1 import job_pb2, workflow_pb2
 
 NODE = 1
 QUEUE = "default"
@@ -36,6 +37,21 @@ COMMIT_EVERY = 200_000
 # due index were created at different times, and a commit still touches a bounded part of the index.
 LATER_STEP_MS = 20
 LATER_SPREAD_MS = 3_600_000
+
+# The nodes of a workflow, each with those it depends on.
+WORKFLOW = {"fetch": [], "resize": ["fetch"], "scan": ["fetch"], "publish": ["resize", "scan"], "notify": ["publish"]}
+
+
+def workflow_command(due_ms: int, now_ms: int) -> command_pb2.Command:
+    """Creates a new workflow each time that it is applied."""
+    nodes = [
+        workflow_pb2.WorkflowNode(name=name, job={"handler": "noop"}, depends_on=upstreams)
+        for name, upstreams in WORKFLOW.items()
+    ]
+    nodes[0].job.run_at.FromMilliseconds(due_ms)
+    command = create_workflow_command(nodes, "unused", now_ms)
+    command.create_jobs.key = ""
+    return command
 
 
 def profile(handler: str) -> bytes:
@@ -96,6 +112,15 @@ class Registry:
                 written = 0
         self.machine.commit()
         return due_ids
+
+    def add_workflows(self, count: int, due_ms: int) -> list[int]:
+        """Adds workflows whose first nodes are due at one time; returns the ids of all nodes, and commits."""
+        command, first = workflow_command(due_ms, self.now_ms), self.jobs + 1
+        for _ in range(count):
+            self.apply(command)
+        self.machine.commit()
+        self.jobs = self.machine.counters.jobs
+        return list(range(first, self.jobs + 1))
 
     def close(self) -> None:
         self.machine.commit()

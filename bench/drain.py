@@ -16,7 +16,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from bench.bulk import Due, Registry, give_state, move_due
+from bench.bulk import WORKFLOW, Due, Registry, give_state, move_due
 from bench.drain_statistics import first_starts, flatness, spread, start_order
 from bench.hot_jobs import create_jobs
 from bench.measure import Snapshot, take_snapshot, used_between
@@ -111,17 +111,21 @@ def due_time_ms(arguments: argparse.Namespace) -> int:
     """A whole second, late enough for all that has to be done before."""
     is_plain = not (arguments.settings or arguments.tenants or arguments.payload_bytes or arguments.recurring)
     lead_s = 4 + arguments.jobs / (SLOWEST_PLAIN_PER_S if is_plain else SLOWEST_CREATE_PER_S)
-    if arguments.scattered:
+    if arguments.scattered or arguments.workflows:
         lead_s = 10 + arguments.jobs / SLOWEST_MOVE_PER_S + arguments.nodes * arguments.scattered / SLOWEST_COPY_PER_S
     return (now_ms() // 1_000 + math.ceil(arguments.lead_s or lead_s)) * 1_000
 
 
 @cache
-def built_registry(size: int, due: int, handler: str, level: int, data: Path | None) -> tuple[Path, list[int]]:
-    """The folder of a store that serves all runs of this process, and the ids of its earliest jobs."""
+def built_registry(
+    size: int, due: int, handler: str, level: int, data: Path | None, *, workflows: bool
+) -> tuple[Path, list[int]]:
+    """The folder of a store that serves all runs of this process, and the ids of the jobs that are to run."""
     folder = Path(tempfile.mkdtemp(prefix="raftsched-registry-", dir=data))
     atexit.register(shutil.rmtree, folder)
     with closing(Registry(folder, level=level)) as registry:
+        if workflows:
+            return folder, registry.add_workflows(due // len(WORKFLOW), registry.now_ms)
         later_ms = registry.now_ms + 7 * 86_400_000
         return folder, registry.add(size, [Due(registry.now_ms, due)], later_ms=later_ms, handler=handler)
 
@@ -130,9 +134,11 @@ def load_registry(cluster: Cluster, arguments: argparse.Namespace) -> tuple[list
     """Gives every node the same registry. Returns the ids of the jobs that are due, and their time."""
     handler = "wait" if arguments.async_handler_ms else arguments.handler
     level = levels.HIGHEST if arguments.python == sys.executable else levels.LEVEL_1
-    folder, job_ids = built_registry(arguments.scattered, arguments.jobs, handler, level, arguments.data)
+    folder, job_ids = built_registry(
+        arguments.scattered, arguments.jobs, handler, level, arguments.data, workflows=arguments.workflows
+    )
     due_ms = due_time_ms(arguments)
-    move_due(folder, job_ids, due_ms)
+    move_due(folder, job_ids[:: len(WORKFLOW)] if arguments.workflows else job_ids, due_ms)
     give_state(folder, {number: cluster.data_dir(number) for number in cluster.nodes})
     return job_ids, due_ms
 
@@ -163,14 +169,15 @@ def measure_drain(
     with ExitStack() as stack:
         stack.callback(cluster.close)
         due_ms, create_s, began = 0, 0.0, time.monotonic()
-        if arguments.scattered:
+        is_loaded = arguments.scattered or arguments.workflows
+        if is_loaded:
             job_ids, due_ms = load_registry(cluster, arguments)
             create_s = time.monotonic() - began
         start(cluster, arguments)
         if arguments.pages:
             stack.enter_context(open_pages(cluster, arguments.pages))
         empty = take_snapshot(cluster)
-        if not arguments.scattered:
+        if not is_loaded:
             due_ms = due_time_ms(arguments)
             job_ids, create_s = create_jobs(cluster, arguments, due_ms)
         settled_ms = due_ms - SETTLE_BEFORE_DUE_S * 1_000

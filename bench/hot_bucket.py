@@ -15,6 +15,7 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
+from bench.bulk import WORKFLOW
 from bench.drain import Drain, measure_drain
 from bench.drain_curve import draw
 from bench.machine import describe_machine
@@ -34,6 +35,7 @@ def parse(argv: Sequence[str] | None = None, description: str | None = __doc__) 
     parser.add_argument("--priorities", type=int, default=1, help="jobs have so many priorities in turn (1)")
     parser.add_argument("--settings", action="store_true", help="labels, a JSON payload, a retry policy, a run timeout")
     parser.add_argument("--handler", default="noop", choices=("noop", "thread", "failing", "dedup"))
+    parser.add_argument("--workflows", action="store_true", help="the jobs are the nodes of workflows of five")
     parser.add_argument("--streams", type=int, default=0, help="open event streams, beside a scrape every second")
     parser.add_argument(
         "--python", default=sys.executable, help="interpreter of nodes and workers, for another version"
@@ -58,6 +60,11 @@ def parse(argv: Sequence[str] | None = None, description: str | None = __doc__) 
     parser.add_argument("--data", type=Path, help="where nodes keep their data meanwhile (a temporary folder)")
     parser.add_argument("--out", type=Path, default=RESULTS, help="where JSON and drain curve go (bench/results)")
     arguments = parser.parse_args(argv)
+    if arguments.workflows:
+        others = ("scattered", "recurring", "tenants", "payload_bytes", "settings", "priorities", "handler")
+        if any(getattr(arguments, name) != parser.get_default(name) for name in (*others, "async_handler_ms")):
+            parser.error("--workflows goes with plain one-offs only")
+        arguments.jobs += -arguments.jobs % len(WORKFLOW)
     if arguments.scattered:
         if arguments.recurring or arguments.tenants or arguments.payload_bytes:
             parser.error("--scattered goes with plain one-offs only")
@@ -73,6 +80,7 @@ def name_of(arguments: argparse.Namespace) -> str:
     parts += [f"{arguments.nodes}_nodes"] if arguments.nodes != 3 else []
     parts += [f"{arguments.tenants}_tenants"] if arguments.tenants else []
     parts += [f"{arguments.priorities}_priorities"] if arguments.priorities > 1 else []
+    parts += ["workflows"] if arguments.workflows else []
     parts += ["settings"] if arguments.settings else []
     parts += [arguments.handler] if arguments.handler != "noop" else []
     parts += [f"{arguments.streams}_streams"] if arguments.streams else []

@@ -33,6 +33,7 @@ SHAPES = {
     "threads": Shape("--handler thread", 0.3, 0.5),
     "settings": Shape("--settings --priorities 3", 0.7),
     "scattered": Shape("--scattered 10000000 --due {jobs}", 0.55),
+    "workflows": Shape("--workflows", 0.5, 5 / 3),
     "observed": Shape("--streams 10", 0.95),
     "pages": Shape("--pages 10", 0.95),
 }

@@ -139,7 +139,7 @@ class SessionOpened:
     session: int
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Upstream:
     """An upstream of an execution. `node` is empty outside a workflow, and `execution` is 0 if none has ended."""
 

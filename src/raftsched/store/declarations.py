@@ -76,7 +76,7 @@ def is_changing(reader: View | Writer, workflow: int) -> bool:
 
 def graph_work(reader: View | Writer) -> Iterator[Work]:
     """The work list of graphs, oldest first."""
-    return (Work.unpack(value) for _, value in with_prefix(reader, reader.tables.waits, keys.NO_JOB))
+    return (work for _, row in with_prefix(reader, reader.tables.waits, keys.NO_JOB) for work in Work.unpack_all(row))
 
 
 def with_prefix(reader: View | Writer, table: lmdb._Database, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:

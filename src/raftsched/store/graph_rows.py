@@ -16,14 +16,18 @@ EDGES_RECURRING = b"\x01"
 # Wait: rule u8 (raftsched.v1.DependencyRule), recurring u8, upstreams that run once u16, recurring ones that will not
 #   run again u16, ids of these u64, ids of all upstreams u64.
 _WAIT = struct.Struct(">BBHH")
+WAIT_RECURRING = 1
+WAIT_HEAD = slice(0, _WAIT.size)
 # Instance: state u8, succeeded u16, failed u16, skipped u16, revived u8, the execution that it started u64, opened_ms
 #   u64.
 _INSTANCE = struct.Struct(">BHHHBQQ")
 # Outcome: how it ended u8, execution u64 (0: it had none).
 _OUTCOME = struct.Struct(">BQ")
+pack_outcome, unpack_outcome = _OUTCOME.pack, _OUTCOME.unpack
 # Kept: number of instances u32; the highest scheduled time that was dropped u64, and when that was u64; passed_ms u64.
 _KEPT = struct.Struct(">IQQQ")
 # Work: kind u8, job u64, instance u64, execution u64, outcome u8, opens_ms u64, the last downstream that was told u64.
+#   From level 2 on, a row may hold a block: several of one kind, all about successes.
 _WORK = struct.Struct(">BQQQBQQ")
 
 
@@ -68,7 +72,7 @@ class WorkKind(IntEnum):
     WALK = 8
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Wait:
     """The header of a job that depends on others; `upstreams` is a column of ids, in the order of the request.
 
@@ -95,6 +99,12 @@ class Wait:
     def pack(self) -> bytes:
         head = _WAIT.pack(self.rule, self.recurring, self.once, len(self.gone) // 8)
         return head + self.gone + self.upstreams
+
+
+def upstreams_of(wait: bytes) -> tuple[bytes, ...]:
+    """The keys of the upstreams in a packed Wait."""
+    at = _WAIT.size + 8 * _WAIT.unpack_from(wait)[-1]
+    return struct.unpack_from("8s" * ((len(wait) - at) // 8), wait, at)
 
 
 @dataclass(slots=True)
@@ -172,9 +182,9 @@ class Kept:
         return _KEPT.pack(self.count, self.dropped_until_ms, self.dropped_ms, self.passed_ms)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Work:
-    """One row of the work list."""
+    """One item of the work list."""
 
     kind: int
     job: int
@@ -189,8 +199,8 @@ class Work:
     told: int = 0
 
     @classmethod
-    def unpack(cls, value: bytes) -> "Work":
-        return cls(*_WORK.unpack(value))
+    def unpack_all(cls, value: bytes) -> list["Work"]:
+        return [cls(*fields) for fields in _WORK.iter_unpack(value)]
 
     def pack(self) -> bytes:
         return _WORK.pack(self.kind, self.job, self.instance, self.execution, self.ended, self.opens_ms, self.told)

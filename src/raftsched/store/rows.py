@@ -85,7 +85,7 @@ EXECUTION_CAUSE = 24
 OWN_PAYLOAD = 0x40
 # A caller wants it cancelled and its worker was told: it ends CANCELLED unless it succeeds.
 CANCEL_REQUESTED = 0x80
-_CAUSE = 0x3F
+CAUSE_BITS = 0x3F
 EXECUTION_PAYLOAD_BYTES = slice(25, 28)
 EXECUTION_PROFILE = slice(28, 32)
 EXECUTION_FIRED_MS = slice(32, 40)
@@ -281,12 +281,14 @@ class ExecutionRow:
             extra += (value[EXECUTION_ERROR].decode(errors="replace"),)
         job, previous, scheduled_for_ms, payload, *rest = EXECUTION.unpack_from(value)
         flags, payload_bytes = payload >> 24, payload & 0xFFFFFF
-        return cls(job, previous, scheduled_for_ms, flags & _CAUSE, payload_bytes, *rest, *extra, flags=flags & ~_CAUSE)
+        return cls(
+            job, previous, scheduled_for_ms, flags & CAUSE_BITS, payload_bytes, *rest, *extra, flags=flags & ~CAUSE_BITS
+        )
 
 
 def cause_of(execution_row: bytes) -> int:
     """A value of raftsched.v1.ExecutionCause; 0 stands for the schedule."""
-    return execution_row[EXECUTION_CAUSE] & _CAUSE
+    return execution_row[EXECUTION_CAUSE] & CAUSE_BITS
 
 
 def number_at(row: bytes, part: slice) -> int:

@@ -195,7 +195,7 @@ def _told(context: ApplyContext, session: int, taken: Sequence[Segment]) -> Leas
         settings={profile.id: profile.message for profile in context.catalog.profiles(columns.tally(taken))},
         traces=traces.of_block(context, taken),
         payloads=_payloads(context, taken) if columns.have_payloads(taken) else (),
-        upstreams=upstreams.of_executions(context, columns.numbers(taken), columns.rows_of(taken)) if depends else (),
+        upstreams=upstreams.of_executions(context, taken) if depends else (),
     )
 
 

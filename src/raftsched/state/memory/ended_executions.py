@@ -11,7 +11,7 @@ class EndedExecutions:
     """Executions that ended together. Most followers need only `profiles`, so `items` is built on demand."""
 
     def __init__(self, segments: Sequence[Segment]) -> None:
-        self._segments = segments
+        self.segments = segments
 
     @classmethod
     def one(cls, execution_key: bytes, execution_row: bytes) -> "EndedExecutions":
@@ -21,7 +21,7 @@ class EndedExecutions:
     @cached_property
     def tally(self) -> Mapping[bytes, int]:
         """The number of executions by the key of their profile."""
-        return tally(self._segments)
+        return tally(self.segments)
 
     @cached_property
     def profiles(self) -> frozenset[bytes]:
@@ -31,4 +31,4 @@ class EndedExecutions:
     @cached_property
     def items(self) -> list[tuple[bytes, bytes]]:
         """Key and row of each."""
-        return [item for one in self._segments for item in one.items()]
+        return [item for one in self.segments for item in one.items()]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from raftsched.store import keys
 from raftsched.store.graph_rows import Work
 from raftsched.store.writer import Writer
@@ -26,11 +28,23 @@ class GraphWork:
         self._writer.put(self._table, keys.graph_work(self._next), work.pack())
         self._next += 1
 
-    def first(self) -> tuple[bytes, Work]:
+    def add_block(self, block: Sequence[Work]) -> None:
+        """Adds one row. It takes a number for each item, which leaves room for `split`."""
+        self._next += len(block)
+        self._writer.put(self._table, keys.graph_work(self._next - 1), b"".join([work.pack() for work in block]))
+
+    def split(self, key: bytes, left: Sequence[Work]) -> None:
+        """Replaces the first row, a block, with a row for each item that is left."""
+        if not left:
+            self.done(key)
+        for number, work in enumerate(left, keys.unpack_id(key[keys.ID_BYTES :]) - len(left) + 1):
+            self._writer.put(self._table, keys.graph_work(number), work.pack())
+
+    def first(self) -> tuple[bytes, list[Work]]:
         """The key and content of the oldest row. There must be one."""
         cursor = self._writer.cursor(self._table)
         cursor.set_range(keys.graph_work(1))
-        return cursor.key(), Work.unpack(cursor.value())
+        return cursor.key(), Work.unpack_all(cursor.value())
 
     def replace(self, key: bytes, work: Work) -> None:
         """The first row, part of which is done."""

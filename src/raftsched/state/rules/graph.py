@@ -11,17 +11,32 @@ from collections.abc import Callable, Mapping, Sequence
 
 import lmdb
 
+from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
-from raftsched.state.rules import declarations, instances, workflows
+from raftsched.state.rules import declarations, graph_blocks, instances, workflows
+from raftsched.store import execution_columns as columns
 from raftsched.store import keys, rows
-from raftsched.store.graph_rows import EDGES_ONCE, EDGES_RECURRING, Ended, Instance, Wait, Work, WorkKind
+from raftsched.store.graph_rows import (
+    EDGES_ONCE,
+    EDGES_RECURRING,
+    WAIT_RECURRING,
+    Ended,
+    Instance,
+    Wait,
+    Work,
+    WorkKind,
+)
 from raftsched.v1 import execution_pb2
 
 # Downstream jobs told, and rows removed, by one entry: more would hold up everything else that waits for its turn.
 MAX_STEPS = 1_000
+# Successes in one row of the work list, and how many of their edges count as a step.
+BLOCK = 250
+_EDGES_PER_STEP = 2
 
+_REPLAY = execution_pb2.EXECUTION_CAUSE_REPLAY
 _OUTCOMES = {
     ExecutionState.SUCCEEDED: Ended.SUCCEEDED,
     ExecutionState.DEAD_LETTER: Ended.FAILED,
@@ -33,63 +48,60 @@ def follow(context: ApplyContext, ended: EndedExecutions, status: ExecutionState
     """These executions have ended: notes what is to be told. Returns at once where no job depends on another."""
     if not context.graph.has_edges:
         return
-    items = ended.items
-    job_keys = list(dict.fromkeys([execution_row[rows.EXECUTION_JOB] for _, execution_row in items]))
-    marks = dict(context.writer.get_many(context.tables.edges, [keys.edges_of(job_key) for job_key in job_keys]))
+    job_keys = keys.split_ids(columns.jobs(ended.segments))
+    found = context.writer.get_many(context.tables.edges, map(keys.edges_of, job_keys))
+    marks = {key[: keys.ID_BYTES]: mark for key, mark in found}
+    in_blocks = status is ExecutionState.SUCCEEDED and context.level >= levels.LEVEL_2
     if marks:
-        _note_ends(
-            context, [item for item in items if keys.edges_of(item[1][rows.EXECUTION_JOB]) in marks], marks, status
-        )
+        _add(context, _to_tell(context, ended, marks, status), in_blocks=in_blocks)
     if status is not ExecutionState.DEAD_LETTER:
-        _close(context, ended)
+        may_recur = [job_key for job_key in job_keys if marks.get(job_key) != EDGES_ONCE]
+        _add(context, _to_close(context, ended, may_recur), in_blocks=in_blocks)
 
 
-def _note_ends(
-    context: ApplyContext, items: Sequence[tuple[bytes, bytes]], marks: Mapping[bytes, bytes], status: ExecutionState
-) -> None:
-    """Downstream jobs are to be told of these."""
-    # What an instance started may have begun long after the tick that began the instance.
-    instances_of = [
-        execution_row[rows.EXECUTION_JOB] + execution_row[rows.EXECUTION_SCHEDULED_FOR] for _, execution_row in items
-    ]
-    known = context.writer.get_many(context.tables.waits, dict.fromkeys(instances_of))
-    opens_ms = {key: Instance.unpack(value).opens_ms for key, value in known}
-    for (execution_key, execution_row), own in zip(items, instances_of, strict=True):
-        job, fired_ms = (
-            keys.unpack_id(execution_row[rows.EXECUTION_JOB]),
-            rows.ExecutionRow.unpack(execution_row).fired_ms,
+def _add(context: ApplyContext, items: Sequence[Work], *, in_blocks: bool) -> None:
+    size = BLOCK if in_blocks else 1
+    for first in range(0, len(items), size):
+        context.graph.add_block(items[first : first + size])
+
+
+def _to_tell(
+    context: ApplyContext, ended: EndedExecutions, marks: Mapping[bytes, bytes], status: ExecutionState
+) -> list[Work]:
+    """The work for the executions whose jobs have downstream jobs."""
+    items, kind, outcome = [], WorkKind.TELL, _OUTCOMES[status]
+    for one in ended.segments:
+        (times_ms, _), causes = one.scheduled_and_profiles(), columns.causes([one])
+        opens_ms = {cause: 0 if cause & rows.CAUSE_BITS == _REPLAY else one.fired_ms for cause in set(causes)}
+        for at, job_key in enumerate(keys.split_ids(one.jobs)):
+            if job_key in marks:
+                instance_ms = times_ms[at] if marks[job_key] == EDGES_RECURRING else 0
+                job = int.from_bytes(job_key)
+                items.append(Work(kind, job, instance_ms, one.first + at, outcome, opens_ms[causes[at]]))
+    # An instance's execution may have begun long after the tick that began the instance.
+    own = [(keys.pack_ids((work.job, work.instance)), work) for work in items if work.instance and work.opens_ms]
+    known = dict(context.writer.get_many(context.tables.waits, [key for key, _ in own]))
+    for key, work in own:
+        if key in known:
+            work.opens_ms = Instance.unpack(known[key]).opens_ms
+    return items
+
+
+def _to_close(context: ApplyContext, ended: EndedExecutions, job_keys: Sequence[bytes]) -> list[Work]:
+    """The work that forgets the instances which started these executions, for the recurring ones of these jobs."""
+    depending = {key for key in ended.profiles if context.catalog.profile(key).depends}
+    waits = context.writer.get_many(context.tables.waits, job_keys) if depending else ()
+    recurring = {job_key for job_key, wait in waits if wait[WAIT_RECURRING]}
+    return [
+        Work(
+            WorkKind.CLOSE,
+            int.from_bytes(execution_row[rows.EXECUTION_JOB]),
+            int.from_bytes(execution_row[rows.EXECUTION_SCHEDULED_FOR]),
+            int.from_bytes(execution_key) if context.level >= levels.LEVEL_2 else 0,
         )
-        is_new = rows.cause_of(execution_row) != execution_pb2.EXECUTION_CAUSE_REPLAY
-        is_recurring = marks[keys.edges_of(execution_row[rows.EXECUTION_JOB])] == EDGES_RECURRING
-        context.graph.add(
-            Work(
-                WorkKind.TELL,
-                job,
-                keys.unpack_id(execution_row[rows.EXECUTION_SCHEDULED_FOR]) if is_recurring else 0,
-                keys.unpack_id(execution_key),
-                _OUTCOMES[status],
-                opens_ms=opens_ms.get(own, fired_ms) if is_new else 0,
-            )
-        )
-
-
-def _close(context: ApplyContext, executions: EndedExecutions) -> None:
-    """What started these executions need not be kept, once all upstreams have been counted."""
-    profile = context.catalog.profile
-    depending = {key for key in executions.profiles if profile(key).depends}
-    if not depending:
-        return
-    ended = [
-        execution_row for _, execution_row in executions.items if execution_row[rows.EXECUTION_PROFILE] in depending
+        for execution_key, execution_row in (ended.items if recurring else ())
+        if execution_row[rows.EXECUTION_PROFILE] in depending and execution_row[rows.EXECUTION_JOB] in recurring
     ]
-    waits = dict(
-        context.writer.get_many(context.tables.waits, [execution_row[rows.EXECUTION_JOB] for execution_row in ended])
-    )
-    for execution_row in ended:
-        job_key = execution_row[rows.EXECUTION_JOB]
-        if job_key in waits and Wait.unpack(waits[job_key]).recurring:
-            instance = keys.unpack_id(execution_row[rows.EXECUTION_SCHEDULED_FOR])
-            context.graph.add(Work(WorkKind.CLOSE, keys.unpack_id(job_key), instance))
 
 
 def cancelled(context: ApplyContext, job_key: bytes, newest_execution: bytes) -> None:
@@ -121,9 +133,14 @@ def advance(context: ApplyContext, walk: Callable[[ApplyContext, bytes, Work, in
     """Carries out a bounded part of the work list, oldest first. Call at the end of each entry."""
     left = MAX_STEPS
     while left > 0 and not context.graph.is_empty:
-        key, work = context.graph.first()
+        key, block = context.graph.first()
+        work = block[0]
         left -= 1
-        if work.kind in (WorkKind.TELL, WorkKind.GONE):
+        if len(block) > 1:
+            rest, edges = (graph_blocks.tell if work.kind == WorkKind.TELL else graph_blocks.close)(context, block)
+            context.graph.split(key, rest)
+            left -= edges // _EDGES_PER_STEP
+        elif work.kind in (WorkKind.TELL, WorkKind.GONE):
             left -= _tell(context, key, work, left)
         elif work.kind == WorkKind.JUDGE:
             left -= _judge(context, key, work, left)

@@ -1,12 +1,18 @@
-"""Starts one execution of a job beside its schedule: a replay, a trigger, a backfill, a dependency that is met."""
+"""Starts executions beside their jobs' schedules: a replay, a trigger, a backfill, a dependency that is met."""
+
+from collections.abc import Iterable, Sequence
 
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.context import ApplyContext
+from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.rules import ran_ahead
 from raftsched.state.rules.lifecycle import status
 from raftsched.store import keys, rows
+from raftsched.store.execution_columns import segment
+from raftsched.v1 import execution_pb2
 
 _PENDING = status(ExecutionState.PENDING)
+_JOB_FIRED = bytes((rows.JOB_FIRED,))
+_DEPENDENCY = bytes((execution_pb2.EXECUTION_CAUSE_DEPENDENCY,))
 
 
 def spawn(
@@ -45,3 +51,34 @@ def spawn(
     context.writer.put(context.tables.jobs, job_key, job_row)
     context.ready.add({context.catalog.profile(profile).lane: [execution]})
     return execution_key, job_row
+
+
+def spawn_dependents(context: ApplyContext, met: Sequence[tuple[bytes, bytes, int]]) -> Iterable[tuple[bytes, int]]:
+    """Starts many jobs whose dependencies are met, and returns each job's key with its execution.
+
+    `met` holds each job's key, its row and its tick, which is 0 for a job that runs once.
+    """
+    if not met:
+        return ()
+    now, first = keys.pack_id(context.now_ms), context.state.executions + 1
+    job_keys: list[bytes] = []
+    job_rows, heads, beside, runs = [], [], [], []
+    for profile, alike in grouped([job_row[rows.JOB_PROFILE] for _, job_row, _ in met], met):
+        runs.append((context.catalog.profile(profile).lane, first + len(job_keys), len(alike)))
+        for execution, (job_key, job_row, tick_ms) in enumerate(alike, first + len(job_keys)):
+            execution_key, time = keys.pack_id(execution), keys.pack_id(tick_ms) if tick_ms else now
+            job_keys.append(job_key)
+            if tick_ms:
+                job_rows.append(rows.changed_job(job_row, last_execution=execution_key))
+            else:
+                job_rows.append(_JOB_FIRED + execution_key + now + job_row[rows.JOB_AFTER_SCHEDULED_FOR])
+            previous, payload_bytes = job_row[rows.JOB_LAST_EXECUTION], job_row[rows.JOB_PAYLOAD_BYTES]
+            heads.append(previous + time + _DEPENDENCY + payload_bytes + profile)
+            beside.append(keys.extra_beside(job_key, tick_ms or context.now_ms, execution_key))
+    state = now + bytes(rows.EXECUTION_STATUS - rows.EXECUTION_FIRED_MS.stop) + _PENDING
+    context.state.executions += len(met)
+    context.executions.put_segments([segment(first, b"".join(job_keys), heads, state)])
+    context.writer.put_many(context.tables.jobs, job_keys, job_rows)
+    context.writer.put_same(context.tables.extras, beside, b"")
+    context.ready.add_runs(runs)
+    return zip(job_keys, range(first, first + len(met)), strict=True)

@@ -4,15 +4,26 @@ from collections.abc import Sequence
 
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Upstream
-from raftsched.store import keys, rows
+from raftsched.store import keys
 from raftsched.store.execution_columns import Segment, jobs, tally
-from raftsched.store.graph_rows import Ended, Outcome, Wait
+from raftsched.store.graph_rows import WAIT_RECURRING, Ended, pack_outcome, unpack_outcome, upstreams_of
 from raftsched.v1 import worker_pb2
 
 # Looked up for one lease: more would hold up everything else that waits for its turn.
 MAX_AT_ONCE = 5_000
 # What one of them takes in a message to a worker, its name included.
 BYTES_EACH = 64
+
+_WORKFLOW = bytes((keys.EXTRA_WORKFLOW,))
+_UNFINISHED = pack_outcome(Ended.NONE, 0)
+# By the way in which an upstream ended: with an execution, or without one.
+_STATES: dict[int, worker_pb2.UpstreamState] = {
+    Ended.NONE: worker_pb2.UPSTREAM_STATE_UNFINISHED,
+    Ended.SUCCEEDED: worker_pb2.UPSTREAM_STATE_SUCCEEDED,
+    Ended.FAILED: worker_pb2.UPSTREAM_STATE_FAILED,
+    Ended.SKIPPED: worker_pb2.UPSTREAM_STATE_SKIPPED,
+}
+_STATES_UNRUN = _STATES | {int(Ended.FAILED): worker_pb2.UPSTREAM_STATE_UPSTREAM_FAILED}
 
 
 def any_depends(context: ApplyContext, found: Sequence[Segment]) -> bool:
@@ -27,58 +38,29 @@ def count_each(context: ApplyContext, found: Sequence[Segment]) -> list[int]:
     return [len(waits.get(job_key, b"")) // keys.ID_BYTES for job_key in job_keys]
 
 
-def of_executions(
-    context: ApplyContext, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]
-) -> list[tuple[int, Sequence[Upstream]]]:
-    """(id, upstreams) of those executions that follow others, the upstreams in the order of the job's request."""
-    waits = dict(
-        context.writer.get_many(
-            context.tables.waits, {execution_row[rows.EXECUTION_JOB]: None for execution_row in execution_rows}
-        )
+def of_executions(context: ApplyContext, taken: Sequence[Segment]) -> list[tuple[int, Sequence[Upstream]]]:
+    """(id, upstreams) of the executions that follow others, the upstreams in the order of the job's request."""
+    # A cursor finds a key next to its last one without a search from the root.
+    tables = context.tables
+    wait_row, extra, name_of = (
+        context.writer.cursor(table).get for table in (tables.waits, tables.extras, tables.workflows)
     )
     listed: list[tuple[int, Sequence[Upstream]]] = []
-    for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
-        value = waits.get(execution_row[rows.EXECUTION_JOB])
-        if value is not None:
-            listed.append((keys.unpack_id(execution_key), _upstreams(context, execution_row, Wait.unpack(value))))
+    for one in taken:
+        times_ms, _ = one.scheduled_and_profiles()
+        for at, job_key in enumerate(keys.split_ids(one.jobs)):
+            if (wait := wait_row(job_key)) is None:
+                continue
+            common = job_key + keys.NO_INSTANCE
+            own = job_key + keys.pack_id(times_ms[at]) if wait[WAIT_RECURRING] else common
+            workflow = int.from_bytes(extra(job_key + _WORKFLOW) or b"")
+            found = []
+            for upstream in upstreams_of(wait):
+                outcome = wait_row(own + upstream) or wait_row(common + upstream) or _UNFINISHED
+                ended, execution = unpack_outcome(outcome)
+                job, state = int.from_bytes(upstream), (_STATES if execution else _STATES_UNRUN)[ended]
+                # A job of a workflow depends on jobs of that workflow only.
+                name = name_of(keys.workflow_node(workflow, job - workflow)) if workflow else None
+                found.append(Upstream(name.decode() if name else "", job, execution, state))
+            listed.append((one.first + at, found))
     return listed
-
-
-def _upstreams(context: ApplyContext, execution_row: bytes, wait: Wait) -> list[Upstream]:
-    job_key = execution_row[rows.EXECUTION_JOB]
-    upstreams = keys.split_ids(wait.upstreams)
-    counted = [job_key + keys.NO_INSTANCE + upstream for upstream in upstreams]
-    if wait.recurring:
-        counted += [job_key + execution_row[rows.EXECUTION_SCHEDULED_FOR] + upstream for upstream in upstreams]
-    outcomes = {
-        key[-keys.ID_BYTES :]: Outcome.unpack(value)
-        for key, value in context.writer.get_many(context.tables.waits, counted)
-    }
-    names = _node_names(context, job_key, upstreams)
-    found = {upstream: outcomes.get(upstream, Outcome(Ended.NONE, 0)) for upstream in upstreams}
-    return [
-        Upstream(names.get(upstream, ""), keys.unpack_id(upstream), outcome.execution, _state(outcome))
-        for upstream, outcome in found.items()
-    ]
-
-
-def _state(outcome: Outcome) -> worker_pb2.UpstreamState:
-    match outcome.ended:
-        case Ended.SUCCEEDED:
-            return worker_pb2.UPSTREAM_STATE_SUCCEEDED
-        case Ended.FAILED:
-            return worker_pb2.UPSTREAM_STATE_FAILED if outcome.execution else worker_pb2.UPSTREAM_STATE_UPSTREAM_FAILED
-        case Ended.SKIPPED:
-            return worker_pb2.UPSTREAM_STATE_SKIPPED
-    return worker_pb2.UPSTREAM_STATE_UNFINISHED
-
-
-def _node_names(context: ApplyContext, job_key: bytes, upstreams: Sequence[bytes]) -> dict[bytes, str]:
-    workflow = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_WORKFLOW))
-    if workflow is None:
-        return {}
-    first = keys.unpack_id(workflow)
-    # A job of a workflow depends on jobs of that workflow only.
-    places = {keys.workflow_node(first, keys.unpack_id(upstream) - first): upstream for upstream in upstreams}
-    found = context.writer.get_many(context.tables.workflows, places)
-    return {places[place]: name.decode() for place, name in found}
