@@ -29,26 +29,39 @@ from raftsched.v1 import cluster_pb2, dedup_pb2, execution_pb2, job_pb2, limit_p
 
 _JSON = "application/json"
 _TEXT = "text/plain; charset=utf-8"
+_json_text = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False).encode
 
 
 def job_message(spec: values.JobSpec, namespace: str, *, needs_schedule: bool = True) -> job_pb2.Job:
     """The Job to register; `namespace` serves where the spec names none. Raises InvalidField."""
     job = job_pb2.Job()
-    assign(job, "namespace", spec.namespace or namespace)
-    payload, content_type = _encode_payload(spec.payload)
-    if spec.handler:
-        assign(job, "handler", spec.handler)
-    if payload:
-        job.payload = payload
-    if content_type := spec.content_type or content_type:
-        assign(job, "content_type", content_type)
-    set_plain_settings(job, spec)
+    set_own_parts(job, spec)
+    set_shared_parts(job, spec, namespace, needs_schedule=needs_schedule)
+    return job
+
+
+def set_own_parts(job: job_pb2.Job, spec: values.JobSpec) -> None:
+    """Sets the payload, name and labels. Raises InvalidField."""
+    if spec.payload is not None:
+        job.payload, content_type = _encode_payload(spec.payload)
+        if not spec.content_type:
+            job.content_type = content_type
     if spec.name is not None:
         if not spec.name:
             raise InvalidField("must not be empty; leave it out for a job without a name", field="name")
         assign(job, "name", spec.name)
     if spec.labels:
         set_labels(job, spec.labels)
+
+
+def set_shared_parts(job: job_pb2.Job, spec: values.JobSpec, namespace: str, *, needs_schedule: bool = True) -> None:
+    """Sets the schedule and the settings. Raises InvalidField."""
+    assign(job, "namespace", spec.namespace or namespace)
+    if spec.handler:
+        assign(job, "handler", spec.handler)
+    if spec.content_type:
+        assign(job, "content_type", spec.content_type)
+    set_plain_settings(job, spec)
     set_schedule(job, spec, is_needed=needs_schedule)
     if spec.retry is not None:
         require(spec.retry, values.RetryPolicy, "retry")
@@ -58,7 +71,6 @@ def job_message(spec: values.JobSpec, namespace: str, *, needs_schedule: bool = 
         require(spec.retention, values.Retention, "retention")
         with within("retention"):
             _set_retention(job.retention, spec.retention)
-    return job
 
 
 def request_id(given: str | None) -> str:
@@ -390,6 +402,6 @@ def _encode_payload(payload: Any) -> tuple[bytes, str]:
         except UnicodeEncodeError as error:
             raise InvalidField("has characters that are not Unicode", field="payload") from error
     try:
-        return json.dumps(payload, separators=(",", ":"), ensure_ascii=False, allow_nan=False).encode(), _JSON
+        return _json_text(payload).encode(), _JSON
     except (TypeError, ValueError, RecursionError) as error:
         raise InvalidField(f"neither bytes, str nor JSON: {error}", field="payload") from error

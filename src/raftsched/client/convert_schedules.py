@@ -39,23 +39,29 @@ def set_schedule(job: job_pb2.Job, spec: values.JobSpec, *, is_needed: bool) -> 
     for field in ("start", "end"):
         if getattr(spec, field) is not None and spec.every is None and spec.cron is None:
             raise InvalidField("only a cron or interval schedule has that", field=field)
-    if spec.run_at is not None:
-        set_time(job.run_at, spec.run_at, "run_at")
-    elif spec.cron is not None:
+    if spec.cron is not None:
         _set_cron(job.cron, spec)
     elif spec.depends_on:
         _set_upstreams(job.dependencies, spec.depends_on)
         set_rule(job.dependencies, spec.rule)
     elif spec.every is not None:
         set_duration(job.interval.every, spec.every, "every")
-    elif spec.delay is not None and (delay := as_span(spec.delay, "delay")):
-        set_duration(job.delay, delay, "delay")
     elif is_needed or given:
-        # A time in the past means now, and this one is the same in every repeat.
-        set_time(job.run_at, EPOCH, "run_at")
+        set_one_off(job, spec)
     for bound, value in (("start", spec.start), ("end", spec.end)):
         if value is not None:
             _set_bound(job, bound, value)
+
+
+def set_one_off(job: job_pb2.Job, spec: values.JobSpec) -> None:
+    """Sets or replaces the time of a job that runs once. Raises InvalidField."""
+    if spec.run_at is not None:
+        set_time(job.run_at, spec.run_at, "run_at")
+    elif spec.delay is not None and (delay := as_span(spec.delay, "delay")):
+        set_duration(job.delay, delay, "delay")
+    else:
+        # A time in the past means now, and this one is the same in every repeat.
+        set_time(job.run_at, EPOCH, "run_at")
 
 
 def _set_bound(job: job_pb2.Job, bound: str, value: datetime | timedelta) -> None:

@@ -1,12 +1,16 @@
 """The client's calls that register jobs."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+import asyncio
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from datetime import datetime, timedelta
 from functools import partial
+from time import monotonic
 from types import TracebackType
-from typing import Any, Self
+from typing import Any, NamedTuple, Self
 
 from raftsched.client import convert
+from raftsched.client.batches import Batcher
 from raftsched.client.delays import create_on_any_release
 from raftsched.client.errors import RaftschedError
 from raftsched.client.fields import counted_from, within
@@ -24,10 +28,8 @@ from raftsched.client.values import (
 )
 from raftsched.v1 import job_pb2
 
-# What one BatchCreateJobs takes; see job.proto.
-BATCH_JOBS = 10_000
-# Kept below gRPC's default message limit of 4 MiB, so that any node takes it.
-BATCH_BYTES = 3 * 1024 * 1024
+# create_many lets the event loop run this often while it reads specs.
+_TURN_S = 0.001
 
 
 class CreateCalls(ClientPart):
@@ -105,23 +107,40 @@ class CreateCalls(ClientPart):
 
         The jobs go in batches of up to 10,000, each all or none. If a batch is refused, the error's `field` counts from
         the first spec, and its `created_ids` holds the jobs of earlier batches. Repeat the whole call with the same
-        specs and `request_id` to register only the missing jobs.
+        specs and `request_id` to register only the missing jobs. The next batch is read from `specs` while the
+        cluster works on the previous one.
         """
-        with ManyCreated(self, request_id) as created:
-            for batch in batches(specs, self.namespace):
-                await created.add(batch)
-        return created.ids
+        batcher, turn_s = Batcher(self.namespace), 0.0
+        with ManyCreated(self, request_id) as many:
+            try:
+                for spec in specs:
+                    if full := batcher.add(spec):
+                        await many.send(full)
+                    if monotonic() > turn_s:
+                        await asyncio.sleep(0)
+                        turn_s = monotonic() + _TURN_S
+            except Exception:
+                await many.wait()
+                raise
+            await many.send(batcher.batch)
+            return await many.wait()
+
+
+class _Sent(NamedTuple):
+    batch: job_pb2.BatchCreateJobsRequest
+    call: asyncio.Task[None]
+    time_s: float
 
 
 class ManyCreated:
-    """What create_many has registered so far. An error that leaves the `with` tells of it: specs are looked at batch by
-    batch, so that a bad one may turn up when others are registered."""
+    """Sends the batches of one create_many. Only one is under way, so no batch follows a refused one."""
 
     def __init__(self, client: ClientPart, request_id: str | None) -> None:
-        self.ids: list[int] = []
         self._client = client
         self._key = convert.request_id(request_id)
+        self._ids: list[int] = []
         self._batches = 0
+        self._under_way: _Sent | None = None
 
     def __enter__(self) -> Self:
         return self
@@ -129,34 +148,38 @@ class ManyCreated:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        """Adds the jobs so far to an error, and cancels a batch that nobody waits for. Any thread."""
         if isinstance(error, RaftschedError):
-            error.created_ids = tuple(self.ids)
+            error.created_ids = tuple(self._ids)
             error.request_id = self._key
+        if (sent := self._under_way) is not None:
+            # A closed loop has ended all its tasks.
+            with suppress(RuntimeError):
+                sent.call.get_loop().call_soon_threadsafe(sent.call.cancel)
 
-    async def add(self, jobs: Sequence[job_pb2.Job]) -> None:
-        """Registers the next batch."""
-        request = job_pb2.BatchCreateJobsRequest(jobs=jobs, request_id=f"{self._key}/{self._batches}")
-        with counted_from(len(self.ids)):
-            answer: job_pb2.BatchCreateJobsResponse = await create_on_any_release(
-                self._client, partial(self._client._mutate, lambda stubs: stubs.jobs.BatchCreateJobs), request
-            )
-        self._batches += 1
-        self.ids.extend(answer.job_ids)
+    async def send(self, batch: job_pb2.BatchCreateJobsRequest) -> None:
+        """Waits for the previous batch, and starts this one."""
+        await self.wait()
+        if batch.jobs:
+            batch.request_id = f"{self._key}/{self._batches}"
+            self._batches += 1
+            self._under_way = _Sent(batch, asyncio.create_task(self._create(batch)), monotonic())
 
+    async def wait(self) -> list[int]:
+        """The ids of all jobs that were sent. Raises the error of the last batch."""
+        sent, self._under_way = self._under_way, None
+        if sent is not None:
+            # A slow source of specs may have blocked the event loop while the call's time ran out.
+            was_held_up = monotonic() - sent.time_s > self._client._timeout_s / 2
+            try:
+                await sent.call
+            except RaftschedError as error:
+                if not (was_held_up and error.retryable):
+                    raise
+                await self._create(sent.batch)
+        return self._ids
 
-def batches(specs: Iterable[JobSpec], namespace: str) -> Iterator[list[job_pb2.Job]]:
-    """The specs as messages, as many at a time as one request takes. Raises InvalidField."""
-    batch: list[job_pb2.Job] = []
-    size = 0
-    for number, spec in enumerate(specs):
-        with within(f"jobs[{number}]"):
-            job = convert.job_message(spec, namespace)
-        # Eight bytes for the field's tag and length.
-        job_bytes = job.ByteSize() + 8
-        if batch and (len(batch) == BATCH_JOBS or size + job_bytes > BATCH_BYTES):
-            yield batch
-            batch, size = [], 0
-        batch.append(job)
-        size += job_bytes
-    if batch:
-        yield batch
+    async def _create(self, batch: job_pb2.BatchCreateJobsRequest) -> None:
+        call = partial(self._client._mutate, lambda stubs: stubs.jobs.BatchCreateJobs)
+        with counted_from(len(self._ids)):
+            self._ids += (await create_on_any_release(self._client, call, batch)).job_ids

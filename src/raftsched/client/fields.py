@@ -4,9 +4,8 @@ import re
 import reprlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from datetime import UTC, datetime, timedelta
+from datetime import MAXYEAR, MINYEAR, UTC, datetime, timedelta
 from enum import StrEnum
-from functools import partial
 from typing import Any, TypeVar, cast
 
 from google.protobuf.descriptor import FieldDescriptor
@@ -20,6 +19,8 @@ E = TypeVar("E", bound=StrEnum)
 M = TypeVar("M", bound=Message)
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+# Some subclasses of datetime subtract by rules of their own.
+_subtract = datetime.__sub__
 _LONGEST_SPAN = timedelta(days=36_600)
 
 # Found before, by wire number: a job has eight of them.
@@ -72,13 +73,16 @@ def extend(message: Message, field: str, items: Iterable[Any], path: str = "") -
 
 def set_labels(message: Message, labels: Mapping[str, str]) -> None:
     """Raises InvalidField."""
-    if not isinstance(labels, Mapping):
+    if type(labels) is not dict and not isinstance(labels, Mapping):
         raise InvalidField(f"must be a mapping of strings to strings, not {reprlib.repr(labels)}", field="labels")
     container = getattr(message, "labels")  # noqa: B009
     for key, value in labels.items():
         if not isinstance(key, str):
             raise InvalidField(f"the key {reprlib.repr(key)} is not a string", field="labels")
-        fill(partial(container.update, {key: value}), f"labels[{key}]", f"{reprlib.repr(value)} is not a string")
+        try:
+            container[key] = value
+        except (TypeError, ValueError) as error:
+            raise InvalidField(f"{reprlib.repr(value)} is not a string", field=f"labels[{key}]") from error
 
 
 def require(value: object, kind: type, field: str) -> None:
@@ -131,7 +135,12 @@ def fill(action: Callable[[], object], field: str, message: str = "") -> None:
 def set_time(message: Timestamp, value: datetime, field: str) -> None:
     if not isinstance(value, datetime) or value.utcoffset() is None:
         raise InvalidField("must be a datetime with a time zone", field=field)
-    fill(lambda: message.FromDatetime(value), field)
+    if MINYEAR < value.year < MAXYEAR:
+        # These years are in range in every zone, so the slow general conversion is not needed.
+        since = _subtract(value, EPOCH)
+        message.seconds, message.nanos = since.days * 86_400 + since.seconds, since.microseconds * 1000
+    else:
+        fill(lambda: message.FromDatetime(value), field)
 
 
 def set_duration(message: Duration, value: timedelta, field: str) -> None:

@@ -15,7 +15,8 @@ from typing import Any, Concatenate, ParamSpec, Self, TypeVar, get_args
 import grpc
 
 from raftsched.client.async_client import Client
-from raftsched.client.create_calls import ManyCreated, batches
+from raftsched.client.batches import Batcher
+from raftsched.client.create_calls import ManyCreated
 from raftsched.client.errors import ClientClosed, RaftschedError
 from raftsched.client.host import check_host
 from raftsched.client.loop_thread import LoopThread
@@ -227,10 +228,17 @@ class SyncClient:
 
     def create_many(self, specs: Iterable[JobSpec], *, request_id: str | None = None) -> Sequence[int]:
         """Works like Client.create_many. `specs` is read in the calling thread, so it may use this client."""
-        with ManyCreated(self._client, request_id) as created:
-            for batch in batches(specs, self.namespace):
-                self._run(created.add(batch))
-        return created.ids
+        batcher = Batcher(self.namespace)
+        with ManyCreated(self._client, request_id) as many:
+            try:
+                for spec in specs:
+                    if full := batcher.add(spec):
+                        self._run(many.send(full))
+            except Exception:
+                self._run(many.wait())
+                raise
+            self._run(many.send(batcher.batch))
+            return self._run(many.wait())
 
     def wait_result(self, job: Job | Triggered | int | str, timeout: float | timedelta | None = None) -> bytes:
         timeout_s = timeout_seconds(timeout)
