@@ -14,7 +14,7 @@ _STAGES: Sequence[tuple[str, str]] = (
     (r"\(raftsched/state/\w+/(fire\w*|due|due_place|overlap\w*|catch_up|skipped|spawn)\.py", "fire"),
     (r"\(raftsched/state/\w+/(lease|lanes|turns|limits)\.py", "lease"),
     (r"\(raftsched/state/\w+/(settle|completion|endings|failures|retention|unfinished)\.py", "ack"),
-    (r"\(raftsched/state/(commands/create|rules/(job_checks|new_jobs))\.py", "create"),
+    (r"\(raftsched/state/(commands/create|rules/(job_checks|job_columns|new_jobs))\.py", "create"),
     (r"commit \(raftsched/(state/machine|store/environment)\.py", "state commit"),
     (r"\(raftsched/state/", "apply, other"),
     (r"\(raftsched/raft/log", "log"),

@@ -38,7 +38,7 @@ from raftsched.v1 import job_pb2
 # what goes into it changes this byte too.
 _FINGERPRINT_VERSION = b"\x02"
 # Profile, schedule, the time asked for, length of the name, of the payload, number of labels.
-_FINGERPRINT_JOB = struct.Struct(">IIqIII")
+FINGERPRINT_JOB = struct.Struct(">IIqIII")
 _LENGTH = struct.Struct(">I")
 # For an interval without a start: no Timestamp is that early.
 _UNSET_MS = -(1 << 63)
@@ -47,6 +47,9 @@ _UNSET_MS = -(1 << 63)
 _OF_SERIES = ("overlap", "overlap_limit", "catch_up")
 # A run_at in the past was replaced by the clock of the node that took it; nodes' clocks are closer than this.
 _CLOCK_SKEW_MS = limits.MINUTE_MS
+
+# A job's indexes of profile and schedule, the time that it asks for, and its due time.
+Placement = tuple[int, int, int, int]
 
 
 def create_jobs_command(
@@ -123,6 +126,53 @@ class CommandBuilder:
         Raises InvalidField and NotImplementedField, fields relative to the job.
         """
         kind = job.WhichOneof("schedule")
+        profile, schedule, asked_ms, due_ms = self._place(job, waits_for)
+        if kind == "delay":
+            self._create.delayed.append(len(self._create.jobs))
+        name, payload, labels = job.name, job.payload, job.labels
+        if name:
+            validate.check_text(name, limits.NAME_MAX_LENGTH, "name")
+        elif job.HasField("name"):
+            raise InvalidField("empty; leave it out for a job without a name", field="name")
+        if payload:
+            self._count_payload(payload)
+        new = self._create.jobs.add(profile=profile, schedule=schedule, due_ms=due_ms, name=name, payload=payload)
+        encoded_name = name.encode()
+        self._fingerprint.update(
+            FINGERPRINT_JOB.pack(profile, schedule, asked_ms, len(encoded_name), len(payload), len(labels))
+            + encoded_name
+            + payload
+        )
+        if labels:
+            self._add_labels(new, dict(labels))
+        if kind == "dependencies":
+            new.upstreams = keys.pack_ids(checked_upstreams(job.dependencies))
+            self._fingerprint.update(with_length(new.upstreams))
+        elif waits_for is not None:
+            new.upstream_positions.extend(waits_for.positions)
+            self._fingerprint.update(with_length(keys.pack_ids(waits_for.positions)))
+
+    def add_nodes(self, names: Sequence[str]) -> None:
+        """The jobs are the nodes of one workflow."""
+        self._create.nodes.extend(names)
+        for name in names:
+            self._fingerprint.update(with_length(name.encode()))
+
+    def finish(self, key_namespace: str, key: str) -> command_pb2.Command:
+        """The command, once all jobs are in."""
+        create = self._create
+        create.profiles.extend(self._profile_indexes)
+        # Jobs are fingerprinted by index; what the indexes stand for comes last.
+        for shared in (*self._profile_indexes, *self._schedule_indexes):
+            self._fingerprint.update(with_length(shared))
+        create.key_namespace = key_namespace
+        create.key = key
+        create.fingerprint = self._fingerprint.digest()
+        return self._command
+
+    def _place(self, job: job_pb2.Job, waits_for: WaitsFor | None = None) -> Placement:
+        """Checks everything but the job's name, payload, labels and upstreams, and adds its profile and schedule."""
+        kind = job.WhichOneof("schedule")
         if (
             job.id
             or job.state
@@ -139,14 +189,8 @@ class CommandBuilder:
         bounds = delays.NO_BOUNDS
         if job.HasField("start_delay") or job.HasField("end_delay"):
             bounds, job = delays.bounds_of(job), delays.with_times(job, self._now_ms)
-        if kind == "run_at":
-            asked_ms = validate.timestamp_ms(job.run_at, "run_at")
-            _refuse_far_future(asked_ms, self._now_ms, "run_at")
-            schedule, due_ms = 0, max(asked_ms, self._now_ms)
-        elif kind == "delay":
-            delay_ms = delays.delay_ms(job, "delay")
-            schedule, asked_ms, due_ms = 0, delays.ORIGIN_MS + delay_ms, self._now_ms + delay_ms
-            self._create.delayed.append(len(self._create.jobs))
+        if kind in ("run_at", "delay"):
+            schedule, asked_ms, due_ms = 0, *self._one_off(job, kind)
         elif kind == "cron":
             schedule, asked_ms, due_ms = self._cron(job, bounds)
         elif kind == "interval":
@@ -168,46 +212,16 @@ class CommandBuilder:
             check_pace(job)
         if schedule and job.jitter_mode == AROUND:
             check_window(job, self._create.schedules[schedule - 1])
-        name, payload, labels = job.name, job.payload, job.labels
-        if name:
-            validate.check_text(name, limits.NAME_MAX_LENGTH, "name")
-        elif job.HasField("name"):
-            raise InvalidField("empty; leave it out for a job without a name", field="name")
-        if payload:
-            self._count_payload(payload)
-        new = self._create.jobs.add(profile=profile, schedule=schedule, due_ms=due_ms, name=name, payload=payload)
-        encoded_name = name.encode()
-        self._fingerprint.update(
-            _FINGERPRINT_JOB.pack(profile, schedule, asked_ms, len(encoded_name), len(payload), len(labels))
-            + encoded_name
-            + payload
-        )
-        if labels:
-            self._add_labels(new, dict(labels))
-        if kind == "dependencies":
-            new.upstreams = keys.pack_ids(checked_upstreams(job.dependencies))
-            self._fingerprint.update(_with_length(new.upstreams))
-        elif waits_for is not None:
-            new.upstream_positions.extend(waits_for.positions)
-            self._fingerprint.update(_with_length(keys.pack_ids(waits_for.positions)))
+        return profile, schedule, asked_ms, due_ms
 
-    def add_nodes(self, names: Sequence[str]) -> None:
-        """The jobs are the nodes of one workflow."""
-        self._create.nodes.extend(names)
-        for name in names:
-            self._fingerprint.update(_with_length(name.encode()))
-
-    def finish(self, key_namespace: str, key: str) -> command_pb2.Command:
-        """The command, once all jobs are in."""
-        create = self._create
-        create.profiles.extend(self._profile_indexes)
-        # Jobs are fingerprinted by index; what the indexes stand for comes last.
-        for shared in (*self._profile_indexes, *self._schedule_indexes):
-            self._fingerprint.update(_with_length(shared))
-        create.key_namespace = key_namespace
-        create.key = key
-        create.fingerprint = self._fingerprint.digest()
-        return self._command
+    def _one_off(self, job: job_pb2.Job, kind: str) -> tuple[int, int]:
+        """The time that was asked for, and the due time."""
+        if kind == "delay":
+            delay_ms = delays.delay_ms(job, "delay")
+            return delays.ORIGIN_MS + delay_ms, self._now_ms + delay_ms
+        asked_ms = validate.timestamp_ms(job.run_at, "run_at")
+        _refuse_far_future(asked_ms, self._now_ms, "run_at")
+        return asked_ms, max(asked_ms, self._now_ms)
 
     def _count_payload(self, payload: bytes) -> None:
         validate.check_payload(payload)
@@ -229,7 +243,7 @@ class CommandBuilder:
             )
         for label, value in sorted(labels.items()):
             validate.check_label(label, value)
-            self._fingerprint.update(_with_length(label.encode()) + _with_length(value.encode()))
+            self._fingerprint.update(with_length(label.encode()) + with_length(value.encode()))
         new.labels.update(labels)
 
     def _add_profile(self, settings: JobSettings) -> int:
@@ -304,7 +318,7 @@ def _refuse_far_future(time_ms: int, now_ms: int, field: str) -> None:
         raise InvalidField(f"more than {validate.span_text(limits.HORIZON_MS)} from now", field=field)
 
 
-def _with_length(data: bytes) -> bytes:
+def with_length(data: bytes) -> bytes:
     return _LENGTH.pack(len(data)) + data
 
 

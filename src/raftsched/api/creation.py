@@ -8,10 +8,11 @@ from raftsched.api.convert import create_jobs_command
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.grpc_types import RpcContext
 from raftsched.api.job_settings import DEFAULT_NAMESPACE
-from raftsched.api.recurrence import calendars_for, leaves_out, uses_calendars
+from raftsched.api.packed_batch import packed_command
+from raftsched.api.recurrence import calendars_for, leaves_out, no_calendar, uses_calendars
 from raftsched.api.unknown_fields import refuse_unknown_fields
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.rules.calendars import FindCalendar, found_by, or_empty
 from raftsched.state.rules.idempotency import first_asked_ms
@@ -35,14 +36,19 @@ def converted(
     now_ms: int,
     find: FindCalendar,
     naming: command_pb2.Naming | None = None,
+    level: int = levels.LEVEL_1,
 ) -> command_pb2.Command:
     """The command of a request, if it can be made now. Raises InvalidField and NotImplementedField."""
-    refuse_unknown_fields(request)
     # A key of our own makes a command that is proposed twice, because its first answer was late, create once.
     request_id = request.request_id if request.HasField("request_id") else str(uuid.uuid4())
     batch = isinstance(request, job_pb2.BatchCreateJobsRequest)
     jobs = (request.job,) if isinstance(request, job_pb2.CreateJobRequest) else request.jobs
-    command = create_jobs_command(jobs, request_id, now_ms, batch=batch, find_calendar=find)
+    command = None
+    if isinstance(request, job_pb2.BatchCreateJobsRequest) and len(jobs) > 1 and level >= levels.LEVEL_2:
+        command = packed_command(request, request_id, now_ms, find)
+    if command is None:
+        refuse_unknown_fields(request)
+        command = create_jobs_command(jobs, request_id, now_ms, batch=batch, find_calendar=find)
     if naming is not None:
         command.naming.CopyFrom(naming)
     if command.ByteSize() > COMMAND_MAX_BYTES:
@@ -62,9 +68,11 @@ async def creation_command(
     when it cannot any more: it is converted as of then, to be answered as it was. `request_id`: empty when the caller
     gave none. Raises what `convert` does.
     """
-    store = gate.core.store
+    store, has_calendars = gate.core.store, uses_calendars(jobs)
 
     def made_now() -> command_pb2.Command:
+        if not has_calendars:
+            return convert(now_ms, no_calendar)
         with calendars_for(jobs, store) as find:
             return convert(now_ms, find)
 
@@ -72,7 +80,7 @@ async def creation_command(
         with store.read() as view:
             return convert(then_ms, or_empty(found_by(view)))
 
-    if uses_calendars(jobs):
+    if has_calendars:
         await gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
     try:
         return await _run(made_now, jobs)

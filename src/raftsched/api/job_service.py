@@ -157,9 +157,8 @@ class JobService(JobLifecycle):
     ) -> tuple[JobsCreated, T]:
         """Raises IdempotencyConflict, NameTaken, InvalidField and what the core raises."""
         naming = await resolve_upstreams(self._gate, request, jobs, context)
-        command = await creation_command(
-            self._gate, context, partial(converted, request, naming=naming), jobs, request.request_id, self._wall_ms()
-        )
+        convert = partial(converted, request, naming=naming, level=self._core.machine.level)
+        command = await creation_command(self._gate, context, convert, jobs, request.request_id, self._wall_ms())
         result, found_then = await self._gate.submit_and_read(command, read, context, ops=len(jobs))
         if isinstance(result, KeyConflict):
             await self._gate.wait_readable(job_pb2.ReadOptions(), context)

@@ -125,7 +125,7 @@ def check_pace(job: job_pb2.Job) -> None:
 
 def uses_calendars(jobs: Iterable[job_pb2.Job]) -> bool:
     """Then this node must have caught up before `calendars_for` says what there is."""
-    return any(job.cron.calendars for job in jobs)
+    return any(job.cron.calendars for job in jobs if job.HasField("cron"))
 
 
 def leaves_out(jobs: Iterable[job_pb2.Job]) -> bool:

@@ -234,11 +234,13 @@ def job_name(job_row: bytes) -> str:
 
 def pack_job_tail(name: str, labels: Iterable[tuple[str, str]]) -> bytes:
     """Name and labels: what follows the head, which holds the name's length."""
-    parts = [name.encode()]
-    for label, value in sorted(labels):
-        encoded = label.encode()
-        parts += (bytes((len(encoded),)), encoded, pack_text(value))
-    return b"".join(parts)
+    return name.encode() + b"".join([pack_labels(key.encode(), [value.encode()])[0] for key, value in sorted(labels)])
+
+
+def pack_labels(key: bytes, values: Iterable[bytes]) -> list[bytes]:
+    """One label of many jobs, as it stands in each job's tail."""
+    head, pack_length = bytes((len(key),)) + key, TEXT_LENGTH.pack
+    return [head + pack_length(len(value)) + value for value in values]
 
 
 @dataclass(frozen=True, slots=True)

@@ -338,7 +338,7 @@ class ScheduleCalendar(_message.Message):
     def __init__(self, namespace: _Optional[str] = ..., calendar: _Optional[str] = ..., rule: _Optional[int] = ...) -> None: ...
 
 class CreateJobs(_message.Message):
-    __slots__ = ("jobs", "profiles", "schedules", "key_namespace", "key", "fingerprint", "nodes", "delayed")
+    __slots__ = ("jobs", "profiles", "schedules", "key_namespace", "key", "fingerprint", "nodes", "delayed", "packed")
     JOBS_FIELD_NUMBER: _ClassVar[int]
     PROFILES_FIELD_NUMBER: _ClassVar[int]
     SCHEDULES_FIELD_NUMBER: _ClassVar[int]
@@ -347,6 +347,7 @@ class CreateJobs(_message.Message):
     FINGERPRINT_FIELD_NUMBER: _ClassVar[int]
     NODES_FIELD_NUMBER: _ClassVar[int]
     DELAYED_FIELD_NUMBER: _ClassVar[int]
+    PACKED_FIELD_NUMBER: _ClassVar[int]
     jobs: _containers.RepeatedCompositeFieldContainer[NewJob]
     profiles: _containers.RepeatedScalarFieldContainer[bytes]
     schedules: _containers.RepeatedCompositeFieldContainer[NewSchedule]
@@ -355,7 +356,34 @@ class CreateJobs(_message.Message):
     fingerprint: bytes
     nodes: _containers.RepeatedScalarFieldContainer[str]
     delayed: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, jobs: _Optional[_Iterable[_Union[NewJob, _Mapping]]] = ..., profiles: _Optional[_Iterable[bytes]] = ..., schedules: _Optional[_Iterable[_Union[NewSchedule, _Mapping]]] = ..., key_namespace: _Optional[str] = ..., key: _Optional[str] = ..., fingerprint: _Optional[bytes] = ..., nodes: _Optional[_Iterable[str]] = ..., delayed: _Optional[_Iterable[int]] = ...) -> None: ...
+    packed: PackedJobs
+    def __init__(self, jobs: _Optional[_Iterable[_Union[NewJob, _Mapping]]] = ..., profiles: _Optional[_Iterable[bytes]] = ..., schedules: _Optional[_Iterable[_Union[NewSchedule, _Mapping]]] = ..., key_namespace: _Optional[str] = ..., key: _Optional[str] = ..., fingerprint: _Optional[bytes] = ..., nodes: _Optional[_Iterable[str]] = ..., delayed: _Optional[_Iterable[int]] = ..., packed: _Optional[_Union[PackedJobs, _Mapping]] = ...) -> None: ...
+
+class PackedJobs(_message.Message):
+    __slots__ = ("profiles", "schedules", "due_ms", "names", "payloads", "labels")
+    PROFILES_FIELD_NUMBER: _ClassVar[int]
+    SCHEDULES_FIELD_NUMBER: _ClassVar[int]
+    DUE_MS_FIELD_NUMBER: _ClassVar[int]
+    NAMES_FIELD_NUMBER: _ClassVar[int]
+    PAYLOADS_FIELD_NUMBER: _ClassVar[int]
+    LABELS_FIELD_NUMBER: _ClassVar[int]
+    profiles: _containers.RepeatedScalarFieldContainer[int]
+    schedules: _containers.RepeatedScalarFieldContainer[int]
+    due_ms: _containers.RepeatedScalarFieldContainer[int]
+    names: _containers.RepeatedScalarFieldContainer[str]
+    payloads: _containers.RepeatedScalarFieldContainer[bytes]
+    labels: _containers.RepeatedCompositeFieldContainer[LabelColumn]
+    def __init__(self, profiles: _Optional[_Iterable[int]] = ..., schedules: _Optional[_Iterable[int]] = ..., due_ms: _Optional[_Iterable[int]] = ..., names: _Optional[_Iterable[str]] = ..., payloads: _Optional[_Iterable[bytes]] = ..., labels: _Optional[_Iterable[_Union[LabelColumn, _Mapping]]] = ...) -> None: ...
+
+class LabelColumn(_message.Message):
+    __slots__ = ("key", "jobs", "values")
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    JOBS_FIELD_NUMBER: _ClassVar[int]
+    VALUES_FIELD_NUMBER: _ClassVar[int]
+    key: str
+    jobs: _containers.RepeatedScalarFieldContainer[int]
+    values: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, key: _Optional[str] = ..., jobs: _Optional[_Iterable[int]] = ..., values: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class CreateEach(_message.Message):
     __slots__ = ("create", "keys", "fingerprints")

@@ -3,7 +3,7 @@
 from collections.abc import Container, Sequence
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
@@ -14,10 +14,10 @@ from raftsched.state.rules.job_checks import (
     check_profile,
     check_schedule,
 )
+from raftsched.state.rules.job_columns import JobColumns, columns, packed_columns
 from raftsched.state.rules.new_jobs import (
     InternedSchedule,
-    JobColumns,
-    columns,
+    Profiles,
     intern_profiles,
     intern_schedules,
     write_jobs,
@@ -39,9 +39,10 @@ def apply_create_jobs(
         check_schedule(context, number, new)
     if command.key and len(command.fingerprint) != idempotency.FINGERPRINT_BYTES:
         raise InvalidField("is not 16 bytes", field="fingerprint")
-    if not 1 <= len(command.jobs) <= limits.BATCH_MAX_JOBS:
-        raise InvalidField(f"holds {len(command.jobs)} jobs", field="jobs")
-    jobs = columns(command)
+    jobs = _jobs_of(context, command, profiles)
+    count = len(jobs.profiles)
+    if not 1 <= count <= limits.BATCH_MAX_JOBS:
+        raise InvalidField(f"holds {count} jobs", field="jobs")
     names = check_jobs(context, jobs, command, profiles, replaced)
     plan = dependents.check(context, command, profiles)
     workflows.check(command)
@@ -61,8 +62,16 @@ def apply_create_jobs(
             context.tables.names, name_keys, [keys.pack_id(first + names[key]) for key in name_keys]
         )
     if command.key:
-        idempotency.remember(context, command.key_namespace, command.key, command.fingerprint, first, len(command.jobs))
-    return JobsCreated(range(first, first + len(command.jobs)), existed=False)
+        idempotency.remember(context, command.key_namespace, command.key, command.fingerprint, first, count)
+    return JobsCreated(range(first, first + count), existed=False)
+
+
+def _jobs_of(context: ApplyContext, command: command_pb2.CreateJobs, profiles: Profiles) -> JobColumns:
+    if command.jobs or context.level < levels.LEVEL_2:
+        return columns(command)
+    if any(profile.dependency_rule for profile in profiles):
+        raise InvalidField("holds jobs that depend on others", field="packed")
+    return packed_columns(command)
 
 
 def _note_early(

@@ -8,7 +8,8 @@ from raftsched.state.results import CreatedEach, JobsCreated, KeyConflict
 from raftsched.state.rules import dependents, idempotency
 from raftsched.state.rules.idempotency import Known
 from raftsched.state.rules.job_checks import check_jobs, check_profile
-from raftsched.state.rules.new_jobs import columns, intern_profiles, write_jobs
+from raftsched.state.rules.job_columns import columns
+from raftsched.state.rules.new_jobs import intern_profiles, write_jobs
 from raftsched.store import keys
 
 

@@ -57,6 +57,8 @@ def _check(context: ApplyContext, change: command_pb2.Ensure) -> None:
         raise InvalidField("is not a kind of resource", field="kind")
     if declared.count > limits.WORKFLOW_MAX_NODES or declared.id + declared.count > context.state.jobs + 1:
         raise InvalidField("is not a range of jobs", field="count")
+    if change.create.HasField("packed"):
+        raise InvalidField("holds packed jobs", field="create")
     if declared.remembered > context.state.jobs or change.create.key or (change.updates and change.WhichOneof("op")):
         raise InvalidField("is not a planned change", field="ensure")
     if len({one.job for one in change.updates}) < len(change.updates) or any(

@@ -13,6 +13,7 @@ from raftsched.state.rules import (
     due_place,
     fire_singly,
     job_checks,
+    job_columns,
     job_lookup,
     new_jobs,
     overlap,
@@ -143,7 +144,7 @@ def _check(
     message = job_checks.check_profile(0, settings.profiles[0])
     for number, new in enumerate(settings.schedules):
         job_checks.check_schedule(context, number, new)
-    job_checks.check_jobs(context, new_jobs.columns(settings), settings, [message])
+    job_checks.check_jobs(context, job_columns.columns(settings), settings, [message])
     state = job_row[rows.JOB_STATE]
     if state in _NEVER_AGAIN:
         raise JobStateForbids("the job is cancelled", job=str(command.job))
@@ -333,7 +334,7 @@ def _change_schedule(
     due_ms = max(settings.jobs[0].due_ms, context.now_ms) if not settings.schedules else settings.jobs[0].due_ms
     new_schedule, state = rows.NO_SCHEDULE, rows.JOB_WAITING
     (pending,) = (
-        new_jobs.intern_schedules(context, settings, new_jobs.columns(settings)) if settings.schedules else (None,)
+        new_jobs.intern_schedules(context, settings, job_columns.columns(settings)) if settings.schedules else (None,)
     )
     if pending is not None:
         new_schedule = keys.pack_small_id(pending.schedule.id)

@@ -22,7 +22,7 @@ from raftsched.store.census_rows import (
 from raftsched.store.cursors import find_among, seek_back
 from raftsched.v1 import event_pb2
 
-_PACKED_LABEL = rows.pack_job_tail("", [(WATCH_LABEL, WATCH_VALUE)])
+PACKED_LABEL = rows.pack_job_tail("", [(WATCH_LABEL, WATCH_VALUE)])
 
 
 def follow_changes(context: ApplyContext) -> None:
@@ -80,7 +80,7 @@ def _review_watch(context: ApplyContext, job_key: bytes, job_row: bytes | None, 
 
 def _is_watched(job_row: bytes) -> bool:
     return (
-        _PACKED_LABEL in job_row
+        PACKED_LABEL in job_row
         and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED
         and rows.JobRow.unpack(job_row).labels.get(WATCH_LABEL) == WATCH_VALUE
     )
@@ -107,7 +107,7 @@ def is_under_way(context: ApplyContext) -> bool:
 def count_some(context: ApplyContext, limit: int) -> None:
     """Counts up to `limit` jobs of level 1, and as many dead letters."""
     for job_key, job_row in _take(context, JOBS_LEFT, context.tables.jobs, limit):
-        if job_row[rows.JOB_STATE] in rows.PAUSED_STATES or _PACKED_LABEL in job_row:
+        if job_row[rows.JOB_STATE] in rows.PAUSED_STATES or PACKED_LABEL in job_row:
             review(context, job_key)
     letters = _take(context, LETTERS_LEFT, context.tables.dead_letters, limit)
     for namespace, count in Counter(keys.unpack_dead_letter(entry)[0] for entry, _ in letters).items():

@@ -11,8 +11,9 @@ from raftsched.model import limits
 from raftsched.model.errors import InvalidField, NameTaken
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import calendars
+from raftsched.state.rules.job_columns import JobColumns
 from raftsched.state.rules.lifecycle import IS_TERMINAL
-from raftsched.state.rules.new_jobs import JobColumns, Profiles
+from raftsched.state.rules.new_jobs import Profiles
 from raftsched.store import keys, rows
 from raftsched.v1 import job_pb2
 
@@ -134,27 +135,25 @@ def check_jobs(
     sizes = list(map(len, jobs.payloads))
     too_large = f"is larger than {limits.PAYLOAD_MAX_BYTES} bytes"
     _check_each(sizes, lambda size: size <= limits.PAYLOAD_MAX_BYTES, too_large, "payload")
-    for number, labels in jobs.labels.items():
-        for label, value in labels.items():
-            # Lengths in rows are one and two bytes.
-            if len(label.encode()) > 0xFF or len(value.encode()) > 0xFFFF:
-                raise InvalidField("is too long", field=f"jobs[{number}].labels")
     if not any(jobs.names):
         return {}
     _check_each(list(map(len, jobs.names)), lambda size: size <= limits.NAME_MAX_LENGTH, "is too long", "name")
+    namespaces = [profile.namespace for profile in profiles]
+    numbers = [number for number, name in enumerate(jobs.names) if name]
+    name_keys = [keys.job_name(namespaces[jobs.profiles[number]], jobs.names[number]) for number in numbers]
+    used = dict(context.writer.get_many(context.tables.names, name_keys))
     names: dict[bytes, int] = {}
-    for number, (name, profile) in enumerate(zip(jobs.names, jobs.profiles, strict=True)):
-        if name:
-            key = keys.job_name(profiles[profile].namespace, name)
-            if key in names:
-                raise NameTaken(f"Another job of this request has the name {name!r}.", field=f"jobs[{number}].name")
-            if (holder := name_holder(context, key)) and holder not in replaced:
-                raise NameTaken(
-                    f"Job {holder} of this namespace has the name {name!r}.",
-                    field=f"jobs[{number}].name",
-                    job_id=str(holder),
-                )
-            names[key] = number
+    for number, key in zip(numbers, name_keys, strict=True):
+        name = jobs.names[number]
+        if key in names:
+            raise NameTaken(f"Another job of this request has the name {name!r}.", field=f"jobs[{number}].name")
+        if key in used and (holder := name_holder(context, key)) and holder not in replaced:
+            raise NameTaken(
+                f"Job {holder} of this namespace has the name {name!r}.",
+                field=f"jobs[{number}].name",
+                job_id=str(holder),
+            )
+        names[key] = number
     return names
 
 

@@ -1,7 +1,7 @@
 """Writes checked jobs: interns their profiles and schedules, and adds their rows in one pass."""
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from raftsched.internal.v1 import command_pb2
@@ -9,51 +9,11 @@ from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile, Schedule
 from raftsched.state.rules import census, due, traces
+from raftsched.state.rules.job_columns import JobColumns
 from raftsched.store import keys, meta_rows, rows, trace_rows
-from raftsched.store.census_rows import WATCH_LABEL
 from raftsched.v1 import event_pb2
 
 Profiles = Sequence[command_pb2.Profile]
-
-
-@dataclass(frozen=True, slots=True)
-class JobColumns:
-    """The fields of a command's jobs, each as a list: to read one from a message costs more than what is done to it."""
-
-    profiles: list[int]
-    schedules: list[int]
-    due_ms: list[int]
-    names: list[str]
-    payloads: list[bytes]
-    # Of the jobs that have some, by their number.
-    labels: dict[int, Mapping[str, str]]
-    # The numbers of the one-offs whose time is the end of a delay.
-    delayed: frozenset[int]
-
-    def some(self, numbers: Sequence[int]) -> "JobColumns":
-        """Those with these numbers, the first being 0."""
-        return JobColumns(
-            profiles=[self.profiles[number] for number in numbers],
-            schedules=[self.schedules[number] for number in numbers],
-            due_ms=[self.due_ms[number] for number in numbers],
-            names=[self.names[number] for number in numbers],
-            payloads=[self.payloads[number] for number in numbers],
-            labels={at: self.labels[number] for at, number in enumerate(numbers) if number in self.labels},
-            delayed=frozenset(at for at, number in enumerate(numbers) if number in self.delayed),
-        )
-
-
-def columns(command: command_pb2.CreateJobs) -> JobColumns:
-    jobs = command.jobs
-    return JobColumns(
-        [job.profile for job in jobs],
-        [job.schedule for job in jobs],
-        [job.due_ms for job in jobs],
-        [job.name for job in jobs],
-        [job.payload for job in jobs],
-        {number: labels for number, job in enumerate(jobs) if (labels := job.labels)},
-        frozenset(number for number in command.delayed if number < len(jobs)),
-    )
 
 
 @dataclass(slots=True)
@@ -116,8 +76,9 @@ def write_jobs(
     due_tick: tuple[list[int], list[int]] = [], []
     starved: list[bytes] = []
     pack = rows.JOB.pack
-    fields = zip(jobs.profiles, jobs.schedules, jobs.due_ms, jobs.names, jobs.payloads, strict=True)
-    for number, (at, schedule, due_ms, name, payload) in enumerate(fields, first):
+    names = map(str.encode, jobs.names)
+    fields = zip(jobs.profiles, jobs.schedules, jobs.due_ms, names, jobs.payloads, jobs.labels, strict=True)
+    for number, (at, schedule, due_ms, name, payload, labels) in enumerate(fields, first):
         profile = profiles[at]
         pending = schedules[schedule - 1] if schedule else None
         scheduled_for_ms, state = due_ms, rows.JOB_WAITING
@@ -134,10 +95,8 @@ def write_jobs(
             numbers.append(number)
             times_ms.append(profile.due_ms(number, scheduled_for_ms) if profile.jitter_ms else scheduled_for_ms)
         schedule_id = pending.schedule.id if pending is not None else 0
-        size = len(name.encode()) if name else 0
-        job_rows.append(pack(state, 0, scheduled_for_ms, len(payload), profile.id, schedule_id, now_ms, 0, size))
-    for number in sorted({*jobs.labels, *(number for number, name in enumerate(jobs.names) if name)}):
-        job_rows[number] += rows.pack_job_tail(jobs.names[number], jobs.labels.get(number, {}).items())
+        head = pack(state, 0, scheduled_for_ms, len(payload), profile.id, schedule_id, now_ms, 0, len(name))
+        job_rows.append(head + name + labels)
     writer, tables = context.writer, context.tables
     job_keys = keys.pack_id_range(first, len(job_rows))
     writer.put_many(tables.jobs, job_keys, job_rows, append=True)
@@ -148,9 +107,10 @@ def write_jobs(
         payload_keys = [key for key, payload in zip(job_keys, jobs.payloads, strict=True) if payload]
         writer.put_many(tables.payloads, payload_keys, [payload for payload in jobs.payloads if payload], append=True)
     traces.keep(context, trace_rows.OF_JOB, job_keys)
-    for number, labels in jobs.labels.items():
-        if WATCH_LABEL in labels:
-            census.review(context, job_keys[number])
+    if census.PACKED_LABEL in b"".join(jobs.labels):
+        for job_key, labels in zip(job_keys, jobs.labels, strict=True):
+            if census.PACKED_LABEL in labels:
+                census.review(context, job_key)
     if starved:
         writer.put_same(tables.starved, sorted(starved), b"")
     if jobs.delayed and context.level >= levels.LEVEL_2:

@@ -1,0 +1,92 @@
+"""Reads the jobs of a create command into lists. Reading a message's field costs more than the work done with it."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from itertools import pairwise
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import InvalidField
+from raftsched.store import rows
+
+# Rows hold these lengths in one byte and in two.
+_LABEL_MAX_BYTES, _VALUE_MAX_BYTES = 0xFF, 0xFFFF
+
+
+@dataclass(frozen=True, slots=True)
+class JobColumns:
+    """Each list has an item for every job."""
+
+    profiles: list[int]
+    schedules: list[int]
+    due_ms: list[int]
+    names: list[str]
+    payloads: list[bytes]
+    # Packed as in the job's row.
+    labels: list[bytes]
+    # The numbers of the one-offs whose time is the end of a delay.
+    delayed: frozenset[int]
+
+    def some(self, numbers: Sequence[int]) -> "JobColumns":
+        """The jobs with these numbers, the first being 0."""
+        return JobColumns(
+            profiles=[self.profiles[number] for number in numbers],
+            schedules=[self.schedules[number] for number in numbers],
+            due_ms=[self.due_ms[number] for number in numbers],
+            names=[self.names[number] for number in numbers],
+            payloads=[self.payloads[number] for number in numbers],
+            labels=[self.labels[number] for number in numbers],
+            delayed=frozenset(at for at, number in enumerate(numbers) if number in self.delayed),
+        )
+
+
+def columns(command: command_pb2.CreateJobs) -> JobColumns:
+    """Reads `command.jobs`. Raises InvalidField."""
+    jobs = command.jobs[:]
+    return JobColumns(
+        [job.profile for job in jobs],
+        [job.schedule for job in jobs],
+        [job.due_ms for job in jobs],
+        [job.name for job in jobs],
+        [job.payload for job in jobs],
+        [_labels_of_job(number, job) if job.labels else b"" for number, job in enumerate(jobs)],
+        frozenset(number for number in command.delayed if number < len(jobs)),
+    )
+
+
+def packed_columns(command: command_pb2.CreateJobs) -> JobColumns:
+    """Reads `command.packed`. Raises InvalidField."""
+    packed = command.packed
+    count = len(packed.profiles)
+    if {len(packed.schedules), len(packed.due_ms), len(packed.names), len(packed.payloads)} != {count}:
+        raise InvalidField("has columns of different lengths", field="packed")
+    return JobColumns(
+        packed.profiles[:],
+        packed.schedules[:],
+        packed.due_ms[:],
+        packed.names[:],
+        packed.payloads[:],
+        _labels_of_columns(packed.labels, count),
+        frozenset(number for number in command.delayed if number < count),
+    )
+
+
+def _labels_of_job(number: int, job: command_pb2.NewJob) -> bytes:
+    labels = [*job.labels.items()]
+    if any(len(key.encode()) > _LABEL_MAX_BYTES or len(value.encode()) > _VALUE_MAX_BYTES for key, value in labels):
+        raise InvalidField("is too long", field=f"jobs[{number}].labels")
+    return rows.pack_job_tail("", labels)
+
+
+def _labels_of_columns(label_columns: Sequence[command_pb2.LabelColumn], count: int) -> list[bytes]:
+    if any(one.key >= following.key for one, following in pairwise(label_columns)):
+        raise InvalidField("do not ascend by key", field="packed.labels")
+    labels = [b""] * count
+    for column in label_columns:
+        key, numbers, values = column.key.encode(), column.jobs[:], [*map(str.encode, column.values[:])]
+        if not 0 < len(values) == len(numbers) == len(set(numbers)) or max(numbers) >= count:
+            raise InvalidField("do not give one value to each of their jobs", field="packed.labels")
+        if len(key) > _LABEL_MAX_BYTES or max(map(len, values)) > _VALUE_MAX_BYTES:
+            raise InvalidField("are too long", field="packed.labels")
+        for number, label in zip(numbers, rows.pack_labels(key, values), strict=True):
+            labels[number] += label
+    return labels
