@@ -5,6 +5,7 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
+from typing import cast
 
 import grpc
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
@@ -101,6 +102,20 @@ class Service:
     add_to: Callable[[grpc.aio.Server], None]
 
 
+class _FoundByName:
+    """Stands in for the server while services are added, so that gRPC finds their methods by name.
+
+    Generated code also registers each method. The server then keeps a task for every method and walks through all of
+    them for each call, which costs as much as our own work for a create.
+    """
+
+    def __init__(self, server: grpc.aio.Server) -> None:
+        self.add_generic_rpc_handlers = server.add_generic_rpc_handlers
+
+    def add_registered_method_handlers(self, _service: str, _handlers: object) -> None:
+        """Does nothing: the generic handler has the same methods."""
+
+
 def system_wall_ms() -> int:
     """The clock of this machine."""
     return time.time_ns() // 1_000_000
@@ -131,13 +146,14 @@ class ApiServer:
             interceptors=[self.interceptor], options=SERVER_OPTIONS, maximum_concurrent_rpcs=MAX_RPCS
         )
         self.services = (*_public_services(core, wall_ms, alerts or AlertSettings()), *services)
+        by_name = cast("grpc.aio.Server", _FoundByName(self._server))
         for service in self.services:
-            service.add_to(self._server)
+            service.add_to(by_name)
         self._health_names = ("", *(service.full_name for service in self.services))
-        health_pb2_grpc.add_HealthServicer_to_server(self._health, self._server)
+        health_pb2_grpc.add_HealthServicer_to_server(self._health, by_name)
         reflection.enable_server_reflection(
             [*(service.full_name for service in self.services), health.SERVICE_NAME, reflection.SERVICE_NAME],
-            self._server,
+            by_name,
         )
 
     async def start(self) -> int:

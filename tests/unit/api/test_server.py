@@ -201,3 +201,10 @@ async def test_a_method_that_does_not_exist_is_unimplemented(api: Api) -> None:
     with pytest.raises(grpc.aio.AioRpcError) as caught:
         await call(b"")
     assert caught.value.code() is grpc.StatusCode.UNIMPLEMENTED
+
+
+async def test_the_server_keeps_no_task_for_each_method(tmp_path: Path) -> None:
+    before = asyncio.all_tasks()
+    async with running_api(tmp_path) as api:
+        await api.jobs.ListJobs(job_pb2.ListJobsRequest())
+        assert len(asyncio.all_tasks() - before) < 10
