@@ -6,17 +6,17 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from time import monotonic
-from typing import TypeVar
 
 from raftsched.api.convert import job_difference
 from raftsched.api.core_gate import CoreGate
-from raftsched.api.creation import THREAD_FROM_JOBS, as_one, converted, creation_command, is_plain
+from raftsched.api.creation import THREAD_FROM_JOBS, converted, creation_command, is_plain
 from raftsched.api.errors import outcome_error
 from raftsched.api.grpc_types import RpcContext
 from raftsched.api.interceptor import log_refusal
 from raftsched.api.job_lifecycle import JobLifecycle, found, outside_batch
 from raftsched.api.job_listing import JobListing
 from raftsched.api.job_names import checked_name, id_of, resolve_job, resolve_upstreams
+from raftsched.api.joined_creates import JoinedCreates, create_each, read_created
 from raftsched.api.messages import job_message
 from raftsched.api.once import once
 from raftsched.api.recurrence import calendars_for, leaves_out, no_calendar, uses_calendars
@@ -36,12 +36,10 @@ from raftsched.model.errors import (
 from raftsched.model.limits import BATCH_MAX_JOBS, BULK_MAX_REQUESTS
 from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.state.queries.waiting import job_wait_reason
-from raftsched.state.results import CancelNeedsWorker, CreatedEach, JobsCreated, KeyConflict, Rejected, Result
+from raftsched.state.results import CancelNeedsWorker, JobsCreated, KeyConflict, Rejected
 from raftsched.store import keys
 from raftsched.store.environment import View
 from raftsched.v1 import job_pb2
-
-T = TypeVar("T")
 
 _BULK_METHOD = "/raftsched.v1.JobService/BulkCreateJobs"
 # Requests of a bulk that are handled before the event loop has its turn: a millisecond or two.
@@ -56,12 +54,13 @@ class JobService(JobLifecycle):
     def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:
         super().__init__(gate, wall_ms)
         self._cancelling = Unstoppable()
+        self._joined = JoinedCreates(gate)
 
     async def CreateJob(self, request: job_pb2.CreateJobRequest, context: RpcContext) -> job_pb2.CreateJobResponse:
         if not request.HasField("job"):
             raise InvalidField("A job is required.", field="job")
         try:
-            created, job = await self._create(request, [request.job], context, _read_created)
+            created, job = await self._create(request, [request.job], context)
         except RaftschedError as error:
             error.field = outside_batch(error.field)
             raise
@@ -94,7 +93,7 @@ class JobService(JobLifecycle):
             raise InvalidField("At least one job is required.", field="jobs")
         if len(request.jobs) > BATCH_MAX_JOBS:
             raise InvalidField(f"At most {BATCH_MAX_JOBS:,} jobs at once.", field="jobs", limit=str(BATCH_MAX_JOBS))
-        created, _ = await self._create(request, request.jobs, context, _read_nothing)
+        created, _ = await self._create(request, request.jobs, context)
         return job_pb2.BatchCreateJobsResponse(
             job_ids=created.job_ids, existed=created.existed, index=self._gate.answered_index
         )
@@ -153,29 +152,30 @@ class JobService(JobLifecycle):
         request: job_pb2.CreateJobRequest | job_pb2.BatchCreateJobsRequest,
         jobs: Sequence[job_pb2.Job],
         context: RpcContext,
-        read: Callable[[View, Result], T],
-    ) -> tuple[JobsCreated, T]:
+    ) -> tuple[JobsCreated, JobRecord | None]:
         """Raises IdempotencyConflict, NameTaken, InvalidField and what the core raises."""
         naming = await resolve_upstreams(self._gate, request, jobs, context)
         convert = partial(converted, request, naming=naming, level=self._core.machine.level)
         command = await creation_command(self._gate, context, convert, jobs, request.request_id, self._wall_ms())
-        result, found_then = await self._gate.submit_and_read(command, read, context, ops=len(jobs))
+        if batch := isinstance(request, job_pb2.BatchCreateJobsRequest):
+            result, found_then = await self._gate.submit(command, context, ops=len(jobs)), None
+        else:
+            result, found_then = await self._joined.submit(command, context)
         if isinstance(result, KeyConflict):
             await self._gate.wait_readable(job_pb2.ReadOptions(), context)
-            if repeated := await asyncio.to_thread(self._repeated, jobs, result, read):
+            if repeated := await asyncio.to_thread(self._repeated, jobs, result):
                 return repeated
-            batch = isinstance(request, job_pb2.BatchCreateJobsRequest)
             raise await self._conflict(jobs, result, batch=batch)
         assert isinstance(result, JobsCreated)
         return result, found_then
 
     def _repeated(
-        self, jobs: Sequence[job_pb2.Job], conflict: KeyConflict, read: Callable[[View, Result], T]
-    ) -> tuple[JobsCreated, T] | None:
+        self, jobs: Sequence[job_pb2.Job], conflict: KeyConflict
+    ) -> tuple[JobsCreated, JobRecord | None] | None:
         """The answer to a request that repeats the first one in other words; None if it asks for other jobs."""
         created = JobsCreated(conflict.job_ids, existed=True)
         with self._core.store.read() as view:
-            return (created, read(view, created)) if describes_jobs(view, jobs, conflict.job_ids) else None
+            return (created, read_created(view, created)) if describes_jobs(view, jobs, conflict.job_ids) else None
 
     def _created_response(self, created: JobsCreated, job: JobRecord | None) -> job_pb2.CreateJobResponse:
         if job is None:
@@ -206,8 +206,8 @@ class JobService(JobLifecycle):
         plain = {number: command for number, command in commands.items() if is_plain(command)}
         others = {number: command for number, command in commands.items() if number not in plain}
         together, singly = await asyncio.gather(
-            self._create_each([*plain.values()], context),
-            self._gate.submit_many([*others.values()], _read_created, context),
+            create_each(self._gate, [*plain.values()], context),
+            self._gate.submit_many([*others.values()], read_created, context),
         )
         for number, (result, job) in (*zip(plain, together, strict=False), *zip(others, singly, strict=True)):
             await _take_turns(number)
@@ -217,19 +217,6 @@ class JobService(JobLifecycle):
             elif isinstance(result, JobsCreated) and job is not None:
                 answers[number] = self._created_response(result, job)
         return answers
-
-    async def _create_each(
-        self, commands: Sequence[command_pb2.Command], context: RpcContext
-    ) -> Sequence[tuple[Result, JobRecord | None]]:
-        """What each came to; nothing when they cannot go together after all."""
-        if not commands:
-            return ()
-        try:
-            return (await self._gate.submit_and_read(as_one(commands), _read_each, context, ops=len(commands)))[1]
-        except InvalidField:
-            return ()
-        except RaftschedError as error:
-            return [(Rejected(error), None)] * len(commands)
 
     async def _create_alone(
         self, request: job_pb2.CreateJobRequest, context: RpcContext
@@ -305,16 +292,6 @@ class JobService(JobLifecycle):
             command.cancel_job.dropped.add(token=result.token, executions=keys.pack_id(result.execution))
 
 
-def _read_created(view: View, result: Result) -> JobRecord | None:
-    """The one job that a command created, or had created before."""
-    return get_job(view, result.job_ids[0]) if isinstance(result, JobsCreated) else None
-
-
-def _read_each(view: View, result: Result) -> Sequence[tuple[Result, JobRecord | None]]:
-    results = result.results if isinstance(result, CreatedEach) else ()
-    return [(one, _read_created(view, one)) for one in results]
-
-
 async def _take_turns(number: int) -> None:
     """For each of many: lets the event loop do something else now and then."""
     if number % _BULK_TURN == _BULK_TURN - 1:
@@ -325,10 +302,6 @@ def _outcome(answer: job_pb2.CreateJobResponse | RaftschedError) -> job_pb2.Crea
     if not isinstance(answer, RaftschedError):
         return job_pb2.CreateOutcome(created=answer)
     return job_pb2.CreateOutcome(error=outcome_error(answer))
-
-
-def _read_nothing(_view: View, _result: Result) -> None:
-    """For answers that hold ids only."""
 
 
 def _look_up(view: View, request: job_pb2.GetJobRequest) -> JobRecord:

@@ -1,5 +1,6 @@
 """What is stored, as the messages that callers read."""
 
+from functools import lru_cache
 from typing import cast
 
 from google.protobuf.duration_pb2 import Duration
@@ -46,34 +47,44 @@ def _jitter_mode(profile: command_pb2.Profile) -> job_pb2.JitterMode:
     return job_pb2.JITTER_MODE_AROUND if profile.jitter_around else job_pb2.JITTER_MODE_AFTER
 
 
+@lru_cache(maxsize=1_024)
+def _settings(serialized_profile: bytes) -> bytes:
+    """The serialized part of a Job that its profile decides."""
+    profile = command_pb2.Profile.FromString(serialized_profile)
+    job = job_pb2.Job(
+        namespace=profile.namespace,
+        handler=profile.handler,
+        content_type=profile.content_type,
+        queue=profile.queue,
+        tenant=profile.tenant,
+        jitter_mode=_jitter_mode(profile),
+        retry=_retry_policy(profile),
+        retention=_retention(profile),
+        concurrency_key=profile.concurrency_key,
+        concurrency_limit=profile.concurrency_limit,
+    )
+    answer_from_table(job, profile)
+    return job.SerializeToString()
+
+
 def job_message(record: JobRecord) -> job_pb2.Job:
     """All fields, output-only ones too; settings that were left out at creation hold what they mean."""
     row, profile, schedule = record.row, record.profile, record.schedule
     job = job_pb2.Job(
         id=record.id,
-        namespace=profile.namespace,
         name=row.name or None,
-        handler=profile.handler,
         payload=record.payload,
-        content_type=profile.content_type,
-        queue=profile.queue,
-        tenant=profile.tenant,
-        labels=row.labels,
-        jitter_mode=_jitter_mode(profile),
-        retry=_retry_policy(profile),
-        retention=_retention(profile),
+        labels=row.labels or None,
         state=cast("job_pb2.JobState", record.state),
         create_time=timestamp(row.created_ms),
         last_execution_id=row.last_execution,
         cancel_time=optional_timestamp(row.cancelled_ms),
-        concurrency_key=profile.concurrency_key,
-        concurrency_limit=profile.concurrency_limit,
         etag=record.etag,
         pause_note=record.pause_note,
         pause_time=optional_timestamp(record.paused_ms),
         workflow_id=record.workflow,
     )
-    answer_from_table(job, profile)
+    job.MergeFromString(_settings(profile.SerializeToString()))
     if record.wait is not None:
         job.dependencies.job_ids.extend(keys.unpack_ids(record.wait.upstreams))
         job.dependencies.rule = cast("job_pb2.DependencyRule", record.wait.rule)
