@@ -14,7 +14,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.state.queries.jobs import DEFAULT_NAME, JobRecord, get_job
 from raftsched.state.rules.naming import first_meant
-from raftsched.store import keys
+from raftsched.store import job_names, keys
 from raftsched.store.environment import View
 from raftsched.v1 import explain_pb2, forecast_pb2, job_pb2
 
@@ -25,7 +25,7 @@ Name = tuple[str, str]
 def id_of(view: View, namespace: str, name: str, field: str = "") -> int:
     """Raises JobNotFound."""
     namespace = namespace or DEFAULT_NAME
-    job_key = view.get(view.tables.names, keys.job_name(namespace, name))
+    job_key = job_names.holder(view, namespace, name)
     if job_key is None:
         message = f"There is no job named {name!r} in the namespace {namespace}."
         raise JobNotFound(message, field=field, namespace=namespace, name=name)

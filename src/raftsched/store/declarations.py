@@ -11,7 +11,7 @@ import lmdb
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import WorkflowNotFound
-from raftsched.store import declared_keys, keys, rows
+from raftsched.store import declared_keys, job_names, keys, rows
 from raftsched.store.environment import Reader, View
 from raftsched.store.graph_rows import Work
 from raftsched.store.writer import Writer
@@ -59,7 +59,7 @@ def guard(reader: View | Writer, declared: command_pb2.Declaration) -> bytes:
     tables = reader.tables
     parts = [reader.get(tables.declared, declared_keys.key_of(declared)) or b""]
     if declared.kind == apply_pb2.RESOURCE_KIND_JOB:
-        parts.append(reader.get(tables.names, keys.job_name(declared.namespace, declared.name)) or b"")
+        parts.append(job_names.holder(reader, declared.namespace, declared.name) or b"")
     elif declared.kind == apply_pb2.RESOURCE_KIND_WORKFLOW:
         parts.append(reader.get(tables.declared, declared_keys.workflow_name(declared.id)) or b"")
     for job_key, job_row in reader.get_many(tables.jobs, keys.pack_id_range(declared.id, declared.count)):

@@ -93,6 +93,7 @@ class Tables:
     crew_turns: lmdb._Database
     declared: lmdb._Database
     traces: lmdb._Database
+    sorted_names: lmdb._Database
     census: lmdb._Database
     suspects: lmdb._Database
     audit: lmdb._Database

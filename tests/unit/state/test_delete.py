@@ -63,7 +63,7 @@ def test_its_name_is_free_at_once(node: Node) -> None:
     for number in range(1, 20):
         assert node.create(names=["n"]) == [number]
         node.do(delete(number))
-    assert node.table("names") == []
+    assert node.table("sorted_names") == []
 
 
 def test_a_name_that_another_has_taken_stays_its_own(node: Node) -> None:
@@ -71,7 +71,7 @@ def test_a_name_that_another_has_taken_stays_its_own(node: Node) -> None:
     node.do(command_pb2.CancelJob(job=job))
     (other,) = node.create(names=["n"])
     node.do(delete(job))
-    assert node.table("names") == [(keys.job_name("default", "n"), keys.pack_id(other))]
+    assert node.table("sorted_names") == [(b"default\0n", keys.pack_id(other))]
     node.do(delete(other))
     assert node.machine.counters.jobs_cancelled == 0
 
@@ -134,7 +134,7 @@ def test_a_long_history_goes_in_bounded_steps_while_the_job_is_gone(
         node.ack(leased.token, leased.executions)
         node.advance(MINUTE_MS)
     node.do(delete(job))
-    assert (node.table("jobs"), node.table("names")) == ([], [])
+    assert (node.table("jobs"), node.table("sorted_names")) == ([], [])
     assert len(node.table("executions")) == 7
     steps = 0
     while left(node):

@@ -68,7 +68,7 @@ def test_a_one_off_is_removed_with_all_that_is_its_own_once_its_execution_is_pas
     node.advance(1)
     # The execution, and the session that ran it some time later.
     node.reclaim_all(**AGE)
-    for table in ("executions", "jobs", "payloads", "names", "attempts", "extras"):
+    for table in ("executions", "jobs", "payloads", "sorted_names", "attempts", "extras"):
         assert node.table(table) == [], table
     assert node.create(names=["mine"]) == [2]
 
@@ -94,7 +94,7 @@ def test_a_job_that_took_the_name_since_keeps_it(node: Node, session: int) -> No
     (second,) = node.create(due_ms=node.now_ms + YEAR_MS, names=["n"])
     node.advance(2 * DAY_MS)
     node.reclaim_all(**AGE)
-    ((_, holder),) = node.table("names")
+    ((_, holder),) = node.table("sorted_names")
     assert keys.unpack_id(holder) == second
 
 

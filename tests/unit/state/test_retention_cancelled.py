@@ -16,7 +16,7 @@ TICKS = minutely(10_000)
 
 def of_jobs(node: Node) -> set[str]:
     """The tables in which anything is left of jobs."""
-    tables = ("jobs", "names", "payloads", "extras", "skipped", "due", "starved", "deadlines", "backfills")
+    tables = ("jobs", "sorted_names", "payloads", "extras", "skipped", "due", "starved", "deadlines", "backfills")
     return {table for table in tables if node.table(table)}
 
 

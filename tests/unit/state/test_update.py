@@ -65,10 +65,10 @@ def test_a_name_moves(node: Node) -> None:
     (job, other) = node.create(2, due_ms=START_MS + 1, names=["a", "b"])
     node.do(update(node, job, name="c"))
     node.do(update(node, other, name="a"))
-    named = {key: keys.unpack_id(value) for key, value in node.table("names")}
-    assert named == {keys.job_name("default", "c"): job, keys.job_name("default", "a"): other}
+    named = {key: keys.unpack_id(value) for key, value in node.table("sorted_names")}
+    assert named == {b"default\0c": job, b"default\0a": other}
     node.do(update(node, other, name=""))
-    assert len(node.table("names")) == 1
+    assert len(node.table("sorted_names")) == 1
     node.check()
 
 

@@ -17,7 +17,7 @@ from raftsched.state.machine import Machine
 from raftsched.state.memory.alerts import Rule, RuleGroup, rules_of_job
 from raftsched.state.queries.feed import rows_after
 from raftsched.state.queries.overdue import OverdueSearch, Since
-from raftsched.store import feed_rows, keys, rows
+from raftsched.store import feed_rows, job_names, keys, rows
 
 # Work is counted in jobs passed over, of about 2 µs each. Timers, changes and the pass each get this much a step.
 STEP_WORK = 600
@@ -107,7 +107,7 @@ class JobWatch:
         for rule in list(self._book.rules.values()):
             message, view = rule.message, self._machine.view()
             if message.kind in alerts.TIMED_KINDS and message.job_name:
-                yield view.get(view.tables.names, keys.job_name(message.namespace, message.job_name)) or keys.NO_JOB
+                yield job_names.holder(view, message.namespace, message.job_name) or keys.NO_JOB
             else:
                 watches_unnamed |= message.kind in alerts.TIMED_KINDS and not message.job_id
                 yield keys.pack_id(message.job_id)

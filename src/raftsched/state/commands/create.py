@@ -22,7 +22,7 @@ from raftsched.state.rules.new_jobs import (
     intern_schedules,
     write_jobs,
 )
-from raftsched.store import keys
+from raftsched.store import job_names, keys
 
 
 def apply_create_jobs(
@@ -57,10 +57,8 @@ def apply_create_jobs(
     if command.nodes:
         workflows.write(context, command.nodes, first)
     if names:
-        name_keys = list(names)
-        context.writer.put_many(
-            context.tables.names, name_keys, [keys.pack_id(first + names[key]) for key in name_keys]
-        )
+        job_keys = keys.pack_id_range(first, count)
+        job_names.put_many(context.writer, [*names], [job_keys[number] for number in names.values()])
     if command.key:
         idempotency.remember(context, command.key_namespace, command.key, command.fingerprint, first, count)
     return JobsCreated(range(first, first + count), existed=False)

@@ -22,7 +22,7 @@ from raftsched.state.rules import (
     unfinished,
 )
 from raftsched.state.rules.ticks_had import settled_until_ms
-from raftsched.store import keys, rows
+from raftsched.store import job_names, keys, rows
 from raftsched.store.etag import etag_of
 from raftsched.v1 import event_pb2, execution_pb2, job_pb2
 
@@ -181,14 +181,14 @@ def _is_same_cron(context: ApplyContext, settings: command_pb2.CreateJobs, job_r
 def _check_name_is_free(context: ApplyContext, job_row: bytes, namespace: str) -> None:
     """A job that was through, and is to run again, may have lost its name to another that has it still."""
     name = rows.JobRow.unpack(job_row).name
-    if name and job_checks.name_holder(context, keys.job_name(namespace, name)):
+    if name and job_checks.name_holder(context, namespace, name):
         raise NameTaken(field="jobs[0].name")
 
 
 def _take_name(context: ApplyContext, job_key: bytes, job_row: bytes, namespace: str) -> None:
     name = rows.JobRow.unpack(job_row).name
     if name:
-        context.writer.put(context.tables.names, keys.job_name(namespace, name), job_key)
+        job_names.put(context.writer, namespace, name, job_key)
 
 
 def _payload(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
@@ -311,11 +311,11 @@ def _change_tail(
     new = command.settings.jobs[0]
     if command.changes_name:
         declarations.forget_job(context, job_key, job_row)
-        namespace, names = profile.message.namespace, context.tables.names
-        if old and context.writer.get(names, keys.job_name(namespace, old)) == job_key:
-            context.writer.delete(names, keys.job_name(namespace, old))
+        namespace = profile.message.namespace
+        if old:
+            job_names.free(context.writer, namespace, old, job_key)
         if new.name:
-            context.writer.put(names, keys.job_name(namespace, new.name), job_key)
+            job_names.put(context.writer, namespace, new.name, job_key)
     name = new.name if command.changes_name else old
     return rows.relabelled_job(job_row, name, new.labels.items())
 

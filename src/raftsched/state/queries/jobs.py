@@ -6,7 +6,7 @@ from functools import lru_cache
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import StoreCorrupt, UnknownName
 from raftsched.model.transitions import ExecutionState
-from raftsched.store import keys, rows, sweep_rows
+from raftsched.store import job_names, keys, rows, sweep_rows
 from raftsched.store.environment import View
 from raftsched.store.etag import etag_of
 from raftsched.store.executions import ExecutionReader
@@ -56,7 +56,7 @@ def get_job(view: View, job: int) -> JobRecord | None:
 
 def find_job_by_name(view: View, namespace: str, name: str) -> JobRecord | None:
     """The newest job that took this name, whatever became of it."""
-    job_key = view.get(view.tables.names, keys.job_name(namespace, name))
+    job_key = job_names.holder(view, namespace, name)
     return get_job(view, keys.unpack_id(job_key)) if job_key is not None else None
 
 

@@ -1,7 +1,7 @@
 """Checks of the jobs, profiles, schedules and ticks that a command carries. Nothing here writes."""
 
 import math
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from functools import lru_cache
 
 from google.protobuf.message import DecodeError
@@ -14,7 +14,7 @@ from raftsched.state.rules import calendars
 from raftsched.state.rules.job_columns import JobColumns
 from raftsched.state.rules.lifecycle import IS_TERMINAL
 from raftsched.state.rules.new_jobs import Profiles
-from raftsched.store import keys, rows
+from raftsched.store import job_names, keys, rows
 from raftsched.v1 import job_pb2
 
 # Room above the latest time for jitter, so that no due time is out of range.
@@ -24,7 +24,7 @@ _POLICIES = {
     "catch_up": tuple(job_pb2.CatchUpPolicy.values())[1:],
 }
 
-_Names = dict[bytes, int]
+_Names = dict[job_names.Name, int]
 
 
 def check_profile(number: int, data: bytes) -> command_pb2.Profile:
@@ -140,21 +140,27 @@ def check_jobs(
     _check_each(list(map(len, jobs.names)), lambda size: size <= limits.NAME_MAX_LENGTH, "is too long", "name")
     namespaces = [profile.namespace for profile in profiles]
     numbers = [number for number, name in enumerate(jobs.names) if name]
-    name_keys = [keys.job_name(namespaces[jobs.profiles[number]], jobs.names[number]) for number in numbers]
-    used = dict(context.writer.get_many(context.tables.names, name_keys))
-    names: dict[bytes, int] = {}
-    for number, key in zip(numbers, name_keys, strict=True):
-        name = jobs.names[number]
-        if key in names:
+    wanted = [(namespaces[jobs.profiles[number]], jobs.names[number]) for number in numbers]
+    names = dict(zip(wanted, numbers, strict=True))
+    if len(names) < len(wanted) or job_names.has_any(context.writer, wanted):
+        _refuse_taken(context, zip(wanted, numbers, strict=True), replaced)
+    return names
+
+
+def _refuse_taken(
+    context: ApplyContext, wanted: Iterable[tuple[job_names.Name, int]], replaced: Container[int]
+) -> None:
+    seen = set()
+    for (namespace, name), number in wanted:
+        if (namespace, name) in seen:
             raise NameTaken(f"Another job of this request has the name {name!r}.", field=f"jobs[{number}].name")
-        if key in used and (holder := name_holder(context, key)) and holder not in replaced:
+        if (holder := name_holder(context, namespace, name)) and holder not in replaced:
             raise NameTaken(
                 f"Job {holder} of this namespace has the name {name!r}.",
                 field=f"jobs[{number}].name",
                 job_id=str(holder),
             )
-        names[key] = number
-    return names
+        seen.add((namespace, name))
 
 
 def _check_each(column: Sequence[int], is_right: Callable[[int], bool], problem: str, field: str) -> None:
@@ -170,9 +176,9 @@ def _interval_end_ms(new: command_pb2.NewSchedule) -> int:
     return schedule.end_ms if schedule.every_ms and schedule.end_ms else keys.MAX_MS
 
 
-def name_holder(context: ApplyContext, name_key: bytes) -> int | None:
+def name_holder(context: ApplyContext, namespace: str, name: str) -> int | None:
     """The newest job of that name, if it is neither cancelled nor finished."""
-    holder = context.writer.get(context.tables.names, name_key)
+    holder = job_names.holder(context.writer, namespace, name)
     if holder is None:
         return None
     job = rows.JobRow.unpack(context.writer.get_all(context.tables.jobs, [holder])[0])

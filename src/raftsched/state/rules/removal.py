@@ -6,7 +6,7 @@ import lmdb
 
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import backfills, declarations, graph, traces
-from raftsched.store import keys, rows, shared_attempts, trace_rows
+from raftsched.store import job_names, keys, rows, shared_attempts, trace_rows
 from raftsched.v1 import event_pb2
 
 # Backfills that go with their job; each is some hundred rows at most, and hardly any job has had more.
@@ -88,10 +88,7 @@ def forget_cancelling(context: ApplyContext, job_key: bytes) -> None:
 
 def free_name(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     namespace = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace
-    name = keys.job_name(namespace, rows.JobRow.unpack(job_row).name)
-    # Another may have taken it since.
-    if context.writer.get(context.tables.names, name) == job_key:
-        context.writer.delete(context.tables.names, name)
+    job_names.free(context.writer, namespace, rows.job_name(job_row), job_key)
 
 
 def _delete_runs(context: ApplyContext, table: lmdb._Database, ascending: Sequence[bytes]) -> None:

@@ -10,7 +10,7 @@ from raftsched.state.memory.catalog import Schedule
 from raftsched.state.memory.tick_rules import calendar_keys
 from raftsched.state.rules import due_place
 from raftsched.state.rules.job_checks import name_holder
-from raftsched.store import keys, rows
+from raftsched.store import job_names, keys, rows
 from raftsched.store.graph_rows import Kept
 
 # A job that was to run "now" has the time of the node that took it. Nodes' clocks are closer than this.
@@ -137,7 +137,7 @@ def _may_go_on(context: ApplyContext, schedule: Schedule, job_key: bytes, job_ro
     job, settings = rows.JobRow.unpack(job_row), context.catalog.profile(job_row[rows.JOB_PROFILE]).message
     return (
         not 0 < settings.max_runs <= _extra(context, job_key, keys.EXTRA_RUNS)
-        and not (job.name and name_holder(context, keys.job_name(settings.namespace, job.name)))
+        and not (job.name and name_holder(context, settings.namespace, job.name))
         and all(context.writer.get(context.tables.calendars, key) for key in calendar_keys(schedule))
     )
 
@@ -149,7 +149,7 @@ def _reopen(context: ApplyContext, schedule: Schedule, job_key: bytes, job_row: 
         _cut_table(context, schedule)
     context.ticks.note_early(schedule, profile.early_ms)
     if name := rows.JobRow.unpack(job_row).name:
-        context.writer.put(context.tables.names, keys.job_name(profile.message.namespace, name), job_key)
+        job_names.put(context.writer, profile.message.namespace, name, job_key)
     job_row = rows.changed_job(job_row, state=rows.JOB_STARVED)
     context.writer.put(context.tables.jobs, job_key, job_row)
     context.writer.put(context.tables.starved, job_row[rows.JOB_SCHEDULE] + job_key, b"")

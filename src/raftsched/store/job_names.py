@@ -1,0 +1,67 @@
+"""The index from a name to the newest job that took it.
+
+Level 1 keys a name by its digest, in `names`. A batch of names then changes pages all over the table, and every commit
+writes them. Level 2 keys a name by its text, in `sorted_names`, so that similar names share pages. A name has a row in
+at most one of the tables, and moves when a job takes it anew.
+"""
+
+from collections.abc import Sequence
+
+from raftsched.model import levels
+from raftsched.store import keys
+from raftsched.store.environment import Reader, level_of
+from raftsched.store.writer import Writer
+
+# A namespace and a name in it.
+Name = tuple[str, str]
+
+# LMDB bounds the length of keys, so a digest stands for the text beyond these bytes.
+_TEXT_BYTES = 96
+
+
+def holder(reader: Reader, namespace: str, name: str) -> bytes | None:
+    """The key of the newest job that took the name, whatever its state."""
+    (key,) = _sorted_keys([(namespace, name)])
+    tables = reader.tables
+    return reader.get(tables.sorted_names, key) or reader.get(tables.names, keys.job_name(namespace, name))
+
+
+def has_any(writer: Writer, names: Sequence[Name]) -> bool:
+    """Whether one of the names has a holder."""
+    return bool(writer.get_many(writer.tables.sorted_names, _sorted_keys(names)) or _stored_digests(writer, names))
+
+
+def put_many(writer: Writer, names: Sequence[Name], job_keys: Sequence[bytes]) -> None:
+    """Gives distinct names to these jobs."""
+    if level_of(writer) < levels.LEVEL_2:
+        writer.put_many(writer.tables.names, [keys.job_name(*name) for name in names], job_keys)
+        return
+    if digests := _stored_digests(writer, names):
+        writer.delete_many(writer.tables.names, digests)
+    writer.put_many(writer.tables.sorted_names, _sorted_keys(names), job_keys)
+
+
+def put(writer: Writer, namespace: str, name: str, job_key: bytes) -> None:
+    if level_of(writer) < levels.LEVEL_2:
+        writer.put(writer.tables.names, keys.job_name(namespace, name), job_key)
+    else:
+        put_many(writer, [(namespace, name)], [job_key])
+
+
+def free(writer: Writer, namespace: str, name: str, job_key: bytes) -> None:
+    """Removes the job's name, unless another job has taken it since."""
+    if holder(writer, namespace, name) == job_key:
+        (key,) = _sorted_keys([(namespace, name)])
+        if not writer.delete(writer.tables.sorted_names, key):
+            writer.delete(writer.tables.names, keys.job_name(namespace, name))
+
+
+def _sorted_keys(names: Sequence[Name]) -> list[bytes]:
+    texts = map(str.encode, map("\0".join, names))
+    return [text if len(text) <= _TEXT_BYTES else text[:_TEXT_BYTES] + keys.digest_key([text]) for text in texts]
+
+
+def _stored_digests(writer: Writer, names: Sequence[Name]) -> list[bytes]:
+    if not writer.has_rows(writer.tables.names):
+        return []
+    return [key for key, _ in writer.get_many(writer.tables.names, [keys.job_name(*name) for name in names])]
