@@ -40,7 +40,7 @@ class _PackedBuilder(CommandBuilder):
         label_counts, label_prints = self._add_label_columns(jobs)
         names, payloads = [job.name for job in jobs], [job.payload for job in jobs]
         _check_texts(names, limits.NAME_MAX_LENGTH)
-        if max(map(len, payloads)) > limits.PAYLOAD_MAX_BYTES or sum(map(len, payloads)) > limits.BATCH_MAX_BYTES:
+        if max(map(len, payloads)) > limits.PAYLOAD_MAX_BYTES:
             raise _UnfitError
         profiles, schedules, asked_ms, due_ms = zip(*self._place_all(_known_copy(request).jobs[:]), strict=True)
         packed.profiles.extend(profiles)
@@ -114,6 +114,9 @@ class _PackedBuilder(CommandBuilder):
 def _known_copy(request: job_pb2.BatchCreateJobsRequest) -> job_pb2.BatchCreateJobsRequest:
     """A copy of a request that has no unknown fields. Parsing is quicker than CopyFrom."""
     serialized = request.SerializeToString()
+    if len(serialized) > limits.BATCH_MAX_BYTES:
+        # Columns hold each label's key once, so the command's size would not bound the rows.
+        raise _UnfitError
     copy = request.FromString(serialized)
     copy.DiscardUnknownFields()
     if copy.ByteSize() != len(serialized):

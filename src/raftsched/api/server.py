@@ -153,7 +153,8 @@ class ApiServer:
         health_pb2_grpc.add_HealthServicer_to_server(self._health, by_name)
         reflection.enable_server_reflection(
             [*(service.full_name for service in self.services), health.SERVICE_NAME, reflection.SERVICE_NAME],
-            by_name,
+            # Reflection picks its servicer by the server's class.
+            self._server,
         )
 
     async def start(self) -> int:

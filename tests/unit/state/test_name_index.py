@@ -22,13 +22,13 @@ def test_names_of_level_1_are_kept_taken_over_and_freed_at_level_2(tmp_path: Pat
     with closing(node.machine):
         first, other = node.create(2, names=["a", "b"])
         assert node.table("sorted_names") == []
-        node.apply(command_pb2.SetLevel(level=2))
+        node.batch(command_pb2.SetLevel(level=2, release="0.2.0"))
         assert isinstance(node.want(Rejected, create_command(2, names=["c", "a"])).error, NameTaken)
-        node.apply(command_pb2.CancelJob(job=first))
+        node.batch(command_pb2.CancelJob(job=first))
         (second,) = node.create(names=["a"])
         assert (holder(node, "a"), holder(node, "b")) == (second, other)
         assert len(node.table("names")) == len(node.table("sorted_names")) == 1
-        node.apply(command_pb2.DeleteJob(job=second), command_pb2.DeleteJob(job=other))
+        node.batch(command_pb2.DeleteJob(job=second), command_pb2.DeleteJob(job=other))
         assert node.table("names") == node.table("sorted_names") == []
 
 
