@@ -25,6 +25,7 @@ from raftsched.dispatch.worker_stream import WorkerSettings
 from raftsched.internal.v1 import command_pb2
 from raftsched.node.config import NodeConfig, TlsFiles
 from raftsched.node.core import Core
+from raftsched.node.open_files import raise_open_files_limit
 from raftsched.node.status_warnings import warnings_of
 from raftsched.raft.peer_connection import PeerTls
 from raftsched.raft.tcp_peers import TcpPeers
@@ -82,7 +83,7 @@ class Node:
             grant_timeout_ms=config.grant_timeout_ms,
             started_after_ms=config.started_after_ms,
         )
-        self._workers = WorkerService(self._core, self._hub, settings)
+        self._workers = WorkerService(self._core, self._hub, settings, raise_open_files_limit())
         await self._core.start()
         server = ApiServer(
             self._core,

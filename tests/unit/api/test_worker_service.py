@@ -22,10 +22,10 @@ HANG_S = 20
 
 
 @asynccontextmanager
-async def worker_stub() -> AsyncIterator[Any]:
+async def worker_stub(open_files: int = 1_024) -> AsyncIterator[Any]:
     """Connected to a new service."""
     server = grpc.aio.server(interceptors=[CallInterceptor()])
-    service = WorkerService(LoopOnlyCore(), WorkerHub(), SETTINGS)
+    service = WorkerService(LoopOnlyCore(), WorkerHub(), SETTINGS, open_files)
     worker_pb2_grpc.add_WorkerServiceServicer_to_server(service, server)
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()
@@ -62,3 +62,19 @@ async def test_a_worker_that_is_refused_while_it_is_welcomed_hears_so() -> None:
             await call.write(WorkerMessage())
             with pytest.raises(grpc.aio.AioRpcError, match="the message is empty"):
                 await asyncio.wait_for(read_to_end(call), HANG_S)
+
+
+async def test_a_worker_beyond_the_limit_is_refused_until_another_leaves() -> None:
+    async with worker_stub(open_files=4) as stub, asyncio.timeout(HANG_S):
+        calls = [stub.Connect() for _ in range(3)]
+        for call in calls:
+            await call.write(hello())
+            assert (await call.read()).HasField("welcome")
+        with pytest.raises(grpc.aio.AioRpcError, match="at most 3 workers; raise its hard limit") as refused:
+            await stub.Connect().read()
+        assert from_rpc(refused.value).reason == "OVERLOADED"
+        await calls[0].done_writing()
+        await read_to_end(calls[0])
+        late = stub.Connect()
+        await late.write(hello())
+        assert (await late.read()).HasField("welcome")
