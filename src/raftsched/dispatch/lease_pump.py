@@ -1,5 +1,6 @@
 """Turns the credits of this node's worker streams into Lease commands. Runs on the core thread."""
 
+from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
@@ -28,7 +29,7 @@ REFILL_WAIT_MAX_S = 0.4
 OTHERS_FIRST_S = 0.02
 # Unless there is enough for everybody.
 ENOUGH_FOR_ALL = 1_000
-# Streams that may ask for something of a queue in one step; the others' turn comes with the next.
+# Streams that may ask for something of a queue, or are reviewed, in one step. The others follow in the next.
 STREAMS_AT_ONCE = 200
 # How often the handlers of all streams are compared with the state, which other nodes' commands change too.
 REVIEW_EVERY_S = 1.0
@@ -95,6 +96,9 @@ class LeasePump:
         self._streams: dict[int, _Stream] = {}
         # By queue and handlers. The last crew served comes last, so that crews under one limit take turns.
         self._crews: dict[str, dict[HandlerSet, _Crew]] = {}
+        # The queues that may have both something ready and a stream with room. Steps and entries look at no others.
+        self._awake: dict[str, None] = {}
+        self._unreviewed: deque[int] = deque()
         # Executions this node's workers can hold: its weight when shards are shared out.
         self.capacity = 0
         self._reviewed_s = clock.monotonic()
@@ -153,10 +157,9 @@ class LeasePump:
     def applied(self, *, own: bool) -> None:
         """An entry has been applied. `own`: what it made ready may be the doing of this node's commands."""
         now_s = self._clock.monotonic()
-        ready = self._machine.ready_by_queue
-        for queue, crews in self._crews.items():
-            for crew in crews.values():
-                leasable = self._machine.leasable(queue, crew.handlers) if ready.get(queue) else 0
+        for queue in self._awake_queues():
+            for crew in self._crews[queue].values():
+                leasable = self._machine.leasable(queue, crew.handlers)
                 if not leasable:
                     crew.ask_from_s = None
                 elif crew.ask_from_s is None:
@@ -167,9 +170,8 @@ class LeasePump:
         """Proposes Leases for what is ready and not asked for yet. Returns as FirePump.step."""
         self._review()
         ready = self._machine.ready_by_queue
-        waits_s: list[float] = []
-        # Each worker may have a queue of its own: most of them are passed over.
-        for queue in [queue for queue in self._crews if ready.get(queue)]:
+        waits_s = [0.0] if self._unreviewed else []
+        for queue in self._awake_queues():
             crews = list(self._crews[queue].values())
             # Crews may have handlers in common: one execution is not asked for by all of them.
             unclaimed = ready[queue] - sum(map(self._claimed, crews))
@@ -180,12 +182,30 @@ class LeasePump:
                     unclaimed -= self._claimed(crew)
         return min(waits_s, default=None)
 
+    def _awake_queues(self) -> list[str]:
+        """Wakes the queues that have filled, and drops those with nothing to ask for. `_note_room` wakes queues too."""
+        for queue in self._machine.take_filled_queues():
+            for crew in self._crews.get(queue, {}).values():
+                crew.ask_from_s = None
+                self._awake[queue] = None
+        ready = self._machine.ready_by_queue
+        self._awake = {
+            queue: None
+            for queue in self._awake
+            if ready.get(queue) and any(crew.with_room for crew in self._crews.get(queue, {}).values())
+        }
+        return list(self._awake)
+
     def _review(self) -> None:
         now_s = self._clock.monotonic()
-        if now_s - self._reviewed_s >= REVIEW_EVERY_S or self._reviewed_level != self._machine.level:
+        is_due = now_s - self._reviewed_s >= REVIEW_EVERY_S and not self._unreviewed
+        if is_due or self._reviewed_level != self._machine.level:
             self._reviewed_s, self._reviewed_level = now_s, self._machine.level
-            for stream_id, stream in self._streams.items():
-                self._place(stream_id, stream)
+            self._unreviewed = deque(self._streams)
+        for _ in range(min(len(self._unreviewed), STREAMS_AT_ONCE)):
+            stream_id = self._unreviewed.popleft()
+            if stream_id in self._streams:
+                self._place(stream_id, self._streams[stream_id])
 
     def _place(self, stream_id: int, stream: _Stream) -> None:
         """Puts an open stream into the crews of its session's handlers, once the state has those of its Hello."""
@@ -286,6 +306,7 @@ class LeasePump:
         for crew in stream.crews:
             if has_room:
                 crew.with_room[stream_id] = stream
+                self._awake[crew.queue] = None
             else:
                 crew.with_room.pop(stream_id, None)
 

@@ -1,6 +1,6 @@
 """What the pumps and worker streams need of their node; node/core.py provides it."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Protocol
 
 from raftsched.internal.v1 import command_pb2
@@ -31,6 +31,9 @@ class MachineViews(Protocol):
     @property
     def has_full_lane(self) -> bool:
         """Whether very many are ready in some lane."""
+
+    def take_filled_queues(self) -> Collection[str]:
+        """The queues that have gone from empty to ready since the last call."""
 
     def crews_of(self, queue: str) -> Sequence[HandlerSet]: ...
 

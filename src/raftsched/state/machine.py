@@ -399,6 +399,9 @@ class Machine:
         """The queues that some open session serves."""
         return self._context.crews.queues
 
+    def take_filled_queues(self) -> Collection[str]:
+        return self.queues.take_filled()
+
     def crews_of(self, queue: str) -> Sequence[HandlerSet]:
         """The different sets of handlers with which open sessions serve a queue. Any thread."""
         return self._context.crews.serving(queue)

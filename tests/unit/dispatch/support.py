@@ -49,6 +49,13 @@ class Views:
     leasable_by_queue: dict[str, int] | None = None
     refill_by_queue: dict[str, int] = field(default_factory=dict)
 
+    _ready_before: frozenset[str] = frozenset()
+
+    def take_filled_queues(self) -> list[str]:
+        ready = [queue for queue, count in self.ready_by_queue.items() if count]
+        before, self._ready_before = self._ready_before, frozenset(ready)
+        return [queue for queue in ready if queue not in before]
+
     def crews_of(self, _queue: str) -> Sequence[HandlerSet]:
         return (ANY_HANDLER,)
 

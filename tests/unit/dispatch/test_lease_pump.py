@@ -362,3 +362,31 @@ def test_what_a_queue_is_asked_for_is_forgotten_with_the_stream_that_asked() -> 
     setup.submitted.answer(Rejected(OutcomeUnknown()))
     assert setup.pump.step() is None
     assert setup.limits() == [1, 1]
+
+
+@pytest.mark.parametrize(("ready", "credit"), [(0, 1), (1, 0)])
+def test_a_queue_without_work_or_room_costs_nothing_until_it_has_both(ready: int, credit: int) -> None:
+    setup = Setup(ready=0)
+    setup.views.ready_by_queue["mail"] = ready
+    setup.pump.open(2, 7, [Looked("mail")], setup.granted.append)
+    setup.pump.credit(2, credit)
+    setup.pump.step()
+    Looked.count = 0
+    setup.pump.applied(own=True)
+    setup.pump.step()
+    assert (Looked.count, setup.limits()) == (0, [])
+    setup.views.ready_by_queue["mail"] = 1
+    if not credit:
+        setup.pump.credit(2, 1)
+    setup.pump.step()
+    assert setup.limits() == [1]
+
+
+def test_very_many_streams_are_reviewed_over_several_steps() -> None:
+    setup = Setup(ready=0)
+    for number in range(2 * STREAMS_AT_ONCE):
+        setup.pump.open(2 + number, 7, ["default"], setup.granted.append)
+    setup.clock.now_s += 60
+    assert setup.pump.step() == 0.0
+    setup.pump.close(2 * STREAMS_AT_ONCE)
+    assert [setup.pump.step(), setup.pump.step()] == [0.0, None]

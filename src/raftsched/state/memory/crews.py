@@ -20,6 +20,8 @@ class Crews:
         self._rows = {keys.unpack_id(key): HandlersRow.unpack(value) for key, value in writer.cursor(self._table)}
         # Sessions by queue and handlers; nothing is empty.
         self._members: dict[str, dict[HandlerSet, set[int]]] = {}
+        # Answers of `newest` since a session last joined or left.
+        self._newest: dict[tuple[str, HandlerSet], int] = {}
         for session in sessions:
             self.join(session)
 
@@ -34,6 +36,12 @@ class Crews:
 
     def members(self, queue: str, handlers: HandlerSet) -> Collection[int]:
         return self._members.get(queue, {}).get(handlers, ())
+
+    def newest(self, queue: str, handlers: HandlerSet) -> int:
+        """The session of a crew that was opened last. Core thread only."""
+        if (queue, handlers) not in self._newest:
+            self._newest[queue, handlers] = max(self.members(queue, handlers))
+        return self._newest[queue, handlers]
 
     def count(self, queue: str) -> int:
         """The number of sessions that serve a queue."""
@@ -55,11 +63,13 @@ class Crews:
 
     def join(self, session: int) -> None:
         """Adds a session that has been opened."""
+        self._newest.clear()
         for queue in self._sessions[session].queues:
             self._members.setdefault(queue, {}).setdefault(self.handlers_of(session), set()).add(session)
 
     def leave(self, session: int) -> None:
         """Removes a session that is about to end, and its row."""
+        self._newest.clear()
         handlers = self.handlers_of(session)
         for queue in set(self._sessions[session].queues):
             crews = self._members[queue]

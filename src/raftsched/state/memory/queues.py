@@ -1,6 +1,6 @@
 """The pauses and statistics of all queues. Commands keep them current, so a read touches neither store nor core."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple, Protocol
 
 from raftsched.model import levels
@@ -52,6 +52,7 @@ class Queues:
         self.total_ready = 0
         self.total_rates = Rates()
         self._ages: dict[str, ReadyAges] = {}
+        self._filled: dict[str, None] = {}
         self._rates: dict[str, Rates] = {}
         # The interned numbers of queues that may have leases.
         self._numbers: dict[str, int] = {}
@@ -95,6 +96,11 @@ class Queues:
 
     # --- changing ---
 
+    def take_filled(self) -> Collection[str]:
+        """The queues that have gone from empty to ready since the last call. The lease pump is the only caller."""
+        filled, self._filled = self._filled, {}
+        return filled
+
     def pause(self, name: str, row: QueuePauseRow) -> None:
         self.pauses[name] = row
         self._writer.put(self._writer.tables.queue_pauses, name.encode(), row.pack())
@@ -117,6 +123,7 @@ class Queues:
         if ages is None:
             ages = self._ages[name] = ReadyAges()
             self._numbers[name] = queue
+            self._filled[name] = None
         ages.add(ready_ms, count)
         self.ready_since_ms[name] = ages.oldest_ms
         self.total_ready += count
@@ -130,6 +137,7 @@ class Queues:
             self.ready_since_ms[name] = ages.oldest_ms
         else:
             del self._ages[name], self.ready_since_ms[name]
+            self._filled.pop(name, None)
 
     def count(self, flow: Flow, queue: int, count: int) -> None:
         name = self._catalog.queue_name(queue)

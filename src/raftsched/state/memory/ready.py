@@ -30,7 +30,7 @@ CACHED_TURNS = 100_000
 
 
 class ReadyLanes:
-    """`by_queue` counts what is ready; other threads may read it.
+    """`by_queue` counts what is ready; other threads copy it before they walk through it.
 
     With a `suspicion` it is the queue of such suspects. They have had their turn, so no turns are kept for them.
     """
@@ -264,17 +264,10 @@ class ReadyLanes:
         """So many executions more, or fewer, are ready in these lanes. Returns the sums by queue."""
         self._crew_lanes.change(zip(lanes, changes, strict=True))
         by_queue = sums([lane[: keys.QUEUE_BYTES] for lane in lanes], changes)
-        names = {self._catalog.queue_name(keys.lane_queue(queue)): queue for queue in by_queue}
-        new: dict[str, int] = {}
-        for name, queue in names.items():
-            if name in self.by_queue:
-                self.by_queue[name] += by_queue[queue]
-            else:
-                new[name] = by_queue[queue]
+        for queue, change in by_queue.items():
+            name = self._catalog.queue_name(keys.lane_queue(queue))
+            self.by_queue[name] = self.by_queue.get(name, 0) + change
             self._queues[name] = queue
-        if new:
-            # A new dict, since other threads may be walking through this one; once, for there may be very many queues.
-            self.by_queue = {**self.by_queue, **new}
         return by_queue
 
 

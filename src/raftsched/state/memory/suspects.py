@@ -132,7 +132,7 @@ class Suspects:
         handlers, queues = self._crews.handlers_of(session), self._sessions[session].queues
         for queue in queues:
             from_ms = alone.leasable_from_ms(queue, handlers)
-            if from_ms is not None and from_ms <= now_ms and session == max(self._crews.members(queue, handlers)):
+            if from_ms is not None and from_ms <= now_ms and session == self._crews.newest(queue, handlers):
                 oldest_ms = self._oldest_lease_ms(session)
                 has_stand_in = all(len(self._crews.members(served, handlers)) > 1 for served in queues)
                 return has_stand_in or oldest_ms is None or now_ms - oldest_ms < LONG_RUN_MS
