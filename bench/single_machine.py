@@ -41,6 +41,10 @@ class Bench:
         assert not isinstance(result, Rejected), result
         return result
 
+    def repeat(self, command: command_pb2.Command, times: int) -> None:
+        """Applies one entry with so many copies of a command."""
+        self._apply([command.SerializeToString()] * times)
+
     def pass_by(self) -> None:
         """An entry without commands: graphs go on."""
         self._apply([])

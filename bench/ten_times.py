@@ -1,0 +1,100 @@
+"""Compares each case at its usual size and at ten times that: `python -m bench.ten_times [--case NAME]`.
+
+The exit code is 1 if the CPU time per unit or the memory grows too fast.
+"""
+
+import argparse
+import json
+import multiprocessing
+import os
+import sys
+import tempfile
+from collections.abc import Iterator
+from concurrent.futures import ProcessPoolExecutor
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+from bench import ten_times_node, ten_times_state
+from bench.machine import describe_machine
+from bench.measure import read_process
+from bench.memory import PeakWatch
+from raftsched.model.limits import HOUR_MS
+from raftsched.node.open_files import raise_open_files_limit
+from tests.cluster.harness import Cluster
+
+USUAL_SIZES = {"due_jobs": 2_000_000, "workers": 1_000, "queues": 10_000, "history": 100_000, "payloads": 10_000}
+ON_A_NODE = {"workers": ten_times_node.workers, "queues": ten_times_node.queues}
+ON_A_MACHINE = {
+    "due_jobs": ten_times_state.due_jobs,
+    "history": ten_times_state.history,
+    "payloads": ten_times_state.payloads,
+}
+FACTOR = 10
+# Linear work gives 1 and quadratic work 10. Deeper trees, colder caches and noise need some room.
+MOST_GROWTH_PER_UNIT = 2.0
+
+
+def run(case: str, size: int, data: Path | None) -> dict[str, Any]:
+    """Runs a case once, and removes its data."""
+    with tempfile.TemporaryDirectory(prefix="raftsched-ten-times-", dir=data) as folder:
+        if case in ON_A_MACHINE:
+            return measure(ON_A_MACHINE[case](Path(folder), size), size, os.getpid())
+        # Sessions outlast the run, so that heartbeats can be measured by themselves.
+        with closing(Cluster(Path(folder), nodes=1, session_ttl_ms=HOUR_MS)) as cluster:
+            cluster.start()
+            return measure(ON_A_NODE[case](cluster.addresses[1], size), size, cluster.nodes[1].pid)
+
+
+def measure(stages: Iterator[str], size: int, pid: int) -> dict[str, Any]:
+    cpu_us = {}
+    with PeakWatch(lambda: {"own": pid}).watching() as memory:
+        before_s = read_process(pid).cpu_s
+        for stage in stages:
+            after_s = read_process(pid).cpu_s
+            units = ten_times_node.LONE_JOBS if stage == ten_times_node.LONE_STAGE else size
+            cpu_us[stage] = round((after_s - before_s) * 1e6 / units, 1)
+            before_s = after_s
+    return {"size": size, "cpu_us_per_unit": cpu_us, "own_mib": memory.peaks_mib()["own"]}
+
+
+def compare(usual: dict[str, Any], large: dict[str, Any]) -> dict[str, Any]:
+    """Stages that were too short for the system's clock have no growth."""
+    growth = {
+        stage: round(large["cpu_us_per_unit"][stage] / cpu_us, 2)
+        for stage, cpu_us in usual["cpu_us_per_unit"].items()
+        if cpu_us
+    }
+    is_linear = max(growth.values(), default=0) <= MOST_GROWTH_PER_UNIT
+    within_bound = is_linear and large["own_mib"] <= FACTOR * usual["own_mib"]
+    return {"usual": usual, "ten_times": large, "growth_per_unit": growth, "within_bound": within_bound}
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--case", choices=USUAL_SIZES, action="append", help="may be repeated (all)")
+    parser.add_argument("--scale", type=float, default=1.0, help="multiplies all sizes (1)")
+    parser.add_argument("--data", type=Path, help="where up to 27 GB are kept meanwhile (a temporary folder)")
+    parser.add_argument("--out", type=Path, help="where the JSON goes too (nowhere)")
+    arguments = parser.parse_args()
+    raise_open_files_limit()
+    passed = True
+    # Each run gets a new process, so that its memory is its own.
+    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn"), max_tasks_per_child=1) as pool:
+        for case in arguments.case or USUAL_SIZES:
+            result = {"benchmark": "ten_times", "case": case, **describe_machine(arguments.data)}
+            size = max(1, round(USUAL_SIZES[case] * arguments.scale))
+            result |= compare(
+                *[pool.submit(run, case, each, arguments.data).result() for each in (size, FACTOR * size)]
+            )
+            passed &= result["within_bound"]
+            text = json.dumps(result, indent=2)
+            print(text, flush=True)
+            if arguments.out is not None:
+                arguments.out.mkdir(parents=True, exist_ok=True)
+                (arguments.out / f"ten_times_{case}.json").write_text(text + "\n")
+    return 0 if passed else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
