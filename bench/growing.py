@@ -1,0 +1,102 @@
+"""Simulates namespaces on several clusters, and prints the tables of docs/growing.md: `python -m bench.growing`.
+
+A cluster is modelled as a queue that is served at a fixed rate. No node runs.
+"""
+
+import heapq
+import random
+from collections.abc import Callable, Iterable, Sequence
+from math import ceil
+from statistics import median
+
+JOBS = 10_000_000_000
+EXECUTIONS_PER_S = 1_000_000
+NAMESPACES = 10_000
+CLUSTER_PER_S = 33_000
+CLUSTER_JOBS = 100_000_000
+CLUSTERS = 128
+# Larger namespaces are split into parts of at most this share of everything.
+LARGEST_SHARE = 0.002
+MIDNIGHT_SHARE = 0.1
+SEEDS = range(5)
+
+# The shares of all jobs, and of all executions, that a namespace or a cluster has.
+Load = tuple[float, float]
+Placement = Callable[[Sequence[Load], random.Random], list[Load]]
+
+
+def namespaces(rng: random.Random) -> list[Load]:
+    """Sizes follow Zipf's law, and some namespaces run their jobs far more often than others."""
+    sizes = [1 / rank for rank in range(1, NAMESPACES + 1)]
+    rates = [size * 10 ** rng.uniform(-0.5, 0.5) for size in sizes]
+    all_sizes, all_rates = sum(sizes), sum(rates)
+    return [(size / all_sizes, rate / all_rates) for size, rate in zip(sizes, rates, strict=True)]
+
+
+def split(loads: Iterable[Load]) -> list[Load]:
+    parts: list[Load] = []
+    for jobs, rate in loads:
+        count = ceil(max(jobs, rate) / LARGEST_SHARE)
+        parts += [(jobs / count, rate / count)] * count
+    return parts
+
+
+def by_hash(loads: Sequence[Load], rng: random.Random) -> list[Load]:
+    """A good hash of the name is a random choice."""
+    clusters = [(0.0, 0.0)] * CLUSTERS
+    for jobs, rate in loads:
+        chosen = rng.randrange(CLUSTERS)
+        clusters[chosen] = (clusters[chosen][0] + jobs, clusters[chosen][1] + rate)
+    return clusters
+
+
+def by_directory(loads: Sequence[Load], rng: random.Random) -> list[Load]:
+    """Namespaces arrive in random order, and each goes to the cluster with the fewest jobs."""
+    clusters = [(0.0, 0.0)] * CLUSTERS
+    for jobs, rate in rng.sample(loads, len(loads)):
+        heapq.heapreplace(clusters, (clusters[0][0] + jobs, clusters[0][1] + rate))
+    return clusters
+
+
+def fleets(place: Placement, *, splits: bool) -> list[list[Load]]:
+    """The clusters of each seed."""
+    return [place(split(namespaces(rng)) if splits else namespaces(rng), rng) for rng in map(random.Random, SEEDS)]
+
+
+def longest_wait_s(cluster: Load, jitter_s: int) -> float:
+    """The burst arrives evenly, on top of the usual work, so the backlog is largest at the end of the jitter."""
+    jobs, rate = cluster
+    backlog = jobs * JOBS * MIDNIGHT_SHARE - (CLUSTER_PER_S - rate * EXECUTIONS_PER_S) * jitter_s
+    return max(0.0, backlog / CLUSTER_PER_S)
+
+
+def is_overloaded(cluster: Load) -> bool:
+    return cluster[0] * JOBS > CLUSTER_JOBS or cluster[1] * EXECUTIONS_PER_S > CLUSTER_PER_S
+
+
+def placement_table() -> str:
+    lines = ["| Placement | Large namespaces | Most jobs | Most executions/s | Overloaded clusters |", "|---" * 5 + "|"]
+    for splits in (False, True):
+        for name, place in (("hash", by_hash), ("directory", by_directory)):
+            runs = fleets(place, splits=splits)
+            millions = median(max(jobs for jobs, _ in fleet) for fleet in runs) * JOBS / 1e6
+            per_s = round(median(max(rate for _, rate in fleet) for fleet in runs) * EXECUTIONS_PER_S, -2)
+            overloaded = median(sum(map(is_overloaded, fleet)) for fleet in runs)
+            form = "split" if splits else "whole"
+            lines.append(f"| {name} | {form} | {millions:,.0f} million | {per_s:,.0f} | {overloaded} |")
+    return "\n".join(lines)
+
+
+def midnight_table() -> str:
+    lines = ["| Jitter | Longest wait, hash | Longest wait, directory |", "|---" * 3 + "|"]
+    placed = [fleets(place, splits=True) for place in (by_hash, by_directory)]
+    for minutes in (0, 1, 5, 10):
+        hashed_s, listed_s = (
+            median(max(longest_wait_s(cluster, 60 * minutes) for cluster in fleet) for fleet in runs) for runs in placed
+        )
+        lines.append(f"| {minutes} min | {hashed_s:.0f} s | {listed_s:.0f} s |")
+    return "\n".join(lines)
+
+
+if __name__ == "__main__":
+    print(placement_table(), midnight_table(), sep="\n\n")
