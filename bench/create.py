@@ -19,6 +19,7 @@ from typing import Any
 
 import grpc
 
+from bench import hot_bucket
 from bench.hot_jobs import create_jobs
 from bench.latency import create_latencies_ms, job_due_at
 from bench.machine import describe_machine
@@ -76,9 +77,7 @@ async def many_connections(addresses: Sequence[str], connections: int, seconds: 
 
 def batch_create(cluster: Cluster, jobs: int, creators: int) -> dict[str, Any]:
     """Plain one-offs, far from due, in batches over all nodes."""
-    plain = argparse.Namespace(
-        jobs=jobs, creators=creators, payload_bytes=0, tenants=0, recurring=False, async_handler_ms=0
-    )
+    plain = hot_bucket.parse([f"--jobs={jobs}", f"--creators={creators}"])
     before = take_snapshot(cluster)
     _, seconds = create_jobs(cluster, plain, now_ms() + LATER_MS)
     used = used_between(before, take_snapshot(cluster))

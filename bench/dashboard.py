@@ -11,10 +11,12 @@ import random
 import sys
 import tempfile
 import time
+from collections import Counter
 from contextlib import closing
 from pathlib import Path
 from statistics import median
 from typing import Any
+from urllib.parse import urlsplit
 
 from playwright.sync_api import Browser, Page
 
@@ -43,6 +45,8 @@ window.shown = new Promise((resolve) => new MutationObserver((_, observer) => {
     setTimeout(() => resolve(performance.now()));
 }).observe(document, {childList: true, subtree: true}));
 """
+# Shortens the page's pauses, so that the refreshes of an hour take minutes.
+HURRY = "() => { const wait = setTimeout; window.setTimeout = (call, ms) => wait(call, Math.min(ms, 150)); }"
 SCROLL = """async () => {
     const times = [];
     while (times.length <= 300) {
@@ -77,9 +81,13 @@ def take_long_tasks(page: Page) -> dict[str, int]:
     return {"count": len(lengths_ms), "longest_ms": round(max(lengths_ms, default=0))}
 
 
-def watch_overview(browser: Browser, shop: Shop, minutes: float) -> dict[str, Any]:
+def watch_overview(browser: Browser, shop: Shop, minutes: float, *, hurry: bool) -> dict[str, Any]:
     with closing(visit(browser, shop.url, ".figures")) as page:
         tools = page.context.new_cdp_session(page)
+        requests: Counter[str] = Counter()
+        page.on("request", lambda request: requests.update([urlsplit(request.url).path]))
+        if hurry:
+            page.evaluate(HURRY)
         while_loading = take_long_tasks(page)
         began, seconds, heap_kib, dom_nodes = time.monotonic(), [], [], []
         for _ in range(SAMPLES):
@@ -91,6 +99,7 @@ def watch_overview(browser: Browser, shop: Shop, minutes: float) -> dict[str, An
         late = slice(SAMPLES // 2, None)
         return {
             "executions_per_s": round(shop.get("load")["rates"]["succeeded_per_s"]),
+            "refreshes": requests["/api/load"],
             "long_tasks_while_loading": while_loading,
             "long_tasks": take_long_tasks(page),
             "heap_kib": heap_kib,
@@ -130,7 +139,7 @@ def run(arguments: argparse.Namespace, folder: Path) -> dict[str, Any]:
         for request in cron_batches(arguments.rate, PERIOD_S):
             cluster.api.call(lambda node, request=request: node.jobs.BatchCreateJobs(request, timeout=60.0))
         return {
-            "overview": watch_overview(browser, shop, arguments.minutes),
+            "overview": watch_overview(browser, shop, arguments.minutes, hurry=arguments.hurry),
             "first_view_ms": {
                 "overview": first_view_ms(browser, shop.url, ".figures"),
                 "jobs": first_view_ms(browser, f"{shop.url}/#/jobs", "tbody tr"),
@@ -144,6 +153,7 @@ def main() -> None:
     parser.add_argument("--jobs", type=int, default=1_000_000)
     parser.add_argument("--rate", type=int, default=10_000, help="executions a second (10,000)")
     parser.add_argument("--minutes", type=float, default=60, help="the time for which the overview stays open (60)")
+    parser.add_argument("--hurry", action="store_true", help="the overview refreshes several times a second")
     parser.add_argument("--graph-nodes", type=int, default=500)
     parser.add_argument("--data", type=Path, help="where nodes keep their data meanwhile (a temporary folder)")
     parser.add_argument("--out", type=Path, default=RESULTS, help="where the JSON goes (bench/results)")

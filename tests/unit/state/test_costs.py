@@ -16,7 +16,6 @@ import pytest
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.memory.lanes import _Tree
 from raftsched.state.memory.limits import Limits
-from raftsched.state.memory.ready import ReadyLanes
 from raftsched.state.results import Fired
 from raftsched.store import keys
 from raftsched.v1 import limit_pb2
@@ -167,19 +166,12 @@ def test_an_ack_of_many_is_bytes_and_not_messages() -> None:
     assert size < (3 * keys.ID_BYTES + 1) * BATCH
 
 
-def test_what_becomes_ready_in_many_new_queues_copies_their_counts_once(
-    node: Node, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    copies = []
-
-    def replace(ready: ReadyLanes, counts: dict[str, int]) -> None:
-        copies.append(counts)
-        vars(ready)["by_queue"] = counts
-
-    monkeypatch.setattr(ReadyLanes, "by_queue", property(lambda ready: vars(ready)["by_queue"], replace), raising=False)
+def test_new_queues_do_not_copy_the_counts_of_all_others(node: Node) -> None:
+    counts = node.machine.ready_by_queue
     node.batch(*[create_command(queue=f"q{number}") for number in range(50)])
     assert node.fire() == Fired(50, more=False)
-    assert copies == [{f"q{number}": 1 for number in range(50)}]
+    assert node.machine.ready_by_queue is counts
+    assert counts == {f"q{number}": 1 for number in range(50)}
 
 
 @pytest.mark.parametrize(

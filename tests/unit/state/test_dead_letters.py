@@ -106,11 +106,12 @@ def test_dead_letters_of_a_namespace_are_in_order_of_their_death(node: Node) -> 
         node.create(namespace=namespace)
     node.fire()
     leased = node.lease(session)
-    for execution in (2, 3, 1):
-        node.fail(leased.token, [execution], permanent=True)
+    execution_of = dict(zip(leased.jobs, leased.executions, strict=True))
+    for job in (2, 3, 1):
+        node.fail(leased.token, [execution_of[job]], permanent=True)
         node.advance(10)
     found = [keys.unpack_dead_letter(key) for key, _ in node.table("dead_letters")]
-    assert [(namespace, execution) for namespace, _, execution in found] == [(1, 2), (1, 1), (2, 3)]
+    assert [(namespace, node.execution(one).job) for namespace, _, one in found] == [(1, 3), (1, 1), (2, 2)]
 
 
 @pytest.mark.parametrize("column", [b"", b"1234567", bytes(8 * 1_001)])
