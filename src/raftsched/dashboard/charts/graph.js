@@ -14,6 +14,8 @@ const COLUMN = WIDTH + 48;
 const ROW = HEIGHT + 14;
 const MARGIN = 16;
 const NAME_LENGTH = 18;
+// A larger graph is unreadable when it is shrunk, so it becomes a map: nodes without names, stretched to the frame.
+const READABLE = { width: 12 * COLUMN, height: 16 * ROW };
 
 let layout = layOut([], "");
 /** @type {string | undefined} */
@@ -29,6 +31,7 @@ export function graph(nodes, { selected, select, whole }) {
   const { places, width, height, edges, boxes } = layout;
   const statuses = new Map(nodes.map(({ name, status }) => [name, status]));
   const chosen = places.find(({ name }) => name === selected);
+  const isMap = whole && (width > READABLE.width || height > READABLE.height);
   if (revealed !== `${selected} ${whole}`) queueMicrotask(reveal);
   revealed = `${selected} ${whole}`;
 
@@ -45,10 +48,18 @@ export function graph(nodes, { selected, select, whole }) {
   }
   return h(
     "div.graph",
-    { class: whole && "whole", mounted: reveal },
+    { class: isMap ? "map" : whole && "whole", mounted: reveal },
     h(
       "svg",
-      { width, height, viewBox: `0 0 ${width} ${height}`, role: "listbox", "aria-label": "Nodes", onkeydown: rove },
+      {
+        width,
+        height,
+        viewBox: `0 0 ${width} ${height}`,
+        preserveAspectRatio: isMap && "none",
+        role: "listbox",
+        "aria-label": "Nodes",
+        onkeydown: rove,
+      },
       edges,
       chosen && h("path.edge.near", { d: edgesTo(chosen) + chosen.after.map((next) => edge(chosen, next)).join("") }),
       places.map(cachedBox),

@@ -10,6 +10,7 @@ import { h } from "../lib/dom.js";
 import { count, plural, words } from "../lib/format.js";
 import { hrefWith, refine, route } from "../lib/route.js";
 import { moment } from "../lib/time.js";
+import { nodeFinder } from "../panels/node-finder.js";
 import { runLength } from "../panels/run-table.js";
 import { action } from "../ui/action.js";
 import { ask } from "../ui/dialog.js";
@@ -18,6 +19,8 @@ import { loaded, loadedPage } from "../ui/loaded.js";
 import { errorLine, jobLink, runLink, scheduleName, workflowName } from "../ui/names.js";
 import { badge, look, skipReason } from "../ui/status.js";
 import { ago, at } from "../ui/times.js";
+
+const FEW_NODES = 12;
 
 /** @param {Api.WorkflowRun} run */
 export const nodeCounts = ({ counts }) =>
@@ -62,7 +65,7 @@ export function workflowPage(workflow_id) {
       ),
       card(
         "Graph",
-        [run && at(run.scheduled_for), finder(nodes), zoom],
+        [run && at(run.scheduled_for), nodes.length > FEW_NODES && nodeFinder(nodes.map(({ name }) => name)), zoom],
         graph(nodes, { selected: selected?.name, select, whole }),
       ),
       selected && nodeCard(selected),
@@ -72,17 +75,6 @@ export function workflowPage(workflow_id) {
 
 /** @param {string} node */
 const select = (node) => refine({ node });
-
-/** @param {Api.NodeRun[]} nodes */
-function finder(nodes) {
-  /** @param {{target: HTMLInputElement}} event */
-  const oninput = ({ target }) =>
-    select(nodes.find(({ name }) => name.toLowerCase().includes(target.value.toLowerCase()))?.name ?? "");
-  return (
-    nodes.length > 12 &&
-    h("input", { type: "search", "aria-label": "Find a node", placeholder: "Find a node", oninput })
-  );
-}
 
 /** @param {Api.WorkflowRun} run @param {Api.WorkflowRun | null} shown */
 function cell(run, shown) {
@@ -108,9 +100,14 @@ function nodeCard({ name, job_id, handler, depends_on, rule, status, execution, 
       Run: execution && runLink(execution.execution_id),
       Worker: execution?.worker,
       Duration: execution && runLength(execution),
-
       Skipped: skip_reason && skipReason(skip_reason),
-      Upstreams: depends_on.join(", "),
+      Upstreams:
+        depends_on.length > 0 &&
+        h(
+          "div.row.links",
+          {},
+          depends_on.map((node) => h("a", { href: hrefWith({ node }) }, node)),
+        ),
       Rule: rule && words(rule),
     }),
   );
