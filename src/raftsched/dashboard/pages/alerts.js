@@ -48,7 +48,10 @@ function resolved(alerts) {
     [
       "Resolved",
       ({ raise_time, resolve_time }) =>
-        twoLines(ago(resolve_time), `after ${duration(ms(resolve_time ?? 0) - ms(raise_time ?? 0))}`),
+        twoLines(ago(resolve_time), [
+          "after ",
+          h("span.unbroken", {}, duration(ms(resolve_time ?? 0) - ms(raise_time ?? 0))),
+        ]),
       "number",
     ],
   ]);
@@ -61,7 +64,10 @@ function rules(all) {
     [
       "Rule",
       (rule) =>
-        twoLines(inNamespace(rule.namespace, rule.name), rule.channels.length > 0 && `to ${listed(rule.channels)}`),
+        twoLines(
+          inNamespace(rule.namespace, rule.name),
+          `notifies ${rule.channels.length ? listed(rule.channels) : "nobody"}`,
+        ),
     ],
     [
       "Condition",
@@ -88,13 +94,17 @@ function channels(all) {
   if (!all.length) return empty("No channels", "Without a webhook or an e-mail address, nobody is notified.");
   return table(all, ({ name }) => name, [
     ["Channel", ({ name, url, email }) => twoLines(name, url || email)],
-    [
-      "Last message",
-      ({ name }) => {
-        const last = read("GET /api/alert-channels/{name}/deliveries", { name, limit: 1 }, { everyMs: 30_000 }).data
-          ?.items[0];
-        return last ? twoLines(badge(last.status), last.attempts.at(-1)?.error || ago(last.create_time)) : NOTHING;
-      },
-    ],
+    ["Delivery", delivery],
   ]);
+}
+
+/** @param {Api.AlertChannel} channel */
+function delivery({ name }) {
+  const recent = read("GET /api/alert-channels/{name}/deliveries", { name, limit: 25 }, { everyMs: 30_000 }).data
+    ?.items;
+  // New messages may wait behind one that fails, and only that one has the reason.
+  const last = recent?.find(({ attempts }) => attempts.length) ?? recent?.[0];
+  if (!last) return NOTHING;
+  const error = last.attempts.at(-1)?.error;
+  return twoLines(badge(error && last.status === "PENDING" ? "RETRYING" : last.status), error || ago(last.create_time));
 }

@@ -3,11 +3,11 @@
 import { read } from "../api/readings.js";
 import { h } from "../lib/dom.js";
 import { plural, sentence } from "../lib/format.js";
-import { HOUR_MS, knowsZone, readerZone, relative } from "../lib/time.js";
+import { HOUR_MS, knowsZone, readerZone } from "../lib/time.js";
 import { card } from "../ui/layout.js";
 import { loaded } from "../ui/loaded.js";
 import { table } from "../ui/table.js";
-import { at } from "../ui/times.js";
+import { ago, at } from "../ui/times.js";
 
 const SHOWN_TICKS = 5;
 const SHOWN_MARKS = 4;
@@ -44,11 +44,7 @@ export function comingTicks(job) {
         [`Your time (${readerZone()})`, (tick) => at(tick)],
         [
           "When",
-          (tick) => [
-            marks.some((mark) => mark.tick === tick) && h("span.badge.warn", {}, "See below"),
-            " ",
-            relative(tick),
-          ],
+          (tick) => [marks.some((mark) => mark.tick === tick) && h("span.badge.warn", {}, "See below"), " ", ago(tick)],
           "number",
         ],
       ]),

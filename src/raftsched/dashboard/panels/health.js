@@ -5,6 +5,7 @@ import { h } from "../lib/dom.js";
 import { plural, sentence, sum } from "../lib/format.js";
 import { href, route } from "../lib/route.js";
 import { code, link, notice, prose } from "../ui/layout.js";
+import { errorLine } from "../ui/names.js";
 import { look } from "../ui/status.js";
 import { ago } from "../ui/times.js";
 
@@ -34,7 +35,7 @@ export function health() {
 }
 
 /** @param {Api.Alert} alert */
-export function alertNotice({ message, next_step, rule, execution_id, job_id, queue, node, raise_time }) {
+export function alertNotice({ message, next_step, rule, execution_id, job_id, queue, node, raise_time, error }) {
   const path =
     (execution_id && `runs/${execution_id}`) ||
     (job_id && `jobs/${job_id}`) ||
@@ -43,10 +44,17 @@ export function alertNotice({ message, next_step, rule, execution_id, job_id, qu
   return notice(
     rule ? "warn" : "bad",
     message,
-    [prose(next_step), raise_time && h("span.muted", {}, " Raised ", ago(raise_time), ".")],
+    [
+      error && h("span.clamped", {}, errorLine(error)),
+      nextStep(next_step),
+      raise_time && h("span.detail.origin", {}, "Raised ", ago(raise_time), rule && ` by the rule ${rule}`),
+    ],
     path && path !== route().path && inspect(path),
   );
 }
+
+/** @param {string} step advice that may end with a command */
+const nextStep = (step) => prose(step.replace(/: (raftsched [^`]+)$/, ": `$1`"));
 
 /** @param {string} path */
 const inspect = (path) => h("a.button", { href: href(path) }, "Inspect");
