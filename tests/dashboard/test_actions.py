@@ -1,12 +1,13 @@
 """Every action changes the real cluster, from a desktop and from a phone."""
 
 import re
+from pathlib import Path
 
 import pytest
 from playwright.sync_api import expect
 
 from tests.cluster.processes import until
-from tests.dashboard.shop import Shop, from_now, quiet_hour
+from tests.dashboard.shop import Shop, empty_shop, from_now, quiet_hour
 from tests.dashboard.visitor import Visitor
 
 pytestmark = pytest.mark.cluster
@@ -159,6 +160,57 @@ def test_failures_are_replayed_and_discarded_by_cause(visitor: Visitor, shop: Sh
     visitor.press("Discard all")
     visitor.confirm("Discard them")
     visitor.sees("No failure matches")
+
+
+def test_replay_all_keeps_to_the_search(visitor: Visitor, shop: Shop, name: str) -> None:
+    found = [shop.dead_letter(f"{name}-{cause}", f"{name}: mailbox {cause}") for cause in ("full", "locked")]
+    other = shop.dead_letter(name, f"{name}: unknown domain")
+    visitor.open(shop.url, f"failures?q={name}:+mailbox")
+    visitor.press("Replay all")
+    visitor.sees("Found 2 dead letters", within=visitor.dialog)
+    visitor.confirm("Replay them")
+    until(lambda: shop.get("bulk-actions")["items"][0]["status"] == "DONE", "the replay has ended")
+    assert all(shop.get(f"executions/{run}")["replayed_as"] for run in found)
+    assert not shop.get(f"executions/{other}")["replayed_as"]
+
+
+@pytest.mark.parametrize("screen", ["phone"])
+def test_a_running_bulk_action_is_stopped(visitor: Visitor, tmp_path: Path) -> None:
+    with empty_shop(tmp_path / "cluster") as shop:
+        shop.start_worker("worker-1", "--concurrency=200")
+        failing = {"handler": "mail.send", "payload": {"bounce": "no relay"}, "max_attempts": 1, "delay": "0s"}
+        shop.call("POST", "jobs:batch-create", jobs=[failing] * 6_000)
+        until(lambda: shop.get("status")["dead_letters"] == 6_000, "all have failed", 120)
+        # Behind a backlog of endless runs, a replay takes 100 dead letters a second. This one would last a minute.
+        shop.call("POST", "jobs:batch-create", jobs=[{"handler": "search.reindex", "delay": "0s"}] * 3_000)
+        until(lambda: shop.get("queues/default")["ready"] >= 2_500, "the backlog has formed", 60)
+
+        visitor.open(shop.url, "failures")
+        visitor.press("Replay all")
+        visitor.sees("Found 6,000 dead letters", "the whole cluster", within=visitor.dialog)
+        visitor.confirm("Replay them")
+        visitor.press("Stop bulk action 1")
+        visitor.sees("Cancelled", within=visitor.card("Bulk actions"))
+        assert shop.get("status")["dead_letters"] == 6_000 - shop.get("bulk-actions/1")["changed"] > 0
+        visitor.page.close()
+
+
+def test_the_finder_steps_through_matching_nodes(visitor: Visitor, shop: Shop, name: str) -> None:
+    shop.workflow(name, {"fetch": [], **{f"shard-{number}": ["fetch"] for number in range(30, 0, -1)}})
+    visitor.open(shop.url, f"workflows/{name}")
+    graph = visitor.card("Graph")
+    finder = graph.get_by_label("Find a node")
+    finder.fill("SHARD-3")
+    for node, position in (("shard-3", 1), ("shard-30", 2), ("shard-3", 1)):
+        expect(graph.get_by_role("status")).to_have_text(f"{position} of 2")
+        graph.evaluate("card => card.scrollIntoView()")
+        expect(graph.get_by_role("option", name=f"{node}:", selected=True)).to_be_in_viewport()
+        finder.press("Enter")
+    visitor.card("Node shard-30").get_by_role("link", name="fetch").click()
+    expect(visitor.card("Node fetch")).to_be_visible()
+    finder.fill("no such node")
+    visitor.sees("0 nodes found", within=graph)
+    visitor.inspect()
 
 
 def test_a_workflow_is_run_paused_and_cancelled(visitor: Visitor, shop: Shop, name: str) -> None:
