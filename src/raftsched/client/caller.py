@@ -25,6 +25,6 @@ def caller_metadata(caller: str | None) -> tuple[tuple[str, str], ...]:
 def _user() -> str:
     try:
         return getpass.getuser()
-    except (KeyError, OSError):
-        # Containers often run under a number that has no name.
+    except (KeyError, OSError, ImportError):
+        # Containers often run under a number that has no name, and getpass cannot import while Python exits.
         return str(os.getuid())

@@ -50,7 +50,8 @@ def test_nodes_that_were_told_of_different_members_have_different_digests(node: 
     other.machine.close()
 
 
-def test_a_row_that_is_cut_short_is_damage(node: Node) -> None:
+def test_a_row_that_is_cut_short_is_damage(tmp_path: Path) -> None:
+    node = Node(tmp_path)
     assert meta_rows.unpack_membership(meta_rows.pack_membership(7, FIRST)) == (7, FIRST)
     with pytest.raises(StoreCorrupt, match="membership"):
         meta_rows.unpack_membership(bytes(8))
@@ -59,3 +60,4 @@ def test_a_row_that_is_cut_short_is_damage(node: Node) -> None:
     node.machine.commit()
     with pytest.raises(StoreCorrupt):
         node.reopen()
+    node.store.close()
