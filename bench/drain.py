@@ -22,7 +22,7 @@ from bench.hot_jobs import create_jobs
 from bench.measure import Snapshot, take_snapshot, used_between
 from bench.memory import PeakWatch, memory_of
 from bench.observers import observed
-from bench.viewers import open_pages
+from bench.viewers import open_pages, repeated_requests
 from bench.worker_log import WAIT_VARIABLE, read_confirmations, start_columns
 from raftsched.model import levels
 from raftsched.v1 import cluster_pb2, execution_pb2
@@ -31,7 +31,7 @@ from tests.cluster.processes import now_ms, until
 
 # How long creation takes at worst, when nothing better is said: decides how far ahead the jobs are due.
 SLOWEST_CREATE_PER_S = 15_000
-SLOWEST_PLAIN_PER_S = 60_000
+SLOWEST_PLAIN_PER_S = 80_000
 # Jobs of a registry that are moved to their time, and that are copied to one node.
 SLOWEST_MOVE_PER_S, SLOWEST_COPY_PER_S = 100_000, 1_000_000
 SAMPLE_EVERY_S = 0.25
@@ -176,6 +176,8 @@ def measure_drain(
         start(cluster, arguments)
         if arguments.pages:
             stack.enter_context(open_pages(cluster, arguments.pages))
+        if arguments.repeat_pages:
+            stack.enter_context(repeated_requests(cluster))
         empty = take_snapshot(cluster)
         if not is_loaded:
             due_ms = due_time_ms(arguments)

@@ -36,6 +36,7 @@ def parse(argv: Sequence[str] | None = None, description: str | None = __doc__) 
     parser.add_argument("--settings", action="store_true", help="labels, a JSON payload, a retry policy, a run timeout")
     parser.add_argument("--handler", default="noop", choices=("noop", "thread", "failing", "dedup"))
     parser.add_argument("--workflows", action="store_true", help="the jobs are the nodes of workflows of five")
+    parser.add_argument("--repeat-pages", action="store_true", help="for bench.shapes: the pages' requests alone")
     parser.add_argument("--streams", type=int, default=0, help="open event streams, beside a scrape every second")
     parser.add_argument(
         "--python", default=sys.executable, help="interpreter of nodes and workers, for another version"

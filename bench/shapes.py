@@ -35,7 +35,8 @@ SHAPES = {
     "scattered": Shape("--scattered 10000000 --due {jobs}", 0.55),
     "workflows": Shape("--workflows", 0.5, 5 / 3),
     "observed": Shape("--streams 10", 0.95),
-    "pages": Shape("--pages 10", 0.95),
+    "pages": Shape("--pages 10", None),
+    "page-requests": Shape("--repeat-pages", 0.95),
 }
 
 

@@ -1,14 +1,22 @@
-"""Keeps pages of the dashboard open beside a benchmark."""
+"""Keeps pages of the dashboard open beside a benchmark, or repeats their requests without a browser."""
 
+import http.client
 import itertools
+import threading
+import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
 
 from tests.cluster.harness import Cluster
 from tests.dashboard.browser import chromium
 
 VIEWS = ("", "jobs", "", "failures", "", "queues", "", "runs")
 SCREEN = {"width": 1440, "height": 900}
+REQUESTS = "performance.getEntriesByType('resource').map((one) => [performance.timeOrigin + one.startTime, one.name])"
+
+# The requests of the pages that were last open: seconds since all were open, node, and path.
+_recorded: list[tuple[float, int, str]] = []
 
 
 @contextmanager
@@ -19,4 +27,38 @@ def open_pages(cluster: Cluster, count: int) -> Iterator[None]:
             page = browser.new_page(viewport=SCREEN)
             page.goto(f"{cluster.http_url(node)}/#/{view}")
             page.get_by_text("as of entry").wait_for()
+        began_s, urls = time.time(), {node: cluster.http_url(node) for node in cluster.nodes}
         yield
+        _recorded[:] = sorted(
+            (at_ms / 1000 - began_s, node, address.removeprefix(url))
+            for context in browser.contexts
+            for at_ms, address in context.pages[0].evaluate(REQUESTS)
+            for node, url in urls.items()
+            # A page listens for events only while the cluster is quiet.
+            if address.startswith(f"{url}/api/") and "/api/events" not in address and at_ms / 1000 > began_s
+        )
+
+
+@contextmanager
+def repeated_requests(cluster: Cluster) -> Iterator[None]:
+    """Sends the requests of the last `open_pages` at the same times, as browsers on other machines would."""
+    assert _recorded, "a run with --pages must come first"
+    hosts = {node: cluster.http_url(node).removeprefix("http://") for node in cluster.nodes}
+    began_s, stop = time.time(), threading.Event()
+
+    def send(at_s: float, node: int, path: str) -> None:
+        if not stop.wait(began_s + at_s - time.time()):
+            with closing(http.client.HTTPConnection(hosts[node])) as connection:
+                connection.request("GET", path)
+                answer = connection.getresponse()
+                body = answer.read()
+                assert answer.status == 200, (path, body)
+
+    with ThreadPoolExecutor(16) as pool:
+        sent = [pool.submit(send, *request) for request in _recorded]
+        try:
+            yield
+        finally:
+            stop.set()
+    for request in sent:
+        request.result()

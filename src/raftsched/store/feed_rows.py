@@ -8,6 +8,7 @@ Blocks hold names rather than interned ids, so they stay readable when their job
 
 import struct
 from collections.abc import Iterable, Iterator
+from functools import lru_cache
 from itertools import dropwhile
 from typing import NamedTuple
 
@@ -115,14 +116,20 @@ def consecutive(column: bytes) -> Iterator[tuple[int, int]]:
     """Cuts a column of job ids into (first id, count). Neighbours fire together, so they are compared in one go."""
     at = 0
     while at < len(column):
-        key = column[at : at + keys.ID_BYTES]
-        low = key[-1]
-        count = min(keys.NEIGHBOURS - low % keys.NEIGHBOURS, (len(column) - at) // keys.ID_BYTES)
-        expected = bytearray(key * count)
-        expected[keys.ID_BYTES - 1 :: keys.ID_BYTES] = _ALL_BYTES[low : low + count]
+        first, expected = _neighbours_from(column[at : at + keys.ID_BYTES])
         piece = column[at : at + len(expected)]
-        if piece == expected:
-            yield int.from_bytes(key), count
+        if expected.startswith(piece):
+            yield first, len(piece) // keys.ID_BYTES
         else:
             yield from ((job, 1) for job in keys.unpack_ids(piece))
         at += len(piece)
+
+
+@lru_cache(maxsize=4_096)
+def _neighbours_from(job_key: bytes) -> tuple[int, bytes]:
+    """A job's id, and the column from there to its last neighbour. Firing, leasing and ending ask for the same."""
+    low = job_key[-1]
+    count = keys.NEIGHBOURS - low % keys.NEIGHBOURS
+    column = bytearray(job_key * count)
+    column[keys.ID_BYTES - 1 :: keys.ID_BYTES] = _ALL_BYTES[low : low + count]
+    return int.from_bytes(job_key), bytes(column)

@@ -46,18 +46,21 @@ export async function keepFresh() {
       await new Promise((resolve) => {
         wake = () => resolve(undefined);
       });
-    await refresh();
+    await refresh(isBusy && hasBacklog(before?.data));
     latest = session.needsToken ? undefined : { ...status() };
     isBusy = !!before && !!latest && wasBusy(before, latest);
   }
 }
+
+/** @param {Api.GetStatusResponse | undefined} seen */
+const hasBacklog = (seen) => !!seen?.queues.some(({ ready }) => ready > BUSY_READY);
 
 /** @param {ReturnType<typeof status>} before @param {ReturnType<typeof status>} after */
 function wasBusy(before, after) {
   if (!before.data || !after.data) return false;
   const entries = after.data.applied_index - before.data.applied_index;
   const seconds = Math.max(after.readMs - before.readMs, PACE_MS) / 1000;
-  const isDraining = entries > seconds && after.data.queues.some(({ ready }) => ready > BUSY_READY);
+  const isDraining = entries > seconds && hasBacklog(after.data);
   return isDraining || entries > seconds * BUSY_ENTRIES_PER_S;
 }
 

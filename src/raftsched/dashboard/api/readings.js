@@ -34,6 +34,8 @@ import { asProblem, call } from "./client.js";
 const TYPING_PAUSE_MS = 200;
 const MOST_PAGES = 200;
 // A page costs a node up to 30 ms, so a long search is repeated rarely.
+const REST_PER_ROW_MS = 500;
+const MOST_COUNTED_ROWS = 50;
 const REST_PER_PAGE_MS = 2000;
 
 /** @type {Map<string, Entry>} */
@@ -85,11 +87,15 @@ export function dropUnused() {
   }
 }
 
-/** Fetches the answers that are due, and draws them together. */
-export async function refresh() {
-  const due = [...entries.values()].filter(
-    ({ loading, readMs, restMs, options }) => !loading && Date.now() - readMs >= Math.max(restMs, options.everyMs ?? 0),
-  );
+/**
+ * Fetches the answers that are due, and draws them together.
+ * @param {boolean} isDraining long lists then rest longer, since each row takes time from the backlog
+ */
+export async function refresh(isDraining) {
+  const due = [...entries.values()].filter(({ data, loading, readMs, restMs, options }) => {
+    const rows = isDraining ? Math.min(data?.items?.length ?? 0, MOST_COUNTED_ROWS) : 0;
+    return !loading && Date.now() - readMs >= Math.max(restMs, rows * REST_PER_ROW_MS, options.everyMs ?? 0);
+  });
   // A node that hangs must not hold up the answers of the others.
   for (const entry of due.filter(({ options }) => options.url)) load(entry).then(redraw);
   await Promise.all(due.filter(({ options }) => !options.url).map((entry) => load(entry)));
