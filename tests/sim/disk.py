@@ -27,9 +27,10 @@ class Disk:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.is_full = False
-        # The next snapshot that was received cannot be put in the state's place; whether that has happened.
+        # The next snapshot that was received cannot be put in the state's place.
         self.will_fail_install = False
-        self.has_failed_install = False
+        # A write was refused. The node may learn of that after the disk has room again.
+        self.has_failed = False
         self.latency_us = QUICK_US
         # The newest commit of the state may be undone by a power loss; then the state is at `sure_index`.
         self.newest_commit_is_loose = False
@@ -39,6 +40,7 @@ class Disk:
     def check(self) -> None:
         """Raises lmdb.DiskError when nothing more can be written."""
         if self.is_full:
+            self.has_failed = True
             raise lmdb.DiskError("No space left on device")
 
     def lose_power(self, rng: random.Random) -> bool:
@@ -123,7 +125,7 @@ class SimStore(Store):
 
     def install(self, path: Path) -> None:
         if self._disk.will_fail_install:
-            self._disk.will_fail_install, self._disk.has_failed_install = False, True
+            self._disk.will_fail_install, self._disk.has_failed = False, True
             raise lmdb.DiskError("Input/output error")
         super().install(path)
 

@@ -141,7 +141,7 @@ class Faults:
     def _start(self, node: SimNode) -> None:
         if node.is_up:
             return
-        node.disk.is_full = node.disk.has_failed_install = False
+        node.disk.is_full = node.disk.has_failed = False
         if not node.is_corrupt:
             node.start()
         if not node.is_up and node.is_corrupt:

@@ -41,7 +41,8 @@ def judge(seed: int, *, minutes: float, mixed: bool, corrected: bool, consensus:
     try:
         outcome = simulate(seed, settings=_for_consensus(settings) if consensus else settings)
     except Violation as error:
-        return Verdict(seed, time.process_time() - began_s, violation=str(error))
+        text = str(error).replace("tests.sim --seed", "tests.sim --consensus --seed") if consensus else str(error)
+        return Verdict(seed, time.process_time() - began_s, violation=text)
     except Exception:  # noqa: BLE001  the simulator's own fault, perhaps; other seeds may go on
         return Verdict(seed, time.process_time() - began_s, violation=f"seed {seed} ended: {traceback.format_exc()}")
     return Verdict(seed, time.process_time() - began_s, outcome)
