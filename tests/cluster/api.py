@@ -67,10 +67,11 @@ class Node:
         self.cluster = cluster_pb2_grpc.ClusterServiceStub(self.channel)
         self.workflows = workflow_pb2_grpc.WorkflowServiceStub(self.channel)
 
-    def status(self, timeout_s: float = 2.0) -> cluster_pb2.GetStatusResponse | None:
+    def status(self, timeout_s: float = 2.0, *, linearizable: bool = False) -> cluster_pb2.GetStatusResponse | None:
         """None when the node does not answer."""
+        request = cluster_pb2.GetStatusRequest(read={"linearizable": True} if linearizable else None)
         try:
-            return self.cluster.GetStatus(cluster_pb2.GetStatusRequest(), timeout=timeout_s * PATIENCE)
+            return self.cluster.GetStatus(request, timeout=timeout_s * PATIENCE)
         except grpc.RpcError as error:
             if error.code() in RETRYABLE:
                 return None

@@ -263,13 +263,10 @@ class Cluster:
         """Waits until nothing is due, ready or leased."""
 
         def drained() -> bool:
-            status = self.statuses().get(self.leader())
-            return (
-                status is not None
-                and not _is_behind(status)
-                and not any(queue.ready for queue in status.queues)
-                and not any(worker.leased for worker in status.workers)
-            )
+            leader = self.leader()
+            # A status has the ready executions as of now, but the leases as of the last commit. An execution that was
+            # just leased is in neither, until a linearizable read makes the node commit.
+            return _is_drained(self.status(leader)) and _is_drained(self.node(leader).status(linearizable=True))
 
         until(drained, "nothing is ready or leased", deadline_s)
 
@@ -289,3 +286,12 @@ def peer_ports(addresses: Mapping[int, str]) -> dict[int, str]:
 
 def _is_behind(status: cluster_pb2.GetStatusResponse) -> bool:
     return status.HasField("oldest_due_time") and status.oldest_due_time.ToMilliseconds() <= now_ms()
+
+
+def _is_drained(status: cluster_pb2.GetStatusResponse | None) -> bool:
+    return (
+        status is not None
+        and not _is_behind(status)
+        and not any(queue.ready for queue in status.queues)
+        and not any(worker.leased for worker in status.workers)
+    )

@@ -14,6 +14,8 @@ from tests.cluster.load import finish, wait_progress
 from tests.cluster.processes import let_last, now_ms, until
 
 BUCKET = 3_000
+# Sixteen slots then need eleven seconds, so the bucket outlasts the three in which a cluster notices a fault.
+HANDLER_MS = 60
 # How long workers get no answers before their connections break: they have sent results by then.
 ANSWERS_HELD_S = 0.4
 DISK_MEBIBYTES = 64
@@ -22,7 +24,7 @@ DISK_MEBIBYTES = 64
 def fill_bucket(ledger: Ledger) -> None:
     """All due at the same moment, with handlers that take a while, so that many are under way at any time."""
     due_ms = now_ms() + 2_500
-    ledger.batch({f"hot-{index}": due_ms for index in range(BUCKET)}, sleep_ms=20)
+    ledger.batch({f"hot-{index}": due_ms for index in range(BUCKET)}, sleep_ms=HANDLER_MS)
 
 
 def draining_follower(cluster: Cluster) -> int:

@@ -372,7 +372,8 @@ async def test_a_worker_goes_over_to_the_cluster_that_replaced_its_own(
         gate = asyncio.Event()
         gate.set()
         async with serving(started_worker(cluster, gate, [])):
-            await cluster.until(lambda: cluster.connections)
+            # Credit shows that the worker has read its Welcome.
+            await cluster.until(lambda: node.messages("credit"))
             await node.stop()
             cluster.cluster_id = "restored"
             cluster.sessions.clear()
