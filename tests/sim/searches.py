@@ -103,7 +103,7 @@ def _check_jobs(view: View, rng: random.Random) -> None:
     due_ms = {
         keys.unpack_id(key[keys.DUE_JOB]): keys.due_ms_of(key)
         for row in view.cursor(view.tables.due)
-        if row[1] != rows.DUE_RETRY
+        if not row[1].startswith(rows.DUE_RETRY)
         for key in due.stands_for(row)
     }
     wanted = job_pb2.JobFilter(name_contains=rng.choice(("", "E-")))

@@ -4,10 +4,13 @@ Fire takes what is due oldest first, whosever it is. When a million rows of one 
 others', this looks past them: pass after pass it goes through what is due, oldest first, and picks what belongs to
 lanes of which little is ready. A lane of which plenty is ready is left to Fire from then on, until nothing is behind,
 so that within a lane the oldest always goes first. Choices are this node's alone; the state machine checks each row.
-Runs on the core thread.
+
+A lane with a good share of the oldest rows is left to Fire too, for as long as Fire runs and that share lasts. Picking
+its rows from between the others would cost more than firing them all. Runs on the core thread.
 """
 
 import heapq
+from collections import Counter
 from collections.abc import Sequence
 
 from raftsched.dispatch.ports import Clock, MachineViews
@@ -24,6 +27,8 @@ LOOK_ROWS = 20
 PASS_EVERY_S = 0.1
 # A pass begins so long before the one before it had: what was created late may be due at an earlier time.
 LOOK_BACK_MS = 1_000
+# Fire feeds a lane that has this share of the oldest rows. So many are looked at in each shard.
+FED_SHARE, FRONT_ROWS = 0.125, 32
 
 
 class FireAhead:
@@ -38,6 +43,8 @@ class FireAhead:
         """Nothing is behind, or what is due where has changed: the next pass begins with the oldest row."""
         # Lanes that are left to Fire.
         self._left: set[bytes] = set()
+        # Those of them that are left to it only because it feeds them.
+        self._fed: set[bytes] = set()
         # (second, key of the first row not looked at), by shard.
         self._heads: list[tuple[int, bytes]] = []
         # A pass goes as far as what was due when it began: shards in which nothing was are not looked at.
@@ -63,12 +70,13 @@ class FireAhead:
         """Whether so much of every lane that is left to Fire is ready already."""
         return bool(self._left) and all(self._machine.ready_in(lane) >= enough for lane in self._left)
 
-    def look(self, shards: Sequence[int], now_ms: int) -> list[bytes]:
+    def look(self, shards: Sequence[int], now_ms: int, *, fire_runs: bool) -> list[bytes]:
         """Keys of what to fire now; a bounded step of a pass over what is due, at `now_ms` or a little earlier."""
         if self._again:
             again, self._again = self._again, []
             return again
         if not self._heads and self._clock.monotonic() >= self._next_pass_s:
+            self._follow_front(shards if fire_runs else (), now_ms)
             self._begin(shards, now_ms)
         began_ms = self._began_ms or 0
         picked: list[bytes] = []
@@ -89,6 +97,24 @@ class FireAhead:
         if 0 < count < len(asked):
             # One command does not do everything; what is done it passes over.
             self._again = list(asked)
+
+    def _follow_front(self, shards: Sequence[int], now_ms: int) -> None:
+        """Finds the fed lanes before the first pass. Once any of them runs short, passes begin anew without them."""
+        if not self.is_active:
+            self._fed = {lane for lane in self._at_front(shards, now_ms) if self._machine.ready_in(lane) < FULL}
+            self._left = set(self._fed)
+            return
+        self._fed = {lane for lane in self._fed if self._machine.ready_in(lane) < FULL}
+        if self._fed and not self._fed <= self._at_front(shards, now_ms):
+            self.reset()
+
+    def _at_front(self, shards: Sequence[int], now_ms: int) -> set[bytes]:
+        """The lanes with a good share of the oldest second's first rows."""
+        oldest_ms = self._machine.next_due_ms(shards) or 0
+        until_ms = min(now_ms, oldest_ms // 1_000 * 1_000 + 999)
+        looks = [self._machine.look_at_due(keys.due_from(shard, 0), until_ms, FRONT_ROWS) for shard in shards]
+        counts = Counter(lane for look in looks for lane in look.lanes)
+        return {lane for lane, count in counts.items() if count >= FED_SHARE * counts.total()}
 
     def _begin(self, shards: Sequence[int], now_ms: int) -> None:
         self._next_pass_s = self._clock.monotonic() + PASS_EVERY_S

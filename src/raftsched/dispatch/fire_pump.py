@@ -62,7 +62,7 @@ class FirePump:
             if self._ahead.is_active:
                 self._ahead.reset()
         elif (self._ahead.is_active or self._machine.has_full_lane) and self._served_queues():
-            picked = self._ahead.look(self._shards, now_ms)
+            picked = self._ahead.look(self._shards, now_ms, fire_runs=self._backlog_is_low())
             if picked:
                 self._fire_ahead(picked)
                 return None

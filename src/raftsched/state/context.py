@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from typing import TypeVar
 
 from raftsched.model import levels
@@ -31,6 +32,7 @@ from raftsched.store.writer import Writer
 from raftsched.v1 import audit_pb2
 
 T = TypeVar("T")
+L = TypeVar("L", bound=Hashable)
 
 
 class ApplyContext:
@@ -119,15 +121,15 @@ class ApplyContext:
         return sessions
 
 
-def grouped(labels: Sequence[bytes], items: Sequence[T]) -> Iterable[tuple[bytes, Sequence[T]]]:
+def grouped(labels: Sequence[L], items: Sequence[T]) -> Iterable[tuple[L, Sequence[T]]]:
     """Items that share a label, in order of each label's first appearance. Free when all labels are equal."""
     if not labels:
         return ()
-    if labels.count(labels[0]) == len(labels):
+    if labels[0] == labels[-1] and labels.count(labels[0]) == len(labels):
         return ((labels[0], items),)
-    groups: dict[bytes, list[T]] = {}
+    groups: defaultdict[L, list[T]] = defaultdict(list)
     for label, item in zip(labels, items, strict=True):
-        groups.setdefault(label, []).append(item)
+        groups[label].append(item)
     return groups.items()
 
 

@@ -10,6 +10,7 @@ Executions that share the fourth piece, which every step of their life changes, 
 """
 
 import struct
+from array import array
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -235,9 +236,9 @@ def _shortest(column: bytes, width: int) -> bytes:
 def segment(first: int, jobs: bytes, heads: Sequence[bytes], state: bytes) -> Segment:
     """New executions. `heads`: of each, the previous execution and what stands in `heads`."""
     one = heads[0]
-    if heads.count(one) == len(heads):
+    if one == heads[-1] and heads.count(one) == len(heads):
         return Segment(first, len(heads), jobs, one[:PREVIOUS_BYTES], one[PREVIOUS_BYTES:], state)
-    words = memoryview(b"".join(heads)).cast("Q")
+    words = array("Q", b"".join(heads))
     previous, head_column = words[::3].tobytes(), keys.interleave(words[1::3].tobytes(), words[2::3].tobytes())
     return Segment(
         first, len(heads), jobs, _shortest(previous, PREVIOUS_BYTES), _shortest(head_column, HEAD_BYTES), state
@@ -309,18 +310,20 @@ def _join_column(pieces: Sequence[tuple[bytes, int]], width: int) -> bytes:
     return b"".join([column if len(column) == width * count else column * count for column, count in pieces])
 
 
-def tally(segments: Sequence[Segment]) -> Mapping[bytes, int]:
-    """Counts executions by the key of their profile, in order of first appearance."""
-    if all(len(one.heads) == HEAD_BYTES for one in segments):
-        return sums([one.heads[_PROFILE] for one in segments], [one.count for one in segments])
-    heads = memoryview(b"".join([one.head_column for one in segments])).cast("I")
-    return _tally_of(heads[_PROFILE_WORDS].tobytes())
+def tally(segments: Sequence[Segment]) -> Mapping[int, int]:
+    """Counts executions by the id of their profile, in order of first appearance."""
+    heads = b"".join([one.heads for one in segments])
+    if len(heads) == HEAD_BYTES * len(segments):
+        return sums(struct.unpack(f">{len(heads) // 4}I", heads)[_PROFILE_WORDS], [one.count for one in segments])
+    if len(heads) < HEAD_BYTES * count(segments):
+        heads = b"".join([one.head_column for one in segments])
+    return _tally_of(array("I", heads)[_PROFILE_WORDS].tobytes())
 
 
 @lru_cache(maxsize=32)
-def _tally_of(profiles: bytes) -> Mapping[bytes, int]:
+def _tally_of(profiles: bytes) -> Mapping[int, int]:
     """Several rules ask for the tally of one block, at its lease and again at its end."""
-    return Counter(keys.split(profiles, keys.SMALL_ID_BYTES))
+    return Counter(struct.unpack(f">{len(profiles) // keys.SMALL_ID_BYTES}I", profiles))
 
 
 def scheduled_times_ms(segments: Iterable[Segment]) -> Sequence[int]:
@@ -420,7 +423,7 @@ def payload_sizes(segments: Iterable[Segment]) -> Sequence[int]:
     heads = bytearray().join([one.head_column for one in segments])
     total = len(heads) // HEAD_BYTES
     heads[_CAUSE::HEAD_BYTES] = bytes(total)
-    return struct.unpack(f">{total}I", memoryview(heads).cast("I")[_PAYLOAD_WORDS].tobytes())
+    return struct.unpack(f">{total}I", array("I", heads)[_PAYLOAD_WORDS].tobytes())
 
 
 # --- as they are stored ---

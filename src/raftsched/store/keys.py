@@ -5,6 +5,7 @@ An id alone is 8 bytes; a column of ids is such keys joined, which is also how c
 
 import hashlib
 import struct
+from array import array
 from collections.abc import Iterable, Sequence
 from functools import lru_cache
 
@@ -21,6 +22,8 @@ MAX_ID = (1 << 64) - 1
 # What LMDB allows a key to be.
 MAX_KEY_BYTES = 511
 
+# A format for a whole column would take as long to compile as to use.
+_SPLIT_AT_ONCE = 64
 _ID = struct.Struct(">Q")
 _SMALL_ID = struct.Struct(">I")
 _SHARD = struct.Struct(">H")
@@ -64,15 +67,26 @@ def split_ids(column: bytes) -> list[bytes]:
 
 def split(column: bytes | bytearray, width: int) -> list[bytes]:
     """The pieces of a column of `width` bytes each; far cheaper than slicing it piece by piece."""
-    return list(struct.unpack(f"{width}s" * (len(column) // width), column))
+    count = len(column) // width
+    if count <= _SPLIT_AT_ONCE:
+        return list(_pieces(width, count).unpack(column))
+    rest_at = len(column) - count % _SPLIT_AT_ONCE * width
+    found: list[bytes] = []
+    for pieces in _pieces(width, _SPLIT_AT_ONCE).iter_unpack(column[:rest_at]):
+        found += pieces
+    return found + split(column[rest_at:], width)
+
+
+@lru_cache(maxsize=1_024)
+def _pieces(width: int, count: int) -> struct.Struct:
+    return struct.Struct(f"{width}s" * count)
 
 
 def interleave(first: bytes, second: bytes) -> bytes:
     """From two columns of 8 bytes, one of 16."""
-    pairs = memoryview(bytearray(2 * len(first))).cast("Q")
-    pairs[0::2] = memoryview(first).cast("Q")
-    pairs[1::2] = memoryview(second).cast("Q")
-    return bytes(pairs)
+    pairs = array("Q", first + second)
+    pairs[0::2], pairs[1::2] = array("Q", first), array("Q", second)
+    return pairs.tobytes()
 
 
 def pack_id_range(first: int, count: int) -> list[bytes]:

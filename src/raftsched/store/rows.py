@@ -7,6 +7,7 @@ side, so a batch replaces one named slice of each row. Other layouts are in the 
 import struct
 from collections.abc import Iterable
 from dataclasses import dataclass, field
+from itertools import chain
 
 # jobs: job -> row
 #   0 state u8 | 1 last_execution u64 | 9 scheduled_for_ms u64 | 17 payload_bytes u32 | 21 profile u32
@@ -56,7 +57,7 @@ PAUSED_STATES = (JOB_PAUSED, JOB_HELD)
 # A recurring job that is through: its schedule has ended, or it has run max_runs times.
 JOB_COMPLETED = 6
 
-# due: kind u8; in a row that stands for several neighbours, all jobs, that of the key and those after it: count u8
+# due: kind u8; in a row that stands for several neighbours, that of the key and those after it: count u8
 DUE_FIRST = b"\x01"
 DUE_TICK = b"\x02"
 DUE_RETRY = b"\x03"
@@ -406,7 +407,7 @@ class LeaseRow:
         return cls(leased_ms, numbers[:timeouts], value[start:], tuple(zip(tallies[::2], tallies[1::2], strict=True)))
 
     def pack(self) -> bytes:
-        timeouts, tallies = self.run_timeouts_ms, [number for tally in self.profiles for number in tally]
+        timeouts, tallies = self.run_timeouts_ms, list(chain.from_iterable(self.profiles))
         head = LEASE_HEAD.pack(self.leased_ms, len(timeouts), len(self.profiles))
         return head + struct.pack(f">{len(timeouts)}Q{len(tallies)}I", *timeouts, *tallies) + self.executions
 

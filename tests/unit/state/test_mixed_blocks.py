@@ -46,7 +46,7 @@ def test_shortcuts_and_the_order_of_ids_change_no_lease(
     quick = Node(tmp_path / "quick")
     blocks = play(quick, seed)
     monkeypatch.setattr(Lanes, "sole_lanes", lambda *_arguments, **_options: [])
-    monkeypatch.setattr(Lanes, "resize", lambda _lanes, changes: changes)
+    monkeypatch.setattr(Lanes, "resize", lambda _lanes, _queue, changes: changes)
     plain = Node(tmp_path / "plain")
     assert play(plain, seed) == blocks
     assert plain.machine.digest == quick.machine.digest

@@ -5,9 +5,10 @@ whose policies need more go to rules/fire_singly.py. Both paths must agree on th
 ticks recorded as skipped, and on the tick that the job waits for next.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass, field
 from operator import itemgetter
+from typing import TypeVar
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
@@ -32,6 +33,7 @@ MAX_FIRED = 10_000
 # A Fire is light if it moves at least so many jobs, and writes at most so many rows for each.
 LIGHT_FROM, LIGHT_ROWS = 1_000, 1.2
 
+L = TypeVar("L", bound=Hashable)
 _WAITING = bytes((rows.JOB_WAITING,))
 _FIRED = bytes((rows.JOB_FIRED,))
 _STARVED = bytes((rows.JOB_STARVED,))
@@ -39,6 +41,7 @@ _PENDING = status(ExecutionState.PENDING)
 # Local names spare the loops below an attribute look-up for each row.
 _STATE = rows.JOB_STATE
 _LAST = rows.JOB_LAST_EXECUTION
+_PROFILE, _SCHEDULE = rows.JOB_PROFILE, rows.JOB_SCHEDULE
 _TICK = rows.JOB_SCHEDULED_FOR
 _AFTER_LAST = rows.JOB_AFTER_LAST_EXECUTION
 _AFTER_TICK = rows.JOB_AFTER_SCHEDULED_FOR
@@ -63,7 +66,7 @@ class _Jobs:
     def __len__(self) -> int:
         return len(self.keys)
 
-    def by(self, labels: Sequence[bytes]) -> Iterable[tuple[bytes, "_Jobs"]]:
+    def by(self, labels: Sequence[L]) -> Iterable[tuple[L, "_Jobs"]]:
         """Groups the jobs by label, in order of first appearance. A single label stands for all."""
         if labels.count(labels[0]) == len(labels):
             return ((labels[0], self),)
@@ -188,24 +191,29 @@ def _fire_jobs(context: ApplyContext, taken: Taken, batch: _Batch) -> None:
     if not lowest[_STATE] == highest[_STATE] == rows.JOB_WAITING:
         raise ImpossibleState("a job is in the due index though it does not wait")
     samples = [lowest] if lowest[_UP_TO_SCHEDULE] == highest[_UP_TO_SCHEDULE] else job_rows
-    profiles = context.catalog.profiles([job_row[rows.JOB_PROFILE] for job_row in samples])
+    profiles = context.catalog.profiles([job_row[_PROFILE] for job_row in samples])
     repeats = len(job_rows) // len(samples)
     found = _Jobs(taken.places, taken.jobs, job_rows, [profile.lane for profile in profiles] * repeats)
     if context.level < levels.LEVEL_2:
         _fire_by_profile(context, found, batch)
         return
-    kinds = [profile.firing + job_row[rows.JOB_SCHEDULE] for profile, job_row in zip(profiles, samples, strict=True)]
-    for _, alike in found.by(kinds):
-        jobs = alike.some(fire_order.as_leased(context, alike.lanes))
-        profile, schedule = context.catalog.profile(jobs.rows[0][rows.JOB_PROFILE]), jobs.rows[0][rows.JOB_SCHEDULE]
+    for _, alike in found.by(_kinds(profiles, samples)):
+        order = fire_order.as_leased(context, alike.lanes)
+        profile, schedule = context.catalog.profile(alike.rows[0][rows.JOB_PROFILE]), alike.rows[0][rows.JOB_SCHEDULE]
         if not profile.fires_in_batches:
             batch.add_singly(alike)
         elif schedule != rows.NO_SCHEDULE:
-            _fire_recurring(context, profile, context.catalog.schedule(schedule), jobs, batch)
+            _fire_recurring(context, profile, context.catalog.schedule(schedule), alike.some(order), batch)
         elif profile.skips_overlap and highest[_LAST] != keys.NO_EXECUTION:
-            _fire_one_offs(jobs.some(_never_run(jobs, range(len(jobs)), batch)), batch)
+            _fire_one_offs(alike.some(_never_run(alike, order, batch)), batch)
         else:
-            _fire_one_offs(jobs, batch)
+            _fire_one_offs(alike, batch, order)
+
+
+def _kinds(profiles: Sequence[Profile], job_rows: Sequence[bytes]) -> Sequence[Hashable]:
+    """Labels that are equal for jobs with the same schedule and rules for firing."""
+    firings, schedules = [profile.firing for profile in profiles], [job_row[_SCHEDULE] for job_row in job_rows]
+    return schedules if firings.count(firings[0]) == len(firings) else list(zip(firings, schedules, strict=True))
 
 
 def _fire_by_profile(context: ApplyContext, found: _Jobs, batch: _Batch) -> None:
@@ -242,11 +250,20 @@ def _never_run(found: _Jobs, one_offs: Sequence[int], batch: _Batch) -> Sequence
     return [at for at in one_offs if found.rows[at][_LAST] == keys.NO_EXECUTION]
 
 
-def _fire_one_offs(jobs: _Jobs, batch: _Batch) -> None:
-    if jobs:
+def _fire_one_offs(jobs: _Jobs, batch: _Batch, order: Sequence[int] = ()) -> None:
+    """`order` is that of the new ids. The jobs' rows are written as they come, since neighbours need no search."""
+    if not jobs:
+        return
+    if not order or order == range(len(jobs)):
         executions = batch.add(jobs, [job_row[_EXECUTION_HEAD] for job_row in jobs.rows])
-        batch.job_keys += jobs.keys
-        batch.job_values += _stamped(jobs.rows, _FIRED, executions)
+    else:
+        ids, in_order = [0] * len(jobs), jobs.some(order)
+        for execution, at in enumerate(order, batch.next_execution):
+            ids[at] = execution
+        batch.add(in_order, [job_row[_EXECUTION_HEAD] for job_row in in_order.rows])
+        executions = keys.pack_ids(ids)
+    batch.job_keys += jobs.keys
+    batch.job_values += _stamped(jobs.rows, _FIRED, executions)
 
 
 def _fire_recurring(context: ApplyContext, profile: Profile, schedule: Schedule, jobs: _Jobs, batch: _Batch) -> None:

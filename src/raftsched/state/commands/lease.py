@@ -4,7 +4,6 @@ import struct
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from itertools import accumulate
-from operator import attrgetter
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ImpossibleState
@@ -82,10 +81,10 @@ def _startable(context: ApplyContext, taken: list[Segment]) -> list[Segment]:
     """Of what has left the ready queue, what may still be leased; the others are ended."""
     if context.cancelling:
         taken = _checked(context, taken, _without_cancelled)
-    profiles = context.catalog.profiles(columns.tally(taken))
-    if any(map(attrgetter("max_elapsed_ms"), profiles)):
+    found = context.catalog.traits(columns.tally(taken))
+    if any(traits.max_elapsed_ms for traits in found):
         taken = _checked(context, taken, failures.without_late)
-    if any(map(attrgetter("start_deadline_ms"), profiles)):
+    if any(traits.start_deadline_ms for traits in found):
         taken = _checked(context, taken, start_deadline.without_expired)
     return taken
 
@@ -192,7 +191,7 @@ def _told(context: ApplyContext, session: int, taken: Sequence[Segment]) -> Leas
         scheduled_for_ms=scheduled_for_ms,
         attempts=attempts,
         profiles=profiles,
-        settings={profile.id: profile.message for profile in context.catalog.profiles(columns.tally(taken))},
+        settings={profile.id: profile.message for profile in context.catalog.by_id(columns.tally(taken))},
         traces=traces.of_block(context, taken),
         payloads=_payloads(context, taken) if columns.have_payloads(taken) else (),
         upstreams=upstreams.of_executions(context, taken) if depends else (),

@@ -90,10 +90,9 @@ def follow_failures(context: ApplyContext, ended: EndedExecutions, status: Execu
     """Pauses jobs that ask for it once so many of their executions in a row have become dead letters."""
     if status == ExecutionState.CANCELLED:
         return
-    profiles = context.catalog.profiles(ended.tally)
-    asking = {keys.pack_small_id(profile.id) for profile in profiles if profile.pause_after_failures}
-    if not asking:
+    if not any(traits.pause_after_failures for traits in context.catalog.traits(ended.tally)):
         return
+    asking = {key for key in ended.profiles if context.catalog.profile(key).pause_after_failures}
     for _, execution_row in ended.items:
         if execution_row[rows.EXECUTION_PROFILE] in asking:
             _count(context, execution_row[rows.EXECUTION_JOB], status)

@@ -1,8 +1,11 @@
 """The interned rows that many jobs share: profiles, schedules and names. state/commands/sweep.py removes them."""
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
+from operator import attrgetter
+from sys import intern
+from typing import NamedTuple
 
 from google.protobuf.message import DecodeError
 
@@ -10,6 +13,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ImpossibleState, InvalidField
 from raftsched.model.jitter import job_jitter_ms
 from raftsched.model.limits import OVERLAP_QUEUE_DEFAULT
+from raftsched.model.sums import sums
 from raftsched.state.memory.marks import Marks
 from raftsched.store import keys, meta_rows, rows, sweep_rows
 from raftsched.store.feed_rows import Source
@@ -25,6 +29,24 @@ MOST_INTERNED = (1 << 32) - (1 << 24)
 _TRACKING = (job_pb2.OVERLAP_POLICY_QUEUE, job_pb2.OVERLAP_POLICY_REPLACE)
 # Equal sources are one object, so a block's are compared at a glance.
 _source = lru_cache(maxsize=1_024)(Source)
+
+
+class Traits(NamedTuple):
+    """The settings that rules ask about for a whole block. Profiles that differ in tenant or priority share them."""
+
+    source: Source
+    queue: int
+    handler: int
+    concurrency_key: int
+    jitter_ms: int
+    run_timeout_ms: int
+    max_elapsed_ms: int
+    start_deadline_ms: int
+    pause_after_failures: int
+    depends: bool
+
+
+_traits = lru_cache(maxsize=1_024)(Traits)
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +85,7 @@ class Profile:
     # Whether one-offs, and ticks that are not late, fire in batches: no rule asks for a look at each.
     fires_in_batches: bool
     # Equal for profiles whose jobs fire by the same rules.
-    firing: bytes
+    firing: str
 
     def jitter_of(self, job: int) -> int:
         """How long after its tick each occurrence of this job is due; less than 0: before it."""
@@ -132,9 +154,9 @@ def decode_profile(profile_id: int, value: bytes) -> Profile:
         tracks_unfinished=tracks_unfinished,
         start_deadline_ms=message.start_deadline_ms,
         fires_in_batches=fires_in_batches,
-        firing=repr(
-            (fires_in_batches, message.overlap, message.jitter_ms, message.jitter_around, *catching_up)
-        ).encode(),
+        firing=intern(
+            repr((fires_in_batches, message.overlap, message.jitter_ms, message.jitter_around, *catching_up))
+        ),
     )
 
 
@@ -152,6 +174,9 @@ class Catalog:
         # By the 4-byte keys that rows hold.
         self._profiles: dict[bytes, Profile] = {}
         self._schedules: dict[bytes, Schedule] = {}
+        # By the profile's id; and the latest tally with its traits, which several rules of one command ask for.
+        self._traits: dict[int, Traits] = {}
+        self._latest: tuple[Mapping[int, int], Mapping[Traits, int]] = {}, {}
         self._queue_names: dict[int, str] = {}
         self._handler_names: dict[int, str] = {}
         # The rows keys.meta_share that were read or written, by queue.
@@ -160,7 +185,7 @@ class Catalog:
     def trim(self) -> None:
         """Bounds memory. Call when everything interned has been committed, so that other threads can find it."""
         if len(self._profiles) > CACHE_ENTRIES:
-            self._profiles = {}
+            self._profiles, self._traits = {}, {}
         if len(self._schedules) > CACHE_ENTRIES:
             self._schedules = {}
         if len(self._handler_names) > CACHE_ENTRIES:
@@ -188,6 +213,21 @@ class Catalog:
             return list(map(self._profiles.__getitem__, profile_keys))
         except KeyError:
             return list(map(self.profile, profile_keys))
+
+    def by_id(self, profile_ids: Collection[int]) -> list[Profile]:
+        return self.profiles(list(map(keys.pack_small_id, profile_ids)))
+
+    def traits(self, tally: Mapping[int, int]) -> Mapping[Traits, int]:
+        """Turns counts by profile id into counts by traits. The tally must not change afterwards."""
+        if tally is not self._latest[0]:
+            try:
+                found = list(map(self._traits.__getitem__, tally))
+            except KeyError:
+                for profile in self.by_id([number for number in tally if number not in self._traits]):
+                    self._traits[profile.id] = _traits(*attrgetter(*Traits._fields)(profile))
+                return self.traits(tally)
+            self._latest = tally, sums(found, tally.values())
+        return self._latest[1]
 
     def schedule(self, key: bytes) -> Schedule:
         """By the 4 bytes of its id. Raises ImpossibleState when there is none."""
@@ -325,6 +365,7 @@ class Catalog:
         self._writer.delete(self._tables.profiles, key)
         self._writer.delete(self._tables.profile_ids, keys.content(value[rows.PROFILE.size :]))
         self._profiles.pop(key, None)
+        self._traits.pop(keys.unpack_small_id(key), None)
 
     def remove_schedule(self, key: bytes, value: bytes) -> None:
         self._writer.delete(self._tables.schedules, key)

@@ -36,9 +36,9 @@ class CrewLanes:
         self._queues: dict[bytes, _Queue] = {}
         self._with_views: set[bytes] = set()
 
-    def change(self, changes: Iterable[tuple[bytes, int]]) -> None:
-        """So many executions more are ready in each of these lanes, or in each so many fewer."""
-        for lane, by in changes if self._with_views else self._whole.resize(changes):
+    def change(self, queue: bytes, changes: Iterable[tuple[bytes, int]]) -> None:
+        """So many executions more are ready in each of these lanes of a queue, or in each so many fewer."""
+        for lane, by in changes if queue in self._with_views else self._whole.resize(queue, changes):
             self._change(lane, by)
 
     def _change(self, lane: bytes, by: int) -> None:

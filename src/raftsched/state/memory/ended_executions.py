@@ -19,14 +19,14 @@ class EndedExecutions:
         return cls([of_row(keys.unpack_id(execution_key), execution_row)])
 
     @cached_property
-    def tally(self) -> Mapping[bytes, int]:
-        """The number of executions by the key of their profile."""
+    def tally(self) -> Mapping[int, int]:
+        """The number of executions by the id of their profile."""
         return tally(self.segments)
 
     @cached_property
     def profiles(self) -> frozenset[bytes]:
         """The keys of the profiles that they have."""
-        return frozenset(self.tally)
+        return frozenset(map(keys.pack_small_id, self.tally))
 
     @cached_property
     def items(self) -> list[tuple[bytes, bytes]]:

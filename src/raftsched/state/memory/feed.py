@@ -68,7 +68,7 @@ class Feed:
 
     def by_source(self, segments: Sequence[Segment]) -> dict[Source, list[Segment]]:
         """Groups executions by their namespace, queue and handler."""
-        sources = [profile.source for profile in self._catalog.profiles(columns.tally(segments))]
+        sources = [traits.source for traits in self._catalog.traits(columns.tally(segments))]
         if sources and sources.count(sources[0]) == len(sources):
             return {sources[0]: list(segments)}
         groups: dict[Source, list[Segment]] = {}

@@ -13,7 +13,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from heapq import heappop, heappush, merge
-from itertools import repeat
+from itertools import filterfalse, repeat
 
 from raftsched.state.memory.limits import handler_slot, key_slot
 from raftsched.store import keys
@@ -34,11 +34,13 @@ _PARTS = (
 class _Tree:
     """Lanes that are neither empty nor parked, by the prefixes that they have in common."""
 
-    def __init__(self, parked: dict[bytes, int]) -> None:
+    def __init__(self, counts: dict[bytes, int], parked: dict[bytes, int]) -> None:
         # Shared by all trees.
-        self._parked = parked
-        # Executions in lanes that are not parked, by share, and in shares that are not parked, by queue.
+        self._counts, self._parked = counts, parked
+        # Executions whose lanes and shares are not parked, by queue.
         self.open: dict[bytes, int] = {}
+        # Executions whose lanes are not parked, by share. A share is counted here from its first parking on.
+        self.open_by_share: dict[bytes, int] = {}
         # Sorted, by prefix: what continues it and is neither empty nor parked.
         self.parts: dict[bytes, list[bytes]] = {}
 
@@ -75,32 +77,31 @@ class _Tree:
 
     def change_open(self, share: bytes, by: int) -> None:
         """So many executions more, or fewer, are in lanes of that share that are not parked."""
-        self._add_open(share, by)
+        if share in self.open_by_share:
+            _add(self.open_by_share, share, by)
         if share not in self._parked:
-            self._add_open(share[: keys.QUEUE_BYTES], by)
+            _add(self.open, share[: keys.QUEUE_BYTES], by)
 
     def park_share(self, share: bytes) -> None:
-        self._add_open(share[: keys.QUEUE_BYTES], -self.open.get(share, 0))
+        _add(self.open, share[: keys.QUEUE_BYTES], -self._open_in(share))
         self.leave_out(share)
 
     def unpark_share(self, share: bytes) -> None:
         if share in self.parts:
-            self._add_open(share[: keys.QUEUE_BYTES], self.open.get(share, 0))
+            _add(self.open, share[: keys.QUEUE_BYTES], self._open_in(share))
             self.bring_in(share)
 
-    def _add_open(self, prefix: bytes, by: int) -> None:
-        count = self.open.get(prefix, 0) + by
-        if count:
-            self.open[prefix] = count
-        else:
-            self.open.pop(prefix, None)
+    def _open_in(self, share: bytes) -> int:
+        if share not in self.open_by_share:
+            _add(self.open_by_share, share, sum(self._counts[share + part] for part in self.parts.get(share, ())))
+        return self.open_by_share.get(share, 0)
 
 
 class _LimitedTree(_Tree):
     """Lanes of one handler, or of one concurrency key and the same limit of it; the limit has the number `slot`."""
 
-    def __init__(self, parked: dict[bytes, int], slot: int, concurrency_limit: int) -> None:
-        super().__init__(parked)
+    def __init__(self, counts: dict[bytes, int], parked: dict[bytes, int], slot: int, concurrency_limit: int) -> None:
+        super().__init__(counts, parked)
         self.slot = slot
         # 0: a handler's.
         self.concurrency_limit = concurrency_limit
@@ -121,10 +122,12 @@ class Lanes:
         self._full: set[bytes] = set()
         # Lanes that are not empty, by share.
         self._siblings: dict[bytes, int] = {}
+        # The lanes that `sole_lanes` has found, by level and tenant.
+        self._sole: dict[bytes, dict[bytes, bytes]] = {}
         # Prefixes that are parked, with the slot of the limit, and the other way round.
         self._parked: dict[bytes, int] = {}
         self._parked_by: dict[int, dict[bytes, None]] = {}
-        self._common = _Tree(self._parked)
+        self._common = _Tree(self._counts, self._parked)
         # By slot, and by queue and slot. None is empty.
         self._limited: dict[int, _LimitedTree] = {}
         self._limited_in: dict[bytes, dict[int, _LimitedTree]] = {}
@@ -145,6 +148,10 @@ class Lanes:
             self._full.add(lane)
         elif count - by >= FULL:
             self._full.remove(lane)
+        if (is_new or not count) and (known := self._sole.get(lane[: keys.LEVEL_BYTES])):
+            known.pop(lane[keys.LANE_TENANT], None)
+            if not known:
+                del self._sole[lane[: keys.LEVEL_BYTES]]
         if not count:
             del self._counts[lane]
             self._siblings[share] -= 1
@@ -159,24 +166,28 @@ class Lanes:
             self._siblings[share] = self._siblings.get(share, 0) + 1
             tree.bring_in(lane)
 
-    def resize(self, changes: Iterable[tuple[bytes, int]]) -> Iterable[tuple[bytes, int]]:
+    def resize(self, queue: bytes, changes: Iterable[tuple[bytes, int]]) -> Iterable[tuple[bytes, int]]:
         """Makes the changes that alter nothing but numbers, and returns the others, which need `change`.
 
-        All changes must have the same sign.
+        All changes must be in one queue, and have the same sign.
         """
         if self._limited:
             return changes
-        counts, parked, open_counts = self._counts, self._parked, self._common.open
-        others = []
+        counts, is_limited = self._counts, self._is_limited if self._parked or self._common.open_by_share else None
+        others, total = [], 0
         for lane, by in changes:
-            count, share = counts.get(lane, 0), lane[: keys.SHARE_BYTES]
-            if 0 < count < FULL and 0 < count + by < FULL and not (parked and (lane in parked or share in parked)):
+            count = counts.get(lane, 0)
+            if 0 < count < FULL and 0 < count + by < FULL and not (is_limited and is_limited(lane)):
                 counts[lane] = count + by
-                open_counts[share] += by
-                open_counts[lane[: keys.QUEUE_BYTES]] += by
+                total += by
             else:
                 others.append((lane, by))
+        _add(self._common.open, queue, total)
         return others
+
+    def _is_limited(self, lane: bytes) -> bool:
+        share = lane[: keys.SHARE_BYTES]
+        return lane in self._parked or share in self._parked or share in self._common.open_by_share
 
     def count(self, lane: bytes) -> int:
         """Executions in a lane, parked or not."""
@@ -217,17 +228,21 @@ class Lanes:
         return _each_once(merge(common, *map(of_limit, others)))
 
     def sole_lanes(self, level: bytes, last: bytes, most: int, *, inclusive: bool) -> list[bytes]:
-        """The lanes of the first `most` tenants that `around` gives, if each has only one; or else none."""
+        """The lanes of the first `most` tenants that `around` gives, if each has one and no concurrency key."""
         if self._open_trees(level[: keys.QUEUE_BYTES]):
             return []
         parts = self._common.parts
         tenants = parts.get(level, [])
         start = bisect_left(tenants, last) if inclusive else bisect_right(tenants, last)
         chosen = tenants[start : start + most]
-        shares = [level + tenant for tenant in chosen + tenants[: min(start, most - len(chosen))]]
-        if sum(map(self._siblings.__getitem__, shares)) > len(shares):
-            return []
-        return [share + parts[share][0] for share in shares]
+        chosen += tenants[: min(start, most - len(chosen))]
+        known = self._sole.get(level, {})
+        for tenant in filterfalse(known.__contains__, chosen):
+            lane = level + tenant + parts[level + tenant][0]
+            if self._siblings[level + tenant] > 1 or any(lane[keys.LANE_CONCURRENCY_KEY]):
+                return []
+            known[tenant], self._sole[level] = lane, known
+        return list(map(known.__getitem__, chosen))
 
     def only(self, share: bytes) -> bytes:
         """The rest of the only lane of a share that has no other, parked or not, and is not parked itself."""
@@ -369,7 +384,7 @@ class Lanes:
 
     def _gather(self, slot: int, concurrency_limit: int) -> None:
         """Gives the lanes that a limit holds back a tree of their own."""
-        tree = self._limited[slot] = _LimitedTree(self._parked, slot, concurrency_limit)
+        tree = self._limited[slot] = _LimitedTree(self._counts, self._parked, slot, concurrency_limit)
         tree.is_shut = True
         parked = self._parked_by[slot]
         for lane in [lane for lane in parked if (slot, concurrency_limit) in _limits_of(lane)]:
@@ -403,6 +418,13 @@ class Lanes:
                 del self._limited_in[queue]
         if not tree.lanes:
             del self._limited[tree.slot]
+
+
+def _add(counts: dict[bytes, int], prefix: bytes, by: int) -> None:
+    if count := counts.get(prefix, 0) + by:
+        counts[prefix] = count
+    else:
+        counts.pop(prefix, None)
 
 
 def _limits_of(lane: bytes) -> list[tuple[int, int]]:

@@ -6,9 +6,8 @@ blocks say. A rate limit is a bucket that fills by the replicated clock; what it
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
-from operator import attrgetter
 
 from raftsched.model.sums import sums
 from raftsched.state.memory.catalog import Catalog, Profile
@@ -24,13 +23,6 @@ _TENANT = limit_pb2.LIMIT_SCOPE_TENANT << 32
 _HANDLER = limit_pb2.LIMIT_SCOPE_HANDLER << 32
 # The scope of concurrency keys, which have no limits of their own: jobs name the limit with the key.
 _KEY = 15 << 32
-# Each scope, with a profile's number in it.
-_SCOPES = (
-    (_QUEUE, attrgetter("queue")),
-    (_TENANT, attrgetter("tenant")),
-    (_HANDLER, attrgetter("handler")),
-    (_KEY, attrgetter("concurrency_key")),
-)
 
 
 def queue_slot(queue: int) -> int:
@@ -48,6 +40,10 @@ def handler_slot(handler: int) -> int:
 
 def key_slot(concurrency_key: int) -> int:
     return _KEY | concurrency_key
+
+
+def _is_of_tenant(slot: int) -> bool:
+    return slot >> 32 == limit_pb2.LIMIT_SCOPE_TENANT
 
 
 def slot_of_row(key: bytes, row: limit_rows.LimitRow) -> int:
@@ -70,6 +66,7 @@ class Limits:
 
     def __init__(self, writer: Writer, catalog: Catalog) -> None:
         self._writer = writer
+        self._catalog = catalog
         self._table = writer.tables.limits
         # By slot: key and row.
         self._limits: dict[int, tuple[bytes, limit_rows.LimitRow]] = {}
@@ -77,9 +74,14 @@ class Limits:
         for key, value in writer.cursor(self._table):
             row = limit_rows.LimitRow.unpack(value)
             self._limits[slot_of_row(key, row)] = (key, row)
-        for _, value in writer.cursor(writer.tables.leases):
-            for number, count in rows.LeaseRow.unpack(value).profiles:
-                self._count([catalog.profile(keys.pack_small_id(number))], [count])
+        # A block may have a tenant for each execution, so tenants are counted only once one of them has a limit.
+        self._counts_tenants = any(map(_is_of_tenant, self._limits))
+        for profiles in self._blocks():
+            self._count(self._by_slot(profiles), 1)
+
+    def _blocks(self) -> Iterator[dict[int, int]]:
+        for _, value in self._writer.cursor(self._writer.tables.leases):
+            yield dict(rows.LeaseRow.unpack(value).profiles)
 
     def __len__(self) -> int:
         return len(self._limits)
@@ -89,6 +91,10 @@ class Limits:
         return found[1] if found is not None else None
 
     def put(self, slot: int, key: bytes, row: limit_rows.LimitRow) -> None:
+        if not self._counts_tenants and _is_of_tenant(slot):
+            self._counts_tenants = True
+            for profiles in self._blocks():
+                self._count(self._by_tenant(profiles), 1)
         self._limits[slot] = (key, row)
         self._writer.put(self._table, key, row.pack())
 
@@ -97,7 +103,7 @@ class Limits:
         self._writer.delete(self._table, key)
 
     def leased(self, slot: int) -> int:
-        """Executions leased or running now."""
+        """Executions leased or running now. A tenant needs a limit for this."""
         return self._leased.get(slot, 0)
 
     def concurrencies(self) -> list[tuple[bytes, int, int]]:
@@ -134,9 +140,7 @@ class Limits:
         return now_ms + max(0, -(-missing // row.rate))
 
     def concern_any(self, lanes: Sequence[bytes]) -> bool:
-        """Whether any of these lanes has a concurrency key, or a tenant or handler with a limit or weight."""
-        if any(map(any, {lane[keys.LANE_CONCURRENCY_KEY] for lane in lanes})):
-            return True
+        """Whether any of these lanes has a tenant or handler with a limit or weight."""
         return bool(self._limits) and any(
             scope | int.from_bytes(number) in self._limits
             for scope, part in ((_HANDLER, keys.LANE_HANDLER), (_TENANT, keys.LANE_TENANT))
@@ -149,41 +153,44 @@ class Limits:
             return set()
         return {lane for lane in lanes if _TENANT | int.from_bytes(lane[keys.LANE_TENANT]) in self._limits}
 
-    def began(self, profiles: Sequence[Profile], counts: Sequence[int], now_ms: int) -> None:
+    def began(self, profiles: Mapping[int, int], now_ms: int) -> None:
         """So many executions of these profiles have been leased."""
-        slots = self._count(profiles, counts)
+        self._count(slots := self._by_slot(profiles), 1)
         rated = {slot for slot in slots if (row := self.find(slot)) is not None and row.rate} if self._limits else ()
         if not rated:
             return
-        for profile, count in zip(profiles, counts, strict=True):
+        for profile, count in zip(self._catalog.by_id(profiles), profiles.values(), strict=True):
             for slot in slots_of(profile):
                 if slot in rated:
                     key, row = self._limits[slot]
                     level = level_at(row, now_ms) - count * EXECUTION
                     self.put(slot, key, replace(row, level=level, at_ms=now_ms))
 
-    def ended(self, profiles: Sequence[Profile], counts: Sequence[int]) -> list[int]:
+    def ended(self, profiles: Mapping[int, int]) -> list[int]:
         """So many executions of these profiles are no longer leased. Returns the slots of limits that have more room.
 
         A mere rate is not among them: every worker would ask it in vain.
         """
-        slots, limits = self._count(profiles, [-count for count in counts]), self._limits
+        slots, limits = self._by_slot(profiles), self._limits
+        self._count(slots, -1)
         return [slot for slot in slots if slot >= _KEY or (slot in limits and limits[slot][1].concurrency)]
 
-    def _count(self, profiles: Sequence[Profile], counts: Sequence[int]) -> list[int]:
-        """Returns the slots that have changed."""
-        leased, slots = self._leased, []
-        for scope, number_of in _SCOPES:
-            numbers = list(map(number_of, profiles))
-            # Most profiles of a block differ in their tenants alone.
-            for number, count in (
-                zip(numbers, counts, strict=True) if scope == _TENANT else sums(numbers, counts).items()
-            ):
-                if number:
-                    slot = scope | number
-                    slots.append(slot)
-                    if total := leased.get(slot, 0) + count:
-                        leased[slot] = total
-                    else:
-                        del leased[slot]
+    def _by_slot(self, profiles: Mapping[int, int]) -> dict[int, int]:
+        slots = self._by_tenant(profiles) if self._counts_tenants else {}
+        for traits, count in self._catalog.traits(profiles).items():
+            for slot in (_QUEUE | traits.queue, _HANDLER | traits.handler, _KEY | traits.concurrency_key):
+                slots[slot] = slots.get(slot, 0) + count
+        # The key 0 stands for none.
+        slots.pop(_KEY, None)
         return slots
+
+    def _by_tenant(self, profiles: Mapping[int, int]) -> dict[int, int]:
+        return sums([_TENANT | profile.tenant for profile in self._catalog.by_id(profiles)], profiles.values())
+
+    def _count(self, slots: Mapping[int, int], sign: int) -> None:
+        leased = self._leased
+        for slot, count in slots.items():
+            if total := leased.get(slot, 0) + sign * count:
+                leased[slot] = total
+            else:
+                del leased[slot]

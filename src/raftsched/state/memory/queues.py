@@ -146,10 +146,10 @@ class Queues:
         self._rates[name].count(flow, count, self._present.now_ms)
         self.total_rates.count(flow, count, self._present.now_ms)
 
-    def count_block(self, flow: Flow, profiles: Mapping[bytes, int]) -> None:
-        """Counts executions that are tallied by the keys of their profiles."""
-        queues = [profile.queue for profile in self._catalog.profiles(profiles)]
-        for queue, count in sums(queues, profiles.values()).items():
+    def count_block(self, flow: Flow, profiles: Mapping[int, int]) -> None:
+        """Counts executions that are tallied by the ids of their profiles."""
+        found = self._catalog.traits(profiles)
+        for queue, count in sums([traits.queue for traits in found], found.values()).items():
             self.count(flow, queue, count)
 
     def forget(self, names: Iterable[str]) -> None:

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
-from operator import ne
+from operator import add, ne
+from typing import TypeVar
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.handler_sets import HandlerSet
@@ -25,6 +26,7 @@ from raftsched.store.executions import ExecutionReader, Run
 from raftsched.store.ready_runs import RUN_COUNT, RUN_READY_MS
 from raftsched.store.writer import Writer
 
+T = TypeVar("T")
 # Turns kept in memory; when there are more, all are forgotten and read anew.
 CACHED_TURNS = 100_000
 
@@ -84,13 +86,15 @@ class ReadyLanes:
         self._became_ready([lane for lane, _, _ in runs], [count for _, _, count in runs])
 
     def add_new(self, first: int, lanes: Sequence[bytes]) -> None:
-        """Adds the executions of one Fire, given the first id and the lane of each."""
+        """Adds the executions of one Fire, given the first id and the lane of each. None is a suspect."""
         if lanes[0] == lanes[-1] and lanes.count(lanes[0]) == len(lanes):
             self.add_runs([(lanes[0], first, len(lanes))])
             return
         stamp, distinct = self._board.stamp(), dict.fromkeys(lanes)
         if len(distinct) == len(lanes):
-            self.add_runs([(lane, number, 1) for number, lane in enumerate(lanes, first)])
+            run_keys = list(map(add, lanes, keys.pack_id_range(first, len(lanes))))
+            self._writer.put_many(self._table, run_keys, [keys.pack_small_id(1) + stamp] * len(lanes))
+            self._became_ready(lanes, [1] * len(lanes))
         elif not stamp or sum(map(ne, lanes, lanes[1:])) < len(distinct):
             # Level 1 has no lists, and lanes that come one after the other need none.
             self.add_runs(list(_stretches(first, lanes)))
@@ -150,13 +154,14 @@ class ReadyLanes:
 
     def _remove_portions(self, portions: Sequence[Portion]) -> Sequence[bytes]:
         """Returns the lane of each."""
-        _, amounts, _, lanes, run_keys, values = zip(*portions, strict=True)
+        _, amounts, _, lanes, run_keys, _ = zip(*portions, strict=True)
         self._writer.delete_many(self._table, run_keys)
         if rests := [ready_runs.rest_of(key, value, taken) for _, taken, staying, _, key, value in portions if staying]:
             self._writer.put_many(self._table, *zip(*rests, strict=True))
-        ages = [lane[: keys.QUEUE_BYTES] + value[RUN_READY_MS] for lane, value in zip(lanes, values, strict=True)]
-        for age, count in sums(ages, amounts).items():
-            self._board.remove_ready(keys.lane_queue(age), int.from_bytes(age[keys.QUEUE_BYTES :]), count)
+        for queue, _, its in _by_queue(lanes, portions):
+            stamps = [value[RUN_READY_MS] for _, _, _, _, _, value in its]
+            for stamp, count in sums(stamps, [taken for _, taken, _, _, _, _ in its]).items():
+                self._board.remove_ready(keys.lane_queue(queue), int.from_bytes(stamp), count)
         self._count(lanes, [-amount for amount in amounts])
         return lanes
 
@@ -262,13 +267,26 @@ class ReadyLanes:
 
     def _count(self, lanes: Sequence[bytes], changes: Sequence[int]) -> dict[bytes, int]:
         """So many executions more, or fewer, are ready in these lanes. Returns the sums by queue."""
-        self._crew_lanes.change(zip(lanes, changes, strict=True))
-        by_queue = sums([lane[: keys.QUEUE_BYTES] for lane in lanes], changes)
-        for queue, change in by_queue.items():
+        by_queue = {}
+        for queue, its_lanes, its_changes in _by_queue(lanes, changes):
+            self._crew_lanes.change(queue, zip(its_lanes, its_changes, strict=True))
+            change = by_queue[queue] = sum(its_changes)
             name = self._catalog.queue_name(keys.lane_queue(queue))
             self.by_queue[name] = self.by_queue.get(name, 0) + change
             self._queues[name] = queue
         return by_queue
+
+
+def _by_queue(lanes: Sequence[bytes], items: Sequence[T]) -> Iterable[tuple[bytes, Sequence[bytes], Sequence[T]]]:
+    """Each queue with its lanes and their items."""
+    if lanes and max(lanes).startswith(queue := min(lanes)[: keys.QUEUE_BYTES]):
+        return [(queue, lanes, items)]
+    groups: dict[bytes, tuple[list[bytes], list[T]]] = {}
+    for lane, item in zip(lanes, items, strict=True):
+        its_lanes, its_items = groups.setdefault(lane[: keys.QUEUE_BYTES], ([], []))
+        its_lanes.append(lane)
+        its_items.append(item)
+    return [(queue, *group) for queue, group in groups.items()]
 
 
 def _stretches(first: int, lanes: Iterable[bytes]) -> Iterator[tuple[bytes, int, int]]:

@@ -181,10 +181,17 @@ class _EvenLevel:
         self.level = level
         # The next in turn comes first.
         self._lanes = lanes
+        self._has_dealt = False
 
     def take(self, wanted: int) -> int:
         amounts, count = self._selector.amounts, self._selector.lanes.count
         left, last = wanted, b""
+        if 0 < wanted <= len(self._lanes) and not self._has_dealt:
+            # No lane is empty, so the first ones get one execution each.
+            served = self._lanes[:wanted]
+            amounts.update(dict.fromkeys(served, 1))
+            self._lanes, left, last = self._lanes[wanted:] + served, 0, served[-1]
+        self._has_dealt = True
         while left and self._lanes:
             each = max(1, left // len(self._lanes))
             waiting, served = iter(self._lanes), []

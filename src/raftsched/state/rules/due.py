@@ -2,28 +2,32 @@
 
 Whatever waits has a key (keys.due). Neighbours that wait for the same time share a row, which stands for their keys: of
 two million jobs that are due together, one row in 64 is written and read. Callers never see the sharing: removing
-one job from a shared row splits that row in two.
+one job from a shared row splits that row in two. From level 2 on, retries share rows too, where both their jobs and
+their executions are neighbours.
 """
 
 from __future__ import annotations
 
 import heapq
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
-from itertools import accumulate, islice
+from itertools import accumulate, islice, pairwise
 
 import lmdb
 
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
+from raftsched.store import execution_columns as columns
 from raftsched.store import keys, rows
+from raftsched.store.execution_columns import Segment
 from raftsched.store.id_runs import column_of
 
 # Rows read at once: little when a shard has few in a bucket, more as it turns out to have many.
 FIRST_CHUNK = 8
 CHUNK_GROWTH = 4
 _AFTER_SHARD = slice(keys.DUE_SHARD.stop, None)
+_AFTER_PLACE = slice(keys.DUE_PLACE.stop, None)
 
 # A key, and what it stands for: a kind, and of neighbours how many.
 DueRow = tuple[bytes, bytes]
@@ -36,15 +40,16 @@ class Taken:
     # Of each job its key, and where it waited: shard and time, as in its due key.
     jobs: list[bytes] = field(default_factory=list)
     places: list[bytes] = field(default_factory=list)
-    # Keys of executions whose backoff is over.
-    retries: list[bytes] = field(default_factory=list)
+    # The executions whose backoff is over.
+    retries: list[int] = field(default_factory=list)
 
     def __len__(self) -> int:
         return len(self.jobs) + len(self.retries)
 
     def add(self, key: bytes, value: bytes) -> None:
-        if value == rows.DUE_RETRY:
-            self.retries.append(key[keys.DUE_EXECUTION])
+        if value.startswith(rows.DUE_RETRY):
+            first = keys.unpack_id(key[keys.DUE_EXECUTION])
+            self.retries += range(first, first + _count(value))
         elif len(value) == 1:
             self.jobs.append(key[keys.DUE_JOB])
             self.places.append(key[keys.DUE_PLACE])
@@ -80,6 +85,29 @@ def put_jobs(context: ApplyContext, jobs: Iterable[int], times_ms: Iterable[int]
         context.writer.put_many(context.tables.due, [key for key, _ in found], values)
 
 
+def put_retries(context: ApplyContext, failed: Iterable[Segment]) -> None:
+    """Executions, in order of id, that are due at their `changed_ms`. Needs level 2."""
+    # The first job, the job after the last, the time, and the distance from a job's id to its execution's.
+    runs: list[list[int]] = []
+    for one in failed:
+        execution, due_ms = one.first, one.changed_ms
+        for job, count in columns.runs_of(one.jobs):
+            if runs and runs[-1][1:] == [job, due_ms, execution - job]:
+                runs[-1][1] += count
+            else:
+                runs.append([job, job + count, due_ms, execution - job])
+            execution += count
+    found = [
+        (keys.due(job, due_ms, job + distance), _value(rows.DUE_RETRY, stop - job))
+        for first, end, due_ms, distance in runs
+        for job, stop in pairwise(
+            (first, *range(first - first % keys.NEIGHBOURS + keys.NEIGHBOURS, end, keys.NEIGHBOURS), end)
+        )
+    ]
+    if found:
+        context.writer.put_many(context.tables.due, *zip(*found, strict=True))
+
+
 def remove(context: ApplyContext, key: bytes) -> bool:
     """Whether that was in the index."""
     return bool(remove_named(context, [key]))
@@ -96,19 +124,16 @@ def remove_named(context: ApplyContext, named: Iterable[bytes]) -> dict[bytes, b
             at += 1
             continue
         due_key, value = row
-        first, kind, place = keys.unpack_id(due_key[keys.DUE_JOB]), value[rows.DUE_KIND], due_key[: keys.DUE_JOB.start]
-        following = first + _count(value)
+        count, start = _count(value), 0
         # Between its first and its last key the index has no others.
-        end = bisect_left(wanted, place + keys.pack_id(following), lo=at) if following > first + 1 else at + 1
-        asked = wanted[at:end]
-        found.update(dict.fromkeys(asked, kind))
+        end = bisect_right(wanted, _key_at(due_key, count - 1), lo=at)
         context.writer.delete(context.tables.due, due_key)
-        due_ms = keys.due_ms_of(due_key)
-        for key in asked:
-            job = keys.unpack_id(key[keys.DUE_JOB])
-            _put_run(context, first, job, due_ms, kind)
-            first = job + 1
-        _put_run(context, first, following, due_ms, kind)
+        for key in wanted[at:end]:
+            if (place := _place_in(row, key)) is not None:
+                found[key] = value[rows.DUE_KIND]
+                _put_part(context, row, start, place)
+                start = place + 1
+        _put_part(context, row, start, count)
         at = end
     return found
 
@@ -217,20 +242,40 @@ def stands_for(row: DueRow) -> list[bytes]:
     key, value = row
     if len(value) == 1:
         return [key]
+    if value.startswith(rows.DUE_RETRY):
+        return [_key_at(key, place) for place in range(value[rows.DUE_COUNT])]
     before = key[: keys.DUE_JOB.start]
     return [
         before + job_key for job_key in keys.pack_id_range(keys.unpack_id(key[keys.DUE_JOB]), value[rows.DUE_COUNT])
     ]
 
 
-def _put_run(context: ApplyContext, first: int, end: int, due_ms: int, kind: bytes) -> None:
-    """Neighbours that share a row, up to before `end`; perhaps none."""
-    if first < end:
-        context.writer.put(context.tables.due, *_row(first, end - first, due_ms, kind))
+def _key_at(first_key: bytes, place: int) -> bytes:
+    """The key so many places after the first of a row."""
+    execution, job = keys.unpack_pair(first_key[_AFTER_PLACE])
+    return first_key[keys.DUE_PLACE] + keys.pack_id(execution and execution + place) + keys.pack_id(job + place)
+
+
+def _place_in(row: DueRow, key: bytes) -> int | None:
+    """The place of a key among those that the row stands for."""
+    first_key, value = row
+    place = int.from_bytes(key[keys.DUE_JOB]) - int.from_bytes(first_key[keys.DUE_JOB])
+    return place if 0 <= place < _count(value) and _key_at(first_key, place) == key else None
+
+
+def _put_part(context: ApplyContext, row: DueRow, start: int, stop: int) -> None:
+    """Writes a row for these places of another row, if there are any."""
+    if start < stop:
+        key, value = row
+        context.writer.put(context.tables.due, _key_at(key, start), _value(value[rows.DUE_KIND], stop - start))
 
 
 def _row(first: int, count: int, due_ms: int, kind: bytes) -> DueRow:
-    return keys.due(first, due_ms), kind if count == 1 else kind + bytes((count,))
+    return keys.due(first, due_ms), _value(kind, count)
+
+
+def _value(kind: bytes, count: int) -> bytes:
+    return kind if count == 1 else kind + bytes((count,))
 
 
 def _row_of(cursor: lmdb.Cursor[bytes], key: bytes) -> DueRow | None:
@@ -242,11 +287,7 @@ def _row_of(cursor: lmdb.Cursor[bytes], key: bytes) -> DueRow | None:
             return None
     elif not cursor.last():
         return None
-    found, value = cursor.item()
-    if len(value) == 1 or found[keys.DUE_PLACE] != key[keys.DUE_PLACE] or key[keys.DUE_EXECUTION] != keys.NO_EXECUTION:
-        return None
-    end = keys.unpack_id(found[keys.DUE_JOB]) + value[rows.DUE_COUNT]
-    return (found, value) if keys.unpack_id(key[keys.DUE_JOB]) < end else None
+    return cursor.item() if _place_in(cursor.item(), key) is not None else None
 
 
 def _count(value: bytes) -> int:
@@ -256,10 +297,9 @@ def _count(value: bytes) -> int:
 def _cut(context: ApplyContext, row: DueRow, surplus: int) -> DueRow:
     """The row without its last ones, which are due as before."""
     key, value = row
-    first, count = keys.unpack_id(key[keys.DUE_JOB]), value[rows.DUE_COUNT] - surplus
-    kind, due_ms = value[rows.DUE_KIND], keys.due_ms_of(key)
-    _put_run(context, first + count, first + count + surplus, due_ms, kind)
-    return _row(first, count, due_ms, kind)
+    count = value[rows.DUE_COUNT] - surplus
+    _put_part(context, row, count, count + surplus)
+    return key, _value(value[rows.DUE_KIND], count)
 
 
 def _read_range(

@@ -11,7 +11,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.memory.queue_meters import Flow
-from raftsched.state.rules import attempts, endings, failures, lease_blocks, run_times
+from raftsched.state.rules import attempts, due, endings, failures, lease_blocks, run_times
 from raftsched.state.rules.lifecycle import BURY, FAIL
 from raftsched.store import execution_columns as columns
 from raftsched.store import keys, rows
@@ -116,16 +116,9 @@ def _write(context: ApplyContext, failed: Sequence[Segment], classes: Sequence[s
     context.queues.count_block(Flow.FAILED, columns.tally(failed))
     attempts.record_failed(context, failed, failures.outcome_of(classes), classes[0] if classes else "")
     context.executions.put_segments(failed, ended_by_ms=context.now_ms)
-    due_keys: list[bytes] = []
-    dead: list[Segment] = []
-    for one in failed:
-        if one.status == ExecutionState.DEAD_LETTER:
-            dead.append(one)
-            failures.list_dead_letter(context, context.catalog.profile(*one.profile_keys()).namespace, one.first)
-        else:
-            retry_ms = one.changed_ms
-            due_keys += [keys.due(job, retry_ms, at) for at, job in enumerate(keys.unpack_ids(one.jobs), one.first)]
-    if due_keys:
-        context.writer.put_same(context.tables.due, due_keys, rows.DUE_RETRY)
+    due.put_retries(context, [one for one in failed if one.status != ExecutionState.DEAD_LETTER])
+    dead = [one for one in failed if one.status == ExecutionState.DEAD_LETTER]
+    for one in dead:
+        failures.list_dead_letter(context, context.catalog.profile(*one.profile_keys()).namespace, one.first)
     if dead:
         endings.ended(context, EndedExecutions(dead), ExecutionState.DEAD_LETTER)

@@ -27,7 +27,7 @@ def as_leased(context: ApplyContext, lanes: Sequence[bytes]) -> Sequence[int]:
     """
     positions, distinct = range(len(lanes)), sorted(dict.fromkeys(lanes))
     if len(distinct) <= FEW_LANES:
-        return positions if len(distinct) == 1 else sorted(positions, key=lanes.__getitem__)
+        return positions if len(distinct) == 1 else _lane_by_lane(lanes)
     next_places: dict[bytes, int] = {}
     for number, region in enumerate(_regions(context, distinct)):
         waiting = enumerate(context.ready.counts(region), number * _REGION)
@@ -37,6 +37,10 @@ def as_leased(context: ApplyContext, lanes: Sequence[bytes]) -> Sequence[int]:
         places.append(place := next_places[lane])
         next_places[lane] = place + _ROUND
     return sorted(positions, key=places.__getitem__)
+
+
+def _lane_by_lane(lanes: Sequence[bytes]) -> list[int]:
+    return list(chain.from_iterable(same for _, same in sorted(grouped(lanes, range(len(lanes))))))
 
 
 def _regions(context: ApplyContext, lanes: Sequence[bytes]) -> Iterator[Sequence[bytes]]:

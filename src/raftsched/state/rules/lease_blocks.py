@@ -13,19 +13,17 @@ from raftsched.store import keys, rows
 from raftsched.store.execution_columns import Segment, runs, tally
 
 
-def add(context: ApplyContext, session: int, executions: bytes, profiles: Mapping[bytes, int]) -> None:
-    """A new block under the token of this command. `profiles`: how many have which, by its key."""
-    found, counts = context.catalog.profiles(profiles), list(profiles.values())
-    timeouts = tuple(sorted({profile.run_timeout_ms for profile in found} - {0}))
-    tallies = tuple(zip([profile.id for profile in found], counts, strict=True))
-    block = rows.LeaseRow(context.now_ms, timeouts, executions, tallies)
+def add(context: ApplyContext, session: int, executions: bytes, profiles: Mapping[int, int]) -> None:
+    """A new block under the token of this command. `profiles` counts its executions by the id of their profile."""
+    timeouts = tuple(sorted({traits.run_timeout_ms for traits in context.catalog.traits(profiles)} - {0}))
+    block = rows.LeaseRow(context.now_ms, timeouts, executions, tuple(profiles.items()))
     context.writer.put(context.tables.leases, keys.lease(session, context.token), block.pack())
     for timeout_ms in timeouts:
         key = keys.deadline(keys.RUN_TIMEOUT, context.now_ms + timeout_ms, session, context.token)
         context.writer.put(context.tables.deadlines, key, keys.pack_id(timeout_ms))
     context.state.leased += len(executions) // keys.ID_BYTES
     context.queues.count_block(Flow.LEASED, profiles)
-    context.limits.began(found, counts, context.now_ms)
+    context.limits.began(profiles, context.now_ms)
 
 
 def find(context: ApplyContext, key: bytes) -> rows.LeaseRow | None:
@@ -67,9 +65,8 @@ def remove(context: ApplyContext, key: bytes, executions: bytes, found: Sequence
     if context.suspects.any_held_by(session):
         (execution_row,) = context.executions.get_all([executions[: keys.ID_BYTES]])
         context.suspects.hold(session, execution_row[rows.EXECUTION_SUSPICION], -(removed // keys.ID_BYTES))
-    gone = dict(_gone(context, block, executions, found) if left else block.profiles)
-    profiles = context.catalog.profiles(list(map(keys.pack_small_id, gone)))
-    context.limits_eased(context.limits.ended(profiles, list(gone.values())))
+    gone = _gone(context, block, executions, found) if left or found else dict(block.profiles)
+    context.limits_eased(context.limits.ended(gone))
     if left:
         kept = tuple([(number, rest) for number, count in block.profiles if (rest := count - gone.get(number, 0))])
         value = rows.LeaseRow(block.leased_ms, block.run_timeouts_ms, left, kept).pack()
@@ -92,12 +89,12 @@ def _existing(context: ApplyContext, key: bytes) -> rows.LeaseRow:
 
 def _gone(
     context: ApplyContext, block: rows.LeaseRow, executions: bytes, found: Sequence[Segment]
-) -> Sequence[tuple[int, int]]:
+) -> Mapping[int, int]:
     """How many of these executions of a block have which profile."""
     if len(block.profiles) == 1:
-        return ((block.profiles[0][0], len(executions) // keys.ID_BYTES),)
+        return {block.profiles[0][0]: len(executions) // keys.ID_BYTES}
     found = found or context.executions.segments(runs(keys.unpack_ids(executions)))
-    return [(int.from_bytes(key), count) for key, count in tally(found).items()]
+    return tally(found)
 
 
 def _without(held: bytes, gone: bytes) -> bytes:

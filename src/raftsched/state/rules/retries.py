@@ -6,12 +6,11 @@ from raftsched.model.errors import ImpossibleState
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.lifecycle import RETRY
 from raftsched.store import execution_columns as columns
-from raftsched.store import keys
 
 
-def make_retries_ready(context: ApplyContext, execution_keys: Sequence[bytes]) -> None:
+def make_retries_ready(context: ApplyContext, executions: Sequence[int]) -> None:
     """The backoff of these executions is over: they are ready again."""
-    places = {execution: at for at, execution in enumerate(keys.unpack_ids(b"".join(execution_keys)))}
+    places = {execution: at for at, execution in enumerate(executions)}
     waiting = context.executions.segments(columns.runs(sorted(places)))
     if any(one.status not in RETRY for one in waiting):
         raise ImpossibleState("an execution waits for its backoff though it has not failed")

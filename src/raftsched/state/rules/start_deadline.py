@@ -34,7 +34,7 @@ def watch(context: ApplyContext, settings: Profile, execution_key: bytes, schedu
 
 def watch_again(context: ApplyContext, given_back: Sequence[Segment]) -> None:
     """Of executions that a worker gave back unbegun: the deadline of some may have been over while it held them."""
-    if any(context.catalog.profile(key).start_deadline_ms for key in tally(given_back)):
+    if any(traits.start_deadline_ms for traits in context.catalog.traits(tally(given_back))):
         for execution_key, execution_row in [item for one in given_back for item in one.items()]:
             settings = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
             watch(

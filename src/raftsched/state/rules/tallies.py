@@ -2,7 +2,6 @@
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from operator import attrgetter
 
 from raftsched.model.meters import OTHER
 from raftsched.model.sums import sums
@@ -25,9 +24,9 @@ def leased(context: ApplyContext, taken: Sequence[Segment]) -> None:
 
 def _due_times(context: ApplyContext, fresh: Sequence[Segment]) -> Mapping[tuple[str, int], int]:
     """Counts executions by their queue and the time at which they were due."""
-    profiles = context.catalog.profiles(columns.tally(fresh))
-    queues = {profile.source.queue for profile in profiles}
-    is_shifted = any(map(attrgetter("jitter_ms"), profiles)) or any(map(attrgetter("depends"), profiles))
+    found = context.catalog.traits(columns.tally(fresh))
+    queues = {traits.source.queue for traits in found}
+    is_shifted = any(traits.jitter_ms or traits.depends for traits in found)
     if len(queues) == 1 and not is_shifted and not any(columns.causes(fresh)):
         by_time = sums(columns.scheduled_times_ms(fresh), columns.head_counts(fresh))
         return {(queue, due_ms): count for queue in queues for due_ms, count in by_time.items()}
@@ -85,9 +84,8 @@ def attempt_ended(context: ApplyContext, execution_row: bytes, outcome: int, sta
 def follow_ends(context: ApplyContext, ended: EndedExecutions, status: ExecutionState) -> None:
     if context.is_own:
         outcome = status.name.lower()
-        namespaces = [profile.source.namespace for profile in context.catalog.profiles(ended.tally)]
-        for namespace, count in sums(namespaces, ended.tally.values()).items():
-            context.tally.occurrences.of((namespace, outcome, ""), context.now_ms).add(count)
+        for traits, count in context.catalog.traits(ended.tally).items():
+            context.tally.occurrences.of((traits.source.namespace, outcome, ""), context.now_ms).add(count)
 
 
 def skipped(context: ApplyContext, job_key: bytes, reason: int, count: int) -> None:
@@ -101,8 +99,8 @@ def stale(context: ApplyContext, execution_ids: Iterable[int]) -> None:
     """Counts results that came under an old token. An execution that is gone has no namespace."""
     if context.is_own and (wanted := sorted(set(execution_ids))):
         found = context.executions.find(columns.runs(wanted))
-        for profile_key, count in columns.tally(found).items():
-            context.tally.stale_results.of((_namespace(context, profile_key),), context.now_ms).add(count)
+        for traits, count in context.catalog.traits(columns.tally(found)).items():
+            context.tally.stale_results.of((traits.source.namespace,), context.now_ms).add(count)
         if gone := len(wanted) - columns.count(found):
             context.tally.stale_results.of((OTHER,), context.now_ms).add(gone)
 

@@ -28,7 +28,7 @@ _STATES_UNRUN = _STATES | {int(Ended.FAILED): worker_pb2.UPSTREAM_STATE_UPSTREAM
 
 def any_depends(context: ApplyContext, found: Sequence[Segment]) -> bool:
     """Whether any of these executions may follow others."""
-    return context.graph.has_edges and any(context.catalog.profile(profile).depends for profile in tally(found))
+    return context.graph.has_edges and any(traits.depends for traits in context.catalog.traits(tally(found)))
 
 
 def count_each(context: ApplyContext, found: Sequence[Segment]) -> list[int]:

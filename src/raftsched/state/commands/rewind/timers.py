@@ -54,10 +54,14 @@ def repair_lease(context: ApplyContext, key: bytes, value: bytes) -> None:
     context.writer.written_rows += len(moved)
 
 
-def repair_retry(context: ApplyContext, key: bytes, kind: bytes) -> None:
-    """Moves the end of a backoff or a snooze."""
-    if kind != rows.DUE_RETRY:
-        return
+def repair_retry(context: ApplyContext, key: bytes, value: bytes) -> None:
+    """Moves the end of each backoff or snooze in a due row."""
+    if value.startswith(rows.DUE_RETRY):
+        for its_key in due.stands_for((key, value)):
+            _move_retry(context, its_key)
+
+
+def _move_retry(context: ApplyContext, key: bytes) -> None:
     execution_key = key[keys.DUE_EXECUTION]
     (execution_row,) = context.executions.get_all([execution_key])
     context.writer.written_rows += 1

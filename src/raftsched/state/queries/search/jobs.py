@@ -66,7 +66,7 @@ def _due_in(view: View, shard: int, after: tuple[int, int]) -> Iterator[tuple[in
     has_row = cursor.set_range(keys.due_from(shard, after_ms)[: keys.DUE_JOB.start] + first_key)
     while has_row and cursor.key().startswith(keys.due_shard(shard)):
         due_ms = keys.due_ms_of(cursor.key())
-        if cursor.value() == rows.DUE_RETRY:
+        if cursor.value().startswith(rows.DUE_RETRY):
             jobs = range(_RETRIES, _RETRIES + 1)
             has_row = cursor.set_range(keys.due_until(shard, due_ms))
         else:

@@ -127,7 +127,7 @@ class ExecutionMatcher(_Matcher):
         if (self._needs_error and not segment.extra) or (self.is_timed and not self.overlaps(*segment.span_ms())):
             return False
         self.cost += DECODE_COST
-        return not self._names or any(map(self._profile_matches, execution_columns.tally([segment])))
+        return not self._names or any(map(self._profile_matches, dict.fromkeys(segment.profile_keys())))
 
     def matches(self, execution: int, execution_row: bytes) -> bool:
         self.cost += 1
