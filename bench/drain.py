@@ -112,7 +112,7 @@ def due_time_ms(arguments: argparse.Namespace) -> int:
     is_plain = not (arguments.settings or arguments.tenants or arguments.payload_bytes or arguments.recurring)
     lead_s = 4 + arguments.jobs / (SLOWEST_PLAIN_PER_S if is_plain else SLOWEST_CREATE_PER_S)
     if arguments.scattered or arguments.workflows:
-        lead_s = 10 + arguments.jobs / SLOWEST_MOVE_PER_S + arguments.nodes * arguments.scattered / SLOWEST_COPY_PER_S
+        lead_s = 14 + arguments.jobs / SLOWEST_MOVE_PER_S + arguments.nodes * arguments.scattered / SLOWEST_COPY_PER_S
     return (now_ms() // 1_000 + math.ceil(arguments.lead_s or lead_s)) * 1_000
 
 

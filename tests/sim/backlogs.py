@@ -6,9 +6,8 @@ from contextlib import ExitStack, contextmanager
 from unittest import mock
 
 from raftsched.dispatch import fire_ahead, fire_pump
-from raftsched.state.memory import lanes
+from raftsched.state.memory import lanes, mixed_lanes, ready
 from raftsched.state.rules import fire_order
-from raftsched.store import ready_runs
 
 # Whose jobs come in bursts, under a limit of one at a time.
 TENANT = "c"
@@ -22,7 +21,8 @@ OTHERS = (4, 10)
 _SMALL = (
     (lanes, "FULL", 4),
     (fire_order, "FEW_LANES", 1),
-    (ready_runs, "MOST_LISTED", 2),
+    (ready, "MIXED_FROM", 1),
+    (mixed_lanes, "MOST_MIXED", 12),
     (fire_ahead, "FULL", 4),
     (fire_ahead, "CHUNK_ROWS", 6),
     (fire_ahead, "STEP_ROWS", 60),

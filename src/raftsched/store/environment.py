@@ -105,6 +105,7 @@ class Tables:
     shared_attempts: lmdb._Database
     feed: lmdb._Database
     alerts: lmdb._Database
+    mixed_runs: lmdb._Database
 
 
 TABLE_NAMES = tuple(field.name for field in fields(Tables))
@@ -132,7 +133,7 @@ class View:
         self.tables = tables
 
     def get(self, table: lmdb._Database, key: bytes) -> bytes | None:
-        return self.txn.get(key, db=table)
+        return self.txn.get(key, None, table)
 
     def get_many(self, table: lmdb._Database, wanted: Iterable[bytes]) -> list[tuple[bytes, bytes]]:
         """(key, value) of the keys that exist, in the order asked for."""

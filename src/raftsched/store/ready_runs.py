@@ -1,55 +1,47 @@
-"""The layout of the ready queue's rows. Each is a run: some executions of one lane, in order of id.
+"""The layout of the ready queue. A run holds executions with consecutive ids.
 
-    (lane, first execution u64) -> count u32, ready_ms u64, then every id u64 unless the ids are consecutive
+    ready: (lane, first execution u64) -> count u32, and from level 2 on ready_ms u64
 
-Runs of level 1 end after the count, so their ids are always consecutive.
+From level 2 on, a mixed run holds executions of one Fire, queue and priority, whatever their lanes:
+
+    mixed_runs: (queue u32, 255 - priority u8, first execution u64) -> ready_ms u64, then a bit for each execution that
+        is still ready, the first in the lowest bit
+    mixed_runs: (that key, LANES) -> the lane of each execution; written once
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
+from itertools import compress
+from typing import NamedTuple
 
 import lmdb
 
 from raftsched.store import keys
-from raftsched.store.cursors import seek_back
 
-RUN_COUNT, RUN_READY_MS, RUN_IDS = slice(0, 4), slice(4, 12), slice(12, None)
-# A lease rewrites the rest of a run, so lists are short.
-MOST_LISTED = 128
-# A run lists executions of one Fire, so its ids lie closer together than this.
-_WIDEST = 1 << 14
+RUN_COUNT, RUN_READY_MS = slice(0, 4), slice(4, 12)
+MIXED_KEY = slice(0, keys.LEVEL_BYTES + keys.ID_BYTES)
+LANES = b"\x01"
 
 
-def pack(prefix: bytes, ids: Sequence[int], stamp: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """The keys and values of runs with these ascending ids. `prefix` ends with the lane, and `stamp` is ready_ms."""
-    if ids and ids[-1] - ids[0] < len(ids):
-        yield prefix + keys.pack_id(ids[0]), keys.pack_small_id(len(ids)) + stamp
-        return
-    for at in range(0, len(ids), MOST_LISTED):
-        listed = ids[at : at + MOST_LISTED]
-        yield prefix + keys.pack_id(listed[0]), keys.pack_small_id(len(listed)) + stamp + keys.pack_ids(listed)
+class MixedRun(NamedTuple):
+    """`ready` has the id and lane of each execution that is left, in order of id."""
+
+    level: bytes
+    ready_ms: int
+    ready: list[tuple[int, bytes]]
 
 
-def ids_of(key: bytes, value: bytes) -> Sequence[int]:
-    first = int.from_bytes(key[keys.RUN_FIRST])
-    return keys.unpack_ids(value[RUN_IDS]) or range(first, first + int.from_bytes(value[RUN_COUNT]))
+def pack_mixed(ready_ms: int, bits: int) -> bytes:
+    return keys.pack_id(ready_ms) + bits.to_bytes((bits.bit_length() + 7) // 8)
 
 
-def rest_of(key: bytes, value: bytes, taken: int) -> tuple[bytes, bytes]:
-    """The key and value of a run without its first executions. Some must stay."""
-    listed = value[RUN_IDS.start + taken * keys.ID_BYTES :]
-    first = listed[: keys.ID_BYTES] or keys.pack_id(int.from_bytes(key[keys.RUN_FIRST]) + taken)
-    count = keys.pack_small_id(int.from_bytes(value[RUN_COUNT]) - taken)
-    return key[: keys.RUN_FIRST.start] + first, count + value[RUN_READY_MS] + listed
+def unpack_mixed(value: bytes) -> tuple[int, int]:
+    return int.from_bytes(value[: keys.ID_BYTES]), int.from_bytes(value[keys.ID_BYTES :])
 
 
-def find(cursor: "lmdb.Cursor[bytes]", prefix: bytes, execution: int) -> tuple[bytes, bytes] | None:
-    """The run that holds an execution. It is the nearest, unless others have come to the lane between its ids."""
-    if seek_back(cursor, prefix + keys.pack_id(execution)):
-        for key, value in cursor.iterprev():
-            if not key.startswith(prefix):
-                break
-            if execution in (ids := ids_of(key, value)):
-                return key, value
-            if execution - ids[0] >= _WIDEST:
-                break
-    return None
+def mixed_runs(cursor: "lmdb.Cursor[bytes]", start: bytes = b"") -> Iterator[MixedRun]:
+    """The mixed runs from a queue or level on, in order of key."""
+    found = cursor.iternext() if cursor.set_range(start) else iter(())
+    for (key, value), (_, lanes) in zip(found, found, strict=True):
+        ready_ms, bits = unpack_mixed(value)
+        fired = enumerate(keys.split(lanes, keys.LANE_BYTES), int.from_bytes(key[keys.RUN_FIRST]))
+        yield MixedRun(key[: keys.LEVEL_BYTES], ready_ms, list(compress(fired, map("1".__eq__, reversed(f"{bits:b}")))))

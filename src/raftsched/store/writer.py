@@ -8,6 +8,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Iterable, Sequence
 from itertools import islice, repeat
+from typing import cast
 
 import lmdb
 
@@ -15,6 +16,8 @@ from raftsched.model.errors import ImpossibleState
 from raftsched.store.environment import TABLE_NAMES, Store, Tables, View
 
 DIGEST_BYTES = 16
+# Smaller groups of neighbours are searched one by one.
+_FEWEST_STEPS = 4
 
 
 class Writer:
@@ -40,7 +43,7 @@ class Writer:
         return digest
 
     def get(self, table: lmdb._Database, key: bytes) -> bytes | None:
-        return self._store.write.get(key, db=table)
+        return self._store.write.get(key, None, table)
 
     def get_many(self, table: lmdb._Database, wanted: Iterable[bytes]) -> list[tuple[bytes, bytes]]:
         """(key, value) of the keys that exist, in the order asked for."""
@@ -48,10 +51,28 @@ class Writer:
 
     def get_all(self, table: lmdb._Database, wanted: Sequence[bytes]) -> list[bytes]:
         """The values of keys that must exist, in the order asked for. Raises ImpossibleState when one does not."""
-        found = self._store.write.cursor(table).getmulti(wanted)
-        if len(found) != len(wanted):
-            raise ImpossibleState(f"{len(wanted) - len(found)} rows are missing that others refer to")
-        return [value for _, value in found]
+        found = self.get_each(table, wanted)
+        if not all(found) and None in found:
+            raise ImpossibleState(f"{found.count(None)} rows are missing that others refer to")
+        return cast("list[bytes]", found)
+
+    def get_each(self, table: lmdb._Database, wanted: Iterable[bytes]) -> list[bytes | None]:
+        """The value of each key, or None."""
+        return list(map(self._store.write.cursor(table).get, wanted))
+
+    def get_neighbours(self, table: lmdb._Database, wanted: Sequence[bytes], counts: Sequence[int]) -> list[bytes]:
+        """Like `get_all`, for keys that come in groups of neighbours. A step costs a third of a search."""
+        if len(wanted) < _FEWEST_STEPS * len(counts):
+            return self.get_all(table, wanted)
+        cursor = self._store.write.cursor(table)
+        found: list[bytes] = []
+        for count in counts:
+            end = len(found) + count
+            if cursor.set_key(wanted[len(found)]):
+                found += islice(cursor.iternext(keys=False), count)
+            if len(found) != end or cursor.key() != wanted[end - 1]:
+                raise ImpossibleState("rows are missing that others refer to")
+        return found
 
     def entries(self, table: lmdb._Database) -> int:
         """Number of rows in a table; costs next to nothing."""

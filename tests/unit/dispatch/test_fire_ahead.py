@@ -178,11 +178,31 @@ def test_once_nothing_is_behind_a_lane_is_not_left_aside_any_more(node: Node) ->
     session = node.open_session(ttl_ms=3_600_000)
     node.lease(session, 305)
     pumped.pump.step()
-    node.create(110, due_ms=pumped.clock.wall, tenant="b")
+    node.create(300, due_ms=pumped.clock.wall, tenant="b")
     node.create(20, due_ms=pumped.clock.wall + 1, tenant="a")
     pumped.advance(1_000)
     pumped.run_dry()
     assert pumped.ahead() == 2, "now it is the lane of tenant B of which plenty is ready"
+
+
+def test_a_lane_between_the_rows_of_a_full_one_is_left_to_fire(node: Node) -> None:
+    node.create(2_000, due_ms=START_MS, tenants=["a", "a", "a", "b"])
+    pumped = Pumped(node)
+    pumped.advance(1_000)
+    pumped.run_dry()
+    assert pumped.ahead() == 0
+
+
+def test_a_lane_that_fire_no_longer_feeds_is_fired_ahead(node: Node) -> None:
+    node.create(300, due_ms=START_MS - 2_000, tenants=["a", "a", "a", "b"])
+    node.create(4_000, due_ms=START_MS - 1_000, tenant="a")
+    (job,) = node.create(due_ms=START_MS, tenant="b")
+    pumped = Pumped(node)
+    while not node.job(job).last_execution:
+        pumped.advance(50)
+        pumped.pump.step()
+    assert pumped.ahead() == 1
+    assert node.job(job).last_execution < 1_000
 
 
 def test_what_is_created_late_is_found_by_a_later_pass(node: Node) -> None:

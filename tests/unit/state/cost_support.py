@@ -11,7 +11,18 @@ import pytest
 from raftsched.store.writer import Writer
 
 # Calls of the writer, whatever the number of rows each is for.
-CALLS = ("get", "get_many", "get_all", "cursor", "put", "put_many", "put_same", "delete", "delete_many")
+CALLS = (
+    "get",
+    "get_many",
+    "get_each",
+    "get_neighbours",
+    "cursor",
+    "put",
+    "put_many",
+    "put_same",
+    "delete",
+    "delete_many",
+)
 PAGE_BYTES = 4_096
 
 

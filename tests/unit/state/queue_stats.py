@@ -5,7 +5,7 @@ from collections import Counter, defaultdict
 from raftsched.state.machine import Machine
 from raftsched.state.queries.jobs import get_profile
 from raftsched.store import keys, rows
-from raftsched.store.ready_runs import RUN_COUNT, RUN_READY_MS
+from raftsched.store.ready_runs import RUN_COUNT, RUN_READY_MS, mixed_runs
 
 
 def check_queue_stats(machine: Machine) -> None:
@@ -14,7 +14,11 @@ def check_queue_stats(machine: Machine) -> None:
     running: Counter[str] = Counter()
     times_ms = defaultdict(list)
     suspects = [(key[1:], value) for key, value in view.cursor(view.tables.suspects)]
-    for key, value in [*view.cursor(view.tables.ready), *suspects]:
+    mixed = [
+        (run.level, keys.pack_small_id(len(run.ready)) + keys.pack_id(run.ready_ms))
+        for run in mixed_runs(view.cursor(view.tables.mixed_runs))
+    ]
+    for key, value in [*view.cursor(view.tables.ready), *suspects, *mixed]:
         name = (view.get(view.tables.interned, keys.interned_text(keys.QUEUE, keys.lane_queue(key))) or b"").decode()
         ready[name] += int.from_bytes(value[RUN_COUNT])
         times_ms[name].append(int.from_bytes(value[RUN_READY_MS]))

@@ -11,13 +11,13 @@ from raftsched.model.errors import RaftschedError
 from raftsched.model.suspicion import is_suspect
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.machine import Machine
-from raftsched.state.memory.limits import slots_of
+from raftsched.state.memory.limits import _is_of_tenant, slots_of
 from raftsched.state.results import Effects, JobsCreated, Leased, Reclaimed, Rejected, Result, SessionOpened, Settled
 from raftsched.state.rules import due
 from raftsched.store import keys, limit_rows, rows
 from raftsched.store.environment import TABLE_NAMES, Store
 from raftsched.store.executions import Executions
-from raftsched.store.ready_runs import RUN_COUNT, ids_of
+from raftsched.store.ready_runs import RUN_COUNT, mixed_runs
 from raftsched.store.writer import Writer
 from raftsched.v1 import job_pb2
 from tests.unit.levels import raise_level
@@ -363,11 +363,12 @@ class Node:
         ready: list[int] = []
         counts: dict[str, int] = {}
         ordinary = [(0, key, value) for key, value in self.table("ready")]
+        for run in mixed_runs(self.machine.view().cursor(self.store.tables.mixed_runs)):
+            assert run.ready
+            ordinary += [(0, lane + keys.pack_id(execution), keys.pack_small_id(1)) for execution, lane in run.ready]
         for suspicion, key, value in ordinary + [(key[0], key[1:], value) for key, value in self.table("suspects")]:
             first, count = keys.unpack_id(key[keys.RUN_FIRST]), keys.unpack_small_id(value[RUN_COUNT])
-            ids = ids_of(key, value)
-            assert (ids[0], len(ids), sorted(ids)) == (first, count, list(ids))
-            for execution in ids:
+            for execution in range(first, first + count):
                 settings = self.machine.profile(executions[execution].profile)
                 own = executions[execution].suspicion
                 assert suspicion == (own if is_suspect(own) else 0)
@@ -408,7 +409,8 @@ class Node:
         for row in executions.values():
             if row.status in (LEASED, RUNNING):
                 for slot in slots_of(context.catalog.profile(keys.pack_small_id(row.profile))):
-                    leased[slot] = leased.get(slot, 0) + 1
+                    if context.limits._counts_tenants or not _is_of_tenant(slot):
+                        leased[slot] = leased.get(slot, 0) + 1
         assert context.limits._leased == leased
         for _, value in self.table("limits"):
             limit = limit_rows.LimitRow.unpack(value)

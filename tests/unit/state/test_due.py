@@ -12,6 +12,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Fired
 from raftsched.state.rules import due
 from raftsched.store import keys, rows
+from raftsched.store.execution_columns import Segment, within_chunks
 
 from .support import ALL_SHARDS, START_MS, Node
 
@@ -89,6 +90,7 @@ class DueIndex(RuleBasedStateMachine):
         self.context = self.node.machine._context
         self.context.now_ms = START_MS
         self.kinds: dict[bytes, bytes] = {}
+        self.execution = 4
 
     def teardown(self) -> None:
         if hasattr(self, "directory"):
@@ -117,6 +119,15 @@ class DueIndex(RuleBasedStateMachine):
         due.put(self.context, key, rows.DUE_RETRY)
         self.kinds[key] = rows.DUE_RETRY
 
+    @rule(first=st.integers(1, MOST_JOBS), count=st.integers(1, 150), step=st.integers(1, 2), time=st.integers(-3, 3))
+    def put_retries(self, first: int, count: int, step: int, time: int) -> None:
+        jobs, due_ms = range(first, first + count, step), START_MS + 500 * time
+        extra = rows.EXECUTION_EXTRA.pack(due_ms, 0, 0)
+        failed = Segment(self.execution, len(jobs), keys.pack_ids(jobs), bytes(8), bytes(16), b"", extra=extra)
+        due.put_retries(self.context, within_chunks([failed]))
+        self.kinds.update((keys.due(job, due_ms, at), rows.DUE_RETRY) for at, job in enumerate(jobs, self.execution))
+        self.execution = failed.end
+
     @rule(data=st.data())
     def remove(self, data: st.DataObject) -> None:
         there = sorted(self.kinds)
@@ -143,7 +154,9 @@ class DueIndex(RuleBasedStateMachine):
         jobs = [key for key in asked if self.kinds[key] != rows.DUE_RETRY]
         assert taken.jobs == [key[keys.DUE_JOB] for key in jobs]
         assert taken.places == [key[keys.DUE_PLACE] for key in jobs]
-        assert taken.retries == [key[keys.DUE_EXECUTION] for key in asked if self.kinds[key] == rows.DUE_RETRY]
+        assert taken.retries == [
+            keys.unpack_id(key[keys.DUE_EXECUTION]) for key in asked if self.kinds[key] == rows.DUE_RETRY
+        ]
         assert more == (len(ready) > limit)
         for key in asked:
             del self.kinds[key]

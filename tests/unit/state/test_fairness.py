@@ -229,7 +229,7 @@ def test_a_thousand_handlers_cost_no_more_than_what_is_leased_of_them(node: Node
 
     def counted(*arguments: object) -> object:
         selection = select(*arguments)  # type: ignore[arg-type]
-        reads.append(len(selection.portions))
+        reads.append(sum(len(front.portions) + len(front.mixed_amounts) for front in selection.fronts))
         return selection
 
     ready.select = counted  # type: ignore[method-assign, assignment]

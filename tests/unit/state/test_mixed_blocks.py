@@ -1,24 +1,24 @@
 """Blocks of many lanes: the batch paths hand out the same jobs as the paths that look at each."""
 
 import random
-from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.state.memory import mixed_lanes
 from raftsched.state.memory.lanes import Lanes
 from raftsched.state.results import Fired
-from raftsched.store import keys, ready_runs
+from raftsched.store import keys
 from raftsched.v1 import limit_pb2
 from tests.unit.state.mixed_support import mixed_command
 from tests.unit.state.support import ALL_SHARDS, CANCELLED, MINUTE_MS, Node, create_command
 
 
-def play(node: Node, seed: int) -> list[list[int]]:
+def play(node: Node, seed: int, *, restarts: bool = False) -> list[list[int]]:
     """Fires, leases, releases, cancels and acknowledges at random. Returns the jobs of each lease."""
     rng, blocks = random.Random(seed), []
-    with closing(node.machine):
+    try:
         session = node.open_session(ttl_ms=3_600_000)
         tenants, priorities = rng.choice((4, 12, 60)), rng.choice((1, 3))
         for step in range(12):
@@ -35,7 +35,12 @@ def play(node: Node, seed: int) -> list[list[int]]:
                 rng.shuffle(ids)
                 node.do(command_pb2.Release(blocks=[{"token": leased.token, "executions": keys.pack_ids(ids[:3])}]))
                 assert node.ack(leased.token, ids[3:]) == []
+            if restarts:
+                node.machine.commit()
+                node.reopen()
         node.check()
+    finally:
+        node.machine.close()
     return blocks
 
 
@@ -48,7 +53,7 @@ def test_shortcuts_and_the_order_of_ids_change_no_lease(
     monkeypatch.setattr(Lanes, "sole_lanes", lambda *_arguments, **_options: [])
     monkeypatch.setattr(Lanes, "resize", lambda _lanes, _queue, changes: changes)
     plain = Node(tmp_path / "plain")
-    assert play(plain, seed) == blocks
+    assert play(plain, seed, restarts=True) == blocks
     assert plain.machine.digest == quick.machine.digest
     assert play(Node(tmp_path / "old", level=1), seed) == blocks
 
@@ -64,17 +69,34 @@ def test_a_lease_of_any_size_takes_neighbours_however_uneven_the_tenants_are(nod
         node.reopen()
 
 
-def test_a_listed_execution_is_found_behind_one_that_came_to_its_lane_later(node: Node) -> None:
+@pytest.mark.parametrize("most", [0, 200])
+def test_executions_beyond_the_bound_of_mixed_runs_keep_their_order(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, most: int
+) -> None:
+    blocks = play(Node(tmp_path / "mixed"), 0)
+    monkeypatch.setattr(mixed_lanes, "MOST_MIXED", most)
+    assert play(Node(tmp_path / "bounded"), 0) == blocks
+
+
+def test_a_mixed_run_goes_with_its_last_execution(node: Node) -> None:
     node.create(100, tenants=[f"tenant-{number}" for number in range(10)])
     node.fire()
-    key, value = node.table("ready")[0]
-    assert list(ready_runs.ids_of(key, value)) == list(range(1, 100, 10))
-    ready, lanes = node.machine._context.ready, [key[: keys.LANE_BYTES] for key, _ in node.table("ready")]
-    ready.remove(lanes[1], 12)
-    ready.add({lanes[0]: [12]})
+    assert (len(node.table("mixed_runs")), node.table("ready")) == (2, [])
     node.do(command_pb2.CancelJob(job=21))
     assert node.state_of(21) == CANCELLED
     assert set(node.lease(node.open_session()).executions) == set(range(1, 101)) - {21}
+    assert node.table("mixed_runs") == []
+
+
+def test_a_tenant_s_first_limit_counts_the_leases_from_before(node: Node) -> None:
+    node.create(20, tenants=["a", "b"])
+    node.fire()
+    session = node.open_session()
+    first = node.lease(session, 6)
+    node.do(command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_TENANT, name="a", concurrency=4))
+    assert len(node.lease(session).executions) == 1 + 7
+    node.ack(first.token, first.executions)
+    assert len(node.lease(session).executions) == 3
 
 
 def test_shards_that_are_due_together_fire_side_by_side(node: Node) -> None:
@@ -83,7 +105,8 @@ def test_shards_that_are_due_together_fire_side_by_side(node: Node) -> None:
     assert max(node.lease(node.open_session()).jobs) < 2 * keys.SHARDS * keys.NEIGHBOURS
 
 
-@pytest.mark.parametrize(("tenants", "is_light"), [(50, True), (1_000, False)])
-def test_a_fire_is_light_if_its_jobs_share_their_rows(node: Node, tenants: int, is_light: bool) -> None:
-    node.do(create_command(1_000, tenants=[f"tenant-{number}" for number in range(tenants)]))
+@pytest.mark.parametrize(("jitter_ms", "is_light"), [(0, True), (MINUTE_MS, False)])
+def test_a_fire_is_light_if_its_jobs_share_their_rows(node: Node, jitter_ms: int, is_light: bool) -> None:
+    node.do(create_command(1_000, tenants=[f"tenant-{number}" for number in range(1_000)], jitter_ms=jitter_ms))
+    node.advance(MINUTE_MS)
     assert node.want(Fired, command_pb2.Fire(shards=ALL_SHARDS, limit=1_000)).is_light == is_light

@@ -12,11 +12,14 @@ from raftsched.state.memory.catalog import Profile
 from raftsched.state.memory.limits import handler_slot, key_slot, queue_slot, slots_of, tenant_slot
 from raftsched.state.queries.executions import ExecutionRecord, get_execution
 from raftsched.store import keys, rows
+from raftsched.store.environment import View
 from raftsched.store.executions import ExecutionReader
+from raftsched.store.ready_runs import mixed_runs
 from raftsched.v1.explain_pb2 import Explanation
 
 # Bounds on one search.
 _MOST_LANES = 200
+_MOST_MIXED_RUNS = 10
 _MOST_BLOCKS = 10_000
 
 
@@ -61,16 +64,35 @@ def obstacle_kinds(scene: Scene, profile: Profile) -> tuple[bool, ...]:
 
 def lane_heads(scene: Scene, queue: int, suspected: int = 0) -> Iterator[ExecutionRecord]:
     """The first execution of each of a queue's first lanes, highest priority first. `suspected` is their suspicion."""
-    view, head = scene.view, bytes((suspected,)) if suspected else b""
+    prefix = keys.pack_small_id(queue)
+    found = [*_first_in_runs(scene.view, prefix, suspected), *(() if suspected else _in_mixed_runs(scene.view, prefix))]
+    heads = {lane: execution for execution, lane in sorted(found, reverse=True)}
+    for lane in sorted(heads)[:_MOST_LANES]:
+        record = get_execution(scene.view, heads[lane])
+        assert record is not None, "the ready queue names a missing execution"
+        yield record
+
+
+def _first_in_runs(view: View, queue: bytes, suspected: int) -> Iterator[tuple[int, bytes]]:
+    head = bytes((suspected,)) if suspected else b""
     cursor = view.cursor(view.tables.suspects if suspected else view.tables.ready)
-    start = prefix = head + keys.pack_small_id(queue)
+    start = prefix = head + queue
     for _ in range(_MOST_LANES):
         if not cursor.set_range(start) or not (key := cursor.key()).startswith(prefix):
             return
-        record = get_execution(view, keys.unpack_id(key[keys.RUN_FIRST]))
-        assert record is not None, "the ready queue names a missing execution"
-        yield record
+        yield keys.unpack_id(key[keys.RUN_FIRST]), key[len(head) : -keys.ID_BYTES]
         start = key[: -keys.ID_BYTES] + keys.LAST_ID
+
+
+def _in_mixed_runs(view: View, queue: bytes) -> Iterator[tuple[int, bytes]]:
+    """The executions and lanes of the oldest mixed run of each of the highest priorities."""
+    cursor, start = view.cursor(view.tables.mixed_runs), queue
+    for _ in range(_MOST_MIXED_RUNS):
+        run = next(mixed_runs(cursor, start), None)
+        if run is None or not run.level.startswith(queue):
+            return
+        yield from run.ready
+        start = run.level + keys.LAST_ID
 
 
 def _scopes(profile: Profile) -> tuple[tuple[str, str, int], ...]:
@@ -145,7 +167,8 @@ def _turn(scene: Scene, profile: Profile, subject: str) -> Explanation:
             heads.append(head.id)
     show = f"queue get {settings.queue}"
     if ahead:
-        amount = ("at least " if len(heads) == _MOST_LANES else "") + counted(ahead, "execution")
+        is_sample = len(heads) == _MOST_LANES or scene.view.entries(scene.view.tables.mixed_runs)
+        amount = ("at least " if is_sample else "") + counted(ahead, "execution")
         summary = f"{subject} behind {amount} of higher priority in the queue {settings.queue}"
         remedy = "add workers, or wait: lower priorities get one lease in ten"
         return say("HIGHER_PRIORITY_FIRST", summary, remedy, show, blocking_execution_ids=heads[:MOST_BLOCKING])

@@ -185,7 +185,7 @@ def _fire_singly(context: ApplyContext, jobs: Sequence[tuple[bytes, bytes, bytes
 
 def _fire_jobs(context: ApplyContext, taken: Taken, batch: _Batch) -> None:
     """Fires jobs together if they have the same schedule and rules for firing, whatever their lanes."""
-    job_rows = context.writer.get_all(context.tables.jobs, taken.jobs)
+    job_rows = context.writer.get_neighbours(context.tables.jobs, taken.jobs, taken.counts)
     # The two extremes have a beginning in common only if all rows have it. Rows begin with state and newest execution.
     lowest, highest = min(job_rows), max(job_rows)
     if not lowest[_STATE] == highest[_STATE] == rows.JOB_WAITING:

@@ -200,11 +200,7 @@ def _told(context: ApplyContext, session: int, taken: Sequence[Segment]) -> Leas
 
 def _payloads(context: ApplyContext, taken: Sequence[Segment]) -> list[bytes]:
     job_keys = keys.split_ids(columns.jobs(taken))
-    found = context.writer.get_many(context.tables.payloads, job_keys)
-    payloads = [payload for _, payload in found]
-    if len(found) < len(job_keys):
-        by_job = dict(found)
-        payloads = [by_job.get(job_key, b"") for job_key in job_keys]
+    payloads = [payload or b"" for payload in context.writer.get_each(context.tables.payloads, job_keys)]
     own = [at for at, cause in enumerate(columns.causes(taken)) if cause & rows.OWN_PAYLOAD]
     if own:
         execution_keys = columns.numbers(taken)

@@ -5,10 +5,10 @@ A lease takes from the front of lanes; which lanes, and how much of each, is dea
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
-from operator import add, ne
-from typing import TypeVar
+from operator import ne, neg
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.handler_sets import HandlerSet
@@ -18,15 +18,19 @@ from raftsched.state.memory.crew_lanes import CrewLanes
 from raftsched.state.memory.crew_turns import CrewTurns
 from raftsched.state.memory.lanes import Lanes
 from raftsched.state.memory.limits import Limits
+from raftsched.state.memory.mixed_lanes import MixedLanes
 from raftsched.state.memory.queues import Queues
-from raftsched.state.memory.selection import Portion, Selection, read_portions
+from raftsched.state.memory.selection import FrontReader, Portion, Selection, level_of
 from raftsched.state.memory.turns import Selector, deal_in_order
-from raftsched.store import keys, limit_rows, ready_runs, rows
-from raftsched.store.executions import ExecutionReader, Run
+from raftsched.store import execution_columns as columns
+from raftsched.store import keys, limit_rows, rows
+from raftsched.store.cursors import seek_back
+from raftsched.store.executions import ExecutionReader
 from raftsched.store.ready_runs import RUN_COUNT, RUN_READY_MS
 from raftsched.store.writer import Writer
 
-T = TypeVar("T")
+# New executions of one queue and priority make a mixed run if the lane changes so often among them.
+MIXED_FROM = 16
 # Turns kept in memory; when there are more, all are forgotten and read anew.
 CACHED_TURNS = 100_000
 
@@ -55,12 +59,13 @@ class ReadyLanes:
         self.by_queue: dict[str, int] = {}
         # By name.
         self._queues: dict[str, bytes] = {}
-        counts = self._load()
-        self._count(list(counts), list(counts.values()))
+        self._mixed = MixedLanes(writer, queues)
+        for queue, counts in _by_queue(self._load().items()).items():
+            self._count(queue, counts, counts.values())
 
     def _load(self) -> dict[bytes, int]:
         """Counts the executions of each stored lane, and notes their ages."""
-        counts: dict[bytes, int] = {}
+        counts = {} if self.suspicion else self._mixed.load()
         undated_lane, fired_ms = b"", 0
         for key, value in self._writer.cursor(self._table):
             if not key.startswith(self._head):
@@ -83,36 +88,35 @@ class ReadyLanes:
             [self._head + lane + keys.pack_id(first) for lane, first, _ in runs],
             [keys.pack_small_id(count) + stamp for _, _, count in runs],
         )
-        self._became_ready([lane for lane, _, _ in runs], [count for _, _, count in runs])
+        for queue, counts in _by_queue((lane, count) for lane, _, count in runs).items():
+            self._became_ready(queue, counts)
 
     def add_new(self, first: int, lanes: Sequence[bytes]) -> None:
         """Adds the executions of one Fire, given the first id and the lane of each. None is a suspect."""
         if lanes[0] == lanes[-1] and lanes.count(lanes[0]) == len(lanes):
             self.add_runs([(lanes[0], first, len(lanes))])
             return
-        stamp, distinct = self._board.stamp(), dict.fromkeys(lanes)
-        if len(distinct) == len(lanes):
-            run_keys = list(map(add, lanes, keys.pack_id_range(first, len(lanes))))
-            self._writer.put_many(self._table, run_keys, [keys.pack_small_id(1) + stamp] * len(lanes))
-            self._became_ready(lanes, [1] * len(lanes))
-        elif not stamp or sum(map(ne, lanes, lanes[1:])) < len(distinct):
-            # Level 1 has no lists, and lanes that come one after the other need none.
-            self.add_runs(list(_stretches(first, lanes)))
-        else:
-            by_lane: dict[bytes, list[int]] = {lane: [] for lane in distinct}
-            for number, lane in enumerate(lanes, first):
-                by_lane[lane].append(number)
-            runs = [run for lane, ids in by_lane.items() for run in ready_runs.pack(self._head + lane, ids, stamp)]
-            self._writer.put_many(self._table, *zip(*runs, strict=True))
-            self._became_ready(list(by_lane), list(map(len, by_lane.values())))
+        ready_ms = int.from_bytes(self._board.stamp())
+        runs: list[tuple[bytes, int, int]] = []
+        for level, found in groupby(lanes, level_of):
+            alike = list(found)
+            # Level 1 has neither times nor mixed runs.
+            if ready_ms and self._mixed.has_room and sum(map(ne, alike, alike[1:])) >= MIXED_FROM:
+                self._mixed.add(first, alike, ready_ms)
+                self._became_ready(level[: keys.QUEUE_BYTES], Counter(alike))
+            else:
+                runs += _stretches(first, alike)
+            first += len(alike)
+        if runs:
+            self.add_runs(runs)
 
-    def _became_ready(self, lanes: Sequence[bytes], counts: Sequence[int]) -> None:
-        for queue, count in self._count(lanes, counts).items():
-            self._board.became_ready(keys.lane_queue(queue), count)
+    def _became_ready(self, queue: bytes, counts: Mapping[bytes, int]) -> None:
+        self._count(queue, counts, counts.values())
+        self._board.became_ready(keys.lane_queue(queue), sum(counts.values()))
 
     def add(self, by_lane: dict[bytes, list[int]]) -> None:
         """Executions of any order in each lane."""
-        runs = [(lane, first, count) for lane, ids in by_lane.items() for first, count in _runs(sorted(ids))]
+        runs = [(lane, first, count) for lane, ids in by_lane.items() for first, count in columns.runs(sorted(ids))]
         if runs:
             self.add_runs(runs)
 
@@ -135,11 +139,16 @@ class ReadyLanes:
             deal = deal_in_order({lane: self._lanes.count(lane) for lane in sole if lane}, limit)
         else:
             deal = Selector(limits, now_ms, read_turn).select(seen, limit)
-        return Selection(read_portions(cursor, self._head, deal.amounts), deal.turns, partial)
+        return Selection(FrontReader(cursor, self._head, self._lanes, self._mixed), deal, partial)
 
     def take(self, selection: Selection) -> None:
         """Removes the selected executions, and stores the turns."""
-        lanes = self._remove_portions(selection.portions) if selection.portions else ()
+        if portions := [portion for front in selection.fronts for portion in front.portions]:
+            self._remove_portions(portions)
+        for level, amounts, _, mixed_amounts, mixed_runs in selection.fronts:
+            if mixed_amounts:
+                self._mixed.take(level, mixed_amounts, mixed_runs)
+            self._count(level[: keys.QUEUE_BYTES], amounts, list(map(neg, amounts.values())))
         if self._crew_turns is None:
             return
         for prefix, turn in selection.turns.items():
@@ -150,20 +159,24 @@ class ReadyLanes:
             elif self._turn(prefix) != turn:
                 self._writer.put(self._meta, keys.meta_turn(prefix), turn)
                 self._turns[prefix] = turn
-        self._forget_crew_turns(lanes)
+        self._forget_crew_turns(selection.amounts)
 
-    def _remove_portions(self, portions: Sequence[Portion]) -> Sequence[bytes]:
-        """Returns the lane of each."""
-        _, amounts, _, lanes, run_keys, _ = zip(*portions, strict=True)
+    def _remove_portions(self, portions: Sequence[Portion]) -> None:
+        _, amounts, _, lanes, run_keys, stamps = zip(*portions, strict=True)
         self._writer.delete_many(self._table, run_keys)
-        if rests := [ready_runs.rest_of(key, value, taken) for _, taken, staying, _, key, value in portions if staying]:
+        rests = [
+            self._row(lane, first + taken, staying, stamp)
+            for first, taken, staying, lane, _, stamp in portions
+            if staying
+        ]
+        if rests:
             self._writer.put_many(self._table, *zip(*rests, strict=True))
-        for queue, _, its in _by_queue(lanes, portions):
-            stamps = [value[RUN_READY_MS] for _, _, _, _, _, value in its]
-            for stamp, count in sums(stamps, [taken for _, taken, _, _, _, _ in its]).items():
-                self._board.remove_ready(keys.lane_queue(queue), int.from_bytes(stamp), count)
-        self._count(lanes, [-amount for amount in amounts])
-        return lanes
+        ages = [lane[: keys.QUEUE_BYTES] + stamp for lane, stamp in zip(lanes, stamps, strict=True)]
+        for age, count in sums(ages, amounts).items():
+            self._board.remove_ready(keys.lane_queue(age), int.from_bytes(age[keys.QUEUE_BYTES :]), count)
+
+    def _row(self, lane: bytes, first: int, count: int, stamp: bytes) -> tuple[bytes, bytes]:
+        return self._head + lane + keys.pack_id(first), keys.pack_small_id(count) + stamp
 
     def _forget_crew_turns(self, lanes: Iterable[bytes]) -> None:
         """Removes the crews' turns where nothing waits any more, after executions have left these lanes."""
@@ -177,19 +190,23 @@ class ReadyLanes:
 
     def remove(self, lane: bytes, execution: int) -> None:
         """Takes one execution out of the middle. Raises ImpossibleState when it is not there."""
-        found = ready_runs.find(self._writer.cursor(self._table), self._head + lane, execution)
-        if found is None:
-            raise ImpossibleState(f"execution {execution} is PENDING but not in the ready queue")
-        key, value = found
-        ids, stamp = ready_runs.ids_of(key, value), value[RUN_READY_MS]
-        at = ids.index(execution)
-        self._writer.delete(self._table, key)
-        for part in (ids[:at], ids[at + 1 :]):
-            for run in ready_runs.pack(self._head + lane, part, stamp):
-                self._writer.put(self._table, *run)
-        self._board.remove_ready(keys.lane_queue(lane), int.from_bytes(stamp), 1)
-        self._count([lane], [-1])
+        if not self._mixed.remove(lane, execution):
+            self._split_run(lane, execution)
+        self._count(lane[: keys.QUEUE_BYTES], [lane], [-1])
         self._forget_crew_turns([lane])
+
+    def _split_run(self, lane: bytes, execution: int) -> None:
+        cursor, prefix = self._writer.cursor(self._table), self._head + lane
+        key, value = cursor.item() if seek_back(cursor, prefix + keys.pack_id(execution)) else (b"", b"")
+        first, stamp = int.from_bytes(key[keys.RUN_FIRST]), value[RUN_READY_MS]
+        end = first + int.from_bytes(value[RUN_COUNT])
+        if not key.startswith(prefix) or execution >= end:
+            raise ImpossibleState(f"execution {execution} is PENDING but not in the ready queue")
+        self._writer.delete(self._table, key)
+        for start, stop in ((first, execution), (execution + 1, end)):
+            if start < stop:
+                self._writer.put(self._table, *self._row(lane, start, stop - start, stamp))
+        self._board.remove_ready(keys.lane_queue(lane), int.from_bytes(stamp), 1)
 
     def forget_queues(self, names: Iterable[str]) -> None:
         """Forgets empty queues whose names were removed. A name that comes back has another number."""
@@ -265,28 +282,21 @@ class ReadyLanes:
             turn = self._turns[prefix] = self._writer.get(self._meta, keys.meta_turn(prefix))
             return turn
 
-    def _count(self, lanes: Sequence[bytes], changes: Sequence[int]) -> dict[bytes, int]:
-        """So many executions more, or fewer, are ready in these lanes. Returns the sums by queue."""
-        by_queue = {}
-        for queue, its_lanes, its_changes in _by_queue(lanes, changes):
-            self._crew_lanes.change(queue, zip(its_lanes, its_changes, strict=True))
-            change = by_queue[queue] = sum(its_changes)
-            name = self._catalog.queue_name(keys.lane_queue(queue))
-            self.by_queue[name] = self.by_queue.get(name, 0) + change
-            self._queues[name] = queue
-        return by_queue
+    def _count(self, queue: bytes, lanes: Iterable[bytes], changes: Collection[int]) -> None:
+        """So many executions more, or fewer, are ready in these lanes of a queue."""
+        self._crew_lanes.change(queue, zip(lanes, changes, strict=True))
+        name = self._catalog.queue_name(keys.lane_queue(queue))
+        self.by_queue[name] = self.by_queue.get(name, 0) + sum(changes)
+        self._queues[name] = queue
 
 
-def _by_queue(lanes: Sequence[bytes], items: Sequence[T]) -> Iterable[tuple[bytes, Sequence[bytes], Sequence[T]]]:
-    """Each queue with its lanes and their items."""
-    if lanes and max(lanes).startswith(queue := min(lanes)[: keys.QUEUE_BYTES]):
-        return [(queue, lanes, items)]
-    groups: dict[bytes, tuple[list[bytes], list[T]]] = {}
-    for lane, item in zip(lanes, items, strict=True):
-        its_lanes, its_items = groups.setdefault(lane[: keys.QUEUE_BYTES], ([], []))
-        its_lanes.append(lane)
-        its_items.append(item)
-    return [(queue, *group) for queue, group in groups.items()]
+def _by_queue(counts: Iterable[tuple[bytes, int]]) -> dict[bytes, dict[bytes, int]]:
+    """Sums counts by lane, and groups the lanes by queue."""
+    queues: dict[bytes, dict[bytes, int]] = {}
+    for lane, count in counts:
+        lanes = queues.setdefault(lane[: keys.QUEUE_BYTES], {})
+        lanes[lane] = lanes.get(lane, 0) + count
+    return queues
 
 
 def _stretches(first: int, lanes: Iterable[bytes]) -> Iterator[tuple[bytes, int, int]]:
@@ -295,14 +305,3 @@ def _stretches(first: int, lanes: Iterable[bytes]) -> Iterator[tuple[bytes, int,
         count = len(list(alike))
         yield lane, first, count
         first += count
-
-
-def _runs(ids: Sequence[int]) -> Iterator[Run]:
-    """Ascending ids as runs of consecutive ones."""
-    first = previous = ids[0]
-    for number in ids[1:]:
-        if number != previous + 1:
-            yield first, previous - first + 1
-            first = number
-        previous = number
-    yield first, previous - first + 1

@@ -40,6 +40,8 @@ class Taken:
     # Of each job its key, and where it waited: shard and time, as in its due key.
     jobs: list[bytes] = field(default_factory=list)
     places: list[bytes] = field(default_factory=list)
+    # The number of jobs from each row; their ids are consecutive.
+    counts: list[int] = field(default_factory=list)
     # The executions whose backoff is over.
     retries: list[int] = field(default_factory=list)
 
@@ -53,10 +55,12 @@ class Taken:
         elif len(value) == 1:
             self.jobs.append(key[keys.DUE_JOB])
             self.places.append(key[keys.DUE_PLACE])
+            self.counts.append(1)
         else:
             count = value[rows.DUE_COUNT]
             self.jobs += keys.split_ids(column_of(keys.unpack_id(key[keys.DUE_JOB]), count))
             self.places += [key[keys.DUE_PLACE]] * count
+            self.counts.append(count)
 
 
 def put(context: ApplyContext, key: bytes, kind: bytes) -> None:
