@@ -20,6 +20,7 @@ from raftsched.model.errors import NodeDiverged, NodeDraining, NoQuorum
 from raftsched.model.levels import LEVEL_2, Release
 from raftsched.node import damage_note
 from raftsched.node.alerts.pump import AlertPump
+from raftsched.node.chores import Chores
 from raftsched.node.clock_keeper import ClockKeeper
 from raftsched.node.cluster_clock import ClusterClock
 from raftsched.node.config import NodeConfig
@@ -203,6 +204,7 @@ class Engine:
         self._reports = ReportSchedule(
             config.node_id, leader=lambda: self.replica.leader_id, send_alone=outside.transport.send_report
         )
+        self._chores = Chores(self._do_chores)
         self._membership: Membership | None = None
         self._follow_membership()
         self._transport.report_for = self._report_for
@@ -214,28 +216,31 @@ class Engine:
             self._look_for_damage()
         if self._diverged:
             return LONGEST_WAIT_S
-        if self.disk_watch.step(self.replica.membership.voters, self.clock.monotonic()):
-            self._reports.report_at_once()
-        self._reports.send_overdue(self.clock.monotonic())
-        proposals = self._pending.proposals
-        waits: list[float | None] = [LONGEST_WAIT_S, self.replica.tick()]
+        proposals, applied_index = self._pending.proposals, self.machine.applied_index
+        waits: list[float | None] = [self.replica.tick()]
         self._follow_membership()
         self._follow_snapshots()
         self._follow_leadership()
         now_s = self.clock.monotonic()
-        waits += (self._upgrade.step(now_s), self._clock_keeper.step(now_s), self._alerts.step(now_s))
         if not self._draining:
-            waits.append(self._fire_pump.step())
-            waits.append(self.lease_pump.step())
-        if self.replica.is_leader:
-            self._verify_timer.step(now_s)
-            waits.append(self._bulk_pump.step(now_s))
-            waits.append(self._duties.step(self._live_nodes(now_s)))
+            waits += self._fire_pump.step(), self.lease_pump.step()
+        waits.append(self._chores.step(now_s, is_busy=applied_index < self.replica.last_log_index))
         alarm_s = self._pending.step(now_s)
         waits.append(None if alarm_s is None else max(0.0, alarm_s - now_s))
-        waits.append(max(0.0, self._reports.next_overdue_s - now_s))
         # A command leaves with the replica's next tick, which must not wait for a timer.
         return 0.0 if self._pending.proposals > proposals else min(wait for wait in waits if wait is not None)
+
+    def _do_chores(self, now_s: float) -> float:
+        if self.disk_watch.step(self.replica.membership.voters, now_s):
+            self._reports.report_at_once()
+        self._reports.send_overdue(now_s)
+        self._transport.flush()
+        waits = [LONGEST_WAIT_S, self._upgrade.step(now_s), self._clock_keeper.step(now_s), self._alerts.step(now_s)]
+        if self.replica.is_leader:
+            self._verify_timer.step(now_s)
+            waits += self._bulk_pump.step(now_s), self._duties.step(self._live_nodes(now_s))
+        waits.append(max(0.0, self._reports.next_overdue_s - now_s))
+        return min(wait for wait in waits if wait is not None)
 
     def submit(self, command: command_pb2.Command, ops: int, on_result: OnResult, *, timeout_s: float = 5.0) -> None:
         """Proposes `command` until it has a result; `on_result` is called once, from within a step or at once."""
@@ -356,6 +361,7 @@ class Engine:
             self._leaderless_since_s = self.clock.monotonic()
         if leader != self._leader_seen:
             self._leader_seen = leader
+            self._chores.hurry()
             self._reports.report_at_once()
             if leader is not None:
                 logger.info("following leader", extra={"leader": leader, "term": self.replica.term})

@@ -136,8 +136,11 @@ class Consensus(SyncObj):  # type: ignore[misc]
         return answers[0] if answers else None
 
     def wants_tick(self, now_s: float) -> bool:
-        """A follower's tick has no work before its timer runs out."""
-        return self.is_leader or now_s > self._SyncObj__raftElectionDeadline
+        """A tick has no work before a timer runs out, unless a leader's entry may have found its majority."""
+        if not self.is_leader:
+            return now_s > self._SyncObj__raftElectionDeadline
+        may_commit = self._quorum == 1 or max(self.match_index.values()) > self._log.commit_index
+        return may_commit or self._is_heartbeat_due or now_s > self._SyncObj__newAppendEntriesTime
 
     def tick(self) -> bool:
         """A leader commits, or gives up without a majority. Returns whether a follower's election timer has run out."""

@@ -3,7 +3,6 @@
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -318,7 +317,7 @@ class RaftLog:
                 self._run_starts.clear()
                 self._run_terms.clear()
         self._cache_first = max(self._cache_first, index + 1)
-        self._state = replace(self._state, base_index=index, base_term=term)
+        self._state = self._state._replace(base_index=index, base_term=term)
 
     def reset(self, index: int, term: int) -> None:
         """Forgets every entry; the log continues after `index`, which the state machine's state includes.
@@ -335,8 +334,7 @@ class RaftLog:
         self._last_index = index
         self._cache_first = index + 1
         self._durable = self._in_flight_last = 0
-        self._state = replace(
-            self._state,
+        self._state = self._state._replace(
             term=max(self._state.term, term),
             joined=self._state.joined and index >= self._state.base_index,
             base_index=index,
@@ -348,18 +346,18 @@ class RaftLog:
         if term < self._state.term or (term == self._state.term and self._state.vote not in (0, vote)):
             raise ImpossibleState(f"vote for {vote} in term {term} after {self._state.vote} in {self._state.term}")
         if (term, vote) != (self._state.term, self._state.vote):
-            self._state = replace(self._state, term=term, vote=vote)
+            self._state = self._state._replace(term=term, vote=vote)
             self._must_flush = True
 
     def set_commit_index(self, index: int) -> None:
         """Written with the next flush that something else asks for: it can be learnt again."""
         if not self._state.commit_index <= index <= self._last_index:
             raise ImpossibleState(f"commit index {index} after {self._state.commit_index}, of {self._last_index}")
-        self._state = replace(self._state, commit_index=index)
+        self._state = self._state._replace(commit_index=index)
 
     def set_joined(self) -> None:
         if not self._state.joined:
-            self._state = replace(self._state, joined=True)
+            self._state = self._state._replace(joined=True)
             self._must_flush = True
 
     def _uncache(self, index: int) -> None:

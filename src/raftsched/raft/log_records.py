@@ -3,7 +3,7 @@
 import struct
 import zlib
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 import lmdb
@@ -27,8 +27,7 @@ HEAD_BYTES = _ENTRY_HEAD.size
 Buffer = bytes | memoryview
 
 
-@dataclass(frozen=True, slots=True)
-class LogState:
+class LogState(NamedTuple):
     """What the log remembers beside its entries. `vote` 0: none given in this term."""
 
     term: int = 0
@@ -137,7 +136,7 @@ def write(environment: lmdb.Environment, entries: Any, states: Any, changes: Seq
                 # Appending refuses a key that is not beyond all others: an overwrite here would mean a gap elsewhere.
                 if not cursor.put(key(change.index), record, append=True):
                     raise StoreCorrupt(f"log entry {change.index} is on disk already")
-        txn.put(STATE_KEY, replace(state, transaction=txn.id()).pack(), db=states)
+        txn.put(STATE_KEY, state._replace(transaction=txn.id()).pack(), db=states)
 
 
 def _delete(cursor: Any, change: Delete) -> None:

@@ -9,6 +9,7 @@ import ssl
 import struct
 import time
 from dataclasses import dataclass
+from functools import cached_property
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Any
 
@@ -143,15 +144,19 @@ class PeerConnection:
             # The rest when there is room.
             pass
 
+    @cached_property
+    def _buffer(self) -> memoryview:
+        """`recv` would map and unmap this much memory for each message."""
+        return memoryview(bytearray(_READ_BYTES))
+
     def take(self) -> list[peer_pb2.PeerMessage]:
         """What has come whole by now."""
         received = self._received
         try:
             while True:
-                data = self._socket.recv(_READ_BYTES)
-                if not data:
+                if not (size := self._socket.recv_into(self._buffer)):
                     raise ConnectionResetError("the other end hung up")
-                received += data
+                received += self._buffer[:size]
                 # Decrypted already, so that no selector would tell of it.
                 if not isinstance(self._socket, ssl.SSLSocket) or not self._socket.pending():
                     break

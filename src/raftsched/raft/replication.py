@@ -56,6 +56,8 @@ class Replication:
                 self._send_one(peer, progress)
             elif progress.wants_notice(commit_index, is_due=is_notice) and commit_index < self._next[peer]:
                 self._send_one(peer, progress, notice=True)
+        if self.notice_at_s < math.inf and all(one.told_commit >= commit_index for one in self.progress.values()):
+            self.notice_at_s = math.inf
 
     def _fill_window(self, peer: int, progress: Progress) -> bool:
         """Returns whether the window had room. The answers make room for more."""
