@@ -30,6 +30,7 @@ SHAPES = {
     "tenants": Shape("--tenants 10000", 0.4),
     "failing": Shape("--handler failing", 0.3, 0.5),
     "dedup": Shape("--handler dedup", 0.1, 0.1),
+    "dedup-wide": Shape("--handler dedup --concurrency 1000", 0.1, 0.2),
     "threads": Shape("--handler thread", 0.3, 0.5),
     "settings": Shape("--settings --priorities 3", 0.7),
     "scattered": Shape("--scattered 10000000 --due {jobs}", 0.55),

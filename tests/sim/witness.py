@@ -388,7 +388,7 @@ class SimMachine(Machine):
 
 def _watch_writes(machine: SimMachine, writer: Writer, witness: Witness) -> None:
     """Shows the witness what is written, when no other node has written it before."""
-    put, put_segments = writer.put, machine._context.executions.put_segments
+    put, put_many, put_segments = writer.put, writer.put_many, machine._context.executions.put_segments
 
     def is_first() -> bool:
         return machine.applied_index >= witness.applied_index
@@ -400,11 +400,18 @@ def _watch_writes(machine: SimMachine, writer: Writer, witness: Witness) -> None
             witness.history.calendars.put(key, value)
         put(to, key, value)  # type: ignore[arg-type]
 
+    def watched_put_many(to: Any, row_keys: Sequence[bytes], values: Sequence[bytes], **options: Any) -> None:
+        if to is writer.tables.dedup and is_first():
+            for key, value in zip(row_keys, values, strict=True):
+                keybook.check_row(machine._context, key, value)
+        put_many(to, row_keys, values, **options)
+
     def watched_put_segments(segments: Sequence[Segment], **options: Any) -> None:
         if is_first():
             witness.executions_written(machine, segments)
         put_segments(segments, **options)
 
+    writer.put_many = watched_put_many  # type: ignore[method-assign, assignment]
     writer.put = watched_put  # type: ignore[method-assign, assignment]
     machine._context.executions.put_segments = watched_put_segments  # type: ignore[method-assign]
 

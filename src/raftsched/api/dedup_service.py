@@ -1,7 +1,8 @@
 """DedupService: keys that handlers claim, so that a handler that runs twice takes effect once."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import lru_cache
+from itertools import groupby
 
 from raftsched.api import validate
 from raftsched.api.core_gate import CoreGate
@@ -47,20 +48,23 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
         invalid: dict[int, Rejected] = {}
         for position, completion in enumerate(request.completions):
             try:
-                completions.append(_complete_command(completion))
+                _complete_command(completion, completions.add)
             except InvalidField as error:
                 invalid[position] = Rejected(error)
         for position, claim in enumerate(request.claims, len(request.completions)):
             try:
-                claims.append(_claim_command(claim))
+                _claim_command(claim, claims.add)
             except InvalidField as error:
                 invalid[position] = Rejected(error)
         results = list(await self._change(command, context)) if len(invalid) < count else []
         for position, rejected in invalid.items():
             results.insert(position, rejected)
         # The claims of one lease usually have equal results.
-        outcomes = {result: self._outcome(result) for result in set(results)}
-        return dedup_pb2.BulkChangeKeysResponse(outcomes=[outcomes[result] for result in results])
+        response = dedup_pb2.BulkChangeKeysResponse()
+        for result, alike in groupby(results):
+            one = dedup_pb2.BulkChangeKeysResponse(outcomes=[self._outcome(result)])
+            response.MergeFromString(one.SerializeToString() * len(list(alike)))
+        return response
 
     async def _change(self, command: command_pb2.Command, context: RpcContext) -> Sequence[Result]:
         """Submits a ChangeKeys. At level 1, each of its parts becomes a command."""
@@ -89,7 +93,9 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
         return dedup_pb2.KeyOutcome(claim=claim)
 
 
-def _claim_command(request: dedup_pb2.ClaimRequest) -> command_pb2.ClaimKey:
+def _claim_command(
+    request: dedup_pb2.ClaimRequest, make: Callable[..., command_pb2.ClaimKey] = command_pb2.ClaimKey
+) -> command_pb2.ClaimKey:
     namespace = _checked_namespace(request.namespace)
     key, execution, token = request.key, request.execution_id, request.token
     _check_key(key)
@@ -100,10 +106,12 @@ def _claim_command(request: dedup_pb2.ClaimRequest) -> command_pb2.ClaimKey:
         keep_ms = validate.duration_ms(
             request.keep, "keep", low_ms=limits.DEDUP_KEEP_MIN_MS, high_ms=limits.DEDUP_KEEP_MAX_MS
         )
-    return command_pb2.ClaimKey(namespace=namespace, key=key, execution=execution, token=token, keep_ms=keep_ms)
+    return make(namespace=namespace, key=key, execution=execution, token=token, keep_ms=keep_ms)
 
 
-def _complete_command(request: dedup_pb2.CompleteRequest) -> command_pb2.CompleteKey:
+def _complete_command(
+    request: dedup_pb2.CompleteRequest, make: Callable[..., command_pb2.CompleteKey] = command_pb2.CompleteKey
+) -> command_pb2.CompleteKey:
     namespace = _checked_namespace(request.namespace)
     key, token, result = request.key, request.token, request.result
     _check_key(key)
@@ -114,7 +122,7 @@ def _complete_command(request: dedup_pb2.CompleteRequest) -> command_pb2.Complet
             field="result",
             limit=str(limits.RESULT_MAX_BYTES),
         )
-    return command_pb2.CompleteKey(namespace=namespace, key=key, token=token, result=result)
+    return make(namespace=namespace, key=key, token=token, result=result)
 
 
 @lru_cache(maxsize=256)

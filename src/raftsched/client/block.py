@@ -1,26 +1,41 @@
 """A block of executions that were leased in one step, as a handler's context reads it."""
 
 from collections.abc import Sequence
+from functools import cached_property
 
 from raftsched.client.dedup import Calls
 from raftsched.v1 import worker_pb2
 
 
 class Block:
-    """The columns of one LeaseBatch. Columns that few handlers read stay in the message."""
+    """The columns of one LeaseBatch. Columns that few handlers read stay in the message until they are read."""
 
     def __init__(self, batch: worker_pb2.LeaseBatch, *, received_ms: int) -> None:
         self.batch = batch
         self.token = batch.token
-        self.ids = list(batch.execution_ids)
+        self.ids = batch.execution_ids[:]
         self.count = len(self.ids)
-        self.kind_indexes = list(batch.kind_indexes)
-        self.payloads = list(batch.payloads)
+        self.kinds = batch.kinds[:]
+        self.kind_indexes = batch.kind_indexes[:]
+        self.payloads = batch.payloads[:]
         # By the wall clock.
         self.received_ms = received_ms
         self.calls: Calls | None = None
         self._upstreams: dict[int, Sequence[worker_pb2.UpstreamExecution]] | None = None
         self._traces: dict[int, worker_pb2.TraceContext] | None = None
+
+    @cached_property
+    def job_ids(self) -> list[int]:
+        return self.batch.job_ids[:]
+
+    @cached_property
+    def scheduled_for_ms(self) -> list[int]:
+        return self.batch.scheduled_for_ms[:]
+
+    @cached_property
+    def attempts(self) -> list[int]:
+        """Empty if all are first attempts."""
+        return self.batch.attempts[:]
 
     def require_calls(self) -> Calls:
         """Returns the handlers' way to the cluster. Raises RuntimeError for a block that no worker holds."""
@@ -29,7 +44,7 @@ class Block:
         return self.calls
 
     def kind(self, index: int) -> worker_pb2.JobKind:
-        return self.batch.kinds[self.kind_indexes[index] if self.kind_indexes else 0]
+        return self.kinds[self.kind_indexes[index] if self.kind_indexes else 0]
 
     def trace(self, index: int) -> worker_pb2.TraceContext | None:
         """The trace context of the call that led to this execution, without the others that share it."""

@@ -75,17 +75,17 @@ class Context:
 
     @property
     def job_id(self) -> int:
-        return self._block.batch.job_ids[self._index]
+        return self._block.job_ids[self._index]
 
     @property
     def scheduled_for(self) -> datetime:
         """The occurrence's time on its schedule: not delayed by jitter, backoff or load."""
-        return _EPOCH + timedelta(milliseconds=self._block.batch.scheduled_for_ms[self._index])
+        return _EPOCH + timedelta(milliseconds=self._block.scheduled_for_ms[self._index])
 
     @property
     def attempt(self) -> int:
         """The attempt's number, from 1. A failure raises it, but a lost lease does not."""
-        attempts = self._block.batch.attempts
+        attempts = self._block.attempts
         return attempts[self._index] if attempts else 1
 
     @property
@@ -100,7 +100,7 @@ class Context:
     @property
     def idempotency_key(self) -> str:
         """Names the occurrence: the job and the milliseconds since the epoch of `scheduled_for`."""
-        return f"{self.job_id}@{self._block.batch.scheduled_for_ms[self._index]}"
+        return f"{self.job_id}@{self._block.scheduled_for_ms[self._index]}"
 
     def dedup(self, key: str = "", *, keep: timedelta | None = None) -> Dedup:
         """Claims a key with the cluster for the time of a block. The default key is `idempotency_key`.

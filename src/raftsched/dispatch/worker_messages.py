@@ -46,7 +46,7 @@ def ack_commands(ack: worker_pb2.Ack) -> list[tuple[command_pb2.Command, int]]:
                 raise ProtocolViolation(
                     f"has {len(values)} values for {count} execution_ids", field=f"ack.leases[{number}].{column}"
                 )
-            if count and min(values) < 0:
+            if count and min(values[:]) < 0:
                 raise ProtocolViolation("must not be negative", field=f"ack.leases[{number}].{column}")
         if len(completed.results) not in (0, count):
             raise ProtocolViolation(
@@ -61,9 +61,9 @@ def ack_commands(ack: worker_pb2.Ack) -> list[tuple[command_pb2.Command, int]]:
         result_bytes += sum(sizes)
         command.ack.blocks.add(
             token=fitting.token,
-            executions=pack_ids(fitting.execution_ids),
-            started_ms=pack_ids(fitting.started_ms),
-            ended_ms=pack_ids(fitting.ended_ms),
+            executions=pack_ids(fitting.execution_ids[:]),
+            started_ms=pack_ids(fitting.started_ms[:]),
+            ended_ms=pack_ids(fitting.ended_ms[:]),
             results=fitting.results,
         )
     if result_bytes > MAX_RESULT_BYTES:

@@ -1,10 +1,35 @@
-"""The rows of the table `dedup`: the owner and the result of each key. Big-endian, as all rows."""
+"""The table `dedup`: the owner and the result of each key that handlers claim. Big-endian, as all rows.
+
+    place -> DedupRow
+    (expiry_ms u64, place) -> empty
+
+A place has 32 bytes. At level 1 it is a digest of namespace and key. From level 2 on it begins with the key's first
+characters, so that the keys of neighbouring jobs share their pages. Older keys stay in their places until they expire.
+"""
 
 import struct
-from typing import NamedTuple
+from collections.abc import Mapping, Sequence
+from hashlib import blake2b
+from typing import NamedTuple, Protocol
+
+from raftsched.model import levels
+from raftsched.store import keys
+from raftsched.store.writer import Writer
+
+# meta: present if the table had rows when the level rose.
+META_HAS_OLD_PLACES = b"dedup_of_level_1"
 
 # expiry_ms u64, keep_ms u64, execution u64, token u64, completed u8, then the result
-_ROW = struct.Struct(">QQQQB")
+_ROW = struct.Struct(">QQQQ?")
+_DIGEST_BYTES = 20
+_PLACE = struct.Struct(f"12s{_DIGEST_BYTES}s")
+
+
+class Named(Protocol):
+    """A command about a key."""
+
+    namespace: str
+    key: str
 
 
 class DedupRow(NamedTuple):
@@ -19,9 +44,55 @@ class DedupRow(NamedTuple):
 
     @classmethod
     def unpack(cls, value: bytes) -> "DedupRow":
-        expiry_ms, keep_ms, execution, token, completed = _ROW.unpack_from(value)
-        return cls(expiry_ms, keep_ms, execution, token, bool(completed), value[_ROW.size :])
+        return cls._make((*_ROW.unpack_from(value), value[_ROW.size :]))
 
     def pack(self) -> bytes:
-        head = _ROW.pack(self.expiry_ms, self.keep_ms, self.execution, self.token, self.completed)
-        return head + self.result
+        return _ROW.pack(*self[:-1]) + self.result
+
+
+def expiry_key(expiry_ms: int, place: bytes) -> bytes:
+    """The place b"" sorts before every key that expires then."""
+    return keys.pack_id(expiry_ms) + place
+
+
+def begin_level(writer: Writer) -> None:
+    if writer.has_rows(writer.tables.dedup):
+        writer.put(writer.tables.meta, META_HAS_OLD_PLACES, b"")
+
+
+def places_of(writer: Writer, level: int, named: Sequence[Named]) -> list[bytes]:
+    """The place at which each key is stored, or will be."""
+    names = [(one.namespace.encode(), one.key.encode()) for one in named]
+    if level < levels.LEVEL_2:
+        return list(map(keys.digest_key, names))
+    # UTF-8 never has the byte 255.
+    places = [
+        _PLACE.pack(key, blake2b(namespace + b"\xff" + key, digest_size=_DIGEST_BYTES).digest())
+        for namespace, key in names
+    ]
+    if writer.get(writer.tables.meta, META_HAS_OLD_PLACES) is None:
+        return places
+    is_stored = writer.cursor(writer.tables.dedup).set_key
+    return [old if is_stored(old) else new for old, new in zip(map(keys.digest_key, names), places, strict=True)]
+
+
+def read(writer: Writer, places: Sequence[bytes]) -> dict[bytes, DedupRow]:
+    """The claims that exist at these places."""
+    found = zip(places, writer.get_each(writer.tables.dedup, places), strict=True)
+    return {place: DedupRow.unpack(value) for place, value in found if value}
+
+
+def write(writer: Writer, place: bytes, before: DedupRow | None, claim: DedupRow) -> None:
+    table = writer.tables.dedup
+    if before is not None:
+        writer.delete(table, expiry_key(before.expiry_ms, place))
+    writer.put(table, place, claim.pack())
+    writer.put(table, expiry_key(claim.expiry_ms, place), b"")
+
+
+def write_many(writer: Writer, before: Mapping[bytes, DedupRow], claims: Mapping[bytes, DedupRow]) -> None:
+    """Leaves the same rows as `write` of each, but another digest."""
+    table = writer.tables.dedup
+    writer.delete_many(table, [expiry_key(before[place].expiry_ms, place) for place in claims if place in before])
+    writer.put_many(table, list(claims), [claim.pack() for claim in claims.values()])
+    writer.put_same(table, [expiry_key(claim.expiry_ms, place) for place, claim in claims.items()], b"")

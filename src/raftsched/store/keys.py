@@ -189,18 +189,8 @@ def attempt(execution_key: bytes, token: int) -> bytes:
     return execution_key + _ID.pack(token)
 
 
-# dedup: digest of namespace and key -> dedup_rows.DedupRow, and (expiry_ms u64, that digest) -> empty.
-# A time and a digest: also in idempotency, see state/rules/timed_keys.py.
+# A time and 32 bytes: in dedup and idempotency, see state/rules/timed_keys.py.
 TIMED_KEY_BYTES = 40
-
-
-def dedup(namespace: str, key: str) -> bytes:
-    return digest_key((namespace.encode(), key.encode()))
-
-
-def dedup_expiry(expiry_ms: int, key: bytes) -> bytes:
-    """`key` b"" sorts before every key that expires then."""
-    return _ID.pack(expiry_ms) + key
 
 
 # skipped: (job u64, first scheduled_for_ms u64)

@@ -1,6 +1,7 @@
 """Keys that handlers claim: one owner at a time, results for those who come later, an end to all of it."""
 
 import random
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -12,7 +13,7 @@ from raftsched.model.errors import InvalidField, KeyNotOwned, LeaseOver
 from raftsched.state.commands import dedup
 from raftsched.state.results import Done, KeyClaimed, KeysChanged, Rejected, Result
 from raftsched.store import keys
-from tests.unit.state.cost_support import count_calls
+from tests.unit.state.cost_support import PAGE_BYTES, count_calls, written_bytes
 from tests.unit.state.support import START_MS, Node, replayed
 
 DAY_MS = limits.DAY_MS
@@ -219,5 +220,38 @@ def test_a_key_in_a_block_costs_five_rows_and_no_look_at_its_execution(
     calls = count_calls(monkeypatch)
     node.batch(claims, completions)
     assert node.machine.dirty_ops == 500
-    assert calls.total() <= 710
+    assert calls.total() <= 15
     assert len(node.entries[-1]) <= 8_000
+
+
+def test_the_keys_of_neighbouring_jobs_share_their_pages(node: Node) -> None:
+    run = {"namespace": "default", "execution": 1, "token": node.run(node.open_session()).token, "keep_ms": DAY_MS}
+    for first in range(10_000, 20_000, 250):
+        before = written_bytes()
+        node.do(command_pb2.ChangeKeys(claims=[{**run, "key": f"{first + at}@{START_MS}"} for at in range(250)]))
+        node.machine.commit()
+    assert (written_bytes() - before) / PAGE_BYTES < 30
+
+
+def test_long_keys_with_the_same_beginning_are_different_keys(node: Node) -> None:
+    token = node.run(node.open_session(), 2).token
+    assert claim(node, token, 1, key="k" * 50 + "1").claimed
+    assert claim(node, token, 2, key="k" * 50 + "2").claimed
+
+
+def test_keys_of_level_1_hold_until_they_expire(tmp_path: Path) -> None:
+    node = Node(tmp_path / "old", level=1)
+    with closing(node.machine):
+        token = node.run(node.open_session(ttl_ms=3_600_000), 2).token
+        for key in ("open", "done"):
+            claim(node, token, key=key, keep_ms=1_000)
+        complete(node, token, "done", b"paid")
+        node.want(Done, command_pb2.SetLevel(level=2, release="0.2.0"))
+        assert claim(node, token, 2, key="done").result == b"paid"
+        assert not claim(node, token, 2, key="open").claimed
+        complete(node, token, "open")
+        assert len(node.table("dedup")) == 4
+        node.advance(2_000)
+        node.batch()
+        assert dedup.forget_expired(node.machine._context, 10) == 2
+        assert claim(node, token, 2, key="done").claimed

@@ -5,7 +5,8 @@ it is completed goes to the next run that asks. While the lease is valid, the ke
 `keep` is.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Sequence
+from functools import lru_cache
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
@@ -14,56 +15,95 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, KeyClaimed, KeysChanged, Rejected
 from raftsched.state.rules import timed_keys
-from raftsched.store import execution_columns, keys, rows
+from raftsched.store import dedup_rows, execution_columns, keys
 from raftsched.store.dedup_rows import DedupRow
 
 _HELD = {int(ExecutionState.LEASED), int(ExecutionState.RUNNING)}
 _DONE = Done()
 
 
+class _Changes:
+    """Decides on claims and completions. Each sees those before it, though none is written yet."""
+
+    def __init__(
+        self,
+        context: ApplyContext,
+        completions: Sequence[command_pb2.CompleteKey],
+        claims: Sequence[command_pb2.ClaimKey],
+    ) -> None:
+        self._context = context
+        self._tokens = _tokens(context, {claim.execution for claim in claims}) if claims else {}
+        self.places = dedup_rows.places_of(context.writer, context.level, [*completions, *claims])
+        self.stored = dedup_rows.read(context.writer, self.places)
+        self.changed: dict[bytes, DedupRow] = {}
+
+    def claim(self, command: command_pb2.ClaimKey, place: bytes) -> KeyClaimed:
+        context, execution, token, keep_ms = self._context, command.execution, command.token, command.keep_ms
+        if not 1 <= len(command.key) <= limits.DEDUP_KEY_MAX_LENGTH:
+            raise InvalidField("is empty or too long", field="key")
+        if not limits.DEDUP_KEEP_MIN_MS <= keep_ms <= limits.DEDUP_KEEP_MAX_MS:
+            raise InvalidField("is out of range", field="keep")
+        if self._tokens.get(execution) != token:
+            raise LeaseOver(execution_id=str(execution))
+        found = self.changed.get(place) or self.stored.get(place)
+        if found and _is_kept(context, found) and (found.completed or _is_anothers(context, found, command)):
+            return KeyClaimed(False, found.completed, found.result, found.token, found.expiry_ms)
+        expiry_ms = context.now_ms + keep_ms
+        self.changed[place] = DedupRow(expiry_ms, keep_ms, execution, token, False)
+        return _granted(token, expiry_ms)
+
+    def complete(self, command: command_pb2.CompleteKey, place: bytes) -> Done:
+        result = command.result
+        if len(result) > limits.RESULT_MAX_BYTES:
+            raise InvalidField(f"is larger than {limits.RESULT_MAX_BYTES} bytes", field="result")
+        found = self.changed.get(place) or self.stored.get(place)
+        if found is None or found.token != command.token or not _is_kept(self._context, found):
+            raise KeyNotOwned(key=command.key)
+        if not found.completed:
+            expiry_ms = self._context.now_ms + found.keep_ms
+            self.changed[place] = DedupRow(expiry_ms, found.keep_ms, found.execution, found.token, True, result)
+        return _DONE
+
+    def write_singly(self) -> None:
+        for place, claim in self.changed.items():
+            dedup_rows.write(self._context.writer, place, self.stored.get(place), claim)
+
+
+@lru_cache(maxsize=4)
+def _granted(token: int, expiry_ms: int) -> KeyClaimed:
+    return KeyClaimed(True, False, b"", token, expiry_ms)
+
+
 def apply_change_keys(context: ApplyContext, command: command_pb2.ChangeKeys) -> KeysChanged:
-    """Makes the writes of the single commands, with one look at all their leases.
+    """Has the effect of the single commands, with one look at all their leases and rows.
 
     A second copy of the command is harmless: a lease that was over stays over, and a completed key never changes.
     """
     if len(command.completions) + len(command.claims) > limits.DEDUP_BULK_MAX_REQUESTS:
         raise InvalidField("are too many", field="claims")
+    completions, claims = command.completions[:], command.claims[:]
+    changes = _Changes(context, completions, claims)
     results: list[Done | KeyClaimed | Rejected] = []
-    for completion in command.completions:
+    for completion, place in zip(completions, changes.places, strict=False):
         try:
-            results.append(apply_complete_key(context, completion))
+            results.append(changes.complete(completion, place))
         except (InvalidField, KeyNotOwned) as error:
             results.append(Rejected(error))
-    claims = list(command.claims)
-    tokens = _tokens(context, {claim.execution for claim in claims})
-    for claim in claims:
+    for claim, place in zip(claims, changes.places[len(completions) :], strict=True):
         try:
-            results.append(_claim(context, claim, tokens))
+            results.append(changes.claim(claim, place))
         except (InvalidField, LeaseOver) as error:
             results.append(Rejected(error))
+    dedup_rows.write_many(context.writer, changes.stored, changes.changed)
     return KeysChanged(results)
 
 
 def apply_claim_key(context: ApplyContext, command: command_pb2.ClaimKey) -> KeyClaimed:
     """Raises InvalidField, or LeaseOver when the execution is not leased under that token, having written nothing."""
-    return _claim(context, command, _tokens(context, [command.execution]))
-
-
-def _claim(context: ApplyContext, command: command_pb2.ClaimKey, tokens: Mapping[int, int]) -> KeyClaimed:
-    name, execution, token, keep_ms = command.key, command.execution, command.token, command.keep_ms
-    if not 1 <= len(name) <= limits.DEDUP_KEY_MAX_LENGTH:
-        raise InvalidField("is empty or too long", field="key")
-    if not limits.DEDUP_KEEP_MIN_MS <= keep_ms <= limits.DEDUP_KEEP_MAX_MS:
-        raise InvalidField("is out of range", field="keep")
-    if tokens.get(execution) != token:
-        raise LeaseOver(execution_id=str(execution))
-    key = keys.dedup(command.namespace, name)
-    found = _read(context, key)
-    if found is not None and _is_kept(context, found) and (found.completed or _is_anothers(context, found, command)):
-        return KeyClaimed(False, found.completed, found.result, found.token, found.expiry_ms)
-    expiry_ms = context.now_ms + keep_ms
-    _write(context, key, found, DedupRow(expiry_ms, keep_ms, execution, token, False))
-    return KeyClaimed(True, False, b"", token, expiry_ms)
+    changes = _Changes(context, (), [command])
+    claimed = changes.claim(command, *changes.places)
+    changes.write_singly()
+    return claimed
 
 
 def apply_complete_key(context: ApplyContext, command: command_pb2.CompleteKey) -> Done:
@@ -71,27 +111,20 @@ def apply_complete_key(context: ApplyContext, command: command_pb2.CompleteKey) 
 
     Raises InvalidField, or KeyNotOwned, having written nothing.
     """
-    result = command.result
-    if len(result) > limits.RESULT_MAX_BYTES:
-        raise InvalidField(f"is larger than {limits.RESULT_MAX_BYTES} bytes", field="result")
-    key = keys.dedup(command.namespace, command.key)
-    found = _read(context, key)
-    if found is None or found.token != command.token or not _is_kept(context, found):
-        raise KeyNotOwned(key=command.key)
-    if not found.completed:
-        expiry_ms = context.now_ms + found.keep_ms
-        _write(context, key, found, DedupRow(expiry_ms, found.keep_ms, found.execution, found.token, True, result))
+    changes = _Changes(context, [command], ())
+    changes.complete(command, *changes.places)
+    changes.write_singly()
     return _DONE
 
 
 def forget_expired(context: ApplyContext, limit: int) -> int:
     """Removes at most `limit` expired keys, and returns their number. A key whose owner still runs is renewed."""
     table, gone = context.tables.dedup, []
-    for expiry in timed_keys.find_before(context, table, keys.dedup_expiry(context.now_ms, b""), limit):
+    for expiry in timed_keys.find_before(context, table, dedup_rows.expiry_key(context.now_ms, b""), limit):
         key = expiry[keys.ID_BYTES :]
-        claim = _read(context, key)
+        claim = dedup_rows.read(context.writer, [key]).get(key)
         if claim is not None and _is_under_way(context, claim):
-            _write(context, key, claim, claim._replace(expiry_ms=context.now_ms + claim.keep_ms))
+            dedup_rows.write(context.writer, key, claim, claim._replace(expiry_ms=context.now_ms + claim.keep_ms))
         else:
             gone.append(expiry)
     timed_keys.remove(context, table, gone)
@@ -101,19 +134,6 @@ def forget_expired(context: ApplyContext, limit: int) -> int:
 def next_expiry_ms(context: ApplyContext) -> int | None:
     """When the next key's time is over; None when there is none."""
     return timed_keys.oldest_ms(context, context.tables.dedup)
-
-
-def _read(context: ApplyContext, key: bytes) -> DedupRow | None:
-    value = context.writer.get(context.tables.dedup, key)
-    return None if value is None else DedupRow.unpack(value)
-
-
-def _write(context: ApplyContext, key: bytes, before: DedupRow | None, claim: DedupRow) -> None:
-    writer, table = context.writer, context.tables.dedup
-    if before is not None:
-        writer.delete(table, keys.dedup_expiry(before.expiry_ms, key))
-    writer.put(table, key, claim.pack())
-    writer.put(table, keys.dedup_expiry(claim.expiry_ms, key), b"")
 
 
 def _is_kept(context: ApplyContext, claim: DedupRow) -> bool:
@@ -143,7 +163,6 @@ def _tokens(context: ApplyContext, executions: Iterable[int]) -> dict[int, int]:
     # No execution has the largest id, and a run that held it would have no end.
     runs = execution_columns.runs(sorted(execution for execution in executions if execution < keys.MAX_ID))
     for one in context.executions.find(runs):
-        (execution_row,) = one.part(one.first, one.first + 1).rows()
-        if execution_row[rows.EXECUTION_STATUS] in _HELD:
-            tokens |= dict.fromkeys(range(one.first, one.end), keys.unpack_id(execution_row[rows.EXECUTION_TOKEN]))
+        if one.status in _HELD:
+            tokens |= dict.fromkeys(range(one.first, one.end), keys.unpack_id(one.state[execution_columns.TOKEN]))
     return tokens

@@ -6,7 +6,7 @@ from raftsched.state.commands import sweep, verify
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done
 from raftsched.state.rules import census, indexing
-from raftsched.store import keys
+from raftsched.store import dedup_rows, keys
 from raftsched.store.formats import check_level, format_of_level
 
 
@@ -33,6 +33,7 @@ def _begin_level(context: ApplyContext) -> None:
     sweep.begin_level(context)
     census.begin_level(context)
     indexing.begin_level(context)
+    dedup_rows.begin_level(context.writer)
     verify.begin_interval(context)
     if context.state.jobs:
         context.writer.put(context.tables.meta, keys.META_LAST_JOB_OF_LEVEL_1, keys.pack_id(context.state.jobs))

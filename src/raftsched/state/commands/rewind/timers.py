@@ -8,7 +8,7 @@ from dataclasses import replace
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.limits import slot_of_row
 from raftsched.state.rules import backfill_steps, due
-from raftsched.store import keys, rows
+from raftsched.store import dedup_rows, keys, rows
 from raftsched.store.backfill_rows import BackfillRow, backfill_key
 from raftsched.store.dedup_rows import DedupRow
 from raftsched.store.limit_rows import LimitRow
@@ -109,9 +109,7 @@ def repair_claim(context: ApplyContext, key: bytes, value: bytes) -> None:
     claim = DedupRow.unpack(value)
     expiry_ms = context.now_ms + claim.keep_ms
     if claim.completed and claim.expiry_ms > expiry_ms:
-        context.writer.delete(context.tables.dedup, keys.dedup_expiry(claim.expiry_ms, key))
-        context.writer.put(context.tables.dedup, keys.dedup_expiry(expiry_ms, key), b"")
-        context.writer.put(context.tables.dedup, key, claim._replace(expiry_ms=expiry_ms).pack())
+        dedup_rows.write(context.writer, key, claim, claim._replace(expiry_ms=expiry_ms))
 
 
 def _move_deadline(context: ApplyContext, deadline: bytes, time_ms: int) -> None:
