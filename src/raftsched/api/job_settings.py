@@ -53,7 +53,7 @@ def job_settings(job: job_pb2.Job, *, recurring: bool) -> JobSettings:
     return JobSettings(tuple(given), recurring, rule)
 
 
-@lru_cache(maxsize=4096)
+@lru_cache(maxsize=16_384)
 def profile_bytes(settings: JobSettings) -> bytes:
     """The serialized internal.v1.Profile. Raises InvalidField, fields relative to the job."""
     job, kind = job_pb2.Job(), settings.kind

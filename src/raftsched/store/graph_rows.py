@@ -8,6 +8,7 @@ in every instance.
 import struct
 from dataclasses import dataclass
 from enum import IntEnum
+from itertools import starmap
 
 # edges: what the row of an upstream itself holds.
 EDGES_ONCE = b"\x00"
@@ -21,13 +22,15 @@ WAIT_HEAD = slice(0, _WAIT.size)
 # Instance: state u8, succeeded u16, failed u16, skipped u16, revived u8, the execution that it started u64, opened_ms
 #   u64.
 _INSTANCE = struct.Struct(">BHHHBQQ")
+pack_instance = _INSTANCE.pack
 # Outcome: how it ended u8, execution u64 (0: it had none).
 _OUTCOME = struct.Struct(">BQ")
 pack_outcome, unpack_outcome = _OUTCOME.pack, _OUTCOME.unpack
 # Kept: number of instances u32; the highest scheduled time that was dropped u64, and when that was u64; passed_ms u64.
 _KEPT = struct.Struct(">IQQQ")
 # Work: kind u8, job u64, instance u64, execution u64, outcome u8, opens_ms u64, the last downstream that was told u64.
-#   From level 2 on, a row may hold a block: several of one kind, all about successes.
+#   From level 2 on, a row may hold a block: several of one kind, all about successes, and all or none
+#   of jobs that run once.
 _WORK = struct.Struct(">BQQQBQQ")
 
 
@@ -200,7 +203,7 @@ class Work:
 
     @classmethod
     def unpack_all(cls, value: bytes) -> list["Work"]:
-        return [cls(*fields) for fields in _WORK.iter_unpack(value)]
+        return list(starmap(cls, _WORK.iter_unpack(value)))
 
     def pack(self) -> bytes:
         return _WORK.pack(self.kind, self.job, self.instance, self.execution, self.ended, self.opens_ms, self.told)

@@ -365,7 +365,7 @@ def trigger(job_key: bytes, key: str) -> bytes:
 
 
 # Few distinct ones come again and again.
-@lru_cache(maxsize=4_096)
+@lru_cache(maxsize=16_384)
 def content(serialized: bytes) -> bytes:
     """profile_ids, schedule_ids: serialized message -> u32 id."""
     return digest_key((serialized,))

@@ -164,11 +164,7 @@ def _take_ahead(context: ApplyContext, column: bytes) -> Taken:
     end = keys.pack_id(context.now_ms + 1)
     named = [key for key in keys.split(column, keys.DUE_BYTES) if key[_DUE_MS] < end]
     kinds = due.remove_named(context, named)
-    taken = Taken()
-    for key in dict.fromkeys(named):
-        if key in kinds:
-            taken.add(key, kinds[key])
-    return taken
+    return Taken.of((key, kinds[key]) for key in dict.fromkeys(named) if key in kinds)
 
 
 def _fire_singly(context: ApplyContext, jobs: Sequence[tuple[bytes, bytes, bytes]]) -> int:

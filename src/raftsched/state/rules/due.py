@@ -10,22 +10,24 @@ from __future__ import annotations
 
 import heapq
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from itertools import accumulate, islice, pairwise
+from itertools import accumulate, chain, islice, pairwise, takewhile
 
 import lmdb
 
 from raftsched.model import levels
-from raftsched.state.context import ApplyContext
+from raftsched.state.context import ApplyContext, grouped
 from raftsched.store import execution_columns as columns
 from raftsched.store import keys, rows
 from raftsched.store.execution_columns import Segment
-from raftsched.store.id_runs import column_of
 
 # Rows read at once: little when a shard has few in a bucket, more as it turns out to have many.
 FIRST_CHUNK = 8
 CHUNK_GROWTH = 4
+(_RETRY,) = rows.DUE_RETRY
+_BYTES = [bytes((number,)) for number in range(256)]
+_SHARD_NUMBER = keys.DUE_SHARD.stop - 1
 _AFTER_SHARD = slice(keys.DUE_SHARD.stop, None)
 _AFTER_PLACE = slice(keys.DUE_PLACE.stop, None)
 
@@ -48,19 +50,25 @@ class Taken:
     def __len__(self) -> int:
         return len(self.jobs) + len(self.retries)
 
-    def add(self, key: bytes, value: bytes) -> None:
-        if value.startswith(rows.DUE_RETRY):
-            first = keys.unpack_id(key[keys.DUE_EXECUTION])
-            self.retries += range(first, first + _count(value))
-        elif len(value) == 1:
-            self.jobs.append(key[keys.DUE_JOB])
-            self.places.append(key[keys.DUE_PLACE])
-            self.counts.append(1)
-        else:
-            count = value[rows.DUE_COUNT]
-            self.jobs += keys.split_ids(column_of(keys.unpack_id(key[keys.DUE_JOB]), count))
-            self.places += [key[keys.DUE_PLACE]] * count
-            self.counts.append(count)
+    @classmethod
+    def of(cls, found: Iterable[DueRow]) -> Taken:
+        taken = cls()
+        jobs, places, counts = taken.jobs, taken.places, taken.counts
+        for key, value in found:
+            if value[0] == _RETRY:
+                first = keys.unpack_id(key[keys.DUE_EXECUTION])
+                taken.retries += range(first, first + _count(value))
+            elif len(value) == 1:
+                jobs.append(key[keys.DUE_JOB])
+                places.append(key[keys.DUE_PLACE])
+                counts.append(1)
+            else:
+                counts.append(count := value[rows.DUE_COUNT])
+                # Neighbours differ in their last byte alone.
+                start = key[keys.DUE_JOB.start : -1]
+                jobs += [start + last for last in _BYTES[key[-1] : key[-1] + count]]
+                places += [key[keys.DUE_PLACE]] * count
+        return taken
 
 
 def put(context: ApplyContext, key: bytes, kind: bytes) -> None:
@@ -161,33 +169,45 @@ def take(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[Take
     """
     if context.level < levels.LEVEL_2:
         return _take_shard_by_shard(context, shards, limit)
-    cursor, now_ms = context.writer.cursor(context.tables.due), context.now_ms
-    heads = sorted(head for shard in shards if (head := _due_head(cursor, shard, now_ms)))
-    share = max(keys.NEIGHBOURS, limit // max(1, len(heads)))
     found: list[DueRow] = []
     left = limit
-    while heads and left > 0:
-        due_ms, _, shard = heapq.heappop(heads)
-        # Up to the end of the second in which another shard has something due.
-        until_ms = min(now_ms, heads[0][0] // 1000 * 1000 + 999) if heads else now_ms
-        due_rows, count, _ = _read_range(cursor, shard, due_ms, until_ms, min(left, share))
-        context.writer.delete_neighbours(context.tables.due, [key for key, _ in due_rows])
-        left -= count
-        if left < 0:
-            due_rows[-1] = _cut(context, due_rows[-1], -left)
-        found += due_rows
-        if head := _due_head(cursor, shard, now_ms):
-            heapq.heappush(heads, head)
-    taken = Taken()
-    for key, value in sorted(found, key=lambda item: item[0][_AFTER_SHARD]):
-        taken.add(key, value)
-    return taken, bool(heads)
+    for batch in _in_order(context, shards) if limit else ():
+        totals = list(accumulate([1 if len(value) == 1 else value[rows.DUE_COUNT] for _, value in batch]))
+        last = min(bisect_left(totals, left), len(batch) - 1)
+        found += batch[: last + 1]
+        if (left := left - totals[last]) <= 0:
+            break
+    due_keys = [key for key, _ in found]
+    for _, neighbours in grouped([key[_SHARD_NUMBER] for key in due_keys], due_keys):
+        context.writer.delete_neighbours(context.tables.due, neighbours)
+    if left < 0:
+        found[-1] = _cut(context, found[-1], -left)
+    next_ms = next_due_ms(context, shards) if left <= 0 else None
+    return Taken.of(found), next_ms is not None and next_ms <= context.now_ms
 
 
-def _due_head(cursor: lmdb.Cursor[bytes], shard: int, now_ms: int) -> tuple[int, bytes, int] | None:
-    """The time, the key without its shard, and the shard of a shard's first row, if that row is due."""
-    due_ms = _head_ms(cursor, shard)
-    return (due_ms, cursor.key()[_AFTER_SHARD], shard) if due_ms is not None and due_ms <= now_ms else None
+def _in_order(context: ApplyContext, shards: Sequence[int]) -> Iterator[list[DueRow]]:
+    """Merges the shards' due rows by time and id, in batches. `heapq.merge` would take twice as long."""
+    sources: list[tuple[bytes, Iterator[DueRow], list[DueRow]]] = []
+    for shard in shards:
+        cursor, end = context.writer.cursor(context.tables.due), (keys.due_until(shard, context.now_ms), b"")
+        if cursor.set_range(prefix := keys.due_shard(shard)):
+            sources.append((prefix, takewhile(end.__gt__, cursor.iternext()), []))
+    size = FIRST_CHUNK
+    while True:
+        for _, unread, read in sources:
+            read += islice(unread, size - len(read))
+        if not (sources := [(prefix, unread, read) for prefix, unread, read in sources if read]):
+            return
+        # No shard has an unread row before this.
+        known = min((read[-1][0][_AFTER_SHARD] for _, _, read in sources if len(read) == size), default=b"\xff")
+        batch: list[DueRow] = []
+        for prefix, _, read in sources:
+            count = bisect_right(read, (prefix + known, b"\xff"))
+            batch += read[:count]
+            del read[:count]
+        yield sorted(batch, key=lambda row: row[0][_AFTER_SHARD])
+        size = FIRST_CHUNK * CHUNK_GROWTH
 
 
 def _take_shard_by_shard(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[Taken, bool]:
@@ -212,14 +232,11 @@ def _take_shard_by_shard(context: ApplyContext, shards: Sequence[int], limit: in
         left -= count
         if following_ms is not None and following_ms <= now_ms:
             heapq.heappush(heads, (following_ms // 1000, shard, following_ms))
-    taken = Taken()
     for neighbours in found:
         context.writer.delete_neighbours(context.tables.due, [key for key, _ in neighbours])
         if left < 0 and neighbours is found[-1]:
             neighbours[-1] = _cut(context, neighbours[-1], -left)
-        for key, value in neighbours:
-            taken.add(key, value)
-    return taken, left < 0 or bool(heads)
+    return Taken.of(chain.from_iterable(found)), left < 0 or bool(heads)
 
 
 def look(context: ApplyContext, start: bytes, until_ms: int, limit: int) -> tuple[list[bytes], bytes | None]:

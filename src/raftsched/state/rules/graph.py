@@ -13,9 +13,9 @@ import lmdb
 
 from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.context import ApplyContext
+from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.memory.ended_executions import EndedExecutions
-from raftsched.state.rules import declarations, graph_blocks, instances, workflows
+from raftsched.state.rules import declarations, graph_blocks, graph_once, instances, workflows
 from raftsched.store import execution_columns as columns
 from raftsched.store import keys, rows
 from raftsched.store.graph_rows import (
@@ -49,8 +49,8 @@ def follow(context: ApplyContext, ended: EndedExecutions, status: ExecutionState
     if not context.graph.has_edges:
         return
     job_keys = keys.split_ids(columns.jobs(ended.segments))
-    found = context.writer.get_many(context.tables.edges, map(keys.edges_of, job_keys))
-    marks = {key[: keys.ID_BYTES]: mark for key, mark in found}
+    found = context.writer.get_each(context.tables.edges, [job_key + keys.NO_JOB for job_key in job_keys])
+    marks = {job_key: mark for job_key, mark in zip(job_keys, found, strict=True) if mark}
     in_blocks = status is ExecutionState.SUCCEEDED and context.level >= levels.LEVEL_2
     if marks:
         _add(context, _to_tell(context, ended, marks, status), in_blocks=in_blocks)
@@ -60,16 +60,20 @@ def follow(context: ApplyContext, ended: EndedExecutions, status: ExecutionState
 
 
 def _add(context: ApplyContext, items: Sequence[Work], *, in_blocks: bool) -> None:
-    size = BLOCK if in_blocks else 1
-    for first in range(0, len(items), size):
-        context.graph.add_block(items[first : first + size])
+    if not in_blocks:
+        for work in items:
+            context.graph.add(work)
+        return
+    for _, alike in grouped([not work.instance for work in items], items):
+        for first in range(0, len(alike), BLOCK):
+            context.graph.add_block(alike[first : first + BLOCK])
 
 
 def _to_tell(
     context: ApplyContext, ended: EndedExecutions, marks: Mapping[bytes, bytes], status: ExecutionState
 ) -> list[Work]:
     """The work for the executions whose jobs have downstream jobs."""
-    items, kind, outcome = [], WorkKind.TELL, _OUTCOMES[status]
+    items, kind, outcome = [], int(WorkKind.TELL), int(_OUTCOMES[status])
     for one in ended.segments:
         (times_ms, _), causes = one.scheduled_and_profiles(), columns.causes([one])
         opens_ms = {cause: 0 if cause & rows.CAUSE_BITS == _REPLAY else one.fired_ms for cause in set(causes)}
@@ -137,7 +141,8 @@ def advance(context: ApplyContext, walk: Callable[[ApplyContext, bytes, Work, in
         work = block[0]
         left -= 1
         if len(block) > 1:
-            rest, edges = (graph_blocks.tell if work.kind == WorkKind.TELL else graph_blocks.close)(context, block)
+            tell = graph_blocks.tell if work.instance else graph_once.tell
+            rest, edges = (tell if work.kind == WorkKind.TELL else graph_blocks.close)(context, block)
             context.graph.split(key, rest)
             left -= edges // _EDGES_PER_STEP
         elif work.kind in (WorkKind.TELL, WorkKind.GONE):

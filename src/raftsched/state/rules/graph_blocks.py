@@ -1,15 +1,16 @@
-"""Follows up many successes at once, with the rows that instances.py would write for each. From level 2 on.
+"""Follows up many successes of recurring jobs, with the rows that instances.py would write. From level 2 on.
 
 Only the usual case is done here: no upstream has failed, and no pause or overlap policy has a say. The other work is
 handed back. That changes no more than the order of successes that were reported together.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 
 from raftsched.model.dag import Rule, Verdict, judge
 from raftsched.state.context import ApplyContext
+from raftsched.state.memory.catalog import Profile
 from raftsched.state.rules import instances
 from raftsched.state.rules.lifecycle import IS_TERMINAL
 from raftsched.state.rules.spawn import spawn_dependents
@@ -30,6 +31,8 @@ MAX_FAN_OUT = 32
 MAX_EDGES = 2_000
 
 _OPEN, _FIRED, _SUCCEEDED = int(InstanceState.OPEN), int(InstanceState.FIRED), int(Ended.SUCCEEDED)
+_FIRST_JOB = keys.pack_id(1)
+_UPSTREAM, _DOWNSTREAM = slice(keys.ID_BYTES), slice(keys.ID_BYTES, None)
 
 # A success, and the keys of the jobs that wait for it.
 _Success = tuple[Work, list[bytes]]
@@ -49,7 +52,7 @@ class _Told:
 
 def tell(context: ApplyContext, block: Sequence[Work]) -> tuple[list[Work], int]:
     """Tells the downstream jobs, and starts those whose rules are met. Returns the work left and the edges read."""
-    successes = _with_downstreams(context, block)
+    successes = list(zip(block, downstreams_of(context, [keys.pack_id(work.job) for work in block]), strict=False))
     told, kept = _usual_instances(context, successes)
     left: list[Work] = []
     changed: dict[bytes, Instance] = {}
@@ -62,11 +65,9 @@ def tell(context: ApplyContext, block: Sequence[Work]) -> tuple[list[Work], int]
         for job_key in downstreams:
             one = told[job_key]
             if one.counts is None:
-                one.counts = Instance()
-                if one.instance_ms:
-                    one.counts.opened_ms = work.opens_ms
-                    kept[job_key].count += 1
-                    written[job_key + keys.LAST_ID] = kept[job_key].pack()
+                one.counts = Instance(opened_ms=work.opens_ms)
+                kept[job_key].count += 1
+                written[job_key + keys.LAST_ID] = kept[job_key].pack()
             one.counts.succeeded += 1
             changed[job_key] = one.counts
             written[one.key + upstream] = outcome
@@ -82,27 +83,33 @@ def tell(context: ApplyContext, block: Sequence[Work]) -> tuple[list[Work], int]
     return left + list(block[len(successes) :]), sum([len(downstreams) for _, downstreams in successes])
 
 
-def _with_downstreams(context: ApplyContext, block: Sequence[Work]) -> list[_Success]:
-    """The first successes, up to MAX_EDGES. A job with too many downstream jobs is given none."""
+def downstreams_of(context: ApplyContext, upstreams: Iterable[bytes]) -> list[list[bytes]]:
+    """The downstream jobs of the first upstreams, up to MAX_EDGES. A job with too many is given none."""
     cursor = context.writer.cursor(context.tables.edges)
     found, edges = [], 0
-    for work in block:
-        upstream = keys.pack_id(work.job)
+    for upstream in upstreams:
         downstreams: list[bytes] = []
-        if cursor.set_key(upstream + keys.NO_JOB):
-            while len(downstreams) <= MAX_FAN_OUT and cursor.next() and (edge := cursor.key()).startswith(upstream):
-                downstreams.append(edge[keys.ID_BYTES :])
-        found.append((work, downstreams if len(downstreams) <= MAX_FAN_OUT else []))
+        if cursor.set_range(upstream + _FIRST_JOB):
+            for edge in cursor.iternext(True, False):
+                if edge[_UPSTREAM] != upstream or len(downstreams) > MAX_FAN_OUT:
+                    break
+                downstreams.append(edge[_DOWNSTREAM])
+        found.append(downstreams if len(downstreams) <= MAX_FAN_OUT else [])
         edges += len(downstreams)
         if edges >= MAX_EDGES:
             break
     return found
 
 
+def starts_freely(profile: Profile) -> bool:
+    """Whether a job without unfinished executions starts with no look at its overlap policy or deadline."""
+    return not (profile.tracks_unfinished or profile.start_deadline_ms)
+
+
 def _usual_instances(
     context: ApplyContext, successes: Sequence[_Success]
 ) -> tuple[dict[bytes, _Told], dict[bytes, Kept]]:
-    """The instances that can be told here, and the Kept of the recurring ones; both by the job's key."""
+    """The instances that can be told here, and the Kept of the new ones; both by the job's key."""
     instances_ms: dict[bytes, int] = {}
     unusual: set[bytes] = set()
     seen: set[int] = set()
@@ -117,10 +124,10 @@ def _usual_instances(
     told = {
         job_key: _Told(job_key + keys.pack_id(instances_ms[job_key]), instances_ms[job_key], job_rows[job_key], needed)
         for job_key, wait in context.writer.get_many(context.tables.waits, job_rows)
-        if (needed := _needed(wait[WAIT_HEAD], len(wait), instances_ms[job_key] > 0))
+        if (needed := needed_successes(wait[WAIT_HEAD], len(wait), True))
     }
     _load_counts(context, told, successes)
-    kept = _kept(context, [job_key for job_key, one in told.items() if one.instance_ms and one.counts is None])
+    kept = _kept(context, [job_key for job_key, one in told.items() if one.counts is None])
     for job_key, its in kept.items():
         if its.count >= instances.KEPT_INSTANCES_MAX or instances_ms[job_key] <= its.dropped_until_ms:
             del told[job_key]
@@ -131,7 +138,7 @@ def _free_to_start(context: ApplyContext, job_keys: Sequence[bytes]) -> dict[byt
     """The rows of the jobs that wait, and that can start without a look at their overlap policy or deadline."""
     found = context.writer.get_many(context.tables.jobs, job_keys)
     profiles = {key: context.catalog.profile(key) for key in {job_row[rows.JOB_PROFILE] for _, job_row in found}}
-    plain = {key for key, profile in profiles.items() if not (profile.tracks_unfinished or profile.start_deadline_ms)}
+    plain = {key for key, profile in profiles.items() if starts_freely(profile)}
     newest = {job_row[rows.JOB_LAST_EXECUTION] for _, job_row in found} - {keys.NO_EXECUTION}
     busy = {
         execution_row[rows.EXECUTION_JOB]
@@ -149,7 +156,7 @@ def _free_to_start(context: ApplyContext, job_keys: Sequence[bytes]) -> dict[byt
 
 
 @lru_cache(maxsize=1_024)
-def _needed(head: bytes, wait_bytes: int, by_tick: bool) -> int:
+def needed_successes(head: bytes, wait_bytes: int, by_tick: bool) -> int:
     """The successes that meet the rule of a Wait with this head and size. 0 if its upstreams are not all alike."""
     wait = Wait.unpack(head.ljust(wait_bytes))
     if wait.recurring != by_tick or wait.gone or (by_tick and wait.once):

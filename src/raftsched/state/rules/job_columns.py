@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import pairwise
+from operator import add
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
@@ -82,11 +83,22 @@ def _labels_of_columns(label_columns: Sequence[command_pb2.LabelColumn], count: 
         raise InvalidField("do not ascend by key", field="packed.labels")
     labels = [b""] * count
     for column in label_columns:
-        key, numbers, values = column.key.encode(), column.jobs[:], [*map(str.encode, column.values[:])]
-        if not 0 < len(values) == len(numbers) == len(set(numbers)) or max(numbers) >= count:
+        key, numbers, texts = column.key.encode(), column.jobs[:], column.values[:]
+        is_for_all = len(numbers) == count and numbers == list(range(count))
+        if not 0 < len(texts) == len(numbers) or not (is_for_all or _are_jobs(numbers, count)):
             raise InvalidField("do not give one value to each of their jobs", field="packed.labels")
+        # Many labels have one value for a whole batch.
+        values = [*map(str.encode, texts[:1] if texts.count(texts[0]) == len(texts) else texts)]
         if len(key) > _LABEL_MAX_BYTES or max(map(len, values)) > _VALUE_MAX_BYTES:
             raise InvalidField("are too long", field="packed.labels")
-        for number, label in zip(numbers, rows.pack_labels(key, values), strict=True):
+        packed = rows.pack_labels(key, values) * (len(texts) // len(values))
+        if is_for_all:
+            labels = list(map(add, labels, packed))
+            continue
+        for number, label in zip(numbers, packed, strict=True):
             labels[number] += label
     return labels
+
+
+def _are_jobs(numbers: Sequence[int], count: int) -> bool:
+    return len(set(numbers)) == len(numbers) and max(numbers) < count

@@ -12,6 +12,7 @@ from raftsched.v1 import execution_pb2
 
 _PENDING = status(ExecutionState.PENDING)
 _JOB_FIRED = bytes((rows.JOB_FIRED,))
+_BESIDE = bytes((keys.EXTRA_BESIDE,))
 _DEPENDENCY = bytes((execution_pb2.EXECUTION_CAUSE_DEPENDENCY,))
 
 
@@ -60,21 +61,23 @@ def spawn_dependents(context: ApplyContext, met: Sequence[tuple[bytes, bytes, in
     """
     if not met:
         return ()
-    now, first = keys.pack_id(context.now_ms), context.state.executions + 1
+    now, first, join = keys.pack_id(context.now_ms), context.state.executions + 1, b"".join
     job_keys: list[bytes] = []
     job_rows, heads, beside, runs = [], [], [], []
     for profile, alike in grouped([job_row[rows.JOB_PROFILE] for _, job_row, _ in met], met):
         runs.append((context.catalog.profile(profile).lane, first + len(job_keys), len(alike)))
-        for execution, (job_key, job_row, tick_ms) in enumerate(alike, first + len(job_keys)):
-            execution_key, time = keys.pack_id(execution), keys.pack_id(tick_ms) if tick_ms else now
-            job_keys.append(job_key)
+        execution_keys = keys.pack_id_range(first + len(job_keys), len(alike))
+        for execution_key, (job_key, job_row, tick_ms) in zip(execution_keys, alike, strict=True):
             if tick_ms:
+                time = keys.pack_id(tick_ms)
                 job_rows.append(rows.changed_job(job_row, last_execution=execution_key))
             else:
-                job_rows.append(_JOB_FIRED + execution_key + now + job_row[rows.JOB_AFTER_SCHEDULED_FOR])
+                time = now
+                job_rows.append(join((_JOB_FIRED, execution_key, now, job_row[rows.JOB_AFTER_SCHEDULED_FOR])))
+            job_keys.append(job_key)
             previous, payload_bytes = job_row[rows.JOB_LAST_EXECUTION], job_row[rows.JOB_PAYLOAD_BYTES]
-            heads.append(previous + time + _DEPENDENCY + payload_bytes + profile)
-            beside.append(keys.extra_beside(job_key, tick_ms or context.now_ms, execution_key))
+            heads.append(join((previous, time, _DEPENDENCY, payload_bytes, profile)))
+            beside.append(join((job_key, _BESIDE, time, execution_key)))
     state = now + bytes(rows.EXECUTION_STATUS - rows.EXECUTION_FIRED_MS.stop) + _PENDING
     context.state.executions += len(met)
     context.executions.put_segments([segment(first, b"".join(job_keys), heads, state)])

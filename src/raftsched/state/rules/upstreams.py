@@ -33,9 +33,8 @@ def any_depends(context: ApplyContext, found: Sequence[Segment]) -> bool:
 
 def count_each(context: ApplyContext, found: Sequence[Segment]) -> list[int]:
     """How many upstreams each of these executions has, or a little more."""
-    job_keys = keys.split_ids(jobs(found))
-    waits = dict(context.writer.get_many(context.tables.waits, dict.fromkeys(job_keys)))
-    return [len(waits.get(job_key, b"")) // keys.ID_BYTES for job_key in job_keys]
+    waits = context.writer.get_each(context.tables.waits, keys.split_ids(jobs(found)))
+    return [len(wait) // keys.ID_BYTES if wait else 0 for wait in waits]
 
 
 def of_executions(context: ApplyContext, taken: Sequence[Segment]) -> list[tuple[int, Sequence[Upstream]]]:
