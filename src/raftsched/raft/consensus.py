@@ -139,8 +139,12 @@ class Consensus(SyncObj):  # type: ignore[misc]
         """A tick has no work before a timer runs out, unless a leader's entry may have found its majority."""
         if not self.is_leader:
             return now_s > self._SyncObj__raftElectionDeadline
-        may_commit = self._quorum == 1 or max(self.match_index.values()) > self._log.commit_index
-        return may_commit or self._is_heartbeat_due or now_s > self._SyncObj__newAppendEntriesTime
+        return (
+            self._quorum == 1
+            or max(self.match_index.values()) > self._log.commit_index
+            or now_s > self._SyncObj__newAppendEntriesTime
+            or now_s >= min(self.heard_s.values()) + self.conf.leaderFallbackTimeout
+        )
 
     def tick(self) -> bool:
         """A leader commits, or gives up without a majority. Returns whether a follower's election timer has run out."""

@@ -7,6 +7,7 @@ from raftsched.store import keys
 # Ids that differ in their last byte alone.
 _PAGE = 256
 _LAST_BYTES = bytes(range(_PAGE))
+_LAST_BYTE_EACH = keys.split(_LAST_BYTES, 1)
 
 
 def column_of(first: int, count: int) -> bytes:
@@ -22,6 +23,12 @@ def column_of(first: int, count: int) -> bytes:
         pages.append(page)
         first, count = first + size, count - size
     return b"".join(pages)
+
+
+def neighbours_of(key: bytes, count: int) -> list[bytes]:
+    """`count` keys from this one on. They must differ in their last byte alone."""
+    start, first = key[:-1], key[-1]
+    return [start + last for last in _LAST_BYTE_EACH[first : first + count]]
 
 
 def adjoining(ranges: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:

@@ -108,15 +108,15 @@ def test_what_tenants_have_in_turn_is_leased_and_ended_side_by_side(node: Node) 
     while (leased := node.lease(session, 800)).executions:
         node.ack(leased.token, leased.executions, node.now_ms, node.now_ms)
     rows_written = (node.machine.dirty_ops - rows_before) / JOBS
-    assert rows_written < 2.6, "one in the ready queue each; 3.7 when neighbours were leased at different times"
+    assert rows_written < 0.06, "neighbours share their rows, also in the ready queue"
 
 
 @pytest.mark.parametrize(
     ("tenants", "priorities", "settings", "most_rows", "most_pages"),
     [
-        (50, 3, {}, 1.32, 0.037),
-        (50, 3, {"every_ms": MINUTE_MS}, 1.34, 0.037),
-        (4_000, 1, {}, 3.1, 0.037),
+        (50, 3, {}, 1.12, 0.037),
+        (50, 3, {"every_ms": MINUTE_MS}, 1.14, 0.037),
+        (4_000, 1, {}, 1.12, 0.037),
         (
             1,
             3,

@@ -169,7 +169,7 @@ def test_a_failure_and_its_retry_cost_no_more_than_they_did(node: Node, monkeypa
     node.fire(jobs)
     while (leased := node.lease(session)).executions:
         node.ack(leased.token, leased.executions)
-    assert node.machine.dirty_ops / jobs < 2.15, "the due index; neighbours share all else"
+    assert node.machine.dirty_ops / jobs < 0.18, "neighbours share all their rows"
     assert sum(calls.values()) / jobs < 0.07
     assert sum(map(len, node.entries)) / jobs < 54, "an id and two times in the Fail and the Ack, and the error's id"
     node.machine.commit()

@@ -15,7 +15,7 @@ def block(node: Node, *executions: int) -> tuple[ApplyContext, bytes]:
     context.token = 9
     settings = profile()
     interned = context.catalog.intern_profile(settings.SerializeToString(deterministic=True), settings)
-    lease_blocks.add(context, SESSION, keys.pack_ids(executions), {keys.pack_small_id(interned.id): len(executions)})
+    lease_blocks.add(context, SESSION, keys.pack_ids(executions), {interned.id: len(executions)})
     return context, keys.lease(SESSION, 9)
 
 

@@ -20,13 +20,13 @@ from raftsched.model import levels
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.store import execution_columns as columns
 from raftsched.store import keys, rows
+from raftsched.store.cursors import rows_beyond
 from raftsched.store.execution_columns import Segment
+from raftsched.store.id_runs import neighbours_of
 
 # Rows read at once: little when a shard has few in a bucket, more as it turns out to have many.
 FIRST_CHUNK = 8
 CHUNK_GROWTH = 4
-(_RETRY,) = rows.DUE_RETRY
-_BYTES = [bytes((number,)) for number in range(256)]
 _SHARD_NUMBER = keys.DUE_SHARD.stop - 1
 _AFTER_SHARD = slice(keys.DUE_SHARD.stop, None)
 _AFTER_PLACE = slice(keys.DUE_PLACE.stop, None)
@@ -55,7 +55,7 @@ class Taken:
         taken = cls()
         jobs, places, counts = taken.jobs, taken.places, taken.counts
         for key, value in found:
-            if value[0] == _RETRY:
+            if value[rows.DUE_KIND] == rows.DUE_RETRY:
                 first = keys.unpack_id(key[keys.DUE_EXECUTION])
                 taken.retries += range(first, first + _count(value))
             elif len(value) == 1:
@@ -64,9 +64,7 @@ class Taken:
                 counts.append(1)
             else:
                 counts.append(count := value[rows.DUE_COUNT])
-                # Neighbours differ in their last byte alone.
-                start = key[keys.DUE_JOB.start : -1]
-                jobs += [start + last for last in _BYTES[key[-1] : key[-1] + count]]
+                jobs += neighbours_of(key[keys.DUE_JOB], count)
                 places += [key[keys.DUE_PLACE]] * count
         return taken
 
@@ -188,26 +186,30 @@ def take(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[Take
 
 def _in_order(context: ApplyContext, shards: Sequence[int]) -> Iterator[list[DueRow]]:
     """Merges the shards' due rows by time and id, in batches. `heapq.merge` would take twice as long."""
-    sources: list[tuple[bytes, Iterator[DueRow], list[DueRow]]] = []
-    for shard in shards:
-        cursor, end = context.writer.cursor(context.tables.due), (keys.due_until(shard, context.now_ms), b"")
-        if cursor.set_range(prefix := keys.due_shard(shard)):
-            sources.append((prefix, takewhile(end.__gt__, cursor.iternext()), []))
-    size = FIRST_CHUNK
+    cursor, size, passed = context.writer.cursor(context.tables.due), FIRST_CHUNK, b""
+    # The rows of each shard that were read, and come after `passed`.
+    waiting: dict[int, list[DueRow]] = {shard: [] for shard in shards}
     while True:
-        for _, unread, read in sources:
-            read += islice(unread, size - len(read))
-        if not (sources := [(prefix, unread, read) for prefix, unread, read in sources if read]):
+        for shard, read in waiting.items():
+            last = keys.due_shard(shard) + (_order(read[-1]) if read else passed)
+            end = keys.due_until(shard, context.now_ms), b""
+            read += takewhile(end.__gt__, islice(rows_beyond(cursor, last), size - len(read)))
+        if not (waiting := {shard: read for shard, read in waiting.items() if read}):
             return
-        # No shard has an unread row before this.
-        known = min((read[-1][0][_AFTER_SHARD] for _, _, read in sources if len(read) == size), default=b"\xff")
+        # No shard has an unread row up to here.
+        passed = min((_order(read[-1]) for read in waiting.values() if len(read) == size), default=b"\xff")
         batch: list[DueRow] = []
-        for prefix, _, read in sources:
-            count = bisect_right(read, (prefix + known, b"\xff"))
+        for read in waiting.values():
+            count = bisect_right(read, passed, key=_order)
             batch += read[:count]
             del read[:count]
-        yield sorted(batch, key=lambda row: row[0][_AFTER_SHARD])
+        yield sorted(batch, key=_order)
         size = FIRST_CHUNK * CHUNK_GROWTH
+
+
+def _order(row: DueRow) -> bytes:
+    key, _ = row
+    return key[_AFTER_SHARD]
 
 
 def _take_shard_by_shard(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[Taken, bool]:
