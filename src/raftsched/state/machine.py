@@ -386,6 +386,10 @@ class Machine:
         """
         return due_lanes.look(self._context, start, until_ms, limit)
 
+    def mixed_heads(self, queue: bytes, most: int) -> list[tuple[int, bytes]]:
+        """See MixedLanes.heads."""
+        return self._context.ready.mixed_heads(queue, most)
+
     def ready_in(self, lane: bytes) -> int:
         """Executions that are ready in a lane."""
         return self._context.ready.count(lane)

@@ -189,3 +189,33 @@ def test_a_report_on_the_highest_ids_is_stale(node: Node) -> None:
     leased, highest = node.run(node.open_session()), list(range(keys.MAX_ID - 19, keys.MAX_ID + 1))
     assert send(node, report(node, leased.token, highest)) == highest
     assert node.fail(leased.token, highest) == node.ack(leased.token, highest) == highest
+
+
+def share_a_retry_row(node: Node) -> int:
+    """Fails executions 1 to 40 together. Returns the session."""
+    session = node.open_session(ttl_ms=3_600_000)
+    leased = node.run(session, 40)
+    node.advance(5)
+    send(node, report(node, leased.token, leased.executions))
+    assert len(node.dump()["due"]) == 1
+    return session
+
+
+def test_a_cancel_amid_a_shared_retry_row_leaves_the_neighbours(node: Node) -> None:
+    session = share_a_retry_row(node)
+    node.batch(command_pb2.CancelExecution(execution=20), command_pb2.CancelJob(job=1), command_pb2.CancelJob(job=40))
+    node.check()
+    node.advance(1_000)
+    node.fire()
+    assert list(node.lease(session).executions) == [*range(2, 20), *range(21, 40)]
+
+
+def test_a_rewind_moves_every_retry_of_a_shared_row(node: Node) -> None:
+    session = share_a_retry_row(node)
+    node.rewind(600_000)
+    node.tick()
+    node.check()
+    for by_ms, count in ((990, 0), (10, 40)):
+        node.advance(by_ms)
+        node.fire()
+        assert len(node.lease(session).executions) == count

@@ -88,6 +88,20 @@ def test_a_mixed_run_goes_with_its_last_execution(node: Node) -> None:
     assert node.table("mixed_runs") == []
 
 
+def test_a_mixed_run_shrinks_with_its_executions(node: Node) -> None:
+    node.create(2_000, tenants=[f"tenant-{number}" for number in range(20)])
+    node.fire(2_000)
+    node.do(command_pb2.CancelExecution(execution=1_998))
+    session, jobs = node.open_session(), set[int]()
+    for limit, most_bytes in ((1_900, 3_000), (50, 3_000), (45, 700), (4, 0)):
+        jobs.update(node.lease(session, limit).jobs)
+        assert sum(len(value) for _, value in node.table("mixed_runs")) <= most_bytes
+        node.machine.commit()
+        node.reopen()
+        node.check()
+    assert len(jobs) == 1_999
+
+
 def test_a_tenant_s_first_limit_counts_the_leases_from_before(node: Node) -> None:
     node.create(20, tenants=["a", "b"])
     node.fire()

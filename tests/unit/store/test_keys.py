@@ -1,3 +1,4 @@
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -89,3 +90,10 @@ def test_unpacking_gives_back_what_was_packed() -> None:
     assert keys.starved(3, 4)[keys.STARVED_JOB] == keys.pack_id(4)
     assert keys.unpack_dead_letter(keys.dead_letter(1, 2, 3)) == (1, 2, 3)
     assert keys.unpack_small_id(keys.pack_small_id(77)) == 77
+
+
+@pytest.mark.parametrize("count", [0, 1, 63, 64, 65, 127, 128, 129])
+@pytest.mark.parametrize("width", [1, 21])
+def test_a_column_of_any_length_splits_into_its_pieces(count: int, width: int) -> None:
+    pieces = [number.to_bytes(width) for number in range(count)]
+    assert keys.split(b"".join(pieces), width) == keys.split(bytearray().join(pieces), width) == pieces

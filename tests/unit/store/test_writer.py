@@ -115,3 +115,14 @@ def test_written_rows_are_counted(writer: Writer) -> None:
     writer.put_same(writer.tables.due, KEYS, b"")
     writer.delete_many(writer.tables.due, KEYS[:3])
     assert writer.written_rows == 1 + len(KEYS) * 2 + 3
+
+
+@pytest.mark.parametrize("counts", [[8, 1, 5], [1] * 14])
+@pytest.mark.parametrize("missing", [0, 2, 4, 8, 19])
+def test_neighbours_are_read_in_groups_and_must_all_exist(writer: Writer, counts: list[int], missing: int) -> None:
+    jobs, wanted = writer.tables.jobs, [*KEYS[12:], KEYS[8], *KEYS[:5]]
+    writer.put_many(jobs, KEYS, VALUES)
+    assert writer.get_neighbours(jobs, wanted, counts) == [key * 3 for key in wanted]
+    writer.delete(jobs, KEYS[missing])
+    with pytest.raises(ImpossibleState):
+        writer.get_neighbours(jobs, wanted, counts)

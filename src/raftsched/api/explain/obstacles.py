@@ -8,6 +8,7 @@ from typing import Any
 from raftsched.api.explain.scene import MOST_BLOCKING, Scene, pause_words, say
 from raftsched.model import suspicion
 from raftsched.model.phrases import counted
+from raftsched.model.transitions import ExecutionState
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.memory.limits import handler_slot, key_slot, queue_slot, slots_of, tenant_slot
 from raftsched.state.queries.executions import ExecutionRecord, get_execution
@@ -20,6 +21,7 @@ from raftsched.v1.explain_pb2 import Explanation
 # Bounds on one search.
 _MOST_LANES = 200
 _MOST_MIXED_RUNS = 10
+_MOST_MIXED_LANES = 50_000
 _MOST_BLOCKS = 10_000
 
 
@@ -67,10 +69,13 @@ def lane_heads(scene: Scene, queue: int, suspected: int = 0) -> Iterator[Executi
     prefix = keys.pack_small_id(queue)
     found = [*_first_in_runs(scene.view, prefix, suspected), *(() if suspected else _in_mixed_runs(scene.view, prefix))]
     heads = {lane: execution for execution, lane in sorted(found, reverse=True)}
+    # Memory knows the lanes of later mixed runs too, but may be ahead of the view.
+    for execution, lane in () if suspected else scene.machine.mixed_heads(prefix, _MOST_MIXED_LANES):
+        heads[lane] = min(execution, heads.get(lane, execution))
     for lane in sorted(heads)[:_MOST_LANES]:
         record = get_execution(scene.view, heads[lane])
-        assert record is not None, "the ready queue names a missing execution"
-        yield record
+        if record is not None and record.row.status == ExecutionState.PENDING:
+            yield record
 
 
 def _first_in_runs(view: View, queue: bytes, suspected: int) -> Iterator[tuple[int, bytes]]:
@@ -167,8 +172,7 @@ def _turn(scene: Scene, profile: Profile, subject: str) -> Explanation:
             heads.append(head.id)
     show = f"queue get {settings.queue}"
     if ahead:
-        is_sample = len(heads) == _MOST_LANES or scene.view.entries(scene.view.tables.mixed_runs)
-        amount = ("at least " if is_sample else "") + counted(ahead, "execution")
+        amount = ("at least " if len(heads) == _MOST_LANES else "") + counted(ahead, "execution")
         summary = f"{subject} behind {amount} of higher priority in the queue {settings.queue}"
         remedy = "add workers, or wait: lower priorities get one lease in ten"
         return say("HIGHER_PRIORITY_FIRST", summary, remedy, show, blocking_execution_ids=heads[:MOST_BLOCKING])

@@ -19,6 +19,8 @@ from raftsched.store.writer import Writer
 
 # Bounds the memory (8 bytes each) and the time of a restart. Further executions get rows in their lanes.
 MOST_MIXED = 4_000_000
+# A run that shrinks to these sizes drops the other lanes, or each execution that is held back could keep 100 kB.
+_FEW_LEFT, _FEWEST_LEFT = 128, 8
 
 
 class MixedLanes:
@@ -49,7 +51,8 @@ class MixedLanes:
     def add(self, first: int, lanes: Sequence[bytes], ready_ms: int) -> None:
         """Adds the newest executions, all of one queue and priority."""
         key = lanes[0][: keys.LEVEL_BYTES] + keys.pack_id(first)
-        values = ready_runs.pack_mixed(ready_ms, (1 << len(lanes)) - 1), b"".join(lanes)
+        bits = (1 << len(lanes)) - 1
+        values = ready_runs.pack_mixed(ready_ms, bits), ready_runs.pack_lanes(lanes, bits)
         self._writer.put_many(self._table, (key, key + ready_runs.LANES), values)
         self._append(enumerate(lanes, first), len(lanes))
 
@@ -61,6 +64,11 @@ class MixedLanes:
 
     def of(self, lane: bytes) -> Sequence[int]:
         return self._ids.get(lane, ())
+
+    def heads(self, queue: bytes, most: int) -> list[tuple[int, bytes]]:
+        """The oldest execution of each of a queue's lanes, with the lane. Looks at `most` lanes. Any thread."""
+        lanes = list(self._ids)[:most]
+        return [(execution, lane) for lane in lanes if lane.startswith(queue) for execution in self.of(lane)[:1]]
 
     def oldest(self, amounts: Mapping[bytes, int]) -> list[int]:
         """So many executions of each of these lanes. Raises ImpossibleState when a lane has too few."""
@@ -117,5 +125,12 @@ class MixedLanes:
             self._writer.delete_many(self._table, (key, key + ready_runs.LANES))
         else:
             self._writer.put(self._table, key, ready_runs.pack_mixed(ready_ms, bits ^ gone))
+            left, before = (bits ^ gone).bit_count(), bits.bit_count()
+            if left <= _FEW_LEFT < before or left <= _FEWEST_LEFT < before:
+                self._keep_lanes(key + ready_runs.LANES, bits ^ gone)
         self._total -= gone.bit_count()
         self._queues.remove_ready(keys.lane_queue(key), ready_ms, gone.bit_count())
+
+    def _keep_lanes(self, key: bytes, bits: int) -> None:
+        (value,) = self._writer.get_all(self._table, [key])
+        self._writer.put(self._table, key, ready_runs.pack_lanes(ready_runs.unpack_lanes(value, bits), bits))

@@ -250,6 +250,9 @@ class ReadyLanes:
     def counts(self, lanes: Iterable[bytes]) -> Iterator[int]:
         return self._lanes.counts(lanes)
 
+    def mixed_heads(self, queue: bytes, most: int) -> list[tuple[int, bytes]]:
+        return self._mixed.heads(queue, most)
+
     def last_tenant(self, level: bytes) -> bytes:
         """The tenant that was served last at a priority of a queue; empty if none was."""
         turn = self._turn(level)

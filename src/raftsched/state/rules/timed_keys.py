@@ -1,6 +1,6 @@
 """Keys whose rows stand beside an index by time in the same table, and go when that time has come.
 
-A table holds (32 bytes of a hash) -> what the key is for, and (time u64, the same 32 bytes) -> empty.
+A table holds (32 bytes) -> what the key is for, and (time u64, the same 32 bytes) -> empty.
 """
 
 from collections.abc import Iterable

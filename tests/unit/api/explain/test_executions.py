@@ -118,3 +118,24 @@ async def test_a_missed_start_deadline_is_no_plain_cancellation(desk: Desk) -> N
     desk.lease_after(seconds=6)
     await why(desk, job, "START_DEADLINE")
     checked(await desk.client.explain_execution(1), "START_DEADLINE", "5s")
+
+
+async def fire_mixed(desk: Desk, handler: str, priority: int) -> None:
+    for number in range(20):
+        await desk.create(handler, tenant=f"tenant-{number}", priority=priority)
+    desk.core.fire()
+
+
+async def test_higher_priorities_count_in_every_mixed_run(desk: Desk) -> None:
+    job = await desk.ready()
+    open_with(desk, "h")
+    for handler in ("unserved", "h", "h"):
+        await fire_mixed(desk, handler, 5)
+    await waits(desk, job, "HIGHER_PRIORITY_FIRST", "behind 40 executions")
+
+
+async def test_a_queue_shows_the_obstacle_of_a_later_mixed_run(desk: Desk) -> None:
+    open_with(desk, "h")
+    for handler in ("h", "unserved"):
+        await fire_mixed(desk, handler, 0)
+    checked(await desk.client.explain_queue("default"), "WORKERS_BUSY NO_HANDLER")
