@@ -62,14 +62,11 @@ def _settled_now(context: ApplyContext, _job: bytes, _row: bytes) -> int:
 
 
 def _take_ahead(context: ApplyContext, column: bytes) -> Taken:
-    taken = Taken()
-    for key, kind in due.remove_named(context, keys.split(column, keys.DUE_BYTES)).items():
-        taken.add(key, kind)
-    return taken
+    return Taken.of(due.remove_named(context, keys.split(column, keys.DUE_BYTES)).items())
 
 
-def _look_early(ahead: FireAhead, shards: Sequence[int], now_ms: int) -> list[bytes]:
-    return _look(ahead, shards, now_ms + 300)
+def _look_early(ahead: FireAhead, shards: Sequence[int], now_ms: int, *, fire_runs: bool) -> list[bytes]:
+    return _look(ahead, shards, now_ms + 300, fire_runs=fire_runs)
 
 
 @contextmanager
@@ -115,7 +112,7 @@ SCHEDULE_BUGS = (
         client_pause_s=(0.05, 0.4),
         fault_s=12.0,
         favoured=("_create_batch", "_create_dependent", "_replay"),
-        first_seed=23,
+        first_seed=36,
     ),
     Bug(
         "waits for ticks that are gone",
