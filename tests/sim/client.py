@@ -24,6 +24,7 @@ from raftsched.model.errors import (
 )
 from raftsched.v1 import execution_pb2, job_pb2, limit_pb2
 from tests.sim.backlogs import BURST, BURST_EVERY_S, MOST_BURSTS, OTHERS, TENANT
+from tests.sim.blocks import BLOCK, BLOCK_EVERY_S, MOST_BLOCKS
 from tests.sim.calls import Answer
 from tests.sim.change_calls import ChangeCalls, check_came_late, draw_policies, draw_series
 from tests.sim.create_requests import creation, draw_settings
@@ -201,6 +202,26 @@ class SimClient(ChangeCalls):
             record.due_ms, record.settings.tenant = due_ms + rng.randint(0, 400), rng.choice(("", "a", "b"))
         await self._submit_creation(burst)
         await self._submit_creation(others)
+
+    async def _create_block(self) -> None:
+        """Similar neighbours that are due at once, beside a burst: a batch, or the roots of a workflow."""
+        rng = self._rng
+        if self._ledger.calls.get("blocks", 0) >= min(MOST_BLOCKS, 1 + self._timeline.now_s // BLOCK_EVERY_S):
+            return
+        self._ledger.count("blocks")
+        await self._create_burst()
+        # Fire is behind at once with jobs that are overdue.
+        due_ms = (self._cluster_ms() or self._timeline.true_ms) + rng.choice((-100, -100, 3_000))
+        handler, is_workflow = rng.choice(("quick", "flaky", "flaky", "broken")), rng.random() < 0.5
+        records = [self._record(depends=True) for _ in range(rng.randint(*BLOCK))]
+        for at, record in enumerate(records):
+            record.handler, record.is_node = handler, is_workflow
+            if is_workflow and at > len(records) // 2:
+                record.upstreams = [one.key for one in rng.sample(records[:at], rng.randint(1, 4))]
+                record.rule = rng.choice(RULES)
+            else:
+                record.due_ms = due_ms
+        await self._submit_creation(records)
 
     async def _repeat(self) -> None:
         """The same request again: the same jobs, not new ones."""

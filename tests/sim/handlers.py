@@ -33,6 +33,8 @@ FATAL = "sim.Fatal"
 # "timed" ones often take longer.
 RUN_TIMEOUT_MS = 3_000
 LONGEST_DELAY_MS = 3_000
+# The share of "flaky" failures that ask for a delay of their own.
+OWN_DELAY_SHARE = 0.3
 
 
 def duration_us(handler: str, rng: random.Random) -> int:
@@ -62,6 +64,6 @@ def outcome(held: Held, rng: random.Random, *, ended_ms: int, cluster_ms: int) -
     elif fails:
         result.permanent = handler == MOODY or (handler == "broken" and spread % 2 == 0)
         result.error_class = FATAL if handler == "fussy" else "sim.Error"
-        if handler == "flaky" and rng.random() < 0.3:
+        if handler == "flaky" and rng.random() < OWN_DELAY_SHARE:
             result.retry_after_ms = rng.randint(1, LONGEST_DELAY_MS)
     return result

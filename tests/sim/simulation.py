@@ -18,6 +18,7 @@ from raftsched.model.retention import RetentionSettings
 from tests.sim import deployments
 from tests.sim.alert_rules import AlertRules
 from tests.sim.backlogs import small_backlogs
+from tests.sim.blocks import in_blocks
 from tests.sim.bulk_watch import small_steps
 from tests.sim.client import REQUEST_ID_AGE_MS, SimClient
 from tests.sim.corrections import AHEAD_MS, Corrections
@@ -80,6 +81,8 @@ class Settings:
     replace_margin_ms: int = 4_000
     # Whether a few rows are a backlog, and there are some.
     has_bursts: bool = False
+    # Whether neighbours run and end together, see blocks.py. Goes with `has_bursts`.
+    has_blocks: bool = False
     # The share of `fault_s` in which nodes run mixed releases; 0: all begin with today's.
     upgrade_share: float = 0.0
     # How far all clocks are ahead for a while, before they are corrected.
@@ -103,6 +106,7 @@ class Settings:
         groups = [group for group in GROUPS if rng.random() < 0.55] or ["crashes"]
         if corrected:
             groups = [group for group in groups if group != "clocks"]
+        has_blocks = seed % 7 == 6
         return cls(
             nodes=rng.choice((3, 3, 3, 5)),
             workers=rng.randint(1, 4),
@@ -118,7 +122,8 @@ class Settings:
             retention=RetentionSettings(age_ms=0, request_id_age_ms=0) if corrected else _drawn_retention(rng),
             wall_start_ms=rng.choice((WALL_START_MS, *CHANGES_MS)),
             replace_margin_ms=rng.choice((4_000, 4_000, tick_pump.REPLACE_MARGIN_MS)),
-            has_bursts=rng.random() < 0.25,
+            has_bursts=rng.random() < 0.25 or has_blocks,
+            has_blocks=has_blocks,
             upgrade_share=rng.uniform(0.1, 0.8) if mixed else 0.0,
             ahead_ms=rng.choice(AHEAD_MS) if corrected else 0,
             pauses_queues=seed % 3 == 0,
@@ -220,6 +225,7 @@ class Simulation:
         ]
         for client in self.clients:
             client.pause_s, client.favoured = settings.client_pause_s, settings.favoured
+            client.favoured += ("_create_block",) if settings.has_blocks else ()
             client.has_bursts = settings.has_bursts
         self.faults = Faults(
             settings.plan,
@@ -432,6 +438,7 @@ def simulate(seed: int, *, fault_s: float = 240.0, settings: Settings | None = N
             quiet_logs(),
             small_steps(),
             backlogs,
+            in_blocks() if simulation.settings.has_blocks else nullcontext(),
             sweeps,
             mock.patch.object(tick_pump, "REPLACE_MARGIN_MS", margin_ms),
         ):

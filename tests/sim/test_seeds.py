@@ -4,10 +4,15 @@ import os
 import re
 import subprocess
 import sys
+from collections.abc import Callable
 from dataclasses import replace
+from typing import Any
 
 import pytest
 
+from raftsched.dispatch.fire_ahead import FireAhead
+from raftsched.state.rules import due, graph_once
+from raftsched.store import rows, shared_attempts
 from tests.sim.faults import FaultPlan
 from tests.sim.simulation import ROOT, Outcome, Settings, simulate
 
@@ -31,6 +36,32 @@ def test_others_are_fired_ahead_of_a_tenants_backlog() -> None:
     assert _count("ahead", simulate(1, settings=settings)) > 0
     # Without bursts, and with what is large as large as it is, nothing ever goes ahead.
     assert _count("ahead", simulate(1, settings=replace(settings, has_bursts=False))) == 0
+
+
+def test_neighbours_fire_fail_and_succeed_as_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
+    missed = set()
+
+    def expect(owner: object, name: str, counts: Callable[..., object]) -> None:
+        original = getattr(owner, name)
+
+        def watched(*arguments: Any) -> Any:
+            if counts(*arguments):
+                missed.discard(name)
+            return original(*arguments)
+
+        missed.add(name)
+        monkeypatch.setattr(owner, name, watched)
+
+    expect(due, "_value", lambda kind, count: kind == rows.DUE_RETRY and count > 1)
+    expect(shared_attempts, "add", lambda _writer, _common, failed: failed)
+    expect(graph_once, "spawn_dependents", lambda _context, met: len(met) > 1)
+    expect(FireAhead, "_pick", lambda ahead, _keys, lanes: ahead._fed.intersection(lanes))
+    settings = Settings(fault_s=25.0, plan=FaultPlan(("crashes",)), has_bursts=True, has_blocks=True)
+    for seed in range(1, 6):
+        simulate(seed, settings=settings)
+        if not missed:
+            break
+    assert not missed
 
 
 def test_some_run_before_their_scheduled_times() -> None:

@@ -50,7 +50,9 @@ def judge(seed: int, *, minutes: float, mixed: bool, corrected: bool, consensus:
 
 def _for_consensus(settings: Settings) -> Settings:
     plan = replace(settings.plan, every_s=(0.1, 2.5))
-    return replace(settings, plan=plan, workers=1, clients=1, client_pause_s=(0.5, 3.0), has_bursts=False)
+    return replace(
+        settings, plan=plan, workers=1, clients=1, client_pause_s=(0.5, 3.0), has_bursts=False, has_blocks=False
+    )
 
 
 def verdicts(
