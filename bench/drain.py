@@ -31,7 +31,7 @@ from tests.cluster.processes import now_ms, until
 
 # How long creation takes at worst, when nothing better is said: decides how far ahead the jobs are due.
 SLOWEST_CREATE_PER_S = 15_000
-SLOWEST_PLAIN_PER_S = 80_000
+SLOWEST_PLAIN_PER_S = 55_000
 # Jobs of a registry that are moved to their time, and that are copied to one node.
 SLOWEST_MOVE_PER_S, SLOWEST_COPY_PER_S = 100_000, 1_000_000
 SAMPLE_EVERY_S = 0.25

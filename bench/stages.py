@@ -11,7 +11,10 @@ from dataclasses import dataclass
 # (ready.py, writer.py) are not listed: they count to whoever called them, and so does native code.
 _STAGES: Sequence[tuple[str, str]] = (
     (r"take_digest \(raftsched/store/writer\.py", "digest"),
-    (r"\(raftsched/state/\w+/(fire\w*|due|due_place|overlap\w*|catch_up|skipped|spawn)\.py", "fire"),
+    (r"\(raftsched/state/\w+/(graph\w*|instances|spawn)\.py", "starting dependents"),
+    (r"\(raftsched/state/rules/upstreams\.py", "upstreams of a lease"),
+    (r"\(raftsched/state/commands/dedup\.py", "dedup keys"),
+    (r"\(raftsched/state/\w+/(fire\w*|due|due_place|overlap\w*|catch_up|skipped)\.py", "fire"),
     (r"\(raftsched/state/\w+/(lease|lanes|turns|limits)\.py", "lease"),
     (r"\(raftsched/state/\w+/(settle|completion|endings|failures|retention|unfinished)\.py", "ack"),
     (r"\(raftsched/state/(commands/create|rules/(job_checks|job_columns|new_jobs))\.py", "create"),

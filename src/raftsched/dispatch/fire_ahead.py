@@ -67,8 +67,9 @@ class FireAhead:
         return 0.0 if self._heads or self._again else max(0.0, self._next_pass_s - self._clock.monotonic())
 
     def has_plenty(self, enough: int) -> bool:
-        """Whether so much of every lane that is left to Fire is ready already."""
-        return bool(self._left) and all(self._machine.ready_in(lane) >= enough for lane in self._left)
+        """Whether so much of every lane that is left to Fire is ready already. A fed lane can wait for a pass."""
+        full = self._left - self._fed
+        return bool(full) and all(self._machine.ready_in(lane) >= enough for lane in full)
 
     def look(self, shards: Sequence[int], now_ms: int, *, fire_runs: bool) -> list[bytes]:
         """Keys of what to fire now; a bounded step of a pass over what is due, at `now_ms` or a little earlier."""
