@@ -48,6 +48,7 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
     ) -> backfill_pb2.PreviewBackfillResponse:
         await resolve_job(self._gate, request, "job_id", context)
         start_ms, end_ms = self._range(request, "")
+        self._check_past(end_ms, "end")
         await self._gate.wait_readable(request.read, context)
 
         def look() -> backfill_pb2.PreviewBackfillResponse:
@@ -91,9 +92,10 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
             await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
             with self._core.store.read() as view:
                 if before := find_repeated(view, command, asked.priority):
-                    # Whatever has become of the job's schedule since.
+                    # Whatever has become of the job's schedule, or of the clock, since.
                     backfill = _found(get_backfill(view, before), before)
                     break
+            self._check_past(end_ms, "backfill.end")
             await asyncio.to_thread(self._fill, command, asked)
             create = command_pb2.Command(create_backfill=command, naming=naming)
             ops = 1 + len(command.ticks_ms) // 1_000
@@ -164,9 +166,11 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
         end_ms = timestamp_ms(asked.end, f"{prefix}end")
         if end_ms <= start_ms:
             raise InvalidField("not later than the start", field=f"{prefix}end")
-        if end_ms > self._wall_ms() + limits.MINUTE_MS:
-            raise InvalidField("later than now; a backfill covers only the past", field=f"{prefix}end")
         return start_ms, end_ms
+
+    def _check_past(self, end_ms: int, field: str) -> None:
+        if end_ms > self._wall_ms() + limits.MINUTE_MS:
+            raise InvalidField("later than now; a backfill covers only the past", field=field)
 
     def _fill(self, command: command_pb2.CreateBackfill, asked: backfill_pb2.Backfill) -> None:
         """What depends on the job as it is. Raises JobNotFound, JobStateForbids and InvalidField."""

@@ -217,3 +217,12 @@ async def test_an_interval_has_no_past_after_its_end(api: Api) -> None:
     async with refused() as told:
         await create(api, asked(job, START_MS + 5 * 60_000, api.core.now_ms))
     assert (told.code, told.field) == (grpc.StatusCode.INVALID_ARGUMENT, "backfill.start")
+
+
+async def test_a_repeat_gets_its_first_answer_after_the_clock_was_set_back(api: Api) -> None:
+    backfill = asked(await create_job(api))
+    first = await create(api, backfill, request_id="once")
+    api.core.now_ms -= DAY_MS
+    assert (await create(api, backfill, request_id="once")).id == first.id
+    with pytest.raises(grpc.aio.AioRpcError, match="later than now"):
+        await create(api, backfill, request_id="another")
