@@ -31,7 +31,7 @@ from tests.cluster.processes import now_ms, until
 
 # How long creation takes at worst, when nothing better is said: decides how far ahead the jobs are due.
 SLOWEST_CREATE_PER_S = 15_000
-SLOWEST_PLAIN_PER_S = 55_000
+SLOWEST_PLAIN_PER_S = 40_000
 # Jobs of a registry that are moved to their time, and that are copied to one node.
 SLOWEST_MOVE_PER_S, SLOWEST_COPY_PER_S = 100_000, 1_000_000
 SAMPLE_EVERY_S = 0.25
@@ -41,6 +41,7 @@ READ_BACK = 200
 # Retries belong to the drain; the next tick of an hourly job does not.
 RETRIES_WITHIN_MS = 1_800_000
 
+DueTime = Callable[[argparse.Namespace], int]
 Curve = Sequence[tuple[float, int]]
 
 
@@ -109,11 +110,19 @@ def node_pids(cluster: Cluster) -> dict[str, int]:
 
 def due_time_ms(arguments: argparse.Namespace) -> int:
     """A whole second, late enough for all that has to be done before."""
-    is_plain = not (arguments.settings or arguments.tenants or arguments.payload_bytes or arguments.recurring)
-    lead_s = 4 + arguments.jobs / (SLOWEST_PLAIN_PER_S if is_plain else SLOWEST_CREATE_PER_S)
+    return (now_ms() // 1_000 + math.ceil(arguments.lead_s or lead_s(arguments))) * 1_000
+
+
+def lead_s(*runs: argparse.Namespace) -> int:
+    """The time that it takes at worst to give all these runs their jobs."""
+    return math.ceil(4 + sum(map(_filling_s, runs)))
+
+
+def _filling_s(arguments: argparse.Namespace) -> float:
     if arguments.scattered or arguments.workflows:
-        lead_s = 14 + arguments.jobs / SLOWEST_MOVE_PER_S + arguments.nodes * arguments.scattered / SLOWEST_COPY_PER_S
-    return (now_ms() // 1_000 + math.ceil(arguments.lead_s or lead_s)) * 1_000
+        return 10 + arguments.jobs / SLOWEST_MOVE_PER_S + arguments.nodes * arguments.scattered / SLOWEST_COPY_PER_S
+    is_slow = arguments.tenants > 1_000 or arguments.payload_bytes or arguments.recurring
+    return arguments.jobs / (SLOWEST_CREATE_PER_S if is_slow else SLOWEST_PLAIN_PER_S)
 
 
 @cache
@@ -130,14 +139,14 @@ def built_registry(
         return folder, registry.add(size, [Due(registry.now_ms, due)], later_ms=later_ms, handler=handler)
 
 
-def load_registry(cluster: Cluster, arguments: argparse.Namespace) -> tuple[list[int], int]:
+def load_registry(cluster: Cluster, arguments: argparse.Namespace, due_time: DueTime) -> tuple[list[int], int]:
     """Gives every node the same registry. Returns the ids of the jobs that are due, and their time."""
     handler = "wait" if arguments.async_handler_ms else arguments.handler
     level = levels.HIGHEST if arguments.python == sys.executable else levels.LEVEL_1
     folder, job_ids = built_registry(
         arguments.scattered, arguments.jobs, handler, level, arguments.data, workflows=arguments.workflows
     )
-    due_ms = due_time_ms(arguments)
+    due_ms = due_time(arguments)
     move_due(folder, job_ids[:: len(WORKFLOW)] if arguments.workflows else job_ids, due_ms)
     give_state(folder, {number: cluster.data_dir(number) for number in cluster.nodes})
     return job_ids, due_ms
@@ -157,6 +166,7 @@ def measure_drain(
     arguments: argparse.Namespace,
     folder: Path,
     beside: Callable[[Cluster], AbstractContextManager[Any]] = nullcontext,
+    due_time: DueTime = due_time_ms,
 ) -> Drain:
     """`beside` is entered just before the due time and left when all is over."""
     cluster = Cluster(
@@ -171,7 +181,7 @@ def measure_drain(
         due_ms, create_s, began = 0, 0.0, time.monotonic()
         is_loaded = arguments.scattered or arguments.workflows
         if is_loaded:
-            job_ids, due_ms = load_registry(cluster, arguments)
+            job_ids, due_ms = load_registry(cluster, arguments, due_time)
             create_s = time.monotonic() - began
         start(cluster, arguments)
         if arguments.pages:
@@ -180,7 +190,7 @@ def measure_drain(
             stack.enter_context(repeated_requests(cluster))
         empty = take_snapshot(cluster)
         if not is_loaded:
-            due_ms = due_time_ms(arguments)
+            due_ms = due_time(arguments)
             job_ids, create_s = create_jobs(cluster, arguments, due_ms)
         settled_ms = due_ms - SETTLE_BEFORE_DUE_S * 1_000
         if now_ms() > settled_ms:

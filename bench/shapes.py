@@ -1,17 +1,20 @@
-"""The hot bucket in each ordinary shape, against its aim. Shapes take turns, and every aim is a ratio of medians.
+"""The hot bucket in each ordinary shape, against its aim. Shapes take turns, and every aim is a ratio.
 
-python -m bench.shapes [SHAPE ...] [--rounds 3] [--jobs 300000]
+python -m bench.shapes [SHAPE ...] [--rounds 3] [--jobs 300000] [--pairs]
 """
 
 import argparse
 import json
 import sys
+from collections.abc import Sequence
+from operator import truediv
 from pathlib import Path
 from statistics import median
 from typing import Any, NamedTuple
 
 from bench import hot_bucket
 from bench.machine import describe_machine
+from bench.pairs import measure_pair
 from tests.released.releases import RELEASES
 
 
@@ -39,26 +42,51 @@ SHAPES = {
     "pages": Shape("--pages 10", None),
     "page-requests": Shape("--repeat-pages", 0.95),
 }
+OBSERVERS = ("observed", "pages", "page-requests")
+Result = dict[str, Any]
 
 
-def run(name: str, jobs: int) -> dict[str, Any]:
+def options_of(name: str, jobs: int) -> argparse.Namespace:
     jobs = round(jobs * SHAPES[name].size)
     options = [f"--jobs={jobs}", *SHAPES[name].options.format(jobs=jobs).split()]
     if name == "first-release":
         options.append(f"--python={RELEASES[0].python}")
-    arguments = hot_bucket.parse(options)
-    result = hot_bucket.one_run(arguments).result
-    assert hot_bucket.all_ran(result, arguments.jobs), result
+    return hot_bucket.parse(options)
+
+
+def checked(name: str, result: Result) -> Result:
+    assert hot_bucket.all_ran(result, result["jobs"]), result
     print(name, result["drain_per_s"], result["cpu_us_per_execution"], result.get("observers", ""), file=sys.stderr)
     return result
 
 
-def summary(name: str, runs: list[dict[str, Any]], plain_per_s: float) -> dict[str, Any]:
+def in_turns(names: Sequence[str], jobs: int, rounds: int) -> dict[str, Result]:
+    """Plain jobs run once a round."""
+    runs: dict[str, list[Result]] = {name: [] for name in ("plain", *names)}
+    for _ in range(rounds):
+        for name, results in runs.items():
+            results.append(checked(name, hot_bucket.one_run(options_of(name, jobs)).result))
+    plain_per_s = median(result["drain_per_s"] for result in runs["plain"])
+    return {name: summary(name, results, [plain_per_s] * rounds) for name, results in runs.items()}
+
+
+def in_pairs(names: Sequence[str], jobs: int, rounds: int) -> dict[str, Result]:
+    """Plain jobs run just before each shape."""
+    runs: dict[str, tuple[list[Result], list[float]]] = {name: ([], []) for name in names}
+    for _ in range(rounds):
+        for name, (results, plain_rates) in runs.items():
+            plain, result = measure_pair(options_of("plain", jobs), options_of(name, jobs))
+            plain_rates.append(checked("plain", plain)["drain_per_s"])
+            results.append(checked(name, result))
+    return {name: summary(name, results, rates) | {"plain_per_s": rates} for name, (results, rates) in runs.items()}
+
+
+def summary(name: str, runs: Sequence[Result], plain_rates: Sequence[float]) -> Result:
     rates = [run["drain_per_s"] for run in runs]
     return {
         "jobs": runs[0]["jobs"],
         "drain_per_s": rates,
-        "of_plain": round(median(rates) / plain_per_s, 2),
+        "of_plain": round(median(map(truediv, rates, plain_rates)), 3),
         "aim": SHAPES[name].aim,
         "cpu_us_per_execution": median(run["cpu_us_per_execution"]["total"] for run in runs),
         "node_mib": max(max(run["memory_mib"]["own_peak_while_draining"].values()) for run in runs),
@@ -69,17 +97,16 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("shapes", nargs="*", metavar="SHAPE", help=f"some of {', '.join(SHAPES)} (all)")
     parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--pairs", action="store_true", help="drain plain jobs seconds before each shape")
     parser.add_argument("--jobs", type=int, default=300_000)
     parser.add_argument("--out", type=Path, default=hot_bucket.RESULTS / "shapes.json")
     arguments = parser.parse_args()
     if unknown := set(arguments.shapes) - set(SHAPES):
         parser.error(f"there is no shape {min(unknown)}; choose from {', '.join(SHAPES)}")
-    runs: dict[str, list[dict[str, Any]]] = {name: [] for name in ("plain", *(arguments.shapes or SHAPES))}
-    for _ in range(arguments.rounds):
-        for name, results in runs.items():
-            results.append(run(name, arguments.jobs))
-    plain_per_s = median(result["drain_per_s"] for result in runs["plain"])
-    shapes = {name: summary(name, results, plain_per_s) for name, results in runs.items()}
+    names = arguments.shapes or list(SHAPES)
+    if arguments.pairs and (observers := [name for name in names if name in OBSERVERS]):
+        parser.error(f"--pairs does not go with {observers[0]}, whose observers would slow the plain drain too")
+    shapes = (in_pairs if arguments.pairs else in_turns)(names, arguments.jobs, arguments.rounds)
     text = json.dumps({"benchmark": "shapes", **describe_machine(None), "shapes": shapes}, indent=2)
     arguments.out.write_text(text + "\n")
     print(text)
