@@ -20,6 +20,7 @@ _MAX_CAUSES = 3
 REPLACED_STOP_ITERATION = "coroutine raised StopIteration"
 # A handler's process imports the worker's script under this name.
 _SPAWNED_MAIN = "__mp_main__"
+_SPAWNED_PREFIX = f"{_SPAWNED_MAIN}."
 _OWN_FOLDER = __file__.rpartition("/")[0] + "/"
 # Python may add more than the message to these: a source line, or a suggestion.
 _EMBELLISHED = (SyntaxError, NameError, AttributeError, ImportError)
@@ -56,6 +57,9 @@ class ReportedFailure(PlainFailure):
         super().__init__(report.error, permanent=report.permanent)
 
 
+_OWN_CLASSES = (PlainFailure, Snooze, RetryAfter, PermanentError)
+
+
 def as_raised(error: BaseException) -> BaseException:
     """Returns the exception that the handler raised, where Python has replaced it."""
     if isinstance(error.__cause__, StopIteration) and error.args == (REPLACED_STOP_ITERATION,):
@@ -75,6 +79,8 @@ def report_of(error: BaseException) -> Report:
 
 
 def _report_of(error: BaseException) -> Report:
+    if not isinstance(error, _OWN_CLASSES):
+        return Report(describe(error), False, class_names(error))
     if isinstance(error, ReportedFailure):
         return error.report
     if isinstance(error, Snooze):
@@ -113,16 +119,16 @@ def describe(error: BaseException) -> str:
     """The exception's type and message first, then its traceback without the worker's own frames, then its causes."""
     if isinstance(error, PlainFailure):
         return cut(str(error))
-    parts: list[str] = []
-    seen: set[int] = set()
-    current: BaseException | None = error
-    while current is not None and id(current) not in seen and len(parts) <= _MAX_CAUSES:
-        seen.add(id(current))
-        lines = _heading(current).rstrip().removeprefix(f"{_SPAWNED_MAIN}.")
-        frames = _frames(current.__traceback__)
-        parts.append(f"{lines}\n{frames}" if frames else lines)
-        current = _cause(current)
-    return cut("\ncaused by: ".join(parts))
+    text, seen, cause = _with_frames(error), [id(error)], _cause(error)
+    while cause is not None and id(cause) not in seen and len(seen) <= _MAX_CAUSES:
+        seen.append(id(cause))
+        text, cause = f"{text}\ncaused by: {_with_frames(cause)}", _cause(cause)
+    return cut(text)
+
+
+def _with_frames(error: BaseException) -> str:
+    lines, frames = _heading(error).rstrip().removeprefix(_SPAWNED_PREFIX), _frames(error.__traceback__)
+    return f"{lines}\n{frames}" if frames else lines
 
 
 def _heading(error: BaseException) -> str:
@@ -158,7 +164,9 @@ def users_traceback(error: BaseException) -> TracebackType | None:
 
 def cut(text: str) -> str:
     """The text's first 4 KiB in UTF-8."""
-    # Through bytes in any case: what came from a file name, say, may hold what no UTF-8 text can.
+    if text.isascii():
+        return text[:MAX_ERROR_BYTES]
+    # Through bytes: what came from a file name, say, may hold what no UTF-8 text can.
     return text.encode(errors="replace")[:MAX_ERROR_BYTES].decode(errors="ignore")
 
 

@@ -131,12 +131,19 @@ def _in_blocks(failures: Sequence[worker_pb2.Failure]) -> command_pb2.Command | 
             executions=pack_ids(executions),
             started_ms=pack_ids(started_ms),
             ended_ms=pack_ids(ended_ms),
-            errors=similar_texts.pack([one.error.encode()[:ERROR_MAX_BYTES].decode(errors="ignore") for one in alike]),
+            errors=similar_texts.pack(_cut([one.error for one in alike])),
             permanent=first.permanent,
             error_classes=_error_classes(first),
             retry_after_ms=first.retry_after_ms,
         )
     return command
+
+
+def _cut(errors: list[str]) -> list[str]:
+    # A character has at most four bytes.
+    if 4 * max(map(len, errors)) <= ERROR_MAX_BYTES:
+        return errors
+    return [error.encode()[:ERROR_MAX_BYTES].decode(errors="ignore") for error in errors]
 
 
 def fail_command(fail: worker_pb2.Fail) -> tuple[command_pb2.Command, int]:

@@ -5,7 +5,7 @@ so a plain text is a column too. The two separators are bytes that UTF-8 never u
 """
 
 from collections.abc import Sequence
-from itertools import chain, zip_longest
+from itertools import chain, repeat, zip_longest
 
 _HOLE, _NEXT = b"\xfe", b"\xff"
 _TO_SPACES = bytes.maketrans(_HOLE + _NEXT, b"  ")
@@ -15,7 +15,10 @@ def pack(texts: Sequence[str]) -> bytes:
     """The column of one or more texts. Each line gets at most one hole."""
     template: list[bytes] = []
     holes: list[list[bytes]] = []
-    breaks = min([text.count("\n") for text in texts])
+    # Errors of one outage often differ in their first line alone, and then their tracebacks need no splitting.
+    _, line_break, rest = texts[0].partition("\n")
+    has_one_rest = line_break and all(map(str.endswith, texts, repeat(line_break + rest)))
+    breaks = 1 if has_one_rest else min([text.count("\n") for text in texts])
     for lines in zip(*[text.split("\n", breaks) for text in texts], strict=True):
         if lines.count(lines[0]) == len(lines):
             template.append(lines[0].encode())

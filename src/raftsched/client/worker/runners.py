@@ -422,7 +422,7 @@ class RunnerPool:
 
     def _failed(self, runner: _Runner, context: Context, error: BaseException, ended_ms: int) -> None:
         block, index = runner.block, runner.index
-        if isinstance(error, asyncio.CancelledError | GeneratorExit) and self._closing:
+        if self._closing and isinstance(error, asyncio.CancelledError | GeneratorExit):
             # Not the handler's doing: the event loop is being shut down. The session gives the execution back.
             context.mark_stopped(StopReason.SHUTDOWN)
             return

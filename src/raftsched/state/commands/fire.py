@@ -366,9 +366,8 @@ def _stamp(step: _Step) -> tuple[bytes, bytes]:
 
 def _stamped(job_rows: Sequence[bytes], state: bytes, executions: bytes, tick: bytes = b"") -> list[bytes]:
     """The rows in another state, each with its newest execution and, if given, the tick that all wait for."""
-    joined = bytearray(b"".join(job_rows))
     width, count = rows.JOB.size, len(job_rows)
-    if len(joined) != width * count:
+    if len(job_rows[0]) != width or len(joined := bytearray(b"".join(job_rows))) != width * count:
         # Some have names or labels.
         after = _AFTER_TICK if tick else _AFTER_LAST
         return [

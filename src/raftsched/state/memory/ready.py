@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from itertools import groupby
+from itertools import groupby, islice
 from operator import ne, neg
 
 from raftsched.model.errors import ImpossibleState
@@ -93,8 +93,8 @@ class ReadyLanes:
 
     def add_new(self, first: int, lanes: Sequence[bytes]) -> None:
         """Adds the executions of one Fire, given the first id and the lane of each. None is a suspect."""
-        if lanes[0] == lanes[-1] and lanes.count(lanes[0]) == len(lanes):
-            self.add_runs([(lanes[0], first, len(lanes))])
+        if len(few := list(islice(_stretches(first, lanes), MIXED_FROM))) < MIXED_FROM:
+            self.add_runs(few)
             return
         ready_ms = int.from_bytes(self._board.stamp())
         runs: list[tuple[bytes, int, int]] = []

@@ -267,10 +267,7 @@ def stands_for(row: DueRow) -> list[bytes]:
         return [key]
     if value.startswith(rows.DUE_RETRY):
         return [_key_at(key, place) for place in range(value[rows.DUE_COUNT])]
-    before = key[: keys.DUE_JOB.start]
-    return [
-        before + job_key for job_key in keys.pack_id_range(keys.unpack_id(key[keys.DUE_JOB]), value[rows.DUE_COUNT])
-    ]
+    return neighbours_of(key, value[rows.DUE_COUNT])
 
 
 def _key_at(first_key: bytes, place: int) -> bytes:

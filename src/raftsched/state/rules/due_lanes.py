@@ -1,6 +1,7 @@
 """Which lanes of the ready queue what is due will be in: for whoever chooses what to fire ahead of older rows."""
 
 from dataclasses import dataclass
+from itertools import compress
 
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules import due
@@ -19,12 +20,10 @@ class DueLanes:
 def look(context: ApplyContext, start: bytes, until_ms: int, limit: int) -> DueLanes:
     """Up to `limit` keys of the shard of the key `start`, from there up to that time. Changes nothing."""
     found, following = due.look(context, start, until_ms, limit)
-    jobs = context.writer.get_many(context.tables.jobs, [key[keys.DUE_JOB] for key in found])
-    if len(jobs) < len(found):
-        # A job that is deleted may have left behind what waits for another attempt.
-        known = {job_key for job_key, _ in jobs}
-        found = [key for key in found if key[keys.DUE_JOB] in known]
-    profiles = [job_row[rows.JOB_PROFILE] for _, job_row in jobs]
+    job_rows = context.writer.get_each(context.tables.jobs, [key[keys.DUE_JOB] for key in found])
+    # A job that is deleted may have left behind what waits for another attempt.
+    found = list(compress(found, job_rows))
+    profiles = [job_row[rows.JOB_PROFILE] for job_row in job_rows if job_row]
     lane_of = {profile: context.catalog.profile(profile).lane for profile in set(profiles)}
     if len(lane_of) == 1:
         return DueLanes(found, list(lane_of.values()) * len(found), following)

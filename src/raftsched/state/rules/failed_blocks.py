@@ -3,6 +3,7 @@
 Neighbours with the same backoff stay in columns, so their next lease costs no more than their first.
 """
 
+from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 
 from raftsched.internal.v1 import command_pb2
@@ -57,7 +58,6 @@ def _failed(
     times = run_times.bounded_column(context, leased_ms, keys.interleave(block.started_ms, block.ended_ms))
     if run_times.is_reported_late(context, min(keys.unpack_ids(times)[columns.ENDS])):
         return
-    places = {execution: at for at, execution in enumerate(asked)}
     errors, policy = Texts(block.errors), _Policy(context, block)
     for whole in held:
         first_began_ms = whole.first_began_ms or leased_ms
@@ -65,7 +65,8 @@ def _failed(
             if retry_ms == _TOO_LATE:
                 continue
             steps, changed_ms = (BURY, context.now_ms) if retry_ms == _NEVER else (FAIL, retry_ms)
-            start, stop = places[one.first], places[one.first] + one.count
+            start = bisect_left(asked, one.first)
+            stop = start + one.count
             yield one.failed(
                 steps[one.status],
                 times[start * columns.TIMES_BYTES : stop * columns.TIMES_BYTES],
