@@ -59,7 +59,8 @@ def test_a_job_is_run_paused_backfilled_and_deleted(visitor: Visitor, shop: Shop
     visitor.fill("Reason", "stocktaking")
     visitor.confirm("Pause")
     assert shop.get(f"jobs/{job}")["pause_note"] == "stocktaking"
-    visitor.sees("dashboard (unverified)", within=visitor.card("Changes"))
+    visitor.sees("dashboard (unverified)", "stocktaking", within=visitor.card("Changes"))
+    visitor.sees("Paused", within=visitor.heading)
     visitor.press("Resume")
     visitor.sees("Scheduled", within=visitor.heading)
 

@@ -217,7 +217,7 @@ BUGS = (
         workers=1,
         client_pause_s=(0.02, 0.2),
         fault_s=12.0,
-        first_seed=24,
+        first_seed=26,
     ),
     Bug(
         "forgets request ids",
@@ -235,7 +235,7 @@ BUGS = (
         client_pause_s=(0.1, 0.3),
         fault_s=20.0,
         favoured=("_create_batch",),
-        first_seed=20,
+        first_seed=30,
     ),
     Bug(
         "takes failures for successes",
@@ -270,7 +270,7 @@ BUGS = (
         ("workers",),
         client_pause_s=(0.05, 0.3),
         fault_s=20.0,
-        first_seed=11,
+        first_seed=13,
     ),
     Bug(
         "gives a key away",
@@ -280,7 +280,7 @@ BUGS = (
         (),
         client_pause_s=(0.05, 0.4),
         fault_s=15.0,
-        first_seed=3,
+        first_seed=9,
     ),
     Bug(
         "forgets results",

@@ -20,7 +20,8 @@ from tests.sim.simulation import ROOT, Outcome, Settings, simulate
 FAULT_S = 45.0
 
 
-@pytest.mark.parametrize("seed", range(1, 11))
+# Seed 6 has blocks, which have a shorter test of their own.
+@pytest.mark.parametrize("seed", [*range(1, 6), *range(7, 11)])
 def test_a_cluster_keeps_its_promises_under_faults(seed: int) -> None:
     simulate(seed, fault_s=FAULT_S)
 
