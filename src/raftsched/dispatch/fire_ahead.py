@@ -115,7 +115,8 @@ class FireAhead:
         until_ms = min(now_ms, oldest_ms // 1_000 * 1_000 + 999)
         looks = [self._machine.look_at_due(keys.due_from(shard, 0), until_ms, FRONT_ROWS) for shard in shards]
         counts = Counter(lane for look in looks for lane in look.lanes)
-        return {lane for lane, count in counts.items() if count >= FED_SHARE * counts.total()}
+        least = FED_SHARE * counts.total()
+        return {lane for lane, count in counts.items() if count >= least}
 
     def _begin(self, shards: Sequence[int], now_ms: int) -> None:
         self._next_pass_s = self._clock.monotonic() + PASS_EVERY_S

@@ -185,7 +185,7 @@ def take(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[Take
 
 
 def _in_order(context: ApplyContext, shards: Sequence[int]) -> Iterator[list[DueRow]]:
-    """Merges the shards' due rows by time and id, in batches. `heapq.merge` would take twice as long."""
+    """Merges the shards' due rows by time and id, in batches."""
     cursor, size, passed = context.writer.cursor(context.tables.due), FIRST_CHUNK, b""
     # The rows of each shard that were read, and come after `passed`.
     waiting: dict[int, list[DueRow]] = {shard: [] for shard in shards}

@@ -79,7 +79,7 @@ def tell(context: ApplyContext, block: Sequence[Work]) -> tuple[list[Work], int]
     for job_key, execution in spawn_dependents(context, met):
         changed[job_key].state, changed[job_key].execution = _FIRED, execution
     written.update({told[job_key].key: counts.pack() for job_key, counts in changed.items()})
-    _put_all(context, written)
+    put_waits(context, written)
     return left + list(block[len(successes) :]), sum([len(downstreams) for _, downstreams in successes])
 
 
@@ -207,7 +207,7 @@ def close(context: ApplyContext, block: Sequence[Work]) -> tuple[list[Work], int
     kept = _kept(context, closed)
     for job_key in closed:
         kept[job_key].count -= 1
-    _put_all(context, {job_key + keys.LAST_ID: its.pack() for job_key, its in kept.items()})
+    put_waits(context, {job_key + keys.LAST_ID: its.pack() for job_key, its in kept.items()})
     return left, len(gone)
 
 
@@ -217,6 +217,6 @@ def _kept(context: ApplyContext, job_keys: Sequence[bytes]) -> dict[bytes, Kept]
     return {job_key: known.get(job_key) or Kept() for job_key in job_keys}
 
 
-def _put_all(context: ApplyContext, values: dict[bytes, bytes]) -> None:
+def put_waits(context: ApplyContext, values: dict[bytes, bytes]) -> None:
     in_order = sorted(values)
     context.writer.put_many(context.tables.waits, in_order, [values[key] for key in in_order])

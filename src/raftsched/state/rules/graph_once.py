@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from functools import cache
 
 from raftsched.state.context import ApplyContext
-from raftsched.state.rules.graph_blocks import downstreams_of, needed_successes, starts_freely
+from raftsched.state.rules.graph_blocks import downstreams_of, needed_successes, put_waits, starts_freely
 from raftsched.state.rules.spawn import spawn_dependents
 from raftsched.store import keys, rows
 from raftsched.store.graph_rows import (
@@ -46,9 +46,7 @@ def tell(context: ApplyContext, block: Sequence[Work]) -> tuple[list[Work], int]
                 written[key], successes[job_key] = outcome, successes.get(job_key, counted) + 1
         if not is_told:
             left.append(work)
-    written |= _start_met(context, successes, usual)
-    in_order = sorted(written)
-    context.writer.put_many(context.tables.waits, in_order, [written[key] for key in in_order])
+    put_waits(context, written | _start_met(context, successes, usual))
     return [*left, *block[len(edges) :]], sum(map(len, edges))
 
 
