@@ -126,6 +126,17 @@ class Links(_Board[tuple[int, int]]):
     def mend(self, one: int, other: int) -> None:
         self._set(one, other, mended=True)
 
+    def hold(self, from_node: int, to_node: int) -> None:
+        """Holds back the messages of one direction, until `release`."""
+        self._loop.call_soon_threadsafe(self._links[from_node, to_node].mended.clear)
+
+    def release(self, from_node: int, to_node: int) -> None:
+        self._loop.call_soon_threadsafe(self._links[from_node, to_node].mended.set)
+
+    def break_connections(self, from_node: int, to_node: int) -> None:
+        """Closes the connections of one direction, and loses the messages that they hold."""
+        self._loop.call_soon_threadsafe(self._links[from_node, to_node].break_connections)
+
     def is_mended(self, one: int, other: int) -> bool:
         return self._links[one, other].mended.is_set()
 

@@ -32,6 +32,25 @@ def test_a_cut_link_delivers_nothing_until_it_is_mended() -> None:
         links.close()
 
 
+def test_one_direction_is_held_and_its_broken_connections_lose_their_messages() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        links = Links({1: f"127.0.0.1:{free_ports(1)[0]}", 2: f"127.0.0.1:{server.getsockname()[1]}"})
+        host, port = links.address(1, 2).split(":")
+        with socket.create_connection((host, int(port)), timeout=5) as connection, server.accept()[0] as accepted:
+            accepted.settimeout(5)
+            connection.sendall(b"a")
+            assert accepted.recv(10) == b"a"
+            links.hold(1, 2)
+            until(lambda: not links.is_mended(1, 2), "the link holds")
+            assert links.is_mended(2, 1)
+            connection.sendall(b"lost")
+            links.break_connections(1, 2)
+            assert accepted.recv(10) == b""
+            links.release(1, 2)
+            until(lambda: links.is_mended(1, 2), "the link is released")
+        links.close()
+
+
 def test_lost_answers_never_arrive_though_what_was_asked_did_and_new_connections_work() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         routes = Routes({1: f"127.0.0.1:{server.getsockname()[1]}"})
