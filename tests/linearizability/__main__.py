@@ -1,0 +1,83 @@
+"""Records creates, cancels and linearizable reads on real nodes under faults, and has Porcupine judge the history.
+
+The exit code is 0 only if the history is linearizable, no node failed, and Porcupine rejects a copy with a stale read.
+"""
+
+import argparse
+import random
+import shutil
+import signal
+import sys
+import tempfile
+from collections import Counter
+from collections.abc import Iterable
+from pathlib import Path
+
+from tests.linearizability.history import with_stale_read
+from tests.linearizability.injector import KINDS
+from tests.linearizability.porcupine import Judge
+from tests.linearizability.recording import Recording, record
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m tests.linearizability", description=__doc__)
+    parser.add_argument("--minutes", type=float, default=10, help="default: 10; a run has at least one round of faults")
+    parser.add_argument("--seed", type=int, default=random.randrange(1_000_000), help="default: a random seed")
+    parser.add_argument("--nodes", type=int, choices=(3, 5), default=3, help="default: 3")
+    parser.add_argument("--keep", type=Path, metavar="FOLDER", help="a new or empty folder for the history and logs")
+    options = parser.parse_args()
+    if (go := shutil.which("go")) is None:
+        parser.error("go is not installed; on Debian, .ci/tools installs it")
+    if options.keep and options.keep.exists() and (options.keep.is_file() or any(options.keep.iterdir())):
+        parser.error(f"--keep needs a new or empty folder, and {options.keep} is neither")
+    folder = (options.keep or Path(tempfile.mkdtemp(prefix="raftsched-linearizability-"))).resolve()
+    folder.mkdir(parents=True, exist_ok=True)
+    # The nodes have process groups of their own, and would outlive a plain SIGTERM.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+
+    print(f"seed {options.seed}, {options.nodes} nodes, in {folder}", flush=True)
+    judge = Judge(go, folder)
+    recording = record(folder, nodes=options.nodes, seed=options.seed, seconds=60 * options.minutes)
+    print_counts(recording)
+    failures = [*recording.failures, *judge_recording(judge, recording, folder, options.seed)]
+    for failure in failures:
+        print(f"FAILED: {failure}")
+    if failures or options.keep:
+        print(f"history.jsonl, faults.log and the nodes' logs are in {folder}")
+    else:
+        shutil.rmtree(folder)
+    return 1 if failures else 0
+
+
+def print_counts(recording: Recording) -> None:
+    def listed(counts: Counter[str], kinds: Iterable[str]) -> str:
+        return ", ".join(f"{kind} {counts[kind]:,}" for kind in kinds)
+
+    unknown = Counter[str](call.kind for call in recording.calls if call.outcome == "unknown")
+    calls, final_reads = len(recording.calls), len(recording.final_reads)
+    print(f"recorded:  {calls:,} calls in {recording.seconds:.0f} s, and {final_reads:,} final reads")
+    print("confirmed:", listed(recording.confirmed(), ("create", "cancel", "read", "fresh read")))
+    print("unknown:  ", listed(unknown, ("create", "cancel", "read")))
+    print("faults:   ", listed(recording.faults, KINDS))
+
+
+def judge_recording(judge: Judge, recording: Recording, folder: Path, seed: int) -> list[str]:
+    """Prints the verdicts that pass, and returns the failures."""
+    verdict = judge.check([*recording.calls, *recording.final_reads], folder / "history.jsonl")
+    if verdict.rejected:
+        first = ", ".join(verdict.rejected[:5])
+        return [f"Porcupine rejects {len(verdict.rejected):,} parts, first {first}; see {verdict.picture}"]
+    if not verdict.is_linearizable:
+        return [f"Porcupine reached no verdict on {verdict.undecided or 'an empty history'}"]
+    print(f"Porcupine accepts the history: {verdict.accepted:,} jobs and ids")
+    if gaps := recording.gaps():
+        return [f"the run proves too little: {'; '.join(gaps)}"]
+    calls, read = with_stale_read(recording.calls, random.Random(seed))
+    if judge.check([*calls, *recording.final_reads], folder / "stale.jsonl").rejected != [f"job {read.job}"]:
+        return [f"Porcupine does not single out the stale read in stale.jsonl: {read}"]
+    print(f"Porcupine rejects a copy in which one read of {read.job} is stale")
+    return []
+
+
+if __name__ == "__main__":
+    sys.exit(main())

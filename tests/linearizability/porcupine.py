@@ -1,0 +1,46 @@
+"""Builds and runs the Go program in judge/, which hands a history to Porcupine."""
+
+import json
+import subprocess
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from tests.cluster.processes import PATIENCE
+from tests.linearizability.history import Call, write_history
+
+SOURCE = Path(__file__).with_name("judge")
+PART_LIMIT_S = 10 * PATIENCE
+HISTORY_LIMIT_S = 300 * PATIENCE
+
+
+@dataclass(frozen=True, slots=True)
+class Verdict:
+    """Porcupine's results for the parts of a history. A part is named "job NAME" or "id NUMBER"."""
+
+    accepted: int
+    rejected: list[str]
+    # The part at which Porcupine ran out of time, if any.
+    undecided: str
+    # The visualisation of the first rejected part, if any.
+    picture: Path
+
+    @property
+    def is_linearizable(self) -> bool:
+        return self.accepted > 0 and not self.rejected and not self.undecided
+
+
+class Judge:
+    """Compiles the program into `folder`. The first build downloads Porcupine."""
+
+    def __init__(self, go: str, folder: Path) -> None:
+        self._program = folder.resolve() / "judge"
+        subprocess.run([go, "build", "-buildvcs=false", "-o", self._program, "."], cwd=SOURCE, check=True)
+
+    def check(self, calls: Sequence[Call], path: Path, part_limit_s: float = PART_LIMIT_S) -> Verdict:
+        """Writes the history to `path`, and judges that file."""
+        write_history(calls, path)
+        picture = path.with_suffix(".html")
+        command = [self._program, f"-limit={part_limit_s}s", path, picture]
+        done = subprocess.run(command, stdout=subprocess.PIPE, check=True, timeout=HISTORY_LIMIT_S)
+        return Verdict(**json.loads(done.stdout), picture=picture)
