@@ -2,14 +2,16 @@
 
 This file also runs in the environments of earlier releases, so it uses only what all of them have:
 `python -m tests.released.golden` reads logs from its input and writes them with that release's digests.
+Arguments such as `raftsched.state.memory.lanes.FULL=4` set constants first, as the simulator does.
 """
 
 import base64
+import importlib
 import json
 import sys
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -30,6 +32,8 @@ class Log:
     entries: list[bytes]
     # The level of the empty state.
     level: int = 1
+    # The term of each entry; empty: all have term 1.
+    terms: list[int] = field(default_factory=list)
     # Index and digest.
     digests: list[tuple[int, str]] = field(default_factory=list)
     # The hash of all rows at the end, as `cluster verify` compares it.
@@ -51,7 +55,7 @@ def replayed(log: Log) -> Log:
     digests, tables = [], set()
     with _empty_machine(log.level) as machine:
         for index, entry in enumerate(log.entries, 1):
-            machine.apply_entry(index, 1, entry)
+            machine.apply_entry(index, log.terms[index - 1] if log.terms else 1, entry)
             if index % DIGEST_EVERY == 0 or index == len(log.entries):
                 digests.append((index, machine.digest.hex()))
                 view = machine.view()
@@ -85,5 +89,15 @@ def _empty_machine(level: int) -> Iterator[Machine]:
             machine.close()
 
 
+def _set_constant(assignment: str) -> None:
+    path, value = assignment.split("=")
+    module, name = path.rsplit(".", 1)
+    # An earlier release may lack the module.
+    with suppress(ModuleNotFoundError):
+        setattr(importlib.import_module(module), name, int(value))
+
+
 if __name__ == "__main__":
+    for argument in sys.argv[1:]:
+        _set_constant(argument)
     sys.stdout.writelines(replayed(Log.of_line(line)).line() for line in sys.stdin)

@@ -5,49 +5,71 @@ The tests only supply the entries. Their digests come from a replay after the la
 
 import lzma
 import os
-from collections import defaultdict
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass
 
 import pytest
 from golden import Log, replayed
 
 from raftsched.state.machine import Machine
 
-# Longer logs are cut here, so that all of them replay in seconds.
+# Longer logs are cut, so that all of them replay in seconds.
 MOST_BYTES = 150_000
 MOST_CASES_OF_A_TEST = 6
+MOST_LOGS_OF_A_CASE = 2
 
-# By test function, case and index.
-_entries: dict[str, dict[str, dict[int, bytes]]] = defaultdict(dict)
-_first_levels: dict[str, int] = {}
+_cases: Counter[str] = Counter()
+_logs: list[Log] = []
+
+
+@dataclass(eq=False)
+class _History:
+    """The entries that led from an empty state to another state."""
+
+    first_level: int
+    before: "_History | None" = None
+    entry: bytes = b""
+    term: int = 0
+    size_bytes: int = 0
+
+    def log(self, name: str) -> Log:
+        steps, step = [], self
+        while step.before is not None:
+            steps.append(step)
+            step = step.before
+        steps.reverse()
+        return Log(name, [step.entry for step in steps], self.first_level, [step.term for step in steps])
 
 
 @pytest.fixture(autouse=True)
-def _capture_entries(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    cases = _entries[request.node.nodeid.partition("[")[0]]
-    if len(cases) == MOST_CASES_OF_A_TEST:
+def _capture_entries(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """A test may run replicas, machines of several levels, or many examples. Their digests tell the histories apart."""
+    test = request.node.nodeid.partition("[")[0]
+    _cases[test] += 1
+    if _cases[test] > MOST_CASES_OF_A_TEST:
         pytest.skip("enough cases of this test")
-    name = request.node.nodeid[:200]
-    by_index = cases[name] = {}
+    # By the level and digest that they lead to.
+    histories: dict[tuple[int, bytes], _History] = {}
     apply_entry = Machine.apply_entry
 
     def capturing(machine: Machine, index: int, term: int, entry: bytes) -> object:
-        _first_levels.setdefault(name, getattr(machine, "level", 1))
+        before = histories.get((machine.level, machine.digest)) if machine.applied_index else _History(machine.level)
         effects = apply_entry(machine, index, term, entry)
-        by_index.setdefault(index, entry)
+        if before is not None and (size_bytes := before.size_bytes + len(entry)) <= MOST_BYTES:
+            after = _History(before.first_level, before, entry, term, size_bytes)
+            histories.setdefault((machine.level, machine.digest), after)
         return effects
 
     monkeypatch.setattr(Machine, "apply_entry", capturing)
+    yield
+    continued = {history.before for history in histories.values()}
+    whole = [history for history in histories.values() if history not in continued]
+    whole.sort(key=lambda history: history.size_bytes, reverse=True)
+    for number, history in enumerate(whole[:MOST_LOGS_OF_A_CASE], 1):
+        _logs.append(history.log(f"{request.node.nodeid[:200]} #{number}"))
 
 
 def pytest_sessionfinish() -> None:
     with lzma.open(os.environ["GOLDEN_LOGS"], "wt") as file:
-        for cases in _entries.values():
-            for name, by_index in cases.items():
-                entries, size = [], 0
-                for _, entry in sorted(by_index.items()):
-                    size += len(entry)
-                    if size > MOST_BYTES:
-                        break
-                    entries.append(entry)
-                if entries:
-                    file.write(replayed(Log(name, entries, _first_levels[name])).line())
+        file.writelines(replayed(log).line() for log in _logs)

@@ -2,6 +2,7 @@
 
 import argparse
 import lzma
+import os
 import shutil
 import tarfile
 import tempfile
@@ -9,8 +10,26 @@ import tomllib
 from contextlib import closing
 from pathlib import Path
 
+from tests.cluster.processes import until
 from tests.released.mixed import MixedCluster
 from tests.released.releases import HERE, ROOT, install, output_of
+from tests.webhook_receiver import receiving
+
+# The release's tests whose entries become golden logs. Only services make some commands, and the audit's fields.
+GOLDEN_TESTS = (
+    "tests/unit/state",
+    "tests/unit/api/test_alert_service.py",
+    "tests/unit/api/test_apply.py",
+    "tests/unit/api/test_audit.py",
+    "tests/unit/api/test_bulk_service.py",
+    "tests/unit/api/test_cluster_changes.py",
+    "tests/unit/api/test_ensure_job.py",
+    "tests/unit/api/test_job_names.py",
+    "tests/unit/api/test_queue_service.py",
+    "tests/unit/api/test_workflow_lifecycle.py",
+    "tests/sim/test_seeds.py::test_a_cluster_keeps_its_promises_under_faults",
+    "tests/sim/test_upgrades.py::test_a_cluster_keeps_its_promises_while_it_is_upgraded_under_faults",
+)
 
 
 def record(commit: str, into: Path, scratch: Path) -> Path:
@@ -28,7 +47,7 @@ def record(commit: str, into: Path, scratch: Path) -> Path:
     output_of(python, "-m", "pip", "wheel", "--no-deps", "--wheel-dir", made, source)
     _pack(made / "surface.json.xz", output_of(python, "-m", "tests.released.surface").encode())
     with tarfile.open(made / "proto.tar.xz", "w:xz") as archive:
-        archive.add((source / "proto").resolve(), "proto")
+        archive.add((source / "proto").resolve(), "proto", filter=_without_owner)
     _record_data(python, made, scratch)
     _record_golden_logs(python, made, source)
     return Path(shutil.copytree(made, folder))
@@ -36,22 +55,31 @@ def record(commit: str, into: Path, scratch: Path) -> Path:
 
 def _record_data(python: str, made: Path, scratch: Path) -> None:
     """Fills a cluster, backs it up and kills its nodes."""
-    with closing(MixedCluster(scratch / "data")) as cluster:
+    with receiving() as receiver, closing(MixedCluster(scratch / "data")) as cluster:
+        for number in cluster.nodes:
+            cluster.configure(number, f'[alerts]\nallow_webhooks = ["{receiver.origin}"]\n')
         cluster.start_all(python)
+        until(lambda: all(one.level == one.highest_level for one in cluster.statuses().values()), "the level has risen")
+        arguments = (f"{receiver.origin}/hooks", receiver.secret, *cluster.addresses.values())
         # From standard input, so that the stored tracebacks name no folder.
-        facts = output_of(python, "-", *cluster.addresses.values(), given=(HERE / "stored.py").read_text())
+        facts = output_of(python, "-", *arguments, given=(HERE / "stored.py").read_text())
         cluster.operate("backup", scratch / "cluster.backup")
     _pack(made / "facts.json.xz", facts.encode())
     _pack(made / "cluster.backup.xz", (scratch / "cluster.backup").read_bytes())
     with tarfile.open(made / "data.tar.xz", "w:xz") as archive:
         for number in cluster.nodes:
-            archive.add(cluster.data_dir(number), f"data/node-{number}")
+            archive.add(cluster.data_dir(number), f"data/node-{number}", filter=_without_owner)
 
 
 def _record_golden_logs(python: str, made: Path, source: Path) -> None:
     environment = ("env", f"PYTHONPATH={HERE}", f"GOLDEN_LOGS={made / 'golden.jsonl.xz'}")
-    tests = ("tests/unit/state", "tests/sim/test_seeds.py::test_a_cluster_keeps_its_promises_under_faults")
-    output_of(*environment, python, "-m", "pytest", "-p", "golden_plugin", *tests, cwd=source)
+    output_of(*environment, python, "-m", "pytest", "-p", "golden_plugin", *GOLDEN_TESTS, cwd=source)
+
+
+def _without_owner(member: tarfile.TarInfo) -> tarfile.TarInfo:
+    member.uid = member.gid = 0
+    member.uname = member.gname = ""
+    return member
 
 
 def _pack(path: Path, content: bytes) -> None:
@@ -65,5 +93,9 @@ if __name__ == "__main__":
         "--into", type=Path, default=HERE, help="the parent of the new folder (default: tests/released)"
     )
     given = parser.parse_args()
+    # Clients would otherwise state this user and host, and the audit trail would keep them.
+    os.environ["RAFTSCHED_CALLER"] = "recorder"
+    # The release's interpreter must not import today's code.
+    os.environ.pop("PYTHONPATH", None)
     with tempfile.TemporaryDirectory() as temporary:
         print(record(given.commit, given.into, Path(temporary)))

@@ -13,6 +13,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
+from raftsched.model.levels import RELEASE_OF_LEVEL
 from tests.released.golden import Log
 
 HERE = Path(__file__).resolve().parent
@@ -27,6 +28,15 @@ class Released:
 
     def __str__(self) -> str:
         return self.folder.name
+
+    @property
+    def level(self) -> int:
+        """The highest level that this release runs."""
+        return max(level for level, first in RELEASE_OF_LEVEL.items() if self.has(first))
+
+    def has(self, version: str) -> bool:
+        """Whether this release is that version or a later one."""
+        return _numbers(str(self)) >= _numbers(version)
 
     def unpacked(self, name: str) -> bytes:
         return lzma.decompress((self.folder / f"{name}.xz").read_bytes())
@@ -79,7 +89,10 @@ def output_of(*command: object, given: str = "", cwd: Path = ROOT) -> str:
     return done.stdout
 
 
+def _numbers(version: str) -> tuple[int, ...]:
+    return tuple(map(int, version.split(".")))
+
+
 # The oldest first.
-RELEASES = sorted(map(Released, HERE.glob("[0-9]*")), key=lambda release: tuple(map(int, str(release).split("."))))
-# Nodes of this release run in one cluster with today's.
-PREVIOUS = RELEASES[-1]
+RELEASES = sorted(map(Released, HERE.glob("[0-9]*")), key=lambda release: _numbers(str(release)))
+FIRST, PREVIOUS = RELEASES[0], RELEASES[-1]

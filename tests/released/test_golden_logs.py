@@ -9,7 +9,9 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.state import machine
 from raftsched.store.environment import TABLE_NAMES
 from tests.released.golden import difference
-from tests.released.releases import RELEASES, Released
+from tests.released.releases import FIRST, RELEASES, Released
+
+LAST_TABLE_OF_LEVEL = {1: "meta", 2: "mixed_runs"}
 
 
 @pytest.mark.parametrize("release", RELEASES, ids=str)
@@ -18,9 +20,10 @@ def test_golden_logs_give_their_digests(release: Released) -> None:
     assert not differences, "a change is not behind its level:\n" + "\n".join(differences[:20])
 
 
-def test_golden_logs_hold_every_command_and_table_of_level_1() -> None:
+@pytest.mark.parametrize("release", RELEASES, ids=str)
+def test_golden_logs_hold_every_command_and_table_of_their_level(release: Released) -> None:
     commands, tables, seeds = set(), set(), 0
-    for log in RELEASES[0].golden_logs():
+    for log in release.golden_logs():
         tables.update(log.tables)
         seeds += log.name.startswith("tests/sim/")
         for entry in log.entries:
@@ -28,14 +31,18 @@ def test_golden_logs_hold_every_command_and_table_of_level_1() -> None:
             with suppress(DecodeError):
                 serialized = command_pb2.Entry.FromString(entry).commands
                 commands |= {command_pb2.Command.FromString(command).WhichOneof("op") for command in serialized}
-    assert machine._APPLY.keys() - commands == {"set_level"}
-    assert tables == set(TABLE_NAMES[: TABLE_NAMES.index("meta") + 1])
+    known = set(machine._APPLY).union(*(machine._APPLY_FROM_LEVEL[level] for level in range(2, release.level + 1)))
+    assert known - commands == ({"set_level"} if release == FIRST else set())
+    assert tables == set(TABLE_NAMES[: TABLE_NAMES.index(LAST_TABLE_OF_LEVEL[release.level]) + 1])
     assert seeds >= 5
 
 
-def test_a_change_without_a_gate_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("release", RELEASES, ids=str)
+def test_a_change_at_a_released_level_is_noticed(release: Released, monkeypatch: pytest.MonkeyPatch) -> None:
     pause = machine._APPLY["pause_job"]
     monkeypatch.setitem(
-        machine._APPLY, "pause_job", lambda context, command: pause(context, command_pb2.PauseJob(job=command.job))
+        machine._APPLY_FROM_LEVEL.get(release.level, machine._APPLY),
+        "pause_job",
+        lambda context, command: pause(context, command_pb2.PauseJob(job=command.job)),
     )
-    assert any(difference(log) for log in RELEASES[0].golden_logs() if "test_pause" in log.name)
+    assert any(difference(log) for log in release.golden_logs() if "test_pause" in log.name)

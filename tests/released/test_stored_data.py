@@ -1,6 +1,7 @@
 """Data folders and backups of every release open whole, and go on working at today's level."""
 
 import asyncio
+import json
 import shutil
 from pathlib import Path
 
@@ -18,9 +19,9 @@ pytestmark = [pytest.mark.cluster, pytest.mark.parametrize("release", RELEASES, 
 
 @pytest.fixture(autouse=True)
 def _keep_history(cluster: MixedCluster) -> None:
-    """The default retention would remove parts of the fixtures once they are 30 days old."""
+    """The default retention would remove parts of the fixtures as they grow old."""
     for number in cluster.nodes:
-        cluster.configure(number, '[retention]\nmax_age = "3650d"\n')
+        cluster.configure(number, '[retention]\nmax_age = "3650d"\naudit_age = "0s"\n')
 
 
 # The routes of breakable links lead to today's ports, whatever addresses the recorded membership has.
@@ -30,7 +31,7 @@ def test_data_folders_of_killed_nodes_open_whole(release: Released, cluster: Mix
     for number in cluster.nodes:
         shutil.move(folders / f"node-{number}", cluster.data_dir(number))
     cluster.start_all(NEW)
-    require_whole(release, cluster)
+    require_whole(release.document("facts"), cluster)
 
 
 def test_a_backup_is_restored_whole(release: Released, cluster: MixedCluster, tmp_path: Path) -> None:
@@ -39,27 +40,32 @@ def test_a_backup_is_restored_whole(release: Released, cluster: MixedCluster, tm
     for number in cluster.nodes:
         command("restore", backup, "--data", cluster.data_dir(number), "--id", number, "--cluster-id=restored")
     cluster.start_all(NEW, "--cluster-id=restored")
-    require_whole(release, cluster)
+    facts = release.document("facts")
+    # A restore ends all positions in the change feed.
+    facts["found"].pop("events", None)
+    require_whole(facts, cluster)
 
 
-def require_whole(release: Released, cluster: MixedCluster) -> None:
+def require_whole(facts: dict, cluster: MixedCluster) -> None:
     cluster.wait_level(levels.HIGHEST)
-    asyncio.run(_read_and_go_on(release, list(cluster.addresses.values())))
+    asyncio.run(_read_and_go_on(facts, list(cluster.addresses.values())))
     cluster.wait_equal_digests()
 
 
-async def _read_and_go_on(release: Released, addresses: list[str]) -> None:
-    facts = release.document("facts")
+async def _read_and_go_on(facts: dict, addresses: list[str]) -> None:
     async with Client(addresses) as client, asyncio.timeout(120):
         assert stored.differences(facts["found"], await stored.read(client, facts["ids"]), "") == []
         await _ask_as_on_call(client, facts["ids"]["jobs"], facts["ids"]["workflows"])
         # The stored workflow waits for a worker of this queue.
         app = Worker(addresses, queues=["unserved", "default"])
         app.handler("ok")(stored.ok)
+        app.handler("traced")(stored.traced)
         serving = asyncio.create_task(app.serve())
         workflow = facts["ids"]["workflows"]["once"]
         while {node.job.state async for node in client.workflow(workflow)} != {JobState.SUCCEEDED}:  # noqa: ASYNC110
             await asyncio.sleep(0.05)
+        if traced := facts["ids"]["jobs"].get("traced"):
+            assert stored.TRACE_ID in json.loads(await client.wait_result(traced))["traceparent"]
         app.stop()
         await serving
 
