@@ -17,7 +17,6 @@ from bench.machine import describe_machine
 from bench.measure import spread_ms
 from raftsched.client import SyncClient
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import levels
 from raftsched.state.results import Leased, SessionOpened
 from raftsched.store import keys
 from tests.cluster.harness import Cluster
@@ -31,8 +30,6 @@ def make_dead_letters(folder: Path, count: int) -> None:
     registry = Registry(folder)
     now_ms = registry.now_ms
     try:
-        level = command_pb2.SetLevel(level=levels.LEVEL_2, release=levels.RELEASE_OF_LEVEL[levels.LEVEL_2])
-        registry.apply(command_pb2.Command(set_level=level))
         hello = command_pb2.OpenSession(worker="outage", queues=[QUEUE], ttl_ms=10_000)
         opened = registry.apply(command_pb2.Command(open_session=hello))
         assert isinstance(opened, SessionOpened)

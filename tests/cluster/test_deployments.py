@@ -10,11 +10,12 @@ from pathlib import Path
 import pytest
 
 from raftsched.client import JobSpec, RetryPolicy, SyncClient
+from raftsched.model.levels import HIGHEST
 from raftsched.v1 import execution_pb2
 from tests.cluster.harness import Cluster
 from tests.cluster.processes import Process, until
 from tests.cluster.services import HANDLERS_VARIABLE
-from tests.released.releases import PREVIOUS
+from tests.released.releases import FIRST
 
 # The handlers of each service's old and new release: one is added, one is renamed.
 RELEASES = {"mail": ("mail.send", "mail.send mail.digest"), "shop": ("shop.bill shop.ship", "shop.bill shop.deliver")}
@@ -25,7 +26,7 @@ def cluster(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Cluster]
     ttl_ms = getattr(request, "param", 10_000)
     with closing(Cluster(tmp_path / "cluster", session_ttl_ms=ttl_ms, worker_app="tests.cluster.services:app")) as made:
         made.start()
-        until(lambda: {status.level for status in made.statuses().values()} == {2}, "the level has risen")
+        until(lambda: {status.level for status in made.statuses().values()} == {HIGHEST}, "the level has risen")
         yield made
         made.wait_equal_digests()
 
@@ -83,10 +84,10 @@ def test_a_rolling_deployment_under_load_uses_up_no_attempt(cluster: Cluster, cl
     assert shown == {f"{name}-new": set(new.split()) for name, (_, new) in fleet}
 
 
-def test_a_worker_of_the_previous_release_uses_up_no_attempt_either(cluster: Cluster, client: SyncClient) -> None:
+def test_a_worker_of_the_first_release_uses_up_no_attempt_either(cluster: Cluster, client: SyncClient) -> None:
     (new,) = client.create_many([once("new")])
     until(lambda: client.get(new).wait_reason == "no worker serves the queue default", "the job says why it waits")
-    cluster.start_worker("previous", environment={HANDLERS_VARIABLE: "old"}, python=PREVIOUS.python)
+    cluster.start_worker("first", environment={HANDLERS_VARIABLE: "old"}, python=FIRST.python)
     until(lambda: client.get(new).wait_reason.endswith("has the handler new"), "the worker has refused it")
     (old,) = client.create_many([once("old")])
     start(cluster, "present", "new")

@@ -8,13 +8,19 @@ import pytest
 
 from tests.cluster.conftest import pytest_runtest_makereport  # noqa: F401  shows the logs of a failed test
 from tests.released.mixed import MixedCluster
-from tests.released.releases import PREVIOUS
+from tests.released.releases import PREVIOUS, Released
 
 
 @pytest.fixture
-def old() -> str:
-    """The interpreter with the previous release."""
-    return PREVIOUS.python
+def release() -> Released:
+    """The earlier release of a test. A parameter of this name chooses another."""
+    return PREVIOUS
+
+
+@pytest.fixture
+def old(release: Released) -> str:
+    """The interpreter with the earlier release."""
+    return release.python
 
 
 @pytest.fixture

@@ -29,14 +29,14 @@ from tests.cluster.commands import command
 from tests.cluster.processes import until
 from tests.released.caller import order
 from tests.released.mixed import NEW, MixedCluster
-from tests.released.releases import PREVIOUS
+from tests.released.releases import FIRST, PREVIOUS, RELEASES, Released
 from tests.unit.api.create_forms import FORMS
 from tests.unit.api.partial_updates import HOUR, check_partial_updates
 from tests.unit.client.scripted_cluster import serving
 
 pytestmark = pytest.mark.cluster
 
-# Node 1 runs the previous release, and so keeps today's node 2 at its level.
+# Node 1 runs release 0.1.0, and so keeps today's node 2 at level 1.
 NODES = {"old": [1], "new at the old level": [2], "both": [1, 2]}
 NEW_CRON_FORMS = [
     "cron(0 8 ? * 2-6 *)",
@@ -56,7 +56,7 @@ one_node = pytest.mark.parametrize("cluster", [{"nodes": 1}], indirect=True)
 @pytest.fixture(scope="module")
 def mixed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MixedCluster]:
     with closing(MixedCluster(tmp_path_factory.mktemp("mixed"), nodes=2)) as cluster:
-        cluster.install(1, PREVIOUS.python)
+        cluster.install(1, FIRST.python)
         yield cluster.start()
         cluster.wait_equal_digests()
         cluster.operate("verify")
@@ -192,12 +192,14 @@ def test_new_commands_work_at_the_old_level(mixed: MixedCluster, number: int, tm
     assert job("update", series, "--cron=0 10 * * *")["time_zone"] == "Asia/Tokyo"
     (tmp_path / "crontab").write_text("0~30 4 * * Monday /bin/true\n")
     command("crontab", "import", tmp_path / "crontab", "--tz=UTC", nodes=nodes)
-    assert str(PREVIOUS) in command("cluster", "status", nodes=nodes).output
+    assert str(FIRST) in command("cluster", "status", nodes=nodes).output
 
 
 @one_node
-async def test_a_create_is_repeated_after_the_level_has_risen(cluster: MixedCluster, old: str) -> None:
-    cluster.start_all(old)
+@pytest.mark.parametrize("release", [FIRST, pytest.param(PREVIOUS, marks=pytest.mark.soak)], ids=str)
+async def test_a_create_is_repeated_after_the_level_has_risen(cluster: MixedCluster, release: Released) -> None:
+    cluster.start_all(release.python)
+    cluster.wait_level(release.level)
     async with Client([cluster.addresses[1]]) as client:
         created = await create_in_every_form(client)
         begun = JobSpec("h", every=HOUR, start=timedelta(seconds=2))
@@ -215,15 +217,16 @@ async def test_a_create_is_repeated_after_the_level_has_risen(cluster: MixedClus
 
 
 @one_node
-def test_an_old_worker_and_old_commands_work_at_the_new_level(cluster: MixedCluster, old: str) -> None:
+@pytest.mark.parametrize("release", RELEASES, ids=str)
+def test_an_old_worker_and_old_commands_work_at_the_new_level(cluster: MixedCluster, release: Released) -> None:
     def old_command(*arguments: object) -> dict:
         return json.loads(
-            PREVIOUS.run("-m", "raftsched.cli.main", "--json", *arguments, f"--node={cluster.addresses[1]}")
+            release.run("-m", "raftsched.cli.main", "--json", *arguments, f"--node={cluster.addresses[1]}")
         )
 
     cluster.start_all(NEW)
     cluster.wait_level(HIGHEST)
-    worker = cluster.start_worker("old", python=old)
+    worker = cluster.start_worker("old", python=release.python)
     payload = json.dumps(order("retried", failures=1))
     job_id = old_command("job", "create", "record", "--cron=0 9 1 1 *", f"--payload={payload}")["id"]
     assert old_command("job", "update", job_id, "--every=1s")["cron"] is None

@@ -1,4 +1,4 @@
-"""A repeated request has the fingerprint that the first release stored, whichever protobuf library runs."""
+"""A repeated request has the fingerprint that each release stored, whichever protobuf library runs."""
 
 import random
 import sys
@@ -12,7 +12,7 @@ from raftsched.api.canonical import canonical_bytes
 from raftsched.client.compatibility import NEW_FIELDS
 from raftsched.v1 import job_pb2
 from tests.released import fingerprints
-from tests.released.releases import RELEASES, output_of
+from tests.released.releases import PREVIOUS, RELEASES, Released, output_of
 
 TEXTS = ["", "a", "ab", "abc", "B", "é", "\U0001f600", "\uffff", "x" * 200]
 VALUES = {
@@ -36,10 +36,14 @@ JOBS = [
 ]
 
 
-def fill(message: Message, rng: random.Random) -> None:
-    """Sets about half of the fields that the first release has."""
+def knows(release: Released, field: Field) -> bool:
+    return field.full_name not in NEW_FIELDS or release.has(NEW_FIELDS[field.full_name].release)
+
+
+def fill(message: Message, rng: random.Random, release: Released) -> None:
+    """Sets about half of the fields that the release has."""
     for field in message.DESCRIPTOR.fields:
-        if field.full_name in NEW_FIELDS or rng.random() < 0.4:
+        if not knows(release, field) or rng.random() < 0.4:
             continue
         present = getattr(message, field.name)
         if field.message_type is None:
@@ -53,34 +57,35 @@ def fill(message: Message, rng: random.Random) -> None:
         else:
             for inner in [present.add(), present.add()] if field.is_repeated else [present]:
                 inner.SetInParent()
-                fill(inner, rng)
+                fill(inner, rng, release)
 
 
-def requests() -> list[Message]:
+def requests(release: Released) -> list[Message]:
     """Random requests of each method that takes a request_id."""
     rng, made = random.Random(1), []
-    for key, method in RELEASES[0].document("surface")["api"].items():
+    for key, method in release.document("surface")["api"].items():
         if key.startswith("method "):
             descriptor = descriptor_pool.Default().FindMessageTypeByName(method[0][1:])
             key_field = descriptor.fields_by_name.get("request_id")
-            for _ in range(20 if key_field and key_field.full_name not in NEW_FIELDS else 0):
+            for _ in range(20 if key_field and knows(release, key_field) else 0):
                 made.append(message_factory.GetMessageClass(descriptor)())
-                fill(made[-1], rng)
+                fill(made[-1], rng, release)
                 made[-1].request_id = "id"
     return made
 
 
 def test_canonical_bytes_decode_to_the_same_message() -> None:
-    for request in requests():
+    for request in requests(PREVIOUS):
         assert type(request).FromString(canonical_bytes(request)) == request
 
 
 # The two implementations order the entries of a map differently.
 @pytest.mark.parametrize("implementation", ["upb", "python"])
-def test_fingerprints_are_those_of_the_first_release(implementation: str) -> None:
-    messages = [*requests(), *(json_format.ParseDict(job, job_pb2.Job(handler="h")) for job in JOBS)]
+@pytest.mark.parametrize("release", RELEASES, ids=str)
+def test_fingerprints_are_those_of_each_release(release: Released, implementation: str) -> None:
+    messages = [*requests(release), *(json_format.ParseDict(job, job_pb2.Job(handler="h")) for job in JOBS)]
     lines = "".join(f"{message.DESCRIPTOR.full_name} {message.SerializeToString().hex()}\n" for message in messages)
-    stored = RELEASES[0].run("-m", fingerprints.__name__, given=lines).split()
+    stored = release.run("-m", fingerprints.__name__, given=lines).split()
     choice = f"PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION={implementation}"
     assert len(stored) == len(messages) > 200
     assert output_of("env", choice, sys.executable, "-m", fingerprints.__name__, given=lines).split() == stored

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from raftsched.client.compatibility import NEW_FIELDS
+from raftsched.model import levels
 from tests.released.releases import RELEASES, ROOT, Released, output_of
 from tests.released.surface import breaks, surface
 
@@ -44,16 +45,20 @@ def test_breaks_are_told_from_additions(name: str, old: object, new: object, is_
 
 
 def test_the_client_knows_the_release_of_every_new_request_field() -> None:
-    first, now = RELEASES[0].document("surface")["api"], surface()["api"]
+    now, expected = surface()["api"], {}
 
-    def new_fields(message: str) -> Iterator[str]:
+    def new_fields(message: str, then: dict) -> Iterator[str]:
         for key, field in now.items():
             if key.startswith(f"field {message} "):
-                yield from new_fields(field[2][1:]) if key in first else [f"{message}.{field[0]}"]
+                yield from new_fields(field[2][1:], then) if key in then else [f"{message}.{field[0]}"]
 
-    # Nodes ignore unknown fields on a worker's stream.
-    requests = [method[0][1:] for key, method in first.items() if key.startswith("method ") and not method[2]]
-    assert {field for request in requests for field in new_fields(request)} == NEW_FIELDS.keys()
+    successors = [*map(str, RELEASES[1:]), levels.RELEASE_OF_LEVEL[levels.HIGHEST]]
+    for release, successor in zip(RELEASES, successors, strict=True):
+        then = release.document("surface")["api"]
+        # Nodes ignore unknown fields on a worker's stream.
+        requests = [method[0][1:] for key, method in then.items() if key.startswith("method ") and not method[2]]
+        expected |= {field: successor for request in requests for field in new_fields(request, then)}
+    assert {name: field.release for name, field in NEW_FIELDS.items()} == expected
 
 
 def test_buf_finds_no_lint_and_no_breaking_change(tmp_path: Path) -> None:

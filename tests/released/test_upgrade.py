@@ -1,4 +1,4 @@
-"""Nodes of the previous release and of today's code in one cluster: the way forward, the way back, and its end."""
+"""Nodes of an earlier release and of today's code in one cluster: the way forward, the way back, and its end."""
 
 import json
 import shutil
@@ -18,17 +18,18 @@ from tests.cluster.ledger import recorded_job, timestamp
 from tests.cluster.processes import now_ms, until
 from tests.released.load import Load
 from tests.released.mixed import NEW, MixedCluster
-from tests.released.releases import PREVIOUS
+from tests.released.releases import FIRST, PREVIOUS, RELEASES, Released
 
 pytestmark = pytest.mark.cluster
 
-BEFORE = HIGHEST - 1
+BEFORE = PREVIOUS.level
 HOLD = "--upgrade-hold"
 
 
 @pytest.mark.parametrize("leader_goes", ["first", "last"])
 def test_nodes_are_upgraded_one_by_one_under_load(cluster: MixedCluster, old: str, leader_goes: str) -> None:
     cluster.start_all(old)
+    cluster.wait_level(BEFORE)
     load = Load(cluster, old, per_second=2_000)
     leader = cluster.leader()
     order = sorted(cluster.nodes, key=lambda number: (number == leader) == (leader_goes == "last"))
@@ -48,10 +49,12 @@ def test_nodes_are_upgraded_one_by_one_under_load(cluster: MixedCluster, old: st
 
 
 @pytest.mark.parametrize("cluster", [{"nodes": 2}], indirect=True)
-def test_either_release_leads_the_other_under_load(cluster: MixedCluster, old: str) -> None:
+@pytest.mark.parametrize("release", [pytest.param(FIRST, marks=pytest.mark.soak), PREVIOUS], ids=str)
+def test_either_release_leads_the_other_under_load(cluster: MixedCluster, release: Released, old: str) -> None:
     """With two nodes, every vote and every commit needs both releases."""
     cluster.install(1, old)
     cluster.start()
+    cluster.wait_level(release.level)
     load = Load(cluster, old, per_second=200)
     for number in (1, 2, 1):
         cluster.operate("transfer", number)
@@ -61,6 +64,7 @@ def test_either_release_leads_the_other_under_load(cluster: MixedCluster, old: s
 
 def test_a_hold_keeps_the_way_back_open_for_one_node_and_for_all(cluster: MixedCluster, old: str) -> None:
     cluster.start_all(old)
+    cluster.wait_level(BEFORE)
     load = Load(cluster, old, per_second=100)
     cluster.replace(1, NEW, HOLD)
     assert held_back_by(cluster) == [
@@ -82,7 +86,13 @@ def test_a_hold_keeps_the_way_back_open_for_one_node_and_for_all(cluster: MixedC
 @pytest.mark.parametrize("cluster", [{"log_keep_entries": 16}], indirect=True)
 @pytest.mark.parametrize("joining", ["new", "old"])
 def test_an_empty_node_is_filled_by_nodes_of_the_other_release(cluster: MixedCluster, old: str, joining: str) -> None:
-    cluster.start_all(*([old] if joining == "new" else [NEW, HOLD]))
+    # A hold from the start would keep the cluster at level 1.
+    for number in cluster.nodes if joining == "new" else [1]:
+        cluster.install(number, old)
+    cluster.start()
+    cluster.wait_level(BEFORE)
+    if joining == "old":
+        cluster.replace(1, NEW, HOLD)
     job = recorded_job("waits")
     job.run_at.CopyFrom(timestamp(now_ms() + 3_600_000))
     until(
@@ -97,18 +107,24 @@ def test_an_empty_node_is_filled_by_nodes_of_the_other_release(cluster: MixedClu
     assert cluster.levels() == {BEFORE}
 
 
-def test_the_old_release_is_kept_out_once_the_level_has_risen(cluster: MixedCluster, old: str) -> None:
+@pytest.mark.parametrize("release", RELEASES, ids=str)
+def test_the_old_release_is_kept_out_once_the_level_has_risen(
+    cluster: MixedCluster, release: Released, old: str
+) -> None:
     cluster.start_all(NEW)
     cluster.wait_level(HIGHEST)
     node = cluster.nodes[3]
     assert node.terminate() == 0
     cluster.install(3, old)
-    assert "this is no damage" in refusal_to_start(cluster, 3)
+    needed = RELEASE_OF_LEVEL[HIGHEST]
+    told = f"has format {format_of_level(HIGHEST)}" if release == FIRST else f"install raftsched {needed} or later"
+    refusal = refusal_to_start(cluster, 3)
+    assert told in refusal
+    assert ("this is no damage" if release == FIRST else "the folder is not damaged") in refusal
 
     cluster.empty_data_dir(3)
     node.start()
-    needed = RELEASE_OF_LEVEL[HIGHEST]
-    alarm = f"node 3 runs raftsched {PREVIOUS} and is shut out at level {HIGHEST}: install {needed} or later on it"
+    alarm = f"node 3 runs raftsched {release} and is shut out at level {HIGHEST}: install {needed} or later on it"
     until(lambda: alarm in alarms(cluster), "an alarm names the node")
     until(lambda: f"runs raftsched {needed}" in node.tail(), "the node's log names the release")
     assert cluster.statuses()[3].applied_index == 0
@@ -118,12 +134,14 @@ def test_the_old_release_is_kept_out_once_the_level_has_risen(cluster: MixedClus
 
 
 @pytest.mark.parametrize("cluster", [{"nodes": 2}], indirect=True)
+@pytest.mark.parametrize("release", [FIRST, pytest.param(PREVIOUS, marks=pytest.mark.soak)], ids=str)
 def test_an_old_node_stops_before_a_rise_that_only_its_log_holds(
-    cluster: MixedCluster, old: str, tmp_path: Path
+    cluster: MixedCluster, release: Released, old: str, tmp_path: Path
 ) -> None:
     node, state = cluster.nodes[2], cluster.data_dir(2) / "state"
     cluster.install(2, old)
     cluster.start()
+    cluster.wait_level(release.level)
     node.kill()
     shutil.copytree(state, tmp_path / "before")
     cluster.replace(2, NEW, kill=True)
@@ -137,7 +155,9 @@ def test_an_old_node_stops_before_a_rise_that_only_its_log_holds(
     cluster.install(2, old)
     ended = subprocess.run(node.command, capture_output=True, text=True, timeout=60, check=False)
     assert ended.returncode != 0
-    assert "is of a kind that this version does not know: 03" in ended.stderr
+    needed = RELEASE_OF_LEVEL[release.level + 1]
+    told = "is of a kind that this version does not know: 03" if release == FIRST else f"install raftsched {needed}"
+    assert told in ended.stderr
     cluster.replace(2, NEW, kill=True)
     cluster.wait_level(HIGHEST)
     cluster.wait_equal_digests()
@@ -159,6 +179,7 @@ def test_status_shows_releases_and_a_node_that_stays_behind(cluster: MixedCluste
     cluster.configure(1, '[upgrade]\nalarm_after = "1s"\n')
     cluster.install(3, old)
     cluster.start()
+    cluster.wait_level(BEFORE)
     cluster.operate("transfer", 3)
     told = f"node 3 runs raftsched {PREVIOUS} and keeps the cluster at level {BEFORE}"
     until(lambda: [alarm[: len(told)] for alarm in alarms(cluster)] == [told], "an alarm names the node")

@@ -13,6 +13,8 @@ import pytest
 from raftsched.dispatch.fire_ahead import FireAhead
 from raftsched.state.rules import due, graph_once
 from raftsched.store import rows, shared_attempts
+from tests.released.releases import FIRST
+from tests.sim import upgrades
 from tests.sim.faults import FaultPlan
 from tests.sim.simulation import ROOT, Outcome, Settings, simulate
 
@@ -70,8 +72,11 @@ def test_some_run_before_their_scheduled_times() -> None:
     assert _count("early", simulate(1, settings=settings)) > 0
 
 
-@pytest.mark.parametrize("upgrade_share", [0.0, 0.8], ids=["level 2", "from level 1"])
-def test_workers_get_their_own_handlers_and_poison_jobs_die_alone(upgrade_share: float) -> None:
+@pytest.mark.parametrize("upgrade_share", [0.0, 0.8], ids=["highest level", "from level 1"])
+def test_workers_get_their_own_handlers_and_poison_jobs_die_alone(
+    upgrade_share: float, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(upgrades, "ORIGIN", FIRST)
     settings = Settings(fault_s=15.0, plan=FaultPlan(groups=()), session_ttl_ms=2_000, has_services=True)
     outcome = simulate(1, settings=replace(settings, upgrade_share=upgrade_share))
     assert "missing handlers" in outcome.summary

@@ -9,6 +9,8 @@ from raftsched.node.upgrade import Upgrade
 from raftsched.state import machine
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Result
+from tests.released.releases import FIRST
+from tests.sim import upgrades
 from tests.sim.faults import FaultPlan
 from tests.sim.simulation import Settings, simulate
 from tests.sim.timeline import Violation
@@ -17,9 +19,14 @@ from tests.sim.upgrades import NEW
 CALM = Settings(fault_s=12.0, plan=FaultPlan(groups=()), upgrade_share=0.8)
 
 
-@pytest.mark.parametrize("seed", range(101, 104))
+@pytest.mark.parametrize("seed", (101, 102))
 def test_a_cluster_keeps_its_promises_while_it_is_upgraded_under_faults(seed: int) -> None:
     simulate(seed, settings=replace(Settings.drawn(seed, fault_s=45.0), upgrade_share=0.4))
+
+
+def test_a_cluster_keeps_its_promises_while_it_rises_from_level_1(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(upgrades, "ORIGIN", FIRST)
+    simulate(103, settings=replace(Settings.drawn(103, fault_s=45.0), upgrade_share=0.4))
 
 
 def test_a_row_that_is_written_before_its_level_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:

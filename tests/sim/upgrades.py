@@ -1,13 +1,12 @@
-"""Clusters with mixed levels: an operator moves nodes between the previous release and today's, amid the other faults.
+"""Clusters with mixed levels: an operator moves nodes between an earlier release and today's, amid the other faults.
 
-A simulated old node is today's code that names only the previous level. That alone could not show a missing gate, so
-the real previous release applies the entries of its level afterwards, and must come to the same digests.
+A simulated old node is today's code that names only that release's levels. That alone could not show a missing gate,
+so the real release applies the entries of its levels afterwards, and must come to the same digests.
 """
 
 import random
 from dataclasses import replace
 
-from raftsched.model import levels
 from raftsched.model.levels import Release
 from raftsched.raft.membership import Membership
 from raftsched.state.machine import Machine
@@ -17,7 +16,8 @@ from tests.sim.node import SimNode
 from tests.sim.timeline import SECOND_US, Timeline, Violation
 from tests.sim.witness import Witness
 
-OLD = Release(str(PREVIOUS), highest=levels.HIGHEST - 1)
+# The release with which all nodes begin. Tests of level 1 put the first release here.
+ORIGIN = PREVIOUS
 NEW = Release("today")
 HOLDING = replace(NEW, holds=True)
 
@@ -35,13 +35,14 @@ class Upgrades:
         self._witness = witness
         self._rng = rng
         self._ready_s = ready_s
+        self._old = Release(str(ORIGIN), highest=ORIGIN.level)
         self._holder = rng.choice(nodes)
         # The nodes that have been given today's release without a hold.
         self._were_ready: set[int] = set()
         self._old_entries: list[bytes] = []
         self._has_risen = False
         for node in nodes:
-            node.release = OLD
+            node.release = self._old
         witness.on_new_entry = self._applied
 
     def start(self) -> None:
@@ -54,11 +55,11 @@ class Upgrades:
             self._install(node, NEW)
 
     def compare_with_previous_release(self) -> None:
-        """Raises Violation where the real release makes another state of the entries of its level."""
+        """Raises Violation where the real release makes another state of the entries of its levels."""
         given = Log("simulation", self._old_entries).line()
-        for index, digest in Log.of_line(PREVIOUS.run("-m", "tests.released.golden", given=given)).digests:
+        for index, digest in Log.of_line(ORIGIN.run("-m", "tests.released.golden", given=given)).digests:
             if not self._witness.has_state_at(index, bytes.fromhex(digest)):
-                raise Violation(f"release {PREVIOUS} has another state at {index}: a change is not behind its level")
+                raise Violation(f"release {ORIGIN} has another state at {index}: a change is not behind its level")
 
     def _later(self) -> None:
         self._timeline.after(int(self._rng.uniform(*STEP_S) * SECOND_US), self._step)
@@ -67,7 +68,7 @@ class Upgrades:
         if self._timeline.now_s < self._ready_s and not self._has_risen:
             node = self._rng.choice(self._nodes)
             forward = HOLDING if node is self._holder else NEW
-            self._install(node, self._rng.choice((OLD, forward, forward)))
+            self._install(node, self._rng.choice((self._old, forward, forward)))
         elif left := [node for node in self._nodes if node.release != NEW]:
             self._install(self._rng.choice(left), NEW)
         else:
@@ -86,7 +87,7 @@ class Upgrades:
             node.stop() if node.is_answering and self._rng.random() < 0.5 else node.crash()
 
     def _applied(self, machine: Machine, entry: bytes) -> None:
-        if machine.level <= OLD.highest:
+        if machine.level <= self._old.highest:
             self._old_entries.append(entry)
             if machine.counters.unintelligible:
                 raise Violation(f"entry {machine.applied_index} has a command that is not behind its level")

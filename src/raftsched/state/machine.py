@@ -140,6 +140,7 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
         "relay_cancel": apply_relay_cancel,
         "sweep": sweep.apply_sweep,
     },
+    levels.LEVEL_3: {},
 }
 # Told of executions that have ended, in this order.
 _END_FOLLOWERS: tuple[Callable[[ApplyContext, EndedExecutions, ExecutionState], None], ...] = (

@@ -57,7 +57,7 @@ class MixedDay:
 
     def __init__(self, directory: Path, seed: int) -> None:
         self.random = random.Random(seed)
-        level = self.pick(levels.LEVEL_1, levels.LEVEL_2, levels.LEVEL_2)
+        level = self.pick(levels.LEVEL_1, levels.LEVEL_2, levels.HIGHEST)
         self.node = Node(directory / "node", level=level)
         self.twin = Node(directory / "twin", node_id=9, level=level)
         self.blocks: list[Leased] = []

@@ -6,6 +6,7 @@ import pytest
 from raftsched.internal.v1.command_pb2 import SetLevel
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField, OtherFormat
+from raftsched.store import keys
 from raftsched.store.environment import level_of_copy
 from tests.unit.state.support import Node
 
@@ -23,6 +24,18 @@ def test_the_level_rises_one_at_a_time_and_never_falls(first: Node) -> None:
     risen = first.dump()
     first.batch(SetLevel(level=2, release="other"), SetLevel(level=1))
     assert (first.machine.level, first.dump()) == (2, risen)
+
+
+def test_the_rise_to_level_3_begins_no_migration_of_level_2_again(first: Node) -> None:
+    (old,) = first.create()
+    first.do(SetLevel(level=2, release="0.2.0"))
+    first.create()
+    before = first.dump()
+    first.do(SetLevel(level=3, release="0.3.0"))
+    assert first.machine.level == 3
+    assert dict(first.table("meta"))[keys.META_LAST_JOB_OF_LEVEL_1] == keys.pack_id(old)
+    for table in ("feed", "census", "execution_index"):
+        assert first.table(table) == before[table]
 
 
 def test_the_level_outlives_a_restart_and_travels_with_a_copy(first: Node, tmp_path: Path) -> None:

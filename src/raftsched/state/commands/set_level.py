@@ -1,6 +1,7 @@
 """SetLevel: moves the cluster to the next level, at the same entry on every replica."""
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.state.commands import sweep, verify
 from raftsched.state.context import ApplyContext
@@ -23,12 +24,13 @@ def apply_set_level(context: ApplyContext, command: command_pb2.SetLevel) -> Don
     context.level = command.level
     context.writer.put(context.tables.meta, keys.META_FORMAT, keys.pack_small_id(format_of_level(command.level)))
     context.writer.put(context.tables.meta, keys.META_LEVEL_RELEASE, command.release.encode())
-    _begin_level(context)
+    if command.level == levels.LEVEL_2:
+        _begin_level_2(context)
     return Done()
 
 
-def _begin_level(context: ApplyContext) -> None:
-    """Starts the migrations of the level just reached. Each goes on in bounded steps of later commands."""
+def _begin_level_2(context: ApplyContext) -> None:
+    """Starts the migrations of level 2. Each goes on in bounded steps of later commands."""
     context.feed.begin(kept_after=context.index if context.state.jobs else 0)
     sweep.begin_level(context)
     census.begin_level(context)
