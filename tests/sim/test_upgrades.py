@@ -19,7 +19,7 @@ from tests.sim.upgrades import NEW
 CALM = Settings(fault_s=12.0, plan=FaultPlan(groups=()), upgrade_share=0.8)
 
 
-@pytest.mark.parametrize("seed", (101, 102))
+@pytest.mark.parametrize("seed", [101, 102])
 def test_a_cluster_keeps_its_promises_while_it_is_upgraded_under_faults(seed: int) -> None:
     simulate(seed, settings=replace(Settings.drawn(seed, fault_s=45.0), upgrade_share=0.4))
 
@@ -27,6 +27,10 @@ def test_a_cluster_keeps_its_promises_while_it_is_upgraded_under_faults(seed: in
 def test_a_cluster_keeps_its_promises_while_it_rises_from_level_1(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(upgrades, "ORIGIN", FIRST)
     simulate(103, settings=replace(Settings.drawn(103, fault_s=45.0), upgrade_share=0.4))
+
+
+def test_the_previous_release_replays_with_the_small_sizes_of_a_seed() -> None:
+    simulate(1, settings=replace(CALM, has_bursts=True))
 
 
 def test_a_row_that_is_written_before_its_level_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:

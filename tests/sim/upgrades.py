@@ -12,6 +12,7 @@ from raftsched.raft.membership import Membership
 from raftsched.state.machine import Machine
 from tests.released.golden import Log
 from tests.released.releases import PREVIOUS
+from tests.sim import backlogs
 from tests.sim.node import SimNode
 from tests.sim.timeline import SECOND_US, Timeline, Violation
 from tests.sim.witness import Witness
@@ -22,6 +23,13 @@ NEW = Release("today")
 HOLDING = replace(NEW, holds=True)
 
 STEP_S = (1.0, 8.0)
+
+# The state machine's sizes that some seeds shrink, with their real values. They decide which rows are shared.
+_SIZES = {
+    (module, name): getattr(module, name)
+    for module, name, _ in backlogs._SMALL
+    if module.__name__.startswith(("raftsched.state.", "raftsched.store."))
+}
 
 
 class Upgrades:
@@ -39,7 +47,7 @@ class Upgrades:
         self._holder = rng.choice(nodes)
         # The nodes that have been given today's release without a hold.
         self._were_ready: set[int] = set()
-        self._old_entries: list[bytes] = []
+        self._old_log = Log("simulation", [])
         self._has_risen = False
         for node in nodes:
             node.release = self._old
@@ -56,8 +64,13 @@ class Upgrades:
 
     def compare_with_previous_release(self) -> None:
         """Raises Violation where the real release makes another state of the entries of its levels."""
-        given = Log("simulation", self._old_entries).line()
-        for index, digest in Log.of_line(ORIGIN.run("-m", "tests.released.golden", given=given)).digests:
+        shrunk = [
+            f"{module.__name__}.{name}={getattr(module, name)}"
+            for (module, name), real in _SIZES.items()
+            if getattr(module, name) != real
+        ]
+        replay = ORIGIN.run("-m", "tests.released.golden", *shrunk, given=self._old_log.line())
+        for index, digest in Log.of_line(replay).digests:
             if not self._witness.has_state_at(index, bytes.fromhex(digest)):
                 raise Violation(f"release {ORIGIN} has another state at {index}: a change is not behind its level")
 
@@ -88,7 +101,8 @@ class Upgrades:
 
     def _applied(self, machine: Machine, entry: bytes) -> None:
         if machine.level <= self._old.highest:
-            self._old_entries.append(entry)
+            self._old_log.entries.append(entry)
+            self._old_log.terms.append(machine.applied_term)
             if machine.counters.unintelligible:
                 raise Violation(f"entry {machine.applied_index} has a command that is not behind its level")
         elif not self._has_risen:
