@@ -45,8 +45,6 @@ _UNSET_MS = -(1 << 63)
 
 # Of these a one-off has none of its own.
 _OF_SERIES = ("overlap", "overlap_limit", "catch_up")
-# A run_at in the past was replaced by the clock of the node that took it; nodes' clocks are closer than this.
-_CLOCK_SKEW_MS = limits.MINUTE_MS
 
 # A job's indexes of profile and schedule, the time that it asks for, and its due time.
 Placement = tuple[int, int, int, int]
@@ -59,15 +57,17 @@ def create_jobs_command(
     *,
     batch: bool,
     find_calendar: FindCalendar = no_calendar,
+    takes_over: bool = False,
 ) -> command_pb2.Command:
     """The command that registers `jobs` (at least one), all or none, under the idempotency key `request_id`.
 
     The key lives in the namespace of the first job. `now_ms`, the proposer's clock, is what a run_at in the past means
     and where tables of ticks begin. `find_calendar` finds those that schedules name. Raises InvalidField and
-    NotImplementedField; their fields begin with "jobs[i]." in a batch, else with "job.".
+    NotImplementedField; their fields begin with "jobs[i]." in a batch, else with "job.". For `takes_over`, see
+    CommandBuilder.
     """
     validate.check_request_id(request_id)
-    builder = CommandBuilder(now_ms, find_calendar)
+    builder = CommandBuilder(now_ms, find_calendar, takes_over=takes_over)
     index = 0
     try:
         for job in jobs:
@@ -105,8 +105,15 @@ class CommandBuilder:
         now_ms: int,
         find_calendar: FindCalendar = no_calendar,
         known: dict[bytes, command_pb2.NewSchedule] | None = None,
+        *,
+        takes_over: bool = False,
     ) -> None:
-        """`known` lets builders with the same clock and calendars share the ticks that they compute."""
+        """`known` lets builders with the same clock and calendars share the ticks that they compute.
+
+        `takes_over` says that the schedules follow earlier ones. The state machine then moves each job past the ticks
+        that are settled, so an interval keeps a start that has passed by `now_ms`.
+        """
+        self._takes_over = takes_over
         self._known = {} if known is None else known
         self._now_ms = now_ms
         self._find_calendar = find_calendar
@@ -211,7 +218,7 @@ class CommandBuilder:
         if schedule and job.HasField("catch_up_interval"):
             check_pace(job)
         if schedule and job.jitter_mode == AROUND:
-            check_window(job, self._create.schedules[schedule - 1])
+            check_window(job, self._create.schedules[schedule - 1], self._now_ms)
         return profile, schedule, asked_ms, due_ms
 
     def _one_off(self, job: job_pb2.Job, kind: str) -> tuple[int, int]:
@@ -279,6 +286,9 @@ class CommandBuilder:
             asked_ms = delays.ORIGIN_MS + bounds.start_ms
         first_ms = first_interval_tick(every_ms, start_ms, self._now_ms)
         end_ms = interval_end_ms(interval, first_ms, self._now_ms)
+        if self._takes_over and start_ms is not None:
+            # Due times are never before the epoch.
+            first_ms = max(start_ms, start_ms % every_ms)
         asked = (every_ms, end_ms), bounds
         known = self._schedules.get(asked)
         if known is None:
@@ -351,7 +361,8 @@ def _same_run_at(stored: job_pb2.Job, requested: job_pb2.Job) -> bool:
     before_ms = validate.timestamp_ms(stored.run_at, "run_at")
     after_ms = validate.timestamp_ms(requested.run_at, "run_at")
     created_ms = validate.timestamp_ms(stored.create_time, "create_time")
-    was_past = abs(before_ms - created_ms) <= _CLOCK_SKEW_MS and after_ms <= before_ms
+    # A run_at in the past was replaced by the clock of the node that took it.
+    was_past = abs(before_ms - created_ms) <= limits.CLOCK_SKEW_MS and after_ms <= before_ms
     return before_ms == after_ms or was_past
 
 

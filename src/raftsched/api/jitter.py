@@ -18,10 +18,10 @@ from raftsched.v1 import job_pb2
 AROUND = job_pb2.JITTER_MODE_AROUND
 
 
-def check_window(job: job_pb2.Job, schedule: command_pb2.NewSchedule) -> None:
-    """For a jitter AROUND the ticks of a schedule. Raises InvalidField."""
+def check_window(job: job_pb2.Job, schedule: command_pb2.NewSchedule, now_ms: int) -> None:
+    """For a jitter AROUND the coming ticks of a schedule. Raises InvalidField."""
     every_ms = command_pb2.Schedule.FromString(schedule.schedule).every_ms
-    _check_gap(job, every_ms or _shortest_gap_ms(schedule.ticks_ms))
+    _check_gap(job, every_ms or _shortest_gap_ms([tick_ms for tick_ms in schedule.ticks_ms if tick_ms > now_ms]))
 
 
 def check_new_window(job: job_pb2.Job, namespace: str, now_ms: int, find: FindCalendar) -> None:

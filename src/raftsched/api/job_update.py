@@ -83,7 +83,9 @@ def update_command(
         wanted.ClearField("name")
     if not changes_payload:
         wanted.ClearField("payload")
-    command = create_jobs_command([wanted], _UNUSED_KEY, now_ms, batch=False, find_calendar=find_calendar)
+    command = create_jobs_command(
+        [wanted], _UNUSED_KEY, now_ms, batch=False, find_calendar=find_calendar, takes_over=changes_schedule
+    )
     settings = command.create_jobs
     for unused in ("key", "key_namespace", "fingerprint"):
         settings.ClearField(unused)

@@ -14,7 +14,7 @@ from raftsched.model.cron import parse_cron
 from raftsched.model.cron_input import every_ms, is_hashed, resolved
 from raftsched.model.errors import InvalidField, RaftschedError
 from raftsched.model.recurrence import CronSchedule
-from raftsched.model.schedule import TickBatch, check_schedule, initial_ticks
+from raftsched.model.schedule import TickBatch, check_schedule, initial_ticks, recent_ticks
 from raftsched.state.rules.calendars import FindCalendar, cron_schedule, found_by, tick_rules
 from raftsched.store.environment import Store
 from raftsched.v1 import job_pb2
@@ -83,7 +83,10 @@ def interval_end_ms(interval: job_pb2.Interval, first_ms: int, now_ms: int) -> i
 
 
 def new_schedule(schedule: command_pb2.Schedule, now_ms: int, find: FindCalendar) -> command_pb2.NewSchedule:
-    """The schedule with its ticks after `now_ms`. Raises InvalidField, field "cron.…", for one that never fires."""
+    """The schedule with its recent and coming ticks. The state machine picks a job's first tick from them.
+
+    Raises InvalidField, field "cron.…", for a schedule without a tick after `now_ms`.
+    """
     new = command_pb2.NewSchedule(schedule=schedule.SerializeToString(deterministic=True))
     if schedule.every_ms:
         return new
@@ -95,7 +98,7 @@ def new_schedule(schedule: command_pb2.Schedule, now_ms: int, find: FindCalendar
     except RaftschedError as error:
         error.field = f"cron.{error.field}"
         raise
-    new.ticks_ms.extend(batch.ticks_ms)
+    new.ticks_ms.extend(recent_ticks(value, now_ms) + batch.ticks_ms)
     new.final = batch.is_final
     new.rules.CopyFrom(tick_rules(value, version))
     return new

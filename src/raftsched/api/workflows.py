@@ -18,16 +18,22 @@ _RECURRING = ("cron", "interval")
 
 
 def create_workflow_command(
-    nodes: Sequence[workflow_pb2.WorkflowNode], request_id: str, now_ms: int, find_calendar: FindCalendar = no_calendar
+    nodes: Sequence[workflow_pb2.WorkflowNode],
+    request_id: str,
+    now_ms: int,
+    find_calendar: FindCalendar = no_calendar,
+    *,
+    takes_over: bool = False,
 ) -> command_pb2.Command:
     """The command that registers a job for each node, all or none, under the idempotency key `request_id`.
 
     The key lives in the namespace of the first node's job. `now_ms` is the proposer's clock. Raises InvalidField,
-    DependencyCycle, UnknownNode and NotImplementedField; their fields begin with "nodes[i].".
+    DependencyCycle, UnknownNode and NotImplementedField; their fields begin with "nodes[i].". For `takes_over`, see
+    CommandBuilder.
     """
     validate.check_request_id(request_id)
     names, upstreams = check_graph(nodes)
-    builder = CommandBuilder(now_ms, find_calendar)
+    builder = CommandBuilder(now_ms, find_calendar, takes_over=takes_over)
     for number, node in enumerate(nodes):
         waits_for = None
         if upstreams[number]:

@@ -6,6 +6,9 @@ HOUR_MS = 60 * MINUTE_MS
 DAY_MS = 24 * HOUR_MS
 YEAR_MS = 365 * DAY_MS + 6 * HOUR_MS
 
+# The clock of a node that takes a request is closer than this to the replicated clock. Nodes aim at two seconds.
+CLOCK_SKEW_MS = MINUTE_MS
+
 # A DNS label's length: namespaces and queues end up in metric labels, host names and file names.
 NAMESPACE_MAX_LENGTH = 63
 QUEUE_MAX_LENGTH = 63

@@ -4,11 +4,12 @@ Only nodes that propose evaluate schedules; replicas look ticks up in the tables
 """
 
 from dataclasses import dataclass, field
+from itertools import takewhile
 
 from raftsched.model.cron import parse_cron
 from raftsched.model.errors import InvalidField
 from raftsched.model.instants import TickSearch
-from raftsched.model.limits import DAY_MS
+from raftsched.model.limits import CLOCK_SKEW_MS, DAY_MS
 from raftsched.model.recurrence import CronSchedule
 from raftsched.model.zones import TZDATA, ZoneData, zone
 
@@ -81,8 +82,14 @@ def ticks_after(schedule: CronSchedule, after_ms: int, *, count: int, until_ms: 
 
 
 def initial_ticks(schedule: CronSchedule, now_ms: int, zones: ZoneData = TZDATA) -> TickBatch:
-    """The ticks after `now_ms` that a new schedule's table begins with: up to 64, at least 4 if there are so many."""
+    """The ticks after `now_ms` in a new schedule's table: up to 64, at least 4 if there are so many."""
     return more_ticks(schedule, now_ms, now_ms, limit=INITIAL_TICKS, zones=zones)
+
+
+def recent_ticks(schedule: CronSchedule, now_ms: int) -> list[int]:
+    """The ticks up to a node's `now_ms` that may still be to come by the replicated clock."""
+    search = TickSearch(schedule, (now_ms - CLOCK_SKEW_MS) // 1000)
+    return list(takewhile(lambda tick_ms: tick_ms <= now_ms, (tick_s * 1000 for tick_s in search)))
 
 
 def more_ticks(

@@ -108,10 +108,9 @@ def _compare(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ground:
     # Roots share their ticks only if their schedules change together.
     rescheduled = {one.changes_schedule for one in compared.values() if recurs(one.job)}
     if reshaped or len(live) < len(stored) or len(changed) > UPDATES_MAX or len(rescheduled) > 1:
-        plan.create(
-            _creation(_with_kept_times(plan, nodes, stored, compared, ground), ground),
-            apply_pb2.ENSURE_OUTCOME_REPLACED,
-        )
+        kept = _with_kept_times(plan, nodes, stored, compared, ground)
+        takes_over = _recurring_root(stored) is not None
+        plan.create(_creation(kept, ground, takes_over=takes_over), apply_pb2.ENSURE_OUTCOME_REPLACED)
         _keep_pauses(plan, nodes, stored, ground)
         return
     for number, one in changed.items():
@@ -129,7 +128,7 @@ def _with_kept_times(
 ) -> Nodes:
     """The nodes of a replacement, whose delays and intervals go on instead of starting anew."""
     kept = [copy.deepcopy(node) for node in nodes]
-    root = next((job for name in stored if (job := _live_job(stored, name)) and job.schedule), None)
+    root = _recurring_root(stored)
     for number, node in enumerate(kept):
         if recurs(node.job) and root is not None:
             with within(f"nodes[{number}].job"):
@@ -164,5 +163,9 @@ def _live_job(stored: Mapping[str, NodeRecord], name: str) -> JobRecord | None:
     return job if job is not None and job.row.state != rows.JOB_CANCELLED else None
 
 
-def _creation(nodes: Nodes, ground: Ground) -> command_pb2.Command:
-    return create_workflow_command(nodes, "unused", ground.now_ms, ground.find_calendar)
+def _recurring_root(stored: Mapping[str, NodeRecord]) -> JobRecord | None:
+    return next((job for name in stored if (job := _live_job(stored, name)) and job.schedule), None)
+
+
+def _creation(nodes: Nodes, ground: Ground, *, takes_over: bool = False) -> command_pb2.Command:
+    return create_workflow_command(nodes, "unused", ground.now_ms, ground.find_calendar, takes_over=takes_over)
