@@ -12,6 +12,7 @@ from raftsched.api.job_update import update_command
 from raftsched.api.messages import job_message, timestamp
 from raftsched.api.once import once
 from raftsched.api.recurrence import calendars_for, leaves_out
+from raftsched.api.tick_wait import wait_for_ticks
 from raftsched.api.validate import check_payload, check_request_id, check_text
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
@@ -69,6 +70,8 @@ class JobLifecycle(job_pb2_grpc.JobServiceServicer):
                 update = command_pb2.UpdateJob(job=stored.id, etag=stored.etag)
             elif request.etag and request.etag != stored.etag:
                 raise EtagMismatch(field="etag", job_id=str(request.job.id))
+            if update.changes_schedule:
+                await wait_for_ticks(self._gate, [stored.id], self._wall_ms, context)
             command = command_pb2.Command(update_job=update, once=carried_out_once, naming=naming)
             try:
                 job = await self._change(command, request.job.id, context)

@@ -1,6 +1,7 @@
-"""A job that changes its schedule, or hands it to a successor, keeps every tick whatever the node's clock says."""
+"""A job that changes its schedule, or hands it to a successor, runs or records every tick."""
 
-from collections.abc import Iterator
+import asyncio
+from collections.abc import Awaitable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from datetime import timedelta
@@ -8,9 +9,13 @@ from typing import Any
 
 import pytest
 
+from raftsched.api import tick_wait
 from raftsched.client import Client, JobSpec, Node
 from raftsched.internal.v1 import command_pb2
+from raftsched.model.schedule import TickBatch
+from raftsched.state.commands import schedules
 from raftsched.state.results import Result
+from raftsched.store import keys, rows
 from tests.unit.api.ensure_support import MINUTE, START, etl, run_all
 from tests.unit.api.support import START_MS, Api
 
@@ -110,3 +115,70 @@ async def test_a_workflow_without_a_running_series_leaves_its_successor_no_past_
     api.core.now_ms += 60_000
     await sdk.ensure_workflow(etl(INDEX, **series))
     assert ticks_s(api) == [120]
+
+
+def skipped(api: Api, job: int) -> list[tuple[int, int, int]]:
+    """The job's skipped ranges: the first tick in seconds since the start, the count and the reason."""
+    view = api.core.machine.view()
+    found = [(keys.unpack_pair(key), rows.SkippedRow.unpack(value)) for key, value in view.cursor(view.tables.skipped)]
+    return [((first_ms - START_MS) // 1000, row.count, row.reason) for (of, first_ms), row in found if of == job]
+
+
+async def with_leader(api: Api, call: Awaitable[object]) -> None:
+    """Extends a minutely table, or else stamps jobs, each time that the call waits for another entry."""
+    core, task, waits = api.core, asyncio.ensure_future(call), api.core.waiting
+    while True:
+        waits += 1
+        waiting = asyncio.ensure_future(core.until_waiting(waits))
+        await asyncio.wait([task, waiting], return_when=asyncio.FIRST_COMPLETED)
+        if task.done():
+            waiting.cancel()
+            task.result()
+            return
+        await waiting
+        command = command_pb2.Command(tick=command_pb2.Tick(limit=100))
+        for need in core.machine.schedules_to_extend(core.now_ms):
+            ticks_ms = range(need.last_tick_ms + 60_000, need.last_tick_ms + 3_000_001, 60_000)
+            command.extend_ticks.schedule, command.extend_ticks.after_ms = need.schedule_id, need.last_tick_ms
+            command.extend_ticks.ticks_ms.extend(ticks_ms)
+            command.extend_ticks.rules.time_zone_database = need.rules.time_zone_database
+        await core.submit(command)
+
+
+@pytest.mark.parametrize("how", ["update", "ensure", "replace", "prune"])
+@pytest.mark.parametrize("before", ["waiting", "starved", "paused"])
+async def test_a_change_after_an_outage_settles_the_ticks_beyond_the_table(
+    api: Api, sdk: Client, monkeypatch: pytest.MonkeyPatch, how: str, before: str
+) -> None:
+    monkeypatch.setattr(schedules, "STAMP_AT_ONCE", 0)
+    await sdk.apply([etl()], application="shop")
+    if before == "paused":
+        await sdk.pause(1)
+    api.core.now_ms += 120 * 60_000 + 30_000
+    if before == "starved":
+        api.core.fire()
+    if how == "update":
+        await with_leader(api, sdk.update(1, cron="0 0 * * *"))
+    else:
+        wanted = {"ensure": [etl(cron="0 0 * * *")], "replace": [etl(INDEX)], "prune": []}[how]
+        await with_leader(api, sdk.apply(wanted, application="shop", prune=True))
+    ran = [at_s for handler, at_s in run_all(api) if handler == "extract"]
+    assert ran == ([] if before == "paused" else [7_200])
+    assert len(ran) + sum(count for _, count, _ in skipped(api, 1)) == 120
+
+
+async def test_a_change_just_after_the_end_of_a_table_runs_its_last_tick(api: Api, sdk: Client) -> None:
+    job = await sdk.create("extract", cron="* * * * *")
+    api.core.now_ms += 64 * 60_000 + 30_000
+    await with_leader(api, sdk.update(job.id, cron="0 0 * * *"))
+    assert run_all(api) == [("extract", 64 * 60)]
+
+
+async def test_a_schedule_whose_next_tick_cannot_be_found_holds_up_no_change(
+    api: Api, sdk: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    job = await sdk.create("extract", cron="* * * * *")
+    api.core.now_ms += 120 * 60_000
+    monkeypatch.setattr(tick_wait, "more_ticks", lambda *_, **__: TickBatch([], False, 0))
+    await sdk.update(job.id, cron="0 0 * * *")
+    assert api.core.waiting == 0

@@ -99,6 +99,13 @@ class Plan:
             self.command.audit.CopyFrom(ensured_record(result, declared.namespace))
         return self
 
+    @property
+    def leaving_jobs(self) -> list[int]:
+        """The jobs that leave their schedules with this change."""
+        if self.change.prunes or self.change.HasField("create"):
+            return list(range(self.declared.id, self.declared.id + self.declared.count))
+        return [one.job for one in self.change.updates if one.changes_schedule]
+
     def drop(self) -> None:
         """Leaves the resource alone after all."""
         self.result.outcome, self.result.id, self.writes = apply_pb2.ENSURE_OUTCOME_UNCHANGED, self.declared.id, False

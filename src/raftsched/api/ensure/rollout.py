@@ -8,6 +8,7 @@ from raftsched.api.core_gate import CoreGate
 from raftsched.api.ensure.plans import Ground, Plan
 from raftsched.api.ensure.resources import Resource, plan_all
 from raftsched.api.grpc_types import RpcContext
+from raftsched.api.tick_wait import wait_for_ticks
 from raftsched.api.workflow_lifecycle import wait_for_walks
 from raftsched.model.errors import CalendarChanged, CalendarInUse, EtagMismatch
 from raftsched.state.results import Ensured, Rejected
@@ -67,6 +68,8 @@ class Rollout:
         for refusal in await self._gate.refusals(commands, self._context):
             if refusal is not None:
                 raise refusal
+        leaving = [job for _, plan in steps for job in plan.leaving_jobs]
+        await wait_for_ticks(self._gate, leaving, self._wall_ms, self._context)
         answers = await self._gate.submit_many(commands, lambda *_: None, self._context)
         for (resource, plan), (result, _) in zip(steps, answers, strict=True):
             if isinstance(result, Ensured):

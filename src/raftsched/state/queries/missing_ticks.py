@@ -1,0 +1,53 @@
+"""Finds cron jobs whose passed ticks the state machine cannot settle yet, as after a long outage."""
+
+from collections.abc import Iterable
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.store import keys, meta_rows, rows
+from raftsched.store.environment import View
+
+_LIVE = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_PAUSED)
+
+
+def short_schedules(view: View, jobs: Iterable[int], now_ms: int) -> dict[int, int]:
+    """The jobs' schedules whose ticks are not known up to `now_ms`, each with the time up to which they are."""
+    short: dict[int, int] = {}
+    for _, row in _recurring(view, jobs):
+        table = view.get(view.tables.meta, keys.meta_tick_table(row.schedule))
+        if table is not None and not meta_rows.TickTableRow.unpack(table).is_final:
+            known_ms = max(row.scheduled_for_ms, _last_tick_ms(view, row.schedule))
+            if known_ms < short.get(row.schedule, now_ms):
+                short[row.schedule] = known_ms
+    return short
+
+
+def find_schedule(view: View, schedule: int) -> command_pb2.Schedule | None:
+    """None if a sweep has removed the schedule."""
+    stored = view.get(view.tables.schedules, keys.pack_small_id(schedule))
+    return command_pb2.Schedule.FromString(stored[rows.SCHEDULE.size :]) if stored is not None else None
+
+
+def awaits_stamp(view: View, jobs: Iterable[int], now_ms: int) -> bool:
+    """Whether a job that starved before `now_ms` is about to be given its next tick."""
+    return any(
+        row.scheduled_for_ms < now_ms
+        and view.get(view.tables.meta, keys.meta_stamping(row.schedule)) is not None
+        and view.get(view.tables.starved, keys.starved(row.schedule, job)) is not None
+        for job, row in _recurring(view, jobs)
+    )
+
+
+def _recurring(view: View, jobs: Iterable[int]) -> list[tuple[int, rows.JobRow]]:
+    return [
+        (keys.unpack_id(job_key), rows.JobRow.unpack(job_row))
+        for job_key, job_row in view.get_many(view.tables.jobs, [keys.pack_id(job) for job in jobs])
+        if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE and job_row[rows.JOB_STATE] in _LIVE
+    ]
+
+
+def _last_tick_ms(view: View, schedule: int) -> int:
+    cursor = view.cursor(view.tables.ticks)
+    if not (cursor.prev() if cursor.set_range(keys.tick(schedule + 1, 0)) else cursor.last()):
+        return 0
+    owner, tick_ms = keys.unpack_tick(cursor.key())
+    return tick_ms if owner == schedule else 0
