@@ -10,12 +10,13 @@ from typing import Any
 import pytest
 
 from raftsched.api import tick_wait
-from raftsched.client import Client, JobSpec, Node
+from raftsched.client import Client, JitterMode, JobSpec, Node
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.schedule import TickBatch
 from raftsched.state.commands import schedules
 from raftsched.state.results import Result
 from raftsched.store import keys, rows
+from raftsched.v1 import execution_pb2
 from tests.unit.api.ensure_support import MINUTE, START, etl, run_all
 from tests.unit.api.support import START_MS, Api
 
@@ -182,3 +183,20 @@ async def test_a_schedule_whose_next_tick_cannot_be_found_holds_up_no_change(
     monkeypatch.setattr(tick_wait, "more_ticks", lambda *_, **__: TickBatch([], False, 0))
     await sdk.update(job.id, cron="0 0 * * *")
     assert api.core.waiting == 0
+
+
+@pytest.mark.parametrize("series", [{"every": MINUTE}, {"cron": "* * * * *"}])
+@pytest.mark.parametrize("is_paused", [False, True])
+async def test_a_root_records_the_tick_that_another_root_ran_early_before_a_replacement(
+    api: Api, sdk: Client, series: dict[str, Any], is_paused: bool
+) -> None:
+    early = Node("early", JobSpec("early", jitter=MINUTE / 2, jitter_mode=JitterMode.AROUND, **series))
+    await sdk.ensure_workflow(etl(early, **series))
+    if is_paused:
+        await sdk.pause(1)
+    assert run_all(api, 59) == [("early", 60)]
+    await sdk.ensure_workflow(etl(early, INDEX, **series))
+    if is_paused:
+        await sdk.resume_workflow("etl")
+    assert ticks_s(api) == [120]
+    assert skipped(api, 1) == [(60, 1, execution_pb2.SKIP_REASON_UPDATED)]

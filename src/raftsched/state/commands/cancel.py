@@ -1,6 +1,7 @@
 """CancelJob: a compare-and-set from what has not begun to CANCELLED."""
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState, JobFinished, JobNotFound, JobRunning
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, check_column
@@ -111,14 +112,16 @@ def _stop_waiting(context: ApplyContext, number: int, job_row: bytes, job: rows.
         timetable = context.ticks.timetable(schedule)
         tick_number = catch_up.number_beside_table(context, timetable, job_key, job.scheduled_for_ms)
         catch_up.caught_up(context, job_key, job_row)
-    reason = execution_pb2.SKIP_REASON_CANCELLED
     if job.state == rows.JOB_WAITING:
         due_place.remove(context, job_key, job_row)
-    elif job.state == rows.JOB_PAUSED and not is_starved:
-        reason = execution_pb2.SKIP_REASON_PAUSED
-    else:
+    elif job.state != rows.JOB_PAUSED and not is_starved:
         return
+    reason = execution_pb2.SKIP_REASON_PAUSED if job.state == rows.JOB_PAUSED else execution_pb2.SKIP_REASON_CANCELLED
     jitter_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).jitter_of(number)
+    if is_starved:
+        if context.level >= levels.LEVEL_3:
+            skipped.record_between(context, job_key, job_row, reason, job.scheduled_for_ms, context.now_ms - jitter_ms)
+        return
     if job.scheduled_for_ms + jitter_ms > context.now_ms:
         return
     last_ms, count = job.scheduled_for_ms, 1

@@ -1,7 +1,7 @@
 """Ensure: a change to a resource that is kept by name. It holds only for the state that it was planned from."""
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import (
     EtagMismatch,
     InvalidField,
@@ -12,10 +12,10 @@ from raftsched.state.commands.create import apply_create_jobs
 from raftsched.state.commands.put_limit import apply_delete_limit, apply_put_limit
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Ensured
-from raftsched.state.rules import declarations, removal
+from raftsched.state.rules import declarations, removal, skipped
 from raftsched.store import declared_keys, keys, rows
 from raftsched.store.declarations import guard, is_changing, workflow_size
-from raftsched.v1 import apply_pb2
+from raftsched.v1 import apply_pb2, execution_pb2
 
 
 def apply_ensure(context: ApplyContext, change: command_pb2.Ensure) -> Ensured:
@@ -74,7 +74,12 @@ def _create(context: ApplyContext, change: command_pb2.Ensure) -> None:
     """Creates the jobs that take the name. Each tick belongs either to them or to their predecessors."""
     declared = change.declaration
     created = apply_create_jobs(context, change.create, range(declared.id, declared.id + declared.count)).job_ids
-    if settled_ms := _retire(context, declared):
+    ended = _retire(context, declared)
+    if settled_ms := max((had_ms for _, _, had_ms in ended), default=0):
+        for job_key, job_row, had_ms in ended if context.level >= levels.LEVEL_3 else ():
+            # Another root has run a tick early, so the successors leave that tick out.
+            if had_ms < settled_ms and job_row[rows.JOB_STATE] != rows.JOB_COMPLETED:
+                skipped.record_between(context, job_key, job_row, execution_pb2.SKIP_REASON_UPDATED, had_ms, settled_ms)
         for job, new in zip(created, change.create.jobs, strict=True):
             if new.schedule:
                 update.begin_after(context, keys.pack_id(job), change.create.schedules[new.schedule - 1], settled_ms)
@@ -83,12 +88,12 @@ def _create(context: ApplyContext, change: command_pb2.Ensure) -> None:
     declared.id, declared.count, declared.has_run, declared.remembered = created[0], len(created), False, 0
 
 
-def _retire(context: ApplyContext, declared: command_pb2.Declaration) -> int:
+def _retire(context: ApplyContext, declared: command_pb2.Declaration) -> list[tuple[bytes, bytes, int]]:
     """Lets no new run of the jobs begin, and has them cancelled after the runs under way.
 
-    Returns the time up to which they have had their ticks, 0 if they had no schedule.
+    Returns each recurring job's key, its row from before, and the time up to which it has had its ticks.
     """
-    settled_ms = 0
+    ended = []
     jobs = context.writer.get_many(context.tables.jobs, keys.pack_id_range(declared.id, declared.count))
     for job_key, job_row in jobs:
         state = job_row[rows.JOB_STATE]
@@ -97,9 +102,9 @@ def _retire(context: ApplyContext, declared: command_pb2.Declaration) -> int:
         if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
             removal.free_name(context, job_key, job_row)
         if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
-            settled_ms = max(settled_ms, update.end_schedule(context, job_key, job_row))
+            ended.append((job_key, job_row, update.end_schedule(context, job_key, job_row)))
         elif state == rows.JOB_WAITING or (state == rows.JOB_BLOCKED and declared.kind == apply_pb2.RESOURCE_KIND_JOB):
             pause.apply_pause_job(context, command_pb2.PauseJob(job=keys.unpack_id(job_key), note="replaced or pruned"))
     if jobs:
         walks.begin(context, command_pb2.WALK_ACTION_DRAIN, declared.id, declared.count)
-    return settled_ms
+    return ended

@@ -1,6 +1,7 @@
 """UpdateJob and RescheduleJob: a job with other settings. What is due when the schedule changes fires first."""
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import EtagMismatch, InvalidField, JobStateForbids, NameTaken
 from raftsched.model.schedule import next_interval_tick
 from raftsched.state.commands import pause, schedules
@@ -231,6 +232,9 @@ def _fire_what_is_due(context: ApplyContext, job_key: bytes, job_row: bytes) -> 
         and _has_come(context, job_row)
     ):
         _record_passed(context, job_key, job_row)
+    elif is_starved and context.level >= levels.LEVEL_3:
+        had_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
+        skipped.record_between(context, job_key, job_row, _reason(job_row), had_ms, context.now_ms)
     return job_row
 
 
@@ -243,16 +247,19 @@ def _has_come(context: ApplyContext, job_row: bytes) -> bool:
     return keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]) <= context.now_ms
 
 
-def _record_passed(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+def _reason(job_row: bytes) -> int:
     is_paused = job_row[rows.JOB_STATE] == rows.JOB_PAUSED
-    reason = execution_pb2.SKIP_REASON_PAUSED if is_paused else execution_pb2.SKIP_REASON_UPDATED
+    return execution_pb2.SKIP_REASON_PAUSED if is_paused else execution_pb2.SKIP_REASON_UPDATED
+
+
+def _record_passed(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     first_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
     if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
         return
     timetable = context.ticks.timetable(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]))
     number = catch_up.number_beside_table(context, timetable, job_key, first_ms)
     last_ms, _, missed = timetable.latest(first_ms, context.now_ms, number=number)
-    skipped.record(context, timetable, job_key, reason, first_ms, last_ms, missed + 1)
+    skipped.record(context, timetable, job_key, _reason(job_row), first_ms, last_ms, missed + 1)
 
 
 def _change_payload(context: ApplyContext, job_key: bytes, job_row: bytes, payload: bytes) -> bytes:

@@ -60,6 +60,17 @@ def record_one(
     announce(context, job_key, reason)
 
 
+def record_between(
+    context: ApplyContext, job_key: bytes, job_row: bytes, reason: int, after_ms: int, until_ms: int
+) -> None:
+    """Records a recurring job's known ticks after `after_ms`, up to `until_ms`, from its scheduled time on."""
+    timetable = context.ticks.timetable(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]))
+    first_ms = timetable.first_from(keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]), after_ms + 1)
+    if first_ms is not None and first_ms <= until_ms:
+        last_ms, _, more = timetable.latest(first_ms, until_ms)
+        record(context, timetable, job_key, reason, first_ms, last_ms, more + 1)
+
+
 def record_passed(
     context: ApplyContext,
     timetable: Timetable,
