@@ -6,7 +6,6 @@ threads as gRPC has so much that no cluster of them elects a leader.
 
 import functools
 import os
-import shutil
 import struct
 import subprocess
 import sys
@@ -17,6 +16,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.cluster.preloaded import compiled
 from tests.cluster.processes import BOOT_VARIABLE
 
 SOURCE = Path(__file__).with_name("clock_shim.c")
@@ -24,21 +24,9 @@ CLOCK_VARIABLE = "RAFTSCHED_TEST_CLOCK"
 
 
 @functools.cache
-def _compiled() -> tuple[Path, str]:
-    """The library; or why there is none."""
-    compiler = shutil.which("cc") or shutil.which("gcc")
-    if compiler is None:
-        return Path(), "setting clocks needs a C compiler (Debian: apt-get install gcc libc6-dev)"
-    library = Path(tempfile.mkdtemp(prefix="raftsched-clock-")) / "clock.so"
-    command = [compiler, "-O2", "-shared", "-fPIC", "-o", str(library), str(SOURCE), "-ldl", "-lpthread"]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    return library, f"{SOURCE.name} does not compile here: {done.stderr}" if done.returncode else ""
-
-
-@functools.cache
 def _objection() -> str:
     """Why clocks cannot be set here; empty when they can."""
-    _, objection = _compiled()
+    _, objection = compiled(SOURCE)
     if objection:
         return objection
     with tempfile.TemporaryDirectory() as folder:
@@ -69,7 +57,7 @@ class Clock:
 
     @property
     def environment(self) -> Mapping[str, str]:
-        library, _ = _compiled()
+        library, _ = compiled(SOURCE)
         return {
             "LD_PRELOAD": str(library),
             CLOCK_VARIABLE: str(self._file),

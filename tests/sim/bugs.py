@@ -152,6 +152,8 @@ class Bug:
     first_seed: int = 1
     has_bursts: bool = False
     sweeps_always: bool = False
+    in_bursts: bool = False
+    read_pause_s: tuple[float, float] | None = None
 
     def is_shown_by(self, violation: str) -> bool:
         texts = (self.shown_by,) if isinstance(self.shown_by, str) else self.shown_by
@@ -164,7 +166,7 @@ class Bug:
             workers=self.workers,
             clients=2,
             fault_s=self.fault_s,
-            plan=FaultPlan(self.groups, self.every_s),
+            plan=FaultPlan(self.groups, self.every_s, self.in_bursts),
             log_keep_entries=self.log_keep_entries,
             session_ttl_ms=5_000,
             client_pause_s=self.client_pause_s,
@@ -172,6 +174,7 @@ class Bug:
             retention=self.retention,
             has_bursts=self.has_bursts,
             sweeps_always=self.sweeps_always,
+            read_pause_s=self.read_pause_s,
         )
 
 

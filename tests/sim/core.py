@@ -75,8 +75,7 @@ class SimCore(Core):
             super().call_on_loop(call)
 
     def open(self, engine: SimEngine) -> None:
-        self._engine = engine
-        self._health = engine.health
+        self._take_engine(engine)
 
     @property
     def engine(self) -> SimEngine:

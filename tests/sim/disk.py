@@ -11,7 +11,7 @@ from typing import Any
 import lmdb
 
 from raftsched.store.environment import Store
-from tests.sim.timeline import Timeline
+from tests.sim.timeline import SECOND_US, Timeline
 
 MAP_BYTES = 1 << 28
 QUICK_US = (50, 1_500)
@@ -32,6 +32,8 @@ class Disk:
         # A write was refused. The node may learn of that after the disk has room again.
         self.has_failed = False
         self.latency_us = QUICK_US
+        # No background work ends while the disk hangs.
+        self.hangs = False
         # The newest commit of the state may be undone by a power loss; then the state is at `sure_index`.
         self.newest_commit_is_loose = False
         self.newest_index = 0
@@ -142,8 +144,16 @@ class SimBackground:
         self._ended: deque[tuple[Callable[[Any, Exception | None], None], Any, Exception | None]] = deque()
         self._is_paused = False
         self._is_closed = False
+        self._since_us = 0
+
+    @property
+    def waited_us(self) -> int:
+        """How long the work that is under way has taken so far."""
+        return self._timeline.now_us - self._since_us if self._waiting else 0
 
     def submit(self, work: Callable[[], Any], done: Callable[[Any, Exception | None], None]) -> None:
+        if not self._waiting:
+            self._since_us = self._timeline.now_us
         self._waiting.append((work, done))
         self._timeline.after(self._rng.randint(*self._disk.latency_us), self._run_one)
 
@@ -178,6 +188,10 @@ class SimBackground:
     def _run_one(self) -> None:
         if self._is_closed or self._is_paused or not self._waiting:
             return
+        if self._disk.hangs:
+            self._timeline.after(SECOND_US // 4, self._run_one)
+            return
+        self._since_us = self._timeline.now_us
         work, done = self._waiting.popleft()
         try:
             self._disk.check()

@@ -3,11 +3,12 @@
 import random
 from collections.abc import Callable
 from dataclasses import dataclass
-from itertools import permutations
 
 from tests.sim.disk import QUICK_US, cut_short, flip_bit, spoil_root
 from tests.sim.network import Network
+from tests.sim.network_faults import NetworkFaults
 from tests.sim.node import SimNode
+from tests.sim.pacing import Pacing
 from tests.sim.removals import Removals
 from tests.sim.timeline import MILLISECOND_US, SECOND_US, Timeline
 from tests.sim.worker import SimWorker
@@ -15,6 +16,8 @@ from tests.sim.worker import SimWorker
 HOUR_MS = 3_600_000
 # As far as clocks are off that are kept in time.
 DRIFT_MS = 200
+# A clock counts as wrong for so long after it was set right: its reports may be held up, and then stay in use.
+CLOCK_REMEMBERED_US = 30 * SECOND_US
 # By group, so that a seed can have some kinds of trouble and not others.
 GROUPS: dict[str, tuple[str, ...]] = {
     "crashes": ("crash", "crash_leader", "stop"),
@@ -28,15 +31,21 @@ GROUPS: dict[str, tuple[str, ...]] = {
     "leaders": ("transfer", "step_down"),
     "members": ("remove", "remove_leader", "remove_two", "remove_in_split"),
     "workers": ("worker_crash", "worker_stall", "worker_cut", "worker_clock"),
+    "delays": ("delay", "delay_leader", "transfer_often"),
+    "freezes": ("freeze", "freeze_leader"),
+    "hangs": ("hang_disk", "hang_leaders_disk"),
+    "restarts": ("restart_often", "slow_network"),
+    "losses": ("empty_in_partition", "freeze_leader"),
 }
 
 
 @dataclass(frozen=True, slots=True)
 class FaultPlan:
-    """The groups that a simulation draws from, and the seconds between one fault and the next."""
+    """The groups that a simulation draws from, and the seconds between one fault and the next; see pacing.py."""
 
     groups: tuple[str, ...] = tuple(GROUPS)
     every_s: tuple[float, float] = (0.5, 8.0)
+    in_bursts: bool = False
 
 
 class Faults:
@@ -59,28 +68,32 @@ class Faults:
         self._rng = rng
         self._nodes = nodes
         self._workers = workers
-        self._clients = clients
-        self._is_over = False
+        self.pacing = Pacing(timeline, rng, begin=self._begin, led_term=self._led_term)
+        self._later = self.pacing.later
         self._kinds = [kind for group in plan.groups for kind in GROUPS[group]]
+        self._remembered_until_us: dict[int, int] = {}
         self.begun: dict[str, int] = {}
         self._removals = Removals(nodes, timeline, rng, leader=self._leader, up=self._up)
+        everyone = [party.number for party in (*nodes, *workers)] + clients
+        self._links = NetworkFaults(
+            timeline, network, rng, nodes, everyone=everyone, leader=self._leader, later=self._later
+        )
         for node in nodes:
             node.on_stopped = lambda node=node: self._stopped(node)
 
     def start(self) -> None:
-        if self._kinds:
-            self._later(self._plan.every_s, self._next)
+        if self._kinds and self._plan.in_bursts:
+            self.pacing.in_bursts(self._draw_burst)
+        elif self._kinds:
+            self.pacing.one_by_one(self._plan.every_s)
 
     def stop(self) -> None:
         """Ends everything that is wrong."""
-        self._is_over = True
-        network = self._network
-        network.mend()
-        network.allow_all()
-        network.speed_up()
+        self.pacing.is_over = True
+        self._links.end_all()
         for node in self._nodes:
             node.disk.is_full = node.disk.will_fail_install = False
-            node.disk.latency_us = QUICK_US
+            node.disk.latency_us, node.disk.hangs = QUICK_US, False
             node.clock.offset_ms = 0
             if node.is_paused:
                 node.resume()
@@ -102,21 +115,16 @@ class Faults:
             if not node.is_up:
                 self._start(node)
 
-    # --- when -------------------------------------------------------------------------------------------------------
+    def _draw_burst(self) -> None:
+        """The faults of a burst are of one group, or of two."""
+        groups = self._rng.choices(self._plan.groups, k=self._rng.choice((1, 1, 2)))
+        self._kinds = [kind for group in groups for kind in GROUPS[group]]
 
-    def _later(self, seconds: tuple[float, float], call: Callable[[], None]) -> None:
-        def due() -> None:
-            if not self._is_over:
-                call()
-
-        self._timeline.after(int(self._rng.uniform(*seconds) * SECOND_US), due)
-
-    def _next(self) -> None:
+    def _begin(self) -> None:
         kind = self._rng.choice(self._kinds)
-        begin: Callable[[], bool] = getattr(self, f"_{kind}")
+        begin: Callable[[], bool] = getattr(self._links, kind, None) or getattr(self, f"_{kind}")
         if begin():
             self.begun[kind] = self.begun.get(kind, 0) + 1
-        self._later(self._plan.every_s, self._next)
 
     # --- nodes ------------------------------------------------------------------------------------------------------
 
@@ -131,9 +139,13 @@ class Faults:
         leading = [node for node in self._up() if node.leads]
         return max(leading, key=lambda node: node.replica.term, default=None)
 
+    def _led_term(self) -> int:
+        leader = self._leader()
+        return 0 if leader is None else leader.replica.term
+
     def _stopped(self, node: SimNode) -> None:
         """However it ended, it comes back."""
-        if self._is_over:
+        if self.pacing.is_over:
             self._timeline.after(SECOND_US, lambda: self._start(node))
         else:
             self._later((0.2, 12.0), lambda: self._start(node))
@@ -157,7 +169,7 @@ class Faults:
         # A node that is being removed is missing already, however well its disk is.
         if any(other is not node for other in self._removals.removed):
             return False
-        return all(other.has_joined_for_good for other in self._nodes if other is not node)
+        return all(other.disk_counts for other in self._nodes if other is not node)
 
     def _crash(self) -> bool:
         node = self._any()
@@ -206,7 +218,7 @@ class Faults:
         node = self._leader()
         return node is not None and self._pause_node(node)
 
-    def _pause_node(self, node: SimNode) -> bool:
+    def _pause_node(self, node: SimNode, seconds: tuple[float, float] = (0.2, 25.0)) -> bool:
         life = node.lives
         node.pause()
 
@@ -214,12 +226,48 @@ class Faults:
             if node.is_paused and node.lives == life:
                 node.resume()
 
-        self._later((0.2, 25.0), resume)
+        self._later(seconds, resume)
         return True
+
+    def _freeze(self) -> bool:
+        return self._freeze_node(self._any())
+
+    def _freeze_leader(self) -> bool:
+        return self._freeze_node(self._leader())
+
+    def _freeze_node(self, node: SimNode | None) -> bool:
+        """The whole machine stands still, with its monotonic clock. Each peer sends again in its own time."""
+        if node is None:
+            return False
+        seconds = self._rng.uniform(0.2, 12.0)
+        self._timeline.note("freezes", node.number)
+        node.clock.freeze()
+        incoming = [one for one in self._network.connections_of(node.number) if one.parties[1] == node.number]
+        self._links.hold(incoming, (seconds, seconds + 4.0))
+        return self._pause_node(node, (seconds, seconds))
+
+    def _restart_often(self) -> bool:
+        """A node crashes again and again, and is back before the others have missed it."""
+        node = self._any()
+
+        def restart(times: int) -> None:
+            if node is not None and node.is_answering and times:
+                node.crash()
+                self._later((0.0, 0.2), lambda: self._start(node))
+                self._later((0.2, 1.5), lambda: restart(times - 1))
+
+        restart(self._rng.randint(1, 8))
+        return node is not None
 
     def _transfer(self) -> bool:
         node = self._leader()
         return node is not None and node.replica.transfer_leadership(None)
+
+    def _transfer_often(self) -> bool:
+        """Terms pass quickly, and a node may lead several of them."""
+        for _ in range(self._rng.randint(2, 5)):
+            self._later((0.0, 3.0), self._transfer)
+        return self._transfer()
 
     def _step_down(self) -> bool:
         node = self._leader()
@@ -243,85 +291,7 @@ class Faults:
 
     def _remove_in_split(self) -> bool:
         """While the nodes do not all hear of it."""
-        return self._remove_two() and self._split()
-
-    # --- the network ------------------------------------------------------------------------------------------------
-
-    def _everyone(self) -> list[int]:
-        return [node.number for node in self._nodes] + [worker.number for worker in self._workers] + self._clients
-
-    def _cut_for(self, seconds: tuple[float, float], directions: list[tuple[int, int]]) -> bool:
-        self._timeline.note("cuts", 0, sorted(directions) if len(directions) < 9 else len(directions))
-        self._network.cut(directions)
-        self._later(seconds, lambda: self._mend(directions))
-        return True
-
-    def _mend(self, directions: list[tuple[int, int]]) -> None:
-        self._timeline.note("mends", 0, len(directions))
-        self._network.mend(directions)
-
-    def _between(self, side: set[int], others: set[int]) -> list[tuple[int, int]]:
-        return [(a, b) for a, b in permutations(sorted(side | others), 2) if (a in side) != (b in side)]
-
-    def _split(self) -> bool:
-        """Halves; workers and clients fall to either side."""
-        everyone = self._everyone()
-        side = {party for party in everyone if self._rng.random() < 0.5}
-        return self._cut_for((1.0, 40.0), self._between(side, set(everyone) - side))
-
-    def _isolate(self) -> bool:
-        return self._isolate_node(self._rng.choice(self._nodes))
-
-    def _isolate_leader(self) -> bool:
-        node = self._leader()
-        return node is not None and self._isolate_node(node)
-
-    def _isolate_node(self, node: SimNode) -> bool:
-        """From the other nodes; workers and clients still reach it."""
-        others = {other.number for other in self._nodes if other is not node}
-        return self._cut_for((1.0, 40.0), self._between({node.number}, others))
-
-    def _one_way(self) -> bool:
-        a, b = self._rng.sample(self._nodes, 2)
-        return self._cut_for((0.5, 30.0), [(a.number, b.number)])
-
-    def _ring(self) -> bool:
-        """Every node reaches a majority, and no two the same one."""
-        numbers = [node.number for node in self._nodes]
-        self._rng.shuffle(numbers)
-        count, reach = len(numbers), max(1, len(numbers) // 4)
-        near = {
-            (numbers[at], numbers[(at + step) % count])
-            for at in range(count)
-            for step in range(-reach, reach + 1)
-            if step
-        }
-        if len(numbers) == 3:
-            near -= {(numbers[0], numbers[2]), (numbers[2], numbers[0])}
-        return self._cut_for((2.0, 40.0), [pair for pair in permutations(sorted(numbers), 2) if pair not in near])
-
-    def _reset(self) -> bool:
-        a, b = self._rng.sample(self._everyone(), 2)
-        self._network.reset_between(a, b)
-        return True
-
-    def _refuse(self) -> bool:
-        a, b = self._rng.sample(self._nodes, 2)
-        self._network.refuse(a.number, b.number)
-        self._later((1.0, 30.0), self._network.allow_all)
-        return True
-
-    def _slow_link(self) -> bool:
-        a, b = self._rng.sample(self._nodes, 2)
-        latency_us = (MILLISECOND_US, self._rng.choice((100, 800, 3_000)) * MILLISECOND_US)
-        self._network.slow_down([(a.number, b.number)], latency_us)
-        self._later((1.0, 20.0), self._network.speed_up)
-        return True
-
-    def _slow_network(self) -> bool:
-        self._network.latency_us = (MILLISECOND_US, self._rng.choice((10, 50, 200, 500)) * MILLISECOND_US)
-        self._later((1.0, 20.0), self._network.speed_up)
-        return True
+        return self._remove_two() and self._links.split()
 
     # --- disks and clocks -------------------------------------------------------------------------------------------
 
@@ -334,6 +304,19 @@ class Faults:
 
         self._later((1.0, 25.0), quick)
         return True
+
+    def _hang_disk(self) -> bool:
+        return self._hang(self._any())
+
+    def _hang_leaders_disk(self) -> bool:
+        return self._hang(self._leader())
+
+    def _hang(self, node: SimNode | None) -> bool:
+        if node is not None:
+            self._timeline.note("disk hangs", node.number)
+            node.disk.hangs = True
+            self._later((0.5, 20.0), lambda: setattr(node.disk, "hangs", False))
+        return node is not None
 
     def _full(self) -> bool:
         self._rng.choice(self._nodes).disk.is_full = True
@@ -350,6 +333,16 @@ class Faults:
         node.crash()
         node.empty()
         return True
+
+    def _empty_in_partition(self) -> bool:
+        """A node is back with an empty disk at once, and reaches only some of the others."""
+        node = self._any()
+        if node is None or not self._may_lose_disk(node):
+            return False
+        node.crash()
+        node.empty()
+        self._later((0.0, 0.5), lambda: self._start(node))
+        return self._links.split_nodes(node)
 
     def _damage(self) -> bool:
         """Harms a node's files while it is down; it notices when it starts."""
@@ -396,17 +389,21 @@ class Faults:
         wrong = [node.clock.offset_ms for node in self._nodes if abs(node.clock.offset_ms) > DRIFT_MS]
         # Of those that are left, where some are removed, more would be wrong; who is left alone has nobody to ask.
         at_most = 1 if "members" in self._plan.groups else (len(self._nodes) - 1) // 2
+        right = [node for node in self._nodes if abs(node.clock.offset_ms) <= DRIFT_MS]
+        lately = [node for node in right if self._timeline.now_us < self._remembered_until_us.get(node.number, 0)]
+        choice = lately if len(wrong) + len(lately) >= at_most else right
         if len(wrong) >= at_most or len(self._removals.removed) >= len(self._nodes) - 1:
             return False
-        node = self._rng.choice([node for node in self._nodes if abs(node.clock.offset_ms) <= DRIFT_MS])
+        node = self._rng.choice(choice)
         node.clock.offset_ms = self._rng.choice((-HOUR_MS, -10_000, -1_000, 1_000, 10_000, HOUR_MS, *2 * wrong))
         self._timeline.note("clock jumps", node.number, node.clock.offset_ms)
 
-        def right() -> None:
+        def set_right() -> None:
             node.clock.offset_ms = 0
+            self._remembered_until_us[node.number] = self._timeline.now_us + CLOCK_REMEMBERED_US
             self._timeline.note("clock is right again", node.number)
 
-        self._later((2.0, 60.0), right)
+        self._later((2.0, 60.0), set_right)
         return True
 
     def _drift(self) -> bool:
@@ -446,7 +443,7 @@ class Faults:
         directions = [(worker.number, node.number) for node in nodes]
         if self._rng.random() < 0.7:
             directions += [(node.number, worker.number) for node in nodes]
-        return self._cut_for((1.0, 25.0), directions)
+        return self._links.cut_for((1.0, 25.0), directions)
 
     def _worker_clock(self) -> bool:
         self._rng.choice(self._workers).wall_offset_ms = self._rng.choice((-HOUR_MS, 0, HOUR_MS))

@@ -21,6 +21,7 @@ class Known(NamedTuple):
     next: int
     answered_round: int
     awaits_probe: bool
+    heard_s: float
 
 
 def take_watched(replica: Replica, source: int, message: peer_pb2.PeerMessage, take: Callable[[], None]) -> None:
@@ -61,6 +62,10 @@ def _check_answer(leader: Replica, source: int, message: peer_pb2.PeerMessage, b
     who = f"leader {leader.node_id} of term {leader.term}"
     reply, after = message.append_reply, _known_of(leader, source)
     assert after is not None
+    if after.answered_round > leader._replication.round:
+        raise Violation(f"{who} takes a read round for answered that has not begun")
+    if reply.recovery == peer_pb2.RECOVERY_STAGE_ASKING and after.heard_s != before.heard_s:
+        raise Violation(f"{who} stays in office by node {source}, which does not know the term")
     if message.term < leader.term:
         if after != before:
             raise Violation(f"{who} takes node {source}'s answer of term {message.term}")
@@ -88,4 +93,5 @@ def _known_of(replica: Replica, peer: int) -> Known | None:
     if (progress := replica._progress.get(peer)) is None:
         return None
     consensus = replica._consensus
-    return Known(consensus.match_index[peer], consensus.next_index[peer], progress.answered_round, progress.probing)
+    match, following, heard_s = consensus.match_index[peer], consensus.next_index[peer], consensus.heard_s[peer]
+    return Known(match, following, progress.answered_round, progress.probing, heard_s)

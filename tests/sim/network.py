@@ -25,6 +25,8 @@ class Connection:
         self.is_broken = False
         # An end is gone and the other could not be told: the next message that reaches it is answered by a reset.
         self.is_half_open = False
+        # So many faults hold its messages back, as lost packets do until they are sent again. It does not break.
+        self._holds = 0
         self._on_message: dict[int, Callable[[Any], None]] = {}
         self._on_lost: dict[int, Callable[[], None]] = {}
         # When the newest message to each party arrives, and those held up on the way.
@@ -53,7 +55,7 @@ class Connection:
         """This end closes: it hears nothing more, the other end is told as soon as the network lets it know."""
         self._on_message.pop(party, None)
         self._on_lost.pop(party, None)
-        if (party, self.other(party)) in self._network.cuts:
+        if self._is_blocked(party, self.other(party)):
             self.is_half_open = True
             self._network.give_up_later(self)
         else:
@@ -77,16 +79,28 @@ class Connection:
             if on_lost is not None:
                 self._network.timeline.after(self._network.rng.randint(*NOTICE_US), on_lost)
 
+    def hold(self) -> None:
+        self._holds += 1
+
+    def let_go(self) -> None:
+        """Ends one hold, if there is any."""
+        self._holds = max(0, self._holds - 1)
+        for party in self.parties:
+            self.release(party, self.other(party))
+
+    def _is_blocked(self, source: int, to: int) -> bool:
+        return self._holds > 0 or (source, to) in self._network.cuts
+
     def release(self, source: int, to: int) -> None:
         """That direction is open again."""
         held = self._held[to]
-        while held and (source, to) not in self._network.cuts and not self.is_broken:
+        while held and not self._is_blocked(source, to) and not self.is_broken:
             self._hand_over(to, held.popleft())
 
     def _arrive(self, source: int, to: int, message: Any) -> None:
         if self.is_broken:
             return
-        if (source, to) in self._network.cuts or self._held[to]:
+        if self._is_blocked(source, to) or self._held[to]:
             self._held[to].append(message)
         else:
             self._hand_over(to, message)
@@ -182,6 +196,10 @@ class Network:
         for connection in list(self._connections):
             if set(connection.parties) == {a, b}:
                 connection.break_off()
+
+    @property
+    def connections(self) -> list[Connection]:
+        return list(self._connections)
 
     def connections_of(self, party: int) -> list[Connection]:
         return [connection for connection in self._connections if party in connection.parties]

@@ -77,14 +77,14 @@ class SimNode:
         self.core: SimCore | None = None
         self.is_paused = False
         self.is_corrupt = False
-        self.damaged = False
+        self.damaged = self._had_joined = False
         self.lives = 0
         self.release = Release("today")
         self.fatal: Exception | None = None
-        # When its disk was last replaced.
-        self.emptied_us: int | None = None
-        # The ends of its log while it is down: by index.
+        self.resumed_us = 0
+        # The terms at the end of its log, by index: while it is down, and on the disks that it has lost.
         self._terms_on_disk: dict[int, int] = {}
+        self.lost_terms: set[tuple[int, int]] = set()
         self.on_stopped: Callable[[], None] = lambda: None
         self._timeline = timeline
         self._network = network
@@ -136,6 +136,11 @@ class SimNode:
             state = txn.get(log_records.STATE_KEY, db=log._state_db)
         # Both: it may have lost entries whose loss is still to be written.
         return log.joined and state is not None and log_records.LogState.unpack(state).joined
+
+    @property
+    def disk_counts(self) -> bool:
+        """As `has_joined_for_good`, also while the node is down."""
+        return self.has_joined_for_good if self.is_up else self._had_joined and not self.damaged and not self.is_corrupt
 
     def term_on_disk(self, index: int) -> int | None:
         """The term of an entry that this node's disk really holds; for one that was compacted away, 0."""
@@ -217,7 +222,7 @@ class SimNode:
         self._peers.on_sent = self._witness.sent
         self._peers.on_taken = self._taken
         core = self._core = SimCore(self._config, self._peers, self.loop, self, self.wake)
-        self._log_work = SimBackground(self._timeline, self._rng, self.disk, partial(core.post, _nothing))
+        self.log_work = SimBackground(self._timeline, self._rng, self.disk, partial(core.post, _nothing))
         self._snapshot_work = SimBackground(self._timeline, self._rng, self.disk, partial(core.post, _nothing))
         self._streams: dict[Connection, Any] = {}
         self._calls: dict[object, Callable[[Answer], None]] = {}
@@ -228,7 +233,7 @@ class SimNode:
             clock=self.clock,
             rng=random.Random(self._rng.random()),
             transport=self._peers,
-            log_background=self._log_work,
+            log_background=self.log_work,
             snapshot_background=self._snapshot_work,
             listener=self._core,
             release=self.release,
@@ -250,7 +255,7 @@ class SimNode:
         core = self.live
         self._timeline.note("loses power" if loses_power else "crashes", self.number)
         if not loses_power and self._rng.random() < 0.5:
-            self._log_work.finish_one()
+            self.log_work.finish_one()
         self._end(commit=False, loses_power=loses_power, core=core)
 
     def stop(self) -> None:
@@ -261,9 +266,10 @@ class SimNode:
 
     def _end(self, *, commit: bool, loses_power: bool, core: SimCore) -> None:
         engine = core.engine
-        core.is_dead = True
+        core.is_dead, self._had_joined = True, self.has_joined_for_good
         self.core = None
         self.is_paused = False
+        self.clock.thaw()
         self._next_round_us = None
         self._peers.stop()
         for connection in list(self._streams):
@@ -287,9 +293,9 @@ class SimNode:
         assert self.core is None
         self._timeline.note("gets an empty disk", self.number)
         self.disk.empty()
-        self.emptied_us = self._timeline.now_us
+        self.lost_terms |= self._terms_on_disk.items()
         self._terms_on_disk = {}
-        self.damaged = self.is_corrupt = False
+        self.damaged = self.is_corrupt = self._had_joined = False
         self._witness.emptied(self.number)
 
     def pause(self) -> None:
@@ -297,7 +303,7 @@ class SimNode:
         self._timeline.note("pauses", self.number)
         self.is_paused = True
         self.loop.pause()
-        self._log_work.pause()
+        self.log_work.pause()
         self._snapshot_work.pause()
         life = self.lives
         for connection in self._network.connections_of(self.number):
@@ -310,9 +316,10 @@ class SimNode:
 
     def resume(self) -> None:
         self._timeline.note("resumes", self.number)
-        self.is_paused = False
+        self.is_paused, self.resumed_us = False, self._timeline.now_us
+        self.clock.thaw()
         self.loop.resume()
-        self._log_work.resume()
+        self.log_work.resume()
         self._snapshot_work.resume()
         self._next_round_us = None
         self.wake(0)

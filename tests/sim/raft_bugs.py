@@ -56,6 +56,9 @@ def _going_back_by_one() -> Iterator[None]:
 
 _TRUNCATED = ("of the term of the present leader", "differs from the one committed")
 _NOT_ON_DISKS = "for committed: on the disks of"
+_LOST = ("deposed leader", "applied another entry", "a stale read")
+_STALE_ROUND = ("that has not begun", "a stale read")
+_READING = {"read_pause_s": (0.0, 1.0), "in_bursts": True, "client_pause_s": (0.5, 3.0)}
 
 GUARD_BUGS = (
     _without("tells_later_term", lambda *_: False, "stays in term", "partitions", "leaders", "slowness"),
@@ -72,6 +75,10 @@ GUARD_BUGS = (
     _without("next_after_success", lambda _, after: after, "nothing being lost", "slowness", "connections"),
     _without("is_stale_refusal", lambda *_: False, "repeats its probe", "crashes", "slowness", nodes=5),
     _without("has_lost_entries", lambda *_: False, "for lost entries", "disks"),
+    _without("missing_answers", lambda *_, **__: frozenset(), _LOST, "losses", first_seed=3, **_READING),
+    _without("is_contact", lambda _: True, "which does not know the term", "losses"),
+    _without("counted_round", lambda _, number: number, _STALE_ROUND, "delays", first_seed=4, **_READING),
+    _without("first_question", lambda _: 1, "a stale read", "restarts", **_READING),
 )
 
 RAFT_BUGS = (

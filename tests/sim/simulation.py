@@ -15,6 +15,7 @@ from unittest import mock
 from raftsched.dispatch import sweep_pump, tick_pump
 from raftsched.model import levels
 from raftsched.model.retention import RetentionSettings
+from raftsched.v1.cluster_pb2 import NODE_HEALTH_SERVING as SERVING
 from tests.sim import deployments
 from tests.sim.alert_rules import AlertRules
 from tests.sim.backlogs import small_backlogs
@@ -28,6 +29,7 @@ from tests.sim.loop import SimLoop
 from tests.sim.network import Network
 from tests.sim.node import ROUND_US, SimNode
 from tests.sim.on_call import OnCall
+from tests.sim.readers import Readers
 from tests.sim.searches import check_searches
 from tests.sim.service_worker import FIRST_WORKER, ServiceWorker
 from tests.sim.settlement import StateView, is_drained, settle
@@ -98,6 +100,8 @@ class Settings:
     verify_every_ms: int = 0
     # Whether alert rules come and go.
     has_alerts: bool = False
+    # The seconds between two linearizable reads on each node; None: only clients read.
+    read_pause_s: tuple[float, float] | None = None
 
     @classmethod
     def drawn(cls, seed: int, *, fault_s: float, mixed: bool = False, corrected: bool = False) -> "Settings":
@@ -112,7 +116,7 @@ class Settings:
             workers=rng.randint(1, 4),
             clients=rng.randint(1, 3),
             fault_s=fault_s,
-            plan=FaultPlan(tuple(groups), rng.choice(((0.5, 8.0), (3.0, 20.0), (0.1, 2.0)))),
+            plan=FaultPlan(tuple(groups), rng.choice(((0.5, 8.0), (3.0, 20.0), (0.1, 2.0))), in_bursts=seed % 3 == 1),
             log_keep_entries=rng.choice((16, 60, 300, 10_000)),
             session_ttl_ms=rng.choice((2_000, 5_000, 10_000)),
             client_pause_s=rng.choice(((0.1, 2.5), (0.1, 1.0), (1.0, 6.0), (1.0, 6.0))),
@@ -132,6 +136,7 @@ class Settings:
             has_deployments=seed % 20 == 19 and not corrected,
             sweeps_always=rng.random() < 0.4,
             verify_every_ms=rng.choice((0, 0, 25_000)),
+            read_pause_s=(0.0, 6.0),
         )
 
 
@@ -248,6 +253,7 @@ class Simulation:
             else None
         )
         self._on_call = OnCall(self.nodes, self.timeline, self._rng("on call"))
+        self._readers = Readers(self.nodes, self.timeline, self.witness, self._rng("readers"))
         self._alert_rules = AlertRules(self.nodes, self._rng("alerts"))
         self._look_rng = self._rng("looks")
         self._looks = self._led_looks = 0
@@ -271,6 +277,8 @@ class Simulation:
             part.start()
         self._until(10 * SECOND_US, lambda: self.leader() is not None, "a first leader")
         self.faults.start()
+        if self.settings.read_pause_s:
+            self._readers.start(self.settings.read_pause_s)
         if self.settings.pauses_queues:
             self._on_call.start()
         if self._upgrades:
@@ -295,7 +303,7 @@ class Simulation:
 
     def close(self) -> None:
         """Ends all lives, so that their files can be removed."""
-        self.faults._is_over = True
+        self.faults.pacing.is_over = True
         for node in self.nodes:
             node.on_stopped = lambda: None
             if node.is_up:
@@ -313,7 +321,8 @@ class Simulation:
             f"{counts.snapshots} snapshots, removed {self.witness.archive.summary()}, "
             f"ticks replaced {self.witness.history.replaced}, early {self.witness.due_times.early}, "
             f"culprits {self.witness.crews.culprits}, alerts {dict(self.witness.feed.raised)}, "
-            f"ahead {counts.ahead}, calls {self.ledger.calls}, faults {self.faults.begun}"
+            f"ahead {counts.ahead}, reads {self._readers.answered}, calls {self.ledger.calls}, "
+            f"faults {self.faults.begun}"
         )
 
     def leader(self) -> SimNode | None:
@@ -367,13 +376,13 @@ class Simulation:
         """Ends the faults, waits until all calls have ended and everything has drained, and judges."""
         timeline = self.timeline
         timeline.note("faults are over", 0)
-        self._on_call.is_open = False
+        self._on_call.is_open = self._readers.is_open = False
         for client in self.clients:
             client.is_open = False
         if self._upgrades:
             self._upgrades.finish()
         self.faults.stop()
-        self._until(RECOVER_US, self._is_whole, "all nodes up under one leader")
+        self._until(RECOVER_US, self._is_whole, "all nodes ready under one leader")
         self._until(RECOVER_US, lambda: all(client.has_ended for client in self.clients), "all calls are answered")
         timeline.run_until(timeline.now_us + LATE_US)
         self._until(DRAIN_US, self.witness.bulk.is_idle, "all bulk actions have ended")
@@ -405,7 +414,7 @@ class Simulation:
             leader is not None
             and len(leader.replica.membership.voters) == len(self.nodes)
             and all(
-                node.is_up and node.replica.leader_id == leader.number and node.has_joined_for_good
+                node.has_joined_for_good and node.replica.leader_id == leader.number and node.live.health == SERVING
                 for node in self.nodes
             )
         )

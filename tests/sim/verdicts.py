@@ -2,12 +2,14 @@
 
 import gc
 import multiprocessing
+import random
 import time
 import traceback
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
 
+from tests.sim.faults import FaultPlan
 from tests.sim.simulation import Outcome, Settings, simulate
 from tests.sim.timeline import Violation
 
@@ -39,7 +41,7 @@ def judge(seed: int, *, minutes: float, mixed: bool, corrected: bool, consensus:
         gc.freeze()
     settings = Settings.drawn(seed, fault_s=minutes * 60, mixed=mixed, corrected=corrected)
     try:
-        outcome = simulate(seed, settings=_for_consensus(settings) if consensus else settings)
+        outcome = simulate(seed, settings=for_consensus(seed, settings) if consensus else settings)
     except Violation as error:
         text = str(error).replace("tests.sim --seed", "tests.sim --consensus --seed") if consensus else str(error)
         return Verdict(seed, time.process_time() - began_s, violation=text)
@@ -48,10 +50,21 @@ def judge(seed: int, *, minutes: float, mixed: bool, corrected: bool, consensus:
     return Verdict(seed, time.process_time() - began_s, outcome)
 
 
-def _for_consensus(settings: Settings) -> Settings:
-    plan = replace(settings.plan, every_s=(0.1, 2.5))
+def for_consensus(seed: int, settings: Settings) -> Settings:
+    """Some of the seed's groups of faults, and some that nothing but Raft has to bear."""
+    rng = random.Random(f"consensus {seed}")
+    others = [group for group in settings.plan.groups if group != "workers" and rng.random() < 0.4]
+    groups = dict.fromkeys([*others, *rng.sample(("delays", "losses", "restarts"), rng.randint(1, 2))])
+    plan = FaultPlan(tuple(groups), every_s=(0.1, 2.5), in_bursts=rng.random() < 0.75)
     return replace(
-        settings, plan=plan, workers=1, clients=1, client_pause_s=(0.5, 3.0), has_bursts=False, has_blocks=False
+        settings,
+        plan=plan,
+        workers=1,
+        clients=1,
+        client_pause_s=(0.5, 3.0),
+        has_bursts=False,
+        has_blocks=False,
+        read_pause_s=(0.0, 1.0),
     )
 
 

@@ -29,7 +29,7 @@ from tests.sim.feed_watch import FeedWatch
 from tests.sim.history import History
 from tests.sim.limit_watch import LimitWatch
 from tests.sim.message_watch import check_refusal
-from tests.sim.timeline import SECOND_US, Timeline, Violation
+from tests.sim.timeline import Timeline, Violation
 
 _OVER = (ExecutionState.SUCCEEDED, ExecutionState.DEAD_LETTER, ExecutionState.CANCELLED)
 
@@ -47,15 +47,14 @@ LOOK_BACK = 1_000
 MOST_REPEATS = 2
 # How far the replicated clock may be ahead of the truth: what a clock may be off and lead, and a little drift.
 AHEAD_MS = 3_000
-# An entry counts as on a disk that was replaced meanwhile for so long: the answer may have been on its way.
-DISK_FORGOTTEN_US = 60 * SECOND_US
 
 
 class Node(Protocol):
     """What is asked of a node."""
 
     number: int
-    emptied_us: int | None
+    # Index and term of the last entries on its earlier disks. Their confirmations may still be on the way.
+    lost_terms: set[tuple[int, int]]
 
     @property
     def replica(self) -> Replica: ...
@@ -117,6 +116,10 @@ class Witness:
         self.entries: dict[int, tuple[int, bytes]] = {}
         self._digests: dict[int, bytes] = {}
         self._leaders: dict[int, int] = {}
+        # By term: the term and index of the leader's last entry before its election.
+        self._elected_with: dict[int, tuple[int, int]] = {}
+        # By node and number of a question for a read index: the index that was confirmed when it was last asked.
+        self._asked_at: dict[tuple[int, int], int] = {}
         # How far each term's leader has committed.
         self._committed_in: dict[int, int] = {}
         self._seen: dict[int, Seen] = {}
@@ -207,6 +210,8 @@ class Witness:
         term, log = replica.term, replica._log
         if self._leaders.setdefault(term, node) != node:
             raise Violation(f"nodes {self._leaders[term]} and {node} both lead term {term}")
+        before = replica._journal._opening_index - 1
+        self._elected_with[term] = (log.term_at(before) or 0, before)
         self.counts.elections += 1
         self._timeline.note("leads", node, term)
         # Whoever votes alone asks nobody.
@@ -226,12 +231,14 @@ class Witness:
 
     def _committed(self, replica: Replica, index: int) -> None:
         """A leader says that an entry is committed: a majority's disks must have it, whatever the nodes believe."""
-        recently_us = self._timeline.now_us - DISK_FORGOTTEN_US
-        if any(one.emptied_us is not None and one.emptied_us > recently_us for one in self.nodes):
-            return
         node, term, membership = replica.node_id, replica.term, replica.membership
+        for later, end in self._elected_with.items():
+            if later > term and end < (term, index):
+                raise Violation(f"deposed leader {node} commits {index}, which the leader of term {later} lacks")
         voters = [one for one in self.nodes if one.number in membership.voters]
-        holders = [one.number for one in voters if one.term_on_disk(index) in (0, term)]
+        holders = [
+            one.number for one in voters if one.term_on_disk(index) in (0, term) or (index, term) in one.lost_terms
+        ]
         if len(holders) < membership.quorum:
             raise Violation(f"leader {node} of term {term} takes {index} for committed: on the disks of {holders}")
 
@@ -258,6 +265,8 @@ class Witness:
             self._vote(source, message.vote_reply.for_term, to)
         elif body == "append_reply" and not message.append_reply.success:
             check_refusal(self.nodes[source - 1].replica, message.append_reply)
+        elif body == "read_request":
+            self._asked_at[source, message.read_request.id] = self.applied_index
         elif body == "append" and message.append.entries:
             way = (source, to, message.term)
             first = message.append.prev_index + 1
@@ -273,6 +282,8 @@ class Witness:
         body = message.WhichOneof("body")
         if body == "vote_reply" and message.vote_reply.granted and message.vote_reply.pre_vote:
             self._pre_votes.setdefault((to, message.vote_reply.for_term), set()).add(source)
+        elif body == "read_reply" and 0 < message.read_reply.index < self._asked_at.get((to, message.read_reply.id), 0):
+            raise Violation(f"a stale read: node {to} gets an index from before its question, from node {source}")
         elif body == "snapshot_reply" or (body == "append_reply" and not message.append_reply.success):
             self._sent.pop((to, source, message.term), None)
 

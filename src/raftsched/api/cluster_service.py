@@ -9,7 +9,7 @@ from itertools import chain, islice
 from typing import cast
 
 from raftsched.api.backup import Backups
-from raftsched.api.core_gate import CoreGate
+from raftsched.api.core_gate import SERVES_NOTHING, CoreGate
 from raftsched.api.grpc_types import RpcContext
 from raftsched.api.membership import change_member, transfer
 from raftsched.api.messages import optional_duration, optional_timestamp, timestamp
@@ -45,7 +45,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
     ) -> cluster_pb2.GetStatusResponse:
         refuse_unknown_fields(request)
         # What serves nothing has nothing newer to wait for, and is what operators look for.
-        if request.HasField("read") and self._core.health != cluster_pb2.NODE_HEALTH_DIVERGED:
+        if request.HasField("read") and self._core.health not in SERVES_NOTHING:
             wait = self._gate.wait_readable if request.read.linearizable else self._gate.wait_known
             await wait(request.read, context)
         known = await self._core.status()
@@ -88,6 +88,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
             health=cast("cluster_pb2.NodeHealth", known.health),
             cluster_id=known.cluster_id,
             warnings=known.warnings,
+            waits_for=known.waits_for,
             time_zone_database=database_version(),
             alarms=[
                 *_dead_letter_alarm(now.dead_letters, known.dead_letter_quota),

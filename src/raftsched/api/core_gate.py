@@ -11,7 +11,7 @@ from raftsched.api.ports import Core, Look
 from raftsched.api.shared_barrier import SharedBarrier
 from raftsched.api.trace_context import trace_of
 from raftsched.internal.v1 import command_pb2
-from raftsched.model.errors import NodeDiverged, NotAMember, OutcomeUnknown, RaftschedError, ReadTimeout
+from raftsched.model.errors import NodeDiverged, NodeNotReady, NotAMember, OutcomeUnknown, RaftschedError, ReadTimeout
 from raftsched.state.results import Rejected, Result
 from raftsched.state.rules.added_work import adds_work, is_repeated
 from raftsched.store.environment import View
@@ -26,6 +26,11 @@ MAX_WAIT_S = 10.0
 ANSWER_MARGIN_S = 0.1
 # How long plain reads wait for a node that is being filled. That may take minutes: callers should go to another.
 MAX_WAIT_FILLED_S = 1.0
+# A node with such a health refuses every call, so that callers go to another.
+SERVES_NOTHING: dict[int, type[RaftschedError]] = {
+    cluster_pb2.NODE_HEALTH_DIVERGED: NodeDiverged,
+    cluster_pb2.NODE_HEALTH_STALLED: NodeNotReady,
+}
 
 
 class CoreGate:
@@ -74,7 +79,7 @@ class CoreGate:
     ) -> Sequence[tuple[Result, T | None]]:
         """As `submit_and_read` of each at once, on its own; what was refused is Rejected, and has nothing read. Whether
         they are welcome is to be asked before."""
-        self._refuse_if_diverged()
+        self._refuse_if_unfit()
         self._sign(commands, context)
         answers = await self._core.submit_many(commands, remaining_s(context), read)
         self._answered([result for result, _ in answers])
@@ -83,7 +88,7 @@ class CoreGate:
     async def _submit(
         self, command: command_pb2.Command, context: RpcContext, ops: int, at_least_s: float, look: Look | None
     ) -> Result:
-        self._refuse_if_diverged()
+        self._refuse_if_unfit()
         (refusal,) = await self.refusals([command], context)
         if refusal is not None:
             raise refusal
@@ -132,7 +137,7 @@ class CoreGate:
 
     async def change(self, ask: Callable[[float], Awaitable[None]], context: RpcContext) -> None:
         """Has the cluster itself changed by `ask(timeout_s)`, whose errors pass through. Raises OutcomeUnknown."""
-        self._refuse_if_diverged()
+        self._refuse_if_unfit()
         timeout_s = remaining_s(context)
         try:
             # The core ends it in time, unless it stops meanwhile.
@@ -150,9 +155,10 @@ class CoreGate:
     async def wait_readable(self, options: job_pb2.ReadOptions, context: RpcContext) -> None:
         """Returns once `store.read()` is as recent as `options` ask for, and holds all this node has confirmed.
 
-        Raises ReadTimeout, NoQuorum (for plain reads only where nothing is known), NodeDiverged, NotAMember.
+        Raises ReadTimeout, NoQuorum (for plain reads only where nothing is known), NotAMember, and the errors of
+        SERVES_NOTHING.
         """
-        self._refuse_if_diverged()
+        self._refuse_if_unfit()
         # What a removed node knows gets older for ever.
         if self._core.health == cluster_pb2.NODE_HEALTH_NOT_A_MEMBER:
             raise NotAMember()
@@ -182,7 +188,7 @@ class CoreGate:
 
     async def wait_known(self, options: job_pb2.ReadOptions, context: RpcContext) -> None:
         """As `wait_readable`, but plain reads get what this node knows, though it be nothing."""
-        self._refuse_if_diverged()
+        self._refuse_if_unfit()
         index = max(options.min_index, self._answered_index)
         try:
             async with asyncio.timeout(remaining_s(context)):
@@ -197,9 +203,9 @@ class CoreGate:
         # A mutation that another node has carried out before is answered by what is read now.
         self._answered_index = max(self._answered_index, self._core.machine.committed_index)
 
-    def _refuse_if_diverged(self) -> None:
-        if self._core.health == cluster_pb2.NODE_HEALTH_DIVERGED:
-            raise NodeDiverged()
+    def _refuse_if_unfit(self) -> None:
+        if refusal := SERVES_NOTHING.get(self._core.health):
+            raise refusal()
 
 
 def remaining_s(context: RpcContext) -> float:

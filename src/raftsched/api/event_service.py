@@ -9,7 +9,7 @@ import time
 from collections.abc import AsyncIterator
 
 from raftsched.api import validate
-from raftsched.api.core_gate import CoreGate
+from raftsched.api.core_gate import SERVES_NOTHING, CoreGate
 from raftsched.api.grpc_types import RpcContext
 from raftsched.api.job_names import id_of
 from raftsched.api.level_wait import require_level_2
@@ -18,11 +18,9 @@ from raftsched.api.unknown_fields import refuse_unknown_fields
 from raftsched.model.errors import (
     FeedPositionLost,
     InvalidField,
-    NodeDiverged,
     NodeDraining,
     NoQuorum,
     NotAMember,
-    RaftschedError,
     TooManyRequests,
 )
 from raftsched.state.queries.feed import FeedFilter, check_position, read_batch
@@ -40,9 +38,8 @@ PROGRESS_S = 1.0
 # A stream sits out an election, and then sends its reader to another node.
 LEADERLESS_S = 4.0
 _SHARED_BATCHES = 32
-_ENDS_STREAMS: dict[int, type[RaftschedError]] = {
+_ENDS_STREAMS = SERVES_NOTHING | {
     cluster_pb2.NODE_HEALTH_DRAINING: NodeDraining,
-    cluster_pb2.NODE_HEALTH_DIVERGED: NodeDiverged,
     cluster_pb2.NODE_HEALTH_NOT_A_MEMBER: NotAMember,
 }
 

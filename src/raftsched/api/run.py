@@ -9,6 +9,7 @@ import signal
 import ssl
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 
 import grpc
@@ -38,6 +39,7 @@ logger = logging.getLogger(__name__)
 # The core thread and the loop share one interpreter lock: how long one may keep the other waiting.
 SWITCH_INTERVAL_S = 0.0005
 DRAIN_LOOK_EVERY_S = 0.05
+HEALTH_LOOK_EVERY_S = 1.0
 # Leadership goes to another node before this one stops; an election that takes longer is not waited for.
 HAND_OVER_S = 3.0
 # For answers that are on their way when all calls have ended.
@@ -144,7 +146,10 @@ class Node:
         while True:
             self._health_changed.clear()
             await server.set_serving(self._core.health == cluster_pb2.NODE_HEALTH_SERVING)
-            await self._health_changed.wait()
+            # A core thread that hangs tells nothing.
+            with suppress(TimeoutError):
+                async with asyncio.timeout(HEALTH_LOOK_EVERY_S):
+                    await self._health_changed.wait()
 
     async def _drain(self, server: ApiServer, http: HttpServer | None, peers: TcpPeers) -> None:
         """Leadership and workers go to other nodes, calls under way are answered, then the peers are let go."""

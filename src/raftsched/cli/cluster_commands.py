@@ -25,6 +25,7 @@ _OF_ONE_NODE = {
     "state_digest",
     "version",
     "highest_level",
+    "waits_for",
 }
 
 # One node that hangs should not keep an operator waiting.

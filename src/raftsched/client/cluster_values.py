@@ -15,6 +15,8 @@ class NodeHealth(StrEnum):
     DIVERGED = "DIVERGED"
     NOT_A_MEMBER = "NOT_A_MEMBER"
     JOINING = "JOINING"
+    BEHIND = "BEHIND"
+    STALLED = "STALLED"
 
 
 class NodeRole(StrEnum):
@@ -138,3 +140,5 @@ class ClusterStatus:
     clock_set_back_by: timedelta | None = None
     # A sentence for each risk of this node that is no alarm, such as listening without TLS.
     warnings: tuple[str, ...] = ()
+    # The members from which this node must hear before its new disk can count.
+    waits_for: tuple[int, ...] = ()

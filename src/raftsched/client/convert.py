@@ -286,6 +286,7 @@ def status_value(status: cluster_pb2.GetStatusResponse) -> cluster_values.Cluste
         highest_level=status.highest_level or 1,
         level_held_back_by=tuple(status.level_held_back_by),
         warnings=tuple(status.warnings),
+        waits_for=tuple(status.waits_for),
         nodes=node_values(status.nodes),
         shard_owners=tuple(status.shard_owners),
         queues=tuple(

@@ -312,6 +312,12 @@ class NodeDiverged(Unavailable):
     default_reason = "NODE_DIVERGED"
 
 
+class NodeNotReady(Unavailable):
+    """The node's disk or core thread hangs."""
+
+    default_reason = "NODE_NOT_READY"
+
+
 class NotAMember(Unavailable):
     """The node was removed from the cluster, or has not been added yet."""
 
@@ -386,6 +392,7 @@ _BY_REASON: dict[str, type[RaftschedError]] = {
         OutcomeUnknown,
         NodeDraining,
         NodeDiverged,
+        NodeNotReady,
         NotAMember,
         NodeTooOld,
     )

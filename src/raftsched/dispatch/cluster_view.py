@@ -100,3 +100,5 @@ class ClusterView:
     verification: VerificationView | None = None
     # A sentence for each risk of this node that is no alarm.
     warnings: tuple[str, ...] = ()
+    # The members from which this node must hear before its new disk can count.
+    waits_for: tuple[int, ...] = ()

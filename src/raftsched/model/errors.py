@@ -317,6 +317,13 @@ class NodeDiverged(RaftschedError):
     reason = "NODE_DIVERGED"
 
 
+class NodeNotReady(RaftschedError):
+    """This node's disk or core thread hangs; use another."""
+
+    code = Code.UNAVAILABLE
+    reason = "NODE_NOT_READY"
+
+
 class NotAMember(RaftschedError):
     """This node was removed from the cluster, or has not been added yet; use another."""
 

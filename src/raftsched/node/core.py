@@ -11,6 +11,7 @@ import random
 import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
+from dataclasses import replace
 from functools import partial
 from typing import Protocol, TypeVar
 
@@ -25,13 +26,15 @@ from raftsched.node.clock import SystemClock
 from raftsched.node.clock_keeper import time_for_requests_ms
 from raftsched.node.config import NodeConfig
 from raftsched.node.disk_watch import measure_disk
-from raftsched.node.engine import Engine, Outside
+from raftsched.node.engine import LONGEST_WAIT_S, Engine, Outside
+from raftsched.node.readiness import HANGS_AFTER_S
 from raftsched.node.vitals import Vitals, vitals_of
 from raftsched.raft.background import ThreadBackground
 from raftsched.raft.tcp_peers import TcpPeers
 from raftsched.state.machine import Machine
 from raftsched.state.results import LeaseEnded, Rejected, Result
 from raftsched.store.environment import Store, View
+from raftsched.v1 import cluster_pb2
 
 logger = logging.getLogger(__name__)
 
@@ -39,6 +42,10 @@ logger = logging.getLogger(__name__)
 CALLS_PER_ROUND = 256
 # Of one processor's time, what reading the whole state and log may take.
 VERIFY_SHARE = 0.25
+# The view that stands in for a hanging core thread's is renewed this often.
+VIEW_EVERY_S = 1.0
+# A caller who waits for the status looks this often whether the core thread hangs.
+HANG_LOOK_EVERY_S = 0.25
 T = TypeVar("T")
 OnChanged = Callable[[RaftschedError | None], None]
 
@@ -215,8 +222,12 @@ class Core:
 
     @property
     def health(self) -> int:
-        """As of the core thread's last round; see api.ports.Core."""
-        return self._health
+        """As of the core thread's last round, unless that thread hangs; see api.ports.Core."""
+        return cluster_pb2.NODE_HEALTH_STALLED if self._hangs else self._health
+
+    @property
+    def _hangs(self) -> bool:
+        return self._engine.clock.monotonic() > self._round_s + LONGEST_WAIT_S + HANGS_AFTER_S
 
     def refusal_of_work(self) -> RaftschedError | None:
         """See api.ports.Core."""
@@ -235,8 +246,13 @@ class Core:
     async def status(self) -> ClusterView:
         """See api.ports.Core."""
         future: asyncio.Future[ClusterView] = self._loop.create_future()
-        self.post(lambda: self.call_on_loop(partial(_resolve, future, self._engine.view())))
-        return await future
+        if not self._hangs:
+            self.post(lambda: self.call_on_loop(partial(_resolve, future, self._engine.view())))
+        while not future.done():
+            if self._hangs:
+                return replace(self._view, health=cluster_pb2.NODE_HEALTH_STALLED, has_quorum=False, leader_id=None)
+            await asyncio.wait([future], timeout=HANG_LOOK_EVERY_S)
+        return future.result()
 
     async def vitals(self) -> Vitals:
         """See api.ports.Core."""
@@ -342,8 +358,12 @@ class Core:
             verify_share=VERIFY_SHARE,
             measure_disk=measure_disk,
         )
-        self._engine = Engine(self._config, outside)
-        self._health = self._engine.health
+        self._take_engine(Engine(self._config, outside))
+
+    def _take_engine(self, engine: Engine) -> None:
+        self._engine, self._health, self._view = engine, engine.health, engine.view()
+        # When the latest round ended, and when the view was taken.
+        self._round_s = self._view_s = engine.clock.monotonic()
 
     def _round(self) -> None:
         self._take_calls()
@@ -355,8 +375,11 @@ class Core:
         self._flush_to_loop()
 
     def _follow_health(self) -> None:
-        health = self._engine.health
-        if health != self._health:
+        health, has_hung = self._engine.health, self._hangs
+        self._round_s = self._engine.clock.monotonic()
+        if self._round_s >= self._view_s + VIEW_EVERY_S:
+            self._view, self._view_s = self._engine.view(), self._round_s
+        if has_hung or health != self._health:
             self._health = health
             self.call_on_loop(self._loop_side.health_changed)
 

@@ -27,6 +27,7 @@ from raftsched.node.config import NodeConfig
 from raftsched.node.disk_relief import DiskRelief
 from raftsched.node.disk_watch import DiskWatch, Measure
 from raftsched.node.divergence import DivergenceWatch
+from raftsched.node.readiness import Readiness
 from raftsched.node.reports import ReportSchedule
 from raftsched.node.status_warnings import warnings_of
 from raftsched.node.upgrade import Upgrade
@@ -204,6 +205,7 @@ class Engine:
         self._reports = ReportSchedule(
             config.node_id, leader=lambda: self.replica.leader_id, send_alone=outside.transport.send_report
         )
+        self._readiness = Readiness(self.replica, self._log, self.machine)
         self._chores = Chores(self._do_chores)
         self._membership: Membership | None = None
         self._follow_membership()
@@ -236,6 +238,7 @@ class Engine:
         self._reports.send_overdue(now_s)
         self._transport.flush()
         waits = [LONGEST_WAIT_S, self._upgrade.step(now_s), self._clock_keeper.step(now_s), self._alerts.step(now_s)]
+        waits.append(self._readiness.step(now_s))
         if self.replica.is_leader:
             self._verify_timer.step(now_s)
             waits += self._bulk_pump.step(now_s), self._duties.step(self._live_nodes(now_s))
@@ -476,7 +479,8 @@ class Engine:
             dead_letter_quota=self._config.retention.dead_letter_quota,
             full_disk=self.disk_watch.full_disk,
             verification=self._verifications.view(),
-            warnings=warnings_of(self._config, self._verifications.view()),
+            warnings=warnings_of(self._config, self._verifications.view(), replica.waits_for),
+            waits_for=tuple(sorted(replica.waits_for)),
         )
 
     @property
@@ -488,12 +492,4 @@ class Engine:
         """A value of raftsched.v1.NodeHealth."""
         if self._diverged:
             return cluster_pb2.NODE_HEALTH_DIVERGED
-        if self._draining:
-            return cluster_pb2.NODE_HEALTH_DRAINING
-        if not self.replica.is_member:
-            return cluster_pb2.NODE_HEALTH_NOT_A_MEMBER
-        if not self.replica.has_quorum or self.replica.leader_id is None:
-            return cluster_pb2.NODE_HEALTH_NO_QUORUM
-        if not self.replica.has_joined:
-            return cluster_pb2.NODE_HEALTH_JOINING
-        return cluster_pb2.NODE_HEALTH_SERVING
+        return cluster_pb2.NODE_HEALTH_DRAINING if self._draining else self._readiness.health

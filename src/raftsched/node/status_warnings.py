@@ -1,5 +1,7 @@
 """The risks that a node reports in its status. Unlike alarms, an operator may choose to live with them."""
 
+from collections.abc import Collection
+
 from raftsched.dispatch.cluster_view import VerificationView
 from raftsched.node.config import NodeConfig
 from raftsched.node.http_settings import is_loopback
@@ -7,8 +9,10 @@ from raftsched.raft.peer_connection import split_address
 from raftsched.v1 import cluster_pb2
 
 
-def warnings_of(config: NodeConfig, verification: VerificationView | None = None) -> tuple[str, ...]:
-    """A sentence for each risk. `verification` is the node's newest."""
+def warnings_of(
+    config: NodeConfig, verification: VerificationView | None = None, waits_for: Collection[int] = ()
+) -> tuple[str, ...]:
+    """A sentence for each risk. `verification` is the node's newest, and `waits_for` is as in Replica."""
     found = []
     if config.tls is None and not is_loopback(split_address(config.listen)[0]):
         found.append(
@@ -22,4 +26,10 @@ def warnings_of(config: NodeConfig, verification: VerificationView | None = None
         )
     if verification and verification.state == cluster_pb2.VERIFICATION_STATE_CANCELLED and verification.problem:
         found.append(f"node {config.node_id} could not finish its last verification: {verification.problem}")
+    if waits_for:
+        missing_nodes = " and ".join(f"node {number}" for number in sorted(waits_for))
+        found.append(
+            f"node {config.node_id} is new or has lost its disk, and counts for nothing while it waits for"
+            f" {missing_nodes}: see docs/operating/everyday.md"
+        )
     return tuple(found)

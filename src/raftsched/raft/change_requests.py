@@ -1,7 +1,7 @@
 """Changes of the cluster that were asked for at this node: put to whoever leads until there is an answer."""
 
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
 
 from raftsched.internal.v1 import peer_pb2
 from raftsched.model.errors import (
@@ -48,20 +48,22 @@ class Waiting:
     # Whom it was put to last, and when it is to be put again.
     asked: int = 0
     ask_at_s: float = float("-inf")
+    # A number for each time that it was put; `request` has the latest.
+    questions: list[int] = field(default_factory=list)
     index: int = 0
     # Why the leader, when it was asked last, would not yet.
     not_yet: RaftschedError | None = None
 
 
 class ChangeRequests:
-    def __init__(self, *, node_id: int, ask_again_s: float, not_ready_s: float) -> None:
+    def __init__(self, questions: Iterator[int], *, node_id: int, ask_again_s: float, not_ready_s: float) -> None:
         """A question without an answer is asked again after `ask_again_s`, one that came too early after
         `not_ready_s`."""
         self._node_id = node_id
         self._ask_again_s = ask_again_s
         self._not_ready_s = not_ready_s
-        self._waiting: dict[int, Waiting] = {}
-        self._count = 0
+        self._questions = questions
+        self._waiting: list[Waiting] = []
 
     def __len__(self) -> int:
         return len(self._waiting)
@@ -70,32 +72,32 @@ class ChangeRequests:
         """Raises TooManyRequests."""
         if len(self._waiting) >= MAX_WAITING:
             raise TooManyRequests()
-        self._count += 1
-        request.id = self._count
-        self._waiting[request.id] = Waiting(request, done, deadline_s, leader)
+        self._waiting.append(Waiting(request, done, deadline_s, leader))
 
     def to_ask(self, leader: int, now_s: float) -> list[peer_pb2.ChangeRequest]:
         """What is to be put to this leader now."""
         due = []
-        for waiting in self._waiting.values():
+        for waiting in self._waiting:
             if waiting.index == 0 and (waiting.asked != leader or waiting.ask_at_s <= now_s):
                 waiting.asked, waiting.ask_at_s = leader, now_s + self._ask_again_s
                 # What was not yet possible may be done from now on.
                 waiting.not_yet = None
+                waiting.request.id = next(self._questions)
+                waiting.questions.append(waiting.request.id)
                 due.append(waiting.request)
         return due
 
     def done_at(self, number: int, index: int) -> None:
         """The leader says that the change holds from this entry on."""
-        if (waiting := self._waiting.get(number)) is not None:
+        if (waiting := self._find(number)) is not None:
             waiting.index = index
             if waiting.request.remove == self._node_id:
                 # Nobody sends a removed node the entry that removes it.
                 self._end(waiting, None)
 
     def refused(self, number: int, error: RaftschedError, now_s: float) -> None:
-        """The leader says why not."""
-        if (waiting := self._waiting.get(number)) is None:
+        """The leader says why not. The refusal of an earlier question is void: the latest may be carried out."""
+        if (waiting := self._find(number)) is None or number != waiting.request.id:
             return
         if isinstance(error, LeaderNotReady):
             waiting.not_yet = error
@@ -105,7 +107,7 @@ class ChangeRequests:
 
     def step(self, *, leader: int, applied_index: int, is_member: bool, now_s: float) -> None:
         """Ends what is done or over time."""
-        for waiting in list(self._waiting.values()):
+        for waiting in list(self._waiting):
             request = waiting.request
             is_other_leader = leader not in (0, waiting.first_leader) and request.transfer in (0, leader)
             if (
@@ -119,11 +121,14 @@ class ChangeRequests:
 
     def fail_all(self, error: RaftschedError) -> None:
         """With `error` where no leader was asked; another may carry out the change yet."""
-        for waiting in list(self._waiting.values()):
+        for waiting in list(self._waiting):
             self._end(waiting, OutcomeUnknown() if waiting.asked else error)
 
+    def _find(self, number: int) -> Waiting | None:
+        return next((waiting for waiting in self._waiting if number in waiting.questions), None)
+
     def _end(self, waiting: Waiting, error: RaftschedError | None) -> None:
-        del self._waiting[waiting.request.id]
+        self._waiting.remove(waiting)
         waiting.done(error)
 
 

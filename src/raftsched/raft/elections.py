@@ -8,16 +8,21 @@ from collections.abc import Callable, Set
 from raftsched.internal.v1 import peer_pb2
 from raftsched.model.errors import ImpossibleState
 from raftsched.raft import guards, wire
+from raftsched.raft.recovery import Recovery
 from raftsched.raft.shared import Shared
 
 logger = logging.getLogger(__name__)
 
 
 class Elections:
-    def __init__(self, shared: Shared, rng: random.Random, needs_snapshot: Callable[[], bool]) -> None:
+    def __init__(
+        self, shared: Shared, recovery: Recovery, rng: random.Random, needs_snapshot: Callable[[], bool]
+    ) -> None:
         self._config, self._clock, self._log = shared.config, shared.clock, shared.log
         self._consensus, self._wire, self._roster = shared.consensus, shared.wire, shared.roster
-        self._rng, self._needs_snapshot = rng, needs_snapshot
+        self._recovery, self._rng, self._needs_snapshot = recovery, rng, needs_snapshot
+        # The number of this node's latest request.
+        self._questions, self._question = shared.questions, 0
         # The nodes that agree, each with whether it has joined. There are pre-votes only while this node asks.
         self._pre_votes: dict[int, bool] = {}
         self._votes: dict[int, bool] = {}
@@ -66,10 +71,11 @@ class Elections:
         self._is_missed = False
         if may_stand and self._can_lead():
             self._consensus.forget_leader("election timeout")
-            self._begin_pre_vote()
+            if self._recovery.may_stand:
+                self._begin_pre_vote()
 
     def on_timeout_now(self, peer: int, term: int) -> None:
-        if self.may_lead and self._can_lead():
+        if self.may_lead and self._can_lead() and self._recovery.may_stand:
             self._consensus.receive(peer, wire.timeout_now(term))
             if self._consensus.is_asked_to_take_over():
                 logger.info("taking over leadership on request", extra={"term": term, "leader": peer})
@@ -119,6 +125,7 @@ class Elections:
         return peer_pb2.VoteRequest(pre_vote=pre_vote, for_term=term, last_index=last_index, last_term=last_term)
 
     def _ask_members(self, request: peer_pb2.VoteRequest) -> None:
+        request.question = self._question = next(self._questions)
         for peer in self._roster.peers:
             self._wire.tell_when_durable(peer, vote_request=request)
 
@@ -126,7 +133,7 @@ class Elections:
         membership, term = self._roster.membership, self._consensus.term
         # A learner that was never promoted has committed nothing, however long its log is.
         agrees = reply.granted or (reply.is_learner and peer in membership.learners)
-        if not agrees or peer not in membership.members:
+        if not agrees or peer not in membership.members or reply.question not in (0, self._question):
             return
         if reply.pre_vote:
             if reply.for_term == term + 1 and self._pre_votes:
@@ -139,6 +146,7 @@ class Elections:
     def on_vote_request(self, peer: int, request: peer_pb2.VoteRequest) -> None:
         """Refusals are sent too, unlike in the library: they tell the candidate this node's term."""
         reply = peer_pb2.VoteReply(pre_vote=request.pre_vote, for_term=request.for_term, joined=self._log.joined)
+        reply.question = request.question
         if not guards.disturbs_leader(request, hears_leader=self._hears_leader()):
             reply.is_learner = self._config.node_id in self._roster.membership.learners
             is_new = request.for_term > self._consensus.term

@@ -3,6 +3,7 @@
 The simulator takes each function here out in turn and must notice: see docs/consensus.md.
 """
 
+import random
 from collections.abc import Mapping, Set
 from typing import Any
 
@@ -36,6 +37,19 @@ def trusted_votes(has_joined: Mapping[int, bool], everyone: Set[int]) -> Set[int
     if has_joined.keys() >= everyone:
         return has_joined.keys()
     return {node for node, joined in has_joined.items() if joined}
+
+
+# --- a new disk -------------------------------------------------------------------------------------------------------
+
+
+def missing_answers(everyone: frozenset[int], answered: Set[int], *, has_mark: bool) -> frozenset[int]:
+    """The library begins a new disk in term 0, and would help a deposed leader to commit. See recovery.py."""
+    return frozenset() if has_mark else everyone - answered
+
+
+def is_contact(stage: peer_pb2.RecoveryStage) -> bool:
+    """The library keeps a leader in office by any answer, even from a node that cannot know of a later leader."""
+    return stage != peer_pb2.RECOVERY_STAGE_ASKING
 
 
 # --- durability -------------------------------------------------------------------------------------------------------
@@ -78,12 +92,25 @@ def conflict_hint(hint: int, commit_index: int) -> int:
     return min(hint, commit_index)
 
 
-# --- a follower's answers ---------------------------------------------------------------------------------------------
+# --- answers ----------------------------------------------------------------------------------------------------------
 
 
 def is_current_answer(answer_term: int, term: int) -> bool:
     """The library would count an answer to an earlier leadership, whose entries may have been replaced."""
     return answer_term == term
+
+
+def counted_round(reply: peer_pb2.AppendReply, number: int) -> int:
+    """The read round that an answer confirms. Both ends apply this, since either may run an earlier release.
+
+    A refusal may answer a message of an earlier leadership, whose rounds had the same numbers.
+    """
+    return number if reply.success and reply.recovery == peer_pb2.RECOVERY_STAGE_DONE else 0
+
+
+def first_question(rng: random.Random) -> int:
+    """An answer may reach a later process than the one that asked, so each process counts from another number."""
+    return 1 + rng.getrandbits(62)
 
 
 def next_after_success(before: int, after: int) -> int:

@@ -2,14 +2,15 @@
 
 import logging
 
+from raftsched.raft.replication import Replication
 from raftsched.raft.shared import Shared
 
 logger = logging.getLogger(__name__)
 
 
 class Handover:
-    def __init__(self, shared: Shared) -> None:
-        self._clock, self._roster = shared.clock, shared.roster
+    def __init__(self, shared: Shared, replication: Replication) -> None:
+        self._clock, self._roster, self._progress = shared.clock, shared.roster, replication.progress
         self._consensus, self._wire = shared.consensus, shared.wire
         self._timeout_s = shared.config.election_timeout_max_ms / 1000
         self.target: int | None = None
@@ -24,7 +25,8 @@ class Handover:
         if self.target is not None and target in (None, self.target):
             # Asking again does not extend the time.
             return True
-        candidates = self._wire.connected.intersection(self._roster.peers, self._roster.membership.voters)
+        recovered = (peer for peer, progress in self._progress.items() if progress.counts)
+        candidates = self._wire.connected.intersection(recovered, self._roster.membership.voters)
         if target is None and candidates:
             if not candidates - self._unfit:
                 self._unfit.clear()

@@ -389,6 +389,11 @@ class RaftLog:
         """All changes under this ticket and lower ones are on disk."""
         return self._flushed
 
+    @property
+    def flushing_ticket(self) -> int:
+        """The ticket of the write that is under way; 0: there is none."""
+        return self._submitted if self._in_flight else 0
+
     def flush(self) -> int:
         """Has all changes so far written. Returns the ticket under which they are durable.
 

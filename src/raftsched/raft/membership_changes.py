@@ -38,6 +38,7 @@ class MembershipChanges:
         self._roster, self._journal = shared.roster, shared.journal
         self._replication, self._handover = replication, handover
         self.requests = ChangeRequests(
+            shared.questions,
             node_id=self._node_id,
             ask_again_s=config.election_timeout_min_ms / 1000,
             not_ready_s=config.heartbeat_ms / 1000,

@@ -38,6 +38,8 @@ class Refill:
 
 @dataclass(slots=True)
 class Progress:
+    # When the follower last answered, whether or not that counts as contact.
+    answered_s: float
     mode: Mode = Mode.PROBE
     # The probe has been sent; what comes next waits for its answer, or for the answer to a heartbeat.
     probing: bool = False
@@ -57,6 +59,12 @@ class Progress:
     # The latest time from a message to its answer; and the message being timed, by its last index and its departure.
     round_trip_s: float | None = None
     timed: tuple[int, float] | None = None
+    # How far the follower has recovered from a new disk.
+    recovery: peer_pb2.RecoveryStage = peer_pb2.RECOVERY_STAGE_DONE
+
+    @property
+    def counts(self) -> bool:
+        return self.recovery == peer_pb2.RECOVERY_STAGE_DONE
 
     def may_send(self, window_bytes: int) -> bool:
         if self.mode is Mode.PROBE:
@@ -89,12 +97,12 @@ class Progress:
             and self.mode is Mode.REPLICATE
         )
 
-    def accepted(self, match: int, now_s: float) -> None:
+    def accepted(self, match: int) -> None:
         """The follower has everything up to `match`."""
         while self.in_flight and self.in_flight[0][0] <= match:
             self.in_flight_bytes -= self.in_flight.popleft()[1]
         if self.timed is not None and self.timed[0] <= match:
-            self.round_trip_s, self.timed = now_s - self.timed[1], None
+            self.round_trip_s, self.timed = self.answered_s - self.timed[1], None
         self.mode, self.probing = Mode.REPLICATE, False
 
     def probe(self) -> None:

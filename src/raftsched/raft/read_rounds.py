@@ -11,6 +11,7 @@ class ReadRounds:
     def __init__(self, shared: Shared, replication: Replication) -> None:
         self._clock, self._log, self._journal = shared.clock, shared.log, shared.journal
         self._consensus, self._wire, self._replication = shared.consensus, shared.wire, replication
+        self._questions = shared.questions
         self.barriers = ReadBarriers(
             max_waiting=shared.config.reads_max,
             timeout_s=shared.config.read_timeout_ms / 1000,
@@ -27,7 +28,9 @@ class ReadRounds:
                 barriers.begin_round(self._replication.round, self._log.commit_index)
                 self.confirm()
         elif barriers.wants_leader and leader is not None and leader in self._wire.connected:
-            self._wire.tell(leader, read_request=peer_pb2.ReadRequest(id=barriers.ask(now_s)))
+            question = next(self._questions)
+            barriers.asked(question, now_s)
+            self._wire.tell(leader, read_request=peer_pb2.ReadRequest(id=question))
         barriers.expire(now_s)
 
     def confirm(self) -> None:

@@ -32,7 +32,6 @@ class ReadBarriers:
         self._in_round: tuple[int, int, list[Read]] | None = None
         # The follower's: number of the question, when it was asked, who waits.
         self._asked: tuple[int, float, list[Read]] | None = None
-        self._questions = 0
         self._applying: deque[tuple[int, Read]] = deque()
 
     def __len__(self) -> int:
@@ -84,12 +83,10 @@ class ReadBarriers:
 
     # On a follower.
 
-    def ask(self, now_s: float) -> int:
-        """The number of the question to put to the leader."""
-        self._questions += 1
-        self._asked = (self._questions, now_s, self._new)
+    def asked(self, question: int, now_s: float) -> None:
+        """The leader has been asked for the reads that have come so far."""
+        self._asked = (question, now_s, self._new)
         self._new = []
-        return self._questions
 
     def answered(self, question: int, index: int) -> None:
         """`index` 0: that node could not say; another try follows after a while."""

@@ -4,6 +4,7 @@ A proposal's way: `propose` queues it, and `_propose` gathers the queue into an 
 (consensus.py), sends it and takes the answers (replication.py), and commits it in its tick. `_apply_one` applies it.
 """
 
+import itertools
 import logging
 import random
 from collections.abc import Callable
@@ -27,6 +28,7 @@ from raftsched.raft.membership_changes import MembershipChanges
 from raftsched.raft.ports import Background, Clock, PeerNode, PeerTransport, StateMachine
 from raftsched.raft.progress import Mode
 from raftsched.raft.read_rounds import ReadRounds
+from raftsched.raft.recovery import Recovery
 from raftsched.raft.replication import HEARD_FROM_LEADER, Replication
 from raftsched.raft.roster import Roster
 from raftsched.raft.shared import Shared
@@ -63,6 +65,8 @@ class Replica:
         self.fatal: Exception | None = None
         # Counts the leaderships that this node has learned of since it started, the first one included.
         self.leader_changes = self._last_led_term = 0
+        # The highest commit index that another node has named. This node's log may end before it.
+        self.heard_commit_index = 0
         self._config, self._log, self._machine, self._clock = config, log, machine, clock
         self._transport, self._on_effects = transport, on_effects
         self._background: Background = background if background is not None else InlineBackground()
@@ -74,12 +78,14 @@ class Replica:
         self._journal = LogJournal(config, log, self._roster, machine, clock)
         self._wire = wire.Wire(transport, log)
         self._consensus = Consensus(config, self._journal, self._wire, clock, rng)
-        shared = Shared(config, clock, machine, log, self._roster, self._journal, self._wire, self._consensus)
-        self._replication = Replication(shared)
+        numbers = itertools.count(guards.first_question(rng))
+        shared = Shared(config, clock, machine, log, self._roster, self._journal, self._wire, self._consensus, numbers)
+        self._recovery = Recovery(shared)
+        self._replication = Replication(shared, self._recovery)
         self._progress = self._replication.progress
         self._snapshots = Snapshots(shared, self._replication, self._commits, self._background)
-        self._elections = Elections(shared, rng, lambda: self._snapshots.is_needed)
-        self._handover = Handover(shared)
+        self._elections = Elections(shared, self._recovery, rng, lambda: self._snapshots.is_needed)
+        self._handover = Handover(shared, self._replication)
         self._changes = MembershipChanges(shared, self._replication, self._handover)
         self._forwarding = Forwarding(shared, self._replication, self._queue)
         self._reads = ReadRounds(shared, self._replication)
@@ -221,6 +227,11 @@ class Replica:
         return self._log.joined
 
     @property
+    def waits_for(self) -> frozenset[int]:
+        """The members from which this node must hear before its new disk can count."""
+        return self._recovery.waits_for
+
+    @property
     def first_log_index(self) -> int:
         return self._log.first_index
 
@@ -246,6 +257,11 @@ class Replica:
             return self._replication.in_contact(self.membership.voters) >= self.membership.quorum
         since_s = self._clock.monotonic() - self._config.leader_fallback_ms / 1000
         return self.leader_id is not None and self._elections.leader_heard_s > since_s
+
+    @property
+    def can_be_spared(self) -> bool:
+        """On the leader: whether the others that answer are a majority by themselves."""
+        return self._replication.in_contact(self.membership.voters - {self.node_id}) >= self.membership.quorum
 
     def keeps_up(self, peer: int, since_s: float) -> bool:
         """On the leader: whether that node has answered since then, and gets the log's entries."""
@@ -275,11 +291,9 @@ class Replica:
         match body:
             case "append" | "snapshot_chunk" if term >= self.term:
                 self._on_leader_message(peer, term, message)
-            # A deposed leader learns the term from these two answers.
-            case "append":
+            case "append" | "snapshot_chunk":
+                # A deposed leader learns the term from this.
                 self._replication.refuse(peer, message.append)
-            case "snapshot_chunk":
-                self._wire.tell_when_durable(peer, snapshot_reply={"transfer": message.snapshot_chunk.transfer})
             case "append_reply" if peer in self._progress and guards.is_current_answer(term, self.term):
                 self._replication.on_append_reply(peer, message.append_reply)
                 self._snapshots.resume(peer)
@@ -288,6 +302,8 @@ class Replica:
                 self._snapshots.on_reply(peer, message.snapshot_reply)
             case "forward" if peer in self._progress:
                 self._forwarding.on_forward(peer, message.forward)
+            case "vote_reply" if self._recovery.is_answer(message.vote_reply):
+                self._recovery.on_answer(peer, term)
             case "vote_request":
                 self._elections.on_vote_request(peer, message.vote_request)
             case "vote_reply":
@@ -305,6 +321,7 @@ class Replica:
 
     def _on_leader_message(self, peer: int, term: int, message: peer_pb2.PeerMessage) -> None:
         self._elections.hear_leader(peer, term)
+        self.heard_commit_index = max(self.heard_commit_index, message.append.commit_index)
         if message.HasField("snapshot_chunk"):
             self._consensus.receive(peer, wire.serialized(term, (peer, message.snapshot_chunk)), HEARD_FROM_LEADER)
         elif self._snapshots.is_needed:
@@ -331,6 +348,7 @@ class Replica:
         log.poll()
         self._background.poll()
         self._wire.release_flushed()
+        self._recovery.step(now_s)
         self._changes.ask(now_s)
         self._tick_consensus(now_s)
         if self.is_leader:
@@ -401,6 +419,7 @@ class Replica:
         effects = self._machine.apply_entry(index, term, b"" if kind == NO_OP else command[1:])
         if kind == MEMBERSHIP:
             self._roster.applied(index)
+        self._recovery.on_applied(command)
         self._commits.applied(self._clock.monotonic())
         self._on_effects(effects)
         return True
@@ -408,6 +427,7 @@ class Replica:
     def _seconds_to_wait(self) -> float:
         now_s = self._clock.monotonic()
         due_s = min(self._consensus.due_s(), self._replication.notice_at_s, self._commits.due_s(is_idle=True))
+        due_s = min(due_s, self._recovery.due_s)
         is_waiting = self._reads.barriers or self._queue or self._changes.requests
         if is_waiting or self._snapshots.sender.is_active or self._handover.target is not None:
             # Their deadlines are coarse; a heartbeat's time is exact enough for all of them.

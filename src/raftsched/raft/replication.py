@@ -9,6 +9,7 @@ from raftsched.model.errors import ImpossibleState
 from raftsched.raft import guards, wire
 from raftsched.raft.log_records import checksum
 from raftsched.raft.progress import Mode, Progress
+from raftsched.raft.recovery import Recovery
 from raftsched.raft.shared import Shared
 
 logger = logging.getLogger(__name__)
@@ -17,10 +18,11 @@ HEARD_FROM_LEADER = "heard from the leader"
 
 
 class Replication:
-    def __init__(self, shared: Shared) -> None:
+    def __init__(self, shared: Shared, recovery: Recovery) -> None:
         self._config, self._clock, self._log = shared.config, shared.clock, shared.log
         self._consensus, self._wire, self._roster = shared.consensus, shared.wire, shared.roster
         self._next, self._match = shared.consensus.next_index, shared.consensus.match_index
+        self._recovery = recovery
         # Empty unless this node leads.
         self.progress: dict[int, Progress] = {}
         # The time to tell followers of a new commit index that no other message has carried.
@@ -35,7 +37,7 @@ class Replication:
         for peer in gone:
             del self.progress[peer]
         for peer in peers:
-            self.progress.setdefault(peer, Progress())
+            self.progress.setdefault(peer, Progress(self._clock.monotonic()))
         if not self._consensus.is_leader:
             self.round, self.notice_at_s = 0, math.inf
         return gone
@@ -102,13 +104,11 @@ class Replication:
         answer = self._consensus.receive(peer, message, HEARD_FROM_LEADER)
         if answer is None:
             raise ImpossibleState(f"pysyncobj did not answer the leader of term {term}")
-        reply, prev = answer.append_reply, append.prev_index
+        reply = answer.append_reply
+        prev = reply.prev_index = append.prev_index
         if reply.success:
             reply.match_index = min(reply.match_index, prev + len(append.entries))
-            # The leader knows all that is committed, once an entry of its term is.
-            if reply.match_index >= append.commit_index and log.term_at(append.commit_index) == term:
-                log.set_joined()
-            if append.notice:
+            if not self._recovery.may_confirm(reply.match_index, append.commit_index) or append.notice:
                 return
         elif prev <= log.commit_index:
             raise ImpossibleState(f"the leader's entry {prev} differs from the one committed here")
@@ -134,30 +134,33 @@ class Replication:
         return wire.append_entries(term, prev, prev_term, entries, guards.verified_commit(append))
 
     def refuse(self, peer: int, append: peer_pb2.AppendEntries, *, needs_snapshot: bool = False) -> None:
+        """The refusal names no entry: a deposed leader may lead again by then, and take it for a fresh answer."""
         reply = peer_pb2.AppendReply(needs_snapshot=needs_snapshot)
         self._answer(peer, append, peer_pb2.PeerMessage(term=self._consensus.term, append_reply=reply))
 
     def _answer(self, peer: int, append: peer_pb2.AppendEntries, answer: peer_pb2.PeerMessage) -> None:
         reply = answer.append_reply
-        reply.prev_index, reply.round, reply.last_index = append.prev_index, append.round, self._log.last_index
+        reply.last_index, reply.recovery = self._log.last_index, self._recovery.stage
+        reply.round = guards.counted_round(reply, append.round)
         self._wire.post_when_durable(peer, answer)
 
     # --- 3. the leader takes the answer, and its next tick commits --------------------------------------------------
 
     def on_append_reply(self, peer: int, reply: peer_pb2.AppendReply) -> None:
-        consensus, progress = self._consensus, self.progress[peer]
-        progress.answered_round = max(progress.answered_round, reply.round)
+        progress = self.progress[peer]
+        progress.recovery = reply.recovery
+        progress.answered_round = max(progress.answered_round, guards.counted_round(reply, reply.round))
         if progress.mode is Mode.SNAPSHOT:
-            consensus.receive(peer, wire.next_node_idx())
+            self.hear(peer, wire.next_node_idx())
         elif reply.needs_snapshot:
             # No log reaches back to index 0, so the library turns to its serializer.
             self._match[peer] = 0
             self._start_over(peer, 0)
         elif reply.success:
             before, match = self._next[peer], min(reply.match_index, self._log.last_index)
-            consensus.receive(peer, wire.next_node_idx(match + 1, success=True))
+            self.hear(peer, wire.next_node_idx(match + 1, success=True))
             self._next[peer] = guards.next_after_success(before, self._next[peer])
-            progress.accepted(match, consensus.heard_s[peer])
+            progress.accepted(match)
         else:
             self._on_refusal(peer, progress, reply)
 
@@ -168,19 +171,28 @@ class Replication:
             logger.warning("follower has lost entries that it had on disk", extra=facts)
             self._match[peer] = 0
         elif guards.is_stale_refusal(reply.prev_index, self._match[peer], probed):
-            self._consensus.receive(peer, wire.next_node_idx())
+            self.hear(peer, wire.next_node_idx())
             return
         # The hint may be the follower's commit index, which can lag behind its confirmations.
         self._start_over(peer, max(min(reply.hint_index, self._log.last_index), self._match[peer]) + 1)
 
     def on_installed(self, peer: int, index: int) -> None:
         """The peer has installed a snapshot, and goes on with entries."""
-        self._consensus.receive(peer, wire.next_node_idx(index + 1, success=True))
+        self.hear(peer, wire.next_node_idx(index + 1, success=True))
         self._start_over(peer, self._match[peer] + 1)
 
     def _start_over(self, peer: int, index: int) -> None:
-        self._consensus.receive(peer, wire.next_node_idx(index, reset=True))
+        self.hear(peer, wire.next_node_idx(index, reset=True))
         self.progress[peer].probe()
+
+    def hear(self, peer: int, answer: wire.Message) -> None:
+        """Hands the library a follower's answer."""
+        progress, heard_s = self.progress[peer], self._consensus.heard_s
+        before_s = heard_s[peer]
+        self._consensus.receive(peer, answer)
+        progress.answered_s = heard_s[peer]
+        if not guards.is_contact(progress.recovery):
+            heard_s[peer] = before_s
 
     def on_committed(self, now_s: float) -> None:
         self._log.set_joined()
@@ -189,9 +201,10 @@ class Replication:
     # --- the leader's view of its followers -------------------------------------------------------------------------
 
     def in_contact(self, nodes: Collection[int]) -> int:
-        """Counts those of `nodes` that have answered lately. The leader counts too."""
+        """Counts those of `nodes` that have answered lately, and do not recover. The leader counts too."""
         since_s = self._clock.monotonic() - self._config.leader_fallback_ms / 1000
-        return sum(node == self._config.node_id or self._consensus.heard_s[node] > since_s for node in nodes)
+        own, heard_s = self._config.node_id, self._consensus.heard_s
+        return sum(node == own or (heard_s[node] > since_s and self.progress[node].counts) for node in nodes)
 
     def confirmed_round(self) -> int:
         """The latest round in which a majority took this node for the leader."""

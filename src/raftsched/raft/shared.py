@@ -1,5 +1,6 @@
 """The objects that all parts of one replica share."""
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 
 from raftsched.raft.config import RaftConfig
@@ -21,3 +22,5 @@ class Shared:
     journal: LogJournal
     wire: Wire
     consensus: Consensus
+    # Numbers for questions to other nodes. None is used twice, in this process or in another.
+    questions: Iterator[int]

@@ -2,7 +2,7 @@
 
 import hashlib
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -54,11 +54,14 @@ class SnapshotSender:
         machine: StateMachine,
         background: Background,
         send: Callable[[int, peer_pb2.SnapshotChunk], bool],
+        numbers: Iterator[int],
     ) -> None:
+        """`numbers` tell transfers apart."""
         self._config = config
         self._machine = machine
         self._background = background
         self._send = send
+        self._numbers = numbers
         self._transfers: dict[int, Transfer] = {}
         self._copy: Copy | None = None
         self._making: Path | None = None
@@ -85,9 +88,8 @@ class SnapshotSender:
 
     def start(self, node: int, now_s: float) -> None:
         if node not in self._transfers:
-            self._count += 1
-            self._transfers[node] = Transfer(self._count, now_s)
-            logger.info("sending snapshot", extra={"peer": node, "transfer": self._count})
+            self._transfers[node] = Transfer(next(self._numbers), now_s)
+            logger.info("sending snapshot", extra={"peer": node})
 
     def stop(self, node: int) -> None:
         self._transfers.pop(node, None)

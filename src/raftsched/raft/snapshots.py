@@ -57,7 +57,7 @@ class Snapshots:
         self._config.snapshot_dir.mkdir(parents=True, exist_ok=True)
         for leftover in self._config.snapshot_dir.glob("*.snapshot"):
             leftover.unlink()
-        self.sender = SnapshotSender(self._config, self._machine, background, self._send_chunk)
+        self.sender = SnapshotSender(self._config, self._machine, background, self._send_chunk, shared.questions)
         self.receiver = SnapshotReceiver(self._config, background, self._reply, self._install)
         # A chunk that has been read, until the library fetches it.
         self._ready: dict[int, peer_pb2.SnapshotChunk] = {}
@@ -83,8 +83,8 @@ class Snapshots:
     def step(self, now_s: float) -> None:
         if self.sender.is_active:
             # The log waits for a transfer, so a silent peer's is given up until the peer answers again.
-            for peer in self._replication.progress:
-                if now_s - self._consensus.heard_s[peer] > SILENT_AFTER_S:
+            for peer, progress in self._replication.progress.items():
+                if now_s - progress.answered_s > SILENT_AFTER_S:
                     self.sender.stop(peer)
         self.sender.pump(now_s, self._log.base_index)
 
@@ -96,7 +96,7 @@ class Snapshots:
         now_s = self._clock.monotonic()
         installed = self.sender.on_reply(peer, reply, now_s)
         if installed is None:
-            self._consensus.receive(peer, wire.next_node_idx())
+            self._replication.hear(peer, wire.next_node_idx())
         else:
             self._replication.on_installed(peer, installed)
             self._replication.progress[peer].refill = Refill(self._log.last_index - installed, now_s)

@@ -30,6 +30,8 @@ class NodeHealth(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     NODE_HEALTH_DIVERGED: _ClassVar[NodeHealth]
     NODE_HEALTH_NOT_A_MEMBER: _ClassVar[NodeHealth]
     NODE_HEALTH_JOINING: _ClassVar[NodeHealth]
+    NODE_HEALTH_BEHIND: _ClassVar[NodeHealth]
+    NODE_HEALTH_STALLED: _ClassVar[NodeHealth]
 
 class NodeRole(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -59,6 +61,8 @@ NODE_HEALTH_DRAINING: NodeHealth
 NODE_HEALTH_DIVERGED: NodeHealth
 NODE_HEALTH_NOT_A_MEMBER: NodeHealth
 NODE_HEALTH_JOINING: NodeHealth
+NODE_HEALTH_BEHIND: NodeHealth
+NODE_HEALTH_STALLED: NodeHealth
 NODE_ROLE_UNSPECIFIED: NodeRole
 NODE_ROLE_VOTER: NodeRole
 NODE_ROLE_LEARNER: NodeRole
@@ -77,7 +81,7 @@ class GetStatusRequest(_message.Message):
     def __init__(self, read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
 
 class GetStatusResponse(_message.Message):
-    __slots__ = ("node", "leader", "has_quorum", "term", "commit_index", "applied_index", "first_log_index", "state_digest", "replicated_clock", "version", "nodes", "shard_owners", "queues", "workers", "jobs", "executions", "dead_letters", "oldest_due_time", "health", "cluster_id", "time_zone_database", "alarms", "kept", "level", "highest_level", "level_held_back_by", "warnings", "clock_ahead", "clock_set_back_time", "clock_set_back_by")
+    __slots__ = ("node", "leader", "has_quorum", "term", "commit_index", "applied_index", "first_log_index", "state_digest", "replicated_clock", "version", "nodes", "shard_owners", "queues", "workers", "jobs", "executions", "dead_letters", "oldest_due_time", "health", "cluster_id", "time_zone_database", "alarms", "kept", "level", "highest_level", "level_held_back_by", "warnings", "clock_ahead", "clock_set_back_time", "clock_set_back_by", "waits_for")
     NODE_FIELD_NUMBER: _ClassVar[int]
     LEADER_FIELD_NUMBER: _ClassVar[int]
     HAS_QUORUM_FIELD_NUMBER: _ClassVar[int]
@@ -108,6 +112,7 @@ class GetStatusResponse(_message.Message):
     CLOCK_AHEAD_FIELD_NUMBER: _ClassVar[int]
     CLOCK_SET_BACK_TIME_FIELD_NUMBER: _ClassVar[int]
     CLOCK_SET_BACK_BY_FIELD_NUMBER: _ClassVar[int]
+    WAITS_FOR_FIELD_NUMBER: _ClassVar[int]
     node: int
     leader: int
     has_quorum: bool
@@ -138,7 +143,8 @@ class GetStatusResponse(_message.Message):
     clock_ahead: _duration_pb2.Duration
     clock_set_back_time: _timestamp_pb2.Timestamp
     clock_set_back_by: _duration_pb2.Duration
-    def __init__(self, node: _Optional[int] = ..., leader: _Optional[int] = ..., has_quorum: _Optional[bool] = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., first_log_index: _Optional[int] = ..., state_digest: _Optional[str] = ..., replicated_clock: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., version: _Optional[str] = ..., nodes: _Optional[_Iterable[_Union[Node, _Mapping]]] = ..., shard_owners: _Optional[_Iterable[int]] = ..., queues: _Optional[_Iterable[_Union[Queue, _Mapping]]] = ..., workers: _Optional[_Iterable[_Union[Worker, _Mapping]]] = ..., jobs: _Optional[int] = ..., executions: _Optional[int] = ..., dead_letters: _Optional[int] = ..., oldest_due_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., health: _Optional[_Union[NodeHealth, str]] = ..., cluster_id: _Optional[str] = ..., time_zone_database: _Optional[str] = ..., alarms: _Optional[_Iterable[_Union[Alarm, _Mapping]]] = ..., kept: _Optional[_Union[Kept, _Mapping]] = ..., level: _Optional[int] = ..., highest_level: _Optional[int] = ..., level_held_back_by: _Optional[_Iterable[str]] = ..., warnings: _Optional[_Iterable[str]] = ..., clock_ahead: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., clock_set_back_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., clock_set_back_by: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    waits_for: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, node: _Optional[int] = ..., leader: _Optional[int] = ..., has_quorum: _Optional[bool] = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., first_log_index: _Optional[int] = ..., state_digest: _Optional[str] = ..., replicated_clock: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., version: _Optional[str] = ..., nodes: _Optional[_Iterable[_Union[Node, _Mapping]]] = ..., shard_owners: _Optional[_Iterable[int]] = ..., queues: _Optional[_Iterable[_Union[Queue, _Mapping]]] = ..., workers: _Optional[_Iterable[_Union[Worker, _Mapping]]] = ..., jobs: _Optional[int] = ..., executions: _Optional[int] = ..., dead_letters: _Optional[int] = ..., oldest_due_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., health: _Optional[_Union[NodeHealth, str]] = ..., cluster_id: _Optional[str] = ..., time_zone_database: _Optional[str] = ..., alarms: _Optional[_Iterable[_Union[Alarm, _Mapping]]] = ..., kept: _Optional[_Union[Kept, _Mapping]] = ..., level: _Optional[int] = ..., highest_level: _Optional[int] = ..., level_held_back_by: _Optional[_Iterable[str]] = ..., warnings: _Optional[_Iterable[str]] = ..., clock_ahead: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., clock_set_back_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., clock_set_back_by: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., waits_for: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Alarm(_message.Message):
     __slots__ = ("kind", "message")

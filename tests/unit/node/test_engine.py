@@ -198,7 +198,7 @@ def test_a_node_whose_clock_is_off_leads_only_to_hand_over_and_only_if_it_knows_
     engine.close(commit=False)
 
 
-def test_an_emptied_node_is_joining_until_it_holds_all_that_was_confirmed(tmp_path: Path) -> None:
+def test_an_emptied_node_is_joining_until_it_knows_the_term_and_holds_all_that_was_confirmed(tmp_path: Path) -> None:
     engine = open_engine(tmp_path, nodes=3)
 
     def health_after(*, committed: int, index: int) -> int:
@@ -211,7 +211,13 @@ def test_an_emptied_node_is_joining_until_it_holds_all_that_was_confirmed(tmp_pa
 
     assert engine.health == cluster_pb2.NODE_HEALTH_NO_QUORUM
     assert health_after(committed=2, index=1) == cluster_pb2.NODE_HEALTH_JOINING
-    assert health_after(committed=2, index=2) == cluster_pb2.NODE_HEALTH_SERVING
+    assert health_after(committed=2, index=2) == cluster_pb2.NODE_HEALTH_JOINING
+    assert engine.view().waits_for == (2, 3)
+    assert "waits for node 2 and node 3" in engine.view().warnings[0]
+    for peer in (2, 3):
+        engine.replica._recovery.on_answer(peer, 5)
+    assert health_after(committed=2, index=3) == cluster_pb2.NODE_HEALTH_BEHIND
+    assert (engine.view().waits_for, engine.view().warnings) == ((), ())
     engine.close(commit=False)
 
 

@@ -7,6 +7,7 @@ from typing import Any
 from raftsched.internal.v1 import command_pb2, peer_pb2
 from raftsched.raft.log import RaftLog
 from raftsched.raft.log_records import checksum
+from raftsched.raft.recovery import ASK_EVERY_S
 from raftsched.raft.replica import Replica
 from raftsched.state.results import Effects
 from tests.unit.raft.support import ChainMachine, ManualBackground, MemoryTransport, SimClock, timed_config
@@ -21,7 +22,14 @@ class Solo:
     """Node 1; the others, 2 and up, are connected. Disk work is done at once unless `is_slow`."""
 
     def __init__(
-        self, folder: Path, *, nodes: int = 3, is_slow: bool = False, joined: bool = True, **settings: Any
+        self,
+        folder: Path,
+        *,
+        nodes: int = 3,
+        is_slow: bool = False,
+        joined: bool = True,
+        rng: random.Random | None = None,
+        **settings: Any,
     ) -> None:
         folder.mkdir(parents=True, exist_ok=True)
         self.clock = SimClock()
@@ -42,7 +50,7 @@ class Solo:
             machine=self.machine,
             transport=self.transport,
             clock=self.clock,
-            rng=random.Random(1),
+            rng=rng or random.Random(1),
             on_effects=self.effects.append,
             background=self.files,
         )
@@ -101,6 +109,13 @@ class Solo:
                 pre_vote=pre_vote, for_term=default if for_term is None else for_term, granted=granted, joined=joined
             ),
         )
+
+    def tell_terms(self, *sources: int, term: int | None = None) -> None:
+        """These peers answer the question of a node with a new disk."""
+        self.tick(after_s=ASK_EVERY_S)
+        for source in sources:
+            asked = self.transport.take(to=source, body="vote_request")[-1].vote_request
+            self.receive(source, term=term, vote_reply=peer_pb2.VoteReply(pre_vote=True, for_term=asked.for_term))
 
     def tick(self, *, after_s: float = 0.0) -> float:
         self.clock.now_s += after_s

@@ -86,6 +86,8 @@ def test_the_library_pickles_nothing_under_faults(tmp_path: Path, caplog: pytest
         closing(SimCluster(tmp_path, nodes=3, seed=1, log_keep_entries=1, append_max_bytes=10)) as cluster,
     ):
         Chaos(cluster, ("leader", "start")).run(steps=8)
+        # An empty disk needs a snapshot, whatever the faults were.
+        Chaos(cluster, ("wipe",)).run(steps=1)
     assert "installed snapshot" in caplog.messages
     assert not pickle.mock_calls
 

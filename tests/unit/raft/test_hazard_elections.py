@@ -201,6 +201,7 @@ def test_a_node_says_that_it_has_joined_once_a_leader_has_filled_its_log(tmp_pat
         assert message.vote_reply.granted
         return message.vote_reply.joined
 
+    solo.tell_terms(2, 3)
     assert not says_so(9)
     solo.append(source=2, term=9, prev=0, prev_term=0, entries=[(3, A), (3, A)], commit=1)
     assert not says_so(10), "that leader does not yet know itself what was committed"

@@ -1,5 +1,6 @@
 """What a leader makes of a change of the cluster, and what it refuses; how followers take it."""
 
+import itertools
 from pathlib import Path
 
 import pytest
@@ -456,7 +457,7 @@ def test_a_leader_that_this_node_has_not_heard_of_is_heard(tmp_path: Path) -> No
 
 def test_a_node_that_stops_does_not_say_that_a_change_was_not_made() -> None:
     """The leader that it asked may make it yet."""
-    requests = ChangeRequests(node_id=1, ask_again_s=1.0, not_ready_s=1.0)
+    requests = ChangeRequests(itertools.count(1), node_id=1, ask_again_s=1.0, not_ready_s=1.0)
     told: list[RaftschedError | None] = []
     requests.add(peer_pb2.ChangeRequest(remove=3), told.append, leader=2, deadline_s=5.0)
     assert requests.to_ask(2, 0.0)

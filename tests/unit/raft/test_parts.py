@@ -56,12 +56,13 @@ def test_a_question_that_got_no_answer_is_asked_again() -> None:
     reads = ReadBarriers(max_waiting=10, timeout_s=3.0, ask_again_s=0.6)
     answers: list[int | None] = []
     reads.add(answers.append, 0.0)
-    first = reads.ask(0.0)
+    first, second = 1, 2
+    reads.asked(first, 0.0)
     reads.answered(first, 0)
     reads.expire(0.5)
     assert not reads.wants_leader
     reads.expire(0.6)
-    second = reads.ask(0.6)
+    reads.asked(second, 0.6)
     reads.answered(first, 5)
     reads.applied(5)
     assert answers == [], "the answer to a question that was given up"
@@ -113,17 +114,17 @@ def test_state_is_committed_after_the_interval_or_when_a_reader_waits_and_nothin
 
 
 def test_progress_allows_one_probe_and_then_a_window() -> None:
-    progress = Progress()
+    progress = Progress(answered_s=0.0)
     assert progress.may_send(100)
     progress.sent(12, 50)
     assert not progress.may_send(100), "a probe waits for its answer"
-    progress.accepted(9, 0.0)
+    progress.accepted(9)
     assert progress.mode is Mode.REPLICATE
     progress.sent(12, 60)
     progress.sent(15, 60)
     assert not progress.may_send(100)
     for match in (12, 11):
-        progress.accepted(match, 0.0)
+        progress.accepted(match)
         assert progress.in_flight_bytes == 60
     progress.probe()
     assert (progress.mode, progress.in_flight_bytes) == (Mode.PROBE, 0)

@@ -23,7 +23,7 @@ from raftsched.api.interceptor import access_log
 from raftsched.api.metrics.scrape import CONTENT_TYPE, Metrics
 from raftsched.api.ports import Core
 from raftsched.api.server import ApiServer
-from raftsched.model.errors import NodeDiverged, NodeDraining, NoQuorum, NotAMember, RaftschedError
+from raftsched.model.errors import NodeDiverged, NodeDraining, NodeNotReady, NoQuorum, NotAMember, RaftschedError
 from raftsched.node.certificates import certificate_expiries
 from raftsched.node.config import NodeConfig
 from raftsched.v1 import cluster_pb2
@@ -44,6 +44,8 @@ _NOT_READY: dict[int, RaftschedError] = {
     cluster_pb2.NODE_HEALTH_DIVERGED: NodeDiverged(),
     cluster_pb2.NODE_HEALTH_NOT_A_MEMBER: NotAMember(),
     cluster_pb2.NODE_HEALTH_JOINING: NotAMember("This node is still catching up with the others; use another."),
+    cluster_pb2.NODE_HEALTH_BEHIND: NodeNotReady("This node lags behind the leader; use another."),
+    cluster_pb2.NODE_HEALTH_STALLED: NodeNotReady(),
 }
 
 

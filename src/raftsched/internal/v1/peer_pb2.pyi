@@ -1,10 +1,20 @@
 from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from collections.abc import Iterable as _Iterable, Mapping as _Mapping
 from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
+
+class RecoveryStage(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    RECOVERY_STAGE_DONE: _ClassVar[RecoveryStage]
+    RECOVERY_STAGE_ASKING: _ClassVar[RecoveryStage]
+    RECOVERY_STAGE_FILLING: _ClassVar[RecoveryStage]
+RECOVERY_STAGE_DONE: RecoveryStage
+RECOVERY_STAGE_ASKING: RecoveryStage
+RECOVERY_STAGE_FILLING: RecoveryStage
 
 class PeerMessage(_message.Message):
     __slots__ = ("term", "report", "hello", "welcome", "refusal", "append", "append_reply", "vote_request", "vote_reply", "timeout_now", "forward", "read_request", "read_reply", "change_request", "change_reply", "snapshot_chunk", "snapshot_reply")
@@ -113,7 +123,7 @@ class LogEntry(_message.Message):
     def __init__(self, term: _Optional[int] = ..., command: _Optional[bytes] = ..., checksum: _Optional[int] = ...) -> None: ...
 
 class AppendReply(_message.Message):
-    __slots__ = ("success", "match_index", "hint_index", "last_index", "round", "needs_snapshot", "prev_index")
+    __slots__ = ("success", "match_index", "hint_index", "last_index", "round", "needs_snapshot", "prev_index", "recovery")
     SUCCESS_FIELD_NUMBER: _ClassVar[int]
     MATCH_INDEX_FIELD_NUMBER: _ClassVar[int]
     HINT_INDEX_FIELD_NUMBER: _ClassVar[int]
@@ -121,6 +131,7 @@ class AppendReply(_message.Message):
     ROUND_FIELD_NUMBER: _ClassVar[int]
     NEEDS_SNAPSHOT_FIELD_NUMBER: _ClassVar[int]
     PREV_INDEX_FIELD_NUMBER: _ClassVar[int]
+    RECOVERY_FIELD_NUMBER: _ClassVar[int]
     success: bool
     match_index: int
     hint_index: int
@@ -128,35 +139,40 @@ class AppendReply(_message.Message):
     round: int
     needs_snapshot: bool
     prev_index: int
-    def __init__(self, success: _Optional[bool] = ..., match_index: _Optional[int] = ..., hint_index: _Optional[int] = ..., last_index: _Optional[int] = ..., round: _Optional[int] = ..., needs_snapshot: _Optional[bool] = ..., prev_index: _Optional[int] = ...) -> None: ...
+    recovery: RecoveryStage
+    def __init__(self, success: _Optional[bool] = ..., match_index: _Optional[int] = ..., hint_index: _Optional[int] = ..., last_index: _Optional[int] = ..., round: _Optional[int] = ..., needs_snapshot: _Optional[bool] = ..., prev_index: _Optional[int] = ..., recovery: _Optional[_Union[RecoveryStage, str]] = ...) -> None: ...
 
 class VoteRequest(_message.Message):
-    __slots__ = ("pre_vote", "for_term", "last_index", "last_term", "transfer")
+    __slots__ = ("pre_vote", "for_term", "last_index", "last_term", "transfer", "question")
     PRE_VOTE_FIELD_NUMBER: _ClassVar[int]
     FOR_TERM_FIELD_NUMBER: _ClassVar[int]
     LAST_INDEX_FIELD_NUMBER: _ClassVar[int]
     LAST_TERM_FIELD_NUMBER: _ClassVar[int]
     TRANSFER_FIELD_NUMBER: _ClassVar[int]
+    QUESTION_FIELD_NUMBER: _ClassVar[int]
     pre_vote: bool
     for_term: int
     last_index: int
     last_term: int
     transfer: bool
-    def __init__(self, pre_vote: _Optional[bool] = ..., for_term: _Optional[int] = ..., last_index: _Optional[int] = ..., last_term: _Optional[int] = ..., transfer: _Optional[bool] = ...) -> None: ...
+    question: int
+    def __init__(self, pre_vote: _Optional[bool] = ..., for_term: _Optional[int] = ..., last_index: _Optional[int] = ..., last_term: _Optional[int] = ..., transfer: _Optional[bool] = ..., question: _Optional[int] = ...) -> None: ...
 
 class VoteReply(_message.Message):
-    __slots__ = ("pre_vote", "for_term", "granted", "joined", "is_learner")
+    __slots__ = ("pre_vote", "for_term", "granted", "joined", "is_learner", "question")
     PRE_VOTE_FIELD_NUMBER: _ClassVar[int]
     FOR_TERM_FIELD_NUMBER: _ClassVar[int]
     GRANTED_FIELD_NUMBER: _ClassVar[int]
     JOINED_FIELD_NUMBER: _ClassVar[int]
     IS_LEARNER_FIELD_NUMBER: _ClassVar[int]
+    QUESTION_FIELD_NUMBER: _ClassVar[int]
     pre_vote: bool
     for_term: int
     granted: bool
     joined: bool
     is_learner: bool
-    def __init__(self, pre_vote: _Optional[bool] = ..., for_term: _Optional[int] = ..., granted: _Optional[bool] = ..., joined: _Optional[bool] = ..., is_learner: _Optional[bool] = ...) -> None: ...
+    question: int
+    def __init__(self, pre_vote: _Optional[bool] = ..., for_term: _Optional[int] = ..., granted: _Optional[bool] = ..., joined: _Optional[bool] = ..., is_learner: _Optional[bool] = ..., question: _Optional[int] = ...) -> None: ...
 
 class TimeoutNow(_message.Message):
     __slots__ = ()

@@ -194,5 +194,15 @@ async def test_a_node_in_trouble_is_alive_but_not_ready(http: Http) -> None:
     await http.ok("GET /healthz")
 
 
+async def test_a_node_that_lags_or_hangs_is_not_ready_and_one_that_hangs_refuses_calls(http: Http) -> None:
+    http.core.health = cluster_pb2.NODE_HEALTH_BEHIND
+    assert (await http.send("GET /readyz")).refusal == (503, "NODE_NOT_READY")
+    await http.ok("POST /api/jobs", NIGHTLY)
+    http.core.health = cluster_pb2.NODE_HEALTH_STALLED
+    for line, body in (("GET /readyz", None), ("POST /api/jobs", NIGHTLY), ("GET /api/jobs", None)):
+        assert (await http.send(line, body)).refusal == (503, "NODE_NOT_READY")
+    assert (await http.ok("GET /api/status"))["health"] == "STALLED"
+
+
 def test_every_code_has_a_status() -> None:
     assert set(STATUS_OF_CODE) == set(Code)

@@ -1,0 +1,19 @@
+"""Compiles the small C libraries that tests preload into nodes."""
+
+import functools
+import shutil
+import subprocess
+import tempfile
+from pathlib import Path
+
+
+@functools.cache
+def compiled(source: Path) -> tuple[Path, str]:
+    """The library; or why there is none."""
+    compiler = shutil.which("cc") or shutil.which("gcc")
+    if compiler is None:
+        return Path(), f"{source.name} needs a C compiler (Debian: apt-get install gcc libc6-dev)"
+    library = Path(tempfile.mkdtemp(prefix="raftsched-preloaded-")) / f"{source.stem}.so"
+    command = [compiler, "-O2", "-shared", "-fPIC", "-o", str(library), str(source), "-ldl", "-lpthread"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    return library, f"{source.name} does not compile here: {done.stderr}" if done.returncode else ""

@@ -1,0 +1,207 @@
+"""A node with a new disk counts for nothing until it knows the term and holds all that is committed."""
+
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from raftsched.internal.v1 import peer_pb2
+from raftsched.raft.membership import Membership
+from tests.unit.raft.growing import GrowingCluster
+from tests.unit.raft.solo import Solo, entry
+from tests.unit.raft.solo_steps import membership_entry
+from tests.unit.raft.support import SimCluster, SimNode
+
+A = entry(b"a")
+ASKING, FILLING = peer_pb2.RECOVERY_STAGE_ASKING, peer_pb2.RECOVERY_STAGE_FILLING
+
+
+@pytest.fixture
+def emptied(tmp_path: Path) -> Iterator[Solo]:
+    with closing(Solo(tmp_path, joined=False)) as solo:
+        yield solo
+
+
+def answers(solo: Solo, to: int = 2) -> list[peer_pb2.AppendReply]:
+    solo.tick()
+    return [message.append_reply for message in solo.transport.take(to=to, body="append_reply")]
+
+
+def heartbeat(solo: Solo, *, index: int, commit: int, term: int = 1) -> list[peer_pb2.AppendReply]:
+    append = peer_pb2.AppendEntries(prev_index=index, prev_term=term, commit_index=commit, round=7)
+    solo.receive(2, term=term, append=append)
+    return answers(solo)
+
+
+def settled(cluster: SimCluster) -> SimNode:
+    assert cluster.run_until(cluster.all_applied_the_same, 20)
+    cluster.run(1)
+    leader = cluster.leader()
+    assert leader is not None
+    return leader
+
+
+def replace_disk(cluster: SimCluster, number: int) -> SimNode:
+    cluster.crash(number)
+    cluster.wipe(number)
+    cluster.start(number)
+    return cluster.nodes[number]
+
+
+# --- the node that recovers -------------------------------------------------------------------------------------------
+
+
+def test_it_confirms_only_what_is_committed_and_no_read_round_until_it_knows_the_term(emptied: Solo) -> None:
+    """A leader of any release then has nothing to count."""
+    emptied.append(prev=0, prev_term=0, entries=[(1, A)], commit=2)
+    assert [(one.match_index, one.recovery) for one in answers(emptied)] == [(1, ASKING)]
+    assert [one.round for one in heartbeat(emptied, index=1, commit=2)] == [0]
+    emptied.append(prev=1, prev_term=1, entries=[(1, A), (1, A)], commit=2)
+    emptied.tell_terms(2)
+    assert heartbeat(emptied, index=3, commit=2) == []
+    assert (emptied.replica.waits_for, emptied.replica.has_joined) == ({3}, False)
+    emptied.tell_terms(3)
+    assert [(one.match_index, one.round) for one in heartbeat(emptied, index=3, commit=2)] == [(3, 7)]
+    assert emptied.replica.has_joined
+
+
+def test_it_answers_no_read_round_while_it_is_filled(emptied: Solo) -> None:
+    emptied.tell_terms(2, 3)
+    emptied.append(prev=0, prev_term=0, entries=[(1, A)], commit=2)
+    assert {(one.round, one.recovery) for one in heartbeat(emptied, index=1, commit=2)} == {(0, FILLING)}
+
+
+def test_it_refuses_a_leader_of_an_earlier_term_than_it_was_told(emptied: Solo) -> None:
+    emptied.tell_terms(2, term=1)
+    emptied.tell_terms(3, term=2)
+    emptied.append(prev=0, prev_term=0, entries=[(1, A)], term=1)
+    assert [one.success for one in answers(emptied)] == [False]
+    assert (emptied.replica.term, emptied.log.last_index) == (2, 0)
+
+
+def test_answers_to_an_earlier_process_do_not_count(emptied: Solo) -> None:
+    emptied.tick()
+    number = emptied.transport.take(to=2, body="vote_request")[0].vote_request.for_term
+    for peer in (2, 3):
+        emptied.vote(peer, pre_vote=True, for_term=number - 1)
+    assert emptied.replica.waits_for == {2, 3}
+
+
+def test_terms_of_a_majority_are_not_enough_without_the_mark(tmp_path: Path) -> None:
+    """Node 5 may be a candidate that holds the old disk's vote, and has yet to ask the others."""
+    with closing(Solo(tmp_path, nodes=5, joined=False)) as solo:
+        solo.append(prev=0, prev_term=0, entries=[(1, A)], commit=1)
+        solo.tell_terms(2, 3, 4)
+        assert heartbeat(solo, index=1, commit=1) == []
+        (mark,) = solo.transport.take(to=2, body="forward")[0].forward.commands
+        solo.append(prev=1, prev_term=1, entries=[(1, entry(mark))], commit=1)
+        assert (answers(solo), solo.replica.waits_for) == ([], {5})
+        heartbeat(solo, index=2, commit=2)
+        solo.settle()
+        assert [one.match_index for one in heartbeat(solo, index=2, commit=2)] == [2]
+        assert solo.replica.has_joined
+
+
+def test_the_members_in_the_log_count_instead_of_those_in_old_settings(emptied: Solo) -> None:
+    emptied.tell_terms(2, 3)
+    emptied.append(prev=0, prev_term=0, entries=[(1, membership_entry(Membership.of_voters(range(1, 6))))], commit=1)
+    assert (answers(emptied), emptied.replica.waits_for) == ([], {4, 5})
+
+
+def test_it_does_not_lead_by_a_half_filled_log_in_which_it_was_the_only_member(emptied: Solo) -> None:
+    emptied.tell_terms(2, 3)
+    emptied.append(prev=0, prev_term=0, entries=[(1, membership_entry(Membership.of_voters([1])))], commit=9)
+    for _ in range(3):
+        emptied.tick(after_s=5)
+    assert (emptied.replica.is_leader, emptied.replica.term) == (False, 1)
+
+
+# --- its leader -------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("stage", "stays"), [(ASKING, False), (FILLING, True)])
+def test_a_leader_has_no_quorum_with_it_and_stays_only_if_it_knows_the_term(
+    tmp_path: Path, stage: peer_pb2.RecoveryStage, stays: bool
+) -> None:
+    with closing(Solo(tmp_path)) as leader:
+        leader.lead_with_quorum()
+        for _ in range(6):
+            leader.accept(2, 0, recovery=stage)
+            leader.tick(after_s=0.5)
+        assert (leader.replica.is_leader, leader.replica.has_quorum) == (stays, False)
+
+
+def test_a_leader_does_not_hand_over_to_it(tmp_path: Path) -> None:
+    with closing(Solo(tmp_path)) as leader:
+        leader.lead_with_quorum()
+        leader.accept(2, 0, recovery=FILLING)
+        assert not leader.replica.transfer_leadership(2)
+        assert leader.replica.transfer_leadership(3)
+
+
+# --- whole clusters ---------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_deposed_leader_commits_nothing_with_it_however_often_it_is_emptied(tmp_path: Path, seed: int) -> None:
+    with closing(SimCluster(tmp_path, nodes=3, seed=seed, leader_fallback_ms=60_000)) as cluster:
+        old = settled(cluster)
+        cluster.partition({old.number}, cluster.nodes.keys() - {old.number})
+        assert cluster.run_until(lambda: cluster.leader() is not old, 10)
+        new = cluster.leader()
+        new.live.propose(b"first", 1)
+        assert cluster.run_until(lambda: b"first" in new.machine.commands, 5)
+        third = 6 - old.number - new.number
+        cluster.partition({old.number, third}, {new.number})
+        old.live.propose(b"second", 1)
+        reads: list[int | None] = []
+        for _ in range(2):
+            node = replace_disk(cluster, third)
+            old.live.read_barrier(reads.append)
+            cluster.run(4)
+            assert node.live.waits_for == {new.number}
+        assert (old.live.is_leader, reads) == (True, [None, None])
+        cluster.heal()
+        settled(cluster)
+        assert all(b"first" in node.machine.commands for node in cluster.up())
+        assert not any(b"second" in node.machine.commands for node in cluster.up())
+
+
+@pytest.mark.parametrize("log_keep_entries", [2, 1_000], ids=["snapshot", "entries"])
+def test_it_recovers_while_another_of_five_is_down(tmp_path: Path, log_keep_entries: int) -> None:
+    with closing(SimCluster(tmp_path, nodes=5, seed=1, log_keep_entries=log_keep_entries)) as cluster:
+        leader = settled(cluster)
+        for _ in range(8):
+            leader.live.propose(b"a", 1)
+            cluster.run(0.3)
+        down, number, last, _ = sorted(cluster.nodes.keys() - {leader.number})
+        cluster.crash(down)
+        node = replace_disk(cluster, number)
+        assert cluster.run_until(lambda: node.live.has_joined, 5)
+        cluster.crash(last)
+        leader.live.propose(b"with its help", 1)
+        assert cluster.run_until(lambda: b"with its help" in leader.machine.commands, 5)
+
+
+def test_a_learner_joins_while_the_node_that_it_replaces_is_dead(tmp_path: Path) -> None:
+    with closing(GrowingCluster(tmp_path, nodes=3, seed=1)) as cluster:
+        leader = settled(cluster)
+        cluster.crash(leader.number % 3 + 1)
+        cluster.join(4)
+        cluster.until_done(cluster.add(4, at=leader))
+        assert cluster.run_until(lambda: 4 in cluster.voters(), 5)
+        assert cluster.nodes[4].live.has_joined
+
+
+@pytest.mark.parametrize("nodes", [1, 2])
+def test_a_cluster_that_cannot_spare_a_node_goes_on_after_a_new_disk(tmp_path: Path, nodes: int) -> None:
+    with closing(SimCluster(tmp_path, nodes=nodes, seed=1)) as cluster:
+        settled(cluster).live.propose(b"a", 1)
+        cluster.run(1)
+        if nodes == 1:
+            # The only disk had everything, so this is a new cluster.
+            cluster.applied, cluster.chains, cluster.leaders = {}, {}, {}
+        node = replace_disk(cluster, 1)
+        settled(cluster)
+        assert (node.live.has_joined, node.machine.count) == (True, nodes - 1)
