@@ -11,7 +11,7 @@ from tests.cluster.commands import command
 from tests.cluster.harness import Cluster, Machine
 from tests.cluster.preloaded import compiled
 from tests.cluster.processes import until
-from tests.cluster.test_http import call, opened
+from tests.cluster.rest import call, opened
 
 JOB = {"handler": "report", "delay": "1d"}
 

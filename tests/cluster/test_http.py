@@ -1,35 +1,10 @@
 """The HTTP ports of real nodes: one API on every member, and the way to another member when a node dies."""
 
 import json
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
-from http.client import HTTPConnection, HTTPResponse
-from typing import Any
 
 from tests.cluster.harness import Cluster
 from tests.cluster.processes import until
-
-
-@contextmanager
-def opened(url: str, line: str, body: Any = None, **headers: str) -> Iterator[HTTPResponse]:
-    verb, path = line.split()
-    with closing(HTTPConnection(url.removeprefix("http://"), timeout=60)) as connection:
-        named = {name.replace("_", "-"): text for name, text in headers.items()}
-        connection.request(verb, path, body and json.dumps(body), named)
-        with connection.getresponse() as response:
-            yield response
-
-
-def call(url: str, line: str, body: Any = None, **headers: str) -> Any:
-    """Repeats the call while the node is unavailable, as callers should."""
-
-    def attempt() -> Any:
-        with opened(url, line, body, **headers) as response:
-            answer = json.load(response)
-            assert response.status in (200, 201, 503, 504), answer
-            return response.status < 500 and answer
-
-    return until(attempt, f"{line} is answered")
+from tests.cluster.rest import call, opened
 
 
 def known_urls(url: str) -> dict[int, str]:

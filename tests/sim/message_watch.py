@@ -64,7 +64,8 @@ def _check_answer(leader: Replica, source: int, message: peer_pb2.PeerMessage, b
     assert after is not None
     if after.answered_round > leader._replication.round:
         raise Violation(f"{who} takes a read round for answered that has not begun")
-    if reply.recovery == peer_pb2.RECOVERY_STAGE_ASKING and after.heard_s != before.heard_s:
+    is_asking = reply.recovery == peer_pb2.RECOVERY_STAGE_ASKING
+    if is_asking and any(after.heard_s > progress.answered_s for progress in leader._progress.values()):
         raise Violation(f"{who} stays in office by node {source}, which does not know the term")
     if message.term < leader.term:
         if after != before:

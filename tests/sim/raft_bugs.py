@@ -76,7 +76,7 @@ GUARD_BUGS = (
     _without("is_stale_refusal", lambda *_: False, "repeats its probe", "crashes", "slowness", nodes=5),
     _without("has_lost_entries", lambda *_: False, "for lost entries", "disks"),
     _without("missing_answers", lambda *_, **__: frozenset(), _LOST, "losses", first_seed=3, **_READING),
-    _without("is_contact", lambda _: True, "which does not know the term", "losses"),
+    _without("contact_time", lambda _, now_s, __: now_s, "which does not know the term", "losses"),
     _without("counted_round", lambda _, number: number, _STALE_ROUND, "delays", first_seed=4, **_READING),
     _without("first_question", lambda _: 1, "a stale read", "restarts", **_READING),
 )

@@ -36,8 +36,8 @@ def repair(data_dir: Path, everything: bool, check: bool, as_json: bool) -> None
     damaged-TIME, along with the log if the log is damaged. The restarted node keeps its place in the cluster and
     fetches the missing data from the leader. Delete the folder once the node serves again.
 
-    The other nodes must hold the data that this node gives up. A node without its log does not vote until the leader
-    has refilled it. Repair one node at a time. Never set aside the logs of a majority, or the state of all nodes.
+    The other nodes must hold the data that this node gives up. A node without its log counts for nothing until it
+    has recovered. Repair one node at a time. Never set aside the logs of a majority, or the state of all nodes.
 
     \b
     Exit codes: 0 done, or --check found nothing; 1 --check found damage, or the folder is in use or not a node's.
@@ -99,7 +99,7 @@ def _tell_repaired(repaired: "Repaired", as_json: bool) -> None:
         return
     click.echo(f"set aside: {', '.join(repaired.moved)} in {repaired.folder}, {repaired.size >> 10} KiB")
     if "log" in repaired.moved:
-        click.echo("The node does not vote until the leader has filled it: repair no other node before that.")
+        click.echo("The node counts for nothing until it is SERVING: stop or repair no other node before that.")
     else:
         click.echo("The log is whole and stays: the node votes as before.")
     click.echo(f"Start the node. When it serves again, delete {repaired.folder}.")

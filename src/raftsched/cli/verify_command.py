@@ -15,7 +15,7 @@ from raftsched.cli.output import print_json, print_table
 from raftsched.cli.progress import Show, progress
 from raftsched.cli.values import DURATION
 from raftsched.client import NodeStatus
-from raftsched.client.errors import RaftschedError, Unavailable
+from raftsched.client.errors import NodeNotReady, RaftschedError, Unavailable
 from raftsched.model.durations import format_duration
 from raftsched.v1 import cluster_pb2
 
@@ -131,6 +131,8 @@ def _ask(one: NodeVerdict, index: int, credentials: grpc.ChannelCredentials | No
         with cluster_stub(one.address, credentials) as stub:
             # In this order: a node that has applied the entry and knows of no verification has forgotten it.
             status = stub.GetStatus(cluster_pb2.GetStatusRequest(), timeout=_NODE_TIMEOUT_S)
+            if status.health == cluster_pb2.NODE_HEALTH_STALLED:
+                raise NodeNotReady("Its disk or its core thread hangs.")
             answer = stub.GetVerification(cluster_pb2.GetVerificationRequest(), timeout=_NODE_TIMEOUT_S)
     except RaftschedError as error:
         if now() - one.heard_s >= _SILENCE_S:

@@ -20,7 +20,7 @@ from raftsched.dispatch.lease_pump import LeasePump
 from raftsched.dispatch.pending import OnResult
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
-from raftsched.model.errors import NoQuorum, RaftschedError, TooManyRequests
+from raftsched.model.errors import NodeNotReady, NoQuorum, RaftschedError, TooManyRequests
 from raftsched.model.meters import DISK_BOUNDS_S, Series
 from raftsched.node.clock import SystemClock
 from raftsched.node.clock_keeper import time_for_requests_ms
@@ -44,7 +44,7 @@ CALLS_PER_ROUND = 256
 VERIFY_SHARE = 0.25
 # The view that stands in for a hanging core thread's is renewed this often.
 VIEW_EVERY_S = 1.0
-# A caller who waits for the status looks this often whether the core thread hangs.
+# A caller who waits for the status or the vitals looks this often whether the core thread hangs.
 HANG_LOOK_EVERY_S = 0.25
 T = TypeVar("T")
 OnChanged = Callable[[RaftschedError | None], None]
@@ -245,20 +245,25 @@ class Core:
 
     async def status(self) -> ClusterView:
         """See api.ports.Core."""
-        future: asyncio.Future[ClusterView] = self._loop.create_future()
-        if not self._hangs:
-            self.post(lambda: self.call_on_loop(partial(_resolve, future, self._engine.view())))
-        while not future.done():
-            if self._hangs:
-                return replace(self._view, health=cluster_pb2.NODE_HEALTH_STALLED, has_quorum=False, leader_id=None)
-            await asyncio.wait([future], timeout=HANG_LOOK_EVERY_S)
-        return future.result()
+        try:
+            return await self._look(self._engine.view)
+        except NodeNotReady:
+            return replace(self._view, health=cluster_pb2.NODE_HEALTH_STALLED, has_quorum=False, leader_id=None)
 
     async def vitals(self) -> Vitals:
-        """See api.ports.Core."""
-        future: asyncio.Future[Vitals] = self._loop.create_future()
-        self.post(lambda: self.call_on_loop(partial(_resolve, future, vitals_of(self._engine, self._log_flushes))))
-        return await future
+        """See api.ports.Core. Raises NodeNotReady."""
+        return await self._look(partial(vitals_of, self._engine, self._log_flushes))
+
+    async def _look(self, find: Callable[[], T]) -> T:
+        """Runs `find` on the core thread. Raises NodeNotReady if that thread hangs."""
+        future: asyncio.Future[T] = self._loop.create_future()
+        if not self._hangs:
+            self.post(lambda: self.call_on_loop(partial(_resolve, future, find())))
+        while not future.done():
+            if self._hangs:
+                raise NodeNotReady()
+            await asyncio.wait([future], timeout=HANG_LOOK_EVERY_S)
+        return future.result()
 
     async def add_node(self, node_id: int, address: str, timeout_s: float) -> None:
         """See api.ports.Core."""

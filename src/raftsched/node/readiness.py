@@ -18,8 +18,10 @@ logger = logging.getLogger(__name__)
 
 # A flush, or a round of the core thread, that takes longer hangs.
 HANGS_AFTER_S = 3.0
-# A follower that has kept up reads again after this time, if more has been committed since.
+# A node that has kept up reads again after this time, if more has been committed since.
 READ_EVERY_S = 3.0
+# So many reads in a row must succeed after one has failed, so that a node at the limit does not flap.
+READS_AFTER_FAILURE = 3
 
 
 class Readiness:
@@ -27,13 +29,16 @@ class Readiness:
 
     def __init__(self, replica: Replica, log: RaftLog, machine: StateMachine) -> None:
         self._replica, self._log, self._machine = replica, log, machine
-        self._keeps_up = self._is_reading = self._disk_hangs = False
+        self._is_reading = self._disk_hangs = self._disk_lags = False
+        # The node keeps up once so many more reads have succeeded.
+        self._reads_owed = 1
         # The index at which this node caught up. Callers see it once the state is committed.
         self._caught_up_index = 0
         # The commit index that was known when the latest read began, and the time for the next read.
         self._read_commit, self._read_at_s = 0, -math.inf
         # The flush that was under way at the last look, and the time from which it hangs.
         self._flush, self._hangs_at_s = 0, math.inf
+        self._stepped_s = self._handed_over_s = -math.inf
 
     @property
     def health(self) -> int:
@@ -43,53 +48,62 @@ class Readiness:
             return cluster_pb2.NODE_HEALTH_NOT_A_MEMBER
         if self._disk_hangs:
             return cluster_pb2.NODE_HEALTH_STALLED
+        if not replica.has_joined and replica.leader_id is not None:
+            return cluster_pb2.NODE_HEALTH_JOINING
         if not replica.has_quorum:
             return cluster_pb2.NODE_HEALTH_NO_QUORUM
-        if not replica.has_joined:
-            return cluster_pb2.NODE_HEALTH_JOINING
-        if not self._keeps_up or self._machine.committed_index < self._caught_up_index:
+        if self._reads_owed or self._machine.committed_index < self._caught_up_index:
             return cluster_pb2.NODE_HEALTH_BEHIND
         return cluster_pb2.NODE_HEALTH_SERVING
 
     def step(self, now_s: float) -> float | None:
         """Returns 0.0 if the replica has been given work."""
-        hands_over, reads = self._watch_disk(now_s), self._read(now_s)
+        # A process that was stopped finds old messages, which look like a leader with no news.
+        if not self._replica.has_quorum or now_s > self._stepped_s + HANGS_AFTER_S:
+            self._reads_owed = max(self._reads_owed, 1)
+        self._stepped_s = now_s
+        self._watch_disk(now_s)
+        hands_over, reads = self._hand_over(now_s), self._read(now_s)
         return 0.0 if hands_over or reads else None
 
-    def _watch_disk(self, now_s: float) -> bool:
-        flush, replica = self._log.flushing_ticket, self._replica
-        if flush != self._flush:
+    def _watch_disk(self, now_s: float) -> None:
+        if (flush := self._log.flushing_ticket) != self._flush:
+            self._flush, self._hangs_at_s = flush, now_s + HANGS_AFTER_S if flush else math.inf
+        if self._disk_hangs != (now_s >= self._hangs_at_s):
+            self._disk_hangs = not self._disk_hangs
             if self._disk_hangs:
+                logger.error("the disk hangs: a flush of the log does not end", extra={"after_s": HANGS_AFTER_S})
+            else:
                 logger.info("the disk answers again")
-            self._flush, self._disk_hangs = flush, False
-            self._hangs_at_s = now_s + HANGS_AFTER_S if flush else math.inf
-        if now_s < self._hangs_at_s:
-            return False
-        if not self._disk_hangs:
-            logger.error("the disk hangs: a flush of the log does not end", extra={"after_s": HANGS_AFTER_S})
+
+    def _hand_over(self, now_s: float) -> bool:
+        replica = self._replica
         # A handover holds proposals back, so one that fails is not repeated at once.
-        self._disk_hangs, self._hangs_at_s = True, now_s + HANGS_AFTER_S
+        if not (self._disk_hangs or self._disk_lags) or now_s < self._handed_over_s + HANGS_AFTER_S:
+            return False
+        self._handed_over_s = now_s
         return replica.is_leader and replica.can_be_spared and replica.transfer_leadership(None)
 
     def _read(self, now_s: float) -> bool:
         replica = self._replica
-        if not replica.has_quorum:
-            self._keeps_up = False
-            return False
-        has_news = replica.heard_commit_index > self._read_commit and now_s >= self._read_at_s
-        if self._is_reading or (self._keeps_up and not has_news):
+        commit_index = max(replica.commit_index, replica.heard_commit_index)
+        has_news = commit_index > self._read_commit and now_s >= self._read_at_s
+        if self._is_reading or not (self._reads_owed or has_news) or not replica.has_quorum:
             return False
         # A node with too many reads stays as it is, and tries again in its next step.
         with suppress(TooManyRequests):
             replica.read_barrier(self._on_read)
-            self._is_reading = True
-            self._read_commit, self._read_at_s = replica.heard_commit_index, now_s + READ_EVERY_S
+            self._is_reading, self._read_commit, self._read_at_s = True, commit_index, now_s + READ_EVERY_S
         return self._is_reading
 
     def _on_read(self, index: int | None) -> None:
-        if self._keeps_up and index is None:
-            logger.warning("this node does not keep up with the leader, and is not ready until it does")
-        elif not self._keeps_up and index is not None:
+        self._is_reading = False
+        self._disk_lags = index is None and self._log.durable_index < self._read_commit
+        if index is None:
+            if not self._reads_owed:
+                logger.warning("this node does not keep up with the cluster, and is not ready until it does")
+            self._reads_owed = READS_AFTER_FAILURE
+        elif self._reads_owed:
+            self._reads_owed -= 1
             self._caught_up_index = index
             self._replica.request_commit()
-        self._is_reading, self._keeps_up = False, index is not None

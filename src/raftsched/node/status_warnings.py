@@ -29,7 +29,7 @@ def warnings_of(
     if waits_for:
         missing_nodes = " and ".join(f"node {number}" for number in sorted(waits_for))
         found.append(
-            f"node {config.node_id} is new or has lost its disk, and counts for nothing while it waits for"
+            f"node {config.node_id} has a new or restored disk, and counts for nothing while it waits for"
             f" {missing_nodes}: see docs/operating/everyday.md"
         )
     return tuple(found)

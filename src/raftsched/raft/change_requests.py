@@ -97,9 +97,12 @@ class ChangeRequests:
 
     def refused(self, number: int, error: RaftschedError, now_s: float) -> None:
         """The leader says why not. The refusal of an earlier question is void: the latest may be carried out."""
-        if (waiting := self._find(number)) is None or number != waiting.request.id:
+        if (waiting := self._find(number)) is None:
             return
-        if isinstance(error, LeaderNotReady):
+        if number != waiting.request.id:
+            # The line is slow, so the latest question gets more time before another one makes its answer void too.
+            waiting.ask_at_s = now_s + 3 * self._ask_again_s
+        elif isinstance(error, LeaderNotReady):
             waiting.not_yet = error
             waiting.ask_at_s = now_s + self._not_ready_s
         else:

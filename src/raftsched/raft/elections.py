@@ -117,8 +117,7 @@ class Elections:
             self._consensus.receive(voter, wire.response_vote(self._consensus.term))
 
     def _trusted(self, votes: dict[int, bool]) -> Set[int]:
-        everyone = self._roster.history.possible_voters(self._log.commit_index)
-        return guards.trusted_votes(votes, everyone) & self._roster.membership.voters
+        return guards.trusted_votes(votes, self._roster.electors(self._log)) & self._roster.membership.voters
 
     def _request(self, term: int, *, pre_vote: bool) -> peer_pb2.VoteRequest:
         last_index, last_term = self._log.last_index, self._log.last_term
@@ -126,14 +125,14 @@ class Elections:
 
     def _ask_members(self, request: peer_pb2.VoteRequest) -> None:
         request.question = self._question = next(self._questions)
-        for peer in self._roster.peers:
+        for peer in sorted(self._roster.electors(self._log) - {self._config.node_id}):
             self._wire.tell_when_durable(peer, vote_request=request)
 
     def on_vote_reply(self, peer: int, reply: peer_pb2.VoteReply) -> None:
         membership, term = self._roster.membership, self._consensus.term
         # A learner that was never promoted has committed nothing, however long its log is.
         agrees = reply.granted or (reply.is_learner and peer in membership.learners)
-        if not agrees or peer not in membership.members or reply.question not in (0, self._question):
+        if not agrees or peer not in self._roster.electors(self._log) or reply.question not in (0, self._question):
             return
         if reply.pre_vote:
             if reply.for_term == term + 1 and self._pre_votes:

@@ -4,11 +4,12 @@ The simulator takes each function here out in turn and must notice: see docs/con
 """
 
 import random
-from collections.abc import Mapping, Set
+from collections.abc import Iterable, Mapping, Set
 from typing import Any
 
 from raftsched.internal.v1 import peer_pb2
 from raftsched.raft.log import RaftLog
+from raftsched.raft.progress import RECOVERED
 
 # --- terms and votes --------------------------------------------------------------------------------------------------
 
@@ -47,9 +48,12 @@ def missing_answers(everyone: frozenset[int], answered: Set[int], *, has_mark: b
     return frozenset() if has_mark else everyone - answered
 
 
-def is_contact(stage: peer_pb2.RecoveryStage) -> bool:
-    """The library keeps a leader in office by any answer, even from a node that cannot know of a later leader."""
-    return stage != peer_pb2.RECOVERY_STAGE_ASKING
+def contact_time(stage: peer_pb2.RecoveryStage, now_s: float, answers_s: Iterable[float]) -> float:
+    """The library keeps a leader in office by any answer, even from a node that cannot know of a later leader.
+
+    That node's answer is only as recent as the oldest of the members' latest answers, `answers_s`.
+    """
+    return min(answers_s) if stage == peer_pb2.RECOVERY_STAGE_ASKING else now_s
 
 
 # --- durability -------------------------------------------------------------------------------------------------------
@@ -105,7 +109,7 @@ def counted_round(reply: peer_pb2.AppendReply, number: int) -> int:
 
     A refusal may answer a message of an earlier leadership, whose rounds had the same numbers.
     """
-    return number if reply.success and reply.recovery == peer_pb2.RECOVERY_STAGE_DONE else 0
+    return number if reply.success and reply.recovery == RECOVERED else 0
 
 
 def first_question(rng: random.Random) -> int:

@@ -61,8 +61,8 @@ class MembershipChanges:
         self.finish(now_s)
         leader = self._consensus.leader_id or 0
         if self._consensus.is_leader:
-            if self._replication.in_contact(self._roster.membership.voters) < self._roster.membership.quorum:
-                # This leader is about to step down.
+            if not self._replication.has_quorum:
+                # This leader could not commit the change.
                 return
             for request in self.requests.to_ask(leader, now_s):
                 self._consider(

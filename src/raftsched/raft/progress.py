@@ -9,6 +9,7 @@ from raftsched.internal.v1 import peer_pb2
 JUDGED_EVERY_S = 60.0
 # A follower that lacks no more entries has caught up: a loaded leader has so many on the way.
 CAUGHT_UP_ENTRIES = 16
+RECOVERED = peer_pb2.RECOVERY_STAGE_UNSPECIFIED
 
 
 class Mode(Enum):
@@ -60,11 +61,12 @@ class Progress:
     round_trip_s: float | None = None
     timed: tuple[int, float] | None = None
     # How far the follower has recovered from a new disk.
-    recovery: peer_pb2.RecoveryStage = peer_pb2.RECOVERY_STAGE_DONE
+    recovery: peer_pb2.RecoveryStage = RECOVERED
 
     @property
     def counts(self) -> bool:
-        return self.recovery == peer_pb2.RECOVERY_STAGE_DONE
+        """Whether the follower can confirm the next entry."""
+        return self.recovery == RECOVERED and self.mode is not Mode.SNAPSHOT
 
     def may_send(self, window_bytes: int) -> bool:
         if self.mode is Mode.PROBE:

@@ -27,7 +27,7 @@ class ReadRounds:
                 self._replication.round += 1
                 barriers.begin_round(self._replication.round, self._log.commit_index)
                 self.confirm()
-        elif barriers.wants_leader and leader is not None and leader in self._wire.connected:
+        elif barriers.wants_leader(now_s) and leader is not None and leader in self._wire.connected:
             question = next(self._questions)
             barriers.asked(question, now_s)
             self._wire.tell(leader, read_request=peer_pb2.ReadRequest(id=question))

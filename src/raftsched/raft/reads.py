@@ -1,8 +1,10 @@
 """Read barriers (ReadIndex): which reads wait for what, on a leader and on a follower."""
 
+import math
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
+from itertools import chain
 
 from raftsched.model.errors import TooManyRequests
 
@@ -20,7 +22,8 @@ class Read:
 class ReadBarriers:
     """A read waits for a round of messages that began after it came, then for its index to be applied.
 
-    One round, and one question to the leader, is under way at a time; later reads share the next one.
+    One round is under way at a time; later reads share the next one. So it is with questions to the leader, until one
+    takes too long. An answer then counts for its own reads and for those of earlier questions.
     """
 
     def __init__(self, *, max_waiting: int, timeout_s: float, ask_again_s: float) -> None:
@@ -30,25 +33,24 @@ class ReadBarriers:
         self._new: list[Read] = []
         # The leader's: round that must be confirmed, the commit index when it began, who waits.
         self._in_round: tuple[int, int, list[Read]] | None = None
-        # The follower's: number of the question, when it was asked, who waits.
-        self._asked: tuple[int, float, list[Read]] | None = None
+        # The follower's: the reads of each open question, the oldest first; and when the newest was asked.
+        self._asked: dict[int, list[Read]] = {}
+        self._asked_s = -math.inf
         self._applying: deque[tuple[int, Read]] = deque()
 
     def __len__(self) -> int:
         in_round = self._in_round[2] if self._in_round else []
-        asked = self._asked[2] if self._asked else []
-        return len(self._new) + len(in_round) + len(asked) + len(self._applying)
+        return len(self._new) + len(in_round) + sum(map(len, self._asked.values())) + len(self._applying)
 
     def __bool__(self) -> bool:
         return bool(self._new or self._applying or self._in_round or self._asked)
 
     @property
     def wants_round(self) -> bool:
-        return bool(self._new) and self._in_round is None
+        return bool(self._new or self._asked) and self._in_round is None
 
-    @property
-    def wants_leader(self) -> bool:
-        return bool(self._new) and self._asked is None
+    def wants_leader(self, now_s: float) -> bool:
+        return now_s - self._asked_s >= self._ask_again_s if self._asked else bool(self._new)
 
     def add(self, done: Callable[[int | None], None], now_s: float, *, is_remote: bool = False) -> None:
         """Raises TooManyRequests."""
@@ -60,8 +62,8 @@ class ReadBarriers:
 
     def begin_round(self, number: int, commit_index: int) -> None:
         """Everything confirmed before now is at or below `commit_index`."""
-        self._in_round = (number, commit_index, self._new)
-        self._new = []
+        self._in_round = (number, commit_index, [*chain(*self._asked.values()), *self._new])
+        self._asked, self._new = {}, []
 
     def confirmed(self, number: int) -> None:
         """A majority took this node for the leader in round `number`."""
@@ -85,20 +87,21 @@ class ReadBarriers:
 
     def asked(self, question: int, now_s: float) -> None:
         """The leader has been asked for the reads that have come so far."""
-        self._asked = (question, now_s, self._new)
+        self._asked[question], self._asked_s = self._new, now_s
         self._new = []
 
     def answered(self, question: int, index: int) -> None:
         """`index` 0: that node could not say; another try follows after a while."""
-        if self._asked is not None and self._asked[0] == question and index > 0:
-            reads = self._asked[2]
-            self._asked = None
-            self._wait_until_applied(index, reads)
+        while question in self._asked and index > 0:
+            self._wait_until_applied(index, self._asked.pop(next(iter(self._asked))))
+        self._forget_idle_questions()
 
     def leader_changed(self) -> None:
-        if self._asked is not None:
-            self._new = self._asked[2] + self._new
-            self._asked = None
+        self._asked_s = -math.inf
+
+    def _forget_idle_questions(self) -> None:
+        while self._asked and not self._asked[oldest := next(iter(self._asked))]:
+            del self._asked[oldest]
 
     # On both.
 
@@ -116,12 +119,10 @@ class ReadBarriers:
             read.done(max(read_index, index))
 
     def expire(self, now_s: float) -> None:
-        if self._asked is not None and now_s - self._asked[1] >= self._ask_again_s:
-            self.leader_changed()
         # All have the same timeout, so those that came first are over first.
         waiting = [*(read for _, read in self._applying)]
         waiting += self._in_round[2] if self._in_round else []
-        waiting += self._asked[2] if self._asked else []
+        waiting += chain(*self._asked.values())
         waiting += self._new
         over = {id(read) for read in waiting if read.deadline_s <= now_s}
         if not over:
@@ -131,9 +132,9 @@ class ReadBarriers:
         if self._in_round is not None:
             number, index, reads = self._in_round
             self._in_round = (number, index, [read for read in reads if id(read) not in over])
-        if self._asked is not None:
-            question, asked_s, reads = self._asked
-            self._asked = (question, asked_s, [read for read in reads if id(read) not in over])
+        for reads in self._asked.values():
+            reads[:] = [read for read in reads if id(read) not in over]
+        self._forget_idle_questions()
         for read in waiting:
             if id(read) in over:
                 read.done(None)

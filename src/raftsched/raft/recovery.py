@@ -1,7 +1,7 @@
 """A node with a new disk finds out what its old disk may have promised, and counts for nothing until then.
 
 The old disk may have held a vote or a confirmation of any term. The node takes entries from any leader, but confirms
-none that could still be committed, until one of two things shows that no such promise matters any more:
+only entries well below the commit index, until one of two things shows that no such promise matters any more:
 
 * Every other member has told its term since this process began. No election or leadership is unknown then.
 * The others have committed, without this node, a mark that this process has sent to the leader. A majority holds that
@@ -16,6 +16,7 @@ import math
 
 from raftsched.internal.v1 import command_pb2, peer_pb2
 from raftsched.raft import guards
+from raftsched.raft.progress import CAUGHT_UP_ENTRIES, RECOVERED
 from raftsched.raft.shared import Shared
 
 logger = logging.getLogger(__name__)
@@ -47,13 +48,12 @@ class Recovery:
         """The members whose answers this node lacks. Empty once it knows the term."""
         if self._log.joined:
             return frozenset()
-        everyone = self._roster.history.possible_voters(self._log.commit_index)
-        return guards.missing_answers(everyone, self._answered, has_mark=self._has_mark)
+        return guards.missing_answers(self._roster.electors(self._log), self._answered, has_mark=self._has_mark)
 
     @property
     def stage(self) -> peer_pb2.RecoveryStage:
         if self._log.joined:
-            return peer_pb2.RECOVERY_STAGE_DONE
+            return RECOVERED
         return peer_pb2.RECOVERY_STAGE_ASKING if self.waits_for else peer_pb2.RECOVERY_STAGE_FILLING
 
     @property
@@ -63,20 +63,21 @@ class Recovery:
         return self._log.joined or not (self.waits_for or is_wrongly_alone)
 
     def may_confirm(self, match_index: int, commit_index: int) -> bool:
-        """Whether the leader may hear that the logs agree up to `match_index`. The recovery ends here.
-
-        An entry of the leader's own term follows all that earlier terms have committed, and only such an entry is
-        committed by counting confirmations.
-        """
+        """Whether the leader may hear that the logs agree up to `match_index`. The recovery ends here."""
         log = self._log
-        if log.joined or match_index < commit_index or log.term_at(match_index) != log.term:
+        if log.joined:
             return True
         if self.waits_for:
-            # Only now: an earlier mark might end up in a snapshot, unseen.
-            self._wants_mark = True
-        else:
+            # A leader of an earlier release would promote a learner that is so close, and then need it for the mark.
+            is_close = match_index + CAUGHT_UP_ENTRIES >= commit_index
+            # An earlier mark might end up in a snapshot, unseen. Marks also move the commit index on, until this node
+            # may answer again and gets the entries that it still lacks.
+            self._wants_mark |= is_close
+            return not is_close
+        # An entry of the leader's own term follows all that earlier terms have committed.
+        if match_index >= commit_index and log.term_at(match_index) == log.term:
             log.set_joined()
-        return log.joined
+        return True
 
     @property
     def due_s(self) -> float:

@@ -67,6 +67,7 @@ class Replica:
         self.leader_changes = self._last_led_term = 0
         # The highest commit index that another node has named. This node's log may end before it.
         self.heard_commit_index = 0
+        self._leader_has_quorum = True
         self._config, self._log, self._machine, self._clock = config, log, machine, clock
         self._transport, self._on_effects = transport, on_effects
         self._background: Background = background if background is not None else InlineBackground()
@@ -254,9 +255,9 @@ class Replica:
     def has_quorum(self) -> bool:
         """Whether a command proposed now can be expected to become durable."""
         if self.is_leader:
-            return self._replication.in_contact(self.membership.voters) >= self.membership.quorum
+            return self._replication.has_quorum
         since_s = self._clock.monotonic() - self._config.leader_fallback_ms / 1000
-        return self.leader_id is not None and self._elections.leader_heard_s > since_s
+        return self.leader_id is not None and self._elections.leader_heard_s > since_s and self._leader_has_quorum
 
     @property
     def can_be_spared(self) -> bool:
@@ -321,7 +322,9 @@ class Replica:
 
     def _on_leader_message(self, peer: int, term: int, message: peer_pb2.PeerMessage) -> None:
         self._elections.hear_leader(peer, term)
-        self.heard_commit_index = max(self.heard_commit_index, message.append.commit_index)
+        if message.HasField("append"):
+            self.heard_commit_index = max(self.heard_commit_index, message.append.commit_index)
+            self._leader_has_quorum = not message.append.lacks_quorum
         if message.HasField("snapshot_chunk"):
             self._consensus.receive(peer, wire.serialized(term, (peer, message.snapshot_chunk)), HEARD_FROM_LEADER)
         elif self._snapshots.is_needed:

@@ -75,6 +75,8 @@ class Replication:
         message = self._consensus.message_for(peer, up_to)
         append = message.append
         append.round, append.notice = self.round, notice
+        # Otherwise a leader without a quorum steps down, and its followers notice that.
+        append.lacks_quorum = not all(one.counts for one in self.progress.values()) and not self.has_quorum
         if self._wire.post(peer, message):
             progress.told(append, self._clock.monotonic())
         elif append.entries:
@@ -140,7 +142,10 @@ class Replication:
 
     def _answer(self, peer: int, append: peer_pb2.AppendEntries, answer: peer_pb2.PeerMessage) -> None:
         reply = answer.append_reply
-        reply.last_index, reply.recovery = self._log.last_index, self._recovery.stage
+        # A new disk may have a deposed leader's entries where the old disk had confirmed others. They must not hide
+        # that loss from the leader.
+        reply.last_index = self._log.last_index if self._log.joined else self._log.commit_index
+        reply.recovery = self._recovery.stage
         reply.round = guards.counted_round(reply, append.round)
         self._wire.post_when_durable(peer, answer)
 
@@ -188,11 +193,10 @@ class Replication:
     def hear(self, peer: int, answer: wire.Message) -> None:
         """Hands the library a follower's answer."""
         progress, heard_s = self.progress[peer], self._consensus.heard_s
-        before_s = heard_s[peer]
         self._consensus.receive(peer, answer)
         progress.answered_s = heard_s[peer]
-        if not guards.is_contact(progress.recovery):
-            heard_s[peer] = before_s
+        answers_s = (one.answered_s for one in self.progress.values())
+        heard_s[peer] = guards.contact_time(progress.recovery, progress.answered_s, answers_s)
 
     def on_committed(self, now_s: float) -> None:
         self._log.set_joined()
@@ -201,10 +205,15 @@ class Replication:
     # --- the leader's view of its followers -------------------------------------------------------------------------
 
     def in_contact(self, nodes: Collection[int]) -> int:
-        """Counts those of `nodes` that have answered lately, and do not recover. The leader counts too."""
+        """Counts those of `nodes` that have answered lately, and can confirm entries. The leader counts too."""
         since_s = self._clock.monotonic() - self._config.leader_fallback_ms / 1000
         own, heard_s = self._config.node_id, self._consensus.heard_s
         return sum(node == own or (heard_s[node] > since_s and self.progress[node].counts) for node in nodes)
+
+    @property
+    def has_quorum(self) -> bool:
+        membership = self._roster.membership
+        return self.in_contact(membership.voters) >= membership.quorum
 
     def confirmed_round(self) -> int:
         """The latest round in which a majority took this node for the leader."""

@@ -29,6 +29,10 @@ class Roster:
     def is_voter(self) -> bool:
         return self._config.node_id in self.membership.voters and not self.is_refused
 
+    def electors(self, log: RaftLog) -> frozenset[int]:
+        """The nodes whose word may be needed: the members, and a voter whose removal is not committed yet."""
+        return self.history.possible_voters(log.commit_index)
+
     def load(self, machine: StateMachine, log: RaftLog) -> None:
         """Reads the state's membership and the later ones in the log. A new node has only its settings."""
         index, content = machine.membership

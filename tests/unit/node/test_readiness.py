@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import NodeNotReady
 from raftsched.node import core as core_module
 from raftsched.v1.cluster_pb2 import NODE_HEALTH_BEHIND as BEHIND
 from raftsched.v1.cluster_pb2 import NODE_HEALTH_SERVING as SERVING
@@ -77,6 +78,28 @@ def test_a_node_is_behind_while_its_entries_come_late_though_steadily(nodes: Nod
     assert nodes.becomes(nodes.follower, SERVING, within_s=7)
 
 
+def test_a_node_stays_ready_over_a_line_with_a_round_trip_of_two_seconds(nodes: Nodes) -> None:
+    pair = (nodes.leader.number, nodes.follower.number)
+    nodes.network.slow_down([pair, pair[::-1]], (SECOND_US, SECOND_US))
+    nodes.within(8, lambda: False)
+    assert not nodes.within(15, lambda: nodes.follower.live.health != SERVING)
+
+
+def test_a_node_that_was_stopped_is_ready_only_once_it_has_caught_up(nodes: Nodes) -> None:
+    nodes.follower.pause()
+    nodes.within(9, lambda: False)
+    missed = nodes.leader.replica.commit_index
+    nodes.follower.disk.latency_us = (SECOND_US, SECOND_US)
+    nodes.follower.resume()
+    assert nodes.becomes(nodes.follower, SERVING, within_s=10)
+    assert nodes.follower.live.machine.committed_index >= missed
+
+
+def test_a_leader_whose_disk_is_too_slow_for_its_reads_hands_over(nodes: Nodes) -> None:
+    nodes.leader.disk.latency_us = (2_800_000, 2_900_000)
+    assert nodes.within(15, lambda: nodes.simulation.leader() not in (None, nodes.leader))
+
+
 def test_a_leader_whose_disk_hangs_hands_over_and_is_not_ready(nodes: Nodes) -> None:
     nodes.leader.disk.hangs = True
     assert nodes.becomes(nodes.leader, STALLED, within_s=4)
@@ -120,6 +143,8 @@ async def test_a_core_thread_that_hangs_is_stalled_also_in_its_status(
         with monkeypatch.context() as impatient:
             impatient.setattr(core_module, "HANGS_AFTER_S", 0.0)
             status = await asyncio.wait_for(core.status(), 30)
+            with pytest.raises(NodeNotReady):
+                await core.vitals()
             assert (status.node_id, status.health, status.has_quorum, core.health) == (1, STALLED, False, STALLED)
         goes_on.set()
         assert (await core.status()).health != STALLED

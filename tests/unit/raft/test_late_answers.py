@@ -73,6 +73,18 @@ def test_a_change_is_not_refused_by_the_answer_to_an_earlier_try(solo: Solo) -> 
     assert change.is_done
 
 
+def test_a_refusal_is_heard_over_a_line_that_is_slower_than_the_tries(solo: Solo) -> None:
+    follow(solo)
+    change = add(solo)
+    for _ in range(2):
+        (request, *_) = solo.transport.take(body="change_request")
+        solo.clock.now_s += 1.0
+        solo.append(prev=1, prev_term=1, entries=[], commit=1)
+        refusal = peer_pb2.ChangeReply(id=request.change_request.id, reason=MembershipChangeInProgress.reason)
+        solo.receive(2, change_reply=refusal)
+    assert isinstance(change.error, MembershipChangeInProgress)
+
+
 def test_a_grant_of_an_earlier_pre_vote_begins_no_election(solo: Solo) -> None:
     for _ in range(2):
         solo.tick(after_s=5)

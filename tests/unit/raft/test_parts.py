@@ -59,16 +59,27 @@ def test_a_question_that_got_no_answer_is_asked_again() -> None:
     first, second = 1, 2
     reads.asked(first, 0.0)
     reads.answered(first, 0)
-    reads.expire(0.5)
-    assert not reads.wants_leader
-    reads.expire(0.6)
+    assert (reads.wants_leader(0.5), reads.wants_leader(0.6)) == (False, True)
     reads.asked(second, 0.6)
-    reads.answered(first, 5)
-    reads.applied(5)
-    assert answers == [], "the answer to a question that was given up"
     reads.answered(second, 5)
     reads.applied(5)
     assert answers == [5]
+    assert not reads
+
+
+def test_a_late_answer_counts_for_the_reads_that_came_before_its_question() -> None:
+    reads = ReadBarriers(max_waiting=10, timeout_s=3.0, ask_again_s=0.6)
+    early: list[int | None] = []
+    late: list[int | None] = []
+    reads.add(early.append, 0.0)
+    reads.asked(1, 0.0)
+    reads.add(late.append, 0.1)
+    reads.asked(2, 0.6)
+    reads.answered(1, 5)
+    reads.applied(5)
+    assert (early, late) == ([5], [])
+    reads.expire(3.1)
+    assert (late, bool(reads)) == ([None], False)
 
 
 def test_reads_are_bounded() -> None:

@@ -52,17 +52,19 @@ def replace_disk(cluster: SimCluster, number: int) -> SimNode:
 # --- the node that recovers -------------------------------------------------------------------------------------------
 
 
-def test_it_confirms_only_what_is_committed_and_no_read_round_until_it_knows_the_term(emptied: Solo) -> None:
+def test_it_confirms_only_old_entries_and_no_read_round_until_it_knows_the_term(emptied: Solo) -> None:
     """A leader of any release then has nothing to count."""
-    emptied.append(prev=0, prev_term=0, entries=[(1, A)], commit=2)
+    emptied.append(prev=0, prev_term=0, entries=[(1, A)], commit=20)
     assert [(one.match_index, one.recovery) for one in answers(emptied)] == [(1, ASKING)]
-    assert [one.round for one in heartbeat(emptied, index=1, commit=2)] == [0]
-    emptied.append(prev=1, prev_term=1, entries=[(1, A), (1, A)], commit=2)
+    assert [one.round for one in heartbeat(emptied, index=1, commit=20)] == [0]
+    emptied.append(prev=1, prev_term=1, entries=[(1, A)] * 3, commit=20)
+    assert answers(emptied) == [], "a leader would promote a learner that lacks only 16 entries"
+    emptied.append(prev=4, prev_term=1, entries=[(1, A)] * 17, commit=20)
     emptied.tell_terms(2)
-    assert heartbeat(emptied, index=3, commit=2) == []
+    assert heartbeat(emptied, index=21, commit=20) == []
     assert (emptied.replica.waits_for, emptied.replica.has_joined) == ({3}, False)
     emptied.tell_terms(3)
-    assert [(one.match_index, one.round) for one in heartbeat(emptied, index=3, commit=2)] == [(3, 7)]
+    assert [(one.match_index, one.round) for one in heartbeat(emptied, index=21, commit=20)] == [(21, 7)]
     assert emptied.replica.has_joined
 
 
@@ -78,6 +80,13 @@ def test_it_refuses_a_leader_of_an_earlier_term_than_it_was_told(emptied: Solo) 
     emptied.append(prev=0, prev_term=0, entries=[(1, A)], term=1)
     assert [one.success for one in answers(emptied)] == [False]
     assert (emptied.replica.term, emptied.log.last_index) == (2, 0)
+
+
+def test_a_deposed_leaders_entries_do_not_hide_its_loss_from_the_next_leader(emptied: Solo) -> None:
+    """That leader believes the old disk's confirmation of entry 2, and ignores refusals unless the log is shorter."""
+    emptied.append(prev=0, prev_term=0, entries=[(1, A), (1, A)], commit=1)
+    emptied.append(source=3, term=2, prev=2, prev_term=2, entries=[])
+    assert [(one.success, one.last_index) for one in answers(emptied, to=3)] == [(False, 1)]
 
 
 def test_answers_to_an_earlier_process_do_not_count(emptied: Solo) -> None:
@@ -132,6 +141,18 @@ def test_a_leader_has_no_quorum_with_it_and_stays_only_if_it_knows_the_term(
         assert (leader.replica.is_leader, leader.replica.has_quorum) == (stays, False)
 
 
+def test_a_leader_that_hears_everyone_stays_to_fill_it_and_tells_that_there_is_no_quorum(tmp_path: Path) -> None:
+    """The node's settings may name a member that is gone, and only the log or the snapshot says so."""
+    with closing(Solo(tmp_path / "leader", nodes=2)) as leader, closing(Solo(tmp_path / "follower")) as follower:
+        leader.lead_with_quorum()
+        for _ in range(6):
+            leader.accept(2, 0, recovery=ASKING)
+            leader.tick(after_s=0.5)
+        assert leader.replica.is_leader
+        follower.replica.receive(2, leader.transport.take(body="append")[-1])
+        assert (follower.replica.leader_id, follower.replica.has_quorum) == (2, False)
+
+
 def test_a_leader_does_not_hand_over_to_it(tmp_path: Path) -> None:
     with closing(Solo(tmp_path)) as leader:
         leader.lead_with_quorum()
@@ -168,9 +189,11 @@ def test_a_deposed_leader_commits_nothing_with_it_however_often_it_is_emptied(tm
         assert not any(b"second" in node.machine.commands for node in cluster.up())
 
 
-@pytest.mark.parametrize("log_keep_entries", [2, 1_000], ids=["snapshot", "entries"])
-def test_it_recovers_while_another_of_five_is_down(tmp_path: Path, log_keep_entries: int) -> None:
-    with closing(SimCluster(tmp_path, nodes=5, seed=1, log_keep_entries=log_keep_entries)) as cluster:
+@pytest.mark.parametrize(
+    "settings", [{}, {"log_keep_entries": 2}, {"append_max_bytes": 1}], ids=["entries", "snapshot", "large entries"]
+)
+def test_it_recovers_while_another_of_five_is_down(tmp_path: Path, settings: dict[str, int]) -> None:
+    with closing(SimCluster(tmp_path, nodes=5, seed=1, **settings)) as cluster:
         leader = settled(cluster)
         for _ in range(8):
             leader.live.propose(b"a", 1)
@@ -178,7 +201,7 @@ def test_it_recovers_while_another_of_five_is_down(tmp_path: Path, log_keep_entr
         down, number, last, _ = sorted(cluster.nodes.keys() - {leader.number})
         cluster.crash(down)
         node = replace_disk(cluster, number)
-        assert cluster.run_until(lambda: node.live.has_joined, 5)
+        assert cluster.run_until(lambda: node.live.has_joined, 10)
         cluster.crash(last)
         leader.live.propose(b"with its help", 1)
         assert cluster.run_until(lambda: b"with its help" in leader.machine.commands, 5)
@@ -192,6 +215,19 @@ def test_a_learner_joins_while_the_node_that_it_replaces_is_dead(tmp_path: Path)
         cluster.until_done(cluster.add(4, at=leader))
         assert cluster.run_until(lambda: 4 in cluster.voters(), 5)
         assert cluster.nodes[4].live.has_joined
+
+
+def test_a_voter_whose_removal_is_not_committed_is_asked_for_its_vote(tmp_path: Path) -> None:
+    """The new disk's vote counts only if everyone agrees, and that voter may still belong to everyone."""
+    with closing(GrowingCluster(tmp_path, nodes=3, seed=1)) as cluster:
+        leader = settled(cluster)
+        removed, number = sorted(cluster.nodes.keys() - {leader.number})
+        cluster.crash(number)
+        cluster.wipe(number)
+        cluster.remove(removed, at=leader)
+        cluster.run(5)
+        cluster.start(number)
+        assert cluster.run_until(lambda: cluster.nodes[number].live.has_joined, 15)
 
 
 @pytest.mark.parametrize("nodes", [1, 2])

@@ -9,10 +9,10 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 class RecoveryStage(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
-    RECOVERY_STAGE_DONE: _ClassVar[RecoveryStage]
+    RECOVERY_STAGE_UNSPECIFIED: _ClassVar[RecoveryStage]
     RECOVERY_STAGE_ASKING: _ClassVar[RecoveryStage]
     RECOVERY_STAGE_FILLING: _ClassVar[RecoveryStage]
-RECOVERY_STAGE_DONE: RecoveryStage
+RECOVERY_STAGE_UNSPECIFIED: RecoveryStage
 RECOVERY_STAGE_ASKING: RecoveryStage
 RECOVERY_STAGE_FILLING: RecoveryStage
 
@@ -97,20 +97,22 @@ class Refusal(_message.Message):
     def __init__(self, problem: _Optional[str] = ..., membership_index: _Optional[int] = ...) -> None: ...
 
 class AppendEntries(_message.Message):
-    __slots__ = ("prev_index", "prev_term", "commit_index", "entries", "round", "notice")
+    __slots__ = ("prev_index", "prev_term", "commit_index", "entries", "round", "notice", "lacks_quorum")
     PREV_INDEX_FIELD_NUMBER: _ClassVar[int]
     PREV_TERM_FIELD_NUMBER: _ClassVar[int]
     COMMIT_INDEX_FIELD_NUMBER: _ClassVar[int]
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
     ROUND_FIELD_NUMBER: _ClassVar[int]
     NOTICE_FIELD_NUMBER: _ClassVar[int]
+    LACKS_QUORUM_FIELD_NUMBER: _ClassVar[int]
     prev_index: int
     prev_term: int
     commit_index: int
     entries: _containers.RepeatedCompositeFieldContainer[LogEntry]
     round: int
     notice: bool
-    def __init__(self, prev_index: _Optional[int] = ..., prev_term: _Optional[int] = ..., commit_index: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[LogEntry, _Mapping]]] = ..., round: _Optional[int] = ..., notice: _Optional[bool] = ...) -> None: ...
+    lacks_quorum: bool
+    def __init__(self, prev_index: _Optional[int] = ..., prev_term: _Optional[int] = ..., commit_index: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[LogEntry, _Mapping]]] = ..., round: _Optional[int] = ..., notice: _Optional[bool] = ..., lacks_quorum: _Optional[bool] = ...) -> None: ...
 
 class LogEntry(_message.Message):
     __slots__ = ("term", "command", "checksum")
