@@ -1,0 +1,1 @@
+"""A midnight as applications make it: jobs of many kinds that come due together."""

@@ -1,0 +1,23 @@
+"""The worker of the mixed midnight: plain functions that read their payload and return a result."""
+
+from bench.midnight.load import HANDLERS, QUEUES
+from bench.worker_log import note_confirmations, note_start
+from raftsched.client import Context, Worker
+
+# The command line says which nodes.
+app = Worker(["127.0.0.1:1"], queues=QUEUES)
+note_confirmations(lambda: app.stats.confirmed)
+
+
+def send(context: Context, payload: bytes) -> dict[str, int] | None:
+    note_start(context.execution_id)
+    if not payload:
+        return None
+    order = context.json()
+    if order["fails"] and context.attempt == 1:
+        raise ConnectionError(f"no answer for customer {order['customer']}")
+    return {"sent": order["customer"]}
+
+
+for number in range(HANDLERS):
+    app.handler(f"h{number}")(send)

@@ -1,0 +1,119 @@
+"""The jobs of a mixed midnight. A mix is a set of traits, and each trait gives the jobs some settings."""
+
+import argparse
+import random
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from typing import Any
+
+from raftsched.client import CatchUpPolicy, JobSpec, Node, OverlapPolicy, Retention, RetryPolicy
+
+QUEUES = ("default", "mail", "reports")
+HANDLERS = 20
+ORDINARY = ("cron", "names", "tenants", "handlers", "payloads", "failures", "timeout")
+FURTHER = ("keys", "limits", "labels", "schedules", "policies", "deadlines", "retention", "workflows")
+# With the trait "limits": the concurrency and the weight of the largest tenants.
+TENANT_LIMITS = {f"t{number}": (2_000, 1 + number % 3) for number in range(1, 31)}
+WORKFLOW_NODES = 4
+
+_ZONES = ("UTC", "Europe/Berlin", "America/New_York", "Asia/Tokyo", "America/Sao_Paulo")
+_RETRY = RetryPolicy(max_attempts=5, initial_backoff=timedelta(milliseconds=100), jitter=0.5)
+_FAILING_SHARE = 0.02
+_WORKFLOW_SHARE = 0.1
+# A rare policy or deadline is set for this share of the jobs.
+_RARE_SHARE = 0.1
+
+
+@dataclass(frozen=True, slots=True)
+class Load:
+    """`due` executions come due over `spread_s` seconds. Their jobs lie at random among `registered` jobs."""
+
+    due: int
+    registered: int
+    traits: frozenset[str] = frozenset(ORDINARY)
+    spread_s: int = 1
+    seed: int = 1
+
+    @property
+    def workflow_count(self) -> int:
+        return int(self.due * _WORKFLOW_SHARE) // WORKFLOW_NODES if "workflows" in self.traits else 0
+
+    def jobs(self, due_time: datetime) -> Iterator[JobSpec]:
+        """All jobs outside workflows. The jobs that are not due follow half an hour later."""
+        chance, in_workflows = random.Random(self.seed), self.workflow_count * WORKFLOW_NODES
+        count = self.registered - in_workflows
+        chosen = set(chance.sample(range(count), self.due - in_workflows))
+        for number in range(count):
+            minutes = 0 if number in chosen else chance.randrange(25, 35)
+            first = due_time + timedelta(minutes=minutes, seconds=number % self.spread_s)
+            yield JobSpec(**self._schedule(chance, number, first), **self._settings(chance, number))
+
+    def workflows(self, due_time: datetime) -> Iterator[list[Node]]:
+        """Each workflow is a root with some nodes that wait for it."""
+        chance = random.Random(self.seed)
+        for first in range(self.registered, self.registered + self.workflow_count * WORKFLOW_NODES, WORKFLOW_NODES):
+            root, *others = (self._settings(chance, first + at) for at in range(WORKFLOW_NODES))
+            yield [
+                Node("root", JobSpec(run_at=due_time, **root)),
+                *(Node(f"step-{at}", JobSpec(**other), depends_on=["root"]) for at, other in enumerate(others)),
+            ]
+
+    def _schedule(self, chance: random.Random, number: int, first: datetime) -> dict[str, Any]:
+        schedule: dict[str, Any]
+        if "schedules" in self.traits:
+            schedule = {"every": timedelta(hours=24, seconds=number), "start": first}
+        elif "cron" in self.traits:
+            schedule = {"cron": f"{first.second} {first.minute} * * * *", "time_zone": chance.choice(_ZONES)}
+        else:
+            return {"run_at": first}
+        if "policies" in self.traits and chance.random() < _RARE_SHARE:
+            schedule["overlap"] = chance.choice([OverlapPolicy.ALLOW, OverlapPolicy.QUEUE, OverlapPolicy.REPLACE])
+            schedule["catch_up"] = chance.choice([CatchUpPolicy.LATEST, CatchUpPolicy.ALL])
+            schedule["pause_after_failures"] = 3
+        if "deadlines" in self.traits and chance.random() < _RARE_SHARE:
+            schedule["start_deadline"] = timedelta(minutes=20)
+        if "retention" in self.traits:
+            schedule["retention"] = Retention(max_executions=100)
+        return schedule
+
+    def _settings(self, chance: random.Random, number: int) -> dict[str, Any]:
+        traits = self.traits
+        handler = chance.randrange(HANDLERS) if "handlers" in traits else 0
+        settings: dict[str, Any] = {"handler": f"h{handler}", "queue": QUEUES[handler % 3], "priority": handler // 7}
+        if "names" in traits:
+            settings |= {"name": f"customer-{number}", "labels": {"team": f"team-{handler % 4}"}}
+        if "labels" in traits:
+            settings["labels"] = {**settings.get("labels", {}), "customer": str(number)}
+        if "tenants" in traits:
+            settings["tenant"] = f"t{int(1_000 ** chance.random())}"
+        fails = "failures" in traits and chance.random() < _FAILING_SHARE
+        if fails or "payloads" in traits:
+            settings["payload"] = {"customer": number, "fails": fails}
+        if "failures" in traits:
+            settings["retry"] = _RETRY
+        if "timeout" in traits:
+            settings["run_timeout"] = timedelta(minutes=5)
+        if "keys" in traits:
+            settings |= {"concurrency_key": f"customer-{number // 2}", "concurrency_limit": 1}
+        return settings
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--due", type=int, default=100_000, help="executions that come due (100,000)")
+    parser.add_argument("--registered", type=int, help="jobs in all (four times --due)")
+    parser.add_argument("--without", nargs="+", default=[], choices=ORDINARY, help="ordinary traits to leave out")
+    parser.add_argument("--also", nargs="+", default=[], choices=FURTHER, help="further traits")
+    parser.add_argument("--spread-s", type=int, default=1, help="the jobs come due over so many seconds (1)")
+    parser.add_argument("--mixes", type=int, default=0, help="so many mixes of traits, drawn at random")
+    parser.add_argument("--seed", type=int, default=1)
+
+
+def loads_of(arguments: argparse.Namespace) -> list[Load]:
+    chance = random.Random(arguments.seed)
+    mixes = [{trait for trait in ORDINARY + FURTHER if chance.random() < 0.5} for _ in range(arguments.mixes)]
+    registered = arguments.registered or 4 * arguments.due
+    return [
+        Load(arguments.due, registered, frozenset(traits), arguments.spread_s, arguments.seed)
+        for traits in mixes or [{*ORDINARY, *arguments.also} - {*arguments.without}]
+    ]
