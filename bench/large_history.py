@@ -96,7 +96,7 @@ class History(Registry):
             count = min(COMMIT_EVERY, jobs - done)
             previous = _column(first_before + done, count) if first_before else keys.NO_EXECUTION
             batch = Segment(first + done, count, _column(1 + done, count), previous, like.heads, like.state, like.times)
-            self.context.executions.put_segments([batch])
+            self.context.executions.put_groups([batch])
             self.context.state.executions += count
             self.machine.commit()
         return first

@@ -15,7 +15,7 @@ _STAGES: Sequence[tuple[str, str]] = (
     (r"\(raftsched/state/rules/upstreams\.py", "upstreams of a lease"),
     (r"\(raftsched/state/commands/dedup\.py", "dedup keys"),
     (r"\(raftsched/state/\w+/(fire\w*|due|due_place|overlap\w*|catch_up|skipped)\.py", "fire"),
-    (r"\(raftsched/state/\w+/(lease|lanes|turns|limits)\.py", "lease"),
+    (r"\(raftsched/state/\w+/(lease|lanes|lane_trees|turns|limits)\.py", "lease"),
     (r"\(raftsched/state/\w+/(settle|completion|endings|failures|retention|unfinished)\.py", "ack"),
     (r"\(raftsched/state/(commands/create|rules/(job_checks|job_columns|new_jobs))\.py", "create"),
     (r"commit \(raftsched/(state/machine|store/environment)\.py", "state commit"),

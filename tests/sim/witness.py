@@ -13,10 +13,10 @@ from raftsched.raft.replica import Replica
 from raftsched.state.machine import Machine
 from raftsched.state.memory.catalog import Schedule
 from raftsched.state.results import Effects
-from raftsched.store import execution_columns as columns
+from raftsched.store import execution_groups as groups
 from raftsched.store import keys, meta_rows, rows
 from raftsched.store.environment import Store
-from raftsched.store.execution_columns import Segment
+from raftsched.store.execution_groups import Group
 from raftsched.store.writer import Writer
 from tests.sim import keybook
 from tests.sim.archive import Archive
@@ -306,12 +306,12 @@ class Witness:
 
     # --- rows -------------------------------------------------------------------------------------------------------
 
-    def executions_written(self, machine: "SimMachine", segments: Sequence[Segment]) -> None:
+    def executions_written(self, machine: "SimMachine", segments: Sequence[Group]) -> None:
         """Executions are about to be written by the first node that applies an entry."""
         now_ms = machine._context.now_ms
-        numbers = columns.numbers(segments)
+        numbers = groups.numbers(segments)
         before = dict(machine._context.executions.get_many(numbers))
-        for number, value in zip(numbers, columns.rows_of(segments), strict=True):
+        for number, value in zip(numbers, groups.rows_of(segments), strict=True):
             status, old = value[rows.EXECUTION_STATUS], before.get(number)
             execution = keys.unpack_id(number)
             self.feed.execution_written(machine._context.level, execution, old, value)
@@ -399,7 +399,7 @@ class SimMachine(Machine):
 
 def _watch_writes(machine: SimMachine, writer: Writer, witness: Witness) -> None:
     """Shows the witness what is written, when no other node has written it before."""
-    put, put_many, put_segments = writer.put, writer.put_many, machine._context.executions.put_segments
+    put, put_many, put_groups = writer.put, writer.put_many, machine._context.executions.put_groups
 
     def is_first() -> bool:
         return machine.applied_index >= witness.applied_index
@@ -417,14 +417,14 @@ def _watch_writes(machine: SimMachine, writer: Writer, witness: Witness) -> None
                 keybook.check_row(machine._context, key, value)
         put_many(to, row_keys, values, **options)
 
-    def watched_put_segments(segments: Sequence[Segment], **options: Any) -> None:
+    def watched_put_groups(segments: Sequence[Group], **options: Any) -> None:
         if is_first():
             witness.executions_written(machine, segments)
-        put_segments(segments, **options)
+        put_groups(segments, **options)
 
     writer.put_many = watched_put_many  # type: ignore[method-assign, assignment]
     writer.put = watched_put  # type: ignore[method-assign, assignment]
-    machine._context.executions.put_segments = watched_put_segments  # type: ignore[method-assign]
+    machine._context.executions.put_groups = watched_put_groups  # type: ignore[method-assign]
 
 
 def _watch_removals(machine: SimMachine, writer: Writer, witness: Witness) -> None:

@@ -26,7 +26,8 @@ NOT_IN_PURE_LAYERS = {"grpc", "asyncio", "threading", "time", "random"}
 # The other rooms of state/ that each room may import.
 STATE_ROOMS = {
     "machine": {"commands", "rules", "context", "memory", "results"},
-    "commands": {"rules", "context", "memory", "results"},
+    "commands": {"earlier", "rules", "context", "memory", "results"},
+    "earlier": {"rules", "context", "memory"},
     "rules": {"context", "memory", "results"},
     "context": {"memory", "results"},
     "queries": {"memory"},

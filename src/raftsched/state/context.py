@@ -6,7 +6,6 @@ from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from typing import TypeVar
 
-from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.model.suspicion import is_suspect
 from raftsched.model.transitions import ExecutionState
@@ -50,7 +49,7 @@ class ApplyContext:
         self.state = meta_rows.StateRow.unpack(value) if value is not None else meta_rows.StateRow()
         self.rewind = RewindRow.unpack(self.writer.get(self.tables.meta, META_REWIND))
         self.catalog = Catalog(self.writer, self.state)
-        self.feed = Feed(self.writer, self.catalog, is_on=self.level >= levels.LEVEL_2)
+        self.feed = Feed(self.writer, self.catalog, level=self.level)
         self.executions.on_transition = self.feed.executions
         self.sessions = self._load_sessions()
         self.crews = Crews(self.writer, self.sessions)

@@ -369,7 +369,7 @@ class Machine:
 
     def view(self) -> View:
         """Everything up to the last entry applied, also what is not committed yet. On the core thread, and shortly."""
-        return View(self._store.write, self._store.tables)
+        return self._context.writer.view()
 
     def snapshot_to(self, path: Path) -> tuple[int, int, bytes]:
         """Writes a copy of the committed state to a new file; (index, term, digest) of what it holds. Any thread."""

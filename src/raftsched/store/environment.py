@@ -128,9 +128,13 @@ class View:
     """A read transaction: one unchanging state of the store. Use within one thread, and shortly: while it is open
     no page that was freed since can be used again."""
 
-    def __init__(self, txn: lmdb.Transaction[bytes], tables: Tables) -> None:
+    def __init__(
+        self, txn: lmdb.Transaction[bytes], tables: Tables, catch_up: Callable[[], None] = lambda: None
+    ) -> None:
         self.txn = txn
         self.tables = tables
+        # Makes the deferred writes of an open write transaction. Readers of the execution index call it first.
+        self.catch_up = catch_up
 
     def get(self, table: lmdb._Database, key: bytes) -> bytes | None:
         return self.txn.get(key, None, table)
@@ -197,6 +201,8 @@ class Store:
         """
         self.path = path
         self._write: lmdb.Transaction[bytes] | None = None
+        # Writes that many commands share, and that are made once before the commit. Each call clears its own work.
+        self.deferred: dict[Callable[[], None], None] = {}
         self._gate = threading.Condition()
         self._readers = 0
         self.commits = Series(DISK_BOUNDS_S)
@@ -220,8 +226,14 @@ class Store:
             self._write = self._env.begin(write=True)
         return self._write
 
+    def write_deferred(self) -> None:
+        while self.deferred:
+            write, _ = self.deferred.popitem()
+            write()
+
     def commit(self) -> None:
         """Makes what was written since the last commit durable and visible to new readers."""
+        self.write_deferred()
         if self._write is not None:
             began_s = time.monotonic()
             try:
@@ -233,6 +245,7 @@ class Store:
 
     def abort(self) -> None:
         """Forgets what was written since the last commit."""
+        self.deferred.clear()
         if self._write is not None:
             self._write.abort()
             self._write = None

@@ -11,15 +11,12 @@ Executions that share the fourth piece, which every step of their life changes, 
 
 import struct
 from array import array
-from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from functools import lru_cache
 
 from raftsched.model.errors import StoreCorrupt
-from raftsched.model.sums import sums
 from raftsched.store import keys, rows
-from raftsched.store.id_runs import adjoining, column_of
+from raftsched.store.id_runs import column_of
 from raftsched.store.similar_texts import Texts
 
 # Executions whose ids differ in the last bits only are stored under one key.
@@ -33,13 +30,7 @@ TIMES_BYTES = 16
 # In the numbers of a column of times.
 STARTS, ENDS = slice(0, None, 2), slice(1, None, 2)
 # In a head.
-_CAUSE = 8
-_PAYLOAD_BYTES = slice(9, 12)
 _PROFILE = slice(12, 16)
-# In a column of heads, read as words of four bytes.
-_PAYLOAD_WORDS, _PROFILE_WORDS = slice(2, None, 4), slice(3, None, 4)
-_SCHEDULED_AND_PROFILE = struct.Struct(">Q4xI")
-_HEAD = struct.Struct(">QB3x4s")
 # In a state.
 FIRED_MS = slice(0, 8)
 _FAILURES = slice(8, 10)
@@ -60,6 +51,7 @@ _PREVIOUS_AT = JOB_BYTES
 _HEAD_AT = _PREVIOUS_AT + PREVIOUS_BYTES
 STATE_AT = _HEAD_AT + HEAD_BYTES
 _TIMES_AT = STATE_AT + STATE_BYTES
+STATE = slice(STATE_AT, _TIMES_AT)
 assert _TIMES_AT + TIMES_BYTES == rows.EXECUTION_BYTES
 
 # Place of the first in its chunk, count, flags; then the pieces, the state before the others.
@@ -90,6 +82,26 @@ class Segment:
     def end(self) -> int:
         """The id after the last one."""
         return self.first + self.count
+
+    @property
+    def ids(self) -> Sequence[int]:
+        return range(self.first, self.first + self.count)
+
+    def segments(self) -> "list[Segment]":
+        return [self]
+
+    def by_lease(self) -> "list[Segment]":
+        """The executions in groups that have one lease each."""
+        return [self]
+
+    def never_leased(self) -> "list[Segment]":
+        return [] if any(self.state[TOKEN]) else [self]
+
+    def fired_times_ms(self) -> Sequence[int]:
+        return (self.fired_ms,) * self.count
+
+    def failure_counts(self) -> Sequence[int]:
+        return (self.failures,) * self.count
 
     def rows(self) -> list[bytes]:
         """The row of each."""
@@ -180,19 +192,15 @@ class Segment:
         earliest_ms = int.from_bytes(max(self.state[FIRED_MS], self.state[LEASED_MS]))
         return earliest_ms, max(earliest_ms, ended_by_ms or max(keys.unpack_ids(self.times)))
 
-    def scheduled_and_profiles(self) -> tuple[list[int], list[int]]:
-        """scheduled_for_ms and the profile of each."""
-        if len(self.heads) == HEAD_BYTES:
-            scheduled_for_ms, profile = _SCHEDULED_AND_PROFILE.unpack(self.heads)
-            return [scheduled_for_ms] * self.count, [profile] * self.count
-        values = struct.unpack(">" + "Q4xI" * self.count, self.heads)
-        return list(values[0::2]), list(values[1::2])
-
     def profile_keys(self) -> Sequence[bytes]:
         """The key of each execution's profile, or one key for all."""
         if len(self.heads) == HEAD_BYTES:
             return (self.heads[_PROFILE],)
         return struct.unpack("12x4s" * self.count, self.heads)
+
+    def leased(self, lease_and_status: bytes) -> "Segment":
+        """The executions at the beginning of their next attempt."""
+        return self.with_state(self.state[:ATTEMPT_AT] + (self.failures + 1).to_bytes(2) + lease_and_status, NO_TIMES)
 
     def with_status(self, status: bytes, times: bytes) -> "Segment":
         """As with_state, where only the status is another."""
@@ -310,78 +318,9 @@ def _join_column(pieces: Sequence[tuple[bytes, int]], width: int) -> bytes:
     return b"".join([column if len(column) == width * count else column * count for column, count in pieces])
 
 
-def tally(segments: Sequence[Segment]) -> Mapping[int, int]:
-    """Counts executions by the id of their profile, in order of first appearance."""
-    heads = b"".join([one.heads for one in segments])
-    if len(heads) == HEAD_BYTES * len(segments):
-        return sums(struct.unpack(f">{len(heads) // 4}I", heads)[_PROFILE_WORDS], [one.count for one in segments])
-    if len(heads) < HEAD_BYTES * count(segments):
-        heads = b"".join([one.head_column for one in segments])
-    return _tally_of(array("I", heads)[_PROFILE_WORDS].tobytes())
-
-
-@lru_cache(maxsize=32)
-def _tally_of(profiles: bytes) -> Mapping[int, int]:
-    """Several rules ask for the tally of one block, at its lease and again at its end."""
-    return Counter(struct.unpack(f">{len(profiles) // keys.SMALL_ID_BYTES}I", profiles))
-
-
-def scheduled_times_ms(segments: Iterable[Segment]) -> Sequence[int]:
-    """The scheduled time in each head."""
-    return keys.unpack_ids(b"".join([one.heads for one in segments]))[::2]
-
-
-def head_counts(segments: Iterable[Segment]) -> list[int]:
-    """The number of executions that each head stands for."""
-    counts: list[int] = []
-    for one in segments:
-        counts += (one.count,) if len(one.heads) == HEAD_BYTES else (1,) * one.count
-    return counts
-
-
-def jobs_by_head(one: Segment) -> dict[tuple[int, int, bytes], Sequence[int]]:
-    """The executions' jobs, by scheduled time, cause and the key of the profile."""
-    job_ids = keys.unpack_ids(one.jobs)
-    if len(one.heads) == HEAD_BYTES:
-        return {_HEAD.unpack(one.heads): job_ids}
-    groups: dict[tuple[int, int, bytes], list[int]] = {}
-    for head, job in zip(_HEAD.iter_unpack(one.heads), job_ids, strict=True):
-        groups.setdefault(head, []).append(job)
-    return dict(groups)
-
-
 def first(one: Segment) -> int:
     """To sort by."""
     return one.first
-
-
-def count(segments: Iterable[Segment]) -> int:
-    return sum([one.count for one in segments])
-
-
-def spans(segments: Iterable[Segment]) -> list[tuple[int, int]]:
-    """The first id and the end of each stretch of neighbours."""
-    return adjoining([(one.first, one.first + one.count) for one in segments])
-
-
-def ids(segments: Iterable[Segment]) -> bytes:
-    """A column."""
-    return b"".join([column_of(first, end - first) for first, end in spans(segments)])
-
-
-def jobs(segments: Iterable[Segment]) -> bytes:
-    """A column."""
-    return b"".join([one.jobs for one in segments])
-
-
-def numbers(segments: Iterable[Segment]) -> list[bytes]:
-    """The key of each."""
-    return keys.split_ids(ids(segments))
-
-
-def rows_of(segments: Iterable[Segment]) -> list[bytes]:
-    """The row of each."""
-    return [row for one in segments for row in one.rows()]
 
 
 def runs(ids: Iterable[int]) -> list[tuple[int, int]]:
@@ -401,29 +340,14 @@ def runs(ids: Iterable[int]) -> list[tuple[int, int]]:
 
 def runs_of(column: bytes) -> list[tuple[int, int]]:
     """Like `runs`, for a column."""
+    return as_one_run(column) or runs(keys.unpack_ids(column))
+
+
+def as_one_run(column: bytes) -> list[tuple[int, int]]:
+    """The run of a column of consecutive ids. Any other column gives an empty list."""
     first, last = int.from_bytes(column[: keys.ID_BYTES]), int.from_bytes(column[-keys.ID_BYTES :])
     count = len(column) // keys.ID_BYTES
-    if last - first + 1 == count and column == column_of(first, count):
-        return [(first, count)]
-    return runs(keys.unpack_ids(column))
-
-
-def causes(segments: Iterable[Segment]) -> bytes:
-    """The byte rows.EXECUTION_CAUSE of each."""
-    return b"".join([one.head_column[_CAUSE::HEAD_BYTES] for one in segments])
-
-
-def have_payloads(segments: Iterable[Segment]) -> bool:
-    heads = b"".join([one.heads for one in segments])
-    return any(heads[at::HEAD_BYTES].strip(b"\0") for at in range(_PAYLOAD_BYTES.start, _PAYLOAD_BYTES.stop))
-
-
-def payload_sizes(segments: Iterable[Segment]) -> Sequence[int]:
-    """The size of each execution's payload, in bytes."""
-    heads = bytearray().join([one.head_column for one in segments])
-    total = len(heads) // HEAD_BYTES
-    heads[_CAUSE::HEAD_BYTES] = bytes(total)
-    return struct.unpack(f">{total}I", array("I", heads)[_PAYLOAD_WORDS].tobytes())
+    return [(first, count)] if last - first + 1 == count and column == column_of(first, count) else []
 
 
 # --- as they are stored ---

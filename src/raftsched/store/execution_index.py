@@ -10,6 +10,7 @@ exact. A span holds the `change_ms` of all its executions; it only grows, and go
 from __future__ import annotations
 
 import struct
+from collections import defaultdict
 from collections.abc import Callable, Iterable
 from functools import lru_cache
 
@@ -19,6 +20,7 @@ from raftsched.store import keys, rows
 from raftsched.store.cursors import seek_back
 from raftsched.store.environment import Reader, View, level_of
 from raftsched.store.execution_columns import Segment
+from raftsched.store.execution_groups import Group
 from raftsched.store.writer import Writer
 
 BLOCK_BITS = 10
@@ -35,6 +37,9 @@ _ALL_BITS = (1 << _BLOCK) - 1
 _KEY = struct.Struct(">BQ")
 _SPAN = struct.Struct(">QQ")
 _SPAN_TAG = 128
+_UNCHANGED = b"\xff"
+# For each kind, a table that turns marks into the binary digits of that kind.
+_DIGITS = {kind: b"0" * kind + b"1" + b"0" * (255 - kind) for kind in (0, *KINDS)}
 _SUCCEEDED, _DEAD_LETTER = int(ExecutionState.SUCCEEDED), int(ExecutionState.DEAD_LETTER)
 
 
@@ -66,12 +71,14 @@ def unindexed_until(reader: Reader) -> int:
 
 def span_ms(view: View, bits: int, execution: int) -> tuple[int, int] | None:
     """The span of the executions whose ids differ from this id only in the last `bits`; None if there are none."""
+    view.catch_up()
     value = view.get(view.tables.execution_index, _span_key(bits, execution))
     return None if value is None else _SPAN.unpack(value)
 
 
 def nearest_block(view: View, kinds: Iterable[int], execution: int) -> tuple[int, int]:
     """The first id and the bits of the newest block with any of these kinds, up to the execution's; else (0, 0)."""
+    view.catch_up()
     cursor = view.cursor(view.tables.execution_index)
     found = {0: 0}
     for kind in kinds:
@@ -84,7 +91,7 @@ def nearest_block(view: View, kinds: Iterable[int], execution: int) -> tuple[int
 
 
 def note(writer: Writer, segments: Iterable[Segment], ended_by_ms: int = 0) -> None:
-    """Records the present state of these executions. A bound on their runs, `ended_by_ms`, saves reading each."""
+    """Records the present state of these executions at once, as level 2 does. `ended_by_ms` bounds their runs."""
     kinds: dict[int, dict[int, int]] = {}
     times_ms: dict[int, list[int]] = {}
     for alike in _alike(segments, any_times=bool(ended_by_ms)):
@@ -93,11 +100,64 @@ def note(writer: Writer, segments: Iterable[Segment], ended_by_ms: int = 0) -> N
             by_kind = kinds.setdefault(block, {})
             by_kind[kind] = by_kind.get(kind, 0) | bits
             times_ms.setdefault(block, []).extend(span)
+    _write(writer, kinds, _spans(times_ms))
+
+
+class Notes:
+    """Gathers changes to the index, and writes each block once before a commit. From level 3 on.
+
+    A scattered lease touches a block for nearly every execution. The rows do not depend on when they are written.
+    """
+
+    def __init__(self, writer: Writer) -> None:
+        self._writer = writer
+        # By block: the new kind of each execution, the lowest id first; and times that the block's spans must hold.
+        self._marks: defaultdict[int, bytearray] = defaultdict(lambda: bytearray(_UNCHANGED * _BLOCK))
+        self._times_ms: defaultdict[int, list[int]] = defaultdict(list)
+
+    def note(self, changed: Iterable[Group], ended_by_ms: int = 0) -> None:
+        """Like `note`. Dead letters must come as segments."""
+        marks, times_ms = self._marks, self._times_ms
+        for one in changed:
+            if isinstance(one, Segment):
+                kind, span = _summary(one, ended_by_ms)
+                first, end = one.first, one.first + one.count
+                while first < end:
+                    block, at = divmod(first, _BLOCK)
+                    size = min(end - first, _BLOCK - at)
+                    marks[block][at : at + size] = bytes((kind,)) * size
+                    times_ms[block] += span
+                    first += size
+                continue
+            status, span = one.status, one.span_ms(ended_by_ms)
+            for kind, ids in (
+                ((0, one.ids), (status, one.with_extras())) if status == _SUCCEEDED else ((status, one.ids),)
+            ):
+                for execution in ids:
+                    marks[execution >> BLOCK_BITS][execution % _BLOCK] = kind
+            for block in {execution >> BLOCK_BITS for execution in one.ids}:
+                times_ms[block] += span
+        self._writer.defer(self.write)
+
+    def write(self) -> None:
+        kinds = {
+            block: {kind: int(marks.translate(digits)[::-1], 2) for kind, digits in _DIGITS.items() if kind in marks}
+            for block, marks in self._marks.items()
+        }
+        with self._writer.uncounted():
+            _write(self._writer, kinds, _spans(self._times_ms))
+        self._marks.clear()
+        self._times_ms.clear()
+
+
+def _spans(times_ms: dict[int, list[int]]) -> dict[bytes, list[int]]:
+    """Turns the times of blocks into the times of their spans, by key."""
     spans: dict[bytes, list[int]] = {}
     for block, its_ms in times_ms.items():
+        bounds_ms = min(its_ms), max(its_ms)
         for bits in SPAN_BITS:
-            spans.setdefault(_span_key(bits, block << BLOCK_BITS), []).extend(its_ms)
-    _write(writer, kinds, spans)
+            spans.setdefault(_span_key(bits, block << BLOCK_BITS), []).extend(bounds_ms)
+    return spans
 
 
 def forget(writer: Writer, ranges: Iterable[tuple[int, int]], newest_until: Callable[[int], int]) -> None:

@@ -9,19 +9,22 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from heapq import merge
-from itertools import pairwise
-from typing import Protocol
+from itertools import groupby, pairwise
+from typing import Protocol, cast
 
 import lmdb
 
 from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState
 from raftsched.store import execution_columns as columns
+from raftsched.store import execution_groups as groups
 from raftsched.store import execution_index, keys
 from raftsched.store.cursors import seek_back
 from raftsched.store.environment import Reader, Tables, level_of
 from raftsched.store.execution_columns import CHUNK_BITS, Segment
+from raftsched.store.execution_groups import Group, RowGroup
 from raftsched.store.id_runs import adjoining
+from raftsched.store.rows import EXECUTION_STATUS
 from raftsched.store.writer import Writer
 
 # Fewer neighbours in one state are rows of their own.
@@ -30,6 +33,8 @@ FEWEST_IN_COLUMNS = 8
 EXTRA_BYTES_EACH = 256
 # Decoded chunks that the writing thread keeps, some 40 MB at most. When there are more, all are forgotten.
 CACHED_CHUNKS = 2_048
+# One look at a lease's executions turns so many chunks into rows at most, which takes some 10 ms.
+MOST_LOOSENED = 100
 
 # (first id, how many)
 Run = tuple[int, int]
@@ -119,7 +124,7 @@ class ExecutionReader:
     def segments(self, runs: Sequence[Run]) -> list[Segment]:
         """Executions that must exist, in this order. Raises ImpossibleState when one does not."""
         found = self.find(runs)
-        missing = sum(count for _, count in runs) - columns.count(found)
+        missing = sum(count for _, count in runs) - groups.count(found)
         if missing:
             raise ImpossibleState(f"{missing} executions are missing that others refer to")
         return found
@@ -181,42 +186,137 @@ class ExecutionReader:
 
 
 class Executions(ExecutionReader):
-    """As ExecutionReader, and writes; every write goes through the writer, and counts for its digest."""
+    """Reads like ExecutionReader, and writes. Every write of an execution counts for the writer's digest."""
 
     def __init__(self, writer: Writer) -> None:
         super().__init__(writer)
         self._writer = writer
         self._cached: dict[int, list[Segment]] = {}
-        # Whether writes keep execution_index.py up to date.
-        self.is_indexed = level_of(writer) >= levels.LEVEL_2
+        self._notes = execution_index.Notes(writer)
+        # The allowance of the `gather` that is under way.
+        self._chunks_to_loosen = 0
+        # The level decides how executions are gathered and indexed.
+        self.level = level_of(writer)
         # Told of all executions that are put, unless the caller says that they keep the `same_state`.
-        self.on_transition: Callable[[Sequence[Segment]], None] | None = None
+        self.on_transition: Callable[[Sequence[Group]], None] | None = None
+
+    def gather(self, runs: Sequence[Run], *, to_lease: bool = False) -> Sequence[Group]:
+        """Like `find`, but from level 3 on the executions that are stored as rows come in few groups.
+
+        A lease that picks a few executions out of a segment turns the whole segment into rows. Its other executions
+        will most likely be picked too, and would each rewrite the chunk.
+        """
+        if self.level < levels.LEVEL_3:
+            return self.find(runs)
+        found: list[Group] = []
+        loose: list[int] = []
+        self._chunks_to_loosen = MOST_LOOSENED if to_lease else 0
+        for first, count in runs:
+            if count == 1:
+                loose.append(first)
+                continue
+            at = first
+            for one in self._in_columns([(first, first + count)])[0] if count >= FEWEST_IN_COLUMNS else ():
+                loose += range(at, one.first)
+                if loose:
+                    found += self._gather_loose(loose)
+                    loose = []
+                found.append(one)
+                at = one.first + one.count
+            loose += range(at, first + count)
+        return found + self._gather_loose(loose) if loose else found
+
+    def _gather_loose(self, ids: Sequence[int]) -> list[Group]:
+        execution_keys = keys.split_ids(keys.pack_ids(ids))
+        stored = self._writer.get_each(self._rows, execution_keys)
+        if self._chunks_to_loosen and not all(stored):
+            missing = [at for at, row in enumerate(stored) if row is None]
+            loosened = self._loosen([ids[at] for at in missing])
+            for at in missing:
+                stored[at] = loosened.get(execution_keys[at])
+        found: list[Group] = []
+        start = 0
+        for status, alike in groupby([row and row[EXECUTION_STATUS] for row in stored]):
+            part = slice(start, start := start + len(list(alike)))
+            if status is None:
+                found += self._in_columns([(first, first + count) for first, count in columns.runs(ids[part])])[0]
+            else:
+                found.append(RowGroup(ids[part], execution_keys[part], cast("list[bytes]", stored[part]), None))
+        return found
+
+    def _loosen(self, ids: Sequence[int]) -> dict[bytes, bytes]:
+        """Turns the segments that hold these executions into rows, within the allowance, and returns the rows."""
+        wanted, numbers = set(ids), sorted({execution >> CHUNK_BITS for execution in ids})[: self._chunks_to_loosen]
+        self._chunks_to_loosen -= len(numbers)
+        chunks = self._chunks(numbers)
+        loosened: dict[bytes, bytes] = {}
+        for number in numbers:
+            kept = []
+            for one in chunks[number]:
+                if wanted.isdisjoint(one.ids):
+                    kept.append(one)
+                else:
+                    loosened.update(one.items())
+            self._cached[number] = kept
+            if kept:
+                self._writer.put(self._columns, keys.pack_id(number), columns.pack(kept))
+            else:
+                self._writer.delete(self._columns, keys.pack_id(number))
+        self._writer.put_many(self._rows, list(loosened), list(loosened.values()))
+        return loosened
 
     def put(self, number: bytes, row: bytes, *, same_state: bool = False) -> None:
-        self.put_segments([columns.of_row(keys.unpack_id(number), row)], same_state=same_state)
+        self.put_groups([columns.of_row(keys.unpack_id(number), row)], same_state=same_state)
 
     def put_many(self, numbers: Sequence[bytes], rows: Sequence[bytes], *, same_state: bool = False) -> None:
         """In any order; of one that is named twice the last row counts."""
         by_id = dict(zip(keys.unpack_ids(b"".join(numbers)), rows, strict=True))
         before = self._writer.written_rows
-        self.put_segments([columns.of_row(number, by_id[number]) for number in sorted(by_id)], same_state=same_state)
+        self.put_groups([columns.of_row(number, by_id[number]) for number in sorted(by_id)], same_state=same_state)
         # Given one by one they are as much work as rows of their own, also where they become columns.
         self._writer.written_rows = max(self._writer.written_rows, before + len(by_id))
 
-    def put_segments(self, segments: Sequence[Segment], *, same_state: bool = False, ended_by_ms: int = 0) -> None:
-        """Adds or replaces executions, given in order of id. See execution_index.note for `ended_by_ms`."""
+    def put_groups(self, changed: Sequence[Group], *, same_state: bool = False, ended_by_ms: int = 0) -> None:
+        """Adds or replaces executions. Segments come in order of id, and row groups stem from `gather`.
+
+        A bound on the runs of the executions, `ended_by_ms`, saves the index reading each.
+        """
         if self.on_transition is not None and not same_state:
-            self.on_transition(segments)
-        pieces = columns.joined(columns.within_chunks(segments))
-        self._replace(pieces, [(one.first, one.first + one.count) for one in pieces])
-        if self.is_indexed:
-            execution_index.note(self._writer, segments, ended_by_ms)
+            self.on_transition(changed)
+        segments = []
+        alone: dict[bytes, bytes] = {}
+        for one in changed:
+            if isinstance(one, RowGroup):
+                self._writer.put_many(self._rows, one.keys, one.rows())
+            elif len(changed) < FEWEST_IN_COLUMNS and self._stays_a_row(one):
+                alone[keys.pack_id(one.first)] = one.rows()[0]
+            else:
+                segments.append(one)
+        if alone:
+            self._writer.put_many(self._rows, list(alone), list(alone.values()))
+        if segments:
+            pieces = columns.joined(columns.within_chunks(segments))
+            self._replace(pieces, [(one.first, one.first + one.count) for one in pieces])
+        self.index(changed, ended_by_ms)
+
+    def _stays_a_row(self, one: Segment) -> bool:
+        """Whether a lone execution can be written without a look at its neighbours."""
+        chunk = one.first >> CHUNK_BITS
+        return one.count == 1 and self.level >= levels.LEVEL_3 and not self._chunks((chunk,))[chunk]
+
+    def index(self, changed: Sequence[Group], ended_by_ms: int = 0) -> None:
+        """Records the present state of these executions in the execution index."""
+        if self.level >= levels.LEVEL_3:
+            self._notes.note(changed, ended_by_ms)
+        elif self.level >= levels.LEVEL_2:
+            execution_index.note(self._writer, groups.segments(changed), ended_by_ms)
 
     def delete(self, numbers: Sequence[bytes]) -> None:
         """Removes executions that must exist, given in order of id."""
         runs = columns.runs(keys.unpack_ids(b"".join(numbers)))
         self._replace((), [span for first, count in runs for span in columns.chunk_spans(first, first + count)])
-        if self.is_indexed:
+        if self.level >= levels.LEVEL_2:
+            self._notes.write()
             execution_index.forget(self._writer, [(first, first + count) for first, count in runs], self.newest_until)
         meta = self._writer.tables.meta
         before = self._writer.get(meta, keys.META_REMOVED)
@@ -263,7 +363,7 @@ class Executions(ExecutionReader):
 
     def _replace_rows(self, alone: Sequence[Segment], ranges: Sequence[Range]) -> None:
         """Writes `alone` as rows, and removes all other rows in these ranges."""
-        numbers = columns.numbers(alone)
+        numbers = groups.numbers(alone)
         stays = set(numbers)
         rewritten = {(one.first, one.first + one.count) for one in alone}
         others = adjoining([span for span in ranges if span not in rewritten])
@@ -271,7 +371,7 @@ class Executions(ExecutionReader):
         if gone:
             self._writer.delete_many(self._rows, gone)
         if numbers:
-            self._writer.put_many(self._rows, numbers, columns.rows_of(alone))
+            self._writer.put_many(self._rows, numbers, groups.rows_of(alone))
 
 
 def is_kept_in_columns(one: Segment) -> bool:

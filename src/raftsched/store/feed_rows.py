@@ -3,23 +3,30 @@
     feed: index u64 -> time_ms u64, then the blocks
     meta: META_FEED -> FeedHead
 
-Blocks hold names rather than interned ids, so they stay readable when their jobs are gone.
+Blocks hold names rather than interned ids, so they stay readable when their jobs are gone. From level 3 on, a
+mixed block holds executions of many sources. Readers get a plain block for each of its sources.
 """
 
+import json
 import struct
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
-from itertools import dropwhile
+from itertools import chain, dropwhile
 from typing import NamedTuple
 
 from raftsched.store import keys
 from raftsched.store.environment import Reader
+from raftsched.store.execution_columns import runs
+from raftsched.store.execution_groups import picked, places_by
 
 META_FEED = b"feed"
 _HEAD = struct.Struct(">QQ")
 _TIME = struct.Struct(">Q")
 # Type, skip reason, and the lengths of the namespace, queue, handler, jobs, runs and alert that follow.
 _BLOCK = struct.Struct(">BBHHHIII")
+# In the place of the type. The real type follows, then the lengths of the names, sources, jobs and executions.
+_MIXED = 255
+_MIXED_BLOCK = struct.Struct(">BBIIII")
 _ALL_BYTES = bytes(range(256))
 
 
@@ -70,9 +77,36 @@ class Block(NamedTuple):
             start = end
 
 
-def pack_row(time_ms: int, blocks: Iterable[Block]) -> bytes:
+class MixedBlock(NamedTuple):
+    """One change of executions with the source of each. `jobs` and `executions` are columns of ids."""
+
+    type: int
+    sources: Sequence[Source]
+    jobs: bytes
+    executions: bytes
+
+    def pack(self) -> bytes:
+        numbers = {source: number for number, source in enumerate(dict.fromkeys(self.sources))}
+        names = json.dumps(list(numbers)).encode()
+        sources = keys.pack_ids(list(map(numbers.__getitem__, self.sources)))
+        tail = names, _narrowed(sources), _narrowed(self.jobs), _narrowed(self.executions)
+        return b"".join((_MIXED_BLOCK.pack(_MIXED, self.type, *map(len, tail)), *tail))
+
+
+def _unmixed(event_type: int, names: bytes, *columns: bytes) -> Iterator[Block]:
+    numbers, jobs, executions = [keys.unpack_ids(_widened(column)) for column in columns]
+    # A column of zeros alone would be empty, but a mixed block has at least two sources.
+    for source, places in zip(json.loads(names), places_by(numbers).values(), strict=True):
+        its_runs = keys.pack_ids(list(chain.from_iterable(runs(picked(executions, places)))))
+        yield Block(event_type, Source(*source), keys.pack_ids(picked(jobs, places)), its_runs)
+
+
+def pack_row(time_ms: int, blocks: Iterable[Block | MixedBlock]) -> bytes:
     parts = [_TIME.pack(time_ms)]
     for block in blocks:
+        if isinstance(block, MixedBlock):
+            parts.append(block.pack())
+            continue
         tail = (*map(str.encode, block.source), _narrowed(block.jobs), _narrowed(block.runs), block.alert)
         parts += (_BLOCK.pack(block.type, block.skip_reason, *map(len, tail)), *tail)
     return b"".join(parts)
@@ -85,18 +119,25 @@ def time_of(row: bytes) -> int:
 def blocks_of(row: bytes) -> Iterator[Block]:
     at = _TIME.size
     while at < len(row):
-        event_type, skip_reason, *lengths = _BLOCK.unpack_from(row, at)
-        at += _BLOCK.size
+        layout = _MIXED_BLOCK if row[at] == _MIXED else _BLOCK
+        event_type, detail, *lengths = layout.unpack_from(row, at)
+        at += layout.size
         parts = []
         for length in lengths:
             parts.append(row[at : at + length])
             at += length
-        *names, jobs, runs, alert = parts
-        yield Block(event_type, Source(*map(bytes.decode, names)), _widened(jobs), _widened(runs), skip_reason, alert)
+        if event_type == _MIXED:
+            yield from _unmixed(detail, *parts)
+            continue
+        *names, jobs, its_runs, alert = parts
+        yield Block(event_type, Source(*map(bytes.decode, names)), _widened(jobs), _widened(its_runs), detail, alert)
 
 
 def _narrowed(column: bytes) -> bytes:
     """A column without the leading zeros that its numbers share: their width, their first bytes, second bytes, …"""
+    if len(column) == keys.ID_BYTES:
+        digits = column.lstrip(b"\0")
+        return bytes((len(digits),)) + digits
     zeros = bytes(len(column) // keys.ID_BYTES)
     planes = list(dropwhile(zeros.__eq__, [column[at :: keys.ID_BYTES] for at in range(keys.ID_BYTES)]))
     return b"".join([bytes((len(planes),)), *planes])

@@ -12,6 +12,7 @@ from dataclasses import replace
 from itertools import groupby
 
 from raftsched.store import execution_columns as columns
+from raftsched.store import execution_groups as groups
 from raftsched.store import keys, rows
 from raftsched.store.attempt_rows import MAX_ATTEMPTS, AttemptRow, cut_error
 from raftsched.store.environment import Reader
@@ -35,7 +36,7 @@ def add(writer: Writer, common: AttemptRow, failed: Sequence[Segment]) -> None:
         [keys.pack_id(one.first) + one.state[columns.TOKEN] for one in failed],
         [head + columns.pack([one]) for one in failed],
     )
-    writer.put(writer.tables.meta, META_COUNT, keys.pack_id(count(writer) + columns.count(failed)))
+    writer.put(writer.tables.meta, META_COUNT, keys.pack_id(count(writer) + groups.count(failed)))
 
 
 def attempt_of(common: AttemptRow, execution_row: bytes) -> AttemptRow:
@@ -81,7 +82,7 @@ def forget(writer: Writer, execution_keys: Sequence[bytes]) -> None:
                 for one in segments
                 for first, size in columns.runs(sorted(set(range(one.first, one.end)) - gone))
             ]
-            removed += columns.count(segments) - columns.count(left)
+            removed += groups.count(segments) - groups.count(left)
             if not left:
                 writer.delete(table, key)
             elif left != segments:

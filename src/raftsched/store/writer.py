@@ -1,4 +1,4 @@
-"""Batch-wise reads and writes in the open write transaction, every one of them counted into a digest.
+"""Batch-wise reads and writes in the open write transaction, with the writes counted into a digest.
 
 Two stores to which the same calls were made, in the same order, have the same digest.
 """
@@ -6,7 +6,8 @@ Two stores to which the same calls were made, in the same order, have the same d
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from itertools import islice, repeat
 from typing import cast
 
@@ -87,7 +88,21 @@ class Writer:
 
     def view(self) -> View:
         """For queries on the state so far."""
-        return View(self._store.write, self.tables)
+        return View(self._store.write, self.tables, self._store.write_deferred)
+
+    def defer(self, write: Callable[[], None]) -> None:
+        """Has `write` called once, before the commit or a view's `catch_up`. Its writes must be `uncounted`."""
+        self._store.deferred[write] = None
+
+    @contextmanager
+    def uncounted(self) -> Iterator[None]:
+        """Keeps writes out of the digest and `written_rows`, since replicas make them at different entries.
+
+        The rows must follow from counted writes alone. A verification compares them as it does all others.
+        """
+        counted = self._hash.copy(), self.written_rows
+        yield
+        self._hash, self.written_rows = counted
 
     def put(self, table: lmdb._Database, key: bytes, value: bytes) -> None:
         self._store.write.put(key, value, db=table)

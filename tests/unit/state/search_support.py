@@ -39,6 +39,7 @@ def check_index(view: View) -> None:
     """The index has the kind and the time of each execution that it covers, and nothing about any that is gone."""
     unindexed = execution_index.unindexed_until(view)
     marked, spans = set(), set()
+    view.catch_up()
     for key, value in view.cursor(view.tables.execution_index):
         kind, block = key[0], keys.unpack_id(key[1:])
         if kind in execution_index.KINDS:

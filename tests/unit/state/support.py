@@ -283,6 +283,7 @@ class Node:
         return tables
 
     def _stored(self, name: str) -> list[tuple[bytes, bytes]]:
+        self.store.write_deferred()
         return list(self.store.write.cursor(getattr(self.store.tables, name)))
 
     def _row(self, table: str, key: bytes) -> bytes:

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.memory.lanes import _Tree
+from raftsched.state.memory.lane_trees import Tree
 from raftsched.state.memory.limits import Limits
 from raftsched.state.results import Fired
 from raftsched.store import keys
@@ -199,7 +199,7 @@ def test_a_limit_costs_the_same_however_many_lanes_wait_for_it(
 
         return call
 
-    for kind, name in ((Limits, "room"), (_Tree, "bring_in"), (_Tree, "leave_out")):
+    for kind, name in ((Limits, "room"), (Tree, "bring_in"), (Tree, "leave_out")):
         monkeypatch.setattr(kind, name, counted(getattr(kind, name)))
     token, executions = leased[0]
     for execution in executions:

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state.memory import mixed_lanes
+from raftsched.state.memory import lane_trees, mixed_lanes
 from raftsched.state.memory.lanes import Lanes
 from raftsched.state.results import Fired
 from raftsched.store import keys
@@ -51,7 +51,7 @@ def test_shortcuts_and_the_order_of_ids_change_no_lease(
     quick = Node(tmp_path / "quick")
     blocks = play(quick, seed)
     monkeypatch.setattr(Lanes, "sole_lanes", lambda *_arguments, **_options: [])
-    monkeypatch.setattr(Lanes, "resize", lambda _lanes, _queue, changes: changes)
+    monkeypatch.setattr(lane_trees, "_LONG", 0)
     plain = Node(tmp_path / "plain")
     assert play(plain, seed, restarts=True) == blocks
     assert plain.machine.digest == quick.machine.digest

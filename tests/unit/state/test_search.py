@@ -105,6 +105,7 @@ class Counted:
 
 
 def counted(node: Node) -> tuple[View, list[str]]:
+    node.store.write_deferred()
     reads: list[str] = []
     transaction: Any = Counted(node.store.write, reads)
     return View(transaction, node.store.tables), reads

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from raftsched.model.errors import ImpossibleState, StoreCorrupt
 from raftsched.store import execution_columns as columns
+from raftsched.store import execution_groups as groups
 from raftsched.store import keys, rows
 from raftsched.store.environment import Store
 from raftsched.store.executions import FEWEST_IN_COLUMNS, ExecutionReader, Executions
@@ -38,7 +39,7 @@ class Kept:
         alike = rng.randbytes(24)
         heads = [alike if rng.random() < 0.9 else rng.randbytes(24) for _ in range(count)]
         one = columns.segment(first, jobs, heads, rng.choice(STATES))
-        self.executions.put_segments([one])
+        self.executions.put_groups([one])
         self.rows |= {
             number: jobs[8 * at : 8 * at + 8] + heads[at] + one.state + columns.NO_TIMES
             for at, number in enumerate(range(first, first + count))
@@ -54,7 +55,7 @@ class Kept:
             for at, number in enumerate(range(one.first, one.end)):
                 row = self.rows[number]
                 self.rows[number] = row[:32] + state + times[16 * at : 16 * at + 16] + row[rows.EXECUTION_BYTES :]
-        self.executions.put_segments(changed)
+        self.executions.put_groups(changed)
 
     def remove(self, numbers: list[int]) -> None:
         there = sorted(number for number in set(numbers) if number in self.rows)
@@ -75,8 +76,8 @@ class Kept:
         runs = [(rng.randint(0, LAST), rng.randint(0, 100)) for _ in range(3)]
         found = self.executions.find(runs)
         numbers = [number for first, count in runs for number in range(first, first + count) if number in self.rows]
-        assert keys.unpack_ids(columns.ids(found)) == tuple(numbers)
-        assert columns.rows_of(found) == [self.rows[number] for number in numbers]
+        assert keys.unpack_ids(groups.ids(found)) == tuple(numbers)
+        assert groups.rows_of(found) == [self.rows[number] for number in numbers]
 
 
 def random_row(rng: random.Random) -> bytes:

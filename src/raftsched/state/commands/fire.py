@@ -5,27 +5,25 @@ whose policies need more go to rules/fire_singly.py. Both paths must agree on th
 ticks recorded as skipped, and on the tick that the job waits for next.
 """
 
-from collections.abc import Hashable, Iterable, Sequence
-from dataclasses import dataclass, field
-from operator import itemgetter
-from typing import TypeVar
+from collections.abc import Hashable, Sequence
+from typing import NamedTuple
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState, InvalidField
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, grouped
+from raftsched.state.earlier import firing
 from raftsched.state.memory.catalog import Profile, Schedule
 from raftsched.state.memory.ticks import Timetable
 from raftsched.state.results import Fired
 from raftsched.state.rules import catch_up, due, fire_order, fire_singly, ran_ahead, skipped
 from raftsched.state.rules.due import Taken
+from raftsched.state.rules.fire_batch import Batch, DueJobs
 from raftsched.state.rules.lifecycle import IS_TERMINAL, status
 from raftsched.state.rules.retries import make_retries_ready
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys, rows
-from raftsched.store.execution_columns import Segment, segment
-from raftsched.store.id_runs import column_of
 from raftsched.v1 import execution_pb2
 
 # What one command may fire: more would hold up everything else that waits for its turn.
@@ -33,9 +31,7 @@ MAX_FIRED = 10_000
 # A Fire is light if it moves at least so many jobs, and writes at most so many rows for each.
 LIGHT_FROM, LIGHT_ROWS = 1_000, 1.2
 
-L = TypeVar("L", bound=Hashable)
 _WAITING = bytes((rows.JOB_WAITING,))
-_FIRED = bytes((rows.JOB_FIRED,))
 _STARVED = bytes((rows.JOB_STARVED,))
 _PENDING = status(ExecutionState.PENDING)
 # Local names spare the loops below an attribute look-up for each row.
@@ -43,79 +39,15 @@ _STATE = rows.JOB_STATE
 _LAST = rows.JOB_LAST_EXECUTION
 _PROFILE, _SCHEDULE = rows.JOB_PROFILE, rows.JOB_SCHEDULE
 _TICK = rows.JOB_SCHEDULED_FOR
-_AFTER_LAST = rows.JOB_AFTER_LAST_EXECUTION
 _AFTER_TICK = rows.JOB_AFTER_SCHEDULED_FOR
-_EXECUTION_HEAD = rows.JOB_EXECUTION_HEAD
 _PAYLOAD_AND_PROFILE = rows.JOB_PAYLOAD_AND_PROFILE
-_PROFILE_AND_SCHEDULE = rows.JOB_PROFILE_AND_SCHEDULE
 _UP_TO_SCHEDULE = slice(rows.JOB_SCHEDULE.stop)
 _STATUS = rows.EXECUTION_STATUS
 
 _DUE_MS = keys.DUE_MS
 
 
-@dataclass(frozen=True, slots=True)
-class _Jobs:
-    """Jobs that are due: where each waited (keys.DUE_PLACE), its key, its row and its lane."""
-
-    places: Sequence[bytes]
-    keys: Sequence[bytes]
-    rows: Sequence[bytes]
-    lanes: Sequence[bytes]
-
-    def __len__(self) -> int:
-        return len(self.keys)
-
-    def by(self, labels: Sequence[L]) -> Iterable[tuple[L, "_Jobs"]]:
-        """Groups the jobs by label, in order of first appearance. A single label stands for all."""
-        if labels.count(labels[0]) == len(labels):
-            return ((labels[0], self),)
-        numbers = range(len(labels))
-        return [(label, self.some(chosen)) for label, chosen in grouped(labels, numbers)]
-
-    def some(self, numbers: Sequence[int]) -> "_Jobs":
-        """Those with these numbers, the first being 0. Free when that is all in their order."""
-        if numbers == range(len(self)):
-            return self
-        columns = self.places, self.keys, self.rows, self.lanes
-        if len(numbers) > 1:
-            return _Jobs(*map(itemgetter(*numbers), columns))
-        return _Jobs(*([column[number] for number in numbers] for column in columns))
-
-
-@dataclass(slots=True)
-class _Batch:
-    """What one command writes, gathered so that each table is written once."""
-
-    next_execution: int
-    # What all new executions have in common.
-    new_state: bytes
-    executions: list[Segment] = field(default_factory=list)
-    job_keys: list[bytes] = field(default_factory=list)
-    job_values: list[bytes] = field(default_factory=list)
-    # Jobs that wait for another tick, and when they are due.
-    due_jobs: list[int] = field(default_factory=list)
-    due_ms: list[int] = field(default_factory=list)
-    starved_keys: list[bytes] = field(default_factory=list)
-    # The lane of each new execution.
-    lanes: list[bytes] = field(default_factory=list)
-    # Jobs that are fired one by one, once all this is written: where each waited, its key and its row.
-    singly: list[tuple[bytes, bytes, bytes]] = field(default_factory=list)
-
-    def add(self, jobs: _Jobs, heads: Sequence[bytes]) -> bytes:
-        """Makes an execution of each job ready, and returns the column of their ids. See `segment` for `heads`."""
-        first = self.next_execution
-        self.executions.append(segment(first, b"".join(jobs.keys), heads, self.new_state))
-        self.lanes += jobs.lanes
-        self.next_execution += len(jobs)
-        return column_of(first, len(jobs))
-
-    def add_singly(self, jobs: _Jobs) -> None:
-        self.singly += zip(jobs.places, jobs.keys, jobs.rows, strict=True)
-
-
-@dataclass(frozen=True, slots=True)
-class _Step:
+class _Step(NamedTuple):
     """How jobs of one schedule that wait for the same tick go on."""
 
     fire_ms: int
@@ -137,9 +69,10 @@ def apply_fire(context: ApplyContext, command: command_pb2.Fire) -> Fired:
         taken, more = due.take(context, shards, min(command.limit, MAX_FIRED))
     if not taken:
         return Fired(0, more)
-    batch = _Batch(
+    batch = Batch(
         next_execution=context.state.executions + 1,
         new_state=keys.pack_id(context.now_ms) + bytes(rows.EXECUTION_STATUS - rows.EXECUTION_FIRED_MS.stop) + _PENDING,
+        numbers_at_once=context.level < levels.LEVEL_3,
     )
     if taken.jobs:
         _fire_jobs(context, taken, batch)
@@ -179,7 +112,7 @@ def _fire_singly(context: ApplyContext, jobs: Sequence[tuple[bytes, bytes, bytes
     return len(left)
 
 
-def _fire_jobs(context: ApplyContext, taken: Taken, batch: _Batch) -> None:
+def _fire_jobs(context: ApplyContext, taken: Taken, batch: Batch) -> None:
     """Fires jobs together if they have the same schedule and rules for firing, whatever their lanes."""
     job_rows = context.writer.get_neighbours(context.tables.jobs, taken.jobs, taken.counts)
     # The two extremes have a beginning in common only if all rows have it. Rows begin with state and newest execution.
@@ -189,21 +122,22 @@ def _fire_jobs(context: ApplyContext, taken: Taken, batch: _Batch) -> None:
     samples = [lowest] if lowest[_UP_TO_SCHEDULE] == highest[_UP_TO_SCHEDULE] else job_rows
     profiles = context.catalog.profiles([job_row[_PROFILE] for job_row in samples])
     repeats = len(job_rows) // len(samples)
-    found = _Jobs(taken.places, taken.jobs, job_rows, [profile.lane for profile in profiles] * repeats)
+    found = DueJobs(taken.places, taken.jobs, job_rows, [profile.lane for profile in profiles] * repeats)
     if context.level < levels.LEVEL_2:
-        _fire_by_profile(context, found, batch)
+        firing.fire_by_profile(context, found, batch, _fire_recurring)
         return
     for _, alike in found.by(_kinds(profiles, samples)):
-        order = fire_order.as_leased(context, alike.lanes)
+        order = range(len(alike)) if context.level >= levels.LEVEL_3 else fire_order.as_leased(context, alike.lanes)
         profile, schedule = context.catalog.profile(alike.rows[0][rows.JOB_PROFILE]), alike.rows[0][rows.JOB_SCHEDULE]
         if not profile.fires_in_batches:
             batch.add_singly(alike)
         elif schedule != rows.NO_SCHEDULE:
             _fire_recurring(context, profile, context.catalog.schedule(schedule), alike.some(order), batch)
         elif profile.skips_overlap and highest[_LAST] != keys.NO_EXECUTION:
-            _fire_one_offs(alike.some(_never_run(alike, order, batch)), batch)
+            batch.add_one_offs(alike.some(batch.never_run(alike, order)))
         else:
-            _fire_one_offs(alike, batch, order)
+            batch.add_one_offs(alike, order)
+    batch.finish(context)
 
 
 def _kinds(profiles: Sequence[Profile], job_rows: Sequence[bytes]) -> Sequence[Hashable]:
@@ -212,57 +146,7 @@ def _kinds(profiles: Sequence[Profile], job_rows: Sequence[bytes]) -> Sequence[H
     return schedules if firings.count(firings[0]) == len(firings) else list(zip(firings, schedules, strict=True))
 
 
-def _fire_by_profile(context: ApplyContext, found: _Jobs, batch: _Batch) -> None:
-    """Fires jobs in the order of level 1, where only one-offs that follow each other share a batch across profiles."""
-    one_offs: list[tuple[bytes, Sequence[int]]] = []
-
-    def fire_one_offs() -> None:
-        if one_offs:
-            _fire_one_offs(found.some(fire_order.of_level_1(one_offs)), batch)
-            one_offs.clear()
-
-    for label, same in grouped([job_row[_PROFILE_AND_SCHEDULE] for job_row in found.rows], range(len(found))):
-        profile, schedule = context.catalog.profile(label[: keys.SMALL_ID_BYTES]), label[keys.SMALL_ID_BYTES :]
-        if profile.fires_in_batches and schedule == rows.NO_SCHEDULE:
-            if same := _never_run(found, same, batch) if profile.skips_overlap else same:
-                one_offs.append((profile.lane, same))
-            continue
-        fire_one_offs()
-        jobs = found.some(same)
-        if profile.fires_in_batches:
-            _fire_recurring(context, profile, context.catalog.schedule(schedule), jobs, batch)
-        else:
-            batch.add_singly(jobs)
-    fire_one_offs()
-
-
-def _never_run(found: _Jobs, one_offs: Sequence[int], batch: _Batch) -> Sequence[int]:
-    """Those without an execution. Of the others, which were triggered, two may now be unfinished at once: that is noted
-    where jobs are fired one by one."""
-    has_run = [at for at in one_offs if found.rows[at][_LAST] != keys.NO_EXECUTION]
-    if not has_run:
-        return one_offs
-    batch.add_singly(found.some(has_run))
-    return [at for at in one_offs if found.rows[at][_LAST] == keys.NO_EXECUTION]
-
-
-def _fire_one_offs(jobs: _Jobs, batch: _Batch, order: Sequence[int] = ()) -> None:
-    """`order` is that of the new ids. The jobs' rows are written as they come, since neighbours need no search."""
-    if not jobs:
-        return
-    if not order or order == range(len(jobs)):
-        executions = batch.add(jobs, [job_row[_EXECUTION_HEAD] for job_row in jobs.rows])
-    else:
-        ids, in_order = [0] * len(jobs), jobs.some(order)
-        for execution, at in enumerate(order, batch.next_execution):
-            ids[at] = execution
-        batch.add(in_order, [job_row[_EXECUTION_HEAD] for job_row in in_order.rows])
-        executions = keys.pack_ids(ids)
-    batch.job_keys += jobs.keys
-    batch.job_values += _stamped(jobs.rows, _FIRED, executions)
-
-
-def _fire_recurring(context: ApplyContext, profile: Profile, schedule: Schedule, jobs: _Jobs, batch: _Batch) -> None:
+def _fire_recurring(context: ApplyContext, profile: Profile, schedule: Schedule, jobs: DueJobs, batch: Batch) -> None:
     timetable = context.ticks.timetable(schedule)
     busy = _busy_executions(context, jobs) if profile.skips_overlap else frozenset()
     for label, same_tick in jobs.by([job_row[_TICK] for job_row in jobs.rows]):
@@ -288,8 +172,8 @@ def _fire_recurring(context: ApplyContext, profile: Profile, schedule: Schedule,
 
 
 def _steps(
-    context: ApplyContext, profile: Profile, timetable: Timetable, tick_ms: int, jobs: _Jobs
-) -> list[tuple[_Step | None, _Jobs]]:
+    context: ApplyContext, profile: Profile, timetable: Timetable, tick_ms: int, jobs: DueJobs
+) -> list[tuple[_Step | None, DueJobs]]:
     """How jobs that wait for this tick go on; None: each has to be looked at by itself.
 
     They may differ only by their jitter, after a delay.
@@ -326,9 +210,11 @@ def _catch_up(timetable: Timetable, tick_ms: int, until_ms: int) -> _Step | None
     return _Step(fire_ms, next_ms, missed, before_ms if missed else 0)
 
 
-def _busy_executions(context: ApplyContext, jobs: _Jobs) -> frozenset[bytes]:
+def _busy_executions(context: ApplyContext, jobs: DueJobs) -> frozenset[bytes]:
     """The newest executions of jobs that have one unfinished: the newest itself, where no more is kept track of."""
     newest = [job_row[_LAST] for job_row in jobs.rows if job_row[_LAST] != keys.NO_EXECUTION]
+    if not newest and not context.tracked:
+        return frozenset()
     found = context.executions.get_many(newest)
     busy = {execution_key for execution_key, execution_row in found if execution_row[_STATUS] not in IS_TERMINAL}
     if context.tracked:
@@ -337,17 +223,14 @@ def _busy_executions(context: ApplyContext, jobs: _Jobs) -> frozenset[bytes]:
     return frozenset(busy)
 
 
-def _advance(step: _Step, jobs: _Jobs, batch: _Batch) -> None:
+def _advance(step: _Step, jobs: DueJobs, batch: Batch) -> None:
     """Fires the jobs and lets each wait for its next tick."""
     tick = keys.pack_id(step.fire_ms)
     heads = [job_row[_LAST] + tick + job_row[_PAYLOAD_AND_PROFILE] for job_row in jobs.rows]
-    executions = batch.add(jobs, heads)
-    state, following = _stamp(step)
-    batch.job_keys += jobs.keys
-    batch.job_values += _stamped(jobs.rows, state, executions, following)
+    batch.add(jobs, heads, *_stamp(step))
 
 
-def _skip(context: ApplyContext, timetable: Timetable, step: _Step, jobs: _Jobs, batch: _Batch) -> None:
+def _skip(context: ApplyContext, timetable: Timetable, step: _Step, jobs: DueJobs, batch: Batch) -> None:
     """Passes the occurrence over, since the one before it is not finished."""
     reason = execution_pb2.SKIP_REASON_OVERLAP
     for job_key in jobs.keys:
@@ -364,25 +247,7 @@ def _stamp(step: _Step) -> tuple[bytes, bytes]:
     return _WAITING, keys.pack_id(step.next_ms)
 
 
-def _stamped(job_rows: Sequence[bytes], state: bytes, executions: bytes, tick: bytes = b"") -> list[bytes]:
-    """The rows in another state, each with its newest execution and, if given, the tick that all wait for."""
-    width, count = rows.JOB.size, len(job_rows)
-    if len(job_rows[0]) != width or len(joined := bytearray(b"".join(job_rows))) != width * count:
-        # Some have names or labels.
-        after = _AFTER_TICK if tick else _AFTER_LAST
-        return [
-            state + execution_key + tick + job_row[after]
-            for execution_key, job_row in zip(keys.split_ids(executions), job_rows, strict=True)
-        ]
-    joined[::width] = state * count
-    for at in range(keys.ID_BYTES):
-        joined[_LAST.start + at :: width] = executions[at :: keys.ID_BYTES]
-    for at, byte in enumerate(tick, _TICK.start):
-        joined[at::width] = bytes((byte,)) * count
-    return keys.split(joined, width)
-
-
-def _wait(profile: Profile, schedule: Schedule, tick_ms: int, step: _Step, jobs: _Jobs, batch: _Batch) -> None:
+def _wait(profile: Profile, schedule: Schedule, tick_ms: int, step: _Step, jobs: DueJobs, batch: Batch) -> None:
     """Puts the jobs, which waited for `tick_ms`, where their next tick, or more ticks, will find them."""
     if step.next_ms is None:
         schedule_key = keys.pack_small_id(schedule.id)
@@ -399,10 +264,10 @@ def _wait(profile: Profile, schedule: Schedule, tick_ms: int, step: _Step, jobs:
         batch.due_ms += [step.next_ms] * len(numbers)
 
 
-def _write(context: ApplyContext, batch: _Batch) -> None:
+def _write(context: ApplyContext, batch: Batch) -> None:
     writer, tables = context.writer, context.tables
     if batch.executions:
-        context.executions.put_segments(batch.executions)
+        context.executions.put_groups(batch.executions)
         context.state.executions = batch.next_execution - 1
         context.ready.add_new(batch.executions[0].first, batch.lanes)
     if batch.job_keys:

@@ -1,9 +1,8 @@
 """Lease: hands ready executions to a worker's session, as one block under one fencing token."""
 
-import struct
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
-from itertools import accumulate
+from itertools import accumulate, chain
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ImpossibleState
@@ -18,14 +17,14 @@ from raftsched.state.rules import failures, lease_blocks, start_deadline, tallie
 from raftsched.state.rules.lifecycle import LEASE
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import execution_columns as columns
+from raftsched.store import execution_groups as groups
 from raftsched.store import keys, rows
-from raftsched.store.execution_columns import Segment
+from raftsched.store.execution_groups import Group
 from raftsched.store.executions import Run
 
 # Executions one command may lease: more would hold up everything else that waits for its turn.
 MAX_EXECUTIONS = 2_000
 
-_LEASED_TAIL = struct.Struct(">HQQQ")
 _PENDING = int(ExecutionState.PENDING)
 _LEASED = LEASE[_PENDING]
 # Of executions that have left the ready queue (keys, rows), those that may be leased; the others have been ended.
@@ -41,7 +40,7 @@ def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
     queues = map(context.catalog.find_queue, names)
     asked = list(dict.fromkeys(queue for queue in queues if queue is not None))
     budget = Budget(context.writer)
-    taken: list[Segment] = []
+    taken: list[Group] = []
     for ready, room in _offers(context, command.session):
         while not taken and not budget.is_spent:
             found = _take(context, command, ready, asked, min(command.limit, room))
@@ -77,11 +76,11 @@ def _offers(context: ApplyContext, session: int) -> list[tuple[ReadyLanes, int]]
     return [*suspects, (context.ready, MAX_EXECUTIONS)]
 
 
-def _startable(context: ApplyContext, taken: list[Segment]) -> list[Segment]:
+def _startable(context: ApplyContext, taken: list[Group]) -> list[Group]:
     """Of what has left the ready queue, what may still be leased; the others are ended."""
     if context.cancelling:
         taken = _checked(context, taken, _without_cancelled)
-    found = context.catalog.traits(columns.tally(taken))
+    found = context.catalog.traits(groups.tally(taken))
     if any(traits.max_elapsed_ms for traits in found):
         taken = _checked(context, taken, failures.without_late)
     if any(traits.start_deadline_ms for traits in found):
@@ -91,12 +90,12 @@ def _startable(context: ApplyContext, taken: list[Segment]) -> list[Segment]:
 
 def _take(
     context: ApplyContext, command: command_pb2.Lease, ready: ReadyLanes, queues: Sequence[int], limit: int
-) -> list[Segment]:
+) -> list[Group]:
     """Takes up to `limit` executions out of the ready queue, or as many as their payloads together allow."""
     handlers, payload_bytes_limit = context.crews.handlers_of(command.session), command.payload_bytes_limit
     selection = ready.select(queues, limit, context.limits, context.now_ms, handlers)
     found = _fetch(context, selection.runs())
-    if _fitting(context, found, payload_bytes_limit) < columns.count(found):
+    if _fitting(context, found, payload_bytes_limit) < groups.count(found):
         # Counted in the order of turns: by age, who has the newest would wait until all others have nothing left.
         fitting = _fitting(context, _fetch(context, selection.in_turn()), payload_bytes_limit)
         # Dealt out anew, so that it is the block, not what was thought of, in which everybody has a share.
@@ -107,21 +106,23 @@ def _take(
     return found
 
 
-def _fetch(context: ApplyContext, selected: Sequence[Run]) -> list[Segment]:
-    found = context.executions.segments(selected)
+def _fetch(context: ApplyContext, selected: Sequence[Run]) -> list[Group]:
+    found = list(context.executions.gather(selected, to_lease=True))
+    if groups.count(found) != sum([count for _, count in selected]):
+        raise ImpossibleState("an execution is in the ready queue though it does not exist")
     if any(one.status != _PENDING for one in found):
         raise ImpossibleState("an execution is in the ready queue though it is not PENDING")
     return found
 
 
-def _fitting(context: ApplyContext, found: Sequence[Segment], payload_bytes_limit: int) -> int:
+def _fitting(context: ApplyContext, found: Sequence[Group], payload_bytes_limit: int) -> int:
     """How many of these, from the first on, have payloads, and upstreams, that together are within the limit."""
-    fitting = columns.count(found)
+    fitting = groups.count(found)
     counts = upstreams.count_each(context, found) if upstreams.any_depends(context, found) else []
     if counts:
         fitting = _within(upstreams.MAX_AT_ONCE, counts)
-    if payload_bytes_limit and (counts or columns.have_payloads(found)):
-        sizes = columns.payload_sizes(found)
+    if payload_bytes_limit and (counts or groups.have_payloads(found)):
+        sizes = groups.payload_sizes(found)
         if counts:
             sizes = [size + upstreams.BYTES_EACH * count for size, count in zip(sizes, counts, strict=True)]
         fitting = min(fitting, _within(payload_bytes_limit, sizes))
@@ -136,14 +137,12 @@ def _within(limit: int, sizes: Sequence[int]) -> int:
     return len(sizes) if sum(sizes) <= limit else bisect_right(list(accumulate(sizes)), limit) or 1
 
 
-def _checked(context: ApplyContext, taken: Sequence[Segment], check: Check) -> list[Segment]:
-    execution_keys, execution_rows = columns.numbers(taken), columns.rows_of(taken)
+def _checked(context: ApplyContext, taken: Sequence[Group], check: Check) -> list[Group]:
+    execution_keys, execution_rows = groups.numbers(taken), groups.rows_of(taken)
     kept, _ = check(context, execution_keys, execution_rows)
-    return (
-        list(taken)
-        if len(kept) == len(execution_keys)
-        else context.executions.segments(columns.runs(keys.unpack_ids(b"".join(kept))))
-    )
+    if len(kept) == len(execution_keys):
+        return list(taken)
+    return _fetch(context, columns.runs(keys.unpack_ids(b"".join(kept))))
 
 
 def _without_cancelled(
@@ -159,51 +158,39 @@ def _without_cancelled(
     return [execution_key for execution_key, _ in kept], [execution_row for _, execution_row in kept]
 
 
-def _write(context: ApplyContext, session: int, taken: Sequence[Segment]) -> None:
-    states = {
-        state: state[: columns.ATTEMPT_AT]
-        + _LEASED_TAIL.pack(one.failures + 1, session, context.token, context.now_ms)
-        + _LEASED
-        for state, one in {one.state: one for one in taken}.items()
-    }
-    leased = [one.with_state(states[one.state], columns.NO_TIMES) for one in taken]
-    context.executions.put_segments(sorted(leased, key=columns.first))
-    lease_blocks.add(context, session, columns.ids(taken), columns.tally(taken))
-    context.suspects.hold(session, taken[0].suspicion, columns.count(taken))
+def _write(context: ApplyContext, session: int, taken: Sequence[Group]) -> None:
+    lease = keys.pack_ids((session, context.token, context.now_ms)) + _LEASED
+    context.executions.put_groups(sorted([one.leased(lease) for one in taken], key=lambda one: one.ids[0]))
+    lease_blocks.add(context, session, groups.ids(taken), groups.tally(taken))
+    context.suspects.hold(session, taken[0].suspicion, groups.count(taken))
 
 
-def _told(context: ApplyContext, session: int, taken: Sequence[Segment]) -> Leased:
+def _told(context: ApplyContext, session: int, taken: Sequence[Group]) -> Leased:
     """What the worker is told."""
-    scheduled_for_ms: list[int] = []
-    profiles: list[int] = []
-    attempts: list[int] = []
-    for one in taken:
-        times, numbers = one.scheduled_and_profiles()
-        scheduled_for_ms += times
-        profiles += numbers
-        attempts += [one.failures + 1] * one.count
+    heads = groups.head_column(taken)
+    failure_counts = [*chain.from_iterable([one.failure_counts() for one in taken])]
     depends = upstreams.any_depends(context, taken)
     return Leased(
         session=session,
         token=context.token,
-        executions=keys.unpack_ids(columns.ids(taken)),
-        jobs=keys.unpack_ids(columns.jobs(taken)),
-        scheduled_for_ms=scheduled_for_ms,
-        attempts=attempts,
-        profiles=profiles,
-        settings={profile.id: profile.message for profile in context.catalog.by_id(columns.tally(taken))},
+        executions=keys.unpack_ids(groups.ids(taken)),
+        jobs=keys.unpack_ids(groups.jobs(taken)),
+        scheduled_for_ms=groups.scheduled_times_ms(heads),
+        attempts=[count + 1 for count in failure_counts] if any(failure_counts) else [1] * len(failure_counts),
+        profiles=groups.profile_ids(heads),
+        settings={profile.id: profile.message for profile in context.catalog.by_id(groups.tally(taken))},
         traces=traces.of_block(context, taken),
-        payloads=_payloads(context, taken) if columns.have_payloads(taken) else (),
+        payloads=_payloads(context, taken) if groups.have_payloads(taken) else (),
         upstreams=upstreams.of_executions(context, taken) if depends else (),
     )
 
 
-def _payloads(context: ApplyContext, taken: Sequence[Segment]) -> list[bytes]:
-    job_keys = keys.split_ids(columns.jobs(taken))
+def _payloads(context: ApplyContext, taken: Sequence[Group]) -> list[bytes]:
+    job_keys = keys.split_ids(groups.jobs(taken))
     payloads = [payload or b"" for payload in context.writer.get_each(context.tables.payloads, job_keys)]
-    own = [at for at, cause in enumerate(columns.causes(taken)) if cause & rows.OWN_PAYLOAD]
+    own = [at for at, cause in enumerate(groups.causes(taken)) if cause & rows.OWN_PAYLOAD]
     if own:
-        execution_keys = columns.numbers(taken)
+        execution_keys = groups.numbers(taken)
         by_execution = dict(
             context.writer.get_many(context.tables.execution_payloads, [execution_keys[at] for at in own])
         )

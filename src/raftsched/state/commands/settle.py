@@ -1,8 +1,7 @@
 """Started, Ack and Release: a worker's reports on its leases. A report under a token that is over is stale."""
 
-from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Sequence
-from itertools import accumulate, pairwise
+from itertools import chain, compress
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
@@ -21,9 +20,10 @@ from raftsched.state.rules import (
 from raftsched.state.rules.lifecycle import RELEASE, START, SUCCEED
 from raftsched.state.rules.revoke import end_as_revoked
 from raftsched.store import execution_columns as columns
+from raftsched.store import execution_groups as groups
 from raftsched.store import keys, rows
 from raftsched.store.execution_columns import Segment
-from raftsched.store.id_runs import adjoining
+from raftsched.store.execution_groups import Group
 
 # Executions one command may settle: more would hold up everything else that waits for its turn.
 MAX_EXECUTIONS = 20_000
@@ -34,7 +34,7 @@ _STARTED_BEFORE = {int(ExecutionState.RUNNING), int(ExecutionState.SUCCEEDED)}
 _PENDING = int(ExecutionState.PENDING)
 
 # What `settle` does with executions of one state that hold the token; False: their status refuses it.
-Settle = Callable[[int, Sequence[Segment]], bool]
+Settle = Callable[[int, Sequence[Group]], bool]
 
 
 def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Settled:
@@ -55,7 +55,7 @@ def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Settled:
 
         def succeed(
             status: int,
-            held: Sequence[Segment],
+            held: Sequence[Group],
             places: _Places = places,
             times: bytes = times,
             results: Sequence[bytes] = block.results,
@@ -65,11 +65,11 @@ def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Settled:
                 return status == int(ExecutionState.SUCCEEDED)
             leased_ms = keys.unpack_id(held[0].state[columns.LEASED_MS])
             recorded = run_times.bounded_column(context, leased_ms, times)
-            ended = [one.with_status(after, places.pick(one, recorded, columns.TIMES_BYTES)) for one in held]
-            context.executions.put_segments(ended, ended_by_ms=context.now_ms)
+            ended = [one.with_status(after, places.times_of(one, recorded)) for one in held]
+            context.executions.put_groups(ended, ended_by_ms=context.now_ms)
             _end_lease(context, held)
             if results:
-                _keep_results(context, columns.numbers(held), [results[places.of(number)] for number in _ids(held)])
+                _keep_results(context, groups.numbers(held), places.pick(_ids(held), results[:]))
             tallies.succeeded(context, ended)
             endings.ended(context, EndedExecutions(ended), ExecutionState.SUCCEEDED)
             return True
@@ -84,14 +84,14 @@ def apply_started(context: ApplyContext, command: command_pb2.Started) -> Settle
     _check_blocks(command.blocks)
     check_time(command.started_ms, "started_ms")
 
-    def start(status: int, held: Sequence[Segment]) -> bool:
+    def start(status: int, held: Sequence[Group]) -> bool:
         after = START.get(status)
         if after is None:
             return status in _STARTED_BEFORE
         leased_ms = keys.unpack_id(held[0].state[columns.LEASED_MS])
         started_ms, _ = run_times.bounded(context, leased_ms, command.started_ms, command.started_ms)
         times = keys.pack_ids((started_ms, 0))
-        context.executions.put_segments([one.with_status(after, times) for one in held])
+        context.executions.put_groups([one.with_status(after, times) for one in held])
         return True
 
     stale: list[int] = []
@@ -104,15 +104,15 @@ def apply_release(context: ApplyContext, command: command_pb2.Release) -> Settle
     """Raises InvalidField, having written nothing."""
     _check_blocks(command.blocks)
 
-    def release(status: int, held: Sequence[Segment]) -> bool:
+    def release(status: int, held: Sequence[Group]) -> bool:
         after = RELEASE.get(status)
         if after is None:
             return status == _PENDING
         _end_lease(context, held)
-        wanted = list(held)
-        if any(cause & rows.CANCEL_REQUESTED for cause in columns.causes(held)):
+        wanted = groups.segments(held)
+        if any(cause & rows.CANCEL_REQUESTED for cause in groups.causes(held)):
             wanted = _without_unwanted(context, held)
-        context.executions.put_segments([one.given_back(after) for one in wanted])
+        context.executions.put_groups([one.given_back(after) for one in wanted])
         make_ready(context, wanted)
         start_deadline.watch_again(context, wanted)
         return True
@@ -123,10 +123,10 @@ def apply_release(context: ApplyContext, command: command_pb2.Release) -> Settle
     return Settled(stale)
 
 
-def _without_unwanted(context: ApplyContext, held: Sequence[Segment]) -> list[Segment]:
+def _without_unwanted(context: ApplyContext, held: Sequence[Group]) -> list[Segment]:
     """Ends those that a caller wanted cancelled; the others."""
     kept = []
-    for execution_key, execution_row in zip(columns.numbers(held), columns.rows_of(held), strict=True):
+    for execution_key, execution_row in zip(groups.numbers(held), groups.rows_of(held), strict=True):
         if execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
             end_as_revoked(context, execution_key, execution_row)
         else:
@@ -138,8 +138,7 @@ def make_ready(context: ApplyContext, segments: Sequence[Segment]) -> None:
     """Puts executions of one block that have become PENDING into their ready queue."""
     lanes: dict[bytes, list[int]] = {}
     for one in segments:
-        _, profiles = one.scheduled_and_profiles()
-        for number, profile in enumerate(profiles, one.first):
+        for number, profile in enumerate(groups.profile_ids(one.head_column), one.first):
             lane = context.catalog.profile(keys.pack_small_id(profile)).lane
             lanes.setdefault(lane, []).append(number)
     if segments:
@@ -167,9 +166,8 @@ def _check_results(results: Sequence[bytes], field: str, count: int) -> None:
 
 
 def _keep_results(context: ApplyContext, execution_keys: Sequence[bytes], results: Sequence[bytes]) -> None:
-    kept = [(execution_key, result) for execution_key, result in zip(execution_keys, results, strict=True) if result]
-    if kept:
-        context.writer.put_many(context.tables.results, [key for key, _ in kept], [value for _, value in kept])
+    if kept := list(filter(None, results)):
+        context.writer.put_many(context.tables.results, list(compress(execution_keys, results)), kept)
 
 
 def check_total(total: int) -> None:
@@ -181,31 +179,33 @@ class _Places:
     """Maps each execution id of a block to its position. A repeated id keeps its first position."""
 
     def __init__(self, executions: bytes) -> None:
-        named = columns.runs_of(executions)
-        # The first id, length and position of each run as it was named, in order of id.
-        starts = accumulate([count for _, count in named], initial=0)
-        self._named = sorted([(first, count, at) for (first, count), at in zip(named, starts, strict=False)])
-        if any(first + count > following for (first, count, _), (following, _, _) in pairwise(self._named)):
-            places = {number: at for at, number in reversed(list(enumerate(keys.unpack_ids(executions))))}
-            self._named = sorted([(number, 1, at) for number, at in places.items()])
-        self._firsts = [first for first, _, _ in self._named]
-        spans = adjoining([(first, first + count) for first, count, _ in self._named])
-        self.runs = [(first, end - first) for first, end in spans]
+        self._executions = executions
+        self._positions: dict[int, int] = {}
+        # In order of id.
+        self.runs = columns.as_one_run(executions)
+        if not self.runs:
+            named = keys.unpack_ids(executions)
+            self._positions = dict(zip(reversed(named), reversed(range(len(named))), strict=True))
+            self.runs = columns.runs(sorted(self._positions))
 
-    def of(self, number: int) -> int:
-        first, _, at = self._named[bisect_right(self._firsts, number) - 1]
-        return at + number - first
+    def pick(self, ids: Sequence[int], values: Sequence[bytes]) -> Sequence[bytes]:
+        """The values of these executions, from a list in the order of the block."""
+        return groups.picked(values, self._of(ids))
 
-    def pick(self, one: Segment, column: bytes, width: int) -> bytes:
-        """The values of these executions, from a column in the order of the block."""
-        run = bisect_right(self._firsts, one.first) - 1
-        first, count, at = self._named[run]
-        start = at + one.first - first
-        if start + one.count <= at + count:
-            return column[start * width : (start + one.count) * width]
-        others = self._named[run + 1 : bisect_left(self._firsts, one.end)]
-        parts = [column[at * width : (at + count) * width] for _, count, at in others]
-        return b"".join([column[start * width : (at + count) * width], *parts])[: one.count * width]
+    def times_of(self, one: Group, times: bytes) -> bytes:
+        """The start and end of each of these executions, from a column in the order of the block."""
+        width, (start,) = columns.TIMES_BYTES, self._of(one.ids[:1])
+        named = self._executions[start * keys.ID_BYTES : (start + one.count) * keys.ID_BYTES]
+        has_repeats = 0 < len(self._positions) < len(self._executions) // keys.ID_BYTES
+        if not has_repeats and ((isinstance(one, Segment) and not self._positions) or named == groups.ids([one])):
+            return times[start * width : (start + one.count) * width]
+        return b"".join([times[at * width : (at + 1) * width] for at in self._of(one.ids)])
+
+    def _of(self, ids: Sequence[int]) -> Sequence[int]:
+        if self._positions:
+            return list(map(self._positions.__getitem__, ids))
+        ((first, _),) = self.runs
+        return [number - first for number in ids]
 
 
 def _settle(context: ApplyContext, token: int, places: _Places, settle: Settle, stale: list[int]) -> None:
@@ -213,27 +213,28 @@ def _settle(context: ApplyContext, token: int, places: _Places, settle: Settle, 
 
     It says whether that status allows it; the executions it refuses, and all others, are added to `stale`.
     """
-    found = context.executions.find(places.runs)
-    if columns.count(found) != sum(count for _, count in places.runs):
+    found = context.executions.gather(places.runs)
+    if groups.count(found) != sum(count for _, count in places.runs):
         known = set(_ids(found))
         stale += [number for number in _of_runs(places.runs) if number not in known]
     wanted = keys.pack_id(token)
-    groups: dict[bytes, list[Segment]] = {}
-    for one in found:
-        groups.setdefault(one.state[columns.LEASE_AND_STATUS], []).append(one)
-    for held in groups.values():
+    by_lease: dict[bytes, list[Group]] = {}
+    for whole in found:
+        for one in whole.by_lease():
+            by_lease.setdefault(one.state[columns.LEASE_AND_STATUS], []).append(one)
+    for held in by_lease.values():
         if held[0].state[columns.TOKEN] != wanted or not settle(held[0].status, held):
             stale += _ids(held)
 
 
-def _ids(segments: Iterable[Segment]) -> list[int]:
-    return [number for one in segments for number in range(one.first, one.end)]
+def _ids(found: Iterable[Group]) -> list[int]:
+    return list(chain.from_iterable([one.ids for one in found]))
 
 
 def _of_runs(runs: Iterable[tuple[int, int]]) -> list[int]:
     return [number for first, count in runs for number in range(first, first + count)]
 
 
-def _end_lease(context: ApplyContext, held: Sequence[Segment]) -> None:
+def _end_lease(context: ApplyContext, held: Sequence[Group]) -> None:
     """Takes executions of one block out of it."""
-    lease_blocks.remove(context, held[0].state[columns.LEASE], columns.ids(held), held)
+    lease_blocks.remove(context, held[0].state[columns.LEASE], groups.ids(held), held)

@@ -1,11 +1,9 @@
 """The interned rows that many jobs share: profiles, schedules and names. state/commands/sweep.py removes them."""
 
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 from functools import lru_cache
 from operator import attrgetter
-from sys import intern
-from typing import NamedTuple
 
 from google.protobuf.message import DecodeError
 
@@ -31,13 +29,17 @@ _TRACKING = (job_pb2.OVERLAP_POLICY_QUEUE, job_pb2.OVERLAP_POLICY_REPLACE)
 _source = lru_cache(maxsize=1_024)(Source)
 
 
-class Traits(NamedTuple):
-    """The settings that rules ask about for a whole block. Profiles that differ in tenant or priority share them."""
+@dataclass(frozen=True, slots=True, eq=False)
+class Traits:
+    """The settings that rules ask about for a whole block.
+
+    Profiles that differ in tenant, priority or concurrency key mostly share one object, which hashes by its identity.
+    """
 
     source: Source
     queue: int
     handler: int
-    concurrency_key: int
+    has_concurrency_key: bool
     jitter_ms: int
     run_timeout_ms: int
     max_elapsed_ms: int
@@ -47,11 +49,12 @@ class Traits(NamedTuple):
 
 
 _traits = lru_cache(maxsize=1_024)(Traits)
+_trait_values = attrgetter(*(field.name for field in fields(Traits)))
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Profile:
-    """An interned profile with what the state machine asks of it at hand."""
+    """An interned profile, decoded for the state machine. It never changes, but a frozen class is slow to build."""
 
     id: int
     message: command_pb2.Profile
@@ -87,6 +90,10 @@ class Profile:
     # Equal for profiles whose jobs fire by the same rules.
     firing: str
 
+    @property
+    def has_concurrency_key(self) -> bool:
+        return self.concurrency_key != 0
+
     def jitter_of(self, job: int) -> int:
         """How long after its tick each occurrence of this job is due; less than 0: before it."""
         return job_jitter_ms(job, self.jitter_ms, self.early_ms) if self.jitter_ms else 0
@@ -100,7 +107,7 @@ class Profile:
         return max(0, -self.jitter_of(job)) if self.early_ms else 0
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Schedule:
     """An interned schedule: cron when `every_ms` is 0."""
 
@@ -109,6 +116,11 @@ class Schedule:
     every_ms: int
     # Of an interval: no tick at or after it; 0: none.
     end_ms: int
+
+
+@lru_cache(maxsize=1_024)
+def _firing(*settings: int) -> str:
+    return repr(settings)
 
 
 def decode_profile(profile_id: int, value: bytes) -> Profile:
@@ -154,9 +166,7 @@ def decode_profile(profile_id: int, value: bytes) -> Profile:
         tracks_unfinished=tracks_unfinished,
         start_deadline_ms=message.start_deadline_ms,
         fires_in_batches=fires_in_batches,
-        firing=intern(
-            repr((fires_in_batches, message.overlap, message.jitter_ms, message.jitter_around, *catching_up))
-        ),
+        firing=_firing(fires_in_batches, message.overlap, message.jitter_ms, message.jitter_around, *catching_up),
     )
 
 
@@ -220,14 +230,16 @@ class Catalog:
     def traits(self, tally: Mapping[int, int]) -> Mapping[Traits, int]:
         """Turns counts by profile id into counts by traits. The tally must not change afterwards."""
         if tally is not self._latest[0]:
-            try:
-                found = list(map(self._traits.__getitem__, tally))
-            except KeyError:
-                for profile in self.by_id([number for number in tally if number not in self._traits]):
-                    self._traits[profile.id] = _traits(*attrgetter(*Traits._fields)(profile))
-                return self.traits(tally)
-            self._latest = tally, sums(found, tally.values())
+            self._latest = tally, sums(self.traits_of(tally), tally.values())
         return self._latest[1]
+
+    def traits_of(self, profile_ids: Collection[int]) -> list[Traits]:
+        try:
+            return list(map(self._traits.__getitem__, profile_ids))
+        except KeyError:
+            for profile in self.by_id([number for number in profile_ids if number not in self._traits]):
+                self._traits[profile.id] = _traits(*_trait_values(profile))
+            return list(map(self._traits.__getitem__, profile_ids))
 
     def schedule(self, key: bytes) -> Schedule:
         """By the 4 bytes of its id. Raises ImpossibleState when there is none."""

@@ -6,6 +6,7 @@ later leases the same.
 """
 
 from collections.abc import Iterable, Iterator
+from itertools import compress
 
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.memory.catalog import Catalog
@@ -36,33 +37,28 @@ class CrewLanes:
         self._queues: dict[bytes, _Queue] = {}
         self._with_views: set[bytes] = set()
 
-    def change(self, queue: bytes, changes: Iterable[tuple[bytes, int]]) -> None:
+    def change(self, prefix: bytes, changes: Iterable[tuple[bytes, int]]) -> None:
         """So many executions more are ready in each of these lanes of a queue, or in each so many fewer."""
-        for lane, by in changes if queue in self._with_views else self._whole.resize(queue, changes):
-            self._change(lane, by)
-
-    def _change(self, lane: bytes, by: int) -> None:
-        self._whole.change(lane, by)
-        prefix, handler = lane[: keys.QUEUE_BYTES], lane[keys.LANE_HANDLER]
-        queue = self._queues.get(prefix)
-        if queue is None:
-            queue = self._queues[prefix] = _Queue()
-        name = queue.names.get(handler)
-        if name is None:
-            name = queue.names[handler] = self._catalog.handler_name(keys.unpack_small_id(handler))
-            queue.lanes[name] = set()
-        for handlers, view in queue.views.items():
-            if name in handlers:
-                view.change(lane, by)
-        if by > 0:
-            queue.lanes[name].add(lane)
-        elif not self._whole.count(lane):
-            queue.lanes[name].remove(lane)
-            if not queue.lanes[name]:
+        queue = self._queues.get(prefix) or self._queues.setdefault(prefix, _Queue())
+        if queue.views:
+            changes = list(changes)
+            names = [self._catalog.handler_name(int.from_bytes(lane[keys.LANE_HANDLER])) for lane, _ in changes]
+            for handlers, view in queue.views.items():
+                view.change(prefix, compress(changes, map(handlers.__contains__, names)))
+        for lane in self._whole.change(prefix, changes):
+            handler = lane[keys.LANE_HANDLER]
+            if (name := queue.names.get(handler)) is None:
+                name = queue.names[handler] = self._catalog.handler_name(keys.unpack_small_id(handler))
+                queue.lanes[name] = set()
+            if lane not in (lanes := queue.lanes[name]):
+                lanes.add(lane)
+                continue
+            lanes.remove(lane)
+            if not lanes:
                 del queue.lanes[name], queue.names[handler]
-            if not queue.lanes:
-                del self._queues[prefix]
-                self._with_views.discard(prefix)
+        if not queue.lanes:
+            del self._queues[prefix]
+            self._with_views.discard(prefix)
 
     def has_ready(self, prefix: bytes) -> bool:
         """Whether anything is ready in a queue, parked or not."""
@@ -77,8 +73,8 @@ class CrewLanes:
             serving = self._crews.serving(self._catalog.queue_name(keys.lane_queue(prefix)))
             queue.views = {others: queue.views[others] for others in serving if others in queue.views}
             view = queue.views[handlers] = Lanes()
-            for lane in sorted(lane for name, lanes in queue.lanes.items() if name in handlers for lane in lanes):
-                view.change(lane, self._whole.count(lane))
+            seen = sorted(lane for name, lanes in queue.lanes.items() if name in handlers for lane in lanes)
+            view.change(prefix, zip(seen, self._whole.counts(seen), strict=True))
             self._with_views.add(prefix)
         return queue.views[handlers]
 

@@ -4,14 +4,15 @@ from collections.abc import Mapping, Sequence
 from functools import cached_property
 
 from raftsched.store import keys
-from raftsched.store.execution_columns import Segment, of_row, tally
+from raftsched.store.execution_columns import of_row
+from raftsched.store.execution_groups import Group, tally
 
 
 class EndedExecutions:
     """Executions that ended together. Most followers need only `profiles`, so `items` is built on demand."""
 
-    def __init__(self, segments: Sequence[Segment]) -> None:
-        self.segments = segments
+    def __init__(self, groups: Sequence[Group]) -> None:
+        self.groups = groups
 
     @classmethod
     def one(cls, execution_key: bytes, execution_row: bytes) -> "EndedExecutions":
@@ -21,7 +22,7 @@ class EndedExecutions:
     @cached_property
     def tally(self) -> Mapping[int, int]:
         """The number of executions by the id of their profile."""
-        return tally(self.segments)
+        return tally(self.groups)
 
     @cached_property
     def profiles(self) -> frozenset[bytes]:
@@ -31,4 +32,4 @@ class EndedExecutions:
     @cached_property
     def items(self) -> list[tuple[bytes, bytes]]:
         """Key and row of each."""
-        return [item for one in self.segments for item in one.items()]
+        return [item for one in self.groups for item in one.items()]

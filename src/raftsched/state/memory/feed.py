@@ -1,15 +1,18 @@
 """Gathers the changes of the entry that is being applied, and appends them to the change feed as one row."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import groupby
 
+from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState
 from raftsched.state.memory.catalog import Catalog
 from raftsched.store import execution_columns as columns
+from raftsched.store import execution_groups as groups
 from raftsched.store import feed_rows, keys, rows
 from raftsched.store.execution_columns import Segment
-from raftsched.store.feed_rows import Block, FeedHead, Source
+from raftsched.store.execution_groups import Group
+from raftsched.store.feed_rows import Block, FeedHead, MixedBlock, Source
 from raftsched.store.writer import Writer
 from raftsched.v1 import alert_pb2, event_pb2
 
@@ -21,72 +24,117 @@ _ROW_OVERHEAD_BYTES = 24
 
 @dataclass(slots=True)
 class Change:
-    """A block that is still being gathered. It has either `job_keys` or `segments`."""
+    """A block that is still being gathered. It has either `job_keys` or `executions`."""
 
     type: int
     source: Source
     skip_reason: int = 0
     job_keys: list[bytes] = field(default_factory=list)
-    segments: list[Segment] = field(default_factory=list)
+    # Groups, each with the places of the executions that have this source.
+    executions: list[tuple[Group, Sequence[int]]] = field(default_factory=list)
+    # The jobs of these executions, in columns.
+    job_columns: list[bytes] = field(default_factory=list)
     alert: bytes = b""
 
     @property
     def jobs(self) -> bytes:
         """A column of the jobs' ids."""
-        return b"".join(self.job_keys or [one.jobs for one in self.segments])
+        return b"".join(self.job_keys or self.job_columns)
+
+    def by_source(self) -> "list[Change]":
+        return [self]
+
+    def segments(self) -> Iterator[Segment]:
+        """The executions as the change has left them."""
+        for one, places in self.executions:
+            if isinstance(one, Segment):
+                yield from (one.part(one.first + at, one.first + at + count) for at, count in columns.runs(places))
+            else:
+                yield from one.some(places).segments()
 
     def block(self) -> Block:
-        runs = keys.pack_ids([number for first, end in columns.spans(self.segments) for number in (first, end - first)])
-        return Block(self.type, self.source, self.jobs, runs, self.skip_reason, self.alert)
+        runs: list[int] = []
+        start = end = 0
+        for one, places in self.executions:
+            is_run = isinstance(one, Segment) and len(places) == one.count
+            step = one.count if is_run else 1
+            for first in one.ids[:1] if is_run else groups.picked(one.ids, places):
+                if first != end:
+                    runs += (start, end - start) if end else ()
+                    start = first
+                end = first + step
+        column = keys.pack_ids((*runs, start, end - start)) if end else b""
+        return Block(self.type, self.source, self.jobs, column, self.skip_reason, self.alert)
+
+
+@dataclass(slots=True)
+class MixedChange:
+    """The change of a group whose executions have several `sources`, one for each."""
+
+    type: int
+    group: Group
+    sources: Sequence[Source]
+    job_keys: Sequence[bytes] = ()
+
+    @property
+    def jobs(self) -> bytes:
+        return self.group.jobs
+
+    def by_source(self) -> list[Change]:
+        jobs = keys.split_ids(self.group.jobs)
+        return [
+            Change(self.type, source, executions=[(self.group, at)], job_columns=[b"".join(groups.picked(jobs, at))])
+            for source, at in groups.places_by(self.sources).items()
+        ]
+
+    def block(self) -> MixedBlock:
+        return MixedBlock(self.type, self.sources, self.group.jobs, groups.ids([self.group]))
 
 
 class Feed:
     """Records nothing before level 2. `changes` holds those of the present entry, in the order they were made."""
 
-    def __init__(self, writer: Writer, catalog: Catalog, *, is_on: bool) -> None:
+    def __init__(self, writer: Writer, catalog: Catalog, *, level: int) -> None:
         self._writer = writer
         self._catalog = catalog
-        self._is_on = is_on
+        self.level = level
         self._head = FeedHead.read(writer)
-        self.changes: list[Change] = []
+        self.changes: list[Change | MixedChange] = []
+
+    @property
+    def _is_on(self) -> bool:
+        return self.level >= levels.LEVEL_2
 
     def begin(self, kept_after: int) -> None:
         """Starts recording. Changes up to the index `kept_after` count as no longer kept."""
-        self._is_on = True
         self._save(FeedHead(kept_after, 0))
 
-    def executions(self, segments: Sequence[Segment], event_type: int = 0) -> None:
+    def executions(self, changed: Sequence[Group], event_type: int = 0) -> None:
         """Records that executions have entered their present states, or else an event of the given type."""
         if not self._is_on:
             return
-        for source, parts in self.by_source(segments).items():
-            by_type: dict[int, list[Segment]] = {}
-            for one in parts:
-                by_type.setdefault(event_type or one.status, []).append(one)
-            for found_type, alike in by_type.items():
-                self._change(found_type, source).segments += alike
-
-    def by_source(self, segments: Sequence[Segment]) -> dict[Source, list[Segment]]:
-        """Groups executions by their namespace, queue and handler."""
-        sources = [traits.source for traits in self._catalog.traits(columns.tally(segments))]
-        if sources and sources.count(sources[0]) == len(sources):
-            return {sources[0]: list(segments)}
-        groups: dict[Source, list[Segment]] = {}
-        for one in segments:
-            for source, part in self._by_source(one):
-                groups.setdefault(source, []).append(part)
-        return groups
-
-    def _by_source(self, one: Segment) -> list[tuple[Source, Segment]]:
-        profiles = one.profile_keys()
-        if profiles.count(profiles[0]) == len(profiles):
-            return [(self._catalog.profile(profiles[0]).source, one)]
-        parts, first = [], one.first
-        for source, alike in groupby(self._sources(profiles)):
-            end = first + len(list(alike))
-            parts.append((source, one.part(first, end)))
-            first = end
-        return parts
+        found: dict[Source, dict[int, list[Change]]] = {}
+        common = {traits.source for traits in self._catalog.traits(groups.tally(changed))} if changed[1:] else ()
+        sources = list(common)
+        for one in changed:
+            if len(common) != 1:
+                sources = [traits.source for traits in self._catalog.traits_of(groups.profile_ids(one.heads))]
+            its_type = event_type or one.status
+            if sources[0] == sources[-1] and sources.count(sources[0]) == len(sources):
+                parts = [Change(its_type, sources[0], executions=[(one, range(one.count))], job_columns=[one.jobs])]
+            elif self.level >= levels.LEVEL_3:
+                self.changes.append(MixedChange(its_type, one, sources))
+                continue
+            else:
+                parts = MixedChange(its_type, one, sources).by_source()
+            for part in parts:
+                found.setdefault(part.source, {}).setdefault(its_type, []).append(part)
+        for source, by_type in found.items():
+            for its_type, parts in by_type.items():
+                change = self._change(its_type, source)
+                for part in parts:
+                    change.executions += part.executions
+                    change.job_columns += part.job_columns
 
     def _sources(self, profiles: Sequence[bytes]) -> Iterable[Source]:
         known = {key: self._catalog.profile(key).source for key in dict.fromkeys(profiles)}
@@ -124,7 +172,8 @@ class Feed:
     def _change(self, event_type: int, source: Source, skip_reason: int = 0) -> Change:
         """The last change if it is of this kind, or else a new one. Joining an earlier one would reorder events."""
         last = self.changes[-1] if self.changes else None
-        if last is None or (last.type, last.source, last.skip_reason) != (event_type, source, skip_reason):
+        kind = event_type, source, skip_reason
+        if not isinstance(last, Change) or (last.type, last.source, last.skip_reason) != kind:
             last = Change(event_type, source, skip_reason)
             self.changes.append(last)
         return last

@@ -10,11 +10,12 @@ execution through at a time. They have a tree of their own then, which is shut a
 
 from __future__ import annotations
 
-from bisect import bisect_left, bisect_right, insort
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from heapq import heappop, heappush, merge
 from itertools import filterfalse, repeat
 
+from raftsched.state.memory.lane_trees import PARENT_BYTES, LimitedTree, Tree, add_count
 from raftsched.state.memory.limits import handler_slot, key_slot
 from raftsched.store import keys
 
@@ -23,92 +24,6 @@ from raftsched.store import keys
 FULL = 24_000
 # Lanes that such a limit holds back one by one; when there are more, they get a tree of their own.
 MANY = 64
-# Where the parts of a lane begin and end, the innermost first.
-_PARTS = (
-    (keys.SHARE_BYTES, keys.LANE_BYTES),
-    (keys.LEVEL_BYTES, keys.SHARE_BYTES),
-    (keys.QUEUE_BYTES, keys.LEVEL_BYTES),
-)
-
-
-class _Tree:
-    """Lanes that are neither empty nor parked, by the prefixes that they have in common."""
-
-    def __init__(self, counts: dict[bytes, int], parked: dict[bytes, int]) -> None:
-        # Shared by all trees.
-        self._counts, self._parked = counts, parked
-        # Executions whose lanes and shares are not parked, by queue.
-        self.open: dict[bytes, int] = {}
-        # Executions whose lanes are not parked, by share. A share is counted here from its first parking on.
-        self.open_by_share: dict[bytes, int] = {}
-        # Sorted, by prefix: what continues it and is neither empty nor parked.
-        self.parts: dict[bytes, list[bytes]] = {}
-
-    def bring_in(self, prefix: bytes) -> None:
-        for start, end in _PARTS:
-            if end > len(prefix):
-                continue
-            if prefix[:end] in self._parked:
-                return
-            parts = self.parts.get(prefix[:start])
-            if parts is not None:
-                part = prefix[start:end]
-                at = bisect_left(parts, part)
-                if at == len(parts) or parts[at] != part:
-                    insort(parts, part)
-                return
-            self.parts[prefix[:start]] = [prefix[start:end]]
-
-    def leave_out(self, prefix: bytes) -> None:
-        for start, end in _PARTS:
-            if end > len(prefix):
-                continue
-            parts = self.parts.get(prefix[:start])
-            part = prefix[start:end]
-            if parts is None:
-                return
-            at = bisect_left(parts, part)
-            if at == len(parts) or parts[at] != part:
-                return
-            if len(parts) > 1:
-                del parts[at]
-                return
-            del self.parts[prefix[:start]]
-
-    def change_open(self, share: bytes, by: int) -> None:
-        """So many executions more, or fewer, are in lanes of that share that are not parked."""
-        if share in self.open_by_share:
-            _add(self.open_by_share, share, by)
-        if share not in self._parked:
-            _add(self.open, share[: keys.QUEUE_BYTES], by)
-
-    def park_share(self, share: bytes) -> None:
-        _add(self.open, share[: keys.QUEUE_BYTES], -self._open_in(share))
-        self.leave_out(share)
-
-    def unpark_share(self, share: bytes) -> None:
-        if share in self.parts:
-            _add(self.open, share[: keys.QUEUE_BYTES], self._open_in(share))
-            self.bring_in(share)
-
-    def _open_in(self, share: bytes) -> int:
-        if share not in self.open_by_share:
-            _add(self.open_by_share, share, sum(self._counts[share + part] for part in self.parts.get(share, ())))
-        return self.open_by_share.get(share, 0)
-
-
-class _LimitedTree(_Tree):
-    """Lanes of one handler, or of one concurrency key and the same limit of it; the limit has the number `slot`."""
-
-    def __init__(self, counts: dict[bytes, int], parked: dict[bytes, int], slot: int, concurrency_limit: int) -> None:
-        super().__init__(counts, parked)
-        self.slot = slot
-        # 0: a handler's.
-        self.concurrency_limit = concurrency_limit
-        self.is_shut = False
-        # Parked ones too; and how many there are of each queue.
-        self.lanes: set[bytes] = set()
-        self.queues: dict[bytes, int] = {}
 
 
 class Lanes:
@@ -127,63 +42,64 @@ class Lanes:
         # Prefixes that are parked, with the slot of the limit, and the other way round.
         self._parked: dict[bytes, int] = {}
         self._parked_by: dict[int, dict[bytes, None]] = {}
-        self._common = _Tree(self._counts, self._parked)
+        self._common = Tree(self._counts, self._parked)
         # By slot, and by queue and slot. None is empty.
-        self._limited: dict[int, _LimitedTree] = {}
-        self._limited_in: dict[bytes, dict[int, _LimitedTree]] = {}
+        self._limited: dict[int, LimitedTree] = {}
+        self._limited_in: dict[bytes, dict[int, LimitedTree]] = {}
         # When a rate lets something through again, by the slot of its limit.
         self._refills: dict[int, int] = {}
         # Heaps of (time, slot), by queue, and b"" for all; what _refills does not say any more counts for nothing.
         self._refill_heaps: dict[bytes, list[tuple[int, int]]] = {}
 
-    def change(self, lane: bytes, by: int) -> None:
-        """So many executions more, or fewer, are ready in a lane."""
-        count = self._counts.get(lane, 0) + by
-        share = lane[: keys.SHARE_BYTES]
-        is_new = count == by
-        tree = self._tree_of(lane, is_new=is_new) if self._limited else self._common
-        if lane not in self._parked:
-            tree.change_open(share, by)
-        if count >= FULL:
-            self._full.add(lane)
-        elif count - by >= FULL:
-            self._full.remove(lane)
-        if (is_new or not count) and (known := self._sole.get(lane[: keys.LEVEL_BYTES])):
-            known.pop(lane[keys.LANE_TENANT], None)
-            if not known:
-                del self._sole[lane[: keys.LEVEL_BYTES]]
-        if not count:
-            del self._counts[lane]
-            self._siblings[share] -= 1
-            if not self._siblings[share]:
-                del self._siblings[share]
-            tree.leave_out(lane)
-            if isinstance(tree, _LimitedTree):
-                self._forget(tree, lane)
-            return
-        self._counts[lane] = count
-        if is_new:
-            self._siblings[share] = self._siblings.get(share, 0) + 1
-            tree.bring_in(lane)
+    def change(self, queue: bytes, changes: Iterable[tuple[bytes, int]]) -> list[bytes]:
+        """Adds executions to lanes of one queue, or removes them. Returns the lanes that have filled or emptied.
 
-    def resize(self, queue: bytes, changes: Iterable[tuple[bytes, int]]) -> Iterable[tuple[bytes, int]]:
-        """Makes the changes that alter nothing but numbers, and returns the others, which need `change`.
-
-        All changes must be in one queue, and have the same sign.
+        Each lane is named once, and all changes have the same sign.
         """
-        if self._limited:
-            return changes
-        counts, is_limited = self._counts, self._is_limited if self._parked or self._common.open_by_share else None
-        others, total = [], 0
+        counts, siblings, common, sole = self._counts, self._siblings, self._common, self._sole
+        has_trees, has_parked = bool(self._limited), bool(self._parked or common.open_by_share)
+        turned: list[bytes] = []
+        emptied: list[bytes] = []
+        total = 0
         for lane, by in changes:
-            count = counts.get(lane, 0)
-            if 0 < count < FULL and 0 < count + by < FULL and not (is_limited and is_limited(lane)):
-                counts[lane] = count + by
-                total += by
+            before, tree = counts.get(lane, 0), common
+            count = before + by
+            if has_trees or (has_parked and self._is_limited(lane)):
+                tree = self._tree_of(lane, is_new=not before)
+                if lane not in self._parked:
+                    tree.change_open(lane[: keys.SHARE_BYTES], by)
             else:
-                others.append((lane, by))
-        _add(self._common.open, queue, total)
-        return others
+                total += by
+            if count >= FULL:
+                self._full.add(lane)
+            elif before >= FULL:
+                self._full.remove(lane)
+            if count:
+                counts[lane] = count
+                if before:
+                    continue
+            turned.append(lane)
+            share = lane[: keys.SHARE_BYTES]
+            if sole and (known := sole.get(lane[: keys.LEVEL_BYTES])):
+                known.pop(lane[keys.LANE_TENANT], None)
+                if not known:
+                    del sole[lane[: keys.LEVEL_BYTES]]
+            if count:
+                siblings[share] = siblings.get(share, 0) + 1
+                tree.bring_in(lane)
+                continue
+            del counts[lane]
+            if left := siblings.pop(share) - 1:
+                siblings[share] = left
+            if isinstance(tree, LimitedTree):
+                tree.leave_out([lane])
+                self._forget(tree, lane)
+            else:
+                emptied.append(lane)
+        if emptied:
+            common.leave_out(emptied)
+        add_count(common.open, queue, total)
+        return turned
 
     def _is_limited(self, lane: bytes) -> bool:
         share = lane[: keys.SHARE_BYTES]
@@ -214,12 +130,25 @@ class Lanes:
         """What continues a level (tenants) or a share (the rest of lanes), in order of key: all once, from the one
         after `last` on, or from `last`. Of lanes that a limit holds back together no more come once `has_room` says
         that it lets nothing more through; it is given the limit's slot, and of a concurrency key the limit."""
-        others = self._open_trees(prefix[: keys.QUEUE_BYTES])
-        common = _around(self._common.parts.get(prefix, ()), last, inclusive=inclusive)
-        if not others:
-            return (part for _, part in common)
+        parts = self._common.parts.get(prefix, ())
+        if not self._limited or not (others := self._open_trees(prefix[: keys.QUEUE_BYTES])):
+            start = bisect_left(parts, last) if inclusive else bisect_right(parts, last)
+            # The negative places come first.
+            return map(parts.__getitem__, range(start - len(parts), start))
+        return self._around_all(prefix, last, has_room, others, inclusive=inclusive)
 
-        def of_limit(tree: _LimitedTree) -> Iterator[tuple[bool, bytes]]:
+    def _around_all(
+        self,
+        prefix: bytes,
+        last: bytes,
+        has_room: Callable[[int, int], bool],
+        others: Sequence[LimitedTree],
+        *,
+        inclusive: bool,
+    ) -> Iterator[bytes]:
+        common = _around(self._common.parts.get(prefix, ()), last, inclusive=inclusive)
+
+        def of_limit(tree: LimitedTree) -> Iterator[tuple[bool, bytes]]:
             for found in _around(tree.parts.get(prefix, ()), last, inclusive=inclusive):
                 if not has_room(tree.slot, tree.concurrency_limit):
                     return
@@ -244,13 +173,6 @@ class Lanes:
             known[tenant], self._sole[level] = lane, known
         return list(map(known.__getitem__, chosen))
 
-    def only(self, share: bytes) -> bytes:
-        """The rest of the only lane of a share that has no other, parked or not, and is not parked itself."""
-        for tree in (self._common, *self._open_trees(share[: keys.QUEUE_BYTES])):
-            if parts := tree.parts.get(share):
-                return parts[0]
-        raise KeyError(share)
-
     def siblings(self, share: bytes) -> int:
         """The lanes of a share that are not empty, parked ones too."""
         return self._siblings.get(share, 0)
@@ -261,7 +183,7 @@ class Lanes:
         if self._open_trees(queue):
             return None
         prefix = queue
-        for _ in _PARTS:
+        for _ in PARENT_BYTES:
             parts = self._common.parts.get(prefix)
             if parts is None:
                 return b""
@@ -288,7 +210,7 @@ class Lanes:
                 self.shut(slot, until_ms)
                 return
             tree.change_open(share, -count)
-            tree.leave_out(prefix)
+            tree.leave_out([prefix])
             if limited is not None and (slot, limited.concurrency_limit) in _limits_of(prefix):
                 self._move(prefix, limited)
                 self.shut(slot, until_ms)
@@ -367,11 +289,11 @@ class Lanes:
 
     # --- trees of lanes that a limit holds back together --------------------------------------------------------------
 
-    def _open_trees(self, queue: bytes) -> list[_LimitedTree]:
+    def _open_trees(self, queue: bytes) -> list[LimitedTree]:
         trees = self._limited_in.get(queue)
         return [tree for tree in trees.values() if not tree.is_shut] if trees else []
 
-    def _tree_of(self, lane: bytes, *, is_new: bool = False) -> _Tree:
+    def _tree_of(self, lane: bytes, *, is_new: bool = False) -> Tree:
         for slot, concurrency_limit in _limits_of(lane) if self._limited else ():
             tree = self._limited.get(slot)
             if tree is None or tree.concurrency_limit != concurrency_limit:
@@ -384,7 +306,7 @@ class Lanes:
 
     def _gather(self, slot: int, concurrency_limit: int) -> None:
         """Gives the lanes that a limit holds back a tree of their own."""
-        tree = self._limited[slot] = _LimitedTree(self._counts, self._parked, slot, concurrency_limit)
+        tree = self._limited[slot] = LimitedTree(self._counts, self._parked, slot, concurrency_limit)
         tree.is_shut = True
         parked = self._parked_by[slot]
         for lane in [lane for lane in parked if (slot, concurrency_limit) in _limits_of(lane)]:
@@ -392,22 +314,22 @@ class Lanes:
             if lane in self._counts:
                 self._move(lane, tree)
 
-    def _move(self, lane: bytes, tree: _LimitedTree) -> None:
+    def _move(self, lane: bytes, tree: LimitedTree) -> None:
         """What was left out elsewhere comes into this tree."""
         before = self._tree_of(lane)
-        if isinstance(before, _LimitedTree):
+        if isinstance(before, LimitedTree):
             self._forget(before, lane)
         self._enter(lane, tree)
         tree.change_open(lane[: keys.SHARE_BYTES], self._counts[lane])
         tree.bring_in(lane)
 
-    def _enter(self, lane: bytes, tree: _LimitedTree) -> None:
+    def _enter(self, lane: bytes, tree: LimitedTree) -> None:
         queue = lane[: keys.QUEUE_BYTES]
         tree.lanes.add(lane)
         tree.queues[queue] = tree.queues.get(queue, 0) + 1
         self._limited_in.setdefault(queue, {})[tree.slot] = tree
 
-    def _forget(self, tree: _LimitedTree, lane: bytes) -> None:
+    def _forget(self, tree: LimitedTree, lane: bytes) -> None:
         queue = lane[: keys.QUEUE_BYTES]
         tree.lanes.remove(lane)
         tree.queues[queue] -= 1
@@ -418,13 +340,6 @@ class Lanes:
                 del self._limited_in[queue]
         if not tree.lanes:
             del self._limited[tree.slot]
-
-
-def _add(counts: dict[bytes, int], prefix: bytes, by: int) -> None:
-    if count := counts.get(prefix, 0) + by:
-        counts[prefix] = count
-    else:
-        counts.pop(prefix, None)
 
 
 def _limits_of(lane: bytes) -> list[tuple[int, int]]:

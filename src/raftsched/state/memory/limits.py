@@ -71,11 +71,14 @@ class Limits:
         # By slot: key and row.
         self._limits: dict[int, tuple[bytes, limit_rows.LimitRow]] = {}
         self._leased: dict[int, int] = {}
+        # The tenants and the handlers that have a limit or weight, as they stand in lanes.
+        self.tenants: set[bytes] = set()
+        self._handlers: set[bytes] = set()
         for key, value in writer.cursor(self._table):
             row = limit_rows.LimitRow.unpack(value)
-            self._limits[slot_of_row(key, row)] = (key, row)
+            self._keep(slot_of_row(key, row), key, row)
         # A block may have a tenant for each execution, so tenants are counted only once one of them has a limit.
-        self._counts_tenants = any(map(_is_of_tenant, self._limits))
+        self._counts_tenants = bool(self.tenants)
         for profiles in self._blocks():
             self._count(self._by_slot(profiles), 1)
 
@@ -95,11 +98,23 @@ class Limits:
             self._counts_tenants = True
             for profiles in self._blocks():
                 self._count(self._by_tenant(profiles), 1)
-        self._limits[slot] = (key, row)
+        self._keep(slot, key, row)
         self._writer.put(self._table, key, row.pack())
 
+    def _keep(self, slot: int, key: bytes, row: limit_rows.LimitRow) -> None:
+        self._limits[slot] = (key, row)
+        self._names_of(slot).add(keys.pack_small_id(row.id))
+
+    def _names_of(self, slot: int) -> set[bytes]:
+        return self.tenants if _is_of_tenant(slot) else self._handlers if slot >> 32 == _HANDLER >> 32 else set()
+
+    @property
+    def has_any_of_handlers(self) -> bool:
+        return bool(self._handlers)
+
     def delete(self, slot: int) -> None:
-        key, _ = self._limits.pop(slot)
+        key, row = self._limits.pop(slot)
+        self._names_of(slot).discard(keys.pack_small_id(row.id))
         self._writer.delete(self._table, key)
 
     def leased(self, slot: int) -> int:
@@ -141,17 +156,10 @@ class Limits:
 
     def concern_any(self, lanes: Sequence[bytes]) -> bool:
         """Whether any of these lanes has a tenant or handler with a limit or weight."""
-        return bool(self._limits) and any(
-            scope | int.from_bytes(number) in self._limits
-            for scope, part in ((_HANDLER, keys.LANE_HANDLER), (_TENANT, keys.LANE_TENANT))
-            for number in {lane[part] for lane in lanes}
+        return any(
+            limited and not limited.isdisjoint([lane[part] for lane in lanes])
+            for limited, part in ((self._handlers, keys.LANE_HANDLER), (self.tenants, keys.LANE_TENANT))
         )
-
-    def of_limited_tenants(self, lanes: Sequence[bytes]) -> set[bytes]:
-        """The lanes whose tenants have a limit or weight."""
-        if not self._limits:
-            return set()
-        return {lane for lane in lanes if _TENANT | int.from_bytes(lane[keys.LANE_TENANT]) in self._limits}
 
     def began(self, profiles: Mapping[int, int], now_ms: int) -> None:
         """So many executions of these profiles have been leased."""
@@ -177,11 +185,16 @@ class Limits:
 
     def _by_slot(self, profiles: Mapping[int, int]) -> dict[int, int]:
         slots = self._by_tenant(profiles) if self._counts_tenants else {}
-        for traits, count in self._catalog.traits(profiles).items():
-            for slot in (_QUEUE | traits.queue, _HANDLER | traits.handler, _KEY | traits.concurrency_key):
+        found = self._catalog.traits(profiles)
+        for traits, count in found.items():
+            for slot in (_QUEUE | traits.queue, _HANDLER | traits.handler):
                 slots[slot] = slots.get(slot, 0) + count
-        # The key 0 stands for none.
-        slots.pop(_KEY, None)
+        if any(traits.has_concurrency_key for traits in found):
+            slots |= sums(
+                [_KEY | profile.concurrency_key for profile in self._catalog.by_id(profiles)], profiles.values()
+            )
+            # The key 0 stands for none.
+            slots.pop(_KEY, None)
         return slots
 
     def _by_tenant(self, profiles: Mapping[int, int]) -> dict[int, int]:

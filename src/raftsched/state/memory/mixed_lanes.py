@@ -5,22 +5,23 @@ dirty a page for nearly every execution. With mixed runs it clears some bits.
 """
 
 from array import array
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
+from itertools import islice, repeat
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.state.memory.queues import Queues
 from raftsched.store import keys, ready_runs
-from raftsched.store.cursors import seek_back
-from raftsched.store.executions import Run
 from raftsched.store.writer import Writer
 
 # Bounds the memory (8 bytes each) and the time of a restart. Further executions get rows in their lanes.
 MOST_MIXED = 4_000_000
 # A run that shrinks to these sizes drops the other lanes, or each execution that is held back could keep 100 kB.
 _FEW_LEFT, _FEWEST_LEFT = 128, 8
+# So many bits are quicker set in a text than in a long number.
+_MANY_BITS, _ONE = 32, ord("1")
 
 
 class MixedLanes:
@@ -32,6 +33,8 @@ class MixedLanes:
         self._queues = queues
         # Ascending, and never empty.
         self._ids: defaultdict[bytes, array[int]] = defaultdict(partial(array, "Q"))
+        # The first execution of each mixed run, by queue and priority. Ascending, and never empty.
+        self._firsts: dict[bytes, list[int]] = {}
         self._total = 0
 
     def __len__(self) -> int:
@@ -46,6 +49,8 @@ class MixedLanes:
         for level, ready_ms, ready in ready_runs.mixed_runs(self._writer.cursor(self._table)):
             self._append(ready, len(ready))
             self._queues.add_ready(keys.lane_queue(level), ready_ms, len(ready))
+        for key in islice(self._writer.cursor(self._table).iternext(values=False), 0, None, 2):
+            self._firsts.setdefault(key[: keys.LEVEL_BYTES], []).append(keys.unpack_id(key[keys.RUN_FIRST]))
         return {lane: len(ids) for lane, ids in self._ids.items()}
 
     def add(self, first: int, lanes: Sequence[bytes], ready_ms: int) -> None:
@@ -54,6 +59,7 @@ class MixedLanes:
         bits = (1 << len(lanes)) - 1
         values = ready_runs.pack_mixed(ready_ms, bits), ready_runs.pack_lanes(lanes, bits)
         self._writer.put_many(self._table, (key, key + ready_runs.LANES), values)
+        self._firsts.setdefault(key[: keys.LEVEL_BYTES], []).append(first)
         self._append(enumerate(lanes, first), len(lanes))
 
     def _append(self, ready: Iterable[tuple[int, bytes]], count: int) -> None:
@@ -64,6 +70,9 @@ class MixedLanes:
 
     def of(self, lane: bytes) -> Sequence[int]:
         return self._ids.get(lane, ())
+
+    def counts(self, lanes: Iterable[bytes]) -> Iterator[int]:
+        return map(len, map(self._ids.get, lanes, repeat(())))
 
     def heads(self, queue: bytes, most: int) -> list[tuple[int, bytes]]:
         """The oldest execution of each of a queue's lanes, with the lane. Looks at `most` lanes. Any thread."""
@@ -79,15 +88,15 @@ class MixedLanes:
             raise ImpossibleState("a lane of the ready queue has fewer executions than were counted")
         return found.tolist()
 
-    def take(self, level: bytes, amounts: Mapping[bytes, int], runs: Sequence[Run]) -> None:
-        """Removes the `oldest` of these lanes, whose ids are the ascending `runs`."""
+    def take(self, level: bytes, amounts: Mapping[bytes, int], taken: Sequence[int]) -> None:
+        """Removes the `oldest` of these lanes. `taken` has their ids in ascending order."""
         by_lane = self._ids
         for lane, amount in amounts.items():
             ids = by_lane[lane]
             del ids[:amount]
             if not ids:
                 del by_lane[lane]
-        self._clear(level, runs)
+        self._clear(level, taken)
 
     def remove(self, lane: bytes, execution: int) -> bool:
         """Takes one execution out of the middle, and tells whether it was there."""
@@ -98,39 +107,52 @@ class MixedLanes:
         del self._ids[lane][at]
         if not ids:
             del self._ids[lane]
-        self._clear(lane[: keys.LEVEL_BYTES], [(execution, 1)])
+        self._clear(lane[: keys.LEVEL_BYTES], [execution])
         return True
 
-    def _clear(self, level: bytes, runs: Sequence[Run]) -> None:
-        """Clears the bits of these executions, from the newest mixed run back."""
-        cursor, left = self._writer.cursor(self._table), [(first, first + count) for first, count in runs]
-        while left:
-            if not seek_back(cursor, level + keys.pack_id(left[-1][1] - 1)) or not cursor.key().startswith(level):
+    def _clear(self, level: bytes, ids: Sequence[int]) -> None:
+        """Clears the bits of these ascending executions, from the newest mixed run back."""
+        firsts, end = self._firsts.get(level, []), len(ids)
+        by_second: defaultdict[int, int] = defaultdict(int)
+        get = self._writer.cursor(self._table).get
+        while end:
+            place = bisect_right(firsts, ids[end - 1]) - 1
+            if place < 0 or (value := get(key := level + keys.pack_id(first := firsts[place]))) is None:
                 raise ImpossibleState("a ready execution has no mixed run")
-            key, gone = cursor.key()[ready_runs.MIXED_KEY], 0
-            start = int.from_bytes(key[keys.RUN_FIRST])
-            while left and left[-1][1] > start:
-                first, end = left.pop()
-                if first < start:
-                    left.append((first, start))
-                    first = start
-                gone |= (1 << end - first) - 1 << first - start
-            self._clear_bits(key, cursor.get(key) or b"", gone)
-
-    def _clear_bits(self, key: bytes, value: bytes, gone: int) -> None:
-        ready_ms, bits = ready_runs.unpack_mixed(value)
-        if bits & gone != gone:
-            raise ImpossibleState("an execution has left its mixed run twice")
-        if bits == gone:
-            self._writer.delete_many(self._table, (key, key + ready_runs.LANES))
-        else:
-            self._writer.put(self._table, key, ready_runs.pack_mixed(ready_ms, bits ^ gone))
-            left, before = (bits ^ gone).bit_count(), bits.bit_count()
-            if left <= _FEW_LEFT < before or left <= _FEWEST_LEFT < before:
-                self._keep_lanes(key + ready_runs.LANES, bits ^ gone)
-        self._total -= gone.bit_count()
-        self._queues.remove_ready(keys.lane_queue(key), ready_ms, gone.bit_count())
+            start = bisect_left(ids, first, 0, end)
+            ready_ms, bits = ready_runs.unpack_mixed(value)
+            gone = _bits_of(ids[start:end], first)
+            if bits & gone != gone:
+                raise ImpossibleState("an execution has left its mixed run twice")
+            if bits == gone:
+                self._writer.delete_many(self._table, (key, key + ready_runs.LANES))
+                del firsts[place]
+            else:
+                self._writer.put(self._table, key, ready_runs.pack_mixed(ready_ms, bits ^ gone))
+                before = bits.bit_count()
+                left = before - (end - start)
+                if left <= _FEW_LEFT < before or left <= _FEWEST_LEFT < before:
+                    self._keep_lanes(key + ready_runs.LANES, bits ^ gone)
+            by_second[ready_ms // 1_000] += end - start
+            end = start
+        if not firsts:
+            del self._firsts[level]
+        self._total -= len(ids)
+        for second, count in by_second.items():
+            self._queues.remove_ready(keys.lane_queue(level), second * 1_000, count)
 
     def _keep_lanes(self, key: bytes, bits: int) -> None:
         (value,) = self._writer.get_all(self._table, [key])
         self._writer.put(self._table, key, ready_runs.pack_lanes(ready_runs.unpack_lanes(value, bits), bits))
+
+
+def _bits_of(ids: Sequence[int], first: int) -> int:
+    """A bit for each of these ascending ids, with `first` in the lowest."""
+    if ids[-1] - ids[0] + 1 == len(ids):
+        return (1 << len(ids)) - 1 << ids[0] - first
+    if len(ids) < _MANY_BITS:
+        return sum([1 << execution - first for execution in ids])
+    digits, last = bytearray(b"0") * (ids[-1] - first + 1), ids[-1]
+    for execution in ids:
+        digits[last - execution] = _ONE
+    return int(digits, 2)

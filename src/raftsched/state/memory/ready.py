@@ -145,9 +145,9 @@ class ReadyLanes:
         """Removes the selected executions, and stores the turns."""
         if portions := [portion for front in selection.fronts for portion in front.portions]:
             self._remove_portions(portions)
-        for level, amounts, _, mixed_amounts, mixed_runs in selection.fronts:
+        for level, amounts, _, mixed_amounts, mixed_ids in selection.fronts:
             if mixed_amounts:
-                self._mixed.take(level, mixed_amounts, mixed_runs)
+                self._mixed.take(level, mixed_amounts, mixed_ids)
             self._count(level[: keys.QUEUE_BYTES], amounts, list(map(neg, amounts.values())))
         if self._crew_turns is None:
             return

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from itertools import groupby
-from operator import itemgetter
+from itertools import compress, groupby
+from operator import gt, itemgetter
 from typing import NamedTuple
 
 import lmdb
@@ -32,7 +32,7 @@ class Front(NamedTuple):
     amounts: Mapping[bytes, int]
     portions: list[Portion]
     mixed_amounts: Mapping[bytes, int]
-    mixed_runs: list[Run]
+    mixed_ids: list[int]
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,9 +56,11 @@ class FrontReader:
             return Front(level, amounts, self._portions(amounts), {}, [])
         mixed, own = amounts, {}
         if self.cursor.set_range(level) and self.cursor.key().startswith(level):
-            own = {lane: count for lane, amount in amounts.items() if (count := self._own_among(lane, amount))}
+            with_own = compress(amounts, map(gt, self.lanes.counts(amounts), self.mixed.counts(amounts)))
+            own = {lane: count for lane in with_own if (count := self._own_among(lane, amounts[lane]))}
+        if own:
             mixed = {lane: rest for lane, amount in amounts.items() if (rest := amount - own.get(lane, 0))}
-        return Front(level, amounts, self._portions(own), mixed, columns.runs(sorted(self.mixed.oldest(mixed))))
+        return Front(level, amounts, self._portions(own), mixed, sorted(self.mixed.oldest(mixed)))
 
     def _own_among(self, lane: bytes, amount: int) -> int:
         """The number of executions in the lane's own runs, among its `amount` oldest."""
@@ -103,14 +105,13 @@ class Selection:
 
     def runs(self) -> list[Run]:
         """The executions in the order of the block: within a priority the oldest first. Neighbours make one run."""
-        spans = [
-            (first, first + count)
-            for front in self.fronts
-            for first, count in sorted(
-                [(first, taken) for first, taken, _, _, _, _ in front.portions] + front.mixed_runs
-            )
-        ]
-        return [(first, end - first) for first, end in adjoining(spans)]
+        found: list[Run] = []
+        for front in self.fronts:
+            runs = columns.runs(front.mixed_ids)
+            if front.portions:
+                runs = _joined(sorted([(first, taken) for first, taken, _, _, _, _ in front.portions] + runs))
+            found[-1:] = _joined(found[-1:] + runs[:1]) + runs[1:]
+        return found
 
     def in_turn(self) -> list[Run]:
         """The same executions lane by lane, in the order of turns."""
@@ -131,6 +132,10 @@ class Selection:
             kept[lane] = min(dealt, amount)
             amount -= dealt
         self.amounts, self.fronts = kept, self._reader.fronts(kept)
+
+
+def _joined(runs: Iterable[Run]) -> list[Run]:
+    return [(first, end - first) for first, end in adjoining([(first, first + count) for first, count in runs])]
 
 
 def _ids(portions: Iterable[Portion]) -> list[int]:

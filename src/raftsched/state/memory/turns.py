@@ -12,7 +12,7 @@ Executions that a limit holds back count as absent. The deal is a function of th
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from itertools import islice
+from itertools import chain, islice
 from typing import Generic, NamedTuple, Protocol, TypeVar
 
 from raftsched.state.memory.lanes import Lanes
@@ -20,11 +20,14 @@ from raftsched.state.memory.limits import Limits, handler_slot, key_slot, queue_
 from raftsched.store import keys, limit_rows
 
 PRIORITY_TURN = 10
+_NO_KEY = bytes(keys.SMALL_ID_BYTES)
 
 # The row keys.meta_turn of a prefix.
 ReadTurn = Callable[[bytes], bytes | None]
 # A limit's slot, and how many more executions it lets through as this lease begins.
 Cap = tuple[int, int]
+# A lane, its ready executions, and its limits.
+_Lane = tuple[bytes, int, Sequence[Cap]]
 
 
 class Deal(NamedTuple):
@@ -102,51 +105,51 @@ class _Round(Generic[M]):
         return left
 
 
-class _LaneShare:
-    """A lane, as a member of its tenant; the only one that has no limits stands for its tenant."""
-
-    weight = 1
-
-    def __init__(self, selector: Selector, lane: bytes, caps: Sequence[Cap]) -> None:
-        self._selector = selector
-        self.lane = lane
-        self.share = lane[: keys.SHARE_BYTES]
-        self._caps = caps
-
-    def take(self, wanted: int) -> int:
-        selector = self._selector
-        wanted = selector.within(self._caps, wanted)
-        if not wanted:
-            return 0
-        had = selector.amounts.get(self.lane, 0)
-        got = min(wanted, selector.lanes.count(self.lane) - had)
-        selector.amounts[self.lane] = had + got
-        selector.spend(self._caps, got)
-        return got
-
-
 class _TenantShare:
-    """A tenant at one priority of a queue."""
+    """A tenant at one priority of a queue. Its lanes take turns of one execution, as in a _Round.
+
+    A lease may serve another tenant with each execution, so a lane is no object of its own.
+    """
+
+    __slots__ = ("_caps", "_fresh", "_selector", "_served", "_stores_turn", "share", "weight")
 
     def __init__(
-        self, selector: Selector, share: bytes, weight: int, caps: Sequence[Cap], lanes: Iterator[_LaneShare]
+        self, selector: Selector, share: bytes, weight: int, caps: Sequence[Cap], lanes: Iterator[_Lane], siblings: int
     ) -> None:
         self._selector = selector
         self.share = share
         self.weight = weight
         self._caps = caps
-        self._round = _Round(lanes)
+        self._fresh = lanes
+        self._served: list[_Lane] = []
+        self._stores_turn = siblings > 1
 
     def take(self, wanted: int) -> int:
-        got = self._round.deal(self._selector.within(self._caps, wanted))
-        self._selector.spend(self._caps, got)
-        last = self._round.last
-        if got and last is not None and self._selector.lanes.siblings(self.share) > 1:
-            self._selector.turns[self.share] = last.lane[keys.SHARE_BYTES :]
-        return got
-
-
-_Tenant = _TenantShare | _LaneShare
+        selector, last = self._selector, b""
+        amounts = selector.amounts
+        left = wanted = selector.within(self._caps, wanted) if self._caps else wanted
+        while left and (members := [*islice(self._fresh, left), *self._served]):
+            each = left // len(members) or 1
+            waiting, served = iter(members), []
+            for member in waiting:
+                lane, count, caps = member
+                asked = selector.within(caps, each) if caps else each
+                had = amounts.get(lane, 0)
+                got = count - had if count - had < asked else asked
+                if got:
+                    amounts[lane], last = had + got, lane
+                    if caps:
+                        selector.spend(caps, got)
+                    if got == each:
+                        served.append(member)
+                    if not (left := left - got):
+                        break
+            self._served = [*waiting, *served]
+        if self._caps:
+            selector.spend(self._caps, wanted - left)
+        if last and self._stores_turn:
+            selector.turns[self.share] = last[keys.SHARE_BYTES :]
+        return wanted - left
 
 
 class _LevelShare:
@@ -154,7 +157,7 @@ class _LevelShare:
 
     weight = 1
 
-    def __init__(self, selector: Selector, level: bytes, tenants: Iterator[_Tenant], used: int) -> None:
+    def __init__(self, selector: Selector, level: bytes, tenants: Iterator[_TenantShare], used: int) -> None:
         self._selector = selector
         self.level = level
         self._round = _Round(tenants, used)
@@ -226,6 +229,7 @@ class Selector:
         self._limits = limits
         self._now_ms = now_ms
         self._read_turn = read_turn
+        self._limits_handlers = limits.has_any_of_handlers
         self._spent: dict[int, int] = {}
         # Prefixes that a limit holds back, with its slot. They are parked when nobody walks through the lanes.
         self._held: list[tuple[bytes, int]] = []
@@ -304,21 +308,15 @@ class Selector:
             return None
         # A tenant in the middle of its turn that has nothing to lease has had it.
         used = used if first.share[keys.LEVEL_BYTES :] == last and used < first.weight else 0
-        return _LevelShare(self, level, _chained(first, tenants), used)
+        return _LevelShare(self, level, chain((first,), tenants), used)
 
-    def _tenants(self, level: bytes, last: bytes, used: int) -> Iterator[_Tenant]:
-        has_limits = len(self._limits) > 0
+    def _tenants(self, level: bytes, last: bytes, used: int) -> Iterator[_TenantShare]:
+        limited = self._limits.tenants
         for part in self.lanes.around(level, last, self._has_room, inclusive=used > 0):
             share = level + part
             caps: Sequence[Cap] = ()
             weight = 1
-            if not has_limits and self.lanes.siblings(share) == 1:
-                # There may be thousands of these.
-                lane = share + self.lanes.only(share)
-                if not keys.lane_limited(lane)[1]:
-                    yield _LaneShare(self, lane, ())
-                    continue
-            if has_limits:
+            if part in limited:
                 tenant = keys.unpack_small_id(part)
                 weight = self._limits.weight(tenant)
                 slot = tenant_slot(tenant)
@@ -328,30 +326,34 @@ class Selector:
                     continue
                 if room is not None:
                     caps = ((slot, room),)
-            lanes = self._lanes_of(share)
+            siblings = self.lanes.siblings(share)
+            lanes = self._lanes_of(share, (siblings > 1 and self._read_turn(share)) or b"")
             first = next(lanes, None)
             if first is not None:
-                yield _TenantShare(self, share, weight, caps, _chained(first, lanes))
+                yield _TenantShare(self, share, weight, caps, chain((first,), lanes), siblings)
 
-    def _lanes_of(self, share: bytes) -> Iterator[_LaneShare]:
-        last = self._read_turn(share) if self.lanes.siblings(share) > 1 else None
-        for part in self.lanes.around(share, last or b"", self._has_room, inclusive=False):
+    def _lanes_of(self, share: bytes, last: bytes) -> Iterator[_Lane]:
+        count = self.lanes.count
+        for part in self.lanes.around(share, last, self._has_room, inclusive=False):
             lane = share + part
+            if not self._limits_handlers and lane[keys.LANE_CONCURRENCY_KEY] == _NO_KEY:
+                yield lane, count(lane), ()
+                continue
             caps = self._caps_of(lane)
-            held = next((slot for slot, room in caps if not room), None)
-            if held is not None:
-                self._held.append((lane, held))
-                continue
-            # What this lease has used up already: a limit's lanes may be very many, and are not all asked.
-            if caps and not self.within(caps, 1):
-                continue
-            yield _LaneShare(self, lane, caps)
+            for slot, room in caps:
+                if not room:
+                    self._held.append((lane, slot))
+                    break
+            else:
+                # This lease may have used a limit up already. A limit's lanes may be very many, and are not all asked.
+                if self.within(caps, 1):
+                    yield lane, count(lane), caps
 
     def _caps_of(self, lane: bytes) -> list[Cap]:
         """The limits of a lane's handler and concurrency key."""
         caps: list[Cap] = []
         handler, concurrency_key, concurrency_limit = keys.lane_limited(lane)
-        if len(self._limits):
+        if self._limits_handlers:
             room = self._limits.room(handler_slot(handler), self._now_ms)
             if room is not None:
                 caps.append((handler_slot(handler), room))
@@ -376,8 +378,3 @@ class Selector:
             self.lanes.park(prefix, slot, self._limits.refill_ms(slot, self._now_ms))
         self._held.clear()
         self._shut.clear()
-
-
-def _chained(first: M, others: Iterator[M]) -> Iterator[M]:
-    yield first
-    yield from others

@@ -15,6 +15,7 @@ from raftsched.state.memory.queue_meters import Flow
 from raftsched.state.rules import attempts, due, endings, failures, lease_blocks, run_times
 from raftsched.state.rules.lifecycle import BURY, FAIL
 from raftsched.store import execution_columns as columns
+from raftsched.store import execution_groups as groups
 from raftsched.store import keys, rows
 from raftsched.store.execution_columns import Segment
 from raftsched.store.similar_texts import Texts
@@ -30,9 +31,9 @@ def fail_block(context: ApplyContext, block: command_pb2.FailedBlock) -> list[in
     failed = list(_failed(context, block, asked, held)) if held else []
     if failed:
         _write(context, failed, block.error_classes)
-    if columns.count(failed) == len(asked):
+    if groups.count(failed) == len(asked):
         return []
-    done = set(keys.unpack_ids(columns.ids(failed)))
+    done = set(keys.unpack_ids(groups.ids(failed)))
     return [at for at, execution in enumerate(asked) if execution not in done]
 
 
@@ -46,7 +47,7 @@ def _held(context: ApplyContext, block: command_pb2.FailedBlock) -> list[Segment
         for one in columns.within_chunks(context.executions.find(columns.runs_of(block.executions)))
         if one.state[columns.TOKEN] == token
         and one.status in FAIL
-        and not any(cause & rows.CANCEL_REQUESTED for cause in set(columns.causes([one])))
+        and not any(cause & rows.CANCEL_REQUESTED for cause in set(groups.causes([one])))
     ]
 
 
@@ -113,10 +114,10 @@ class _Policy:
 
 
 def _write(context: ApplyContext, failed: Sequence[Segment], classes: Sequence[str]) -> None:
-    lease_blocks.remove(context, failed[0].state[columns.LEASE], columns.ids(failed), failed)
-    context.queues.count_block(Flow.FAILED, columns.tally(failed))
+    lease_blocks.remove(context, failed[0].state[columns.LEASE], groups.ids(failed), failed)
+    context.queues.count_block(Flow.FAILED, groups.tally(failed))
     attempts.record_failed(context, failed, failures.outcome_of(classes), classes[0] if classes else "")
-    context.executions.put_segments(failed, ended_by_ms=context.now_ms)
+    context.executions.put_groups(failed, ended_by_ms=context.now_ms)
     due.put_retries(context, [one for one in failed if one.status != ExecutionState.DEAD_LETTER])
     dead = [one for one in failed if one.status == ExecutionState.DEAD_LETTER]
     for one in dead:

@@ -8,13 +8,13 @@ from collections.abc import Iterator, Sequence
 from itertools import chain
 from operator import itemgetter
 
+from raftsched.model import levels
 from raftsched.state.context import ApplyContext, grouped
+from raftsched.state.memory.selection import level_of
 from raftsched.store import keys
 
 # A lease takes a long stretch of each of so few lanes, so they stay whole.
 FEW_LANES = 8
-# Level 1 takes this for the size of a busy worker's lease.
-_LEASED_TOGETHER = 1_000
 # A place is a number with three parts: the region, the round, and the lane's rank within a round.
 _REGION, _ROUND = 1 << 48, 1 << 14
 
@@ -24,10 +24,15 @@ def as_leased(context: ApplyContext, lanes: Sequence[bytes]) -> Sequence[int]:
 
     Tenants take turns, so an execution with n others before it in its lane is leased in the n-th round from now. In the
     order of rounds, a lease of any size takes one stretch of each region. A wrong forecast only costs time.
+
+    No forecast holds where a tenant has several lanes. Level 3 then orders by queue and priority alone, so that each of
+    these makes one run of the ready queue.
     """
     positions, distinct = range(len(lanes)), sorted(dict.fromkeys(lanes))
     if len(distinct) <= FEW_LANES:
-        return positions if len(distinct) == 1 else _lane_by_lane(lanes)
+        return positions if len(distinct) == 1 else _label_by_label(lanes)
+    if context.level >= levels.LEVEL_3 and len({lane[: keys.SHARE_BYTES] for lane in distinct}) < len(distinct):
+        return _label_by_label(list(map(level_of, lanes)))
     next_places: dict[bytes, int] = {}
     for number, region in enumerate(_regions(context, distinct)):
         waiting = enumerate(context.ready.counts(region), number * _REGION)
@@ -39,8 +44,8 @@ def as_leased(context: ApplyContext, lanes: Sequence[bytes]) -> Sequence[int]:
     return sorted(positions, key=places.__getitem__)
 
 
-def _lane_by_lane(lanes: Sequence[bytes]) -> list[int]:
-    return list(chain.from_iterable(same for _, same in sorted(grouped(lanes, range(len(lanes))))))
+def _label_by_label(labels: Sequence[bytes]) -> list[int]:
+    return list(chain.from_iterable(same for _, same in sorted(grouped(labels, range(len(labels))))))
 
 
 def _regions(context: ApplyContext, lanes: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
@@ -48,21 +53,10 @@ def _regions(context: ApplyContext, lanes: Sequence[bytes]) -> Iterator[Sequence
 
     They share queue, priority and handler. A tenant with a weight or a limit has a pace of its own.
     """
-    if apart := context.limits.of_limited_tenants(lanes):
+    if apart := {lane for lane in lanes if lane[keys.LANE_TENANT] in context.limits.tenants}:
         yield from ([lane] for lane in lanes if lane in apart)
         lanes = [lane for lane in lanes if lane not in apart]
     for label, region in grouped([lane[: keys.LEVEL_BYTES] + lane[keys.LANE_HANDLER] for lane in lanes], lanes):
         last = context.ready.last_tenant(label[: keys.LEVEL_BYTES]) if len(region) > 1 else b""
         served = bisect_right(region, last, key=itemgetter(keys.LANE_TENANT))
         yield [*region[served:], *region[:served]]
-
-
-def of_level_1(groups: Sequence[tuple[bytes, Sequence[int]]]) -> Sequence[int]:
-    """Like `as_leased`, given each lane with its positions. Lanes take turns of their share of one lease."""
-    if len(groups) == 1:
-        ((_, jobs),) = groups
-        return jobs
-    each = max(1, _LEASED_TOGETHER // len(groups))
-    parts = [(at, lane, jobs[at : at + each]) for lane, jobs in groups for at in range(0, len(jobs), each)]
-    parts.sort(key=itemgetter(0, 1))
-    return list(chain.from_iterable([jobs for _, _, jobs in parts]))

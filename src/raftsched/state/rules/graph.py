@@ -16,7 +16,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.rules import declarations, graph_blocks, graph_once, instances, workflows
-from raftsched.store import execution_columns as columns
+from raftsched.store import execution_groups as groups
 from raftsched.store import keys, rows
 from raftsched.store.graph_rows import (
     EDGES_ONCE,
@@ -48,7 +48,7 @@ def follow(context: ApplyContext, ended: EndedExecutions, status: ExecutionState
     """These executions have ended: notes what is to be told. Returns at once where no job depends on another."""
     if not context.graph.has_edges:
         return
-    job_keys = keys.split_ids(columns.jobs(ended.segments))
+    job_keys = keys.split_ids(groups.jobs(ended.groups))
     found = context.writer.get_each(context.tables.edges, [job_key + keys.NO_JOB for job_key in job_keys])
     marks = {job_key: mark for job_key, mark in zip(job_keys, found, strict=True) if mark}
     in_blocks = status is ExecutionState.SUCCEEDED and context.level >= levels.LEVEL_2
@@ -74,14 +74,14 @@ def _to_tell(
 ) -> list[Work]:
     """The work for the executions whose jobs have downstream jobs."""
     items, kind, outcome = [], int(WorkKind.TELL), int(_OUTCOMES[status])
-    for one in ended.segments:
-        (times_ms, _), causes = one.scheduled_and_profiles(), columns.causes([one])
-        opens_ms = {cause: 0 if cause & rows.CAUSE_BITS == _REPLAY else one.fired_ms for cause in set(causes)}
+    for one in ended.groups:
+        times_ms, causes = groups.scheduled_times_ms(one.head_column), groups.causes([one])
+        ids, fired_ms = one.ids, one.fired_times_ms()
         for at, job_key in enumerate(keys.split_ids(one.jobs)):
             if job_key in marks:
                 instance_ms = times_ms[at] if marks[job_key] == EDGES_RECURRING else 0
-                job = int.from_bytes(job_key)
-                items.append(Work(kind, job, instance_ms, one.first + at, outcome, opens_ms[causes[at]]))
+                opens_ms = 0 if causes[at] & rows.CAUSE_BITS == _REPLAY else fired_ms[at]
+                items.append(Work(kind, int.from_bytes(job_key), instance_ms, ids[at], outcome, opens_ms))
     # An instance's execution may have begun long after the tick that began the instance.
     own = [(keys.pack_ids((work.job, work.instance)), work) for work in items if work.instance and work.opens_ms]
     known = dict(context.writer.get_many(context.tables.waits, [key for key, _ in own]))

@@ -9,7 +9,6 @@ _BLOCK_COST = 32
 
 
 def begin_level(context: ApplyContext) -> None:
-    context.executions.is_indexed = True
     _go_on_at(context, context.executions.newest_until(keys.MAX_ID))
 
 
@@ -25,7 +24,7 @@ def index_some(context: ApplyContext, limit: int) -> None:
     while newest and limit > 0:
         first = max(1, newest >> BLOCK_BITS << BLOCK_BITS)
         segments = context.executions.find([(first, newest + 1 - first)])
-        execution_index.note(context.writer, segments)
+        context.executions.index(segments)
         limit -= _BLOCK_COST + len(segments)
         newest = context.executions.newest_until(first - 1)
     _go_on_at(context, newest)

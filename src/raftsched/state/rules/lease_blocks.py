@@ -10,7 +10,8 @@ from raftsched.model.errors import ImpossibleState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.queue_meters import Flow
 from raftsched.store import keys, rows
-from raftsched.store.execution_columns import Segment, runs, tally
+from raftsched.store.execution_columns import runs
+from raftsched.store.execution_groups import Group, tally
 
 
 def add(context: ApplyContext, session: int, executions: bytes, profiles: Mapping[int, int]) -> None:
@@ -50,7 +51,7 @@ def count_held(context: ApplyContext, session: int) -> int:
     return sum(len(_existing(context, key).executions) for key in of_session(context, session)) // keys.ID_BYTES
 
 
-def remove(context: ApplyContext, key: bytes, executions: bytes, found: Sequence[Segment] = ()) -> None:
+def remove(context: ApplyContext, key: bytes, executions: bytes, found: Sequence[Group] = ()) -> None:
     """Takes executions (a column) out of a block that holds them; an empty block goes, with its deadlines.
 
     `found`, these executions, saves reading them when only a part of a block of several profiles goes.
@@ -87,13 +88,11 @@ def _existing(context: ApplyContext, key: bytes) -> rows.LeaseRow:
     return block
 
 
-def _gone(
-    context: ApplyContext, block: rows.LeaseRow, executions: bytes, found: Sequence[Segment]
-) -> Mapping[int, int]:
+def _gone(context: ApplyContext, block: rows.LeaseRow, executions: bytes, found: Sequence[Group]) -> Mapping[int, int]:
     """How many of these executions of a block have which profile."""
     if len(block.profiles) == 1:
         return {block.profiles[0][0]: len(executions) // keys.ID_BYTES}
-    found = found or context.executions.segments(runs(keys.unpack_ids(executions)))
+    found = found or context.executions.gather(runs(keys.unpack_ids(executions)))
     return tally(found)
 
 

@@ -14,7 +14,7 @@ def make_retries_ready(context: ApplyContext, executions: Sequence[int]) -> None
     waiting = context.executions.segments(columns.runs(sorted(places)))
     if any(one.status not in RETRY for one in waiting):
         raise ImpossibleState("an execution waits for its backoff though it has not failed")
-    context.executions.put_segments([one.after_backoff(RETRY[one.status]) for one in waiting])
+    context.executions.put_groups([one.after_backoff(RETRY[one.status]) for one in waiting])
     lanes: dict[bytes, list[int]] = {}
     # The digests of level 1 depend on the order of the lanes.
     for one in sorted(waiting, key=lambda one: places[one.first]):

@@ -80,7 +80,7 @@ def spawn_dependents(context: ApplyContext, met: Sequence[tuple[bytes, bytes, in
             beside.append(join((job_key, _BESIDE, time, execution_key)))
     state = now + bytes(rows.EXECUTION_STATUS - rows.EXECUTION_FIRED_MS.stop) + _PENDING
     context.state.executions += len(met)
-    context.executions.put_segments([segment(first, b"".join(job_keys), heads, state)])
+    context.executions.put_groups([segment(first, b"".join(job_keys), heads, state)])
     context.writer.put_many(context.tables.jobs, job_keys, job_rows)
     context.writer.put_same(context.tables.extras, beside, b"")
     context.ready.add_runs(runs)

@@ -12,7 +12,8 @@ from raftsched.state.memory.catalog import Profile
 from raftsched.state.rules import overlap_queue, skipped
 from raftsched.state.rules.revoke import end_as_revoked, revoke
 from raftsched.store import keys, rows
-from raftsched.store.execution_columns import Segment, tally
+from raftsched.store.execution_columns import Segment
+from raftsched.store.execution_groups import tally
 from raftsched.v1 import execution_pb2, worker_pb2
 
 _CAUSES = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE, execution_pb2.EXECUTION_CAUSE_TRIGGER)

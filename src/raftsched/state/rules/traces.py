@@ -4,9 +4,10 @@ from collections.abc import Sequence
 
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
-from raftsched.store import execution_columns as columns
+from raftsched.store import execution_groups as groups
 from raftsched.store import keys, rows
 from raftsched.store.cursors import find_among
+from raftsched.store.execution_groups import Group
 from raftsched.store.trace_rows import OF_EXECUTION, OF_JOB
 from raftsched.v1 import worker_pb2
 
@@ -22,19 +23,19 @@ def forget(context: ApplyContext, kind: bytes, gone_keys: Sequence[bytes]) -> No
         context.writer.delete_many(context.tables.traces, [kind + key for key in found])
 
 
-def of_block(context: ApplyContext, leased: Sequence[columns.Segment]) -> list[worker_pb2.TraceContext]:
+def of_block(context: ApplyContext, leased: Sequence[Group]) -> list[worker_pb2.TraceContext]:
     """Each trace context of these executions once."""
     if not context.writer.has_rows(context.tables.traces):
         return []
-    execution_keys = columns.numbers(leased)
+    execution_keys = groups.numbers(leased)
     of_triggers = _find(context, OF_EXECUTION, execution_keys)
-    of_jobs = _find(context, OF_JOB, keys.split_ids(columns.jobs(leased)))
+    of_jobs = _find(context, OF_JOB, keys.split_ids(groups.jobs(leased)))
     if not of_triggers and not of_jobs:
         return []
     job_rows = context.writer.get_many(context.tables.jobs, list(of_jobs))
     recurring = {job_key for job_key, job_row in job_rows if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE}
-    groups: dict[tuple[bytes, bool], list[int]] = {}
-    for execution_key, execution_row in zip(execution_keys, columns.rows_of(leased), strict=True):
+    traced: dict[tuple[bytes, bool], list[int]] = {}
+    for execution_key, execution_row in zip(execution_keys, groups.rows_of(leased), strict=True):
         job_key = execution_row[rows.EXECUTION_JOB]
         if execution_key in of_triggers:
             group = of_triggers[execution_key], False
@@ -45,8 +46,8 @@ def of_block(context: ApplyContext, leased: Sequence[columns.Segment]) -> list[w
             )
         else:
             continue
-        groups.setdefault(group, []).append(keys.unpack_id(execution_key))
-    return [_message(trace, ids, is_link=is_link) for (trace, is_link), ids in groups.items()]
+        traced.setdefault(group, []).append(keys.unpack_id(execution_key))
+    return [_message(trace, ids, is_link=is_link) for (trace, is_link), ids in traced.items()]
 
 
 def _find(context: ApplyContext, kind: bytes, wanted: Sequence[bytes]) -> dict[bytes, bytes]:

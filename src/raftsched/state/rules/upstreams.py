@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Upstream
 from raftsched.store import keys
-from raftsched.store.execution_columns import Segment, jobs, tally
+from raftsched.store.execution_groups import Group, jobs, scheduled_times_ms, tally
 from raftsched.store.graph_rows import WAIT_RECURRING, Ended, pack_outcome, unpack_outcome, upstreams_of
 from raftsched.v1 import worker_pb2
 
@@ -26,18 +26,18 @@ _STATES: dict[int, worker_pb2.UpstreamState] = {
 _STATES_UNRUN = _STATES | {int(Ended.FAILED): worker_pb2.UPSTREAM_STATE_UPSTREAM_FAILED}
 
 
-def any_depends(context: ApplyContext, found: Sequence[Segment]) -> bool:
+def any_depends(context: ApplyContext, found: Sequence[Group]) -> bool:
     """Whether any of these executions may follow others."""
     return context.graph.has_edges and any(traits.depends for traits in context.catalog.traits(tally(found)))
 
 
-def count_each(context: ApplyContext, found: Sequence[Segment]) -> list[int]:
+def count_each(context: ApplyContext, found: Sequence[Group]) -> list[int]:
     """How many upstreams each of these executions has, or a little more."""
     waits = context.writer.get_each(context.tables.waits, keys.split_ids(jobs(found)))
     return [len(wait) // keys.ID_BYTES if wait else 0 for wait in waits]
 
 
-def of_executions(context: ApplyContext, taken: Sequence[Segment]) -> list[tuple[int, Sequence[Upstream]]]:
+def of_executions(context: ApplyContext, taken: Sequence[Group]) -> list[tuple[int, Sequence[Upstream]]]:
     """(id, upstreams) of the executions that follow others, the upstreams in the order of the job's request."""
     # A cursor finds a key next to its last one without a search from the root.
     tables = context.tables
@@ -46,7 +46,7 @@ def of_executions(context: ApplyContext, taken: Sequence[Segment]) -> list[tuple
     )
     listed: list[tuple[int, Sequence[Upstream]]] = []
     for one in taken:
-        times_ms, _ = one.scheduled_and_profiles()
+        times_ms = scheduled_times_ms(one.head_column)
         for at, job_key in enumerate(keys.split_ids(one.jobs)):
             if (wait := wait_row(job_key)) is None:
                 continue
@@ -61,5 +61,5 @@ def of_executions(context: ApplyContext, taken: Sequence[Segment]) -> list[tuple
                 # A job of a workflow depends on jobs of that workflow only.
                 name = name_of(keys.workflow_node(workflow, job - workflow)) if workflow else None
                 found.append(Upstream(name.decode() if name else "", job, execution, state))
-            listed.append((one.first + at, found))
+            listed.append((one.ids[at], found))
     return listed

@@ -18,6 +18,7 @@ from raftsched.state.rules.alerts import ledger
 from raftsched.store import execution_columns as columns
 from raftsched.store import keys, rows
 from raftsched.store.execution_columns import Segment
+from raftsched.store.execution_groups import scheduled_times_ms
 from raftsched.v1 import event_pb2, execution_pb2
 from raftsched.v1.alert_pb2 import (
     ALERT_KIND_DEAD_LETTER,
@@ -47,7 +48,7 @@ def raise_and_resolve(context: ApplyContext) -> None:
     book = context.alerts
     if not book.rules:
         return
-    for change in list(context.feed.changes):
+    for change in [part for whole in context.feed.changes for part in whole.by_source()]:
         if book.by_job and change.type in _MAY_RESOLVE:
             _resolve_what_is_over(context, change)
         if groups := book.groups(_MAY_RAISE.get(change.type, ()), change.source):
@@ -58,7 +59,7 @@ def _pieces(change: Change) -> Iterator[tuple[Segment | None, list[bytes]]]:
     """Each segment of a change with its jobs' keys. A change of jobs is one piece without a segment."""
     if change.job_keys:
         yield None, change.job_keys
-    for one in change.segments:
+    for one in change.segments():
         yield one, keys.split_ids(one.jobs)
 
 
@@ -91,7 +92,7 @@ def _may_be_late(context: ApplyContext, one: Segment, groups: list[RuleGroup]) -
     """A quick test for a whole segment. No execution was due before both its firing and its earliest jitter."""
     profile_keys = filter(context.catalog.has_profile, set(one.profile_keys()))
     early_ms = max((context.catalog.profile(key).early_ms for key in profile_keys), default=0)
-    earliest_ms = min(min(one.scheduled_and_profiles()[0]) - early_ms, int.from_bytes(one.state[columns.FIRED_MS]))
+    earliest_ms = min(min(scheduled_times_ms(one.heads)) - early_ms, int.from_bytes(one.state[columns.FIRED_MS]))
     return context.now_ms - earliest_ms > min(group.least_threshold_ms for group in groups)
 
 

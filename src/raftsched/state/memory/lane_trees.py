@@ -1,0 +1,109 @@
+"""Sorted trees of the lanes that can be leased from: queue, priority, tenant, and the rest of the lane."""
+
+from bisect import bisect_left
+from collections.abc import Sequence
+
+from raftsched.store import keys
+from raftsched.store.execution_columns import runs
+
+# The length of a prefix's parent in the tree, by the prefix's own length.
+PARENT_BYTES = {
+    keys.LANE_BYTES: keys.SHARE_BYTES,
+    keys.SHARE_BYTES: keys.LEVEL_BYTES,
+    keys.LEVEL_BYTES: keys.QUEUE_BYTES,
+}
+# Removing one item from a longer list costs more than finding it.
+_LONG = 2_000
+
+
+class Tree:
+    """Lanes that are neither empty nor parked, by the prefixes that they have in common."""
+
+    def __init__(self, counts: dict[bytes, int], parked: dict[bytes, int]) -> None:
+        # Shared by all trees.
+        self._counts, self._parked = counts, parked
+        # Executions whose lanes and shares are not parked, by queue.
+        self.open: dict[bytes, int] = {}
+        # Executions whose lanes are not parked, by share. A share is counted here from its first parking on.
+        self.open_by_share: dict[bytes, int] = {}
+        # Sorted, by prefix: what continues it and is neither empty nor parked.
+        self.parts: dict[bytes, list[bytes]] = {}
+
+    def bring_in(self, prefix: bytes) -> None:
+        while (start := PARENT_BYTES.get(len(prefix))) and prefix not in self._parked:
+            prefix, part = prefix[:start], prefix[start:]
+            parts = self.parts.get(prefix)
+            if parts is not None:
+                at = bisect_left(parts, part)
+                if at == len(parts) or parts[at] != part:
+                    parts.insert(at, part)
+                return
+            self.parts[prefix] = [part]
+
+    def leave_out(self, prefixes: Sequence[bytes]) -> None:
+        """The prefixes have one length. A lease empties neighbours, so a long list closes up only once."""
+        while prefixes and (start := PARENT_BYTES.get(len(prefixes[0]))):
+            emptied: list[bytes] = []
+            from_long: dict[bytes, list[int]] = {}
+            for prefix in prefixes:
+                parent, part = prefix[:start], prefix[start:]
+                parts = self.parts.get(parent, [])
+                at = bisect_left(parts, part)
+                if at == len(parts) or parts[at] != part:
+                    continue
+                if len(parts) > _LONG:
+                    from_long.setdefault(parent, []).append(at)
+                    continue
+                del parts[at]
+                if not parts:
+                    emptied.append(parent)
+            for parent, places in from_long.items():
+                for first, count in reversed(runs(sorted(places))):
+                    del self.parts[parent][first : first + count]
+                if not self.parts[parent]:
+                    emptied.append(parent)
+            for parent in emptied:
+                del self.parts[parent]
+            prefixes = emptied
+
+    def change_open(self, share: bytes, by: int) -> None:
+        """So many executions more, or fewer, are in lanes of that share that are not parked."""
+        if share in self.open_by_share:
+            add_count(self.open_by_share, share, by)
+        if share not in self._parked:
+            add_count(self.open, share[: keys.QUEUE_BYTES], by)
+
+    def park_share(self, share: bytes) -> None:
+        add_count(self.open, share[: keys.QUEUE_BYTES], -self._open_in(share))
+        self.leave_out([share])
+
+    def unpark_share(self, share: bytes) -> None:
+        if share in self.parts:
+            add_count(self.open, share[: keys.QUEUE_BYTES], self._open_in(share))
+            self.bring_in(share)
+
+    def _open_in(self, share: bytes) -> int:
+        if share not in self.open_by_share:
+            add_count(self.open_by_share, share, sum(self._counts[share + part] for part in self.parts.get(share, ())))
+        return self.open_by_share.get(share, 0)
+
+
+class LimitedTree(Tree):
+    """Lanes of one handler, or of one concurrency key and the same limit of it; the limit has the number `slot`."""
+
+    def __init__(self, counts: dict[bytes, int], parked: dict[bytes, int], slot: int, concurrency_limit: int) -> None:
+        super().__init__(counts, parked)
+        self.slot = slot
+        # 0: a handler's.
+        self.concurrency_limit = concurrency_limit
+        self.is_shut = False
+        # Parked ones too; and how many there are of each queue.
+        self.lanes: set[bytes] = set()
+        self.queues: dict[bytes, int] = {}
+
+
+def add_count(counts: dict[bytes, int], prefix: bytes, by: int) -> None:
+    if count := counts.get(prefix, 0) + by:
+        counts[prefix] = count
+    else:
+        counts.pop(prefix, None)

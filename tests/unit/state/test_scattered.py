@@ -1,0 +1,175 @@
+"""Scattered executions at level 3: the same outcome as at level 2, at a cost that does not depend on the neighbours."""
+
+import random
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
+from raftsched.state.results import Leased, Settled
+from raftsched.store import executions, feed_rows, keys
+from tests.unit.state.call_counts import calls_of
+from tests.unit.state.support import LEASED, MINUTE_MS, PENDING, Node, create_command, profile, replayed
+
+
+def create_mixed(node: Node, count: int, tenants: int = 100, **settings: Any) -> None:
+    """Jobs of 6 handlers, 2 priorities and tenants of very different sizes, in random order."""
+    rng = random.Random(count)
+    command = create_command(count, payloads=[b"%d" % number for number in range(count)], **settings)
+    kinds: dict[tuple[int, int], int] = {}
+    for job in command.jobs:
+        job.profile = kinds.setdefault((int(tenants ** rng.random()), rng.randrange(6)), len(kinds))
+    command.profiles[:] = [
+        profile(tenant=f"t{tenant}", handler=f"h{handler}", priority=handler % 2).SerializeToString()
+        for tenant, handler in kinds
+    ]
+    node.do(command)
+
+
+def ack_of(node: Node, leased: Leased, places: list[int]) -> command_pb2.Ack:
+    """Each execution has a run and a result of its own, which follow from its job."""
+    jobs = [leased.jobs[at] for at in places]
+    block = command_pb2.CompletedBlock(
+        token=leased.token,
+        executions=keys.pack_ids([leased.executions[at] for at in places]),
+        started_ms=keys.pack_ids([node.now_ms - job % 7 for job in jobs]),
+        ended_ms=keys.pack_ids([node.now_ms] * len(jobs)),
+        results=[b"%d" % job if job % 3 else b"" for job in jobs],
+    )
+    return command_pb2.Ack(blocks=[block])
+
+
+def drain(node: Node, between: Callable[[int], object] = lambda _step: None) -> None:
+    """Runs 600 jobs to their end, with every kind of report. No choice depends on the ids of executions."""
+    rng, session = random.Random(1), node.open_session(ttl_ms=3_600_000)
+    create_mixed(node, 600, every_ms=60 * MINUTE_MS)
+    for step in range(40):
+        node.advance(300)
+        node.fire(150)
+        leased = node.lease(session, rng.choice((1, 9, 80)))
+        assert [int(payload) + 1 for payload in leased.payloads] == list(leased.jobs)
+        places = sorted(range(len(leased.jobs)), key=leased.jobs.__getitem__)
+        rng.shuffle(places)
+        ids = [leased.executions[at] for at in places]
+        node.advance(10)
+        between(step)
+        assert node.start(leased.token, ids[4:8], node.now_ms) == []
+        if len(ids) > 4:
+            assert node.fail(leased.token, ids[:2]) == node.release(leased.token, ids[2:4]) == []
+            places = places[4:]
+        assert node.want(Settled, ack_of(node, leased, places[::2] * 2)).stale == []
+        assert node.want(Settled, ack_of(node, leased, places)).stale == []
+    node.check()
+
+
+def history(node: Node) -> tuple[dict[int, Any], Counter[Any]]:
+    """The row and result of each job's execution, and the events of the feed, without ids of executions or entries."""
+    results = dict(node.table("results"))
+    by_job = {}
+    for key, row in node.table("executions"):
+        one = node.execution(keys.unpack_id(key))
+        by_job[one.job] = row[:54], row[62:], results.get(key)
+    events: Counter[Any] = Counter()
+    for _, row in node.table("feed"):
+        for block in feed_rows.blocks_of(row):
+            for first, jobs in block.pieces():
+                for execution, job in enumerate(keys.unpack_ids(jobs), first):
+                    assert not first or node.execution(execution).job == job
+                    events[feed_rows.time_of(row), block.type, block.source, job] += 1
+    return by_job, events
+
+
+@pytest.fixture(scope="module")
+def drained(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
+    node = Node(tmp_path_factory.mktemp("drained"))
+    with closing(node.machine):
+        drain(node)
+        yield node
+
+
+@pytest.mark.parametrize("rises_at", [2, 12, None])
+def test_level_2_gives_the_same_history_whenever_the_level_rises(
+    tmp_path: Path, drained: Node, rises_at: int | None
+) -> None:
+    rise = command_pb2.SetLevel(level=levels.LEVEL_3, release=levels.RELEASE_OF_LEVEL[levels.LEVEL_3])
+    earlier = Node(tmp_path, level=levels.LEVEL_2)
+    with closing(earlier.machine):
+        drain(earlier, lambda step: step == rises_at and earlier.do(rise))
+        assert history(earlier) == history(drained)
+
+
+def test_results_and_runs_reach_their_own_executions(drained: Node) -> None:
+    results = {keys.unpack_id(key): value for key, value in drained.table("results")}
+    assert len(results) > 300
+    for execution, result in results.items():
+        row = drained.execution(execution)
+        assert (int(result), row.ended_ms - row.started_ms) == (row.job, row.job % 7)
+
+
+@pytest.mark.parametrize("every", [1, 7])
+def test_the_times_of_commits_change_neither_digest_nor_rows(tmp_path: Path, drained: Node, every: int) -> None:
+    other = replayed(drained, tmp_path, range(0, len(drained.entries), every))
+    with closing(other.machine):
+        assert (other.machine.digest, other.dump()) == (drained.machine.digest, drained.dump())
+
+
+def test_a_lease_that_picks_from_a_segment_turns_only_that_segment_into_rows(node: Node) -> None:
+    node.create(200)
+    node.fire()
+    node.lease(node.open_session(), 1)
+    assert node.machine.view().entries(node.store.tables.executions) == 63
+    assert [node.state_of(execution) for execution in range(1, 201)] == [LEASED] + [PENDING] * 199
+
+
+def test_a_lease_turns_a_bounded_number_of_segments_into_rows(
+    tmp_path: Path, drained: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(executions, "MOST_LOOSENED", 1)
+    wide, small = Node(tmp_path / "wide"), Node(tmp_path / "small")
+    with closing(wide.machine), closing(small.machine):
+        create_mixed(wide, 1_000, tenants=1_000)
+        wide.fire()
+        assert len(wide.lease(wide.open_session(), 30).executions) == 30
+        assert wide.machine.view().entries(wide.store.tables.executions) < 3 * 64
+        wide.check()
+        drain(small)
+        assert history(small) == history(drained)
+
+
+def costs(directory: Path, jobs: int, tenants: int) -> dict[str, tuple[float, float]]:
+    """The calls and the rows written for each execution, by command."""
+    node = Node(directory)
+    with closing(node.machine):
+        session = node.open_session()
+        create_mixed(node, jobs, tenants)
+        spent: dict[str, tuple[float, float]] = {}
+
+        def count(name: str, size: int, command: Any) -> None:
+            node.machine.commit()
+            calls = calls_of(lambda: node.do(command))
+            spent[name] = calls / size, node.machine.dirty_ops / size
+
+        count("fire", 1_000, command_pb2.Fire(shards=range(keys.SHARDS), limit=1_000))
+        while node.machine.next_due_ms(range(keys.SHARDS)) is not None:
+            node.fire()
+        # The first leases turn the segments into rows.
+        node.lease(session, jobs // 3)
+        count("lease", 300, command_pb2.Lease(session=session, queues=["default"], limit=300))
+        ((_, leased),) = node.effects.results
+        assert isinstance(leased, Leased)
+        count("ack", 300, ack_of(node, leased, list(range(300))))
+        return spent
+
+
+@pytest.mark.parametrize(("jobs", "tenants"), [(1_500, 30), (8_000, 3_000)])
+def test_each_execution_takes_few_calls_and_rows_whatever_the_backlog(tmp_path: Path, jobs: int, tenants: int) -> None:
+    spent = costs(tmp_path, jobs, tenants)
+    for name, (most_calls, most_rows) in {"fire": (20, 1.2), "lease": (48, 2.2), "ack": (12, 2.0)}.items():
+        calls, rows = spent[name]
+        assert calls <= most_calls, spent
+        assert rows <= most_rows, spent
