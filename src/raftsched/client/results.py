@@ -7,6 +7,11 @@ from raftsched.client.failures import PlainFailure
 
 MAX_RESULT_BYTES = 64 * 1024
 
+_BYTES = (bytes, bytearray, memoryview)
+_PLAIN_VALUES = (dict, list, int, float, bool)
+# json.dumps would make an encoder for each result.
+_to_json = json.JSONEncoder(ensure_ascii=False, allow_nan=False).encode
+
 
 def encode_result(result: object, what: str = "the handler returned") -> bytes:
     """bytes as they are, a str in UTF-8, anything else as JSON; None is no result. `what` begins the errors' texts.
@@ -16,14 +21,15 @@ def encode_result(result: object, what: str = "the handler returned") -> bytes:
     """
     if result is None:
         return b""
-    if isinstance(result, bytes | bytearray | memoryview):
+    if isinstance(result, _BYTES):
         encoded = bytes(result)
     elif isinstance(result, str):
         encoded = result.encode(errors="replace")
     else:
-        _refuse_unrun(result, what)
+        if type(result) not in _PLAIN_VALUES:
+            _refuse_unrun(result, what)
         try:
-            encoded = json.dumps(result, ensure_ascii=False, allow_nan=False).encode(errors="replace")
+            encoded = _to_json(result).encode(errors="replace")
         except (TypeError, ValueError, RecursionError) as error:
             raise PlainFailure(
                 f"{what} a {type(result).__name__} that is not JSON ({error}): use bytes, a str or a JSON value",

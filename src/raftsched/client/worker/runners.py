@@ -45,7 +45,7 @@ _HOPELESS_AFTER_S = 600.0
 _CLOSE_TIMEOUT_S = 2.0
 
 # As globals: looked up for every execution.
-ASYNC, INLINE, PROCESS = Mode.ASYNC, Mode.INLINE, Mode.PROCESS
+ASYNC, INLINE, THREAD, PROCESS = Mode.ASYNC, Mode.INLINE, Mode.THREAD, Mode.PROCESS
 
 
 @dataclass(frozen=True, slots=True)
@@ -361,6 +361,8 @@ class RunnerPool:
                     returned = await handler.function(context, block.payloads[index] if block.payloads else b"")
                 elif mode is INLINE:
                     returned = handler.function(context, block.payloads[index] if block.payloads else b"")
+                elif mode is THREAD:
+                    returned = await self._threads.run(handler.function, context, context.payload)
                 else:
                     returned = await self._call(handler, context)
                 if returned is not None:

@@ -13,6 +13,7 @@ import time
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
 from typing import Any, ParamSpec, TypeVar
 
 from raftsched.client.failures import REPLACED_STOP_ITERATION
@@ -45,14 +46,14 @@ class DaemonThreads:
         """The function's result, from a thread, in the caller's context. Cancelling this does not stop the thread."""
         loop = asyncio.get_running_loop()
         future: asyncio.Future[tuple[T, BaseException | None]] = loop.create_future()
-        context = contextvars.copy_context()
         if self._busy >= self._threads and self._threads < self._limit:
             # Raises when the system has no more threads.
             threading.Thread(target=self._serve, name=f"{self._name}-{self._threads + 1}", daemon=True).start()
             self._threads += 1
         self._busy += 1
-        self._calls.append((future, lambda: context.run(function, *args, **kwargs)))
-        self._wake_thread()
+        self._calls.append((future, partial(contextvars.copy_context().run, function, *args, **kwargs)))
+        if not self._is_thread_coming:
+            self._wake_thread()
         result, error = await future
         if error is None:
             return result
@@ -68,9 +69,8 @@ class DaemonThreads:
             self._bell.put(False)
 
     def _wake_thread(self) -> None:
-        if not self._is_thread_coming:
-            self._is_thread_coming = True
-            self._bell.put(True)
+        self._is_thread_coming = True
+        self._bell.put(True)
 
     def _serve(self) -> None:
         while self._bell.get():
@@ -84,7 +84,7 @@ class DaemonThreads:
         except IndexError:
             # Another thread was quicker.
             return
-        if self._calls:
+        if self._calls and not self._is_thread_coming:
             self._wake_thread()
         loop = future.get_loop()
         try:
