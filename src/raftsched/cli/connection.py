@@ -9,7 +9,8 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 import grpc
@@ -18,7 +19,9 @@ from raftsched.cli.failures import USAGE, Failure, reported
 from raftsched.cli.values import ADDRESS, DURATION, GIVEN, ListOption
 from raftsched.client import SyncClient, channels
 from raftsched.client.addresses import DEFAULT_NODES
-from raftsched.node.config import TlsFiles
+
+if TYPE_CHECKING:
+    from raftsched.node.config import TlsFiles
 
 DEFAULT_TIMEOUT_MS = 10_000
 
@@ -36,7 +39,7 @@ class Connection:
     nodes: tuple[str, ...] = ()
     timeout_ms: int | None = None
     as_json: bool = False
-    tls: TlsFiles | None = None
+    tls: "TlsFiles | None" = None
 
     @property
     def addresses(self) -> tuple[str, ...]:
@@ -124,12 +127,19 @@ def chosen_connection(nodes: tuple[str, ...] = (), timeout_ms: int | None = None
     )
 
 
+def tls_files(certificate: Path, key: Path, authority: Path) -> "TlsFiles":
+    # Imported here: a node's settings take long to load, and most commands need none.
+    from raftsched.node.config import TlsFiles
+
+    return TlsFiles(certificate, key, authority)
+
+
 def typed_connection(context: click.Context) -> Connection:
     """The connection of an unfinished command line. No command runs during tab completion."""
     general = context.find_root().params
     files: list[Any] = [general.get(f"tls_{part}") for part in ("certificate", "key", "authority")]
     nodes = context.params.get("nodes") or general.get("nodes") or ()
-    return Connection(nodes, tls=TlsFiles(*files) if all(files) else None)
+    return Connection(nodes, tls=tls_files(*files) if all(files) else None)
 
 
 def connects(function: Callable[..., None]) -> Callable[..., None]:

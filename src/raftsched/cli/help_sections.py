@@ -1,6 +1,8 @@
 """Puts headings into long help pages: the list of commands, and the options of `job create` and `job update`."""
 
-from typing import Any
+from collections.abc import Iterator, MutableMapping, Sequence
+from importlib import import_module
+from typing import Any, cast
 
 import click
 
@@ -33,21 +35,63 @@ def _section_of(flag: str) -> str:
     return next((title for title, starts in _SECTIONS.items() if flag.startswith(tuple(starts.split()))), _GENERAL)
 
 
+class _Commands(MutableMapping[str, click.Command]):
+    """Commands by name. Each is imported when it is first asked for, so a command starts without the others' code."""
+
+    def __init__(self) -> None:
+        self._loaded: dict[str, click.Command] = {}
+        # The place of each command, then the places of subcommands that other modules hold.
+        self.places: dict[str, Sequence[str]] = {}
+
+    def __getitem__(self, name: str) -> click.Command:
+        if name not in self._loaded:
+            command, *subcommands = map(_load, self.places[name])
+            for subcommand in subcommands:
+                assert isinstance(command, click.Group)
+                command.add_command(subcommand)
+            self._loaded[name] = command
+        return self._loaded[name]
+
+    def __setitem__(self, name: str, command: click.Command) -> None:
+        self.places[name], self._loaded[name] = (), command
+
+    def __delitem__(self, name: str) -> None:
+        del self.places[name]
+        self._loaded.pop(name, None)
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self.places)
+
+    def __len__(self) -> int:
+        return len(self.places)
+
+
+def _load(place: str) -> click.Command:
+    module, name = place.split(":")
+    return cast("click.Command", getattr(import_module(f"raftsched.cli.{module}"), name))
+
+
 class MainGroup(click.Group):
     """Lists its commands under headings, in the order of their registration."""
 
     def __init__(self, *arguments: Any, **settings: Any) -> None:
         super().__init__(*arguments, **settings)
-        self._sections: dict[str, tuple[click.Command, ...]] = {}
+        self.commands = self._commands = _Commands()
+        self._sections: dict[str, list[str]] = {}
 
-    def add_section(self, title: str, *commands: click.Command) -> None:
-        self._sections[title] = commands
-        for command in commands:
-            self.add_command(command)
+    def add_section(self, title: str, *places: str) -> None:
+        """A place reads "module:name". Further places in the same text, after spaces, are subcommands."""
+        for text in places:
+            own, *others = text.split()
+            name = own.partition(":")[2].replace("_", "-")
+            self._commands.places[name] = own, *others
+            self._sections.setdefault(title, []).append(name)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002
         width = max(map(len, self.commands))
         with formatter.section("Commands"):
-            for title, commands in self._sections.items():
+            for title, names in self._sections.items():
                 with formatter.section(title):
-                    formatter.write_dl([(str(one.name).ljust(width), one.get_short_help_str(80)) for one in commands])
+                    formatter.write_dl(
+                        [(name.ljust(width), self.commands[name].get_short_help_str(80)) for name in names]
+                    )

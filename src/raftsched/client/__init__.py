@@ -13,6 +13,9 @@
     app.run()
 """
 
+from importlib import import_module
+from typing import TYPE_CHECKING
+
 from raftsched.client.alerts import (
     Alert,
     AlertChannel,
@@ -144,8 +147,21 @@ from raftsched.client.values import (
     UpstreamState,
     Workflow,
 )
-from raftsched.client.worker.app import Worker, WorkerStats
 from raftsched.client.workflow_values import NodeRun, RunState, WorkflowInfo, WorkflowRun, WorkflowState
+
+if TYPE_CHECKING:
+    from raftsched.client.worker.app import Worker, WorkerStats
+else:
+
+    def __getattr__(name: str) -> object:
+        """Loads the worker on first use, so that programs which only make calls start sooner."""
+        if name in ("Worker", "WorkerStats"):
+            return getattr(import_module("raftsched.client.worker.app"), name)
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+
+    def __dir__() -> list[str]:
+        return sorted({*globals(), *__all__})
+
 
 __all__ = [
     "AffectedSchedule",
