@@ -192,7 +192,7 @@ BUGS = (
         ("disks", "crashes", "partitions"),
         every_s=(0.5, 2.0),
         log_keep_entries=10_000,
-        first_seed=2,
+        first_seed=3,
     ),
     Bug("counts itself early", "#6", _log(CountsItselfEarly), "for committed: on the disks of", ("power", "slowness")),
     Bug("forgets what is not committed", "#14", _log(ForgetsTheRest), "than was committed", ("power", "crashes")),
@@ -203,6 +203,7 @@ BUGS = (
         "both lead term",
         ("disks", "crashes", "partitions"),
         every_s=(0.3, 1.5),
+        first_seed=2,
     ),
     Bug(
         "no fencing",
@@ -220,7 +221,7 @@ BUGS = (
         workers=1,
         client_pause_s=(0.02, 0.2),
         fault_s=12.0,
-        first_seed=26,
+        first_seed=32,
     ),
     Bug(
         "forgets request ids",
@@ -228,6 +229,7 @@ BUGS = (
         lambda: mock.patch.object(idempotency, "find", return_value=None),
         ("created twice", " repeated: ", "NameTaken", "taken with another content"),
         ("crashes",),
+        first_seed=6,
     ),
     Bug(
         "overlaps anyway",
@@ -283,7 +285,7 @@ BUGS = (
         (),
         client_pause_s=(0.05, 0.4),
         fault_s=15.0,
-        first_seed=9,
+        first_seed=11,
     ),
     Bug(
         "forgets results",

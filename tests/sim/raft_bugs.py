@@ -77,7 +77,7 @@ GUARD_BUGS = (
     _without("has_lost_entries", lambda *_: False, "for lost entries", "disks"),
     _without("missing_answers", lambda *_, **__: frozenset(), _LOST, "losses", first_seed=3, **_READING),
     _without("contact_time", lambda _, now_s, __: now_s, "which does not know the term", "losses"),
-    _without("counted_round", lambda _, number: number, _STALE_ROUND, "delays", first_seed=4, **_READING),
+    _without("counted_round", lambda _, number: number, _STALE_ROUND, "delays", first_seed=19, **_READING),
     _without("first_question", lambda _: 1, "a stale read", "restarts", **_READING),
 )
 

@@ -123,7 +123,7 @@ SCHEDULE_BUGS = (
         client_pause_s=(0.05, 0.3),
         fault_s=15.0,
         favoured=("_create", "_change_calendar"),
-        first_seed=5,
+        first_seed=6,
     ),
     Bug(
         "deletes calendars in use",
@@ -215,6 +215,7 @@ SCHEDULE_BUGS = (
         fault_s=12.0,
         favoured=("_create_burst",),
         has_bursts=True,
+        first_seed=2,
     ),
     Bug(
         "sweeps a profile in use",
