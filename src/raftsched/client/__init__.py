@@ -157,6 +157,9 @@ else:
         """Loads the worker on first use, so that programs which only make calls start sooner."""
         if name in ("Worker", "WorkerStats"):
             return getattr(import_module("raftsched.client.worker.app"), name)
+        if name == "worker":
+            import_module("raftsched.client.worker.app")
+            return import_module("raftsched.client.worker")
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
     def __dir__() -> list[str]:

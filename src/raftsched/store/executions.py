@@ -33,7 +33,7 @@ FEWEST_IN_COLUMNS = 8
 EXTRA_BYTES_EACH = 256
 # Decoded chunks that the writing thread keeps, some 40 MB at most. When there are more, all are forgotten.
 CACHED_CHUNKS = 2_048
-# One look at a lease's executions turns so many chunks into rows at most, which takes some 10 ms.
+# One lease turns so many chunks into rows at most, which takes some 10 ms.
 MOST_LOOSENED = 100
 
 # (first id, how many)
@@ -193,12 +193,15 @@ class Executions(ExecutionReader):
         self._writer = writer
         self._cached: dict[int, list[Segment]] = {}
         self._notes = execution_index.Notes(writer)
-        # The allowance of the `gather` that is under way.
+        # The rest of the present lease's allowance.
         self._chunks_to_loosen = 0
         # The level decides how executions are gathered and indexed.
         self.level = level_of(writer)
         # Told of all executions that are put, unless the caller says that they keep the `same_state`.
         self.on_transition: Callable[[Sequence[Group]], None] | None = None
+
+    def begin_lease(self) -> None:
+        self._chunks_to_loosen = MOST_LOOSENED
 
     def gather(self, runs: Sequence[Run], *, to_lease: bool = False) -> Sequence[Group]:
         """Like `find`, but from level 3 on the executions that are stored as rows come in few groups.
@@ -210,7 +213,6 @@ class Executions(ExecutionReader):
             return self.find(runs)
         found: list[Group] = []
         loose: list[int] = []
-        self._chunks_to_loosen = MOST_LOOSENED if to_lease else 0
         for first, count in runs:
             if count == 1:
                 loose.append(first)
@@ -219,17 +221,17 @@ class Executions(ExecutionReader):
             for one in self._in_columns([(first, first + count)])[0] if count >= FEWEST_IN_COLUMNS else ():
                 loose += range(at, one.first)
                 if loose:
-                    found += self._gather_loose(loose)
+                    found += self._gather_loose(loose, to_lease)
                     loose = []
                 found.append(one)
                 at = one.first + one.count
             loose += range(at, first + count)
-        return found + self._gather_loose(loose) if loose else found
+        return found + self._gather_loose(loose, to_lease) if loose else found
 
-    def _gather_loose(self, ids: Sequence[int]) -> list[Group]:
+    def _gather_loose(self, ids: Sequence[int], to_lease: bool) -> list[Group]:
         execution_keys = keys.split_ids(keys.pack_ids(ids))
         stored = self._writer.get_each(self._rows, execution_keys)
-        if self._chunks_to_loosen and not all(stored):
+        if to_lease and self._chunks_to_loosen and not all(stored):
             missing = [at for at, row in enumerate(stored) if row is None]
             loosened = self._loosen([ids[at] for at in missing])
             for at in missing:

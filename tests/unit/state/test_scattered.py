@@ -6,15 +6,17 @@ from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
+from raftsched.state.memory import catalog
 from raftsched.state.results import Leased, Settled
 from raftsched.store import executions, feed_rows, keys
 from tests.unit.state.call_counts import calls_of
-from tests.unit.state.support import LEASED, MINUTE_MS, PENDING, Node, create_command, profile, replayed
+from tests.unit.state.support import LEASED, MINUTE_MS, PENDING, QUEUE, Node, create_command, profile, replayed
 
 
 def create_mixed(node: Node, count: int, tenants: int = 100, **settings: Any) -> None:
@@ -173,3 +175,30 @@ def test_each_execution_takes_few_calls_and_rows_whatever_the_backlog(tmp_path: 
         calls, rows = spent[name]
         assert calls <= most_calls, spent
         assert rows <= most_rows, spent
+
+
+def test_a_lease_that_measures_its_payloads_several_times_has_one_allowance(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(executions, "MOST_LOOSENED", 1)
+    session = node.open_session()
+    create_mixed(node, 1_000)
+    node.fire(1_000)
+    lease = command_pb2.Lease(session=session, queues=[QUEUE], limit=500, payload_bytes_limit=300)
+    loosen = executions.Executions._loosen
+    with mock.patch.object(executions.Executions, "_loosen", autospec=True, side_effect=loosen) as loosening:
+        assert 0 < len(node.want(Leased, lease).executions) < 500
+    assert loosening.call_count == 1
+
+
+def test_equal_traits_stay_one_object_when_a_commit_trims_the_catalog(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An Ack with several traits looks each execution's up among those of its lease's tally."""
+    monkeypatch.setattr(catalog, "CACHE_ENTRIES", 0)
+    session = node.open_session()
+    create_mixed(node, 50)
+    node.fire(50)
+    leased = node.lease(session, 50)
+    node.machine.commit()
+    assert node.want(Settled, ack_of(node, leased, list(range(50)))).stale == []

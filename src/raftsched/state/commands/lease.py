@@ -40,6 +40,7 @@ def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
     queues = map(context.catalog.find_queue, names)
     asked = list(dict.fromkeys(queue for queue in queues if queue is not None))
     budget = Budget(context.writer)
+    context.executions.begin_lease()
     taken: list[Group] = []
     for ready, room in _offers(context, command.session):
         while not taken and not budget.is_spent:

@@ -1,8 +1,8 @@
 """The interned rows that many jobs share: profiles, schedules and names. state/commands/sweep.py removes them."""
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, fields
-from functools import lru_cache
+from functools import cache, lru_cache
 from operator import attrgetter
 
 from google.protobuf.message import DecodeError
@@ -33,7 +33,7 @@ _source = lru_cache(maxsize=1_024)(Source)
 class Traits:
     """The settings that rules ask about for a whole block.
 
-    Profiles that differ in tenant, priority or concurrency key mostly share one object, which hashes by its identity.
+    A catalog has one object for equal traits, so they hash by identity. Keep none beyond the command.
     """
 
     source: Source
@@ -48,7 +48,6 @@ class Traits:
     depends: bool
 
 
-_traits = lru_cache(maxsize=1_024)(Traits)
 _trait_values = attrgetter(*(field.name for field in fields(Traits)))
 
 
@@ -184,18 +183,24 @@ class Catalog:
         # By the 4-byte keys that rows hold.
         self._profiles: dict[bytes, Profile] = {}
         self._schedules: dict[bytes, Schedule] = {}
-        # By the profile's id; and the latest tally with its traits, which several rules of one command ask for.
-        self._traits: dict[int, Traits] = {}
-        self._latest: tuple[Mapping[int, int], Mapping[Traits, int]] = {}, {}
+        self._forget_traits()
         self._queue_names: dict[int, str] = {}
         self._handler_names: dict[int, str] = {}
         # The rows keys.meta_share that were read or written, by queue.
         self._shares: dict[int, bytes | None] = {}
 
+    def _forget_traits(self) -> None:
+        # By the profile's id, and by their values.
+        self._traits: dict[int, Traits] = {}
+        self._equal_traits: Callable[..., Traits] = cache(Traits)
+        # The latest tally with its traits, which several rules of one command ask for.
+        self._latest: tuple[Mapping[int, int], Mapping[Traits, int]] = {}, {}
+
     def trim(self) -> None:
         """Bounds memory. Call when everything interned has been committed, so that other threads can find it."""
         if len(self._profiles) > CACHE_ENTRIES:
-            self._profiles, self._traits = {}, {}
+            self._profiles = {}
+            self._forget_traits()
         if len(self._schedules) > CACHE_ENTRIES:
             self._schedules = {}
         if len(self._handler_names) > CACHE_ENTRIES:
@@ -238,7 +243,7 @@ class Catalog:
             return list(map(self._traits.__getitem__, profile_ids))
         except KeyError:
             for profile in self.by_id([number for number in profile_ids if number not in self._traits]):
-                self._traits[profile.id] = _traits(*_trait_values(profile))
+                self._traits[profile.id] = self._equal_traits(*_trait_values(profile))
             return list(map(self._traits.__getitem__, profile_ids))
 
     def schedule(self, key: bytes) -> Schedule:
