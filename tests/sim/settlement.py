@@ -66,7 +66,11 @@ class StateView(Node):
         self._check_overlap(jobs)
         self._check_calendars(jobs)
         self._check_ticks(jobs)
-        astray = {keys.unpack_id(key[: keys.ID_BYTES]) for key, _ in self.table("extras")} - jobs.keys()
+        # A deleted job's history goes in later steps, and with it the extras of its executions.
+        going = {keys.unpack_deadline(key)[2] for key, _ in self.table("deadlines") if key[0] == keys.DELETION}
+        extras = {(keys.unpack_id(key[: keys.ID_BYTES]), key[keys.ID_BYTES]) for key, _ in self.table("extras")}
+        of_history = (keys.EXTRA_BESIDE, keys.EXTRA_GAP)
+        astray = {job for job, kind in extras if job not in going or kind not in of_history} - jobs.keys()
         if astray:
             raise Violation(f"extras of jobs that are not there: {sorted(astray)[:5]}")
         names = Counter(
