@@ -20,10 +20,10 @@ from typing import Any
 import grpc
 
 from bench import hot_bucket
-from bench.hot_jobs import create_jobs
 from bench.latency import create_latencies_ms, job_due_at
-from bench.machine import describe_machine
-from bench.measure import spread_ms, take_snapshot, used_between
+from bench.support.hot_jobs import create_jobs
+from bench.support.machine import describe_machine
+from bench.support.measure import spread_ms, take_snapshot, used_between
 from raftsched.client import Client
 from raftsched.v1 import job_pb2, job_pb2_grpc
 from tests.cluster.harness import Cluster

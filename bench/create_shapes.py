@@ -15,14 +15,14 @@ from typing import Any, NamedTuple
 
 import psutil
 
-from bench.empty_server import empty_server
-from bench.machine import describe_machine
+from bench.support.empty_server import empty_server
+from bench.support.machine import describe_machine
 from tests.cluster.harness import Cluster
 from tests.released.releases import RELEASES, output_of
 
 
 class Shape(NamedTuple):
-    """A load of bench.create_loads. `aim` is the ratio to 0.1.0: a time stays below it, and a rate above."""
+    """A load of bench.support.create_loads. `aim` is the ratio to 0.1.0: a time stays below it, and a rate above."""
 
     jobs: int
     unit: str
@@ -58,7 +58,7 @@ class Servers(NamedTuple):
 def measure(servers: Servers, name: str, jobs: int) -> Run:
     processes = [psutil.Process(pid) for pid in servers.addresses]
     before_s = _cpu_s(processes)
-    output = output_of(servers.python, "-m", "bench.create_loads", name, jobs, *servers.addresses.values())
+    output = output_of(servers.python, "-m", "bench.support.create_loads", name, jobs, *servers.addresses.values())
     figure, client_s = map(float, output.split())
     servers.settle()
     memories = [process.memory_info() for process in processes]

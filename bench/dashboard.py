@@ -20,11 +20,11 @@ from urllib.parse import urlsplit
 
 from playwright.sync_api import Browser, Page
 
-from bench.bulk import Registry, give_state
-from bench.machine import describe_machine
 from bench.steady import RESULTS, cron_batches
-from bench.trend import growth_per_minute
-from bench.viewers import SCREEN
+from bench.support.fill import Registry, give_state
+from bench.support.machine import describe_machine
+from bench.support.trend import growth_per_minute
+from bench.support.viewers import SCREEN
 from tests.cluster.harness import Cluster
 from tests.cluster.processes import now_ms
 from tests.dashboard.browser import chromium
@@ -130,7 +130,7 @@ def scroll_graph(browser: Browser, shop: Shop, size: int) -> dict[str, Any]:
 def run(arguments: argparse.Namespace, folder: Path) -> dict[str, Any]:
     with closing(Registry(folder / "registry")) as registry:
         registry.add(arguments.jobs - arguments.rate * PERIOD_S, later_ms=now_ms() + 86_400_000)
-    cluster = Cluster(folder / "cluster", session_ttl_ms=10_000, worker_app="bench.handlers:app")
+    cluster = Cluster(folder / "cluster", session_ttl_ms=10_000, worker_app="bench.support.handlers:app")
     give_state(registry.folder, {number: cluster.data_dir(number) for number in cluster.nodes})
     with closing(cluster), chromium() as browser:
         shop = Shop(cluster.start())

@@ -21,7 +21,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from bench.measure import spread_ms
+from bench.support.measure import spread_ms
 from raftsched.v1 import job_pb2
 from tests.checker import Kind, Report, Run
 from tests.cluster.harness import Cluster

@@ -15,10 +15,10 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from bench.bulk import WORKFLOW
-from bench.drain import Drain, measure_drain
-from bench.drain_curve import draw
-from bench.machine import describe_machine
+from bench.support.drain import Drain, measure_drain
+from bench.support.drain_curve import draw
+from bench.support.fill import WORKFLOW
+from bench.support.machine import describe_machine
 
 RESULTS = Path(__file__).parent / "results"
 

@@ -7,9 +7,9 @@ import tempfile
 import time
 from pathlib import Path
 
-from bench.bulk import Registry, give_state
-from bench.machine import describe_machine
-from bench.measure import take_snapshot, used_between
+from bench.support.fill import Registry, give_state
+from bench.support.machine import describe_machine
+from bench.support.measure import take_snapshot, used_between
 from tests.cluster.harness import Cluster
 
 # Of one core, all nodes together.
@@ -47,7 +47,10 @@ def main() -> int:
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="raftsched-idle-", dir=arguments.data) as folder:
         cluster = Cluster(
-            Path(folder) / "cluster", nodes=arguments.nodes, session_ttl_ms=10_000, worker_app="bench.handlers:app"
+            Path(folder) / "cluster",
+            nodes=arguments.nodes,
+            session_ttl_ms=10_000,
+            worker_app="bench.support.handlers:app",
         )
         try:
             if arguments.registered:

@@ -12,8 +12,8 @@ import time
 import uuid
 from pathlib import Path
 
-from bench.measure import spread_ms
-from bench.worker_log import read_starts
+from bench.support.measure import spread_ms
+from bench.support.worker_log import read_starts
 from raftsched.v1 import job_pb2
 from tests.cluster.api import Node
 from tests.cluster.harness import Cluster
@@ -65,7 +65,10 @@ def main() -> int:
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="raftsched-latency-") as folder:
         cluster = Cluster(
-            Path(folder) / "cluster", nodes=arguments.nodes, session_ttl_ms=10_000, worker_app="bench.handlers:app"
+            Path(folder) / "cluster",
+            nodes=arguments.nodes,
+            session_ttl_ms=10_000,
+            worker_app="bench.support.handlers:app",
         )
         try:
             cluster.start()

@@ -22,14 +22,14 @@ from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message_factory import GetMessageClass
 from grpc.aio import AioRpcError
 
-from bench.large_history import History
+from bench.support.large_history import History
 from raftsched import v1
-from raftsched.api.messages import timestamp
+from raftsched.api.jobs.messages import timestamp
 from raftsched.api.run import SWITCH_INTERVAL_S
 from raftsched.internal.v1.command_pb2 import Command
 from raftsched.model import levels
 from raftsched.model.limits import DAY_MS
-from raftsched.store import keys
+from raftsched.store import id_columns
 from tests.unit.api.support import Api, LocalCore, another_node
 
 REPEATS = 5
@@ -128,11 +128,11 @@ def measure_index(folder: Path) -> None:
     for _ in range(HOT_ROUNDS):
         for name, store in stores.items():
             store.add_due(HOT_BATCH, "noop")
-            times = keys.pack_ids([store.now_ms + number // 100 for number in range(HOT_BATCH)])
+            times = id_columns.pack_ids([store.now_ms + number // 100 for number in range(HOT_BATCH)])
             began_s = time.process_time()
             leased = store.lease(HOT_BATCH)
             store.now_ms += 10
-            ids = keys.pack_ids(leased.executions)
+            ids = id_columns.pack_ids(leased.executions)
             store.apply(
                 Command(
                     ack={"blocks": [{"token": leased.token, "executions": ids, "started_ms": times, "ended_ms": times}]}

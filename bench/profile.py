@@ -19,10 +19,10 @@ from pathlib import Path
 from typing import Any
 
 from bench.compare.packages import CannotInstall, python_packages
-from bench.drain import measure_drain
 from bench.hot_bucket import name_of, parse
-from bench.machine import describe_machine
-from bench.stages import Cpu, cost_us, flush_wait_us, parse_samples, table
+from bench.support.drain import measure_drain
+from bench.support.machine import describe_machine
+from bench.support.stages import Cpu, cost_us, flush_wait_us, parse_samples, table
 from tests.cluster.harness import Cluster
 from tests.cluster.processes import until
 

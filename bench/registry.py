@@ -21,10 +21,10 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from bench.bulk import QUEUE, Due, Registry, claim
-from bench.machine import describe_machine
-from bench.measure import bytes_on_disk
-from bench.memory import memory_of
+from bench.support.fill import QUEUE, Due, Registry, claim
+from bench.support.machine import describe_machine
+from bench.support.measure import bytes_on_disk
+from bench.support.memory import memory_of
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased
 from tests.cluster.harness import Cluster, Machine

@@ -12,9 +12,9 @@ import time
 from pathlib import Path
 from typing import Any
 
-from bench.bulk import BATCH, QUEUE, Due, Registry, give_state
-from bench.machine import describe_machine
-from bench.measure import spread_ms
+from bench.support.fill import BATCH, QUEUE, Due, Registry, give_state
+from bench.support.machine import describe_machine
+from bench.support.measure import spread_ms
 from raftsched.client import SyncClient
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased, SessionOpened
@@ -85,7 +85,9 @@ def main() -> int:
     count = arguments.dead_letters
     with tempfile.TemporaryDirectory(prefix="raftsched-replay-", dir=arguments.data) as folder:
         make_dead_letters(Path(folder) / "store", count)
-        cluster = Cluster(Path(folder) / "cluster", nodes=3, session_ttl_ms=10_000, worker_app="bench.handlers:app")
+        cluster = Cluster(
+            Path(folder) / "cluster", nodes=3, session_ttl_ms=10_000, worker_app="bench.support.handlers:app"
+        )
         try:
             give_state(Path(folder) / "store", {number: cluster.data_dir(number) for number in cluster.nodes})
             cluster.start().start_worker("worker-1")

@@ -12,7 +12,7 @@ from contextlib import closing
 from pathlib import Path
 from statistics import median
 
-from bench.bulk import Registry, give_state
+from bench.support.fill import Registry, give_state
 from raftsched.client import JobSpec, SyncClient
 from tests.cluster.harness import Cluster
 from tests.cluster.processes import now_ms

@@ -13,8 +13,8 @@ from statistics import median
 from typing import Any, NamedTuple
 
 from bench import hot_bucket
-from bench.machine import describe_machine
-from bench.pairs import measure_pair
+from bench.support.machine import describe_machine
+from bench.support.pairs import measure_pair
 from tests.released.releases import RELEASES
 
 

@@ -22,14 +22,14 @@ from typing import Any
 
 import numpy as np
 
-from bench.drain_curve import draw
-from bench.drain_statistics import Numbers, spread
-from bench.machine import describe_machine
-from bench.measure import bytes_on_disk, environments, take_snapshot, used_between
-from bench.memory import own_bytes
-from bench.pages import pages_of
-from bench.trend import growth_per_minute
-from bench.worker_log import start_columns
+from bench.support.drain_curve import draw
+from bench.support.drain_statistics import Numbers, spread
+from bench.support.machine import describe_machine
+from bench.support.measure import bytes_on_disk, environments, take_snapshot, used_between
+from bench.support.memory import own_bytes
+from bench.support.pages import pages_of
+from bench.support.trend import growth_per_minute
+from bench.support.worker_log import start_columns
 from raftsched.v1 import job_pb2
 from tests.cluster.harness import Cluster
 from tests.cluster.ledger import timestamp
@@ -146,7 +146,9 @@ def occurrences(scheduled_ms: Numbers, from_ms: int, to_ms: int, rate: int, crea
 
 
 def run(arguments: argparse.Namespace, folder: Path) -> tuple[dict[str, Any], list[dict[str, float]]]:
-    cluster = Cluster(folder / "cluster", nodes=arguments.nodes, session_ttl_ms=10_000, worker_app="bench.handlers:app")
+    cluster = Cluster(
+        folder / "cluster", nodes=arguments.nodes, session_ttl_ms=10_000, worker_app="bench.support.handlers:app"
+    )
     seconds = arguments.minutes * 60
     try:
         cluster.start()

@@ -15,10 +15,10 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-from bench import ten_times_node, ten_times_state
-from bench.machine import describe_machine
-from bench.measure import read_process
-from bench.memory import PeakWatch
+from bench.support import ten_times_node, ten_times_state
+from bench.support.machine import describe_machine
+from bench.support.measure import read_process
+from bench.support.memory import PeakWatch
 from raftsched.model.limits import HOUR_MS
 from raftsched.node.open_files import raise_open_files_limit
 from tests.cluster.harness import Cluster

@@ -22,7 +22,7 @@ from bench.compare.packages import CannotInstall
 from bench.compare.peer import Load, measure
 from bench.compare.peers import PEERS
 from bench.compare.table import markdown, summarize, with_ratios
-from bench.machine import describe_machine
+from bench.support.machine import describe_machine
 from tests.cluster.processes import ROOT
 
 OWN = "raftsched"

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, ClassVar
 
-from bench.measure import read_process, spread_ms
+from bench.support.measure import read_process, spread_ms
 from tests.cluster.processes import now_ms, until
 
 SCRIPTS = Path(__file__).parent / "scripts"

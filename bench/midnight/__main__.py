@@ -17,12 +17,12 @@ from statistics import median
 from typing import Any
 
 from bench import hot_bucket
-from bench.drain import SAMPLE_EVERY_S, SETTLE_BEFORE_DUE_S, completed, costs, node_pids
-from bench.machine import describe_machine
-from bench.measure import take_snapshot
-from bench.memory import PeakWatch
 from bench.midnight.load import TENANT_LIMITS, Load, add_options, loads_of
-from bench.worker_log import read_confirmations, start_columns
+from bench.support.drain import SAMPLE_EVERY_S, SETTLE_BEFORE_DUE_S, completed, costs, node_pids
+from bench.support.machine import describe_machine
+from bench.support.measure import take_snapshot
+from bench.support.memory import PeakWatch
+from bench.support.worker_log import read_confirmations, start_columns
 from raftsched.client import LimitScope, SyncClient
 from tests.cluster.harness import Cluster
 from tests.cluster.processes import now_ms, until

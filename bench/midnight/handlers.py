@@ -1,7 +1,7 @@
 """The worker of the mixed midnight: plain functions that read their payload and return a result."""
 
 from bench.midnight.load import HANDLERS, QUEUES
-from bench.worker_log import note_confirmations, note_start
+from bench.support.worker_log import note_confirmations, note_start
 from raftsched.client import Context, Worker
 
 # The command line says which nodes.

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.measure import environments
+from bench.support.measure import environments
 from tests.cluster.harness import Cluster
 from tests.cluster.ledger import Ledger
 from tests.cluster.load import finish

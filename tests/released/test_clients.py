@@ -22,7 +22,7 @@ from raftsched.client import (
     WaitTimeout,
     Worker,
 )
-from raftsched.client.channels import ChannelPool
+from raftsched.client.transport.channels import ChannelPool
 from raftsched.model.levels import HIGHEST
 from raftsched.v1 import job_pb2
 from tests.cluster.commands import command
@@ -30,8 +30,8 @@ from tests.cluster.processes import until
 from tests.released.caller import order
 from tests.released.mixed import NEW, MixedCluster
 from tests.released.releases import FIRST, PREVIOUS, RELEASES, Released
-from tests.unit.api.create_forms import FORMS
-from tests.unit.api.partial_updates import HOUR, check_partial_updates
+from tests.unit.api.jobs.create_forms import FORMS
+from tests.unit.api.jobs.partial_updates import HOUR, check_partial_updates
 from tests.unit.client.scripted_cluster import serving
 
 pytestmark = pytest.mark.cluster

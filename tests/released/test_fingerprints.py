@@ -8,8 +8,8 @@ from google.protobuf import descriptor_pool, json_format, message_factory
 from google.protobuf.descriptor import FieldDescriptor as Field
 from google.protobuf.message import Message
 
-from raftsched.api.canonical import canonical_bytes
-from raftsched.client.compatibility import NEW_FIELDS
+from raftsched.api.calls.canonical import canonical_bytes
+from raftsched.client.transport.compatibility import NEW_FIELDS
 from raftsched.v1 import job_pb2
 from tests.released import fingerprints
 from tests.released.releases import PREVIOUS, RELEASES, Released, output_of

@@ -6,7 +6,7 @@ import pytest
 from google.protobuf.message import DecodeError
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.state import machine
+from raftsched.state.commands import table
 from raftsched.store.environment import TABLE_NAMES
 from tests.released.golden import difference
 from tests.released.releases import FIRST, RELEASES, Released
@@ -31,7 +31,7 @@ def test_golden_logs_hold_every_command_and_table_of_their_level(release: Releas
             with suppress(DecodeError):
                 serialized = command_pb2.Entry.FromString(entry).commands
                 commands |= {command_pb2.Command.FromString(command).WhichOneof("op") for command in serialized}
-    known = set(machine._APPLY).union(*(machine._APPLY_FROM_LEVEL[level] for level in range(2, release.level + 1)))
+    known = set(table._APPLY).union(*(table._APPLY_FROM_LEVEL[level] for level in range(2, release.level + 1)))
     assert known - commands == ({"set_level"} if release == FIRST else set())
     assert tables == set(TABLE_NAMES[: TABLE_NAMES.index(LAST_TABLE_OF_LEVEL[release.level]) + 1])
     assert seeds >= 5
@@ -39,9 +39,9 @@ def test_golden_logs_hold_every_command_and_table_of_their_level(release: Releas
 
 @pytest.mark.parametrize("release", RELEASES, ids=str)
 def test_a_change_at_a_released_level_is_noticed(release: Released, monkeypatch: pytest.MonkeyPatch) -> None:
-    pause = machine._APPLY["pause_job"]
+    pause = table._APPLY["pause_job"]
     monkeypatch.setitem(
-        machine._APPLY_FROM_LEVEL.get(release.level, machine._APPLY),
+        table._APPLY_FROM_LEVEL.get(release.level, table._APPLY),
         "pause_job",
         lambda context, command: pause(context, command_pb2.PauseJob(job=command.job)),
     )

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.client.compatibility import NEW_FIELDS
+from raftsched.client.transport.compatibility import NEW_FIELDS
 from raftsched.model import levels
 from tests.released.releases import RELEASES, ROOT, Released, output_of
 from tests.released.surface import breaks, surface

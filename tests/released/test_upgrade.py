@@ -13,6 +13,7 @@ from raftsched.model.levels import HIGHEST, RELEASE_OF_LEVEL
 from raftsched.store import keys
 from raftsched.store.environment import Store
 from raftsched.store.formats import format_of_level
+from raftsched.store.meta import meta_keys
 from raftsched.version import VERSION
 from tests.cluster.ledger import recorded_job, timestamp
 from tests.cluster.processes import now_ms, until
@@ -169,8 +170,8 @@ def test_a_node_refuses_the_state_of_a_later_release_and_names_it(cluster: Mixed
     cluster.start_all(NEW)
     cluster.nodes[1].kill()
     with closing(Store(cluster.data_dir(1) / "state")) as store:
-        store.write.put(keys.META_FORMAT, keys.pack_small_id(format_of_level(HIGHEST + 1)), db=store.tables.meta)
-        store.write.put(keys.META_LEVEL_RELEASE, b"9.0.0", db=store.tables.meta)
+        store.write.put(meta_keys.META_FORMAT, keys.pack_small_id(format_of_level(HIGHEST + 1)), db=store.tables.meta)
+        store.write.put(meta_keys.META_LEVEL_RELEASE, b"9.0.0", db=store.tables.meta)
         store.commit()
     assert "install raftsched 9.0.0 or later" in refusal_to_start(cluster, 1)
 

@@ -16,28 +16,28 @@ from raftsched.dispatch import sweep_pump, tick_pump
 from raftsched.model import levels
 from raftsched.model.retention import RetentionSettings
 from raftsched.v1.cluster_pb2 import NODE_HEALTH_SERVING as SERVING
-from tests.sim import deployments
-from tests.sim.alert_rules import AlertRules
-from tests.sim.backlogs import small_backlogs
-from tests.sim.blocks import in_blocks
-from tests.sim.bulk_watch import small_steps
-from tests.sim.client import REQUEST_ID_AGE_MS, SimClient
-from tests.sim.corrections import AHEAD_MS, Corrections
-from tests.sim.faults import GROUPS, FaultPlan, Faults
-from tests.sim.ledger import Ledger
-from tests.sim.loop import SimLoop
-from tests.sim.network import Network
-from tests.sim.node import ROUND_US, SimNode
-from tests.sim.on_call import OnCall
-from tests.sim.readers import Readers
-from tests.sim.searches import check_searches
-from tests.sim.service_worker import FIRST_WORKER, ServiceWorker
-from tests.sim.settlement import StateView, is_drained, settle
-from tests.sim.specs import CHANGES_MS
-from tests.sim.timeline import SECOND_US, WALL_START_MS, Timeline, Violation
-from tests.sim.upgrades import Upgrades
-from tests.sim.witness import Witness
-from tests.sim.worker import SimWorker
+from tests.sim.actors import deployments
+from tests.sim.actors.alert_rules import AlertRules
+from tests.sim.actors.blocks import in_blocks
+from tests.sim.actors.client import REQUEST_ID_AGE_MS, SimClient
+from tests.sim.actors.on_call import OnCall
+from tests.sim.actors.readers import Readers
+from tests.sim.actors.service_worker import FIRST_WORKER, ServiceWorker
+from tests.sim.actors.specs import CHANGES_MS
+from tests.sim.actors.worker import SimWorker
+from tests.sim.checks.bulk_watch import small_steps
+from tests.sim.checks.ledger import Ledger
+from tests.sim.checks.searches import check_searches
+from tests.sim.checks.settlement import StateView, is_drained, settle
+from tests.sim.checks.witness import Witness
+from tests.sim.faults.backlogs import small_backlogs
+from tests.sim.faults.corrections import AHEAD_MS, Corrections
+from tests.sim.faults.plan import GROUPS, FaultPlan, Faults
+from tests.sim.faults.upgrades import Upgrades
+from tests.sim.world.loop import SimLoop
+from tests.sim.world.network import Network
+from tests.sim.world.node import ROUND_US, SimNode
+from tests.sim.world.timeline import SECOND_US, WALL_START_MS, Timeline, Violation
 
 ROOT = Path(__file__).resolve().parents[2]
 # Numbers of the parties on the network: nodes from 1, then workers, then clients from this one.

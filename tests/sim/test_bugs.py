@@ -6,11 +6,11 @@ from pathlib import Path
 import pytest
 
 from raftsched.raft import guards
-from tests.sim.bugs import BUGS, Bug
-from tests.sim.raft_bugs import GUARD_BUGS, RAFT_BUGS
-from tests.sim.schedule_bugs import SCHEDULE_BUGS
+from tests.sim.bugs.planted import BUGS, Bug
+from tests.sim.bugs.raft_bugs import GUARD_BUGS, RAFT_BUGS
+from tests.sim.bugs.schedule_bugs import SCHEDULE_BUGS
 from tests.sim.simulation import simulate
-from tests.sim.timeline import Violation
+from tests.sim.world.timeline import Violation
 
 # Most are caught by the first; those that need a rare coincidence by one of so many.
 MOST_SEEDS = 12

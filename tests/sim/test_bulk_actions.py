@@ -3,10 +3,10 @@
 import pytest
 
 from raftsched.dispatch import bulk_pump
-from raftsched.state.rules import audit
-from tests.sim.faults import FaultPlan
+from raftsched.state.rules.records import audit
+from tests.sim.faults.plan import FaultPlan
 from tests.sim.simulation import Settings, simulate
-from tests.sim.timeline import Violation
+from tests.sim.world.timeline import Violation
 
 BUSY = Settings(
     fault_s=20.0, plan=FaultPlan(("crashes",)), client_pause_s=(0.05, 0.4), favoured=("_act_in_bulk", "_create") * 2

@@ -9,7 +9,7 @@ import pytest
 from raftsched.model.errors import ClockUnsure
 from raftsched.model.limits import HOUR_MS, YEAR_MS
 from tests.sim.simulation import Settings, Simulation, simulate
-from tests.sim.timeline import SECOND_US
+from tests.sim.world.timeline import SECOND_US
 
 
 @pytest.fixture

@@ -5,10 +5,10 @@ from dataclasses import replace
 import pytest
 
 from raftsched.state.commands import walks
-from raftsched.state.rules import naming
-from tests.sim.faults import FaultPlan
+from raftsched.state.rules.requests import pinned_names
+from tests.sim.faults.plan import FaultPlan
 from tests.sim.simulation import Settings, simulate
-from tests.sim.timeline import Violation
+from tests.sim.world.timeline import Violation
 
 SETTINGS = Settings(fault_s=25.0, clients=3, plan=FaultPlan(("crashes",)), has_deployments=True)
 
@@ -25,6 +25,6 @@ def test_a_replacement_that_cuts_runs_short_is_found(monkeypatch: pytest.MonkeyP
 
 
 def test_a_repeat_that_follows_a_name_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(naming, "apply_named", lambda _, apply, *arguments: apply(*arguments))
+    monkeypatch.setattr(pinned_names, "apply_named", lambda _, apply, *arguments: apply(*arguments))
     with pytest.raises(Violation, match="one request has cancelled"):
         simulate(1, settings=replace(SETTINGS, plan=FaultPlan(())))

@@ -7,9 +7,9 @@ import pytest
 
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2
-from tests.sim.due_times import DueTimes
-from tests.sim.timeline import Violation
-from tests.unit.state.support import MINUTE_MS, START_MS, Node
+from tests.sim.checks.due_times import DueTimes
+from tests.sim.world.timeline import Violation
+from tests.unit.state.support.machines import MINUTE_MS, START_MS, Node
 
 SCHEDULED_MS = START_MS + 10 * MINUTE_MS
 WINDOW_MS = 5_000

@@ -3,9 +3,9 @@
 from collections import Counter
 from pathlib import Path
 
-from tests.sim.node import SimNode
 from tests.sim.simulation import Settings, Simulation
-from tests.sim.timeline import SECOND_US
+from tests.sim.world.node import SimNode
+from tests.sim.world.timeline import SECOND_US
 
 SETTLE_US = 5 * SECOND_US
 IDLE_S = 60

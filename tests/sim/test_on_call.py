@@ -3,10 +3,10 @@
 import pytest
 
 from raftsched.state.memory.queues import Queues
-from raftsched.store.queue_rows import QueuePauseRow
-from tests.sim.faults import FaultPlan
+from raftsched.store.queues.queue_rows import QueuePauseRow
+from tests.sim.faults.plan import FaultPlan
 from tests.sim.simulation import Settings, Simulation, simulate
-from tests.sim.timeline import Violation
+from tests.sim.world.timeline import Violation
 
 
 def _only_stored(queues: Queues, name: str, row: QueuePauseRow) -> None:

@@ -6,11 +6,11 @@ from pathlib import Path
 import lmdb
 import pytest
 
-from tests.sim.disk import MAP_BYTES, undo_newest_commit
-from tests.sim.keybook import Done, KeyBook
-from tests.sim.loop import SimLoop
-from tests.sim.network import Connection, Network
-from tests.sim.timeline import SECOND_US, Timeline, Violation
+from tests.sim.checks.keybook import Done, KeyBook
+from tests.sim.world.disk import MAP_BYTES, undo_newest_commit
+from tests.sim.world.loop import SimLoop
+from tests.sim.world.network import Connection, Network
+from tests.sim.world.timeline import SECOND_US, Timeline, Violation
 
 
 @pytest.fixture

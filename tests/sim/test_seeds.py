@@ -11,11 +11,13 @@ from typing import Any
 import pytest
 
 from raftsched.dispatch.fire_ahead import FireAhead
-from raftsched.state.rules import due, graph_once
-from raftsched.store import rows, shared_attempts
+from raftsched.state.rules.firing import due
+from raftsched.state.rules.graphs import one_off_successes
+from raftsched.store import rows
+from raftsched.store.executions import shared_attempts
 from tests.released.releases import FIRST
-from tests.sim import upgrades
-from tests.sim.faults import FaultPlan
+from tests.sim.faults import upgrades
+from tests.sim.faults.plan import FaultPlan
 from tests.sim.simulation import ROOT, Outcome, Settings, simulate
 
 # Simulated seconds with faults; what follows until all has drained comes on top.
@@ -57,7 +59,7 @@ def test_neighbours_fire_fail_and_succeed_as_blocks(monkeypatch: pytest.MonkeyPa
 
     expect(due, "_value", lambda kind, count: kind == rows.DUE_RETRY and count > 1)
     expect(shared_attempts, "add", lambda _writer, _common, failed: failed)
-    expect(graph_once, "spawn_dependents", lambda _context, met: len(met) > 1)
+    expect(one_off_successes, "spawn_dependents", lambda _context, met: len(met) > 1)
     expect(FireAhead, "_pick", lambda ahead, _keys, lanes: ahead._fed.intersection(lanes))
     settings = Settings(fault_s=25.0, plan=FaultPlan(("crashes",)), has_bursts=True, has_blocks=True)
     for seed in range(1, 6):

@@ -6,15 +6,15 @@ import pytest
 
 from raftsched.model import levels
 from raftsched.node.upgrade import Upgrade
-from raftsched.state import machine
+from raftsched.state.commands import table
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Result
 from tests.released.releases import FIRST
-from tests.sim import upgrades
-from tests.sim.faults import FaultPlan
+from tests.sim.faults import upgrades
+from tests.sim.faults.plan import FaultPlan
+from tests.sim.faults.upgrades import NEW
 from tests.sim.simulation import Settings, simulate
-from tests.sim.timeline import Violation
-from tests.sim.upgrades import NEW
+from tests.sim.world.timeline import Violation
 
 CALM = Settings(fault_s=12.0, plan=FaultPlan(groups=()), upgrade_share=0.8)
 
@@ -34,23 +34,23 @@ def test_the_previous_release_replays_with_the_small_sizes_of_a_seed() -> None:
 
 
 def test_a_row_that_is_written_before_its_level_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    open_session = machine._APPLY["open_session"]
+    open_session = table._APPLY["open_session"]
 
     def with_a_new_row(context: ApplyContext, command: object) -> Result:
         context.writer.put(context.tables.meta, b"new", b"row")
         return open_session(context, command)
 
     with monkeypatch.context() as gated:
-        gated.setitem(machine._APPLY_FROM_LEVEL[levels.HIGHEST], "open_session", with_a_new_row)
+        gated.setitem(table._APPLY_FROM_LEVEL[levels.HIGHEST], "open_session", with_a_new_row)
         simulate(1, settings=CALM)
-    monkeypatch.setitem(machine._APPLY, "open_session", with_a_new_row)
+    monkeypatch.setitem(table._APPLY, "open_session", with_a_new_row)
     with pytest.raises(Violation, match="a change is not behind its level"):
         simulate(1, settings=CALM)
 
 
 def test_a_command_that_is_proposed_before_its_level_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(machine._APPLY_FROM_LEVEL[levels.HIGHEST], "assign_shards", machine._APPLY["assign_shards"])
-    monkeypatch.delitem(machine._APPLY, "assign_shards")
+    monkeypatch.setitem(table._APPLY_FROM_LEVEL[levels.HIGHEST], "assign_shards", table._APPLY["assign_shards"])
+    monkeypatch.delitem(table._APPLY, "assign_shards")
     with pytest.raises(Violation, match="a command that is not behind its level"):
         simulate(1, settings=CALM)
 

@@ -9,9 +9,9 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
 
-from tests.sim.faults import FaultPlan
+from tests.sim.faults.plan import FaultPlan
 from tests.sim.simulation import Outcome, Settings, simulate
-from tests.sim.timeline import Violation
+from tests.sim.world.timeline import Violation
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,14 +5,14 @@ from pathlib import Path
 
 import numpy as np
 
-from bench.bulk import Due, Registry, _portions
 from bench.hot_bucket import name_of, parse
-from bench.hot_jobs import BATCH, batches
-from bench.measure import environments
-from bench.pages import pages_of
 from bench.profile import thread_cpu
 from bench.registry import drain
 from bench.steady import cron_batches, occurrences
+from bench.support.fill import Due, Registry, _portions
+from bench.support.hot_jobs import BATCH, batches
+from bench.support.measure import environments
+from bench.support.pages import pages_of
 
 DUE_MS = 1_900_000_000_000
 

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import lmdb
 
-from bench import worker_log
-from bench.drain_curve import draw
-from bench.measure import bytes_on_disk, commits_of, environments, percentile, read_process, spread_ms
+from bench.support import worker_log
+from bench.support.drain_curve import draw
+from bench.support.measure import bytes_on_disk, commits_of, environments, percentile, read_process, spread_ms
 from tests.cluster.run_log import FOLDER_VARIABLE
 
 

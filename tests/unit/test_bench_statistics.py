@@ -5,9 +5,9 @@ import math
 import numpy as np
 import pytest
 
-from bench.drain_statistics import first_starts, flatness, spread, start_order
-from bench.memory import parse_kb
-from bench.stages import (
+from bench.support.drain_statistics import first_starts, flatness, spread, start_order
+from bench.support.memory import parse_kb
+from bench.support.stages import (
     NATIVE_THREADS,
     Cpu,
     cost_us,
@@ -18,7 +18,7 @@ from bench.stages import (
     stage_of,
     table,
 )
-from bench.trend import growth_per_minute
+from bench.support.trend import growth_per_minute
 
 CORE = "Core._run (raftsched/node/core.py:229)"
 SETTLE = "apply_ack (raftsched/state/commands/settle.py:55)"

@@ -17,9 +17,9 @@ import pytest
 from click.testing import CliRunner
 
 import raftsched.client
-from raftsched.cli.local_cluster import LocalCluster
+from raftsched.cli.local.cluster import LocalCluster
+from raftsched.cli.local.processes import free_ports
 from raftsched.cli.main import main
-from raftsched.cli.processes import free_ports
 from raftsched.client import Calendar, Client, SyncClient, Worker
 from raftsched.model import levels
 from tests.unit.pages import PAGES, ROOT, code_blocks, relative

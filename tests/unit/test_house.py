@@ -218,10 +218,9 @@ def test_no_test_module_is_imported() -> None:
 
 
 def test_unit_tests_mirror_the_source() -> None:
-    folders = {
-        path.name for path in (ROOT / "tests" / "unit").iterdir() if path.is_dir() and path.name != "__pycache__"
-    }
-    assert folders <= {*LAYERS, "client"}
+    unit = ROOT / "tests" / "unit"
+    folders = {path.parent.relative_to(unit) for path in unit.rglob("test_*.py")}
+    assert not [folder for folder in folders if not (PACKAGE / folder).is_dir()]
 
 
 @pytest.mark.parametrize(
@@ -296,7 +295,7 @@ def test_files_say_their_one_reason_to_exist_and_are_short(folder: str) -> None:
         text = path.read_text()
         is_empty_package = path.name == "__init__.py" and not text.strip()
         # The name of a unit test of one layer says all: which module it is about.
-        is_mirror = path.is_relative_to(ROOT / "tests" / "unit") and path.parent.name in {*LAYERS, "client"}
+        is_mirror = path.parent.parent.is_relative_to(ROOT / "tests" / "unit")
         if not is_empty_package and not is_mirror and not ast.get_docstring(ast.parse(text)):
             problems.append(f"{relative(path)} has no docstring")
         if text.count("\n") >= MAX_LINES:

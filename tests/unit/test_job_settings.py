@@ -6,11 +6,12 @@ from datetime import timedelta
 
 import pytest
 
-from raftsched.api.job_settings import job_settings, profile_bytes
-from raftsched.api.setting_table import SETTINGS, Setting, answer_from_table
-from raftsched.cli.job_commands import create, job_spec
-from raftsched.client import Client, JobSpec, convert
-from raftsched.client.plain_settings import DURATIONS, ENUMS, SCALARS
+from raftsched.api.jobs.setting_table import SETTINGS, Setting, answer_from_table
+from raftsched.api.jobs.settings import job_settings, profile_bytes
+from raftsched.cli.jobs.commands import create, job_spec
+from raftsched.client import Client, JobSpec
+from raftsched.client.messages import convert
+from raftsched.client.messages.plain_settings import DURATIONS, ENUMS, SCALARS
 from raftsched.internal.v1 import command_pb2
 from raftsched.v1 import job_pb2
 

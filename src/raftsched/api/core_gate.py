@@ -5,15 +5,15 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
 from raftsched.api.audit.actions import sign
-from raftsched.api.callers import caller_of
-from raftsched.api.grpc_types import RpcContext
+from raftsched.api.calls.callers import caller_of
+from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.shared_barrier import SharedBarrier
+from raftsched.api.calls.trace_context import trace_of
 from raftsched.api.ports import Core, Look
-from raftsched.api.shared_barrier import SharedBarrier
-from raftsched.api.trace_context import trace_of
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import NodeDiverged, NodeNotReady, NotAMember, OutcomeUnknown, RaftschedError, ReadTimeout
 from raftsched.state.results import Rejected, Result
-from raftsched.state.rules.added_work import adds_work, is_repeated
+from raftsched.state.rules.requests.added_work import adds_work, is_repeated
 from raftsched.store.environment import View
 from raftsched.v1 import cluster_pb2, job_pb2
 

@@ -17,10 +17,10 @@ import lmdb
 
 from raftsched.api.alerts.courier import Courier
 from raftsched.api.alerts.sender import Sender
+from raftsched.api.executions.worker_service import WorkerService
 from raftsched.api.http.listener import open_listener
 from raftsched.api.http.server import HttpServer
 from raftsched.api.server import ApiServer, Service
-from raftsched.api.worker_service import WorkerService
 from raftsched.dispatch.worker_hub import WorkerHub
 from raftsched.dispatch.worker_stream import WorkerSettings
 from raftsched.internal.v1 import command_pb2

@@ -13,23 +13,23 @@ from grpc_reflection.v1alpha import reflection
 
 from raftsched.api.alerts.service import AlertService
 from raftsched.api.audit.service import AuditService
-from raftsched.api.backfill_service import BackfillService
-from raftsched.api.bulk_service import BulkService
-from raftsched.api.calendar_service import CalendarService
-from raftsched.api.cluster_service import ClusterService
+from raftsched.api.calls.interceptor import CallInterceptor
+from raftsched.api.cluster.service import ClusterService
 from raftsched.api.core_gate import CoreGate
-from raftsched.api.dedup_service import DedupService
 from raftsched.api.ensure.service import ApplyService
-from raftsched.api.event_service import EventService
-from raftsched.api.execution_service import ExecutionService
+from raftsched.api.executions.dedup_service import DedupService
+from raftsched.api.executions.event_service import EventService
+from raftsched.api.executions.service import ExecutionService
 from raftsched.api.explain.service import ExplainService
 from raftsched.api.forecast.service import ForecastService
-from raftsched.api.interceptor import CallInterceptor
-from raftsched.api.job_service import JobService
-from raftsched.api.limit_service import LimitService
+from raftsched.api.jobs.service import JobService
 from raftsched.api.ports import Core
-from raftsched.api.queue_service import QueueService
-from raftsched.api.workflow_service import WorkflowService
+from raftsched.api.queues.limit_service import LimitService
+from raftsched.api.queues.service import QueueService
+from raftsched.api.schedules.backfill_service import BackfillService
+from raftsched.api.schedules.calendar_service import CalendarService
+from raftsched.api.search.bulk_service import BulkService
+from raftsched.api.workflows.service import WorkflowService
 from raftsched.node.alerts.settings import AlertSettings
 from raftsched.v1 import (
     alert_pb2,

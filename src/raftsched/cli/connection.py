@@ -15,10 +15,11 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 import grpc
 
-from raftsched.cli.failures import USAGE, Failure, reported
-from raftsched.cli.values import ADDRESS, DURATION, GIVEN, ListOption
-from raftsched.client import SyncClient, channels
-from raftsched.client.addresses import DEFAULT_NODES
+from raftsched.cli.printing.exit_codes import USAGE, Failure, reported
+from raftsched.cli.reading.values import ADDRESS, DURATION, GIVEN, ListOption
+from raftsched.client import SyncClient
+from raftsched.client.transport import channels
+from raftsched.client.transport.addresses import DEFAULT_NODES
 
 if TYPE_CHECKING:
     from raftsched.node.config import TlsFiles

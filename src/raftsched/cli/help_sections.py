@@ -79,10 +79,9 @@ class MainGroup(click.Group):
         self.commands = self._commands = _Commands()
         self._sections: dict[str, list[str]] = {}
 
-    def add_section(self, title: str, *places: str) -> None:
-        """A place reads "module:name". Further places in the same text, after spaces, are subcommands."""
-        for text in places:
-            own, *others = text.split()
+    def add_section(self, title: str, *commands: list[str]) -> None:
+        """Each list holds a command's place, as "module:name", and the places of subcommands in other modules."""
+        for own, *others in commands:
             name = own.partition(":")[2].replace("_", "-")
             self._commands.places[name] = own, *others
             self._sections.setdefault(title, []).append(name)

@@ -6,10 +6,10 @@ from pathlib import Path
 import click
 
 from raftsched.cli.connection import Connection, connection_options, tls_files
-from raftsched.cli.failures import EXIT_CODES_TABLE
 from raftsched.cli.help_sections import MainGroup
-from raftsched.cli.input_warnings import print_warnings
-from raftsched.cli.values import HomePath
+from raftsched.cli.printing.exit_codes import EXIT_CODES_TABLE
+from raftsched.cli.reading.input_warnings import print_warnings
+from raftsched.cli.reading.values import HomePath
 
 _PATH = HomePath(path_type=Path)
 
@@ -65,42 +65,50 @@ def main(
 
 
 main.result_callback()(print_warnings)
-main.add_section("Start", "demo_command:demo", "dev_command:dev", "worker_command:worker")
+main.add_section("Start", ["local.demo_command:demo"], ["local.dev_command:dev"], ["worker.command:worker"])
 main.add_section(
     "Define work",
-    "job_commands:job lifecycle_commands:delete lifecycle_commands:pause lifecycle_commands:resume"
-    " lifecycle_commands:reschedule lifecycle_commands:trigger update_command:update occurrence_commands:occurrences"
-    " list_commands:list_jobs",
-    "workflow_commands:workflow",
-    "apply.command:apply",
-    "crontab_commands:crontab",
-    "schedule_commands:schedule",
-    "calendar_commands:calendar",
-    "limit_commands:limit",
+    [
+        "jobs.commands:job",
+        *(f"jobs.lifecycle_commands:{name}" for name in ("delete", "pause", "resume", "reschedule", "trigger")),
+        "jobs.update_command:update",
+        "jobs.occurrence_commands:occurrences",
+        "search.list_commands:list_jobs",
+    ],
+    ["workflows.commands:workflow"],
+    ["apply.command:apply"],
+    ["crontab.commands:crontab"],
+    ["schedules.commands:schedule"],
+    ["calendars.commands:calendar"],
+    ["queues.limit_commands:limit"],
 )
 main.add_section(
     "Find out",
-    "why_command:why",
-    "failures_command:failures",
-    "execution_commands:execution list_commands:list_executions",
-    "audit_command:audit",
-    "events_command:events",
-    "alert_commands:alert",
+    ["monitoring.why_command:why"],
+    ["executions.failures_command:failures"],
+    ["executions.commands:execution", "search.list_commands:list_executions"],
+    ["monitoring.audit_command:audit"],
+    ["monitoring.events_command:events"],
+    ["monitoring.alert_commands:alert"],
 )
 main.add_section(
     "Step in",
-    "dead_letter_commands:dead_letter list_commands:list_dead_letters",
-    "queue_commands:queue",
-    "backfill_commands:backfill",
-    "bulk_commands:bulk",
+    ["executions.dead_letter_commands:dead_letter", "search.list_commands:list_dead_letters"],
+    ["queues.commands:queue"],
+    ["jobs.backfill_commands:backfill"],
+    ["search.bulk_commands:bulk"],
 )
 main.add_section(
     "Operate",
-    "node_command:node",
-    "cluster_commands:cluster membership_commands:add membership_commands:remove membership_commands:transfer"
-    " verify_command:verify backup_commands:backup",
-    "repair_command:repair",
-    "backup_commands:restore",
+    ["node.command:node"],
+    [
+        "cluster.commands:cluster",
+        *(f"cluster.membership_commands:{name}" for name in ("add", "remove", "transfer")),
+        "cluster.verify_command:verify",
+        "cluster.backup_commands:backup",
+    ],
+    ["node.repair_command:repair"],
+    ["cluster.backup_commands:restore"],
 )
 
 

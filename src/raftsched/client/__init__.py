@@ -30,6 +30,7 @@ from raftsched.client.async_client import Client
 from raftsched.client.audit import AuditChange, AuditRecord, Caller, CallerProof
 from raftsched.client.backfills import Backfill, BackfillPreview, BackfillState
 from raftsched.client.bulk_actions import BulkAction, BulkKind, BulkPreview, BulkRefusal, BulkState
+from raftsched.client.calls.search_calls import FailureGroup, Failures, JobOrder
 from raftsched.client.cluster_values import (
     Alarm,
     AlarmKind,
@@ -97,8 +98,6 @@ from raftsched.client.errors import (
 )
 from raftsched.client.events import Event, EventBatch, EventType
 from raftsched.client.explanations import ExplainReason, Explanation
-from raftsched.client.failures import PlainFailure
-from raftsched.client.filters import DeadLetterFilter, ExecutionFilter, JobFilter
 from raftsched.client.forecasts import (
     AffectedSchedule,
     ClockChange,
@@ -110,11 +109,12 @@ from raftsched.client.forecasts import (
     ScheduleMarkKind,
     SchedulePreview,
 )
+from raftsched.client.messages.failure_reports import PlainFailure
+from raftsched.client.messages.filters import DeadLetterFilter, ExecutionFilter, JobFilter
 from raftsched.client.outcomes import PermanentError, RetryAfter, Snooze
 from raftsched.client.queues import Queue, QueueRates
 from raftsched.client.runs import Run, RunOutcome
 from raftsched.client.schedules import Calendar, CalendarRule, CalendarUse, FoldPolicy, GapPolicy
-from raftsched.client.search_calls import FailureGroup, Failures, JobOrder
 from raftsched.client.sync import SyncClient
 from raftsched.client.tracing import enable_tracing
 from raftsched.client.values import (

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from enum import StrEnum
 
-from raftsched.client.fields import enum_value, optional_time, span_value, time_value
+from raftsched.client.messages.fields import enum_value, optional_time, span_value, time_value
 from raftsched.client.values import SkipReason
 from raftsched.v1 import alert_pb2, execution_pb2
 

@@ -8,28 +8,28 @@ from typing import Any, Self, TypeVar
 import grpc
 
 from raftsched.client import tracing
-from raftsched.client.addresses import chosen_addresses
-from raftsched.client.alert_calls import AlertCalls
 from raftsched.client.audit import AuditCalls
-from raftsched.client.backfill_calls import BackfillCalls
-from raftsched.client.bulk_calls import BulkCalls
-from raftsched.client.calendar_calls import CalendarCalls
-from raftsched.client.channels import ChannelPool, Stubs, checked_timeout
-from raftsched.client.cluster_calls import ClusterCalls
-from raftsched.client.create_calls import CreateCalls
-from raftsched.client.ensure_calls import EnsureCalls
+from raftsched.client.calls.alert_calls import AlertCalls
+from raftsched.client.calls.backfill_calls import BackfillCalls
+from raftsched.client.calls.bulk_calls import BulkCalls
+from raftsched.client.calls.calendar_calls import CalendarCalls
+from raftsched.client.calls.cluster_calls import ClusterCalls
+from raftsched.client.calls.create_calls import CreateCalls
+from raftsched.client.calls.ensure_calls import EnsureCalls
+from raftsched.client.calls.event_calls import EventCalls
+from raftsched.client.calls.execution_calls import ExecutionCalls
+from raftsched.client.calls.forecast_calls import ForecastCalls
+from raftsched.client.calls.gathered import GatheredCreates, GatheredKeys
+from raftsched.client.calls.job_calls import JobCalls
+from raftsched.client.calls.key_calls import KeyCalls
+from raftsched.client.calls.limit_calls import LimitCalls
+from raftsched.client.calls.search_calls import SearchCalls
+from raftsched.client.calls.waiting import WaitCalls
 from raftsched.client.errors import RaftschedError
-from raftsched.client.event_calls import EventCalls
-from raftsched.client.execution_calls import ExecutionCalls
 from raftsched.client.explanations import ExplainCalls
-from raftsched.client.forecast_calls import ForecastCalls
-from raftsched.client.gathered import GatheredCreates, GatheredKeys
-from raftsched.client.job_calls import JobCalls
-from raftsched.client.key_calls import KeyCalls
-from raftsched.client.limit_calls import LimitCalls
 from raftsched.client.queues import QueueCalls
-from raftsched.client.search_calls import SearchCalls
-from raftsched.client.waiting import WaitCalls
+from raftsched.client.transport.addresses import chosen_addresses
+from raftsched.client.transport.channels import ChannelPool, Stubs, checked_timeout
 from raftsched.v1 import job_pb2
 
 T = TypeVar("T")

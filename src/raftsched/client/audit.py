@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from datetime import datetime
 from enum import StrEnum
 
-from raftsched.client.fields import assign, build, enum_value, set_time, time_value
-from raftsched.client.part import ClientPart
+from raftsched.client.calls.part import ClientPart
+from raftsched.client.messages.fields import assign, build, enum_value, set_time, time_value
 from raftsched.v1 import audit_pb2
 
 

@@ -9,7 +9,7 @@ from typing import Any
 from google.protobuf.json_format import MessageToDict
 
 from raftsched.client.audit import Caller, caller_value
-from raftsched.client.fields import enum_value, optional_time, time_value
+from raftsched.client.messages.fields import enum_value, optional_time, time_value
 from raftsched.v1 import bulk_pb2
 
 

@@ -8,9 +8,9 @@ from functools import partial
 from typing import Any
 
 from raftsched.client.async_client import Client
-from raftsched.client.block import Block
 from raftsched.client.dedup import Calls, Dedup
-from raftsched.client.fields import enum_value
+from raftsched.client.messages.fields import enum_value
+from raftsched.client.messages.lease_block import Block
 from raftsched.client.tracing import trace_headers
 from raftsched.client.values import Upstream, UpstreamState
 from raftsched.v1 import worker_pb2

@@ -11,9 +11,9 @@ from typing import Any, Protocol, Self, TypeVar
 import grpc
 
 from raftsched.client.async_client import Client
-from raftsched.client.failures import PlainFailure
+from raftsched.client.messages.failure_reports import PlainFailure
+from raftsched.client.messages.results import encode_result
 from raftsched.client.outcomes import Snooze
-from raftsched.client.results import encode_result
 from raftsched.client.values import KeyClaim
 
 T = TypeVar("T")

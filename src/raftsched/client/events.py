@@ -6,7 +6,7 @@ from datetime import datetime
 from enum import StrEnum
 
 from raftsched.client.alerts import Alert, alert_value, skip_reason_value
-from raftsched.client.fields import enum_value, time_value
+from raftsched.client.messages.fields import enum_value, time_value
 from raftsched.client.values import SkipReason
 from raftsched.v1 import event_pb2
 

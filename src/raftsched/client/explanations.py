@@ -4,9 +4,9 @@ from dataclasses import dataclass
 from datetime import date, datetime
 from enum import StrEnum
 
-from raftsched.client.fields import assign, build, enum_value, optional_time, set_time
-from raftsched.client.names import key_fields
-from raftsched.client.part import ClientPart
+from raftsched.client.calls.part import ClientPart
+from raftsched.client.messages.fields import assign, build, enum_value, optional_time, set_time
+from raftsched.client.messages.names import key_fields
 from raftsched.v1 import explain_pb2
 
 

@@ -1,6 +1,6 @@
 """The import path that Client had in 0.1.0. The class lives in async_client.py."""
 
 from raftsched.client.async_client import Client
-from raftsched.client.execution_calls import BATCH_REPLAYS
+from raftsched.client.calls.execution_calls import BATCH_REPLAYS
 
 __all__ = ["BATCH_REPLAYS", "Client"]

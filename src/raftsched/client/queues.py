@@ -4,10 +4,10 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
-from raftsched.client import convert
+from raftsched.client.calls.part import ClientPart
 from raftsched.client.cluster_values import WorkerStatus
-from raftsched.client.fields import build, optional_time, span_value
-from raftsched.client.part import ClientPart
+from raftsched.client.messages import convert
+from raftsched.client.messages.fields import build, optional_time, span_value
 from raftsched.v1 import queue_pb2
 
 

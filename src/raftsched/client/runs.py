@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from enum import StrEnum
 
-from raftsched.client.fields import enum_value, optional_time, time_value
+from raftsched.client.messages.fields import enum_value, optional_time, time_value
 from raftsched.v1 import job_pb2
 
 

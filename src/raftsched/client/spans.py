@@ -7,7 +7,7 @@ from opentelemetry import context as otel_context
 from opentelemetry import trace
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
-from raftsched.client.failures import report_of
+from raftsched.client.messages.failure_reports import report_of
 from raftsched.v1 import worker_pb2
 
 _W3C = TraceContextTextMapPropagator()

@@ -15,13 +15,13 @@ from typing import Any, Concatenate, ParamSpec, Self, TypeVar, get_args
 import grpc
 
 from raftsched.client.async_client import Client
-from raftsched.client.batches import Batcher
-from raftsched.client.create_calls import ManyCreated
+from raftsched.client.calls.create_calls import ManyCreated
+from raftsched.client.calls.waiting import timeout_seconds
 from raftsched.client.errors import ClientClosed, RaftschedError
-from raftsched.client.host import check_host
-from raftsched.client.loop_thread import LoopThread
+from raftsched.client.messages.batches import Batcher
+from raftsched.client.transport.host import check_host
+from raftsched.client.transport.loop_thread import LoopThread
 from raftsched.client.values import Job, JobSpec, Triggered
-from raftsched.client.waiting import timeout_seconds
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from enum import StrEnum
 
-from raftsched.client.convert import execution_value
-from raftsched.client.fields import enum_value, optional_time, span_value, time_value
+from raftsched.client.messages.convert import execution_value
+from raftsched.client.messages.fields import enum_value, optional_time, span_value, time_value
 from raftsched.client.policies import DependencyRule
 from raftsched.client.values import Execution, SkipReason
 from raftsched.v1 import execution_pb2, job_pb2, workflow_pb2

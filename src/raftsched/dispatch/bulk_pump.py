@@ -13,7 +13,7 @@ from raftsched.state.machine import Machine
 from raftsched.state.queries.bulk_search import find_items
 from raftsched.state.queries.jobs import get_profile
 from raftsched.state.results import Rejected, Result
-from raftsched.state.rules import bulk_actions
+from raftsched.state.rules.jobs import bulk_actions
 from raftsched.store import rows
 from raftsched.v1 import bulk_pb2
 

@@ -10,7 +10,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.results import Leased, Result
-from raftsched.store.keys import pack_ids
+from raftsched.store.id_columns import pack_ids
 
 # Executions a command leases: beyond this a batch gains nothing and a worker's loss costs more.
 LEASE_LIMIT = 2_000

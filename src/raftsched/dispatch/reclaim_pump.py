@@ -11,7 +11,7 @@ from raftsched.dispatch.ports import Clock, MachineViews, Submit
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.retention import RetentionSettings
 from raftsched.state.results import Reclaimed, Result
-from raftsched.store.meta_rows import StateRow
+from raftsched.store.meta.meta_rows import StateRow
 
 logger = logging.getLogger(__name__)
 

@@ -11,9 +11,9 @@ from raftsched.model.errors import InvalidField
 from raftsched.model.schedule import TickBatch, more_ticks
 from raftsched.model.zones import TZDATA, ZoneData
 from raftsched.state.results import Result
-from raftsched.state.rules.calendars import cron_schedule, tick_rules
-from raftsched.store import meta_rows
-from raftsched.store.rewind_rows import RewindRow
+from raftsched.state.rules.occurrences.calendars import cron_schedule, tick_rules
+from raftsched.store.meta import meta_rows
+from raftsched.store.meta.rewind_rows import RewindRow
 
 logger = logging.getLogger(__name__)
 

@@ -12,8 +12,9 @@ from raftsched.model.limits import (
     ERROR_MAX_BYTES,
     RESULT_MAX_BYTES,
 )
-from raftsched.store import similar_texts
-from raftsched.store.keys import ID_BYTES, pack_ids
+from raftsched.store.executions import similar_texts
+from raftsched.store.id_columns import pack_ids
+from raftsched.store.keys import ID_BYTES
 from raftsched.v1 import worker_pb2
 
 # A worker holds a few thousand executions; a message about more is a mistake or an attack.

@@ -26,7 +26,8 @@ from raftsched.node.clock import SystemClock
 from raftsched.node.clock_keeper import time_for_requests_ms
 from raftsched.node.config import NodeConfig
 from raftsched.node.disk_watch import measure_disk
-from raftsched.node.engine import LONGEST_WAIT_S, Engine, Outside
+from raftsched.node.engine import LONGEST_WAIT_S, Engine
+from raftsched.node.outside import Outside
 from raftsched.node.readiness import HANGS_AFTER_S
 from raftsched.node.vitals import Vitals, vitals_of
 from raftsched.raft.background import ThreadBackground

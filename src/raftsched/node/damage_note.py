@@ -8,7 +8,7 @@ import os
 from pathlib import Path
 
 from raftsched.model.errors import StoreCorrupt
-from raftsched.store.durable import sync_folder
+from raftsched.store.files.durable import sync_folder
 
 NAME = "damaged.txt"
 

@@ -12,8 +12,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 from raftsched.model import disk_room
-from raftsched.store import disk_space
 from raftsched.store.environment import Store
+from raftsched.store.files import disk_space
 
 logger = logging.getLogger(__name__)
 

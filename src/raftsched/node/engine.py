@@ -4,10 +4,8 @@ Everything outside is injected, so that a simulator can run a whole cluster of e
 """
 
 import logging
-import random
 from collections.abc import Callable
-from dataclasses import dataclass, field, replace
-from typing import Protocol
+from dataclasses import replace
 
 from raftsched.dispatch.bulk_pump import BulkPump
 from raftsched.dispatch.cluster_view import ClusterView, PeerView
@@ -17,7 +15,7 @@ from raftsched.dispatch.lease_pump import LeasePump
 from raftsched.dispatch.pending import OnResult, PendingTable
 from raftsched.internal.v1 import command_pb2, report_pb2
 from raftsched.model.errors import NodeDiverged, NodeDraining, NoQuorum
-from raftsched.model.levels import LEVEL_2, Release
+from raftsched.model.levels import LEVEL_2
 from raftsched.node import damage_note
 from raftsched.node.alerts.pump import AlertPump
 from raftsched.node.chores import Chores
@@ -25,22 +23,22 @@ from raftsched.node.clock_keeper import ClockKeeper
 from raftsched.node.cluster_clock import ClusterClock
 from raftsched.node.config import NodeConfig
 from raftsched.node.disk_relief import DiskRelief
-from raftsched.node.disk_watch import DiskWatch, Measure
+from raftsched.node.disk_watch import DiskWatch
 from raftsched.node.divergence import DivergenceWatch
+from raftsched.node.live_peers import LivePeers
+from raftsched.node.outside import Outside
 from raftsched.node.readiness import Readiness
 from raftsched.node.reports import ReportSchedule
 from raftsched.node.status_warnings import warnings_of
 from raftsched.node.upgrade import Upgrade
 from raftsched.node.verification import Verifications
 from raftsched.node.verify_timer import VerifyTimer
-from raftsched.raft.background import InlineBackground
 from raftsched.raft.config import RaftConfig
 from raftsched.raft.log import RaftLog
 from raftsched.raft.membership import Membership
-from raftsched.raft.ports import Background, Clock, PeerTransport
 from raftsched.raft.replica import Replica
 from raftsched.state.machine import Machine
-from raftsched.state.results import Effects, Leased, LeaseEnded, Rejected, Result, SessionOpened
+from raftsched.state.results import Effects, Leased, Rejected, Result, SessionOpened
 from raftsched.store.environment import Store
 from raftsched.v1 import cluster_pb2
 from raftsched.version import VERSION
@@ -53,51 +51,10 @@ LONGEST_WAIT_S = 1.0
 MAX_REPORTED_CREDIT = 1 << 40
 # Longer than an election takes: after so long without a leader callers are better told than kept waiting.
 LEADERLESS_PATIENCE_S = 4.0
-# A peer that has not reported for so long does not dispatch: its shards go to the others.
-SILENT_AFTER_S = 2.0
-# Nor does one whose state is older than that: it knows late what is due, and leases for workers that hear late of it.
-BEHIND_AFTER_S = 5.0
 # Of a node's first request number. Even 2 ** 30 requests of each of two lives meet once in 2 ** 31 times.
 REQUEST_BITS = 62
 # An entry's operations: what one apply may take, some 10 ms.
 ENTRY_MAX_OPS = 4_000
-
-
-class Listener(Protocol):
-    """What the engine tells its surroundings, from within `step`."""
-
-    def lease_ended(self, ended: LeaseEnded) -> None: ...
-
-    def cancel_relayed(self, relayed: command_pb2.RelayCancel) -> None: ...
-
-    def session_ended(self, session: int) -> None: ...
-
-
-@dataclass(frozen=True, slots=True)
-class Outside:
-    """What an engine does not make itself. Backgrounds run work off the engine's thread, or in line."""
-
-    clock: Clock
-    rng: random.Random
-    transport: PeerTransport
-    log_background: Background
-    snapshot_background: Background
-    listener: Listener
-    # What reads the whole state and log when a verification asks for it, and how much of the time it may take.
-    verify_background: Background = field(default_factory=InlineBackground)
-    verify_share: float = 1.0
-    # Tells of the node's disk; None: it is never short of room.
-    measure_disk: Measure | None = None
-    release: Release = field(default=Release(VERSION))
-
-
-@dataclass(slots=True)
-class _Peer:
-    credit: int
-    heard_s: float
-    # When it last had applied what this node had at the report before, and what that is now.
-    kept_up_s: float
-    expected_index: int
 
 
 class Engine:
@@ -118,10 +75,9 @@ class Engine:
         self._diverged = False
         self._watch = DivergenceWatch(members=len(config.peers))
         self._watched_index = 0
-        # Members that have told of themselves.
-        self._peers: dict[int, _Peer] = {}
-        # What this node found when it last verified its state.
+        self._peers = LivePeers()
         self._http_urls = {config.node_id: config.http.url}
+        # The result of this node's last verification.
         self._verified: report_pb2.Verified | None = None
         self._was_leader = False
         self._leader_seen: int | None = None
@@ -277,11 +233,10 @@ class Engine:
             return
         if node_id not in self._peers:
             self._duties.review_now()
-        now_s, before = self.clock.monotonic(), self._peers.get(node_id)
-        if before is None or report.applied_index >= before.expected_index:
-            self._peers[node_id] = _Peer(report.worker_credit, now_s, now_s, self.machine.applied_index)
-        else:
-            self._peers[node_id] = _Peer(report.worker_credit, now_s, before.kept_up_s, before.expected_index)
+        now_s, own_index = self.clock.monotonic(), self.machine.applied_index
+        self._peers.reported(
+            node_id, credit=report.worker_credit, applied_index=report.applied_index, own_index=own_index, now_s=now_s
+        )
         self.disk_watch.reported(node_id, report.little_room if report.HasField("little_room") else None, now_s)
         self._judge_clock(node_id, report.wall_ms)
         self._watch.reported(node_id, report.applied_index, report.state_digest)
@@ -344,8 +299,7 @@ class Engine:
         for follower in (self.clock, self._watch):
             follower.follow_members(len(membership.voters), peers)
         self._follow_clock()
-        for gone in self._peers.keys() - peers:
-            del self._peers[gone]
+        self._peers.follow_members(peers)
         self._reports.follow_members(membership.members)
         self._duties.review_now()
 
@@ -425,15 +379,8 @@ class Engine:
             logger.critical("could not note that, so the node would serve again after a restart: %s", error)
 
     def _live_nodes(self, now_s: float) -> dict[int, int]:
-        """Nodes that may dispatch, with their workers' credit. One that is heard may still hear nothing itself."""
-        since_s = now_s - SILENT_AFTER_S
-        live = {
-            node_id: peer.credit
-            for node_id, peer in self._peers.items()
-            if peer.heard_s > since_s
-            and peer.kept_up_s > now_s - BEHIND_AFTER_S
-            and self.replica.keeps_up(node_id, since_s)
-        }
+        """Nodes that may dispatch, with their workers' credit."""
+        live = self._peers.credits(now_s, self.replica.keeps_up)
         live[self._config.node_id] = self._dispatch_capacity
         return live
 

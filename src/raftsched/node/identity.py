@@ -4,7 +4,7 @@ import json
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from raftsched.store.durable import write_file
+from raftsched.store.files.durable import write_file
 
 NAME = "node.json"
 # Beside the state while a restore is under way, and after one that was cut off. Until it is gone no node may start.

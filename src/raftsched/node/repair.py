@@ -15,9 +15,9 @@ from raftsched.model.errors import StoreCorrupt
 from raftsched.node import damage_note
 from raftsched.raft.log import RaftLog
 from raftsched.store.content import content_hash
-from raftsched.store.durable import sync_folder
 from raftsched.store.environment import Store, unusable
-from raftsched.store.structure import check_structure
+from raftsched.store.files.durable import sync_folder
+from raftsched.store.files.structure import check_structure
 
 LOG, STATE, SNAPSHOTS = "log", "state", "snapshots"
 

@@ -11,12 +11,12 @@ import lmdb
 from raftsched.model.errors import StoreCorrupt
 from raftsched.node import identity
 from raftsched.node.identity import RESTORING, Identity
-from raftsched.store import keys
-from raftsched.store.backup_file import BackupHeader, read_backup
-from raftsched.store.durable import sync_folder
 from raftsched.store.environment import Store, unusable
-from raftsched.store.feed_rows import META_FEED, FeedHead
-from raftsched.store.structure import check_structure
+from raftsched.store.files.backup_file import BackupHeader, read_backup
+from raftsched.store.files.durable import sync_folder
+from raftsched.store.files.structure import check_structure
+from raftsched.store.meta import meta_keys
+from raftsched.store.records.feed_rows import META_FEED, FeedHead
 
 # Callers still ask for the index that an earlier cluster told them last, and what handlers guard by fencing tokens,
 # which are made of the index, refuses smaller ones. That cluster need not be the backup's: another one may have been
@@ -87,10 +87,10 @@ def _make_new(folder: Path, header: BackupHeader, backup: Path) -> None:
             state, feed = view.state(), FeedHead.read(view)
         if (state.applied_index, state.applied_term, state.digest.hex()) != (header.index, header.term, header.digest):
             raise StoreCorrupt(f"{backup} is damaged: its state is not the one that its header tells of")
-        for key in (keys.META_MEMBERSHIP, keys.META_SHARD_OWNERS):
+        for key in (meta_keys.META_MEMBERSHIP, meta_keys.META_SHARD_OWNERS):
             store.write.delete(key, db=store.tables.meta)
         state.applied_index = _new_index(state.applied_index)
-        store.write.put(keys.META_STATE, state.pack(), db=store.tables.meta)
+        store.write.put(meta_keys.META_STATE, state.pack(), db=store.tables.meta)
         if store.write.get(META_FEED, db=store.tables.meta) is not None:
             # Readers of the old feed may have seen changes that the backup lacks, so their positions are lost.
             store.write.put(META_FEED, FeedHead(state.applied_index, feed.size_bytes).pack(), db=store.tables.meta)

@@ -16,9 +16,9 @@ from raftsched.raft.log_check import check_log
 from raftsched.raft.log_records import Change, Delete, LogEntry, LogState, Put
 from raftsched.raft.log_roots import check_roots
 from raftsched.raft.ports import Background
-from raftsched.store.durable import sync_folder
 from raftsched.store.environment import unusable
-from raftsched.store.structure import check_end, check_structure
+from raftsched.store.files.durable import sync_folder
+from raftsched.store.files.structure import check_end, check_structure
 
 # LMDB 0.9's file format: the one that its tools and older bindings read.
 LMDB_MAJOR = 0

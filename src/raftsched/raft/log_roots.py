@@ -9,8 +9,8 @@ from pathlib import Path
 
 from raftsched.model.errors import OtherFormat, StoreCorrupt
 from raftsched.raft.log_records import STATE_KEY, LogState
-from raftsched.store.pages import ROOT_PAGES, UNREADABLE, Pages, Root
-from raftsched.store.structure import check_structure
+from raftsched.store.files.pages import ROOT_PAGES, UNREADABLE, Pages, Root
+from raftsched.store.files.structure import check_structure
 
 logger = logging.getLogger(__name__)
 

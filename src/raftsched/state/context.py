@@ -23,10 +23,11 @@ from raftsched.state.memory.suspects import Suspects
 from raftsched.state.memory.tally import Tally
 from raftsched.state.memory.ticks import TickTables
 from raftsched.state.results import Effects
-from raftsched.store import keys, meta_rows, rows
+from raftsched.store import keys, rows
 from raftsched.store.environment import Store, level_of
-from raftsched.store.executions import Executions
-from raftsched.store.rewind_rows import META_REWIND, RewindRow
+from raftsched.store.executions.table import Executions
+from raftsched.store.meta import meta_keys, meta_rows
+from raftsched.store.meta.rewind_rows import META_REWIND, RewindRow
 from raftsched.store.writer import Writer
 from raftsched.v1 import audit_pb2
 
@@ -45,7 +46,7 @@ class ApplyContext:
         # Behaviour that is new at a level asks for it here; see model/levels.py.
         self.level = level_of(self.writer)
         self.executions = Executions(self.writer)
-        value = self.writer.get(self.tables.meta, keys.META_STATE)
+        value = self.writer.get(self.tables.meta, meta_keys.META_STATE)
         self.state = meta_rows.StateRow.unpack(value) if value is not None else meta_rows.StateRow()
         self.rewind = RewindRow.unpack(self.writer.get(self.tables.meta, META_REWIND))
         self.catalog = Catalog(self.writer, self.state)
@@ -62,12 +63,12 @@ class ApplyContext:
         self.alerts = AlertBook(self.writer)
         self.refusals = Refusals(self.writer)
         # Keys of jobs that were cancelled while more executions than one command looks at might be unfinished.
-        self.cancelling = self._load_jobs(keys.META_CANCELLING)
+        self.cancelling = self._load_jobs(meta_keys.META_CANCELLING)
         # Keys of jobs whose unfinished executions are kept track of for a while, see unfinished.py.
-        self.tracked = self._load_jobs(keys.META_TRACKED)
-        owners = self.writer.get(self.tables.meta, keys.META_SHARD_OWNERS)
+        self.tracked = self._load_jobs(meta_keys.META_TRACKED)
+        owners = self.writer.get(self.tables.meta, meta_keys.META_SHARD_OWNERS)
         self.shard_owners: tuple[int, ...] = meta_rows.SHARD_OWNERS.unpack(owners) if owners else (0,) * keys.SHARDS
-        membership = self.writer.get(self.tables.meta, keys.META_MEMBERSHIP)
+        membership = self.writer.get(self.tables.meta, meta_keys.META_MEMBERSHIP)
         # The index of the last entry that held a membership, and what it held: internal.v1.Membership, serialized.
         self.membership = meta_rows.unpack_membership(membership) if membership is not None else (0, b"")
         # The fencing token of a lease that the command being applied grants, see Machine.apply_entry.
@@ -76,7 +77,7 @@ class ApplyContext:
         self.index = 0
         self.now_ms = self.state.now_ms
         self.effects = Effects()
-        # The trace context of the command that is being applied; see rules/traces.py.
+        # The trace context of the command that is being applied; see rules/records/traces.py.
         self.trace = ""
         # Whether this node asked for the command that is being applied.
         self.is_own = False

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import RaftschedError
-from raftsched.store.limit_rows import LimitRow
+from raftsched.store.queues.limit_rows import LimitRow
 from raftsched.v1 import worker_pb2
 from raftsched.v1.worker_pb2 import UpstreamState
 

@@ -19,11 +19,13 @@ import lmdb
 from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState, NodeDraining, OtherFormat, StoreCorrupt
 from raftsched.model.meters import DISK_BOUNDS_S, Series
-from raftsched.store import disk_space, keys, meta_rows
-from raftsched.store.durable import sync_folder
+from raftsched.store import keys
+from raftsched.store.files import disk_space
+from raftsched.store.files.durable import sync_folder
+from raftsched.store.files.row_copy import copy_rows
+from raftsched.store.files.structure import check_end, check_structure
 from raftsched.store.formats import check_level, format_of_level, level_of_format
-from raftsched.store.row_copy import copy_rows
-from raftsched.store.structure import check_end, check_structure
+from raftsched.store.meta import meta_keys, meta_rows
 
 logger = logging.getLogger(__name__)
 
@@ -121,7 +123,7 @@ class Reader(Protocol):
 
 def level_of(reader: Reader) -> int:
     """The level of the state that a view or the writer sees."""
-    return level_of_format(int.from_bytes(reader.get(reader.tables.meta, keys.META_FORMAT) or b""))
+    return level_of_format(int.from_bytes(reader.get(reader.tables.meta, meta_keys.META_FORMAT) or b""))
 
 
 class View:
@@ -158,7 +160,7 @@ class View:
 
     def state(self) -> meta_rows.StateRow:
         """How far this view is: applied index and term, clock, digest, counters."""
-        value = self.txn.get(keys.META_STATE, db=self.tables.meta)
+        value = self.txn.get(meta_keys.META_STATE, db=self.tables.meta)
         return meta_rows.StateRow.unpack(value) if value is not None else meta_rows.StateRow()
 
 
@@ -381,9 +383,9 @@ class Store:
             # First: what another version wrote is left as it is.
             meta = self._env.open_db(b"meta")
             with self._env.begin(write=True) as txn:
-                found = txn.get(keys.META_FORMAT, db=meta)
-                if found is None and txn.get(keys.META_STATE, db=meta) is None:
-                    txn.put(keys.META_FORMAT, keys.pack_small_id(format_of_level(levels.LEVEL_1)), db=meta)
+                found = txn.get(meta_keys.META_FORMAT, db=meta)
+                if found is None and txn.get(meta_keys.META_STATE, db=meta) is None:
+                    txn.put(meta_keys.META_FORMAT, keys.pack_small_id(format_of_level(levels.LEVEL_1)), db=meta)
                 else:
                     _check_format(self.path, txn, meta)
             self.tables = Tables(*(self._env.open_db(name.encode()) for name in TABLE_NAMES))
@@ -430,10 +432,10 @@ def _open_environment(path: Path, map_size: int, *, is_file: bool = False) -> lm
 
 def _check_format(path: Path, txn: lmdb.Transaction[bytes], meta: lmdb._Database) -> None:
     """Raises OtherFormat, and StoreCorrupt for a store that names no format."""
-    found = txn.get(keys.META_FORMAT, db=meta)
+    found = txn.get(meta_keys.META_FORMAT, db=meta)
     if found is None:
         raise StoreCorrupt(f"{path}: the store does not say its format")
-    release = txn.get(keys.META_LEVEL_RELEASE, b"", db=meta).decode(errors="replace")
+    release = txn.get(meta_keys.META_LEVEL_RELEASE, b"", db=meta).decode(errors="replace")
     check_level(path, level_of_format(int.from_bytes(found)), release)
 
 
@@ -442,7 +444,7 @@ def level_of_copy(path: Path) -> int:
     with _open_environment(path, LEAST_MAP_BYTES, is_file=True) as environment:
         meta = environment.open_db(b"meta", create=False)
         with environment.begin() as txn:
-            return level_of_format(int.from_bytes(txn.get(keys.META_FORMAT, b"", db=meta)))
+            return level_of_format(int.from_bytes(txn.get(meta_keys.META_FORMAT, b"", db=meta)))
 
 
 def _check_copy(path: Path, map_size: int) -> None:
@@ -454,7 +456,7 @@ def _check_copy(path: Path, map_size: int) -> None:
         meta = environment.open_db(b"meta", create=False)
         with environment.begin() as txn:
             _check_format(path, txn, meta)
-            meta_rows.StateRow.unpack(txn.get(keys.META_STATE, b"", db=meta))
+            meta_rows.StateRow.unpack(txn.get(meta_keys.META_STATE, b"", db=meta))
     except lmdb.Error as error:
         raise unusable(path, error) from error
     finally:

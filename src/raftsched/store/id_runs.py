@@ -2,12 +2,12 @@
 
 from collections.abc import Iterable
 
-from raftsched.store import keys
+from raftsched.store import id_columns, keys
 
 # Ids that differ in their last byte alone.
 _PAGE = 256
 _LAST_BYTES = bytes(range(_PAGE))
-_LAST_BYTE_EACH = keys.split(_LAST_BYTES, 1)
+_LAST_BYTE_EACH = id_columns.split(_LAST_BYTES, 1)
 
 
 def column_of(first: int, count: int) -> bytes:

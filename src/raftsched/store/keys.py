@@ -1,12 +1,11 @@
 """How keys of each table are packed: big-endian throughout, so that byte order is numeric order.
 
-An id alone is 8 bytes; a column of ids is such keys joined, which is also how commands carry them.
+An id alone is 8 bytes. Lanes have their keys in queues/lane_keys.py, and the table `meta` in meta/meta_keys.py.
 """
 
 import hashlib
 import struct
-from array import array
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from functools import lru_cache
 
 SHARDS = 32
@@ -22,19 +21,15 @@ MAX_ID = (1 << 64) - 1
 # What LMDB allows a key to be.
 MAX_KEY_BYTES = 511
 
-# A format for a whole column would take as long to compile as to use.
-_SPLIT_AT_ONCE = 64
 _ID = struct.Struct(">Q")
 _SMALL_ID = struct.Struct(">I")
 _SHARD = struct.Struct(">H")
 _DUE = struct.Struct(">HQQQ")
-_LANE = struct.Struct(">IBIIII")
 _TICK = struct.Struct(">IQ")
 _STARVED = struct.Struct(">IQ")
 _PAIR = struct.Struct(">QQ")
 _DEAD_LETTER = struct.Struct(">IQQ")
 _DEADLINE = struct.Struct(">BQQQ")
-_REFUSED = struct.Struct(">QIQ")
 
 pack_id = _ID.pack
 pack_small_id = _SMALL_ID.pack
@@ -48,50 +43,6 @@ def unpack_id(key: bytes) -> int:
 def unpack_small_id(key: bytes) -> int:
     """The id of a 4-byte key."""
     return int(_SMALL_ID.unpack(key)[0])
-
-
-def pack_ids(ids: Sequence[int]) -> bytes:
-    """A column of ids."""
-    return struct.pack(f">{len(ids)}Q", *ids)
-
-
-def unpack_ids(column: bytes) -> tuple[int, ...]:
-    """The ids of a column whose length is a multiple of 8."""
-    return struct.unpack(f">{len(column) // ID_BYTES}Q", column)
-
-
-def split_ids(column: bytes) -> list[bytes]:
-    """The keys of a column."""
-    return split(column, ID_BYTES)
-
-
-def split(column: bytes | bytearray, width: int) -> list[bytes]:
-    """The pieces of a column of `width` bytes each; far cheaper than slicing it piece by piece."""
-    count = len(column) // width
-    if count <= _SPLIT_AT_ONCE:
-        return list(_pieces(width, count).unpack(column))
-    rest_at = len(column) - count % _SPLIT_AT_ONCE * width
-    found: list[bytes] = []
-    for pieces in _pieces(width, _SPLIT_AT_ONCE).iter_unpack(column[:rest_at]):
-        found += pieces
-    return found + split(column[rest_at:], width)
-
-
-@lru_cache(maxsize=1_024)
-def _pieces(width: int, count: int) -> struct.Struct:
-    return struct.Struct(f"{width}s" * count)
-
-
-def interleave(first: bytes, second: bytes) -> bytes:
-    """From two columns of 8 bytes, one of 16."""
-    pairs = array("Q", first + second)
-    pairs[0::2], pairs[1::2] = array("Q", first), array("Q", second)
-    return pairs.tobytes()
-
-
-def pack_id_range(first: int, count: int) -> list[bytes]:
-    """The keys of `count` consecutive ids."""
-    return split_ids(struct.pack(f">{count}Q", *range(first, first + count)))
 
 
 # due: (shard u16, due_ms u64, execution u64, job u64) -> what is due, see rows.py. execution: 0 unless it is a retry.
@@ -133,39 +84,6 @@ def due_until(shard: int, due_ms: int) -> bytes:
 
 def due_ms_of(key: bytes) -> int:
     return int(_ID.unpack(key[DUE_MS])[0])
-
-
-# ready: (lane, first execution u64) -> ready_runs. A lane is (queue u32, 255 - priority u8, tenant u32, handler u32,
-# concurrency key u32, concurrency limit u32): executions of one lane are within the same limits. Handlers, concurrency
-# keys and the rest are interned; 0: no concurrency key.
-QUEUE_BYTES = 4
-# Queue and priority.
-LEVEL_BYTES = 5
-LANE_PRIORITY = 4
-# Queue, priority and tenant.
-SHARE_BYTES = 9
-LANE_BYTES = 21
-LANE_TENANT, LANE_HANDLER, LANE_CONCURRENCY_KEY = slice(5, 9), slice(9, 13), slice(13, 17)
-RUN_FIRST = slice(-ID_BYTES, None)
-# suspects: as ready, after the suspicion u8. crew_turns: (prefix of a lane, digest of handlers) -> as meta_turn.
-SUSPECT_SUSPICION = 0
-
-
-def lane(
-    queue: int, priority: int, tenant: int, handler: int = 0, concurrency_key: int = 0, concurrency_limit: int = 0
-) -> bytes:
-    """Prefix of the ready runs that share all of these."""
-    return _LANE.pack(queue, 255 - priority, tenant, handler, concurrency_key, concurrency_limit)
-
-
-def lane_queue(key: bytes) -> int:
-    return int(_SMALL_ID.unpack(key[:QUEUE_BYTES])[0])
-
-
-def lane_limited(key: bytes) -> tuple[int, int, int]:
-    """(handler, concurrency key, concurrency limit)."""
-    _, _, _, handler, concurrency_key, concurrency_limit = _LANE.unpack(key[:LANE_BYTES])
-    return handler, concurrency_key, concurrency_limit
 
 
 # limits: (raftsched.v1.LimitScope u8, name utf-8) -> limit_rows.LimitRow
@@ -402,92 +320,6 @@ def graph_work(number: int) -> bytes:
 # A workflow's id is that of its first job; the ids of its jobs are consecutive.
 def workflow_node(workflow: int, position: int) -> bytes:
     return _ID.pack(workflow) + _SMALL_ID.pack(position)
-
-
-# meta
-# The format, u32, from which the level follows: see formats.py.
-META_FORMAT = b"format"
-# The first release that runs the level, from level 2 on: an older node names it when it refuses to start.
-META_LEVEL_RELEASE = b"level_release"
-# The id (u64) of the last job that was created at level 1; absent without such a job, and until the level rises.
-META_LAST_JOB_OF_LEVEL_1 = b"last_job_of_level_1"
-META_STATE = b"state"
-# The time (u64) of the last verification, or else of the rise to level 2.
-META_UNVERIFIED_SINCE = b"unverified_since"
-# When the newest leader started u64, from level 2 on.
-META_LEADER_STARTED = b"leader_started"
-META_SHARD_OWNERS = b"shard_owners"
-# With a job's id: cancelled, with more executions than one command could look at; what is not finished is not leased.
-META_CANCELLING = b"cancelling"
-META_REFUSED = b"refused"
-# With a job's id: its unfinished executions stand in `unfinished` though its profile does not ask for it.
-META_TRACKED = b"tracked"
-# With the id of a schedule and a job's: the job is paused or catches up, and may need ticks that are long over.
-META_KEEP_TICKS = b"keep_ticks"
-META_STAMPING = b"stamping"
-# Where the removal of what need not be kept goes on; absent between two passes.
-META_RECLAIM = b"reclaim"
-# As that, of what is removed aside while a pass is at the executions.
-META_RECLAIM_ASIDE = b"reclaim_aside"
-# Up to which execution (u64) all have been looked at once that are past the age by which most jobs go.
-META_RECLAIMED_UNTIL = b"reclaimed_until"
-# The least age, and whether there is a number of executions, that a profile asks for.
-META_RETENTION = b"retention"
-# Where the search for jobs goes on that wait for a tick which their schedule has no more.
-META_RESTAMPING = b"restamping"
-# With a schedule's id: its ticks later than this (u64) have changed.
-META_RESTAMP_AFTER = b"restamp_after"
-# With a schedule's id: how long before their ticks jobs that use it may be due (u64, milliseconds); absent: not at all.
-META_EARLY = b"early"
-META_MEMBERSHIP = b"membership"
-# How many executions have been removed u64.
-META_REMOVED = b"removed_executions"
-# The newest id given to a backfill u64.
-META_BACKFILLS = b"backfills"
-
-
-def meta_tick_table(schedule: int) -> bytes:
-    """-> meta_rows.TickTableRow"""
-    return b"tick_table" + _SMALL_ID.pack(schedule)
-
-
-def meta_restamp_after(schedule: int) -> bytes:
-    return META_RESTAMP_AFTER + _SMALL_ID.pack(schedule)
-
-
-def meta_early(schedule: int) -> bytes:
-    return META_EARLY + _SMALL_ID.pack(schedule)
-
-
-def meta_stamping(schedule: int) -> bytes:
-    """The job (u64) from which on a schedule's starved jobs may find a tick; the row is there while some are left."""
-    return META_STAMPING + _SMALL_ID.pack(schedule)
-
-
-def meta_turn(prefix: bytes) -> bytes:
-    """What was served last of the lanes that begin with this prefix, see limit_rows.py."""
-    return b"turn" + prefix
-
-
-def meta_share(queue: int) -> bytes:
-    """The priority and tenant of all jobs that a queue ever had, as in their lanes; empty if there are several."""
-    return b"share" + _SMALL_ID.pack(queue)
-
-
-def meta_interned(kind: int) -> bytes:
-    """The newest id (u32) given to a HANDLER or CONCURRENCY_KEY."""
-    return b"interned" + bytes((kind,))
-
-
-def meta_refused(time_ms: int, origin: int, request: int) -> bytes:
-    """A command that was refused then, by the node that asked and its number there; see state/memory/refusals.py."""
-    return META_REFUSED + _REFUSED.pack(time_ms, origin, request)
-
-
-def refused_request(key: bytes) -> tuple[int, int]:
-    """(origin, request) of such a key."""
-    _, origin, request = _REFUSED.unpack(key[len(META_REFUSED) :])
-    return origin, request
 
 
 def after_prefix(prefix: bytes) -> bytes | None:

@@ -64,7 +64,7 @@ DUE_RETRY = b"\x03"
 DUE_KIND = slice(0, 1)
 DUE_COUNT = 1
 
-# execution_columns: (execution >> 6) -> those of the chunk that are kept as columns, see execution_columns.py
+# execution_columns: (execution >> 6) -> those of the chunk that are kept as columns, see executions/columns.py
 # executions: execution -> row, of those that are not
 #   0 job u64 | 8 previous execution of the job u64 | 16 scheduled_for_ms u64
 #   24 cause u8 (raftsched.v1.ExecutionCause, 0: its schedule; with OWN_PAYLOAD, CANCEL_REQUESTED)
@@ -144,7 +144,7 @@ RETENTION = struct.Struct(">QB")
 #   EXTRA_WORKFLOW: workflow u64
 #   EXTRA_TICK_NUMBER: the number u64 (see ticks) of the tick that a paused job waits for
 #   EXTRA_BESIDE: empty
-#   EXTRA_GAP: the execution u64 to go on at, see state/rules/gaps.py
+#   EXTRA_GAP: the execution u64 to go on at, see state/rules/retention/gaps.py
 #   EXTRA_SCHEDULED_SINCE: up to when the job had the ticks of an earlier schedule, u64; absent: it has had no other
 #   EXTRA_UNSEARCHED: empty; any number of executions may be under way since before a change of policy
 #   EXTRA_DELAYED: the time u64 that the delay of a one-off came to; a rewind of the clock moves it

@@ -5,7 +5,7 @@ from typing import Any
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from raftsched.api.convert import create_jobs_command
+from raftsched.api.jobs.convert import create_jobs_command
 from raftsched.internal.v1 import command_pb2
 from raftsched.v1 import job_pb2
 

@@ -24,7 +24,7 @@ from raftsched.model.errors import DisksNearlyFull, NoQuorum, RaftschedError
 from raftsched.model.instants import TickSearch
 from raftsched.state.machine import Machine
 from raftsched.state.results import Leased, Rejected, Result, SessionOpened
-from raftsched.store import keys
+from raftsched.store import id_columns, keys
 from raftsched.store.environment import Store, View
 from raftsched.v1 import cluster_pb2, cluster_pb2_grpc, execution_pb2_grpc, job_pb2_grpc, workflow_pb2_grpc
 from tests.unit.levels import raise_level
@@ -209,13 +209,13 @@ class LocalCore:
         return self.apply_as(Leased, command_pb2.Command(lease=lease))
 
     def started(self, leased: Leased) -> None:
-        block = command_pb2.LeasedBlock(token=leased.token, executions=keys.pack_ids(leased.executions))
+        block = command_pb2.LeasedBlock(token=leased.token, executions=id_columns.pack_ids(leased.executions))
         self.apply(command_pb2.Command(started=command_pb2.Started(blocks=[block], started_ms=self.now_ms)))
 
     def succeed(self, leased: Leased) -> None:
-        times = keys.pack_ids([self.now_ms] * len(leased.executions))
+        times = id_columns.pack_ids([self.now_ms] * len(leased.executions))
         block = command_pb2.CompletedBlock(
-            token=leased.token, executions=keys.pack_ids(leased.executions), started_ms=times, ended_ms=times
+            token=leased.token, executions=id_columns.pack_ids(leased.executions), started_ms=times, ended_ms=times
         )
         self.apply(command_pb2.Command(ack=command_pb2.Ack(blocks=[block])))
 

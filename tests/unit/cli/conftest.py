@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from raftsched.cli.local_cluster import LocalCluster
+from raftsched.cli.local.cluster import LocalCluster
+from raftsched.cli.local.processes import free_ports
 from raftsched.cli.main import main
-from raftsched.cli.processes import free_ports
 
 DEADLINE_S = 60.0
 SHELL_QUEUE = "shell"

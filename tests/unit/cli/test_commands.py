@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from raftsched.cli.main import main
-from raftsched.client import channels
+from raftsched.client.transport import channels
 from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine, until
 
 pytestmark = pytest.mark.cluster

@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from .scripted_cluster import TIMEOUT_S
+from tests.unit.client.scripted_cluster import TIMEOUT_S
 
 SCRIPT = (sys.executable, "shop.py")
 WORKER_COMMAND = (sys.executable, "-m", "raftsched.cli.main", "worker", "shop:app")

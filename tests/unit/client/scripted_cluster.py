@@ -12,7 +12,7 @@ import grpc
 import grpc.aio
 from grpc_status import rpc_status
 
-from raftsched.api.errors import status_of
+from raftsched.api.calls.errors import status_of
 from raftsched.model.errors import WrongCluster
 from raftsched.v1 import worker_pb2, worker_pb2_grpc
 

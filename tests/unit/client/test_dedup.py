@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from raftsched.cli.local_cluster import LocalCluster
-from raftsched.cli.processes import free_ports
+from raftsched.cli.local.cluster import LocalCluster
+from raftsched.cli.local.processes import free_ports
 from raftsched.client import (
     AttemptOutcome,
     Client,
@@ -31,9 +31,8 @@ from raftsched.client import (
     Worker,
 )
 from raftsched.client.dedup import Dedup, HandlerCalls
-
-from . import handlers_for_processes
-from .scripted_cluster import serving
+from tests.unit.client import handlers_for_processes
+from tests.unit.client.scripted_cluster import serving
 
 PAGE = Path(__file__).resolve().parents[3] / "docs" / "handlers.md"
 DEADLINE_S = 30.0

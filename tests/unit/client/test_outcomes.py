@@ -8,11 +8,10 @@ import pytest
 
 from raftsched.client import Context, RetryAfter, Snooze, Worker
 from raftsched.client.dedup import KeyBusy
-from raftsched.client.failures import class_names, report_of
+from raftsched.client.messages.failure_reports import class_names, report_of
 from raftsched.client.worker import runners
-
-from . import handlers_for_processes as handlers
-from .scripted_cluster import ScriptedCluster, serving
+from tests.unit.client import handlers_for_processes as handlers
+from tests.unit.client.scripted_cluster import ScriptedCluster, serving
 
 
 class Declined(ValueError):

@@ -15,11 +15,10 @@ import psutil
 import pytest
 
 from raftsched.client import Context, InvalidField, Snooze, SyncClient, Worker
-
-from . import handlers_for_processes
-from .programs import WORKER_COMMAND, program
-from .scripted_cluster import TIMEOUT_S, Entry, ScriptedCluster, serving
-from .scripted_jobs import JobsNode
+from tests.unit.client import handlers_for_processes
+from tests.unit.client.programs import WORKER_COMMAND, program
+from tests.unit.client.scripted_cluster import TIMEOUT_S, Entry, ScriptedCluster, serving
+from tests.unit.client.scripted_jobs import JobsNode
 
 NOW = datetime(2026, 7, 12, tzinfo=UTC)
 

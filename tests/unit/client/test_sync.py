@@ -16,9 +16,9 @@ from typing import TypeVar, get_args, get_origin
 import grpc
 import pytest
 
-from raftsched.client import Client, ClientClosed, InvalidField, JobRunning, JobSpec, SyncClient, channels
-
-from .scripted_jobs import JobsNode, hang, refusal
+from raftsched.client import Client, ClientClosed, InvalidField, JobRunning, JobSpec, SyncClient
+from raftsched.client.transport import channels
+from tests.unit.client.scripted_jobs import JobsNode, hang, refusal
 
 T = TypeVar("T")
 NOW = datetime(2026, 7, 12, 2, tzinfo=UTC)

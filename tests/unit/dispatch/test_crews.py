@@ -13,8 +13,8 @@ from raftsched.state.results import Leased, Rejected
 from raftsched.store import keys
 from raftsched.v1 import limit_pb2
 from tests.unit.dispatch.support import ManualClock, Submitted
-from tests.unit.state.support import QUEUE, Node
-from tests.unit.state.worker_support import crash_with_all, settings_of
+from tests.unit.state.support.machines import QUEUE, Node
+from tests.unit.state.support.workers import crash_with_all, settings_of
 
 
 class Pumps:

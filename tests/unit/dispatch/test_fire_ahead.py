@@ -20,7 +20,7 @@ from raftsched.state.results import Fired, LimitStored, Rejected
 from raftsched.store import keys
 from raftsched.v1 import limit_pb2
 from tests.unit.dispatch.support import ManualClock
-from tests.unit.state.support import ALL_SHARDS, QUEUE, START_MS, Node
+from tests.unit.state.support.machines import ALL_SHARDS, QUEUE, START_MS, Node
 
 FULL = 100
 FIRE_LIMIT = 50

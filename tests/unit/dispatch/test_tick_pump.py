@@ -19,11 +19,12 @@ from raftsched.model.schedule import EXTEND_TICKS
 from raftsched.model.zones import Span, ZoneData, database_version, spans_of_year
 from raftsched.state.memory.ticks import TickTables
 from raftsched.state.results import Done
-from raftsched.store import meta_rows, rows
+from raftsched.store import rows
+from raftsched.store.meta import meta_rows
 from raftsched.v1 import calendar_pb2, job_pb2
 from tests.unit.dispatch.support import ManualClock, Need, Submitted, Views
-from tests.unit.state.call_counts import calls_of
-from tests.unit.state.support import START_MS, Node, create_command, minutely
+from tests.unit.state.support.call_counts import calls_of
+from tests.unit.state.support.machines import START_MS, Node, create_command, minutely
 
 MINUTE_MS = 60_000
 NEVER = command_pb2.Schedule(

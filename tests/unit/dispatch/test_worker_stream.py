@@ -16,7 +16,7 @@ from raftsched.model.errors import (
     WrongCluster,
 )
 from raftsched.state.results import Done, Leased, LeaseEnded, Rejected, Renewed, Settled
-from raftsched.store.keys import pack_ids
+from raftsched.store.id_columns import pack_ids
 from raftsched.v1 import worker_pb2
 from raftsched.v1.worker_pb2 import ServerMessage, WorkerMessage
 from tests.unit.dispatch.stream_support import Setup, hello

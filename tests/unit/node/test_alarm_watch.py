@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.cli.node_settings import SettingsError, node_config, read_settings_file
+from raftsched.cli.node.settings import SettingsError, node_config, read_settings_file
 from raftsched.dispatch.cluster_view import ClusterView, DiskView, PeerView
 from raftsched.internal.v1 import alerting_pb2, command_pb2
 from raftsched.model.alerts import kind_name
 from raftsched.node.alerts.alarm_watch import MOST_STALLED_QUEUES, AlarmWatch
 from raftsched.node.alerts.settings import AlertSettings, SmtpSettings
-from tests.unit.state.support import Node, create_command
+from tests.unit.state.support.machines import Node, create_command
 
 PEERS = tuple(PeerView(number, f"n{number}:1", True, 0) for number in (1, 2, 3))
 LEADER = ClusterView(1, 1, True, 1, 0, 0, 0, "", 0, PEERS, 1, "test", "0")

@@ -3,17 +3,17 @@
 import asyncio
 from pathlib import Path
 
-from raftsched.api.convert import create_jobs_command
+from raftsched.api.jobs.convert import create_jobs_command
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import NameTaken
 from raftsched.state.queries.backfills import get_backfill
 from raftsched.state.queries.jobs import get_job
 from raftsched.state.results import BackfillChanged, JobsCreated, Rejected, Result
-from raftsched.store import keys
+from raftsched.store import id_columns
 from raftsched.store.environment import View
 from tests.unit.api.job_requests import NOW_MS, job
 from tests.unit.node.core_support import started
-from tests.unit.state.support import create_command, profile
+from tests.unit.state.support.machines import create_command, profile
 
 
 def name_of(view: View, result: Result) -> str:
@@ -52,7 +52,7 @@ async def test_what_a_command_made_may_be_gone_when_its_entry_has_been_applied(t
         ticks_ms = [now_ms - 120_000, now_ms - 60_000]
         backfill = command_pb2.CreateBackfill(
             job=job,
-            ticks_ms=keys.pack_ids(ticks_ms),
+            ticks_ms=id_columns.pack_ids(ticks_ms),
             start_ms=ticks_ms[0],
             end_ms=ticks_ms[1] + 1,
             interval_ms=1_000,

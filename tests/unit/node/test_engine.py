@@ -8,16 +8,17 @@ import pytest
 from raftsched.internal.v1 import command_pb2, peer_pb2, report_pb2
 from raftsched.node.clock import SystemClock
 from raftsched.node.config import NodeConfig
-from raftsched.node.engine import Engine, Outside
+from raftsched.node.engine import Engine
+from raftsched.node.outside import Outside
 from raftsched.raft.background import InlineBackground
 from raftsched.raft.log_records import checksum
 from raftsched.state.machine import Machine
 from raftsched.state.results import Leased, Result, SessionOpened
-from raftsched.store.keys import pack_ids
+from raftsched.store.id_columns import pack_ids
 from raftsched.v1 import cluster_pb2, limit_pb2
 from tests.unit.node.listeners import Deaf
 from tests.unit.raft.support import MemoryTransport
-from tests.unit.state.support import QUEUE, create_command
+from tests.unit.state.support.machines import QUEUE, create_command
 
 
 class UncommittedMachine(Machine):

@@ -13,9 +13,9 @@ from raftsched.node import core as core_module
 from raftsched.v1.cluster_pb2 import NODE_HEALTH_BEHIND as BEHIND
 from raftsched.v1.cluster_pb2 import NODE_HEALTH_SERVING as SERVING
 from raftsched.v1.cluster_pb2 import NODE_HEALTH_STALLED as STALLED
-from tests.sim.node import SimNode
 from tests.sim.simulation import Settings, Simulation
-from tests.sim.timeline import SECOND_US
+from tests.sim.world.node import SimNode
+from tests.sim.world.timeline import SECOND_US
 from tests.unit.node.core_support import started
 
 

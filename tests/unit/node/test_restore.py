@@ -11,8 +11,8 @@ from raftsched.node.restore import restore
 from raftsched.state.machine import Machine
 from raftsched.state.queries.feed import check_position
 from raftsched.store import keys
-from raftsched.store.backup_file import backup_chunks, describe
 from raftsched.store.environment import Store
+from raftsched.store.files.backup_file import backup_chunks, describe
 
 OWNER = Identity("new", 1)
 NODES = [command_pb2.Member(node=number, address=f"old:{number}", voter=True) for number in (1, 2, 3)]

@@ -16,7 +16,7 @@ from raftsched.raft.log import RaftLog
 from raftsched.state.machine import Machine
 from raftsched.store.environment import Store
 from raftsched.v1 import cluster_pb2
-from tests.unit.state.support import create_command
+from tests.unit.state.support.machines import create_command
 
 JOBS = 3_000
 RUNNING = cluster_pb2.VERIFICATION_STATE_RUNNING

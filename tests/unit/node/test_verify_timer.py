@@ -10,13 +10,14 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.node.config import NodeConfig
-from raftsched.node.engine import Engine, Outside
+from raftsched.node.engine import Engine
+from raftsched.node.outside import Outside
 from raftsched.raft.background import InlineBackground
 from raftsched.v1 import cluster_pb2
 from tests.unit.dispatch.support import ManualClock
 from tests.unit.node.listeners import Deaf
 from tests.unit.raft.support import MemoryTransport
-from tests.unit.state.support import START_MS
+from tests.unit.state.support.machines import START_MS
 
 
 @contextmanager

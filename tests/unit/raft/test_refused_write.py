@@ -13,7 +13,7 @@ import lmdb
 import pytest
 
 from raftsched.raft.log import RaftLog
-from raftsched.store.structure import check_structure
+from raftsched.store.files.structure import check_structure
 
 ENTRIES = 8
 

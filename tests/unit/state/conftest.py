@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.state.support import Node
+from tests.unit.state.support.machines import Node
 
-pytest.register_assert_rewrite("tests.unit.state.any_order", "tests.unit.state.any_command")
+pytest.register_assert_rewrite("tests.unit.state.support.any_order", "tests.unit.state.support.any_command")
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ after each command is in support.Node.check and below.
 
 from hypothesis import settings
 
-from tests.unit.state.any_command import AnyCommand
+from tests.unit.state.support.any_command import AnyCommand
 
 AnyCommand.TestCase.settings = settings(max_examples=15, stateful_step_count=50, deadline=None)
 test_any_command_in_any_order = AnyCommand.TestCase

@@ -2,7 +2,7 @@
 
 from hypothesis import settings
 
-from tests.unit.state.any_order import AnyOrder
+from tests.unit.state.support.any_order import AnyOrder
 
 AnyOrder.TestCase.settings = settings(max_examples=20, stateful_step_count=40, deadline=None)
 test_any_order_of_commands = AnyOrder.TestCase

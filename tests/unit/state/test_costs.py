@@ -19,9 +19,9 @@ from raftsched.state.memory.limits import Limits
 from raftsched.state.results import Fired
 from raftsched.store import keys
 from raftsched.v1 import limit_pb2
-from tests.unit.state.cost_support import PAGE_BYTES, count_calls, written_bytes
-from tests.unit.state.mixed_support import mixed_command
-from tests.unit.state.support import ALL_SHARDS, MINUTE_MS, Node, ack_command, create_command, minutely
+from tests.unit.state.support.costs import PAGE_BYTES, count_calls, written_bytes
+from tests.unit.state.support.machines import ALL_SHARDS, MINUTE_MS, Node, ack_command, create_command, minutely
+from tests.unit.state.support.mixed import mixed_command
 
 JOBS = 12_000
 BATCH = 1_500

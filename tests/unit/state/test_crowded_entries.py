@@ -14,20 +14,21 @@ import pytest
 
 from raftsched.api.ensure.plans import Ground
 from raftsched.api.ensure.resources import plan_all
-from raftsched.api.workflow_reads import list_workflows
+from raftsched.api.workflows.reads import list_workflows
 from raftsched.dispatch.worker_messages import fail_commands
 from raftsched.internal.v1 import alerting_pb2
 from raftsched.internal.v1 import command_pb2 as commands
 from raftsched.model import alerts
 from raftsched.node.alerts.job_watch import JobWatch
 from raftsched.state.queries import bulk_search
-from raftsched.state.rules import bulk_actions, graph
-from raftsched.store import keys, rows
-from raftsched.store.census_rows import WATCH_LABEL, WATCH_VALUE
+from raftsched.state.rules.graphs import work_list
+from raftsched.state.rules.jobs import bulk_actions
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.records.census_rows import WATCH_LABEL, WATCH_VALUE
 from raftsched.v1 import apply_pb2, bulk_pb2, job_pb2, worker_pb2, workflow_pb2
-from tests.unit.state.alert_support import put_channel, put_rule, story
-from tests.unit.state.applications import drawn_application
-from tests.unit.state.support import ALL_SHARDS, QUEUE, Node, ack_command, create_command, wrapped
+from tests.unit.state.support.alerts import put_channel, put_rule, story
+from tests.unit.state.support.applications import drawn_application
+from tests.unit.state.support.machines import ALL_SHARDS, QUEUE, Node, ack_command, create_command, wrapped
 
 
 def application(chance: random.Random) -> apply_pb2.ApplyRequest:
@@ -73,7 +74,7 @@ def by_workers(node: Node, chance: random.Random) -> Iterator[Any]:
         if chance.random() < 0.2:
             yield commands.CloseSession(session=session)
     for key, value in node.table("leases"):
-        (_, token), held = keys.unpack_pair(key), keys.unpack_ids(rows.LeaseRow.unpack(value).executions)
+        (_, token), held = keys.unpack_pair(key), id_columns.unpack_ids(rows.LeaseRow.unpack(value).executions)
         report, permanent = worker_pb2.Fail(), chance.random() < 0.5
         for execution in held:
             report.failures.add(token=token, execution_id=execution, error="no", permanent=permanent)
@@ -99,7 +100,7 @@ def by_nodes(node: Node, chance: random.Random) -> Iterator[Any]:
 @pytest.mark.parametrize("seed", [*range(3), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(3, 90))])
 def test_replicas_agree_and_stay_whole(node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     chance, other = random.Random(seed), Node(tmp_path / "other", node_id=9)
-    monkeypatch.setattr(graph, "MAX_STEPS", (1_000, 30, 10)[seed % 3])
+    monkeypatch.setattr(work_list, "MAX_STEPS", (1_000, 30, 10)[seed % 3])
     node.do(put_channel())
     for _ in range(120):
         node.advance(chance.choice((1, 700, 3_000)))

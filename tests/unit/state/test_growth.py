@@ -8,11 +8,11 @@ import pytest
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.limits import CATCH_UP_MAX, DAY_MS
 from raftsched.state.memory.catalog import Schedule
-from raftsched.store import keys, meta_rows
+from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.v1 import job_pb2
-from tests.unit.state.call_counts import calls_of
-from tests.unit.state.support import MINUTE_MS, Node, create_command, minutely
-from tests.unit.state.update_support import update
+from tests.unit.state.support.call_counts import calls_of
+from tests.unit.state.support.machines import MINUTE_MS, Node, create_command, minutely
+from tests.unit.state.support.updates import update
 
 
 @pytest.mark.parametrize("policy", [job_pb2.OVERLAP_POLICY_QUEUE, job_pb2.OVERLAP_POLICY_ALLOW])
@@ -67,7 +67,7 @@ def test_what_ticks_of_many_schedules_have_changed_is_forgotten_a_part_at_a_time
         node.tick(limit=50)
         written.append(node.machine.dirty_ops - before)
     assert max(written) < 150, written
-    assert not [key for key, _ in node.table("meta") if key.startswith(keys.META_RESTAMP_AFTER)]
+    assert not [key for key, _ in node.table("meta") if key.startswith(meta_keys.META_RESTAMP_AFTER)]
 
 
 def test_schedules_of_another_release_are_found_at_the_same_cost_however_many_there_are(node: Node) -> None:

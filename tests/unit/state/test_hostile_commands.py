@@ -15,8 +15,8 @@ from google.protobuf.message import Message
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased, SessionOpened
-from raftsched.store import keys
-from tests.unit.state.support import MINUTE_MS, Node, create_command, profile
+from raftsched.store import id_columns, keys
+from tests.unit.state.support.machines import MINUTE_MS, Node, create_command, profile
 
 STEPS = 120
 OPERATIONS = [
@@ -87,7 +87,7 @@ class World:
 
     def _dropped(self) -> command_pb2.LeasedBlock:
         newest = self.node.machine.counters.executions
-        executions = keys.pack_ids(range(max(1, newest - 50), newest + 1))
+        executions = id_columns.pack_ids(range(max(1, newest - 50), newest + 1))
         return command_pb2.LeasedBlock(token=self.random.choice(self.tokens), executions=executions)
 
     def _more_ticks(self) -> command_pb2.ExtendTicks:
@@ -184,7 +184,7 @@ class World:
 
     def _bytes(self) -> bytes:
         executions = self.node.machine.counters.executions
-        column = keys.pack_ids([self.random.randint(0, executions + 1) for _ in range(3)])
+        column = id_columns.pack_ids([self.random.randint(0, executions + 1) for _ in range(3)])
         return self.random.choice([b"", b"\0", b"\xff" * 7, b"\xff" * 16, bytes(16), column, column, bytes(300_000)])
 
 

@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ImpossibleState, InvalidField, RaftschedError, StoreCorrupt
 from raftsched.state.results import Rejected
-from raftsched.store import keys
-from tests.unit.state.support import (
+from raftsched.store import id_columns, keys
+from tests.unit.state.support.machines import (
     ALL_SHARDS,
     MINUTE_MS,
     START_MS,
@@ -47,7 +47,7 @@ def busy_history(node: Node) -> None:
     node.fail(leased.token, leased.executions[8:9], permanent=True)
     node.start(leased.token, leased.executions[9:11])
     node.release(leased.token, leased.executions[11:])
-    node.do(command_pb2.ReplayDeadLetters(executions=keys.pack_ids(leased.executions[8:9])))
+    node.do(command_pb2.ReplayDeadLetters(executions=id_columns.pack_ids(leased.executions[8:9])))
     node.advance(1_000)
     node.do(command_pb2.CancelJob(job=44))
     node.do(command_pb2.CancelJob(job=20))
@@ -297,7 +297,7 @@ def test_any_bytes_are_commands(fuzzed: Node, commands: list[bytes]) -> None:
 
 IDS = st.integers(0, 3) | st.integers(0, 80) | st.sampled_from([keys.MAX_ID, 1 << 63, 1 << 32])
 TIMES = st.integers(START_MS - 5, START_MS + 5) | st.integers(-(1 << 63), (1 << 63) - 1)
-COLUMNS = st.lists(IDS, max_size=5).map(keys.pack_ids) | st.binary(max_size=20)
+COLUMNS = st.lists(IDS, max_size=5).map(id_columns.pack_ids) | st.binary(max_size=20)
 SMALL = st.integers(0, 5) | st.sampled_from([(1 << 32) - 1])
 TEXTS = st.sampled_from(["", "default", "q", "x" * 600])
 BLOCKS = st.lists(st.builds(command_pb2.LeasedBlock, token=IDS, executions=COLUMNS), max_size=3)

@@ -9,10 +9,10 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.state.memory import lane_trees, mixed_lanes
 from raftsched.state.memory.lanes import Lanes
 from raftsched.state.results import Fired
-from raftsched.store import keys
+from raftsched.store import id_columns, keys
 from raftsched.v1 import limit_pb2
-from tests.unit.state.mixed_support import mixed_command
-from tests.unit.state.support import ALL_SHARDS, CANCELLED, MINUTE_MS, Node, create_command
+from tests.unit.state.support.machines import ALL_SHARDS, CANCELLED, MINUTE_MS, Node, create_command
+from tests.unit.state.support.mixed import mixed_command
 
 
 def play(node: Node, seed: int, *, restarts: bool = False) -> list[list[int]]:
@@ -33,7 +33,9 @@ def play(node: Node, seed: int, *, restarts: bool = False) -> list[list[int]]:
                 blocks.append(sorted(leased.jobs))
                 ids = [execution for _, execution in sorted(zip(leased.jobs, leased.executions, strict=True))]
                 rng.shuffle(ids)
-                node.do(command_pb2.Release(blocks=[{"token": leased.token, "executions": keys.pack_ids(ids[:3])}]))
+                node.do(
+                    command_pb2.Release(blocks=[{"token": leased.token, "executions": id_columns.pack_ids(ids[:3])}])
+                )
                 assert node.ack(leased.token, ids[3:]) == []
             if restarts:
                 node.machine.commit()

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.state.mixed_days import MixedDay
+from tests.unit.state.support.mixed_days import MixedDay
 
 
 @pytest.mark.parametrize("seed", [*range(8), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(8, 150))])

@@ -6,9 +6,9 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField, JobRunning, NameTaken
 from raftsched.state.memory.refusals import REMEMBERED_MS
 from raftsched.state.results import Effects, JobCancelled, JobsCreated, Rejected, Result
-from raftsched.store import keys
-from tests.unit.state.calendar_support import job_with, put
-from tests.unit.state.support import MINUTE_MS, Node, create_command, replayed
+from raftsched.store.meta import meta_keys
+from tests.unit.state.support.calendars import job_with, put
+from tests.unit.state.support.machines import MINUTE_MS, Node, create_command, replayed
 
 
 def command(operation: command_pb2.CreateJobs | command_pb2.CancelJob, request: int) -> bytes:
@@ -71,7 +71,9 @@ def test_refusals_are_forgotten_in_time_the_same_on_a_node_that_was_restarted(no
     node.machine.commit()
     for request in range(2_000, 2_004):
         apply(node, command(taken, request))
-    kept = [keys.refused_request(key)[1] for key, _ in node.table("meta") if key.startswith(keys.META_REFUSED)]
+    kept = [
+        meta_keys.refused_request(key)[1] for key, _ in node.table("meta") if key.startswith(meta_keys.META_REFUSED)
+    ]
     assert kept == [2_000, 2_001, 2_002, 2_003]
     other = replayed(node, tmp_path / "other")
     restarted = Node(tmp_path / "restarted", node_id=9)

@@ -14,9 +14,11 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.state.memory import catalog
 from raftsched.state.results import Leased, Settled
-from raftsched.store import executions, feed_rows, keys
-from tests.unit.state.call_counts import calls_of
-from tests.unit.state.support import LEASED, MINUTE_MS, PENDING, QUEUE, Node, create_command, profile, replayed
+from raftsched.store import id_columns, keys
+from raftsched.store.executions import table
+from raftsched.store.records import feed_rows
+from tests.unit.state.support.call_counts import calls_of
+from tests.unit.state.support.machines import LEASED, MINUTE_MS, PENDING, QUEUE, Node, create_command, profile, replayed
 
 
 def create_mixed(node: Node, count: int, tenants: int = 100, **settings: Any) -> None:
@@ -38,9 +40,9 @@ def ack_of(node: Node, leased: Leased, places: list[int]) -> command_pb2.Ack:
     jobs = [leased.jobs[at] for at in places]
     block = command_pb2.CompletedBlock(
         token=leased.token,
-        executions=keys.pack_ids([leased.executions[at] for at in places]),
-        started_ms=keys.pack_ids([node.now_ms - job % 7 for job in jobs]),
-        ended_ms=keys.pack_ids([node.now_ms] * len(jobs)),
+        executions=id_columns.pack_ids([leased.executions[at] for at in places]),
+        started_ms=id_columns.pack_ids([node.now_ms - job % 7 for job in jobs]),
+        ended_ms=id_columns.pack_ids([node.now_ms] * len(jobs)),
         results=[b"%d" % job if job % 3 else b"" for job in jobs],
     )
     return command_pb2.Ack(blocks=[block])
@@ -80,7 +82,7 @@ def history(node: Node) -> tuple[dict[int, Any], Counter[Any]]:
     for _, row in node.table("feed"):
         for block in feed_rows.blocks_of(row):
             for first, jobs in block.pieces():
-                for execution, job in enumerate(keys.unpack_ids(jobs), first):
+                for execution, job in enumerate(id_columns.unpack_ids(jobs), first):
                     assert not first or node.execution(execution).job == job
                     events[feed_rows.time_of(row), block.type, block.source, job] += 1
     return by_job, events
@@ -131,7 +133,7 @@ def test_a_lease_that_picks_from_a_segment_turns_only_that_segment_into_rows(nod
 def test_a_lease_turns_a_bounded_number_of_segments_into_rows(
     tmp_path: Path, drained: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(executions, "MOST_LOOSENED", 1)
+    monkeypatch.setattr(table, "MOST_LOOSENED", 1)
     wide, small = Node(tmp_path / "wide"), Node(tmp_path / "small")
     with closing(wide.machine), closing(small.machine):
         create_mixed(wide, 1_000, tenants=1_000)
@@ -180,13 +182,13 @@ def test_each_execution_takes_few_calls_and_rows_whatever_the_backlog(tmp_path: 
 def test_a_lease_that_measures_its_payloads_several_times_has_one_allowance(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(executions, "MOST_LOOSENED", 1)
+    monkeypatch.setattr(table, "MOST_LOOSENED", 1)
     session = node.open_session()
     create_mixed(node, 1_000)
     node.fire(1_000)
     lease = command_pb2.Lease(session=session, queues=[QUEUE], limit=500, payload_bytes_limit=300)
-    loosen = executions.Executions._loosen
-    with mock.patch.object(executions.Executions, "_loosen", autospec=True, side_effect=loosen) as loosening:
+    loosen = table.Executions._loosen
+    with mock.patch.object(table.Executions, "_loosen", autospec=True, side_effect=loosen) as loosening:
         assert 0 < len(node.want(Leased, lease).executions) < 500
     assert loosening.call_count == 1
 

@@ -7,10 +7,20 @@ import pytest
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Fired, Leased
-from raftsched.state.rules import row_budget, upstreams
+from raftsched.state.rules import row_budget
+from raftsched.state.rules.graphs import upstreams
 from raftsched.v1 import job_pb2, worker_pb2
-from tests.unit.state.graph_support import graph_command
-from tests.unit.state.support import ALL_SHARDS, CANCELLED, FAILED, LEASED, MINUTE_MS, PENDING, Node, ack_command
+from tests.unit.state.support.graphs import graph_command
+from tests.unit.state.support.machines import (
+    ALL_SHARDS,
+    CANCELLED,
+    FAILED,
+    LEASED,
+    MINUTE_MS,
+    PENDING,
+    Node,
+    ack_command,
+)
 
 BLOCK = 500
 # What one item more than the budget allows may be: a whole lease block, three rows for each execution.

@@ -8,8 +8,9 @@ import lmdb
 import pytest
 
 from raftsched.model.errors import NodeDraining, OtherFormat, StoreCorrupt
-from raftsched.store import keys, meta_rows
+from raftsched.store import keys
 from raftsched.store.environment import LEAST_MAP_BYTES, MOST_MAP_BYTES, Store, unusable
+from raftsched.store.meta import meta_keys, meta_rows
 
 MAP_SIZE = 1 << 28
 
@@ -23,7 +24,7 @@ def store(tmp_path: Path) -> Iterator[Store]:
 
 def put(store: Store, key: bytes, value: bytes = b"v", index: int = 1) -> None:
     store.write.put(key, value, db=store.tables.jobs)
-    store.write.put(keys.META_STATE, meta_rows.StateRow(applied_index=index).pack(), db=store.tables.meta)
+    store.write.put(meta_keys.META_STATE, meta_rows.StateRow(applied_index=index).pack(), db=store.tables.meta)
 
 
 def jobs(store: Store) -> list[bytes]:
@@ -40,7 +41,7 @@ def in_thread(call: object) -> threading.Thread:
 def test_a_new_store_is_empty_and_knows_its_format(store: Store) -> None:
     with store.read() as view:
         assert view.state() == meta_rows.StateRow()
-        assert view.get(view.tables.meta, keys.META_FORMAT) == keys.pack_small_id(4)
+        assert view.get(view.tables.meta, meta_keys.META_FORMAT) == keys.pack_small_id(4)
 
 
 def test_readers_see_what_was_committed_only(store: Store) -> None:
@@ -187,7 +188,7 @@ def test_a_file_that_is_no_store_is_refused(tmp_path: Path) -> None:
 
 def test_another_format_is_refused_by_its_number(tmp_path: Path) -> None:
     store = Store(tmp_path / "store", map_size=MAP_SIZE)
-    store.write.put(keys.META_FORMAT, keys.pack_small_id(99), db=store.tables.meta)
+    store.write.put(meta_keys.META_FORMAT, keys.pack_small_id(99), db=store.tables.meta)
     store.commit()
     store.close()
     with pytest.raises(OtherFormat, match="is at level 96, and this release runs levels up to"):

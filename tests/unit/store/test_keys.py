@@ -2,7 +2,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raftsched.store import keys
+from raftsched.store import id_columns, keys
+from raftsched.store.queues import lane_keys
 
 IDS = st.integers(0, keys.MAX_ID)
 TIMES = st.integers(0, keys.MAX_MS - 1)
@@ -15,14 +16,14 @@ def test_keys_are_in_the_order_of_their_numbers(first: int, second: int) -> None
 
 @given(st.lists(IDS, max_size=20))
 def test_a_column_is_its_keys_joined(ids: list[int]) -> None:
-    column = keys.pack_ids(ids)
-    assert keys.unpack_ids(column) == tuple(ids)
-    assert keys.split_ids(column) == [keys.pack_id(number) for number in ids]
+    column = id_columns.pack_ids(ids)
+    assert id_columns.unpack_ids(column) == tuple(ids)
+    assert id_columns.split_ids(column) == [keys.pack_id(number) for number in ids]
 
 
 def test_a_range_of_ids_is_packed_in_order() -> None:
-    assert keys.pack_id_range(7, 3) == [keys.pack_id(number) for number in (7, 8, 9)]
-    assert keys.pack_id_range(7, 0) == []
+    assert id_columns.pack_id_range(7, 3) == [keys.pack_id(number) for number in (7, 8, 9)]
+    assert id_columns.pack_id_range(7, 0) == []
 
 
 @given(IDS, TIMES, IDS)
@@ -50,13 +51,16 @@ def test_shards_take_64_neighbours_each_in_turn() -> None:
 
 
 def test_lanes_sort_by_queue_then_from_the_highest_priority_down() -> None:
-    lanes = [keys.lane(queue, priority, tenant) for queue in (1, 2) for priority in (9, 5, 0) for tenant in (1, 2)]
+    lanes = [lane_keys.lane(queue, priority, tenant) for queue in (1, 2) for priority in (9, 5, 0) for tenant in (1, 2)]
     assert lanes == sorted(lanes)
-    assert [keys.lane_queue(lane) for lane in lanes] == [1] * 6 + [2] * 6
-    assert [keys.unpack_small_id(lane[keys.LEVEL_BYTES : keys.SHARE_BYTES]) for lane in lanes] == [1, 2] * 6
-    lane = keys.lane(1, 9, 2, 3, 4, 5)
-    assert (len(lane), keys.lane_limited(lane + keys.pack_id(7))) == (keys.LANE_BYTES, (3, 4, 5))
-    assert (lane + keys.pack_id(7))[keys.RUN_FIRST] == keys.pack_id(7)
+    assert [lane_keys.lane_queue(lane) for lane in lanes] == [1] * 6 + [2] * 6
+    assert [keys.unpack_small_id(lane[lane_keys.PRIORITY_PREFIX_BYTES : lane_keys.SHARE_BYTES]) for lane in lanes] == [
+        1,
+        2,
+    ] * 6
+    lane = lane_keys.lane(1, 9, 2, 3, 4, 5)
+    assert (len(lane), lane_keys.lane_limited(lane + keys.pack_id(7))) == (lane_keys.LANE_BYTES, (3, 4, 5))
+    assert (lane + keys.pack_id(7))[lane_keys.RUN_FIRST] == keys.pack_id(7)
 
 
 @given(st.binary(max_size=4), st.binary(max_size=6))
@@ -96,4 +100,4 @@ def test_unpacking_gives_back_what_was_packed() -> None:
 @pytest.mark.parametrize("width", [1, 21])
 def test_a_column_of_any_length_splits_into_its_pieces(count: int, width: int) -> None:
     pieces = [number.to_bytes(width) for number in range(count)]
-    assert keys.split(b"".join(pieces), width) == keys.split(bytearray().join(pieces), width) == pieces
+    assert id_columns.split(b"".join(pieces), width) == id_columns.split(bytearray().join(pieces), width) == pieces

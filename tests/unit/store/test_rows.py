@@ -5,7 +5,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raftsched.model.errors import StoreCorrupt
-from raftsched.store import keys, limit_rows, meta_rows, rows
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.meta import meta_rows
+from raftsched.store.queues import limit_rows
 
 U16 = st.integers(0, (1 << 16) - 1)
 U32 = st.integers(0, (1 << 32) - 1)
@@ -61,7 +63,7 @@ def test_an_execution_row_reads_back_and_its_slices_are_where_they_say(
 def test_a_lease_row_reads_back(
     leased_ms: int, timeouts: list[int], executions: list[int], profiles: list[tuple[int, int]]
 ) -> None:
-    row = rows.LeaseRow(leased_ms, tuple(timeouts), keys.pack_ids(executions), tuple(profiles))
+    row = rows.LeaseRow(leased_ms, tuple(timeouts), id_columns.pack_ids(executions), tuple(profiles))
     assert rows.LeaseRow.unpack(row.pack()) == row
 
 

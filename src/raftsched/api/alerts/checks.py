@@ -4,7 +4,7 @@ import base64
 
 from yarl import URL
 
-from raftsched.api import validate
+from raftsched.api.calls import validate
 from raftsched.model import alerts, limits
 from raftsched.model.errors import InvalidField
 from raftsched.node.alerts.settings import AlertSettings

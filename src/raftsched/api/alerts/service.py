@@ -5,14 +5,14 @@ import secrets
 from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
-from raftsched.api import validate
 from raftsched.api.alerts.checks import check_channel, checked_rule, without_secrets
+from raftsched.api.calls import validate
+from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.level_wait import require_level_2
+from raftsched.api.calls.request_ids import once
+from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.core_gate import CoreGate
-from raftsched.api.grpc_types import RpcContext
-from raftsched.api.level_wait import require_level_2
-from raftsched.api.once import once
-from raftsched.api.paging import Listing, Paging, decode_text_token, encode_text_token, page_size
-from raftsched.api.unknown_fields import refuse_unknown_fields
+from raftsched.api.search.paging import Listing, Paging, decode_text_token, encode_text_token, page_size
 from raftsched.internal.v1 import alerting_pb2
 from raftsched.internal.v1.command_pb2 import Command
 from raftsched.model import alerts
@@ -21,8 +21,9 @@ from raftsched.model.errors import ChannelNotFound
 from raftsched.node.alerts.settings import AlertSettings
 from raftsched.state.queries.alerts import decode_delivery, get_channel, page_of
 from raftsched.state.queries.jobs import DEFAULT_NAME
-from raftsched.store import alert_rows, keys
+from raftsched.store import keys
 from raftsched.store.environment import View
+from raftsched.store.records import alert_rows
 from raftsched.v1 import alert_pb2, alert_pb2_grpc
 from raftsched.v1.alert_pb2 import Alert, AlertChannel, AlertRule
 

@@ -1,7 +1,7 @@
 """The table of audited commands: the action's name for each, and the function that describes it.
 
 The proposer writes the description, so its wording may change without a new level. The state machine adds the time, the
-jobs and their names (state/rules/audit.py).
+jobs and their names (state/rules/records/audit.py).
 """
 
 from collections.abc import Callable
@@ -9,12 +9,12 @@ from typing import Any
 
 from raftsched.api.alerts.checks import without_secrets
 from raftsched.api.audit.changes import arguments, differences, fields_of, job_differences
-from raftsched.api.messages import timestamp
+from raftsched.api.jobs.messages import timestamp
 from raftsched.internal.v1 import alerting_pb2, command_pb2
 from raftsched.state.queries.jobs import get_job
-from raftsched.store import keys
-from raftsched.store.calendar_rows import unpack_calendar
+from raftsched.store import id_columns, keys
 from raftsched.store.environment import Store
+from raftsched.store.jobs.calendar_rows import unpack_calendar
 from raftsched.v1 import alert_pb2, apply_pb2, bulk_pb2, calendar_pb2, limit_pb2
 from raftsched.v1.audit_pb2 import AuditChange, AuditRecord, Caller
 
@@ -61,7 +61,7 @@ def _reschedule(reschedule: command_pb2.RescheduleJob, _store: Store) -> AuditRe
 
 
 def _dead_letters(named: command_pb2.ReplayDeadLetters | command_pb2.DiscardDeadLetters, _store: Store) -> AuditRecord:
-    return AuditRecord(changes=arguments(executions=list(keys.unpack_ids(named.executions))))
+    return AuditRecord(changes=arguments(executions=list(id_columns.unpack_ids(named.executions))))
 
 
 def _backfill(backfill: command_pb2.CreateBackfill, _store: Store) -> AuditRecord:
@@ -130,7 +130,7 @@ def _alert_channel(put: alerting_pb2.PutAlertChannel, _store: Store) -> AuditRec
     return AuditRecord(name=put.channel.name, changes=fields_of(without_secrets(put.channel), "name"))
 
 
-# By the name of the command's field in Command.op. Changes of the cluster itself are described in api/membership.py.
+# By the name of the command's field in Command.op. api/cluster/membership.py describes changes of the cluster.
 ACTIONS: dict[str, tuple[str, Describe]] = {
     "create_jobs": ("job.create", _create),
     "create_each": ("job.create", lambda each, store: _create(each.create, store)),

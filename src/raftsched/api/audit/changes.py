@@ -9,7 +9,7 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from raftsched.api.messages import job_message
+from raftsched.api.jobs.messages import job_message
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.durations import format_duration
 from raftsched.state.queries.jobs import JobRecord

@@ -3,13 +3,13 @@
 from dataclasses import replace
 
 from raftsched.api.audit.actions import ACTION_NAMES
-from raftsched.api.callers import NAME_MAX_BYTES
-from raftsched.api.canonical import canonical_bytes
+from raftsched.api.calls.callers import NAME_MAX_BYTES
+from raftsched.api.calls.canonical import canonical_bytes
+from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.unknown_fields import refuse_unknown_fields
+from raftsched.api.calls.validate import check_job_name, check_namespace, check_text, timestamp_ms
 from raftsched.api.core_gate import CoreGate
-from raftsched.api.grpc_types import RpcContext
-from raftsched.api.paging import Listing, Paging
-from raftsched.api.unknown_fields import refuse_unknown_fields
-from raftsched.api.validate import check_job_name, check_namespace, check_text, timestamp_ms
+from raftsched.api.search.paging import Listing, Paging
 from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.state.queries.audit import Wanted, list_records
 from raftsched.state.queries.jobs import DEFAULT_NAME, find_job_by_name

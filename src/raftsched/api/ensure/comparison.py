@@ -6,19 +6,20 @@ A stored job shows neither its delays nor its interval's start. Its declaration 
 from dataclasses import replace
 from functools import cached_property
 
-from raftsched.api import delays, validate
-from raftsched.api.convert import refuse_output_fields
+from raftsched.api.calls import validate
 from raftsched.api.ensure import differences
-from raftsched.api.job_settings import job_settings, profile_bytes
-from raftsched.api.job_update import update_command
-from raftsched.api.messages import job_message
-from raftsched.api.recurrence import schedule_of_cron
-from raftsched.api.setting_table import SETTINGS
+from raftsched.api.jobs import delays
+from raftsched.api.jobs.convert import refuse_output_fields
+from raftsched.api.jobs.messages import job_message
+from raftsched.api.jobs.setting_table import SETTINGS
+from raftsched.api.jobs.settings import job_settings, profile_bytes
+from raftsched.api.jobs.update import update_command
+from raftsched.api.schedules.recurrence import schedule_of_cron
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.queries.jobs import JobRecord
-from raftsched.state.rules.calendars import FindCalendar
+from raftsched.state.rules.occurrences.calendars import FindCalendar
 from raftsched.store import rows
 from raftsched.v1 import apply_pb2, job_pb2
 

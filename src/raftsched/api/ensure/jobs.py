@@ -2,15 +2,15 @@
 
 from collections.abc import Sequence
 
-from raftsched.api.convert import CommandBuilder
 from raftsched.api.ensure import differences
 from raftsched.api.ensure.comparison import Comparison, asked_times, asks_for_another_run, recurs
 from raftsched.api.ensure.plans import Ground, Plan
-from raftsched.api.job_names import with_upstream_ids
+from raftsched.api.jobs.convert import CommandBuilder
+from raftsched.api.jobs.names import with_upstream_ids
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import JobNotFound, JobStateForbids, NameTaken
 from raftsched.state.queries.jobs import JobRecord, find_job_by_name
-from raftsched.store import keys, rows
+from raftsched.store import id_columns, keys, rows
 from raftsched.v1 import apply_pb2, job_pb2
 
 
@@ -64,7 +64,7 @@ def _compare(plan: Plan, stored: JobRecord, job: job_pb2.Job, ground: Ground) ->
     compared = Comparison(stored, job, plan.times_before(0), ground.now_ms)
     plan.result.paused = stored.row.state in rows.PAUSED_STATES
     plan.writes = not recurs(job) and not plan.declared.version
-    old = _edges(keys.unpack_ids(stored.wait.upstreams), stored.wait.rule) if stored.wait else {}
+    old = _edges(id_columns.unpack_ids(stored.wait.upstreams), stored.wait.rule) if stored.wait else {}
     new = _edges(job.dependencies.job_ids, job.dependencies.rule) if job.HasField("dependencies") else {}
     plan.result.differences.extend(one for one in compared.differences if one.field not in old)
     if old != new:

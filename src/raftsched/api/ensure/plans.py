@@ -8,9 +8,10 @@ from raftsched.api.audit.actions import ensured_record
 from raftsched.api.ensure.differences import difference
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import OwnedByOther, RaftschedError
-from raftsched.store import declared_keys, keys
-from raftsched.store.declarations import get_declaration, guard
+from raftsched.store import keys
 from raftsched.store.environment import View
+from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs.declarations import get_declaration, guard
 from raftsched.v1 import apply_pb2
 
 _DIFFERENCES_MAX = 100

@@ -6,25 +6,26 @@ from typing import Any, cast
 
 from google.protobuf.message import Message
 
-from raftsched.api import validate
-from raftsched.api.calendar_service import checked_calendar
-from raftsched.api.canonical import canonical_bytes
-from raftsched.api.creation import COMMAND_MAX_BYTES
+from raftsched.api.calls import validate
+from raftsched.api.calls.canonical import canonical_bytes
+from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.ensure import differences
 from raftsched.api.ensure.jobs import plan_job
 from raftsched.api.ensure.plans import Ground, Plan, within
 from raftsched.api.ensure.workflows import plan_workflow
-from raftsched.api.limit_service import put_command
-from raftsched.api.unknown_fields import refuse_unknown_fields
+from raftsched.api.jobs.creation import COMMAND_MAX_BYTES
+from raftsched.api.queues.limit_service import put_command
+from raftsched.api.schedules.calendar_service import checked_calendar
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.queries.calendars import get_calendar
-from raftsched.state.rules.idempotency import FINGERPRINT_BYTES
-from raftsched.state.rules.once import was_carried_out
-from raftsched.store import declared_keys, keys, rows
-from raftsched.store.declarations import get_declaration, limit_name, owned_keys
-from raftsched.store.limit_rows import LimitRow, burst_of
+from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
+from raftsched.state.rules.requests.request_ids import was_carried_out
+from raftsched.store import keys, rows
+from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs.declarations import get_declaration, limit_name, owned_keys
+from raftsched.store.queues.limit_rows import LimitRow, burst_of
 from raftsched.v1 import apply_pb2, calendar_pb2, job_pb2, limit_pb2
 
 RESOURCES_MAX = 100_000

@@ -4,12 +4,12 @@ import asyncio
 from collections.abc import Callable, Iterator
 from typing import TypeVar
 
+from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.ensure.plans import Ground, Plan
 from raftsched.api.ensure.resources import Resource, plan_all
-from raftsched.api.grpc_types import RpcContext
-from raftsched.api.tick_wait import wait_for_ticks
-from raftsched.api.workflow_lifecycle import wait_for_walks
+from raftsched.api.schedules.tick_wait import wait_for_ticks
+from raftsched.api.workflows.lifecycle import wait_for_walks
 from raftsched.model.errors import CalendarChanged, CalendarInUse, EtagMismatch
 from raftsched.state.results import Ensured, Rejected
 from raftsched.v1 import apply_pb2, job_pb2

@@ -4,14 +4,14 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
-from raftsched.api import validate
+from raftsched.api.calls import validate
+from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.level_wait import require_level_2
+from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.ensure.rollout import Rollout
-from raftsched.api.grpc_types import RpcContext
-from raftsched.api.job_settings import DEFAULT_NAMESPACE
-from raftsched.api.level_wait import require_level_2
-from raftsched.api.messages import job_message
-from raftsched.api.unknown_fields import refuse_unknown_fields
+from raftsched.api.jobs.messages import job_message
+from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
 from raftsched.model.errors import InvalidField, RaftschedError
 from raftsched.state.queries.jobs import get_job
 from raftsched.v1 import apply_pb2, apply_pb2_grpc, job_pb2

@@ -7,14 +7,15 @@ from raftsched.api.ensure import differences
 from raftsched.api.ensure.comparison import Comparison, asked_times, asks_for_another_run, recurs
 from raftsched.api.ensure.jobs import holds_name, rule_text
 from raftsched.api.ensure.plans import Ground, Plan, within
-from raftsched.api.workflows import check_graph, create_workflow_command
+from raftsched.api.workflows.convert import check_graph, create_workflow_command
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField, NameTaken, WorkflowNotFound
 from raftsched.state.queries.jobs import JobRecord, find_job_by_name
 from raftsched.state.queries.workflow_runs import Graph
 from raftsched.state.queries.workflows import NodeRecord, list_nodes
-from raftsched.store import declared_keys, keys, rows
-from raftsched.store.declarations import get_declaration, workflow_size
+from raftsched.store import keys, rows
+from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs.declarations import get_declaration, workflow_size
 from raftsched.v1 import apply_pb2, workflow_pb2
 
 # The nodes of a workflow change in one command. Beyond so many updates, a new workflow is far less work.

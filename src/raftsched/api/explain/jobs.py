@@ -7,7 +7,7 @@ from raftsched.api.explain.obstacles import missing_service
 from raftsched.api.explain.occurrences import explain_marks, explain_occurrence
 from raftsched.api.explain.scene import Scene, pause_words, reason_of, say
 from raftsched.api.explain.upstreams import failed_upstreams, open_instance_ms, unfinished_upstreams
-from raftsched.api.schedule_preview import registered_plan, runs_left
+from raftsched.api.schedules.preview import registered_plan, runs_left
 from raftsched.model.phrases import caller_name, counted, rough_span
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.queries.audit import last_pause

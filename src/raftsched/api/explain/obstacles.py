@@ -12,10 +12,11 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.memory.limits import handler_slot, key_slot, queue_slot, slots_of, tenant_slot
 from raftsched.state.queries.executions import ExecutionRecord, get_execution
-from raftsched.store import keys, rows
+from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View
-from raftsched.store.executions import ExecutionReader
-from raftsched.store.ready_runs import mixed_runs
+from raftsched.store.executions.table import ExecutionReader
+from raftsched.store.queues import lane_keys
+from raftsched.store.queues.ready_rows import mixed_runs
 from raftsched.v1.explain_pb2 import Explanation
 
 # Bounds on one search.
@@ -85,7 +86,7 @@ def _first_in_runs(view: View, queue: bytes, suspected: int) -> Iterator[tuple[i
     for _ in range(_MOST_LANES):
         if not cursor.set_range(start) or not (key := cursor.key()).startswith(prefix):
             return
-        yield keys.unpack_id(key[keys.RUN_FIRST]), key[len(head) : -keys.ID_BYTES]
+        yield keys.unpack_id(key[lane_keys.RUN_FIRST]), key[len(head) : -keys.ID_BYTES]
         start = key[: -keys.ID_BYTES] + keys.LAST_ID
 
 
@@ -154,7 +155,9 @@ def _leased_under(scene: Scene, slot: int) -> Iterator[tuple[int, int]]:
     for _, value in islice(scene.view.cursor(scene.view.tables.leases), _MOST_BLOCKS):
         block = rows.LeaseRow.unpack(value)
         if any(counts(profile) for profile, _ in block.profiles):
-            for execution_key, execution_row in ExecutionReader(scene.view).get_many(keys.split_ids(block.executions)):
+            for execution_key, execution_row in ExecutionReader(scene.view).get_many(
+                id_columns.split_ids(block.executions)
+            ):
                 if counts(rows.number_at(execution_row, rows.EXECUTION_PROFILE)):
                     yield keys.unpack_id(execution_key), rows.number_at(execution_row, rows.EXECUTION_JOB)
 

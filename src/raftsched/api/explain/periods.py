@@ -8,7 +8,7 @@ from raftsched.api.explain.jobs import explain_state
 from raftsched.api.explain.occurrences import explain_marks, explain_occurrence, scheduled_since_ms
 from raftsched.api.explain.scene import MOST_BLOCKING, Scene, say
 from raftsched.api.explain.upstreams import open_instance_ms, unfinished_upstreams
-from raftsched.api.schedule_preview import registered_plan, runs_left
+from raftsched.api.schedules.preview import registered_plan, runs_left
 from raftsched.model.errors import InvalidField
 from raftsched.model.phrases import WEEKDAYS, counted
 from raftsched.model.plans import Plan
@@ -16,7 +16,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.model.zones import LAST_YEAR, TICKS_END_MS, zone
 from raftsched.state.queries.jobs import JobRecord
 from raftsched.state.queries.occurrences import OccurrencePosition, OccurrenceRecord, list_occurrences
-from raftsched.store import keys, rows
+from raftsched.store import id_columns, rows
 from raftsched.v1.explain_pb2 import Explanation
 
 # Bounds on the search: the occurrences in the period, and the pages that lead back to it.
@@ -159,7 +159,7 @@ def _without_record(scene: Scene, job: JobRecord, plan: Plan | None, period: Per
     if plan:
         return [_not_scheduled(name, plan, period)]
     assert job.wait is not None
-    upstreams = keys.unpack_ids(job.wait.upstreams)
+    upstreams = id_columns.unpack_ids(job.wait.upstreams)
     summary = f"{absent}, and runs only after {scene.jobs(upstreams)}"
     day = datetime.fromtimestamp(period.start_ms // 1000, zone(scene.time_zone)).date()
     command = f"why {upstreams[0]} --on {day} --tz {scene.time_zone}"

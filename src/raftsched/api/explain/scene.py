@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from raftsched.api.messages import optional_timestamp
+from raftsched.api.jobs.messages import optional_timestamp
 from raftsched.model.phrases import counted, listed, moment, rough_span, sentence
 from raftsched.state.machine import Machine
 from raftsched.state.memory.catalog import Profile, decode_profile

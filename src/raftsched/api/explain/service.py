@@ -4,23 +4,23 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 
+from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.unknown_fields import refuse_unknown_fields
+from raftsched.api.calls.validate import check_id, check_queue, timestamp_ms
 from raftsched.api.core_gate import CoreGate, remaining_s
 from raftsched.api.explain.executions import explain_execution
 from raftsched.api.explain.jobs import explain_job
 from raftsched.api.explain.periods import day_period, explain_period, minute_period
 from raftsched.api.explain.queues import explain_queue
 from raftsched.api.explain.scene import Scene, reason_of, say
-from raftsched.api.grpc_types import RpcContext
-from raftsched.api.job_names import requested_job
-from raftsched.api.unknown_fields import refuse_unknown_fields
-from raftsched.api.validate import check_id, check_queue, timestamp_ms
+from raftsched.api.jobs.names import requested_job
 from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.model.errors import ExecutionNotFound, InvalidField, JobNotFound, NoQuorum, QueueNotFound, ReadTimeout
 from raftsched.model.phrases import listed, rough_span
 from raftsched.model.zones import zone
 from raftsched.state.queries.executions import get_execution
 from raftsched.state.queries.jobs import JobRecord, get_job
-from raftsched.store import keys
+from raftsched.store import id_columns
 from raftsched.store.environment import View
 from raftsched.v1 import explain_pb2_grpc, job_pb2
 from raftsched.v1.explain_pb2 import ExplainRequest, ExplainResponse, Explanation
@@ -118,7 +118,7 @@ def _zone_of(view: View, job: JobRecord | None) -> str:
     for _ in range(_MOST_UPSTREAM_STEPS):
         if job is None or job.wait is None:
             break
-        job = get_job(view, keys.unpack_ids(job.wait.upstreams)[0])
+        job = get_job(view, id_columns.unpack_ids(job.wait.upstreams)[0])
     return (job.schedule.time_zone if job and job.schedule else "") or "UTC"
 
 

@@ -4,8 +4,8 @@ from raftsched.api.explain.scene import MOST_BLOCKING, Scene, say
 from raftsched.model.dag import Rule
 from raftsched.model.phrases import listed
 from raftsched.state.queries.jobs import JobRecord
-from raftsched.store import keys
-from raftsched.store.graph_rows import Ended, Instance, InstanceState, Outcome
+from raftsched.store import id_columns, keys
+from raftsched.store.jobs.graph_rows import Ended, Instance, InstanceState, Outcome
 from raftsched.v1.explain_pb2 import Explanation
 
 
@@ -58,10 +58,12 @@ def _rule(job: JobRecord) -> str:
 
 def _outcomes(scene: Scene, job: JobRecord, instance_ms: int) -> dict[int, Outcome]:
     assert job.wait is not None
-    view, gone, outcomes = scene.view, keys.unpack_ids(job.wait.gone), {}
-    for upstream in keys.unpack_ids(job.wait.upstreams):
+    view, gone, outcomes = scene.view, id_columns.unpack_ids(job.wait.gone), {}
+    for upstream in id_columns.unpack_ids(job.wait.upstreams):
         # An upstream that runs once counts in every instance.
-        found = view.get_many(view.tables.waits, [keys.pack_ids((job.id, at, upstream)) for at in (instance_ms, 0)])
+        found = view.get_many(
+            view.tables.waits, [id_columns.pack_ids((job.id, at, upstream)) for at in (instance_ms, 0)]
+        )
         absent = Outcome(Ended.SKIPPED if upstream in gone else Ended.NONE, 0)
         outcomes[upstream] = Outcome.unpack(found[0][1]) if found else absent
     return outcomes

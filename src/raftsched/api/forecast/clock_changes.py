@@ -1,14 +1,14 @@
 """Lists the coming clock changes in the zones of stored schedules, with their effects."""
 
-from raftsched.api.messages import duration, timestamp
-from raftsched.api.schedule_preview import mark_message
+from raftsched.api.jobs.messages import duration, timestamp
+from raftsched.api.schedules.preview import mark_message
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.phrases import sentence
 from raftsched.model.schedule_marks import change_marks, change_words, clock_changes
 from raftsched.model.schedule_words import cron_words
 from raftsched.model.zones import Span
 from raftsched.state.memory.catalog import MOST_INTERNED
-from raftsched.state.rules.calendars import cron_schedule, found_by
+from raftsched.state.rules.occurrences.calendars import cron_schedule, found_by
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.v1 import forecast_pb2

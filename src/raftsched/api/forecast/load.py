@@ -10,13 +10,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from raftsched.api.schedule_preview import plan_of, runs_left
+from raftsched.api.schedules.preview import plan_of, runs_left
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.jitter import job_jitter_ms, mix64
 from raftsched.model.limits import HOUR_MS
 from raftsched.state.queries.cluster import oldest_due_ms
 from raftsched.state.queries.jobs import get_profile
-from raftsched.state.rules.calendars import found_by
+from raftsched.state.rules.occurrences.calendars import found_by
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 

@@ -4,22 +4,22 @@ import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
+from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.unknown_fields import refuse_unknown_fields
+from raftsched.api.calls.validate import timestamp_ms
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.forecast.clock_changes import list_clock_changes
 from raftsched.api.forecast.load import MINUTE_MS, Load, count_load
-from raftsched.api.grpc_types import RpcContext
-from raftsched.api.job_names import requested_job
-from raftsched.api.messages import optional_timestamp, timestamp
-from raftsched.api.paging import Listing, Paging
-from raftsched.api.queue_service import rates_message
-from raftsched.api.recurrence import uses_calendars
-from raftsched.api.schedule_preview import MAX_TICKS, preview_changed, preview_new, preview_registered
-from raftsched.api.unknown_fields import refuse_unknown_fields
-from raftsched.api.validate import timestamp_ms
+from raftsched.api.jobs.messages import optional_timestamp, timestamp
+from raftsched.api.jobs.names import requested_job
+from raftsched.api.queues.service import rates_message
+from raftsched.api.schedules.preview import MAX_TICKS, preview_changed, preview_new, preview_registered
+from raftsched.api.schedules.recurrence import uses_calendars
+from raftsched.api.search.paging import Listing, Paging
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import DAY_MS
 from raftsched.model.plans import compared
-from raftsched.state.rules.calendars import found_by
+from raftsched.state.rules.occurrences.calendars import found_by
 from raftsched.v1 import forecast_pb2, forecast_pb2_grpc, job_pb2
 
 # The total rates are to follow a draining backlog closely.

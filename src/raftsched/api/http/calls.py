@@ -13,8 +13,8 @@ from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message import Message
 from google.rpc import status_pb2
 
-from raftsched.api.callers import CALLER_KEY, TOKEN_PROPERTY
-from raftsched.api.grpc_types import Handler
+from raftsched.api.calls.callers import CALLER_KEY, TOKEN_PROPERTY
+from raftsched.api.calls.grpc_types import Handler
 from raftsched.api.http.problems import problem_of_status
 from raftsched.api.server import ApiServer
 

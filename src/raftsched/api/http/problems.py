@@ -8,7 +8,7 @@ from typing import Any
 from aiohttp import web
 from google.rpc import error_details_pb2
 
-from raftsched.api.errors import MESSAGE_MAX_BYTES, clipped
+from raftsched.api.calls.errors import MESSAGE_MAX_BYTES, clipped
 from raftsched.model import errors
 from raftsched.model.errors import Code
 

@@ -15,7 +15,7 @@ from raftsched.api.http.mapping.shapes import fields_along, keys_of, place_of
 from raftsched.api.http.problems import Problem, invalid
 from raftsched.api.http.route import HEADER_OF_FIELD, Route
 from raftsched.api.http.routes import ALL_EXECUTIONS
-from raftsched.api.job_parts import PARTS
+from raftsched.api.jobs.partial_updates import PARTS
 from raftsched.v1 import job_pb2
 
 

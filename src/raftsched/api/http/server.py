@@ -9,6 +9,7 @@ from functools import partial
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
+from raftsched.api.calls.interceptor import access_log
 from raftsched.api.http import sites
 from raftsched.api.http.access import Access
 from raftsched.api.http.calls import LocalCalls
@@ -19,7 +20,6 @@ from raftsched.api.http.openapi.document import document_bytes
 from raftsched.api.http.problems import Problem, problem_of_error
 from raftsched.api.http.routes import method_not_allowed, path_not_found
 from raftsched.api.http.transcoder import Transcoder
-from raftsched.api.interceptor import access_log
 from raftsched.api.metrics.scrape import CONTENT_TYPE, Metrics
 from raftsched.api.ports import Core
 from raftsched.api.server import ApiServer

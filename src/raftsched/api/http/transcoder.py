@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 
 from aiohttp import web
 
+from raftsched.api.calls.interceptor import MAX_REQUEST_BYTES
 from raftsched.api.http import bodies
 from raftsched.api.http.access import Access
 from raftsched.api.http.calls import LocalCalls, context_of, grpc_path
@@ -21,7 +22,6 @@ from raftsched.api.http.requests import is_id, locate, request_message, wanted_e
 from raftsched.api.http.route import Route
 from raftsched.api.http.routes import BACKUP, EVENTS, GET_JOB, find_route
 from raftsched.api.http.streams import EventStreams, send_backup
-from raftsched.api.interceptor import MAX_REQUEST_BYTES
 from raftsched.v1 import job_pb2
 
 T = TypeVar("T")

@@ -13,8 +13,8 @@ from raftsched.state.memory.queues import Queues, QueueStats
 from raftsched.state.memory.tally import Tally
 from raftsched.state.queries import census, cluster
 from raftsched.store import keys
-from raftsched.store.census_rows import DEAD_COUNT, PAUSED_COUNT
 from raftsched.store.environment import View
+from raftsched.store.records.census_rows import DEAD_COUNT, PAUSED_COUNT
 from raftsched.v1 import limit_pb2
 
 MOST_QUEUES = 30

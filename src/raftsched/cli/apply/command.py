@@ -9,12 +9,12 @@ from raftsched.cli.apply.layout import json_schema
 from raftsched.cli.apply.manifest import Manifest
 from raftsched.cli.apply.report import print_results
 from raftsched.cli.connection import Connection, connects
-from raftsched.cli.failures import EXIT_CODES_HELP, USAGE, Failure, failure_of, reported
-from raftsched.cli.input_warnings import warn_about_weekdays
-from raftsched.cli.output import print_json
-from raftsched.cli.values import GIVEN
+from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, USAGE, Failure, failure_of, reported
+from raftsched.cli.printing.output import print_json
+from raftsched.cli.reading.input_warnings import warn_about_weekdays
+from raftsched.cli.reading.values import GIVEN
 from raftsched.client import JobSpec, RaftschedError, WorkflowSpec
-from raftsched.client.ensure_calls import SLICE
+from raftsched.client.calls.ensure_calls import SLICE
 
 
 def _print_schema(context: click.Context, _option: click.Parameter, is_wanted: bool) -> None:

@@ -14,7 +14,7 @@ from typing import Any
 
 import yaml
 
-from raftsched.cli.text_files import decoded, has_undecoded, read_file, with_unix_line_ends, without_undecoded
+from raftsched.cli.reading.text_files import decoded, has_undecoded, read_file, with_unix_line_ends, without_undecoded
 
 # The keys and list positions that lead to a value.
 Place = tuple[str | int, ...]

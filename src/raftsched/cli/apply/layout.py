@@ -19,9 +19,9 @@ from raftsched.cli.apply.shapes import (
     list_of,
     table,
 )
-from raftsched.cli.moments import is_relative
-from raftsched.cli.schedule_options import parse_time_or_delay, parse_use
-from raftsched.cli.values import parse_zone
+from raftsched.cli.reading.moments import is_relative
+from raftsched.cli.reading.values import parse_zone
+from raftsched.cli.schedules.options import parse_time_or_delay, parse_use
 from raftsched.client import (
     Backoff,
     CatchUpPolicy,

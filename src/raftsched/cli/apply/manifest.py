@@ -11,7 +11,7 @@ from typing import Any
 from raftsched.cli.apply.documents import Document, Place, Unreadable, read_documents
 from raftsched.cli.apply.layout import FILE
 from raftsched.cli.apply.shapes import Misfit
-from raftsched.cli.failures import USAGE, Failure
+from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.client import Calendar, JobSpec, LimitScope, LimitSpec, WorkflowSpec
 
 Resource = JobSpec | WorkflowSpec | Calendar | LimitSpec

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 import click
 
-from raftsched.cli.output import harmless
+from raftsched.cli.printing.output import harmless
 from raftsched.client import Ensured, EnsureOutcome
 
 _SIGNS = {

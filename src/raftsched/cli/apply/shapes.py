@@ -11,7 +11,7 @@ from enum import StrEnum
 from typing import Any
 
 from raftsched.cli.apply.documents import Place, Unquoted
-from raftsched.cli.values import usual_word
+from raftsched.cli.reading.values import usual_word
 from raftsched.model.durations import parse_duration_ms
 
 _NULLS = ("", "~", "null", "Null", "NULL")

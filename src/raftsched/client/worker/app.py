@@ -13,9 +13,9 @@ from typing import Any, TypeVar
 
 import grpc
 
-from raftsched.client.addresses import chosen_addresses
 from raftsched.client.errors import InvalidField
-from raftsched.client.fields import require
+from raftsched.client.messages.fields import require
+from raftsched.client.transport.addresses import chosen_addresses
 from raftsched.client.worker.handlers import HandlerRegistry
 from raftsched.client.worker.link import Link
 from raftsched.client.worker.logs import default_logging, name_executions_in_logs, print_at_once

@@ -9,7 +9,7 @@ from enum import Enum, auto
 from typing import Any
 
 from raftsched.client.errors import InvalidField
-from raftsched.client.failures import Report, ReportedFailure, cut
+from raftsched.client.messages.failure_reports import Report, ReportedFailure, cut
 from raftsched.client.worker.signatures import with_two_arguments
 
 # As the cluster takes it for jobs; see job.proto.

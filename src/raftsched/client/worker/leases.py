@@ -4,9 +4,9 @@ import logging
 from collections.abc import Sequence
 from typing import Protocol
 
-from raftsched.client.block import Block
 from raftsched.client.dedup import HandlerCalls
-from raftsched.client.failures import Report
+from raftsched.client.messages.failure_reports import Report
+from raftsched.client.messages.lease_block import Block
 from raftsched.client.worker.handlers import Handler
 from raftsched.v1 import worker_pb2
 

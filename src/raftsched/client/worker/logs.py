@@ -11,7 +11,7 @@ from contextvars import ContextVar
 from functools import partial
 
 from raftsched.client.context import Context, log_fields
-from raftsched.client.failures import PlainFailure, Report, users_traceback
+from raftsched.client.messages.failure_reports import PlainFailure, Report, users_traceback
 from raftsched.client.worker.log_repeats import Repeats
 
 # Failures are logged in the name of the module that runs handlers.

@@ -10,7 +10,7 @@ from functools import lru_cache
 from itertools import islice
 from typing import Protocol
 
-from raftsched.client.failures import Report
+from raftsched.client.messages.failure_reports import Report
 from raftsched.client.worker.leases import HeldBlock
 from raftsched.client.worker.send_window import SendWindow
 from raftsched.v1 import worker_pb2

@@ -16,11 +16,11 @@ from dataclasses import dataclass
 from multiprocessing.connection import Connection
 from typing import Any, NoReturn, TypeVar, cast
 
-from raftsched.client.block import Block
 from raftsched.client.context import Context
 from raftsched.client.dedup import ClientCall
-from raftsched.client.failures import Report, report_of
-from raftsched.client.results import encode_result
+from raftsched.client.messages.failure_reports import Report, report_of
+from raftsched.client.messages.lease_block import Block
+from raftsched.client.messages.results import encode_result
 from raftsched.client.worker.logs import current_execution, flush_output, print_at_once
 from raftsched.client.worker.process_logs import Forwarder, Logged, LoggerSetting
 from raftsched.client.worker.signals import ignore_stop_signals

@@ -14,7 +14,7 @@ from typing import Any
 
 from raftsched.client import tracing
 from raftsched.client.context import Context
-from raftsched.client.failures import PlainFailure, ReportedFailure
+from raftsched.client.messages.failure_reports import PlainFailure, ReportedFailure
 from raftsched.client.worker.logs import flush_output
 from raftsched.client.worker.process_child import Answer, Outcome, Question, Run, serve
 from raftsched.client.worker.process_logs import Logged, logger_settings

@@ -17,8 +17,8 @@ from typing import Protocol
 
 from raftsched.client import tracing
 from raftsched.client.context import Context, StopReason, log_fields
-from raftsched.client.failures import RUN_TIMEOUT_CLASS, PlainFailure, Report, as_raised, report_of
-from raftsched.client.results import encode_result
+from raftsched.client.messages.failure_reports import RUN_TIMEOUT_CLASS, PlainFailure, Report, as_raised, report_of
+from raftsched.client.messages.results import encode_result
 from raftsched.client.worker.handlers import Handler, Mode
 from raftsched.client.worker.leases import HeldBlock, Released
 from raftsched.client.worker.logs import FailureLog, current_execution

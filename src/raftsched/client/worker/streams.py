@@ -11,9 +11,9 @@ from typing import Any, Protocol
 import grpc
 import grpc.aio
 
-from raftsched.client.channels import open_channel
 from raftsched.client.errors import InvalidField, RaftschedError, from_rpc
-from raftsched.client.network import explained, no_node_answers, was_never_sent
+from raftsched.client.transport.channels import open_channel
+from raftsched.client.transport.network import explained, no_node_answers, was_never_sent
 from raftsched.client.worker.credit import CreditLine
 from raftsched.client.worker.session import Session
 from raftsched.v1 import worker_pb2

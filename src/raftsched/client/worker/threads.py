@@ -16,7 +16,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 from typing import Any, ParamSpec, TypeVar
 
-from raftsched.client.failures import REPLACED_STOP_ITERATION
+from raftsched.client.messages.failure_reports import REPLACED_STOP_ITERATION
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -17,7 +17,9 @@ from raftsched.state.machine import Machine
 from raftsched.state.memory.alerts import Rule, RuleGroup, rules_of_job
 from raftsched.state.queries.feed import rows_after
 from raftsched.state.queries.overdue import OverdueSearch, Since
-from raftsched.store import feed_rows, job_names, keys, rows
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs import names as job_names
+from raftsched.store.records import feed_rows
 
 # Work is counted in jobs passed over, of about 2 µs each. Timers, changes and the pass each get this much a step.
 STEP_WORK = 600
@@ -73,7 +75,7 @@ class JobWatch:
                 self._position = index
                 for block in feed_rows.blocks_of(row):
                     if self._book.groups(alerts.TIMED_KINDS, block.source):
-                        self._changed.update(dict.fromkeys(keys.split_ids(block.jobs)))
+                        self._changed.update(dict.fromkeys(id_columns.split_ids(block.jobs)))
                 if len(self._changed) > MOST_CHANGED:
                     self._changed.clear()
                     self._next_pass_ms = 0

@@ -12,7 +12,8 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.memory.alerts import Rule, rules_of_job
 from raftsched.state.results import Done
 from raftsched.state.rules.alerts import ledger
-from raftsched.store import alert_rows, keys, rows
+from raftsched.store import keys, rows
+from raftsched.store.records import alert_rows
 from raftsched.v1 import alert_pb2
 from raftsched.v1.alert_pb2 import AlertDelivery, AlertRule
 

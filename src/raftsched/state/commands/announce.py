@@ -13,8 +13,9 @@ from raftsched.model import limits
 from raftsched.model.errors import TooManyRequests
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, Repeated
-from raftsched.state.rules import audit, once
-from raftsched.store import audit_rows
+from raftsched.state.rules.records import audit
+from raftsched.state.rules.requests import request_ids
+from raftsched.store.records import audit_rows
 
 # Raft makes or refuses a change within seconds. Later announcements remove the ones that it has refused.
 KEPT_MS = limits.MINUTE_MS
@@ -24,8 +25,8 @@ MOST_ANNOUNCED = 1_000
 def apply_announce_member(context: ApplyContext, command: command_pb2.AnnounceMember) -> Done | Repeated:
     """Raises InvalidField, IdempotencyConflict or TooManyRequests, having written nothing."""
     if command.HasField("once"):
-        once.check(command.once)
-        if once.was_carried_out(context.writer, command.once):
+        request_ids.check(command.once)
+        if request_ids.was_carried_out(context.writer, command.once):
             return Repeated()
     if _is_fulfilled(command, _membership(context) or command.known):
         _remember(context, command)
@@ -72,8 +73,8 @@ def _membership(context: ApplyContext) -> command_pb2.Membership | None:
 
 
 def _remember(context: ApplyContext, command: command_pb2.AnnounceMember) -> None:
-    if command.HasField("once") and not once.is_taken(context.writer, command.once):
-        once.remember(context, command.once)
+    if command.HasField("once") and not request_ids.is_taken(context.writer, command.once):
+        request_ids.remember(context, command.once)
 
 
 def _waiting(context: ApplyContext) -> list[tuple[bytes, command_pb2.AnnounceMember]]:

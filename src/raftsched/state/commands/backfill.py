@@ -19,11 +19,15 @@ from raftsched.model.errors import (
 )
 from raftsched.state.context import ApplyContext, check_time_column
 from raftsched.state.results import BackfillChanged
-from raftsched.state.rules import idempotency, job_checks, job_lookup, overlap_queue
-from raftsched.state.rules.backfills import end, pass_over
-from raftsched.store import keys, rows
-from raftsched.store.backfill_rows import CHUNK, BackfillRow, backfill_key, id_of, of_job, ticks_key
+from raftsched.state.rules.firing.backfills import end, pass_over
+from raftsched.state.rules.jobs import checks as job_checks
+from raftsched.state.rules.jobs import lookup as job_lookup
+from raftsched.state.rules.occurrences import overlap_queue
+from raftsched.state.rules.requests import idempotency_keys
+from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import Reader
+from raftsched.store.jobs.backfill_rows import CHUNK, BackfillRow, backfill_key, id_of, of_job, ticks_key
+from raftsched.store.meta import meta_keys
 from raftsched.v1 import backfill_pb2
 
 _RUNNING = int(backfill_pb2.BACKFILL_STATE_RUNNING)
@@ -67,7 +71,7 @@ def apply_create_backfill(context: ApplyContext, command: command_pb2.CreateBack
     backfill = replace(backfill, passed_over=pass_over(context, number, waiting))
     context.writer.put(context.tables.backfills, backfill_key(number), backfill.pack())
     if command.key:
-        idempotency.put(context, _named(command), _fingerprint(command, profile.priority) + keys.pack_id(number))
+        idempotency_keys.put(context, _named(command), _fingerprint(command, profile.priority) + keys.pack_id(number))
     return BackfillChanged(number)
 
 
@@ -79,9 +83,9 @@ def find_repeated(reader: Reader, command: command_pb2.CreateBackfill, priority:
     known = reader.get(reader.tables.idempotency, _named(command)) if command.key else None
     if known is None:
         return 0
-    if known[: idempotency.FINGERPRINT_BYTES] != _fingerprint(command, priority):
+    if known[: idempotency_keys.FINGERPRINT_BYTES] != _fingerprint(command, priority):
         raise IdempotencyConflict(field="request_id", job=str(command.job))
-    return keys.unpack_id(known[idempotency.FINGERPRINT_BYTES :])
+    return keys.unpack_id(known[idempotency_keys.FINGERPRINT_BYTES :])
 
 
 def apply_cancel_backfill(context: ApplyContext, command: command_pb2.CancelBackfill) -> BackfillChanged:
@@ -103,7 +107,7 @@ def undecided_from_ms(context: ApplyContext, job_row: bytes) -> int:
 
 def _check(command: command_pb2.CreateBackfill) -> tuple[int, ...]:
     check_time_column(command.ticks_ms, "ticks_ms", len(command.ticks_ms) // keys.ID_BYTES)
-    ticks_ms = keys.unpack_ids(command.ticks_ms)
+    ticks_ms = id_columns.unpack_ids(command.ticks_ms)
     if not 1 <= len(ticks_ms) <= limits.BACKFILL_MAX_TICKS:
         raise InvalidField(f"holds {len(ticks_ms)} times", field="ticks_ms")
     job_checks.check_ticks(ticks_ms, "ticks_ms", after_ms=-1)
@@ -176,13 +180,15 @@ def _named(command: command_pb2.CreateBackfill) -> bytes:
 def _fingerprint(command: command_pb2.CreateBackfill, priority: int) -> bytes:
     """Of what a caller asks for: what the range holds may be another thing by the time it is repeated."""
     asked = (command.start_ms, command.end_ms, command.interval_ms)
-    return keys.digest_key((keys.pack_ids(asked), keys.pack_small_id(priority)))[: idempotency.FINGERPRINT_BYTES]
+    return keys.digest_key((id_columns.pack_ids(asked), keys.pack_small_id(priority)))[
+        : idempotency_keys.FINGERPRINT_BYTES
+    ]
 
 
 def _next_number(context: ApplyContext) -> int:
-    value = context.writer.get(context.tables.meta, keys.META_BACKFILLS)
+    value = context.writer.get(context.tables.meta, meta_keys.META_BACKFILLS)
     number = (keys.unpack_id(value) if value is not None else 0) + 1
-    context.writer.put(context.tables.meta, keys.META_BACKFILLS, keys.pack_id(number))
+    context.writer.put(context.tables.meta, meta_keys.META_BACKFILLS, keys.pack_id(number))
     return number
 
 
@@ -191,5 +197,5 @@ def _write_ticks(context: ApplyContext, number: int, ticks_ms: tuple[int, ...]) 
     context.writer.put_many(
         context.tables.backfills,
         [ticks_key(number, part[0]) for part in parts],
-        [keys.pack_ids(part) for part in parts],
+        [id_columns.pack_ids(part) for part in parts],
     )

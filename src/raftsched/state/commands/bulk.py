@@ -20,9 +20,12 @@ from raftsched.state.commands.delete import apply_delete_job
 from raftsched.state.commands.pause import apply_pause_job, apply_resume_job
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import BulkActionCreated, CancelNeedsWorker, Done
-from raftsched.state.rules import audit, bulk_actions, idempotency
+from raftsched.state.rules.jobs import bulk_actions
+from raftsched.state.rules.records import audit
+from raftsched.state.rules.requests import idempotency_keys
 from raftsched.state.rules.row_budget import Budget
-from raftsched.store import bulk_rows, keys, rows
+from raftsched.store import keys, rows
+from raftsched.store.jobs import bulk_rows
 from raftsched.v1 import bulk_pb2
 
 MOST_RUNNING = 100
@@ -58,7 +61,7 @@ def apply_create_bulk_action(context: ApplyContext, command: command_pb2.CreateB
     context.writer.put(table, bulk_rows.running(status.id), b"")
     old = islice(bulk_actions.newest_first(view), MOST_KEPT, None)
     context.writer.delete_many(table, [bulk_rows.action(number) for number in old if number not in running])
-    idempotency.put(context, bulk_rows.request(command.key), command.fingerprint + keys.pack_id(status.id))
+    idempotency_keys.put(context, bulk_rows.request(command.key), command.fingerprint + keys.pack_id(status.id))
     return BulkActionCreated(status.id)
 
 
@@ -167,8 +170,8 @@ def _checked(command: command_pb2.CreateBulkAction) -> bulk_pb2.BulkAction:
         raise InvalidField("is unknown", field="action.kind")
     if len(asked.note) > limits.PAUSE_NOTE_MAX_LENGTH:
         raise InvalidField("is too long", field="action.note")
-    if len(command.fingerprint) != idempotency.FINGERPRINT_BYTES:
-        raise InvalidField(f"is not {idempotency.FINGERPRINT_BYTES} bytes", field="fingerprint")
+    if len(command.fingerprint) != idempotency_keys.FINGERPRINT_BYTES:
+        raise InvalidField(f"is not {idempotency_keys.FINGERPRINT_BYTES} bytes", field="fingerprint")
     return asked
 
 

@@ -11,9 +11,10 @@ from raftsched.model.calendars import day_number
 from raftsched.model.errors import CalendarChanged, CalendarInUse, CalendarNotFound, InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done
-from raftsched.state.rules import declarations
-from raftsched.store import declared_keys, keys, rows
-from raftsched.store.calendar_rows import unpack_calendar
+from raftsched.state.rules.jobs import declarations
+from raftsched.store import keys, rows
+from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs.calendar_rows import unpack_calendar
 from raftsched.v1 import apply_pb2, calendar_pb2
 
 

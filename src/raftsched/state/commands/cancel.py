@@ -6,20 +6,14 @@ from raftsched.model.errors import ImpossibleState, JobFinished, JobNotFound, Jo
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import CancelNeedsWorker, JobCancelled
-from raftsched.state.rules import (
-    catch_up,
-    due,
-    due_place,
-    endings,
-    gaps,
-    graph,
-    lease_blocks,
-    overlap,
-    skipped,
-    unfinished,
-)
-from raftsched.state.rules.lifecycle import CANCEL
-from raftsched.store import keys, rows
+from raftsched.state.rules.executions import endings, lease_blocks
+from raftsched.state.rules.executions.transitions import CANCEL
+from raftsched.state.rules.firing import due, due_place
+from raftsched.state.rules.graphs import work_list
+from raftsched.state.rules.occurrences import catch_up, overlap, skipped, unfinished
+from raftsched.state.rules.retention import gaps
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.meta import meta_keys
 from raftsched.v1 import event_pb2, execution_pb2
 
 
@@ -28,7 +22,7 @@ def apply_cancel_job(context: ApplyContext, command: command_pb2.CancelJob) -> J
     dropped: set[tuple[bytes, int]] = set()
     for block in command.dropped:
         check_column(block.executions, "dropped")
-        dropped.update((execution_key, block.token) for execution_key in keys.split_ids(block.executions))
+        dropped.update((execution_key, block.token) for execution_key in id_columns.split_ids(block.executions))
     job_key = keys.pack_id(command.job)
     job_row = context.writer.get(context.tables.jobs, job_key)
     if job_row is None:
@@ -68,12 +62,12 @@ def mark_cancelled(context: ApplyContext, job_key: bytes, job_row: bytes) -> Non
     context.state.jobs_cancelled += 1
     if newest == keys.NO_EXECUTION:
         context.writer.put(context.tables.deadlines, keys.deadline(keys.CANCELLED, context.now_ms, number), b"")
-    graph.cancelled(context, job_key, job_row[rows.JOB_LAST_EXECUTION])
+    work_list.cancelled(context, job_key, job_row[rows.JOB_LAST_EXECUTION])
 
 
 def cancel_when_leased(context: ApplyContext, job_key: bytes) -> None:
     """Whatever of the job is still to be leased is cancelled then, until removal.forget_cancelling."""
-    context.writer.put(context.tables.meta, keys.META_CANCELLING + job_key, b"")
+    context.writer.put(context.tables.meta, meta_keys.META_CANCELLING + job_key, b"")
     context.cancelling.add(job_key)
 
 

@@ -5,9 +5,9 @@ from raftsched.model.errors import ExecutionFinished, ExecutionNotFound
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import CancelNeedsWorker, ExecutionCancelled, LeaseEnded
-from raftsched.state.rules import lease_blocks
-from raftsched.state.rules.lifecycle import IS_TERMINAL
-from raftsched.state.rules.revoke import end_as_revoked, revoke
+from raftsched.state.rules.executions import lease_blocks
+from raftsched.state.rules.executions.revoke import end_as_revoked, revoke
+from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.store import keys, rows
 from raftsched.v1 import worker_pb2
 

@@ -8,28 +8,30 @@ from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.results import JobsCreated, KeyConflict
-from raftsched.state.rules import dependents, idempotency, workflows
-from raftsched.state.rules.job_checks import (
+from raftsched.state.rules.graphs import dependents, workflows
+from raftsched.state.rules.jobs.checks import (
     check_jobs,
     check_profile,
     check_schedule,
 )
-from raftsched.state.rules.job_columns import JobColumns, columns, packed_columns
-from raftsched.state.rules.new_jobs import (
+from raftsched.state.rules.jobs.columns import JobColumns, columns, packed_columns
+from raftsched.state.rules.jobs.new_jobs import (
     InternedSchedule,
     Profiles,
     intern_profiles,
     intern_schedules,
     write_jobs,
 )
-from raftsched.store import job_names, keys
+from raftsched.state.rules.requests import idempotency_keys
+from raftsched.store import id_columns
+from raftsched.store.jobs import names as job_names
 
 
 def apply_create_jobs(
     context: ApplyContext, command: command_pb2.CreateJobs, replaced: Container[int] = ()
 ) -> JobsCreated | KeyConflict:
     """Raises InvalidField or NameTaken, having written nothing. The `replaced` jobs give up their names."""
-    known = idempotency.find(context, command.key_namespace, command.key) if command.key else None
+    known = idempotency_keys.find(context, command.key_namespace, command.key) if command.key else None
     if known is not None:
         if known.fingerprint == command.fingerprint:
             return JobsCreated(known.job_ids, existed=True)
@@ -37,7 +39,7 @@ def apply_create_jobs(
     profiles = [check_profile(number, data) for number, data in enumerate(command.profiles)]
     for number, new in enumerate(command.schedules):
         check_schedule(context, number, new)
-    if command.key and len(command.fingerprint) != idempotency.FINGERPRINT_BYTES:
+    if command.key and len(command.fingerprint) != idempotency_keys.FINGERPRINT_BYTES:
         raise InvalidField("is not 16 bytes", field="fingerprint")
     jobs = _jobs_of(context, command, profiles)
     count = len(jobs.profiles)
@@ -57,10 +59,10 @@ def apply_create_jobs(
     if command.nodes:
         workflows.write(context, command.nodes, first)
     if names:
-        job_keys = keys.pack_id_range(first, count)
+        job_keys = id_columns.pack_id_range(first, count)
         job_names.put_many(context.writer, [*names], [job_keys[number] for number in names.values()])
     if command.key:
-        idempotency.remember(context, command.key_namespace, command.key, command.fingerprint, first, count)
+        idempotency_keys.remember(context, command.key_namespace, command.key, command.fingerprint, first, count)
     return JobsCreated(range(first, first + count), existed=False)
 
 

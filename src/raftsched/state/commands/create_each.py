@@ -5,12 +5,13 @@ from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import CreatedEach, JobsCreated, KeyConflict
-from raftsched.state.rules import dependents, idempotency
-from raftsched.state.rules.idempotency import Known
-from raftsched.state.rules.job_checks import check_jobs, check_profile
-from raftsched.state.rules.job_columns import columns
-from raftsched.state.rules.new_jobs import intern_profiles, write_jobs
-from raftsched.store import keys
+from raftsched.state.rules.graphs import dependents
+from raftsched.state.rules.jobs.checks import check_jobs, check_profile
+from raftsched.state.rules.jobs.columns import columns
+from raftsched.state.rules.jobs.new_jobs import intern_profiles, write_jobs
+from raftsched.state.rules.requests import idempotency_keys
+from raftsched.state.rules.requests.idempotency_keys import Known
+from raftsched.store import id_columns, keys
 
 
 def apply_create_each(context: ApplyContext, command: command_pb2.CreateEach) -> CreatedEach:
@@ -19,7 +20,7 @@ def apply_create_each(context: ApplyContext, command: command_pb2.CreateEach) ->
     count = len(create.jobs)
     if not 1 <= count <= limits.BATCH_MAX_JOBS:
         raise InvalidField(f"holds {count} jobs", field="create.jobs")
-    for field, size in (("keys", keys.IDEMPOTENCY_BYTES), ("fingerprints", idempotency.FINGERPRINT_BYTES)):
+    for field, size in (("keys", keys.IDEMPOTENCY_BYTES), ("fingerprints", idempotency_keys.FINGERPRINT_BYTES)):
         if len(getattr(command, field)) != count * size:
             raise InvalidField(f"is not {size} bytes for each job", field=field)
     profiles = [check_profile(number, data) for number, data in enumerate(create.profiles)]
@@ -30,9 +31,9 @@ def apply_create_each(context: ApplyContext, command: command_pb2.CreateEach) ->
     if dependents.check(context, create, profiles) is not None:
         raise InvalidField("holds jobs that depend on others", field="create")
 
-    own = keys.split(command.keys, keys.IDEMPOTENCY_BYTES)
-    fingerprints = keys.split(command.fingerprints, idempotency.FINGERPRINT_BYTES)
-    known = idempotency.find_each(context, own)
+    own = id_columns.split(command.keys, keys.IDEMPOTENCY_BYTES)
+    fingerprints = id_columns.split(command.fingerprints, idempotency_keys.FINGERPRINT_BYTES)
+    known = idempotency_keys.find_each(context, own)
     # The first with its key makes the job; others, which repeat or contradict it, find that.
     new: dict[bytes, int] = {}
     for number, key in enumerate(own):
@@ -42,7 +43,7 @@ def apply_create_each(context: ApplyContext, command: command_pb2.CreateEach) ->
         made = jobs.some([*new.values()])
         first = write_jobs(context, made, intern_profiles(context, made, create, profiles), [])
         digests = [fingerprints[number] for number in new.values()]
-        idempotency.remember_each(context, [*new], digests, first)
+        idempotency_keys.remember_each(context, [*new], digests, first)
         known.update(
             (key, Known(digest, range(job, job + 1)))
             for job, (key, digest) in enumerate(zip(new, digests, strict=True), first)

@@ -8,8 +8,10 @@ from raftsched.model.limits import REPLAY_MAX_EXECUTIONS
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import Done, Replayed
-from raftsched.state.rules import census, overlap, present_handler
-from raftsched.store import keys, rows
+from raftsched.state.rules.executions import present_handler
+from raftsched.state.rules.occurrences import overlap
+from raftsched.state.rules.records import census
+from raftsched.store import id_columns, keys, rows
 from raftsched.v1 import event_pb2, execution_pb2
 
 
@@ -49,7 +51,7 @@ def apply_discard_dead_letters(context: ApplyContext, command: command_pb2.Disca
 
 def _asked(executions: bytes) -> list[bytes]:
     check_column(executions, "execution_ids")
-    asked = keys.split_ids(executions)
+    asked = id_columns.split_ids(executions)
     if not 1 <= len(asked) <= REPLAY_MAX_EXECUTIONS:
         raise InvalidField(f"holds {len(asked)} executions", field="execution_ids")
     return asked

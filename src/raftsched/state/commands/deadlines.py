@@ -4,12 +4,15 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.retry import RUN_TIMEOUT_CLASS
 from raftsched.state.commands import delete, restamp, schedules, sessions
-from raftsched.state.commands.rewind.sweep import continue_rewind
+from raftsched.state.commands.rewind.steps import continue_rewind
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, LeaseEnded
-from raftsched.state.rules import backfill_steps, census, failures, indexing, lease_blocks, start_deadline
+from raftsched.state.rules.executions import failures, lease_blocks
+from raftsched.state.rules.firing import backfill_steps
+from raftsched.state.rules.occurrences import start_deadline
+from raftsched.state.rules.records import census, indexing
 from raftsched.state.rules.row_budget import Budget
-from raftsched.store import keys, rows
+from raftsched.store import id_columns, keys, rows
 from raftsched.v1 import worker_pb2
 
 # Deadlines one command may end: more would hold up everything else that waits for its turn.
@@ -93,7 +96,7 @@ def _end_run(context: ApplyContext, key: bytes) -> None:
         return
     timeout_ms = keys.unpack_id(value)
     time_ms = block.leased_ms + timeout_ms
-    execution_keys = keys.split_ids(block.executions)
+    execution_keys = id_columns.split_ids(block.executions)
     execution_rows = context.executions.get_all(execution_keys)
     over = [
         (execution_key, execution_row)

@@ -15,8 +15,10 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done, KeyClaimed, KeysChanged, Rejected
 from raftsched.state.rules import timed_keys
-from raftsched.store import dedup_rows, execution_columns, keys
-from raftsched.store.dedup_rows import DedupRow
+from raftsched.store import keys
+from raftsched.store.executions import columns as execution_columns
+from raftsched.store.executions import dedup_rows
+from raftsched.store.executions.dedup_rows import DedupRow
 
 _HELD = {int(ExecutionState.LEASED), int(ExecutionState.RUNNING)}
 _DONE = Done()

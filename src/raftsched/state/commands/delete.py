@@ -6,11 +6,15 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands.cancel import apply_cancel_job, cancel_when_leased
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import JobChanged
-from raftsched.state.rules import backfills, census, declarations, removal, unfinished
-from raftsched.state.rules.lifecycle import IS_TERMINAL
-from raftsched.state.rules.revoke import revoke
+from raftsched.state.rules.executions.revoke import revoke
+from raftsched.state.rules.executions.transitions import IS_TERMINAL
+from raftsched.state.rules.firing import backfills
+from raftsched.state.rules.jobs import declarations
+from raftsched.state.rules.occurrences import unfinished
+from raftsched.state.rules.records import census
+from raftsched.state.rules.retention import removal
 from raftsched.store import keys, rows
-from raftsched.store.executions import beyond_gap
+from raftsched.store.executions.table import beyond_gap
 from raftsched.v1 import worker_pb2
 
 # Executions, and skipped ranges, of one job that one step removes.

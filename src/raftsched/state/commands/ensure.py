@@ -12,9 +12,12 @@ from raftsched.state.commands.create import apply_create_jobs
 from raftsched.state.commands.put_limit import apply_delete_limit, apply_put_limit
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Ensured
-from raftsched.state.rules import declarations, removal, skipped
-from raftsched.store import declared_keys, keys, rows
-from raftsched.store.declarations import guard, is_changing, workflow_size
+from raftsched.state.rules.jobs import declarations
+from raftsched.state.rules.occurrences import skipped
+from raftsched.state.rules.retention import removal
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs.declarations import guard, is_changing, workflow_size
 from raftsched.v1 import apply_pb2, execution_pb2
 
 
@@ -94,7 +97,7 @@ def _retire(context: ApplyContext, declared: command_pb2.Declaration) -> list[tu
     Returns each recurring job's key, its row from before, and the time up to which it has had its ticks.
     """
     ended = []
-    jobs = context.writer.get_many(context.tables.jobs, keys.pack_id_range(declared.id, declared.count))
+    jobs = context.writer.get_many(context.tables.jobs, id_columns.pack_id_range(declared.id, declared.count))
     for job_key, job_row in jobs:
         state = job_row[rows.JOB_STATE]
         if state in (rows.JOB_CANCELLED, rows.JOB_FIRED):

@@ -9,10 +9,12 @@ from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
 from raftsched.state.commands.settle import apply_release, check_total
 from raftsched.state.context import ApplyContext, check_column, check_time, check_time_column
 from raftsched.state.results import Settled
-from raftsched.state.rules import failures, lease_blocks, missing_handlers, run_times, tallies
-from raftsched.state.rules.failed_blocks import fail_block
-from raftsched.state.rules.lifecycle import FAIL, RELEASE
-from raftsched.store import keys, rows, similar_texts
+from raftsched.state.rules.executions import failures, lease_blocks, missing_handlers, run_times
+from raftsched.state.rules.executions.failed_blocks import fail_block
+from raftsched.state.rules.executions.transitions import FAIL, RELEASE
+from raftsched.state.rules.records import tallies
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.executions import similar_texts
 
 _STATUS = rows.EXECUTION_STATUS
 
@@ -35,7 +37,7 @@ def apply_fail(context: ApplyContext, command: command_pb2.Fail) -> Settled:
 
 
 def _failures_at(block: command_pb2.FailedBlock, places: Sequence[int]) -> Iterator[command_pb2.FailedExecution]:
-    asked, started_ms, ended_ms = map(keys.unpack_ids, (block.executions, block.started_ms, block.ended_ms))
+    asked, started_ms, ended_ms = map(id_columns.unpack_ids, (block.executions, block.started_ms, block.ended_ms))
     errors = similar_texts.Texts(block.errors)
     for at in places:
         yield command_pb2.FailedExecution(
@@ -118,7 +120,7 @@ def _check_failure(failure: command_pb2.FailedExecution | command_pb2.FailedBloc
 
 def _check_block(block: command_pb2.FailedBlock, field: str) -> None:
     check_column(block.executions, f"{field}.executions")
-    asked = keys.unpack_ids(block.executions)
+    asked = id_columns.unpack_ids(block.executions)
     if list(asked) != sorted(set(asked)):
         raise InvalidField("must ascend", field=f"{field}.executions")
     check_time_column(block.started_ms, f"{field}.started_ms", len(asked))

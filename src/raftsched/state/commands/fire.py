@@ -1,8 +1,8 @@
 """Fire: what is due becomes PENDING, and each recurring job is moved to its next tick in the same step.
 
 Jobs fire oldest first, unless the command names them (dispatch/fire_ahead.py). This file fires whole batches; jobs
-whose policies need more go to rules/fire_singly.py. Both paths must agree on the tick that runs after a delay, on the
-ticks recorded as skipped, and on the tick that the job waits for next.
+whose policies need more go to rules/firing/fire_singly.py. Both paths must agree on the tick that runs after a delay,
+on the ticks recorded as skipped, and on the tick that the job waits for next.
 """
 
 from collections.abc import Hashable, Sequence
@@ -17,13 +17,14 @@ from raftsched.state.earlier import firing
 from raftsched.state.memory.catalog import Profile, Schedule
 from raftsched.state.memory.ticks import Timetable
 from raftsched.state.results import Fired
-from raftsched.state.rules import catch_up, due, fire_order, fire_singly, ran_ahead, skipped
-from raftsched.state.rules.due import Taken
-from raftsched.state.rules.fire_batch import Batch, DueJobs
-from raftsched.state.rules.lifecycle import IS_TERMINAL, status
-from raftsched.state.rules.retries import make_retries_ready
+from raftsched.state.rules.executions.retries import make_retries_ready
+from raftsched.state.rules.executions.transitions import IS_TERMINAL, status
+from raftsched.state.rules.firing import due, fire_order, fire_singly
+from raftsched.state.rules.firing.due import Taken
+from raftsched.state.rules.firing.fire_batch import Batch, DueJobs
+from raftsched.state.rules.occurrences import catch_up, ran_ahead, skipped
 from raftsched.state.rules.row_budget import Budget
-from raftsched.store import keys, rows
+from raftsched.store import id_columns, keys, rows
 from raftsched.v1 import execution_pb2
 
 # What one command may fire: more would hold up everything else that waits for its turn.
@@ -95,7 +96,7 @@ def _take_ahead(context: ApplyContext, column: bytes) -> Taken:
     if len(column) % keys.DUE_BYTES or len(column) > MAX_FIRED * keys.DUE_BYTES:
         raise InvalidField(f"is not a column of up to {MAX_FIRED} keys", field="ahead")
     end = keys.pack_id(context.now_ms + 1)
-    named = [key for key in keys.split(column, keys.DUE_BYTES) if key[_DUE_MS] < end]
+    named = [key for key in id_columns.split(column, keys.DUE_BYTES) if key[_DUE_MS] < end]
     kinds = due.remove_named(context, named)
     return Taken.of((key, kinds[key]) for key in dict.fromkeys(named) if key in kinds)
 
@@ -253,7 +254,7 @@ def _wait(profile: Profile, schedule: Schedule, tick_ms: int, step: _Step, jobs:
         schedule_key = keys.pack_small_id(schedule.id)
         batch.starved_keys += [schedule_key + job_key for job_key in jobs.keys]
         return
-    numbers = keys.unpack_ids(b"".join(jobs.keys))
+    numbers = id_columns.unpack_ids(b"".join(jobs.keys))
     batch.due_jobs += numbers
     if profile.early_ms:
         batch.due_ms += [profile.due_ms(number, step.next_ms) for number in numbers]

@@ -5,7 +5,8 @@ from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done
-from raftsched.store import keys, meta_rows
+from raftsched.store import keys
+from raftsched.store.meta import meta_keys, meta_rows
 
 
 def apply_leader_started(context: ApplyContext, command: command_pb2.LeaderStarted) -> Done:
@@ -15,14 +16,16 @@ def apply_leader_started(context: ApplyContext, command: command_pb2.LeaderStart
     floor_ms = context.now_ms + command.session_grace_ms
     context.state.session_floor_ms = max(context.state.session_floor_ms, floor_ms)
     if context.level >= levels.LEVEL_2:
-        context.writer.put(context.tables.meta, keys.META_LEADER_STARTED, keys.pack_id(context.now_ms))
+        context.writer.put(context.tables.meta, meta_keys.META_LEADER_STARTED, keys.pack_id(context.now_ms))
     return Done()
 
 
 def apply_membership(context: ApplyContext, content: bytes) -> None:
     """Raft acts on it; here it is kept, so that it outlives the log and travels with snapshots."""
     context.membership = context.index, content
-    context.writer.put(context.tables.meta, keys.META_MEMBERSHIP, meta_rows.pack_membership(context.index, content))
+    context.writer.put(
+        context.tables.meta, meta_keys.META_MEMBERSHIP, meta_rows.pack_membership(context.index, content)
+    )
 
 
 def apply_assign_shards(context: ApplyContext, command: command_pb2.AssignShards) -> Done:
@@ -32,5 +35,5 @@ def apply_assign_shards(context: ApplyContext, command: command_pb2.AssignShards
     owners = tuple(command.owners)
     if owners != context.shard_owners:
         context.shard_owners = owners
-        context.writer.put(context.tables.meta, keys.META_SHARD_OWNERS, meta_rows.SHARD_OWNERS.pack(*owners))
+        context.writer.put(context.tables.meta, meta_keys.META_SHARD_OWNERS, meta_rows.SHARD_OWNERS.pack(*owners))
     return Done()

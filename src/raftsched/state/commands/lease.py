@@ -13,14 +13,16 @@ from raftsched.state.commands.cancel import end_as_cancelled
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ready import ReadyLanes
 from raftsched.state.results import Leased
-from raftsched.state.rules import failures, lease_blocks, start_deadline, tallies, traces, upstreams
-from raftsched.state.rules.lifecycle import LEASE
+from raftsched.state.rules.executions import failures, lease_blocks
+from raftsched.state.rules.executions.transitions import LEASE
+from raftsched.state.rules.graphs import upstreams
+from raftsched.state.rules.occurrences import start_deadline
+from raftsched.state.rules.records import tallies, traces
 from raftsched.state.rules.row_budget import Budget
-from raftsched.store import execution_columns as columns
-from raftsched.store import execution_groups as groups
-from raftsched.store import keys, rows
-from raftsched.store.execution_groups import Group
-from raftsched.store.executions import Run
+from raftsched.store import id_columns, rows
+from raftsched.store.executions import columns, groups
+from raftsched.store.executions.groups import Group
+from raftsched.store.executions.table import Run
 
 # Executions one command may lease: more would hold up everything else that waits for its turn.
 MAX_EXECUTIONS = 2_000
@@ -143,7 +145,7 @@ def _checked(context: ApplyContext, taken: Sequence[Group], check: Check) -> lis
     kept, _ = check(context, execution_keys, execution_rows)
     if len(kept) == len(execution_keys):
         return list(taken)
-    return _fetch(context, columns.runs(keys.unpack_ids(b"".join(kept))))
+    return _fetch(context, columns.runs(id_columns.unpack_ids(b"".join(kept))))
 
 
 def _without_cancelled(
@@ -160,7 +162,7 @@ def _without_cancelled(
 
 
 def _write(context: ApplyContext, session: int, taken: Sequence[Group]) -> None:
-    lease = keys.pack_ids((session, context.token, context.now_ms)) + _LEASED
+    lease = id_columns.pack_ids((session, context.token, context.now_ms)) + _LEASED
     context.executions.put_groups(sorted([one.leased(lease) for one in taken], key=lambda one: one.ids[0]))
     lease_blocks.add(context, session, groups.ids(taken), groups.tally(taken))
     context.suspects.hold(session, taken[0].suspicion, groups.count(taken))
@@ -174,8 +176,8 @@ def _told(context: ApplyContext, session: int, taken: Sequence[Group]) -> Leased
     return Leased(
         session=session,
         token=context.token,
-        executions=keys.unpack_ids(groups.ids(taken)),
-        jobs=keys.unpack_ids(groups.jobs(taken)),
+        executions=id_columns.unpack_ids(groups.ids(taken)),
+        jobs=id_columns.unpack_ids(groups.jobs(taken)),
         scheduled_for_ms=groups.scheduled_times_ms(heads),
         attempts=[count + 1 for count in failure_counts] if any(failure_counts) else [1] * len(failure_counts),
         profiles=groups.profile_ids(heads),
@@ -187,7 +189,7 @@ def _told(context: ApplyContext, session: int, taken: Sequence[Group]) -> Leased
 
 
 def _payloads(context: ApplyContext, taken: Sequence[Group]) -> list[bytes]:
-    job_keys = keys.split_ids(groups.jobs(taken))
+    job_keys = id_columns.split_ids(groups.jobs(taken))
     payloads = [payload or b"" for payload in context.writer.get_each(context.tables.payloads, job_keys)]
     own = [at for at, cause in enumerate(groups.causes(taken)) if cause & rows.OWN_PAYLOAD]
     if own:

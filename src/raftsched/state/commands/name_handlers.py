@@ -6,7 +6,7 @@ from raftsched.model.handler_sets import HandlerSet
 from raftsched.model.limits import HANDLER_MAX_LENGTH, SESSION_HANDLERS_MAX
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done
-from raftsched.store.handler_rows import HandlersRow
+from raftsched.store.queues.handler_rows import HandlersRow
 
 
 def apply_name_handlers(context: ApplyContext, command: command_pb2.NameHandlers) -> Done:

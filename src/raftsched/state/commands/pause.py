@@ -8,10 +8,12 @@ from raftsched.state.commands import schedules
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.results import JobChanged
-from raftsched.state.rules import catch_up, due_place, job_lookup, overlap, overlap_queue
-from raftsched.state.rules.lifecycle import IS_TERMINAL
+from raftsched.state.rules.executions.transitions import IS_TERMINAL
+from raftsched.state.rules.firing import due_place
+from raftsched.state.rules.jobs import lookup as job_lookup
+from raftsched.state.rules.occurrences import catch_up, overlap, overlap_queue
 from raftsched.store import keys, rows
-from raftsched.store.graph_rows import Work, WorkKind
+from raftsched.store.jobs.graph_rows import Work, WorkKind
 from raftsched.v1 import event_pb2
 
 PAUSABLE = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_BLOCKED)

@@ -8,7 +8,7 @@ from raftsched.model.limits import PAUSE_NOTE_MAX_LENGTH, PAUSED_QUEUES_MAX
 from raftsched.model.phrases import caller_name
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done
-from raftsched.store.queue_rows import QueuePauseRow
+from raftsched.store.queues.queue_rows import QueuePauseRow
 
 
 def apply_pause_queue(context: ApplyContext, command: command_pb2.PauseQueue) -> Done:

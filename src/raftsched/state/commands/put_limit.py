@@ -8,9 +8,11 @@ from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.limits import EXECUTION, handler_slot, level_at, queue_slot, tenant_slot
 from raftsched.state.results import Done, LimitStored
-from raftsched.state.rules import declarations
-from raftsched.store import declared_keys, keys, limit_rows
-from raftsched.store.declarations import limit_name
+from raftsched.state.rules.jobs import declarations
+from raftsched.store import keys
+from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs.declarations import limit_name
+from raftsched.store.queues import limit_rows
 from raftsched.v1 import apply_pb2, limit_pb2
 
 # What the names of each scope are interned as, and where a limit of it is kept.

@@ -14,11 +14,12 @@ from raftsched.state.commands import schedules
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ticks import Timetable
 from raftsched.state.results import Done
-from raftsched.state.rules import due, due_place
-from raftsched.state.rules.job_checks import check_ticks
-from raftsched.state.rules.new_jobs import tick_table
-from raftsched.state.rules.ticks_had import last_had_ms
+from raftsched.state.rules.firing import due, due_place
+from raftsched.state.rules.jobs.checks import check_ticks
+from raftsched.state.rules.jobs.new_jobs import tick_table
+from raftsched.state.rules.occurrences.ticks_had import last_had_ms
 from raftsched.store import keys, rows
+from raftsched.store.meta import meta_keys
 
 
 @dataclass(slots=True)
@@ -52,23 +53,23 @@ def apply_replace_ticks(context: ApplyContext, command: command_pb2.ReplaceTicks
     ticks_ms = [tick_ms for tick_ms in command.ticks_ms if tick_ms > after_ms]
     context.ticks.replace_after(schedule, after_ms, ticks_ms, tick_table(command.rules, is_final=command.final))
     writer, tables = context.writer, context.tables
-    since = keys.meta_restamp_after(schedule.id)
+    since = meta_keys.meta_restamp_after(schedule.id)
     # Jobs that have not been looked at since an earlier change may wait for a tick that went with that one.
     writer.put(tables.meta, since, min(keys.pack_id(after_ms), writer.get(tables.meta, since) or keys.LAST_ID))
-    writer.put(tables.meta, keys.META_RESTAMPING, keys.pack_id(0))
+    writer.put(tables.meta, meta_keys.META_RESTAMPING, keys.pack_id(0))
     schedules.look_at_starved(context, schedule)
     return Done()
 
 
 def is_under_way(context: ApplyContext) -> bool:
     """Whether jobs remain to be looked at."""
-    return context.writer.get(context.tables.meta, keys.META_RESTAMPING) is not None
+    return context.writer.get(context.tables.meta, meta_keys.META_RESTAMPING) is not None
 
 
 def restamp_some(context: ApplyContext, limit: int) -> None:
     """Looks at up to `limit` jobs; those that wait for a tick that has changed wait for their next one."""
     writer, tables = context.writer, context.tables
-    place = writer.get(tables.meta, keys.META_RESTAMPING)
+    place = writer.get(tables.meta, meta_keys.META_RESTAMPING)
     if place is None or not limit:
         return
     cursor = writer.cursor(tables.jobs)
@@ -76,9 +77,9 @@ def restamp_some(context: ApplyContext, limit: int) -> None:
     following = found.pop()[0] if len(found) > limit else None
     changed = _changed(context, [job_row[rows.JOB_SCHEDULE] for _, job_row in found])
     if following is None and _forget_changes(context, limit):
-        writer.delete(tables.meta, keys.META_RESTAMPING)
+        writer.delete(tables.meta, meta_keys.META_RESTAMPING)
     else:
-        writer.put(tables.meta, keys.META_RESTAMPING, following or keys.LAST_ID)
+        writer.put(tables.meta, meta_keys.META_RESTAMPING, following or keys.LAST_ID)
     timetables: dict[bytes, Timetable] = {}
     moves = _Moves()
     for job_key, job_row in found:
@@ -99,17 +100,17 @@ def _changed(context: ApplyContext, schedules: Iterable[bytes]) -> dict[bytes, i
 
     All that have may be a hundred thousand, after a new release of the tz database.
     """
-    wanted = dict.fromkeys([keys.META_RESTAMP_AFTER + schedule for schedule in schedules])
+    wanted = dict.fromkeys([meta_keys.META_RESTAMP_AFTER + schedule for schedule in schedules])
     found = context.writer.get_many(context.tables.meta, wanted)
-    return {key[len(keys.META_RESTAMP_AFTER) :]: keys.unpack_id(value) for key, value in found}
+    return {key[len(meta_keys.META_RESTAMP_AFTER) :]: keys.unpack_id(value) for key, value in found}
 
 
 def _forget_changes(context: ApplyContext, limit: int) -> bool:
     """Removes up to `limit` changes, all jobs having been looked at; whether these were the last."""
     cursor = context.writer.cursor(context.tables.meta)
     found: list[bytes] = []
-    if cursor.set_range(keys.META_RESTAMP_AFTER):
-        changes = takewhile(lambda key: key.startswith(keys.META_RESTAMP_AFTER), cursor.iternext(values=False))
+    if cursor.set_range(meta_keys.META_RESTAMP_AFTER):
+        changes = takewhile(lambda key: key.startswith(meta_keys.META_RESTAMP_AFTER), cursor.iternext(values=False))
         found += islice(changes, limit)
     for key in found:
         context.writer.delete(context.tables.meta, key)

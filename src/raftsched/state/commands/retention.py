@@ -18,12 +18,15 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import dedup
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Reclaimed
-from raftsched.state.rules import audit, idempotency, ran_ahead
-from raftsched.state.rules.gaps import Gaps
-from raftsched.state.rules.kept_executions import OldestKept, oldest_kept
-from raftsched.state.rules.lifecycle import IS_TERMINAL
-from raftsched.state.rules.removal import remove_closed_jobs, remove_executions
+from raftsched.state.rules.executions.transitions import IS_TERMINAL
+from raftsched.state.rules.occurrences import ran_ahead
+from raftsched.state.rules.records import audit
+from raftsched.state.rules.requests import idempotency_keys
+from raftsched.state.rules.retention.gaps import Gaps
+from raftsched.state.rules.retention.kept_executions import OldestKept, oldest_kept
+from raftsched.state.rules.retention.removal import remove_closed_jobs, remove_executions
 from raftsched.store import keys, rows
+from raftsched.store.meta import meta_keys
 
 # Rows one command may look at: more would hold up everything else that waits for its turn.
 MAX_ROWS = 5_000
@@ -74,7 +77,7 @@ def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclai
     removed = dedup.forget_expired(context, limit)
     if command.request_id_age_ms:
         before_ms = context.now_ms - command.request_id_age_ms
-        removed += idempotency.forget_old(context, before_ms, max(0, limit - removed))
+        removed += idempotency_keys.forget_old(context, before_ms, max(0, limit - removed))
     removed += ran_ahead.forget_old(context, max(0, limit - removed))
     removed += audit.forget_old(context, command.audit_age_ms, command.audit_records, limit - removed)
     # The sweep after a rewind reads the histories, to find the ticks that have run.
@@ -83,7 +86,7 @@ def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclai
         step = _remove_old(context, rules, left)
         removed += step.removed
         left -= step.looked_at if step.last else 0
-    phase, start = _position(context, keys.META_RECLAIM, _Phase.EXECUTIONS)
+    phase, start = _position(context, meta_keys.META_RECLAIM, _Phase.EXECUTIONS)
     if phase == _Phase.EXECUTIONS and (start or left <= 0) and not context.rewind.phase:
         removed += _remove_aside(context, rules, max(1, limit // _ASIDE))
     while left > 0:
@@ -91,19 +94,19 @@ def apply_reclaim(context: ApplyContext, command: command_pb2.Reclaim) -> Reclai
         removed += step.removed
         left -= step.looked_at
         if step.following is not None:
-            _go_on_at(context, keys.META_RECLAIM, phase, step.following)
+            _go_on_at(context, meta_keys.META_RECLAIM, phase, step.following)
             return Reclaimed(removed, done=False)
         if phase == _Phase.JOBS:
-            context.writer.delete(context.tables.meta, keys.META_RECLAIM)
+            context.writer.delete(context.tables.meta, meta_keys.META_RECLAIM)
             return Reclaimed(removed, done=True)
         phase, start = _Phase(phase + 1), b""
-    _go_on_at(context, keys.META_RECLAIM, phase, start)
+    _go_on_at(context, meta_keys.META_RECLAIM, phase, start)
     return Reclaimed(removed, done=False)
 
 
 def is_due(context: ApplyContext, settings: RetentionSettings, now_ms: int) -> bool:
     """Whether a pass would find something, as far as a look at the oldest of everything tells; or one is under way."""
-    if context.writer.get(context.tables.meta, keys.META_RECLAIM) is not None:
+    if context.writer.get(context.tables.meta, meta_keys.META_RECLAIM) is not None:
         return True
     if audit.has_old(context, settings.audit_age_ms, settings.audit_records):
         return True
@@ -111,7 +114,7 @@ def is_due(context: ApplyContext, settings: RetentionSettings, now_ms: int) -> b
     if expiry_ms is not None and expiry_ms < now_ms:
         return True
     if settings.request_id_age_ms:
-        oldest_ms = idempotency.oldest_ms(context)
+        oldest_ms = idempotency_keys.oldest_ms(context)
         if oldest_ms is not None and oldest_ms < now_ms - settings.request_id_age_ms:
             return True
     rules = _Rules(settings.age_ms, settings.executions)
@@ -144,11 +147,11 @@ def _remove_aside(context: ApplyContext, rules: _Rules, limit: int) -> int:
 
     A pass that looks at young executions, for jobs with rules of their own, takes days, or never ends.
     """
-    phase, start = _position(context, keys.META_RECLAIM_ASIDE, _Phase.SKIPPED)
+    phase, start = _position(context, meta_keys.META_RECLAIM_ASIDE, _Phase.SKIPPED)
     step = _WALKS[phase](context, rules, start, limit)
     if step.following is None:
         phase = _Phase(phase + 1) if phase < _Phase.JOBS else _Phase.SKIPPED
-    _go_on_at(context, keys.META_RECLAIM_ASIDE, phase, step.following or b"")
+    _go_on_at(context, meta_keys.META_RECLAIM_ASIDE, phase, step.following or b"")
     return step.removed
 
 
@@ -174,12 +177,12 @@ def _remove_old(context: ApplyContext, rules: _Rules, limit: int) -> _Step:
     For jobs with rules of their own a pass looks at younger ones too. Where more are fired meanwhile than it looks at,
     it never ends, and nothing would be removed any more.
     """
-    value = context.writer.get(context.tables.meta, keys.META_RECLAIMED_UNTIL)
+    value = context.writer.get(context.tables.meta, meta_keys.META_RECLAIMED_UNTIL)
     start = value or keys.NO_EXECUTION
     step = _look_at_executions(context, rules, start, limit, context.now_ms - rules.age_ms)
     following = step.following or (keys.pack_id(keys.unpack_id(step.last) + 1) if step.last else start)
     if following != start:
-        context.writer.put(context.tables.meta, keys.META_RECLAIMED_UNTIL, following)
+        context.writer.put(context.tables.meta, meta_keys.META_RECLAIMED_UNTIL, following)
     return step
 
 

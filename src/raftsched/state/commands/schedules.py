@@ -12,10 +12,13 @@ from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.memory.catalog import Schedule
 from raftsched.state.results import Done
-from raftsched.state.rules import catch_up, completion, due
-from raftsched.state.rules.job_checks import check_ticks
-from raftsched.state.rules.new_jobs import tick_table
+from raftsched.state.rules.firing import due
+from raftsched.state.rules.jobs import completion
+from raftsched.state.rules.jobs.checks import check_ticks
+from raftsched.state.rules.jobs.new_jobs import tick_table
+from raftsched.state.rules.occurrences import catch_up
 from raftsched.store import keys, rows
+from raftsched.store.meta import meta_keys
 
 # Starved jobs stamped by the command that brings their ticks; Tick goes on with the others.
 STAMP_AT_ONCE = 1_000
@@ -52,26 +55,26 @@ def apply_extend_ticks(context: ApplyContext, command: command_pb2.ExtendTicks) 
 
 def look_at_starved(context: ApplyContext, schedule: Schedule) -> None:
     """Its starved jobs may have a next tick now, or will never have one: stamp_some goes through them."""
-    context.writer.put(context.tables.meta, keys.meta_stamping(schedule.id), keys.pack_id(0))
+    context.writer.put(context.tables.meta, meta_keys.meta_stamping(schedule.id), keys.pack_id(0))
 
 
 def has_stampable(context: ApplyContext) -> bool:
     """Whether starved jobs may have ticks now that they have not been given yet."""
     cursor = context.writer.cursor(context.tables.meta)
-    return cursor.set_range(keys.META_STAMPING) and cursor.key().startswith(keys.META_STAMPING)
+    return cursor.set_range(meta_keys.META_STAMPING) and cursor.key().startswith(meta_keys.META_STAMPING)
 
 
 def stamp_some(context: ApplyContext, limit: int) -> None:
     """Gives up to `limit` starved jobs their next tick, or completes them."""
     cursor = context.writer.cursor(context.tables.meta)
-    while limit and cursor.set_range(keys.META_STAMPING) and cursor.key().startswith(keys.META_STAMPING):
-        limit -= _stamp(context, context.catalog.schedule(cursor.key()[len(keys.META_STAMPING) :]), limit)
+    while limit and cursor.set_range(meta_keys.META_STAMPING) and cursor.key().startswith(meta_keys.META_STAMPING):
+        limit -= _stamp(context, context.catalog.schedule(cursor.key()[len(meta_keys.META_STAMPING) :]), limit)
 
 
 def _stamp(context: ApplyContext, schedule: Schedule, limit: int) -> int:
     """Looks at up to `limit` of a schedule's starved jobs, from where the last look ended; how many it looked at."""
     writer, tables = context.writer, context.tables
-    place = keys.meta_stamping(schedule.id)
+    place = meta_keys.meta_stamping(schedule.id)
     from_job = keys.unpack_id(writer.get(tables.meta, place) or keys.pack_id(0))
     prefix = keys.pack_small_id(schedule.id)
     cursor = writer.cursor(tables.starved)

@@ -7,9 +7,10 @@ from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import Done, LeaseEnded, Renewed, SessionOpened
-from raftsched.state.rules import failures, lease_blocks, missing_handlers
+from raftsched.state.rules.executions import failures, lease_blocks, missing_handlers
 from raftsched.state.rules.row_budget import Budget
-from raftsched.store import keys, rows
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.meta import meta_keys
 from raftsched.v1 import worker_pb2
 
 
@@ -104,7 +105,7 @@ def _was_frozen(context: ApplyContext, row: rows.SessionRow) -> bool:
     """
     if row.expiry_ms - context.now_ms > row.ttl_ms // 4:
         return False
-    started = context.writer.get(context.tables.meta, keys.META_LEADER_STARTED)
+    started = context.writer.get(context.tables.meta, meta_keys.META_LEADER_STARTED)
     return started is None or not row.renewed_ms < keys.unpack_id(started) <= context.now_ms
 
 
@@ -137,7 +138,7 @@ def _take_back(
 
     The next heartbeat goes on where the budget ends.
     """
-    held = set(keys.split_ids(renewal.held_tokens))
+    held = set(id_columns.split_ids(renewal.held_tokens))
     for key in lease_blocks.of_session(context, renewal.session):
         if budget.is_spent:
             return
@@ -153,12 +154,12 @@ def _lose_block(context: ApplyContext, key: bytes, crashed_with: int) -> list[Le
     block = lease_blocks.find(context, key)
     if block is None:
         return []
-    numbers = keys.split_ids(block.executions)
+    numbers = id_columns.split_ids(block.executions)
     found = context.executions.get_all(numbers)
     lease_blocks.remove(context, key, block.executions)
     failures.lose(context, numbers, found, crashed_with)
     session, token = keys.unpack_pair(key)
-    return [LeaseEnded(session, token, keys.unpack_ids(block.executions), worker_pb2.CANCEL_REASON_LEASE_LOST)]
+    return [LeaseEnded(session, token, id_columns.unpack_ids(block.executions), worker_pb2.CANCEL_REASON_LEASE_LOST)]
 
 
 def _expiry(session: int, row: rows.SessionRow) -> bytes:

@@ -6,9 +6,11 @@ from raftsched.model.errors import InvalidField
 from raftsched.state.commands import sweep, verify
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done
-from raftsched.state.rules import census, indexing
-from raftsched.store import dedup_rows, keys
+from raftsched.state.rules.records import census, indexing
+from raftsched.store import keys
+from raftsched.store.executions import dedup_rows
 from raftsched.store.formats import check_level, format_of_level
+from raftsched.store.meta import meta_keys
 
 
 def apply_set_level(context: ApplyContext, command: command_pb2.SetLevel) -> Done:
@@ -22,8 +24,8 @@ def apply_set_level(context: ApplyContext, command: command_pb2.SetLevel) -> Don
         raise InvalidField(f"must be {context.level + 1}: the level rises one at a time", field="level")
     check_level("the cluster", command.level, command.release)
     context.level = context.executions.level = context.feed.level = command.level
-    context.writer.put(context.tables.meta, keys.META_FORMAT, keys.pack_small_id(format_of_level(command.level)))
-    context.writer.put(context.tables.meta, keys.META_LEVEL_RELEASE, command.release.encode())
+    context.writer.put(context.tables.meta, meta_keys.META_FORMAT, keys.pack_small_id(format_of_level(command.level)))
+    context.writer.put(context.tables.meta, meta_keys.META_LEVEL_RELEASE, command.release.encode())
     if command.level == levels.LEVEL_2:
         _begin_level_2(context)
     return Done()
@@ -38,4 +40,4 @@ def _begin_level_2(context: ApplyContext) -> None:
     dedup_rows.begin_level(context.writer)
     verify.begin_interval(context)
     if context.state.jobs:
-        context.writer.put(context.tables.meta, keys.META_LAST_JOB_OF_LEVEL_1, keys.pack_id(context.state.jobs))
+        context.writer.put(context.tables.meta, meta_keys.META_LAST_JOB_OF_LEVEL_1, keys.pack_id(context.state.jobs))

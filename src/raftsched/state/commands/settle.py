@@ -10,20 +10,15 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, check_column, check_time, check_time_column
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.results import Settled
-from raftsched.state.rules import (
-    endings,
-    lease_blocks,
-    run_times,
-    start_deadline,
-    tallies,
-)
-from raftsched.state.rules.lifecycle import RELEASE, START, SUCCEED
-from raftsched.state.rules.revoke import end_as_revoked
-from raftsched.store import execution_columns as columns
-from raftsched.store import execution_groups as groups
-from raftsched.store import keys, rows
-from raftsched.store.execution_columns import Segment
-from raftsched.store.execution_groups import Group
+from raftsched.state.rules.executions import endings, lease_blocks, run_times
+from raftsched.state.rules.executions.revoke import end_as_revoked
+from raftsched.state.rules.executions.transitions import RELEASE, START, SUCCEED
+from raftsched.state.rules.occurrences import start_deadline
+from raftsched.state.rules.records import tallies
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.executions import columns, groups
+from raftsched.store.executions.columns import Segment
+from raftsched.store.executions.groups import Group
 
 # Executions one command may settle: more would hold up everything else that waits for its turn.
 MAX_EXECUTIONS = 20_000
@@ -51,7 +46,7 @@ def apply_ack(context: ApplyContext, command: command_pb2.Ack) -> Settled:
     stale: list[int] = []
     for block in command.blocks:
         places = _Places(block.executions)
-        times = keys.interleave(block.started_ms, block.ended_ms)
+        times = id_columns.interleave(block.started_ms, block.ended_ms)
 
         def succeed(
             status: int,
@@ -90,7 +85,7 @@ def apply_started(context: ApplyContext, command: command_pb2.Started) -> Settle
             return status in _STARTED_BEFORE
         leased_ms = keys.unpack_id(held[0].state[columns.LEASED_MS])
         started_ms, _ = run_times.bounded(context, leased_ms, command.started_ms, command.started_ms)
-        times = keys.pack_ids((started_ms, 0))
+        times = id_columns.pack_ids((started_ms, 0))
         context.executions.put_groups([one.with_status(after, times) for one in held])
         return True
 
@@ -131,7 +126,7 @@ def _without_unwanted(context: ApplyContext, held: Sequence[Group]) -> list[Segm
             end_as_revoked(context, execution_key, execution_row)
         else:
             kept.append(execution_key)
-    return context.executions.segments(columns.runs(keys.unpack_ids(b"".join(kept))))
+    return context.executions.segments(columns.runs(id_columns.unpack_ids(b"".join(kept))))
 
 
 def make_ready(context: ApplyContext, segments: Sequence[Segment]) -> None:
@@ -184,7 +179,7 @@ class _Places:
         # In order of id.
         self.runs = columns.as_one_run(executions)
         if not self.runs:
-            named = keys.unpack_ids(executions)
+            named = id_columns.unpack_ids(executions)
             self._positions = dict(zip(reversed(named), reversed(range(len(named))), strict=True))
             self.runs = columns.runs(sorted(self._positions))
 

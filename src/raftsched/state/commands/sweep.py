@@ -5,7 +5,7 @@ marks the ids that it finds, and then removes the rest. Other commands go on bet
 
 * Interning marks the id that it returns (state/memory/catalog.py).
 * A profile's id is copied only to tables that are walked later: from jobs and backfills to overlap queues, and on to
-  executions. A replay copies it the other way, and therefore marks it (`start` in state/rules/overlap.py).
+  executions. A replay copies it the other way, and therefore marks it (`start` in state/rules/occurrences/overlap.py).
 * Ids are never given twice, so a late command that names a removed schedule finds nothing.
 """
 
@@ -19,9 +19,11 @@ from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.limits import handler_slot, queue_slot, tenant_slot
 from raftsched.state.results import Reclaimed
-from raftsched.store import keys, rows, sweep_rows
-from raftsched.store.backfill_rows import BackfillRow, backfill_key
-from raftsched.store.sweep_rows import PROFILE, SCHEDULE, SweepRow
+from raftsched.store import keys, rows
+from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key
+from raftsched.store.meta import meta_keys, sweep_rows
+from raftsched.store.meta.sweep_rows import PROFILE, SCHEDULE, SweepRow
+from raftsched.store.queues import lane_keys
 
 # The most work of one command. The unit is a look at one short row, about a microsecond.
 MAX_WORK = 20_000
@@ -223,9 +225,9 @@ def _remove_names(context: ApplyContext, found: list[_Row], step: _Step) -> None
 def _remove_turns(context: ApplyContext, found: list[_Row], step: _Step) -> None:
     """Removes the turns of queues and tenants that are gone."""
     for key, _ in found:
-        prefix = key.removeprefix(keys.meta_turn(b""))
-        names = [keys.interned_text(keys.QUEUE, keys.lane_queue(prefix))]
-        if tenant := prefix[keys.LEVEL_BYTES : keys.SHARE_BYTES]:
+        prefix = key.removeprefix(meta_keys.meta_turn(b""))
+        names = [keys.interned_text(keys.QUEUE, lane_keys.lane_queue(prefix))]
+        if tenant := prefix[lane_keys.PRIORITY_PREFIX_BYTES : lane_keys.SHARE_BYTES]:
             names.append(keys.interned_text(keys.TENANT, keys.unpack_small_id(tenant)))
         if len(context.writer.get_many(context.tables.interned, names)) < len(names):
             context.ready.remove_turn(prefix)
@@ -242,5 +244,5 @@ _PHASES = (
     _Phase("profiles", _remove_profiles, removes=True),
     _Phase("schedules", _remove_schedules, removes=True),
     _Phase("interned", _remove_names, (keys.interned_text(0, 0), keys.LAST_ID), removes=True),
-    _Phase("meta", _remove_turns, (keys.meta_turn(b""), keys.meta_turn(keys.LAST_ID)), removes=True),
+    _Phase("meta", _remove_turns, (meta_keys.meta_turn(b""), meta_keys.meta_turn(keys.LAST_ID)), removes=True),
 )

@@ -5,8 +5,12 @@ from raftsched.model.errors import IdempotencyConflict, InvalidField, JobStateFo
 from raftsched.model.limits import PAYLOAD_MAX_BYTES, REQUEST_ID_MAX_LENGTH
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Triggered
-from raftsched.state.rules import idempotency, job_lookup, overlap, traces
-from raftsched.store import keys, rows, trace_rows
+from raftsched.state.rules.jobs import lookup as job_lookup
+from raftsched.state.rules.occurrences import overlap
+from raftsched.state.rules.records import traces
+from raftsched.state.rules.requests import idempotency_keys
+from raftsched.store import keys, rows
+from raftsched.store.records import trace_rows
 from raftsched.v1 import execution_pb2
 
 # No execution of such a job is ever to begin, or only when those it depends on let it.
@@ -54,13 +58,13 @@ def apply_trigger_job(context: ApplyContext, command: command_pb2.TriggerJob) ->
     execution = keys.unpack_id(started.execution_key) if started.execution_key is not None else 0
     if command.key:
         row = rows.TRIGGERED.pack(fingerprint, execution, scheduled_for_ms, started.skipped)
-        idempotency.put(context, remembered, row)
+        idempotency_keys.put(context, remembered, row)
     return Triggered(execution, scheduled_for_ms, skipped=started.skipped)
 
 
 def _fingerprint(command: command_pb2.TriggerJob) -> bytes:
     flags = bytes((command.HasField("payload"), command.ignore_overlap, command.refuse_overlap))
-    return keys.digest_key((flags, command.payload))[: idempotency.FINGERPRINT_BYTES]
+    return keys.digest_key((flags, command.payload))[: idempotency_keys.FINGERPRINT_BYTES]
 
 
 def free_time_ms(context: ApplyContext, job_key: bytes, job_row: bytes, from_ms: int) -> int:

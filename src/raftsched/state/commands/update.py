@@ -8,23 +8,17 @@ from raftsched.state.commands import pause, schedules
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.results import JobChanged
-from raftsched.state.rules import (
-    catch_up,
-    declarations,
-    due_place,
-    fire_singly,
-    job_checks,
-    job_columns,
-    job_lookup,
-    new_jobs,
-    overlap,
-    present_handler,
-    skipped,
-    unfinished,
-)
-from raftsched.state.rules.ticks_had import settled_until_ms
-from raftsched.store import job_names, keys, rows
-from raftsched.store.etag import etag_of
+from raftsched.state.rules.executions import present_handler
+from raftsched.state.rules.firing import due_place, fire_singly
+from raftsched.state.rules.jobs import checks as job_checks
+from raftsched.state.rules.jobs import columns as job_columns
+from raftsched.state.rules.jobs import declarations, new_jobs
+from raftsched.state.rules.jobs import lookup as job_lookup
+from raftsched.state.rules.occurrences import catch_up, overlap, skipped, unfinished
+from raftsched.state.rules.occurrences.ticks_had import settled_until_ms
+from raftsched.store import keys, rows
+from raftsched.store.jobs import names as job_names
+from raftsched.store.jobs.etag import etag_of
 from raftsched.v1 import event_pb2, execution_pb2, job_pb2
 
 # Ticks of the old schedule that fire with its change; a job has more only if it stood still, or has a large jitter.

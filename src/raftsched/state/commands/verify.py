@@ -5,6 +5,7 @@ from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import VerificationStarted
 from raftsched.store import keys
+from raftsched.store.meta import meta_keys
 
 
 def apply_verify(context: ApplyContext, command: command_pb2.Verify) -> VerificationStarted:  # noqa: ARG001
@@ -17,4 +18,4 @@ def apply_verify(context: ApplyContext, command: command_pb2.Verify) -> Verifica
 
 def begin_interval(context: ApplyContext) -> None:
     """Starts the interval after which the leader has the cluster verified."""
-    context.writer.put(context.tables.meta, keys.META_UNVERIFIED_SINCE, keys.pack_id(context.now_ms))
+    context.writer.put(context.tables.meta, meta_keys.META_UNVERIFIED_SINCE, keys.pack_id(context.now_ms))

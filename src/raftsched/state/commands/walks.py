@@ -11,11 +11,12 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import cancel, delete, pause
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
-from raftsched.state.rules import overlap, unfinished
-from raftsched.state.rules.revoke import revoke
-from raftsched.store import declared_keys, keys, rows
-from raftsched.store.declarations import graph_work, with_prefix
-from raftsched.store.graph_rows import Work, WorkKind
+from raftsched.state.rules.executions.revoke import revoke
+from raftsched.state.rules.occurrences import overlap, unfinished
+from raftsched.store import keys, rows
+from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs.declarations import graph_work, with_prefix
+from raftsched.store.jobs.graph_rows import Work, WorkKind
 from raftsched.v1 import execution_pb2, worker_pb2
 
 # A drain looks through so many rows of the work list. If there are more, it lets them go first.

@@ -6,9 +6,12 @@ from raftsched.model.limits import PAUSE_NOTE_MAX_LENGTH
 from raftsched.state.commands import trigger, update, walks
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import WorkflowChanged
-from raftsched.state.rules import declarations, idempotency, overlap
-from raftsched.store import declared_keys, keys, rows
-from raftsched.store.declarations import find_workflow, is_changing, workflow_size
+from raftsched.state.rules.jobs import declarations
+from raftsched.state.rules.occurrences import overlap
+from raftsched.state.rules.requests import idempotency_keys
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs.declarations import find_workflow, is_changing, workflow_size
 from raftsched.v1 import execution_pb2
 from raftsched.v1.apply_pb2 import RESOURCE_KIND_WORKFLOW
 
@@ -49,7 +52,7 @@ def apply_trigger_workflow(context: ApplyContext, command: command_pb2.TriggerWo
     remembered = declared_keys.triggered(command)
     known = context.writer.get(context.tables.idempotency, remembered)
     if known is not None:
-        workflow, time_ms, ignored_overlap = keys.unpack_ids(known)
+        workflow, time_ms, ignored_overlap = id_columns.unpack_ids(known)
         if ignored_overlap != command.ignore_overlap:
             raise IdempotencyConflict(field="request_id", workflow_id=str(workflow))
         return WorkflowChanged(workflow, time_ms)
@@ -71,7 +74,7 @@ def apply_trigger_workflow(context: ApplyContext, command: command_pb2.TriggerWo
             update.apply_reschedule_job(context, command_pb2.RescheduleJob(job=keys.unpack_id(job_key), due_ms=time_ms))
     else:
         time_ms = _start(context, roots, ignore_overlap=command.ignore_overlap)
-    idempotency.put(context, remembered, keys.pack_ids((workflow, time_ms, command.ignore_overlap)))
+    idempotency_keys.put(context, remembered, id_columns.pack_ids((workflow, time_ms, command.ignore_overlap)))
     return WorkflowChanged(workflow, time_ms)
 
 
@@ -79,7 +82,7 @@ def _jobs(context: ApplyContext, workflow: int) -> dict[bytes, bytes]:
     size = workflow_size(context.writer, workflow)
     if size is None:
         raise WorkflowNotFound(workflow_id=str(workflow))
-    return dict(context.writer.get_many(context.tables.jobs, keys.pack_id_range(workflow, size)))
+    return dict(context.writer.get_many(context.tables.jobs, id_columns.pack_id_range(workflow, size)))
 
 
 def _start(context: ApplyContext, roots: dict[bytes, bytes], *, ignore_overlap: bool) -> int:

@@ -6,7 +6,7 @@ from operator import itemgetter
 
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.memory.catalog import Profile, Schedule
-from raftsched.state.rules.fire_batch import Batch, DueJobs
+from raftsched.state.rules.firing.fire_batch import Batch, DueJobs
 from raftsched.store import keys, rows
 
 # Level 1 takes this for the size of a busy worker's lease.

@@ -6,8 +6,9 @@ from dataclasses import dataclass, field
 
 from raftsched.model import alerts
 from raftsched.model.alerts import Subject
-from raftsched.store import alert_rows, keys, rows
-from raftsched.store.feed_rows import Source
+from raftsched.store import keys, rows
+from raftsched.store.records import alert_rows
+from raftsched.store.records.feed_rows import Source
 from raftsched.store.writer import Writer
 from raftsched.v1.alert_pb2 import Alert, AlertChannel, AlertRule
 

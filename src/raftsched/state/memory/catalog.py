@@ -13,8 +13,10 @@ from raftsched.model.jitter import job_jitter_ms
 from raftsched.model.limits import OVERLAP_QUEUE_DEFAULT
 from raftsched.model.sums import sums
 from raftsched.state.memory.marks import Marks
-from raftsched.store import keys, meta_rows, rows, sweep_rows
-from raftsched.store.feed_rows import Source
+from raftsched.store import keys, rows
+from raftsched.store.meta import meta_keys, meta_rows, sweep_rows
+from raftsched.store.queues import lane_keys
+from raftsched.store.records.feed_rows import Source
 from raftsched.store.writer import Writer
 from raftsched.v1 import job_pb2
 
@@ -142,7 +144,7 @@ def decode_profile(profile_id: int, value: bytes) -> Profile:
         tenant=tenant,
         handler=handler,
         concurrency_key=concurrency_key,
-        lane=keys.lane(
+        lane=lane_keys.lane(
             queue,
             message.priority,
             tenant,
@@ -178,7 +180,7 @@ class Catalog:
         self._state = state
         self.marks = Marks(writer)
         # What profiles ask for: the least age, 0 for none; whether any asks for a number of executions.
-        value = writer.get(writer.tables.meta, keys.META_RETENTION)
+        value = writer.get(writer.tables.meta, meta_keys.META_RETENTION)
         self.least_age_ms, self.counts_executions = rows.RETENTION.unpack(value) if value is not None else (0, 0)
         # By the 4-byte keys that rows hold.
         self._profiles: dict[bytes, Profile] = {}
@@ -186,7 +188,7 @@ class Catalog:
         self._forget_traits()
         self._queue_names: dict[int, str] = {}
         self._handler_names: dict[int, str] = {}
-        # The rows keys.meta_share that were read or written, by queue.
+        # The rows meta_keys.meta_share that were read or written, by queue.
         self._shares: dict[int, bytes | None] = {}
 
     def _forget_traits(self) -> None:
@@ -324,10 +326,10 @@ class Catalog:
         names = (namespace, queue, tenant, handler, concurrency_key)
         self._writer.put(self._tables.profiles, key, rows.PROFILE.pack(*names) + serialized)
         profile = self.profile(key)
-        share, known = profile.lane[keys.QUEUE_BYTES : keys.SHARE_BYTES], self._share(queue)
+        share, known = profile.lane[lane_keys.QUEUE_BYTES : lane_keys.SHARE_BYTES], self._share(queue)
         if known is None or (known and known != share):
             self._shares[queue] = b"" if known else share
-            self._writer.put(self._tables.meta, keys.meta_share(queue), self._shares[queue] or b"")
+            self._writer.put(self._tables.meta, meta_keys.meta_share(queue), self._shares[queue] or b"")
         return profile
 
     def _note_retention(self, message: command_pb2.Profile) -> None:
@@ -335,7 +337,7 @@ class Catalog:
             self.least_age_ms = min(self.least_age_ms or message.retention_age_ms, message.retention_age_ms)
         self.counts_executions |= message.retention_executions > 0
         row = rows.RETENTION.pack(self.least_age_ms, self.counts_executions)
-        self._writer.put(self._tables.meta, keys.META_RETENTION, row)
+        self._writer.put(self._tables.meta, meta_keys.META_RETENTION, row)
 
     def intern_schedule(self, serialized: bytes) -> tuple[Schedule, bool]:
         """The schedule, and whether it is new. `serialized` is valid."""
@@ -357,7 +359,7 @@ class Catalog:
 
     def _share(self, queue: int) -> bytes | None:
         if queue not in self._shares:
-            self._shares[queue] = self._writer.get(self._tables.meta, keys.meta_share(queue))
+            self._shares[queue] = self._writer.get(self._tables.meta, meta_keys.meta_share(queue))
         return self._shares[queue]
 
     def intern(self, kind: int, text: str) -> int:
@@ -393,7 +395,7 @@ class Catalog:
         self._writer.delete(self._tables.interned, keys.interned(kind, text))
         self._writer.delete(self._tables.interned, keys.interned_text(kind, number))
         if kind == keys.QUEUE:
-            self._writer.delete(self._tables.meta, keys.meta_share(number))
+            self._writer.delete(self._tables.meta, meta_keys.meta_share(number))
             self._queue_names.pop(number, None)
             self._shares.pop(number, None)
         elif kind == keys.HANDLER:
@@ -405,7 +407,7 @@ class Catalog:
             number: int = getattr(self._state, counter) + 1
             setattr(self._state, counter, number)
             return number
-        key = keys.meta_interned(kind)
+        key = meta_keys.meta_interned(kind)
         value = self._writer.get(self._tables.meta, key)
         number = (keys.unpack_small_id(value) if value is not None else 0) + 1
         self._writer.put(self._tables.meta, key, keys.pack_small_id(number))

@@ -13,6 +13,7 @@ from raftsched.state.memory.catalog import Catalog
 from raftsched.state.memory.crews import Crews
 from raftsched.state.memory.lanes import Lanes
 from raftsched.store import keys
+from raftsched.store.queues import lane_keys
 
 
 class _Queue:
@@ -42,11 +43,11 @@ class CrewLanes:
         queue = self._queues.get(prefix) or self._queues.setdefault(prefix, _Queue())
         if queue.views:
             changes = list(changes)
-            names = [self._catalog.handler_name(int.from_bytes(lane[keys.LANE_HANDLER])) for lane, _ in changes]
+            names = [self._catalog.handler_name(int.from_bytes(lane[lane_keys.LANE_HANDLER])) for lane, _ in changes]
             for handlers, view in queue.views.items():
                 view.change(prefix, compress(changes, map(handlers.__contains__, names)))
         for lane in self._whole.change(prefix, changes):
-            handler = lane[keys.LANE_HANDLER]
+            handler = lane[lane_keys.LANE_HANDLER]
             if (name := queue.names.get(handler)) is None:
                 name = queue.names[handler] = self._catalog.handler_name(keys.unpack_small_id(handler))
                 queue.lanes[name] = set()
@@ -70,7 +71,7 @@ class CrewLanes:
         if queue is None or handlers.has_all(queue.lanes):
             return self._whole
         if handlers not in queue.views:
-            serving = self._crews.serving(self._catalog.queue_name(keys.lane_queue(prefix)))
+            serving = self._crews.serving(self._catalog.queue_name(lane_keys.lane_queue(prefix)))
             queue.views = {others: queue.views[others] for others in serving if others in queue.views}
             view = queue.views[handlers] = Lanes()
             seen = sorted(lane for name, lanes in queue.lanes.items() if name in handlers for lane in lanes)

@@ -1,13 +1,13 @@
 """The turns of crews that can run only a part of their queue.
 
 Each has turns of its own. With shared turns, one crew would keep moving the turn past tenants and lanes that only
-another crew can serve. The rows are as keys.meta_turn's, and last only while executions wait for their turn.
+another crew can serve. The rows are as meta_keys.meta_turn's, and last only while executions wait for their turn.
 """
 
 from collections.abc import Iterable
 
 from raftsched.model.handler_sets import DIGEST_BYTES, HandlerSet
-from raftsched.store import keys
+from raftsched.store.queues import lane_keys
 from raftsched.store.writer import Writer
 
 
@@ -26,7 +26,7 @@ class CrewTurns:
         return bool(self._turns)
 
     def get(self, handlers: HandlerSet, prefix: bytes) -> bytes | None:
-        return self._turns.get(prefix[: keys.QUEUE_BYTES], {}).get(prefix, {}).get(handlers.digest)
+        return self._turns.get(prefix[: lane_keys.QUEUE_BYTES], {}).get(prefix, {}).get(handlers.digest)
 
     def put(self, handlers: HandlerSet, prefix: bytes, turn: bytes, serving: Iterable[HandlerSet]) -> None:
         """Keeps a crew's turn. A new row replaces the rows of crews that are no longer `serving` the queue."""
@@ -41,7 +41,7 @@ class CrewTurns:
 
     def forget(self, prefix: bytes) -> None:
         """Removes all crews' turns at one prefix."""
-        for digest in sorted(self._turns.get(prefix[: keys.QUEUE_BYTES], {}).pop(prefix, ())):
+        for digest in sorted(self._turns.get(prefix[: lane_keys.QUEUE_BYTES], {}).pop(prefix, ())):
             self._writer.delete(self._table, prefix + digest)
 
     def forget_queue(self, queue: bytes) -> None:
@@ -50,4 +50,4 @@ class CrewTurns:
         self._turns.pop(queue, None)
 
     def _at(self, prefix: bytes) -> dict[bytes, bytes]:
-        return self._turns.setdefault(prefix[: keys.QUEUE_BYTES], {}).setdefault(prefix, {})
+        return self._turns.setdefault(prefix[: lane_keys.QUEUE_BYTES], {}).setdefault(prefix, {})

@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping
 
 from raftsched.model.handler_sets import ANY_HANDLER, HandlerSet
 from raftsched.store import keys, rows
-from raftsched.store.handler_rows import HandlersRow
+from raftsched.store.queues.handler_rows import HandlersRow
 from raftsched.store.writer import Writer
 
 _ANY = HandlersRow(ANY_HANDLER)

@@ -4,8 +4,8 @@ from collections.abc import Mapping, Sequence
 from functools import cached_property
 
 from raftsched.store import keys
-from raftsched.store.execution_columns import of_row
-from raftsched.store.execution_groups import Group, tally
+from raftsched.store.executions.columns import of_row
+from raftsched.store.executions.groups import Group, tally
 
 
 class EndedExecutions:

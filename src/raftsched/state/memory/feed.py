@@ -7,12 +7,12 @@ from itertools import groupby
 from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState
 from raftsched.state.memory.catalog import Catalog
-from raftsched.store import execution_columns as columns
-from raftsched.store import execution_groups as groups
-from raftsched.store import feed_rows, keys, rows
-from raftsched.store.execution_columns import Segment
-from raftsched.store.execution_groups import Group
-from raftsched.store.feed_rows import Block, FeedHead, MixedBlock, Source
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.executions import columns, groups
+from raftsched.store.executions.columns import Segment
+from raftsched.store.executions.groups import Group
+from raftsched.store.records import feed_rows
+from raftsched.store.records.feed_rows import Block, FeedHead, MixedBlock, Source
 from raftsched.store.writer import Writer
 from raftsched.v1 import alert_pb2, event_pb2
 
@@ -63,7 +63,7 @@ class Change:
                     runs += (start, end - start) if end else ()
                     start = first
                 end = first + step
-        column = keys.pack_ids((*runs, start, end - start)) if end else b""
+        column = id_columns.pack_ids((*runs, start, end - start)) if end else b""
         return Block(self.type, self.source, self.jobs, column, self.skip_reason, self.alert)
 
 
@@ -81,7 +81,7 @@ class MixedChange:
         return self.group.jobs
 
     def by_source(self) -> list[Change]:
-        jobs = keys.split_ids(self.group.jobs)
+        jobs = id_columns.split_ids(self.group.jobs)
         return [
             Change(self.type, source, executions=[(self.group, at)], job_columns=[b"".join(groups.picked(jobs, at))])
             for source, at in groups.places_by(self.sources).items()

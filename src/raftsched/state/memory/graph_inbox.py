@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from raftsched.store import keys
-from raftsched.store.graph_rows import Work
+from raftsched.store.jobs.graph_rows import Work
 from raftsched.store.writer import Writer
 
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from raftsched.state.memory.catalog import Catalog
 from raftsched.store import keys, rows
-from raftsched.store.executions import ExecutionReader, Reads, beyond_gap
+from raftsched.store.executions.table import ExecutionReader, Reads, beyond_gap
 from raftsched.v1 import execution_pb2
 
 

@@ -3,14 +3,14 @@
 from bisect import bisect_left
 from collections.abc import Sequence
 
-from raftsched.store import keys
-from raftsched.store.execution_columns import runs
+from raftsched.store.executions.columns import runs
+from raftsched.store.queues import lane_keys
 
 # The length of a prefix's parent in the tree, by the prefix's own length.
 PARENT_BYTES = {
-    keys.LANE_BYTES: keys.SHARE_BYTES,
-    keys.SHARE_BYTES: keys.LEVEL_BYTES,
-    keys.LEVEL_BYTES: keys.QUEUE_BYTES,
+    lane_keys.LANE_BYTES: lane_keys.SHARE_BYTES,
+    lane_keys.SHARE_BYTES: lane_keys.PRIORITY_PREFIX_BYTES,
+    lane_keys.PRIORITY_PREFIX_BYTES: lane_keys.QUEUE_BYTES,
 }
 # Removing one item from a longer list costs more than finding it.
 _LONG = 2_000
@@ -71,15 +71,15 @@ class Tree:
         if share in self.open_by_share:
             add_count(self.open_by_share, share, by)
         if share not in self._parked:
-            add_count(self.open, share[: keys.QUEUE_BYTES], by)
+            add_count(self.open, share[: lane_keys.QUEUE_BYTES], by)
 
     def park_share(self, share: bytes) -> None:
-        add_count(self.open, share[: keys.QUEUE_BYTES], -self._open_in(share))
+        add_count(self.open, share[: lane_keys.QUEUE_BYTES], -self._open_in(share))
         self.leave_out([share])
 
     def unpark_share(self, share: bytes) -> None:
         if share in self.parts:
-            add_count(self.open, share[: keys.QUEUE_BYTES], self._open_in(share))
+            add_count(self.open, share[: lane_keys.QUEUE_BYTES], self._open_in(share))
             self.bring_in(share)
 
     def _open_in(self, share: bytes) -> int:

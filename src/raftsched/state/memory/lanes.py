@@ -17,7 +17,7 @@ from itertools import filterfalse, repeat
 
 from raftsched.state.memory.lane_trees import PARENT_BYTES, LimitedTree, Tree, add_count
 from raftsched.state.memory.limits import handler_slot, key_slot
-from raftsched.store import keys
+from raftsched.store.queues import lane_keys
 
 # So many executions of a lane that are ready are plenty: there is no hurry to have more of it. It is more than all
 # nodes together fire for one lane when workers have enough, so that where there is one lane none is ever full.
@@ -67,7 +67,7 @@ class Lanes:
             if has_trees or (has_parked and self._is_limited(lane)):
                 tree = self._tree_of(lane, is_new=not before)
                 if lane not in self._parked:
-                    tree.change_open(lane[: keys.SHARE_BYTES], by)
+                    tree.change_open(lane[: lane_keys.SHARE_BYTES], by)
             else:
                 total += by
             if count >= FULL:
@@ -79,11 +79,11 @@ class Lanes:
                 if before:
                     continue
             turned.append(lane)
-            share = lane[: keys.SHARE_BYTES]
-            if sole and (known := sole.get(lane[: keys.LEVEL_BYTES])):
-                known.pop(lane[keys.LANE_TENANT], None)
+            share = lane[: lane_keys.SHARE_BYTES]
+            if sole and (known := sole.get(lane[: lane_keys.PRIORITY_PREFIX_BYTES])):
+                known.pop(lane[lane_keys.LANE_TENANT], None)
                 if not known:
-                    del sole[lane[: keys.LEVEL_BYTES]]
+                    del sole[lane[: lane_keys.PRIORITY_PREFIX_BYTES]]
             if count:
                 siblings[share] = siblings.get(share, 0) + 1
                 tree.bring_in(lane)
@@ -102,7 +102,7 @@ class Lanes:
         return turned
 
     def _is_limited(self, lane: bytes) -> bool:
-        share = lane[: keys.SHARE_BYTES]
+        share = lane[: lane_keys.SHARE_BYTES]
         return lane in self._parked or share in self._parked or share in self._common.open_by_share
 
     def count(self, lane: bytes) -> int:
@@ -131,7 +131,7 @@ class Lanes:
         after `last` on, or from `last`. Of lanes that a limit holds back together no more come once `has_room` says
         that it lets nothing more through; it is given the limit's slot, and of a concurrency key the limit."""
         parts = self._common.parts.get(prefix, ())
-        if not self._limited or not (others := self._open_trees(prefix[: keys.QUEUE_BYTES])):
+        if not self._limited or not (others := self._open_trees(prefix[: lane_keys.QUEUE_BYTES])):
             start = bisect_left(parts, last) if inclusive else bisect_right(parts, last)
             # The negative places come first.
             return map(parts.__getitem__, range(start - len(parts), start))
@@ -158,7 +158,7 @@ class Lanes:
 
     def sole_lanes(self, level: bytes, last: bytes, most: int, *, inclusive: bool) -> list[bytes]:
         """The lanes of the first `most` tenants that `around` gives, if each has one and no concurrency key."""
-        if self._open_trees(level[: keys.QUEUE_BYTES]):
+        if self._open_trees(level[: lane_keys.QUEUE_BYTES]):
             return []
         parts = self._common.parts
         tenants = parts.get(level, [])
@@ -168,7 +168,7 @@ class Lanes:
         known = self._sole.get(level, {})
         for tenant in filterfalse(known.__contains__, chosen):
             lane = level + tenant + parts[level + tenant][0]
-            if self._siblings[level + tenant] > 1 or any(lane[keys.LANE_CONCURRENCY_KEY]):
+            if self._siblings[level + tenant] > 1 or any(lane[lane_keys.LANE_CONCURRENCY_KEY]):
                 return []
             known[tenant], self._sole[level] = lane, known
         return list(map(known.__getitem__, chosen))
@@ -190,7 +190,7 @@ class Lanes:
             if len(parts) > 1:
                 return None
             prefix += parts[0]
-        return prefix if self._siblings[prefix[: keys.SHARE_BYTES]] == 1 else None
+        return prefix if self._siblings[prefix[: lane_keys.SHARE_BYTES]] == 1 else None
 
     def open_count(self, queue: bytes) -> int:
         """Executions of a queue that no limit is known to hold back."""
@@ -202,8 +202,8 @@ class Lanes:
         """Leaves out a lane, share or queue that the limit at `slot` holds back; until a time, if that is known."""
         if prefix in self._parked:
             return
-        if len(prefix) == keys.LANE_BYTES:
-            share, count = prefix[: keys.SHARE_BYTES], self._counts[prefix]
+        if len(prefix) == lane_keys.LANE_BYTES:
+            share, count = prefix[: lane_keys.SHARE_BYTES], self._counts[prefix]
             tree = self._tree_of(prefix)
             limited = self._limited.get(slot)
             if limited is not None and tree is limited:
@@ -215,14 +215,14 @@ class Lanes:
                 self._move(prefix, limited)
                 self.shut(slot, until_ms)
                 return
-        elif len(prefix) == keys.SHARE_BYTES:
-            for tree in (self._common, *self._limited_in.get(prefix[: keys.QUEUE_BYTES], {}).values()):
+        elif len(prefix) == lane_keys.SHARE_BYTES:
+            for tree in (self._common, *self._limited_in.get(prefix[: lane_keys.QUEUE_BYTES], {}).values()):
                 tree.park_share(prefix)
         self._parked[prefix] = slot
         parked = self._parked_by.setdefault(slot, {})
         parked[prefix] = None
-        self._refill(slot, until_ms, (prefix[: keys.QUEUE_BYTES], b""))
-        if len(parked) > MANY and len(prefix) == keys.LANE_BYTES and slot not in self._limited:
+        self._refill(slot, until_ms, (prefix[: lane_keys.QUEUE_BYTES], b""))
+        if len(parked) > MANY and len(prefix) == lane_keys.LANE_BYTES and slot not in self._limited:
             self._gather(slot, dict(_limits_of(prefix))[slot])
 
     def shut(self, slot: int, until_ms: int | None) -> None:
@@ -241,14 +241,14 @@ class Lanes:
             self._limited[slot].is_shut = False
         for prefix in self._parked_by.pop(slot, ()):
             del self._parked[prefix]
-            if len(prefix) == keys.LANE_BYTES:
+            if len(prefix) == lane_keys.LANE_BYTES:
                 if prefix not in self._counts:
                     continue
                 tree = self._tree_of(prefix)
-                tree.change_open(prefix[: keys.SHARE_BYTES], self._counts[prefix])
+                tree.change_open(prefix[: lane_keys.SHARE_BYTES], self._counts[prefix])
                 tree.bring_in(prefix)
-            elif len(prefix) == keys.SHARE_BYTES:
-                for tree in (self._common, *self._limited_in.get(prefix[: keys.QUEUE_BYTES], {}).values()):
+            elif len(prefix) == lane_keys.SHARE_BYTES:
+                for tree in (self._common, *self._limited_in.get(prefix[: lane_keys.QUEUE_BYTES], {}).values()):
                     tree.unpark_share(prefix)
         self._refills.pop(slot, None)
 
@@ -320,17 +320,17 @@ class Lanes:
         if isinstance(before, LimitedTree):
             self._forget(before, lane)
         self._enter(lane, tree)
-        tree.change_open(lane[: keys.SHARE_BYTES], self._counts[lane])
+        tree.change_open(lane[: lane_keys.SHARE_BYTES], self._counts[lane])
         tree.bring_in(lane)
 
     def _enter(self, lane: bytes, tree: LimitedTree) -> None:
-        queue = lane[: keys.QUEUE_BYTES]
+        queue = lane[: lane_keys.QUEUE_BYTES]
         tree.lanes.add(lane)
         tree.queues[queue] = tree.queues.get(queue, 0) + 1
         self._limited_in.setdefault(queue, {})[tree.slot] = tree
 
     def _forget(self, tree: LimitedTree, lane: bytes) -> None:
-        queue = lane[: keys.QUEUE_BYTES]
+        queue = lane[: lane_keys.QUEUE_BYTES]
         tree.lanes.remove(lane)
         tree.queues[queue] -= 1
         if not tree.queues[queue]:
@@ -344,7 +344,7 @@ class Lanes:
 
 def _limits_of(lane: bytes) -> list[tuple[int, int]]:
     """The slots of the limits of a lane's handler and concurrency key, with the limit if jobs name it, else 0."""
-    handler, concurrency_key, concurrency_limit = keys.lane_limited(lane)
+    handler, concurrency_key, concurrency_limit = lane_keys.lane_limited(lane)
     of_handler = (handler_slot(handler), 0)
     return [of_handler, (key_slot(concurrency_key), concurrency_limit)] if concurrency_key else [of_handler]
 

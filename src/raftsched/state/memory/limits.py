@@ -11,7 +11,8 @@ from dataclasses import replace
 
 from raftsched.model.sums import sums
 from raftsched.state.memory.catalog import Catalog, Profile
-from raftsched.store import keys, limit_rows, rows
+from raftsched.store import keys, rows
+from raftsched.store.queues import lane_keys, limit_rows
 from raftsched.store.writer import Writer
 from raftsched.v1 import limit_pb2
 
@@ -158,7 +159,7 @@ class Limits:
         """Whether any of these lanes has a tenant or handler with a limit or weight."""
         return any(
             limited and not limited.isdisjoint([lane[part] for lane in lanes])
-            for limited, part in ((self._handlers, keys.LANE_HANDLER), (self.tenants, keys.LANE_TENANT))
+            for limited, part in ((self._handlers, lane_keys.LANE_HANDLER), (self.tenants, lane_keys.LANE_TENANT))
         )
 
     def began(self, profiles: Mapping[int, int], now_ms: int) -> None:

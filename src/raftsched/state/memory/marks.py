@@ -3,8 +3,8 @@
 from collections import Counter
 from collections.abc import Iterable
 
-from raftsched.store import sweep_rows
-from raftsched.store.sweep_rows import IDS_PER_ROW, META_MARKS, META_SWEEP, META_SWEPT, SweepRow
+from raftsched.store.meta import sweep_rows
+from raftsched.store.meta.sweep_rows import IDS_PER_ROW, META_MARKS, META_SWEEP, META_SWEPT, SweepRow
 from raftsched.store.writer import Writer
 
 

@@ -1,4 +1,4 @@
-"""Keeps the mixed runs of the ready queue (store/ready_runs.py), and lists their executions by lane in memory.
+"""Keeps the mixed runs of the ready queue (store/queues/ready_rows.py), and lists their executions by lane in memory.
 
 Tenants take turns, so a lease takes a little of very many lanes. With rows for each lane, it would change a row and
 dirty a page for nearly every execution. With mixed runs it clears some bits.
@@ -13,7 +13,8 @@ from itertools import islice, repeat
 
 from raftsched.model.errors import ImpossibleState
 from raftsched.state.memory.queues import Queues
-from raftsched.store import keys, ready_runs
+from raftsched.store import keys
+from raftsched.store.queues import lane_keys, ready_rows
 from raftsched.store.writer import Writer
 
 # Bounds the memory (8 bytes each) and the time of a restart. Further executions get rows in their lanes.
@@ -46,20 +47,22 @@ class MixedLanes:
 
     def load(self) -> dict[bytes, int]:
         """Returns the number of executions in each lane."""
-        for level, ready_ms, ready in ready_runs.mixed_runs(self._writer.cursor(self._table)):
+        for level, ready_ms, ready in ready_rows.mixed_runs(self._writer.cursor(self._table)):
             self._append(ready, len(ready))
-            self._queues.add_ready(keys.lane_queue(level), ready_ms, len(ready))
+            self._queues.add_ready(lane_keys.lane_queue(level), ready_ms, len(ready))
         for key in islice(self._writer.cursor(self._table).iternext(values=False), 0, None, 2):
-            self._firsts.setdefault(key[: keys.LEVEL_BYTES], []).append(keys.unpack_id(key[keys.RUN_FIRST]))
+            self._firsts.setdefault(key[: lane_keys.PRIORITY_PREFIX_BYTES], []).append(
+                keys.unpack_id(key[lane_keys.RUN_FIRST])
+            )
         return {lane: len(ids) for lane, ids in self._ids.items()}
 
     def add(self, first: int, lanes: Sequence[bytes], ready_ms: int) -> None:
         """Adds the newest executions, all of one queue and priority."""
-        key = lanes[0][: keys.LEVEL_BYTES] + keys.pack_id(first)
+        key = lanes[0][: lane_keys.PRIORITY_PREFIX_BYTES] + keys.pack_id(first)
         bits = (1 << len(lanes)) - 1
-        values = ready_runs.pack_mixed(ready_ms, bits), ready_runs.pack_lanes(lanes, bits)
-        self._writer.put_many(self._table, (key, key + ready_runs.LANES), values)
-        self._firsts.setdefault(key[: keys.LEVEL_BYTES], []).append(first)
+        values = ready_rows.pack_mixed(ready_ms, bits), ready_rows.pack_lanes(lanes, bits)
+        self._writer.put_many(self._table, (key, key + ready_rows.LANES), values)
+        self._firsts.setdefault(key[: lane_keys.PRIORITY_PREFIX_BYTES], []).append(first)
         self._append(enumerate(lanes, first), len(lanes))
 
     def _append(self, ready: Iterable[tuple[int, bytes]], count: int) -> None:
@@ -107,7 +110,7 @@ class MixedLanes:
         del self._ids[lane][at]
         if not ids:
             del self._ids[lane]
-        self._clear(lane[: keys.LEVEL_BYTES], [execution])
+        self._clear(lane[: lane_keys.PRIORITY_PREFIX_BYTES], [execution])
         return True
 
     def _clear(self, level: bytes, ids: Sequence[int]) -> None:
@@ -120,30 +123,30 @@ class MixedLanes:
             if place < 0 or (value := get(key := level + keys.pack_id(first := firsts[place]))) is None:
                 raise ImpossibleState("a ready execution has no mixed run")
             start = bisect_left(ids, first, 0, end)
-            ready_ms, bits = ready_runs.unpack_mixed(value)
+            ready_ms, bits = ready_rows.unpack_mixed(value)
             gone = _bits_of(ids[start:end], first)
             if bits & gone != gone:
                 raise ImpossibleState("an execution has left its mixed run twice")
             if bits == gone:
-                self._writer.delete_many(self._table, (key, key + ready_runs.LANES))
+                self._writer.delete_many(self._table, (key, key + ready_rows.LANES))
                 del firsts[place]
             else:
-                self._writer.put(self._table, key, ready_runs.pack_mixed(ready_ms, bits ^ gone))
+                self._writer.put(self._table, key, ready_rows.pack_mixed(ready_ms, bits ^ gone))
                 before = bits.bit_count()
                 left = before - (end - start)
                 if left <= _FEW_LEFT < before or left <= _FEWEST_LEFT < before:
-                    self._keep_lanes(key + ready_runs.LANES, bits ^ gone)
+                    self._keep_lanes(key + ready_rows.LANES, bits ^ gone)
             by_second[ready_ms // 1_000] += end - start
             end = start
         if not firsts:
             del self._firsts[level]
         self._total -= len(ids)
         for second, count in by_second.items():
-            self._queues.remove_ready(keys.lane_queue(level), second * 1_000, count)
+            self._queues.remove_ready(lane_keys.lane_queue(level), second * 1_000, count)
 
     def _keep_lanes(self, key: bytes, bits: int) -> None:
         (value,) = self._writer.get_all(self._table, [key])
-        self._writer.put(self._table, key, ready_runs.pack_lanes(ready_runs.unpack_lanes(value, bits), bits))
+        self._writer.put(self._table, key, ready_rows.pack_lanes(ready_rows.unpack_lanes(value, bits), bits))
 
 
 def _bits_of(ids: Sequence[int], first: int) -> int:

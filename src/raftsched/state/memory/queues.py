@@ -11,8 +11,8 @@ from raftsched.state.memory.limits import Limits, queue_slot
 from raftsched.state.memory.queue_meters import Flow, Rates, ReadyAges
 from raftsched.store import keys, rows
 from raftsched.store.environment import Reader
-from raftsched.store.queue_rows import QueuePauseRow
-from raftsched.store.rewind_rows import RewindRow
+from raftsched.store.meta.rewind_rows import RewindRow
+from raftsched.store.queues.queue_rows import QueuePauseRow
 from raftsched.store.writer import Writer
 
 

@@ -1,4 +1,4 @@
-"""The execution queue: PENDING executions as runs (store/ready_runs.py), in lanes of like executions (see keys.lane).
+"""The execution queue: PENDING executions as ranges (store/queues/ready_rows.py), in lanes of like executions.
 
 A lease takes from the front of lanes; which lanes, and how much of each, is dealt out in turns.py.
 """
@@ -22,11 +22,13 @@ from raftsched.state.memory.mixed_lanes import MixedLanes
 from raftsched.state.memory.queues import Queues
 from raftsched.state.memory.selection import FrontReader, Portion, Selection, level_of
 from raftsched.state.memory.turns import Selector, deal_in_order
-from raftsched.store import execution_columns as columns
-from raftsched.store import keys, limit_rows, rows
+from raftsched.store import keys, rows
 from raftsched.store.cursors import seek_back
-from raftsched.store.executions import ExecutionReader
-from raftsched.store.ready_runs import RUN_COUNT, RUN_READY_MS
+from raftsched.store.executions import columns
+from raftsched.store.executions.table import ExecutionReader
+from raftsched.store.meta import meta_keys
+from raftsched.store.queues import lane_keys, limit_rows
+from raftsched.store.queues.ready_rows import RUN_COUNT, RUN_READY_MS
 from raftsched.store.writer import Writer
 
 # New executions of one queue and priority make a mixed run if the lane changes so often among them.
@@ -54,7 +56,7 @@ class ReadyLanes:
         self._lanes = Lanes()
         self._crew_lanes = CrewLanes(self._lanes, catalog, queues.crews)
         self._crew_turns = None if suspicion else CrewTurns(writer)
-        # The rows keys.meta_turn that were read or written, by prefix.
+        # The rows meta_keys.meta_turn that were read or written, by prefix.
         self._turns: dict[bytes, bytes | None] = {}
         self.by_queue: dict[str, int] = {}
         # By name.
@@ -74,9 +76,9 @@ class ReadyLanes:
             ready_ms = int.from_bytes(value[RUN_READY_MS])
             if not ready_ms and lane != undated_lane:
                 # Runs of level 1 store no time. The firing of the lane's first execution stands in for it.
-                (execution_row,) = ExecutionReader(self._writer).get_all([key[keys.RUN_FIRST]])
+                (execution_row,) = ExecutionReader(self._writer).get_all([key[lane_keys.RUN_FIRST]])
                 undated_lane, fired_ms = lane, rows.number_at(execution_row, rows.EXECUTION_FIRED_MS)
-            self._board.add_ready(keys.lane_queue(lane), ready_ms or fired_ms, count)
+            self._board.add_ready(lane_keys.lane_queue(lane), ready_ms or fired_ms, count)
             counts[lane] = counts.get(lane, 0) + count
         return counts
 
@@ -103,7 +105,7 @@ class ReadyLanes:
             # Level 1 has neither times nor mixed runs.
             if ready_ms and self._mixed.has_room and sum(map(ne, alike, alike[1:])) >= MIXED_FROM:
                 self._mixed.add(first, alike, ready_ms)
-                self._became_ready(level[: keys.QUEUE_BYTES], Counter(alike))
+                self._became_ready(level[: lane_keys.QUEUE_BYTES], Counter(alike))
             else:
                 runs += _stretches(first, alike)
             first += len(alike)
@@ -112,7 +114,7 @@ class ReadyLanes:
 
     def _became_ready(self, queue: bytes, counts: Mapping[bytes, int]) -> None:
         self._count(queue, counts, counts.values())
-        self._board.became_ready(keys.lane_queue(queue), sum(counts.values()))
+        self._board.became_ready(lane_keys.lane_queue(queue), sum(counts.values()))
 
     def add(self, by_lane: dict[bytes, list[int]]) -> None:
         """Executions of any order in each lane."""
@@ -131,11 +133,11 @@ class ReadyLanes:
         def read_turn(prefix: bytes) -> bytes | None:
             if self._crew_turns is None:
                 return None
-            is_partial = prefix[: keys.QUEUE_BYTES] in partial
+            is_partial = prefix[: lane_keys.QUEUE_BYTES] in partial
             return self._crew_turns.get(handlers, prefix) if is_partial else self._turn(prefix)
 
         sole = [None] if len(limits) else [lanes.sole(queue) for queue, lanes in seen.items()]
-        if all(lane is not None and not keys.lane_limited(lane)[1] for lane in sole if lane != b""):
+        if all(lane is not None and not lane_keys.lane_limited(lane)[1] for lane in sole if lane != b""):
             deal = deal_in_order({lane: self._lanes.count(lane) for lane in sole if lane}, limit)
         else:
             deal = Selector(limits, now_ms, read_turn).select(seen, limit)
@@ -148,16 +150,16 @@ class ReadyLanes:
         for level, amounts, _, mixed_amounts, mixed_ids in selection.fronts:
             if mixed_amounts:
                 self._mixed.take(level, mixed_amounts, mixed_ids)
-            self._count(level[: keys.QUEUE_BYTES], amounts, list(map(neg, amounts.values())))
+            self._count(level[: lane_keys.QUEUE_BYTES], amounts, list(map(neg, amounts.values())))
         if self._crew_turns is None:
             return
         for prefix, turn in selection.turns.items():
-            handlers = selection.partial.get(prefix[: keys.QUEUE_BYTES])
+            handlers = selection.partial.get(prefix[: lane_keys.QUEUE_BYTES])
             if handlers is not None:
-                serving = self._crews.serving(self._catalog.queue_name(keys.lane_queue(prefix)))
+                serving = self._crews.serving(self._catalog.queue_name(lane_keys.lane_queue(prefix)))
                 self._crew_turns.put(handlers, prefix, turn, serving)
             elif self._turn(prefix) != turn:
-                self._writer.put(self._meta, keys.meta_turn(prefix), turn)
+                self._writer.put(self._meta, meta_keys.meta_turn(prefix), turn)
                 self._turns[prefix] = turn
         self._forget_crew_turns(selection.amounts)
 
@@ -171,9 +173,9 @@ class ReadyLanes:
         ]
         if rests:
             self._writer.put_many(self._table, *zip(*rests, strict=True))
-        ages = [lane[: keys.QUEUE_BYTES] + stamp for lane, stamp in zip(lanes, stamps, strict=True)]
+        ages = [lane[: lane_keys.QUEUE_BYTES] + stamp for lane, stamp in zip(lanes, stamps, strict=True)]
         for age, count in sums(ages, amounts).items():
-            self._board.remove_ready(keys.lane_queue(age), int.from_bytes(age[keys.QUEUE_BYTES :]), count)
+            self._board.remove_ready(lane_keys.lane_queue(age), int.from_bytes(age[lane_keys.QUEUE_BYTES :]), count)
 
     def _row(self, lane: bytes, first: int, count: int, stamp: bytes) -> tuple[bytes, bytes]:
         return self._head + lane + keys.pack_id(first), keys.pack_small_id(count) + stamp
@@ -182,9 +184,9 @@ class ReadyLanes:
         """Removes the crews' turns where nothing waits any more, after executions have left these lanes."""
         if not self._crew_turns:
             return
-        for share in sorted({lane[: keys.SHARE_BYTES] for lane in lanes}):
-            if not self._crew_lanes.has_ready(share[: keys.QUEUE_BYTES]):
-                self._crew_turns.forget_queue(share[: keys.QUEUE_BYTES])
+        for share in sorted({lane[: lane_keys.SHARE_BYTES] for lane in lanes}):
+            if not self._crew_lanes.has_ready(share[: lane_keys.QUEUE_BYTES]):
+                self._crew_turns.forget_queue(share[: lane_keys.QUEUE_BYTES])
             elif not self._lanes.siblings(share):
                 self._crew_turns.forget(share)
 
@@ -192,13 +194,13 @@ class ReadyLanes:
         """Takes one execution out of the middle. Raises ImpossibleState when it is not there."""
         if not self._mixed.remove(lane, execution):
             self._split_run(lane, execution)
-        self._count(lane[: keys.QUEUE_BYTES], [lane], [-1])
+        self._count(lane[: lane_keys.QUEUE_BYTES], [lane], [-1])
         self._forget_crew_turns([lane])
 
     def _split_run(self, lane: bytes, execution: int) -> None:
         cursor, prefix = self._writer.cursor(self._table), self._head + lane
         key, value = cursor.item() if seek_back(cursor, prefix + keys.pack_id(execution)) else (b"", b"")
-        first, stamp = int.from_bytes(key[keys.RUN_FIRST]), value[RUN_READY_MS]
+        first, stamp = int.from_bytes(key[lane_keys.RUN_FIRST]), value[RUN_READY_MS]
         end = first + int.from_bytes(value[RUN_COUNT])
         if not key.startswith(prefix) or execution >= end:
             raise ImpossibleState(f"execution {execution} is PENDING but not in the ready queue")
@@ -206,7 +208,7 @@ class ReadyLanes:
         for start, stop in ((first, execution), (execution + 1, end)):
             if start < stop:
                 self._writer.put(self._table, *self._row(lane, start, stop - start, stamp))
-        self._board.remove_ready(keys.lane_queue(lane), int.from_bytes(stamp), 1)
+        self._board.remove_ready(lane_keys.lane_queue(lane), int.from_bytes(stamp), 1)
 
     def forget_queues(self, names: Iterable[str]) -> None:
         """Forgets empty queues whose names were removed. A name that comes back has another number."""
@@ -219,7 +221,7 @@ class ReadyLanes:
         self.by_queue = by_queue
 
     def remove_turn(self, prefix: bytes) -> None:
-        self._writer.delete(self._meta, keys.meta_turn(prefix))
+        self._writer.delete(self._meta, meta_keys.meta_turn(prefix))
         self._turns.pop(prefix, None)
 
     def limits_eased(self, slots: Iterable[int]) -> None:
@@ -282,13 +284,13 @@ class ReadyLanes:
         except KeyError:
             if len(self._turns) >= CACHED_TURNS:
                 self._turns = {}
-            turn = self._turns[prefix] = self._writer.get(self._meta, keys.meta_turn(prefix))
+            turn = self._turns[prefix] = self._writer.get(self._meta, meta_keys.meta_turn(prefix))
             return turn
 
     def _count(self, queue: bytes, lanes: Iterable[bytes], changes: Collection[int]) -> None:
         """So many executions more, or fewer, are ready in these lanes of a queue."""
         self._crew_lanes.change(queue, zip(lanes, changes, strict=True))
-        name = self._catalog.queue_name(keys.lane_queue(queue))
+        name = self._catalog.queue_name(lane_keys.lane_queue(queue))
         self.by_queue[name] = self.by_queue.get(name, 0) + sum(changes)
         self._queues[name] = queue
 
@@ -297,7 +299,7 @@ def _by_queue(counts: Iterable[tuple[bytes, int]]) -> dict[bytes, dict[bytes, in
     """Sums counts by lane, and groups the lanes by queue."""
     queues: dict[bytes, dict[bytes, int]] = {}
     for lane, count in counts:
-        lanes = queues.setdefault(lane[: keys.QUEUE_BYTES], {})
+        lanes = queues.setdefault(lane[: lane_keys.QUEUE_BYTES], {})
         lanes[lane] = lanes.get(lane, 0) + count
     return queues
 

@@ -7,6 +7,7 @@ first time may be possible by the second; so may what was said to be wrong, such
 
 from raftsched.state.results import CancelNeedsWorker, Rejected, Result
 from raftsched.store import keys
+from raftsched.store.meta import meta_keys
 from raftsched.store.writer import Writer
 
 # Longer than any copy can be on its way: a caller proposes for some seconds, a node may be frozen in between.
@@ -20,7 +21,7 @@ class Refusals:
 
     def __init__(self, writer: Writer) -> None:
         self._writer = writer
-        self._known = {keys.refused_request(row) for row in self._oldest(keys.MAX_ID)}
+        self._known = {meta_keys.refused_request(row) for row in self._oldest(keys.MAX_ID)}
 
     def __contains__(self, command: tuple[int, int]) -> bool:
         return command in self._known
@@ -28,21 +29,21 @@ class Refusals:
     def remember(self, now_ms: int, origin: int, request: int) -> None:
         """The command that node `origin` numbered so has been refused."""
         table = self._writer.tables.meta
-        self._writer.put(table, keys.meta_refused(now_ms, origin, request), b"")
+        self._writer.put(table, meta_keys.meta_refused(now_ms, origin, request), b"")
         self._known.add((origin, request))
-        end = keys.meta_refused(max(0, now_ms - REMEMBERED_MS), 0, 0)
+        end = meta_keys.meta_refused(max(0, now_ms - REMEMBERED_MS), 0, 0)
         for row in self._oldest(FORGOTTEN_AT_ONCE):
             if row < end:
                 self._writer.delete(table, row)
-                self._known.discard(keys.refused_request(row))
+                self._known.discard(meta_keys.refused_request(row))
 
     def _oldest(self, limit: int) -> list[bytes]:
         """Up to so many keys of the store, oldest first."""
         found: list[bytes] = []
         cursor = self._writer.cursor(self._writer.tables.meta)
-        if cursor.set_range(keys.META_REFUSED):
+        if cursor.set_range(meta_keys.META_REFUSED):
             for key in cursor.iternext(values=False):
-                if not key.startswith(keys.META_REFUSED) or len(found) == limit:
+                if not key.startswith(meta_keys.META_REFUSED) or len(found) == limit:
                     break
                 found.append(key)
         return found

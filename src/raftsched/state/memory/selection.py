@@ -13,16 +13,16 @@ from raftsched.model.handler_sets import HandlerSet
 from raftsched.state.memory.lanes import Lanes
 from raftsched.state.memory.mixed_lanes import MixedLanes
 from raftsched.state.memory.turns import Deal
-from raftsched.store import execution_columns as columns
-from raftsched.store import keys
-from raftsched.store.executions import Run
+from raftsched.store.executions import columns
+from raftsched.store.executions.table import Run
 from raftsched.store.id_runs import adjoining
-from raftsched.store.ready_runs import RUN_COUNT, RUN_READY_MS
+from raftsched.store.queues import lane_keys
+from raftsched.store.queues.ready_rows import RUN_COUNT, RUN_READY_MS
 
 # The front of a stored run: the first execution, how many are taken, how many stay, the lane, the key and ready_ms.
 Portion = tuple[int, int, int, bytes, bytes, bytes]
 
-level_of = itemgetter(slice(keys.LEVEL_BYTES))
+level_of = itemgetter(slice(lane_keys.PRIORITY_PREFIX_BYTES))
 
 
 class Front(NamedTuple):
@@ -83,7 +83,7 @@ class FrontReader:
                 key, value = cursor.item()
                 if not key.startswith(prefix):
                     raise ImpossibleState("a lane of the ready queue has fewer executions than were counted")
-                first, count = number(key[keys.RUN_FIRST]), number(value[RUN_COUNT])
+                first, count = number(key[lane_keys.RUN_FIRST]), number(value[RUN_COUNT])
                 if count >= left:
                     portions.append((first, left, count - left, lane, key, value[RUN_READY_MS]))
                     break
@@ -94,7 +94,7 @@ class FrontReader:
 
 
 class Selection:
-    """Valid until the ready queue changes. `turns` holds the rows keys.meta_turn as they are once it is taken."""
+    """Valid until the ready queue changes. `turns` holds the rows meta_keys.meta_turn as they are once it is taken."""
 
     def __init__(self, reader: FrontReader, deal: Deal, partial: dict[bytes, HandlerSet]) -> None:
         self._reader = reader

@@ -12,7 +12,8 @@ from raftsched.state.memory.catalog import Catalog
 from raftsched.state.memory.queues import Queues
 from raftsched.state.memory.ready import ReadyLanes
 from raftsched.store import keys, rows
-from raftsched.store.executions import Executions
+from raftsched.store.executions.table import Executions
+from raftsched.store.queues import lane_keys
 from raftsched.store.writer import Writer
 
 # The run that decides goes only to a worker that was heard so lately: one that is dead already would prove nothing.
@@ -42,7 +43,7 @@ class Suspects:
         # How many suspects of each suspicion a session holds; no zeros.
         self._held: dict[int, dict[int, int]] = {}
         for key, _ in writer.cursor(writer.tables.suspects):
-            self.ready(key[keys.SUSPECT_SUSPICION])
+            self.ready(key[lane_keys.SUSPECT_SUSPICION])
         for key, value in writer.cursor(writer.tables.leases):
             column = rows.LeaseRow.unpack(value).executions
             (first_row,) = executions.get_all([column[: keys.ID_BYTES]])

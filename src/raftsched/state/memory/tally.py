@@ -4,7 +4,7 @@ from raftsched.model.meters import Meter
 
 
 class Tally:
-    """The bounds keep a scrape below 1,000 series. rules/tallies.py does the counting."""
+    """The bounds keep a scrape below 1,000 series. rules/records/tallies.py does the counting."""
 
     def __init__(self) -> None:
         # By namespace, outcome and reason.

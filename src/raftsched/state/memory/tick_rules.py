@@ -10,7 +10,8 @@ from collections.abc import Iterable
 from itertools import islice
 
 from raftsched.state.memory.catalog import Catalog, Schedule
-from raftsched.store import keys, meta_rows, rows
+from raftsched.store import keys, rows
+from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.writer import Writer
 
 
@@ -30,12 +31,12 @@ class TableRules:
         self._behind_calendars: dict[int, None] = {}
 
     def of(self, schedule: int) -> meta_rows.TickTableRow:
-        value = self._writer.get(self._tables.meta, keys.meta_tick_table(schedule))
+        value = self._writer.get(self._tables.meta, meta_keys.meta_tick_table(schedule))
         return meta_rows.TickTableRow.unpack(value) if value is not None else meta_rows.TickTableRow()
 
     def write(self, schedule: Schedule, row: meta_rows.TickTableRow) -> None:
         """For a schedule in use."""
-        self._writer.put(self._tables.meta, keys.meta_tick_table(schedule.id), row.pack())
+        self._writer.put(self._tables.meta, meta_keys.meta_tick_table(schedule.id), row.pack())
         self._note(schedule, row)
 
     def used(self, schedule: Schedule) -> None:

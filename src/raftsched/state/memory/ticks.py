@@ -19,7 +19,8 @@ from raftsched.model.limits import SECOND_MS
 from raftsched.model.schedule import latest_interval_tick
 from raftsched.state.memory.catalog import Catalog, Schedule
 from raftsched.state.memory.tick_rules import TableRules
-from raftsched.store import keys, meta_rows, rows
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.writer import Writer
 
 # A table is extended when it ends sooner than this from now, or has a single tick left.
@@ -83,7 +84,7 @@ class TickTables:
         self._writer.put(self._tables.schedules, key, rows.SCHEDULE.pack(before + jobs) + value[rows.SCHEDULE.size :])
         if before + jobs == 0:
             self._need_ms.pop(schedule.id, None)
-            self._writer.delete(self._tables.meta, keys.meta_early(schedule.id))
+            self._writer.delete(self._tables.meta, meta_keys.meta_early(schedule.id))
             self.rules.unused(schedule)
         elif before == 0:
             self.rules.used(schedule)
@@ -91,13 +92,13 @@ class TickTables:
 
     def early_ms(self, schedule: int) -> int:
         """How long before their ticks jobs that use the schedule, or have used it, may be due."""
-        value = self._writer.get(self._tables.meta, keys.meta_early(schedule))
+        value = self._writer.get(self._tables.meta, meta_keys.meta_early(schedule))
         return keys.unpack_id(value) if value is not None else 0
 
     def note_early(self, schedule: Schedule, early_ms: int) -> None:
         """Jobs that use the schedule may be due so long before their ticks. Nothing for an interval."""
         if not schedule.every_ms and early_ms > self.early_ms(schedule.id):
-            self._writer.put(self._tables.meta, keys.meta_early(schedule.id), keys.pack_id(early_ms))
+            self._writer.put(self._tables.meta, meta_keys.meta_early(schedule.id), keys.pack_id(early_ms))
             self._plan(schedule)
 
     def replace(self, schedule: Schedule, ticks_ms: list[int], rules: meta_rows.TickTableRow | None = None) -> None:
@@ -138,7 +139,7 @@ class TickTables:
             self._writer.put_many(
                 self._tables.ticks,
                 [keys.tick(schedule.id, tick_ms) for tick_ms in ticks_ms],
-                keys.pack_id_range(first_number, len(ticks_ms)),
+                id_columns.pack_id_range(first_number, len(ticks_ms)),
             )
         self._plan(schedule)
 
@@ -161,7 +162,12 @@ class TickTables:
         if old:
             self._writer.delete_neighbours(self._tables.ticks, old)
         if len(old) < limit:
-            for key_of in (keys.meta_tick_table, keys.meta_stamping, keys.meta_restamp_after, keys.meta_early):
+            for key_of in (
+                meta_keys.meta_tick_table,
+                meta_keys.meta_stamping,
+                meta_keys.meta_restamp_after,
+                meta_keys.meta_early,
+            ):
                 self._writer.delete(self._tables.meta, key_of(schedule))
             self._need_ms.pop(schedule, None)
         return len(old)
@@ -187,7 +193,7 @@ class TickTables:
         """Whether no tick comes after the last one known. Jobs that have starved will be looked at again."""
         if not (schedule.end_ms if schedule.every_ms else self.rules.of(schedule.id).is_final):
             return False
-        place, first = keys.meta_stamping(schedule.id), keys.pack_id(0)
+        place, first = meta_keys.meta_stamping(schedule.id), keys.pack_id(0)
         if self._writer.get(self._tables.meta, place) != first:
             self._writer.put(self._tables.meta, place, first)
         return True

@@ -17,12 +17,13 @@ from typing import Generic, NamedTuple, Protocol, TypeVar
 
 from raftsched.state.memory.lanes import Lanes
 from raftsched.state.memory.limits import Limits, handler_slot, key_slot, queue_slot, tenant_slot
-from raftsched.store import keys, limit_rows
+from raftsched.store import keys
+from raftsched.store.queues import lane_keys, limit_rows
 
 PRIORITY_TURN = 10
 _NO_KEY = bytes(keys.SMALL_ID_BYTES)
 
-# The row keys.meta_turn of a prefix.
+# The row meta_keys.meta_turn of a prefix.
 ReadTurn = Callable[[bytes], bytes | None]
 # A limit's slot, and how many more executions it lets through as this lease begins.
 Cap = tuple[int, int]
@@ -31,7 +32,7 @@ _Lane = tuple[bytes, int, Sequence[Cap]]
 
 
 class Deal(NamedTuple):
-    """The executions that a lease gets of each lane, in the order of turns, and the rows keys.meta_turn after it."""
+    """The executions that a lease gets of each lane, in the order of turns, and the turn rows after the lease."""
 
     amounts: dict[bytes, int]
     turns: dict[bytes, bytes]
@@ -45,7 +46,7 @@ def deal_in_order(counts: Mapping[bytes, int], limit: int) -> Deal:
             break
         deal.amounts[lane] = min(count, limit)
         limit -= deal.amounts[lane]
-        deal.turns[lane[: keys.LEVEL_BYTES]] = limit_rows.LEVEL_TURN.pack(lane[keys.LANE_TENANT], 0)
+        deal.turns[lane[: lane_keys.PRIORITY_PREFIX_BYTES]] = limit_rows.LEVEL_TURN.pack(lane[lane_keys.LANE_TENANT], 0)
     return deal
 
 
@@ -148,7 +149,7 @@ class _TenantShare:
         if self._caps:
             selector.spend(self._caps, wanted - left)
         if last and self._stores_turn:
-            selector.turns[self.share] = last[keys.SHARE_BYTES :]
+            selector.turns[self.share] = last[lane_keys.SHARE_BYTES :]
         return wanted - left
 
 
@@ -166,7 +167,7 @@ class _LevelShare:
         got = self._round.deal(wanted)
         last = self._round.last
         if got and last is not None:
-            tenant = last.share[keys.LEVEL_BYTES :]
+            tenant = last.share[lane_keys.PRIORITY_PREFIX_BYTES :]
             self._selector.turns[self.level] = limit_rows.LEVEL_TURN.pack(tenant, self._round.used)
         return got
 
@@ -211,7 +212,7 @@ class _EvenLevel:
                         break
             self._lanes = [*waiting, *served]
         if last:
-            self._selector.turns[self.level] = limit_rows.LEVEL_TURN.pack(last[keys.LANE_TENANT], 0)
+            self._selector.turns[self.level] = limit_rows.LEVEL_TURN.pack(last[lane_keys.LANE_TENANT], 0)
         return wanted - left
 
 
@@ -277,12 +278,12 @@ class Selector:
         """Gives the lower priorities what is due to them of `limit` executions, in turn."""
         since, last = self._queue_turn(queue)
         lifted = (since + limit) // PRIORITY_TURN
-        lower = [level for level in levels[1:] if level.level[keys.LANE_PRIORITY] > last]
-        lower += [level for level in levels[1:] if level.level[keys.LANE_PRIORITY] <= last]
+        lower = [level for level in levels[1:] if level.level[lane_keys.LANE_PRIORITY] > last]
+        lower += [level for level in levels[1:] if level.level[lane_keys.LANE_PRIORITY] <= last]
         turns = _Round(iter(lower))
         taken = turns.deal(lifted) if lifted else 0
         if turns.last is not None:
-            self.turns[queue] = limit_rows.QUEUE_TURN.pack(since, turns.last.level[keys.LANE_PRIORITY])
+            self.turns[queue] = limit_rows.QUEUE_TURN.pack(since, turns.last.level[lane_keys.LANE_PRIORITY])
         return taken
 
     def _note_lifted(self, queue: bytes, taken: int, lifted: int) -> None:
@@ -307,7 +308,7 @@ class Selector:
         if first is None:
             return None
         # A tenant in the middle of its turn that has nothing to lease has had it.
-        used = used if first.share[keys.LEVEL_BYTES :] == last and used < first.weight else 0
+        used = used if first.share[lane_keys.PRIORITY_PREFIX_BYTES :] == last and used < first.weight else 0
         return _LevelShare(self, level, chain((first,), tenants), used)
 
     def _tenants(self, level: bytes, last: bytes, used: int) -> Iterator[_TenantShare]:
@@ -336,7 +337,7 @@ class Selector:
         count = self.lanes.count
         for part in self.lanes.around(share, last, self._has_room, inclusive=False):
             lane = share + part
-            if not self._limits_handlers and lane[keys.LANE_CONCURRENCY_KEY] == _NO_KEY:
+            if not self._limits_handlers and lane[lane_keys.LANE_CONCURRENCY_KEY] == _NO_KEY:
                 yield lane, count(lane), ()
                 continue
             caps = self._caps_of(lane)
@@ -352,7 +353,7 @@ class Selector:
     def _caps_of(self, lane: bytes) -> list[Cap]:
         """The limits of a lane's handler and concurrency key."""
         caps: list[Cap] = []
-        handler, concurrency_key, concurrency_limit = keys.lane_limited(lane)
+        handler, concurrency_key, concurrency_limit = lane_keys.lane_limited(lane)
         if self._limits_handlers:
             room = self._limits.room(handler_slot(handler), self._now_ms)
             if room is not None:

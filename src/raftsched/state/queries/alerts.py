@@ -5,8 +5,8 @@ from itertools import islice
 from typing import TypeVar
 
 from raftsched.model.alert_words import add_words
-from raftsched.store import alert_rows
 from raftsched.store.environment import View
+from raftsched.store.records import alert_rows
 from raftsched.v1.alert_pb2 import AlertChannel, AlertDelivery
 
 T = TypeVar("T")

@@ -7,9 +7,10 @@ from dataclasses import dataclass
 from itertools import takewhile
 
 from raftsched.state.queries.pages import PAGE_MAX_BYTES
-from raftsched.store import audit_rows, keys
-from raftsched.store.audit_rows import Head
+from raftsched.store import keys
 from raftsched.store.environment import Table, View
+from raftsched.store.records import audit_rows
+from raftsched.store.records.audit_rows import Head
 from raftsched.v1 import audit_pb2
 
 # The work of one page, a few milliseconds. A glance at a row counts 1.

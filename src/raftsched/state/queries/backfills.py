@@ -9,9 +9,9 @@ from raftsched.state.queries.jobs import JobRecord
 from raftsched.state.queries.occurrences import queued_ms
 from raftsched.state.queries.pages import Page
 from raftsched.store import keys, rows
-from raftsched.store.backfill_rows import BackfillRow, backfill_key, id_of, of_job
 from raftsched.store.environment import View
-from raftsched.store.executions import ExecutionReader
+from raftsched.store.executions.table import ExecutionReader
+from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key, id_of, of_job
 
 
 @dataclass(frozen=True, slots=True)

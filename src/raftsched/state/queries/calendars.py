@@ -2,8 +2,8 @@
 
 from raftsched.state.queries.pages import Page
 from raftsched.store import keys
-from raftsched.store.calendar_rows import CalendarRecord, calendar_record
 from raftsched.store.environment import View
+from raftsched.store.jobs.calendar_rows import CalendarRecord, calendar_record
 
 # The most bytes of calendars in one page.
 PAGE_MAX_BYTES = 1024 * 1024

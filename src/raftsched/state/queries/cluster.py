@@ -3,8 +3,10 @@
 from dataclasses import dataclass
 from itertools import islice
 
-from raftsched.store import keys, rows, shared_attempts
+from raftsched.store import keys, rows
 from raftsched.store.environment import View
+from raftsched.store.executions import shared_attempts
+from raftsched.store.meta import meta_keys
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +40,7 @@ class WorkerRecord:
 
 def counts(view: View) -> Counts:
     tables = view.tables
-    removed = view.get(tables.meta, keys.META_REMOVED)
+    removed = view.get(tables.meta, meta_keys.META_REMOVED)
     executions = view.state().executions - (keys.unpack_id(removed) if removed is not None else 0)
     return Counts(view.entries(tables.jobs), executions, view.entries(tables.dead_letters))
 

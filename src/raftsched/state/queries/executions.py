@@ -9,10 +9,11 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.failures import failure_of
 from raftsched.state.queries.jobs import get_profile
 from raftsched.state.queries.pages import Page
-from raftsched.store import attempt_rows, keys, rows, shared_attempts
+from raftsched.store import keys, rows
 from raftsched.store.environment import View
-from raftsched.store.execution_index import change_ms
-from raftsched.store.executions import ExecutionReader
+from raftsched.store.executions import attempt_rows, shared_attempts
+from raftsched.store.executions.index import change_ms
+from raftsched.store.executions.table import ExecutionReader
 from raftsched.v1 import execution_pb2
 
 # How the newest attempt ended, or that it has not: for states in which it is not written among the attempts.

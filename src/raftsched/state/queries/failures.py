@@ -1,8 +1,9 @@
 """Reads the class and the group of an execution's error."""
 
 from raftsched.model.failure_groups import FailureGroup, group_of
-from raftsched.store import rows, shared_attempts
+from raftsched.store import rows
 from raftsched.store.environment import View
+from raftsched.store.executions import shared_attempts
 from raftsched.v1 import execution_pb2
 
 _FAILED = (execution_pb2.ATTEMPT_OUTCOME_FAILED, execution_pb2.ATTEMPT_OUTCOME_TIMED_OUT)

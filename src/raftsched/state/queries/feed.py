@@ -6,9 +6,10 @@ from typing import cast
 
 from raftsched.model.alert_words import add_words
 from raftsched.model.errors import FeedPositionLost
-from raftsched.store import feed_rows, keys
+from raftsched.store import id_columns, keys
 from raftsched.store.environment import View
-from raftsched.store.feed_rows import Block, FeedHead
+from raftsched.store.records import feed_rows
+from raftsched.store.records.feed_rows import Block, FeedHead
 from raftsched.v1 import event_pb2, execution_pb2
 
 # The stored bytes after which a batch ends. An entry's events are never split.
@@ -73,7 +74,7 @@ def _add_event(
     batch: event_pb2.WatchEventsResponse, index: int, time_ms: int, block: Block, wanted: FeedFilter
 ) -> None:
     if wanted.jobs:
-        if wanted.jobs.isdisjoint(keys.unpack_ids(block.jobs)):
+        if wanted.jobs.isdisjoint(id_columns.unpack_ids(block.jobs)):
             return
         ranges = _ranges_among(block, wanted.jobs)
         count = len(ranges)
@@ -97,7 +98,7 @@ def _ranges_among(block: Block, jobs: frozenset[int]) -> list[tuple[int, int, in
     return [
         (job, first and first + offset, 1)
         for first, column in block.pieces()
-        for offset, job in enumerate(keys.unpack_ids(column))
+        for offset, job in enumerate(id_columns.unpack_ids(column))
         if job in jobs
     ]
 

@@ -6,11 +6,13 @@ from functools import lru_cache
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import StoreCorrupt, UnknownName
 from raftsched.model.transitions import ExecutionState
-from raftsched.store import job_names, keys, rows, sweep_rows
+from raftsched.store import keys, rows
 from raftsched.store.environment import View
-from raftsched.store.etag import etag_of
-from raftsched.store.executions import ExecutionReader
-from raftsched.store.graph_rows import Wait
+from raftsched.store.executions.table import ExecutionReader
+from raftsched.store.jobs import names as job_names
+from raftsched.store.jobs.etag import etag_of
+from raftsched.store.jobs.graph_rows import Wait
+from raftsched.store.meta import sweep_rows
 from raftsched.v1 import job_pb2
 
 _STATE_OF_FIRED = {

@@ -3,8 +3,9 @@
 from collections.abc import Iterable
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.store import keys, meta_rows, rows
+from raftsched.store import keys, rows
 from raftsched.store.environment import View
+from raftsched.store.meta import meta_keys, meta_rows
 
 _LIVE = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_PAUSED)
 
@@ -13,7 +14,7 @@ def short_schedules(view: View, jobs: Iterable[int], now_ms: int) -> dict[int, i
     """The jobs' schedules whose ticks are not known up to `now_ms`, each with the time up to which they are."""
     short: dict[int, int] = {}
     for _, row in _recurring(view, jobs):
-        table = view.get(view.tables.meta, keys.meta_tick_table(row.schedule))
+        table = view.get(view.tables.meta, meta_keys.meta_tick_table(row.schedule))
         if table is not None and not meta_rows.TickTableRow.unpack(table).is_final:
             known_ms = max(row.scheduled_for_ms, _last_tick_ms(view, row.schedule))
             if known_ms < short.get(row.schedule, now_ms):
@@ -31,7 +32,7 @@ def awaits_stamp(view: View, jobs: Iterable[int], now_ms: int) -> bool:
     """Whether a job that starved before `now_ms` is about to be given its next tick."""
     return any(
         row.scheduled_for_ms < now_ms
-        and view.get(view.tables.meta, keys.meta_stamping(row.schedule)) is not None
+        and view.get(view.tables.meta, meta_keys.meta_stamping(row.schedule)) is not None
         and view.get(view.tables.starved, keys.starved(row.schedule, job)) is not None
         for job, row in _recurring(view, jobs)
     )

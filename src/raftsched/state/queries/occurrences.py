@@ -18,7 +18,7 @@ from raftsched.state.queries.executions import ExecutionRecord, execution_record
 from raftsched.state.queries.pages import PAGE_MAX_BYTES
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
-from raftsched.store.executions import ExecutionReader, beyond_gap
+from raftsched.store.executions.table import ExecutionReader, beyond_gap
 from raftsched.v1 import execution_pb2
 
 # Rows one page looks at; it may then be empty and still say where the next one begins.

@@ -9,7 +9,7 @@ from raftsched.state.memory import job_history
 from raftsched.state.memory.catalog import Catalog
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
-from raftsched.store.executions import ExecutionReader
+from raftsched.store.executions.table import ExecutionReader
 from raftsched.v1 import alert_pb2, execution_pb2
 
 # The search goes back this far at most. For unfinished executions, it ends after so many finished ones in a row.

@@ -10,11 +10,11 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, execution_record
 from raftsched.state.queries.occurrences import OccurrencePosition, OccurrenceRecord, list_occurrences
 from raftsched.state.queries.workflows import node_name
-from raftsched.store import keys, rows
-from raftsched.store.declarations import graph_work, workflow_size
+from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View
-from raftsched.store.executions import ExecutionReader
-from raftsched.store.graph_rows import Instance, InstanceState, Wait, WorkKind
+from raftsched.store.executions.table import ExecutionReader
+from raftsched.store.jobs.declarations import graph_work, workflow_size
+from raftsched.store.jobs.graph_rows import Instance, InstanceState, Wait, WorkKind
 from raftsched.v1 import execution_pb2
 from raftsched.v1 import workflow_pb2 as states
 
@@ -129,7 +129,7 @@ class Graph:
         view, job = self.view, self.id + position
         job_row, header = (view.get(table, keys.pack_id(job)) for table in (view.tables.jobs, view.tables.waits))
         wait = Wait.unpack(header) if header else None
-        upstreams = [upstream - self.id for upstream in keys.unpack_ids(wait.upstreams)] if wait else []
+        upstreams = [upstream - self.id for upstream in id_columns.unpack_ids(wait.upstreams)] if wait else []
         row = rows.JobRow.unpack(job_row) if job_row else None
         return GraphNode(node_name(view, self.id, position), job, row, wait, upstreams)
 
@@ -171,7 +171,7 @@ class Graph:
     def _awaits(self, node: GraphNode, time_ms: int) -> bool:
         if node.wait is None:
             return node.row is not None and node.row.state == rows.JOB_WAITING and node.row.scheduled_for_ms <= time_ms
-        value = self.view.get(self.view.tables.waits, keys.pack_ids((node.job, time_ms)))
+        value = self.view.get(self.view.tables.waits, id_columns.pack_ids((node.job, time_ms)))
         return value is not None and Instance.unpack(value).state == InstanceState.OPEN
 
 

@@ -6,9 +6,9 @@ from dataclasses import dataclass
 from raftsched.model.errors import StoreCorrupt
 from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.state.queries.pages import PAGE_MAX_BYTES, Page
-from raftsched.store import keys
-from raftsched.store.declarations import workflow_size
+from raftsched.store import id_columns, keys
 from raftsched.store.environment import View
+from raftsched.store.jobs.declarations import workflow_size
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +37,7 @@ def list_nodes(
     size_bytes = 0
     for position in range(first, size):
         job = get_job(view, workflow + position)
-        upstreams = keys.unpack_ids(job.wait.upstreams) if job is not None and job.wait is not None else ()
+        upstreams = id_columns.unpack_ids(job.wait.upstreams) if job is not None and job.wait is not None else ()
         depends_on = [node_name(view, workflow, upstream - workflow) for upstream in upstreams]
         node_bytes = 200 + (job.size_bytes if job is not None else 0) + sum(map(len, depends_on))
         if len(items) == limit or (items and size_bytes + node_bytes > max_bytes):

@@ -10,7 +10,7 @@ from typing import Any
 from raftsched.api.http.mapping.shapes import keys_of
 from raftsched.api.http.problems import STATUS_OF_REASON
 from raftsched.api.http.routes import ROUTES
-from raftsched.store.backup_file import read_backup
+from raftsched.store.files.backup_file import read_backup
 from tests.programs import require_program
 from tests.unit.api.http.support import Http
 from tests.unit.pages import ROOT, code_blocks

@@ -11,11 +11,11 @@ from typing import Any
 import aiohttp
 import pytest
 
-from raftsched.api import backup
+from raftsched.api.cluster import backup
 from raftsched.api.http import connection, streams
 from raftsched.api.http.mapping.writing import document_of
 from raftsched.model.errors import DiskFull
-from raftsched.store.backup_file import read_backup
+from raftsched.store.files.backup_file import read_backup
 from raftsched.v1 import cluster_pb2, event_pb2
 from tests.unit.api.http.support import NIGHTLY, Http
 

@@ -6,7 +6,7 @@ from typing import Any
 from raftsched.api.http.mapping.scalars import BASE64, Field, scalar_of
 from raftsched.api.http.mapping.shapes import JOB_TYPES, is_bytes, keys_of, map_value
 from raftsched.api.http.openapi.descriptions import comment, enum_description, field_description
-from raftsched.api.job_update import OUTPUT_ONLY
+from raftsched.api.jobs.update import OUTPUT_ONLY
 
 Schema = dict[str, Any]
 

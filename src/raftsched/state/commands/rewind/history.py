@@ -7,9 +7,9 @@ chance. A long history takes several calls; `context.rewind` holds the position.
 from raftsched.model.limits import SECOND_MS
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ticks import Timetable
-from raftsched.state.rules import overlap_queue, ran_ahead
+from raftsched.state.rules.occurrences import overlap_queue, ran_ahead
 from raftsched.store import keys, rows
-from raftsched.store.executions import beyond_gap
+from raftsched.store.executions.table import beyond_gap
 from raftsched.v1 import execution_pb2
 
 # Executions, and skipped ranges, that one call looks at.

@@ -8,10 +8,11 @@ from raftsched.state.commands.rewind import history
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Schedule
 from raftsched.state.memory.tick_rules import calendar_keys
-from raftsched.state.rules import due_place
-from raftsched.state.rules.job_checks import name_holder
-from raftsched.store import job_names, keys, rows
-from raftsched.store.graph_rows import Kept
+from raftsched.state.rules.firing import due_place
+from raftsched.state.rules.jobs.checks import name_holder
+from raftsched.store import keys, rows
+from raftsched.store.jobs import names as job_names
+from raftsched.store.jobs.graph_rows import Kept
 
 # A job that was to run "now" has the time of the node that took it. Nodes' clocks are closer than this.
 _NOW_WITHIN_MS = 2_000

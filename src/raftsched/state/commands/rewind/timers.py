@@ -7,11 +7,12 @@ from dataclasses import replace
 
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.limits import slot_of_row
-from raftsched.state.rules import backfill_steps, due
-from raftsched.store import dedup_rows, keys, rows
-from raftsched.store.backfill_rows import BackfillRow, backfill_key
-from raftsched.store.dedup_rows import DedupRow
-from raftsched.store.limit_rows import LimitRow
+from raftsched.state.rules.firing import backfill_steps, due
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.executions import dedup_rows
+from raftsched.store.executions.dedup_rows import DedupRow
+from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key
+from raftsched.store.queues.limit_rows import LimitRow
 
 # The times of an execution that deadlines count from.
 _ATTEMPT_TIMES = (
@@ -47,7 +48,7 @@ def repair_lease(context: ApplyContext, key: bytes, value: bytes) -> None:
     if not excess_ms:
         return
     context.writer.put(context.tables.leases, key, replace(block, leased_ms=leased_ms).pack())
-    execution_keys = sorted(keys.split_ids(block.executions))
+    execution_keys = sorted(id_columns.split_ids(block.executions))
     moved = [_moved(context, execution_row) for execution_row in context.executions.get_all(execution_keys)]
     context.executions.put_many(execution_keys, moved, same_state=True)
     # Neighbours share rows, but each was moved by itself.

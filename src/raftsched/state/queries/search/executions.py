@@ -6,10 +6,11 @@ from itertools import islice
 from raftsched.model.errors import StoreCorrupt
 from raftsched.state.queries.search.matchers import LOOKUP_COST, ExecutionMatcher
 from raftsched.state.queries.search.steps import STEP_COST, Step
-from raftsched.store import execution_index, keys, rows
+from raftsched.store import keys, rows
 from raftsched.store.cursors import end_keys, rows_beyond
 from raftsched.store.environment import View
-from raftsched.store.executions import ExecutionReader, Run, beyond_gap
+from raftsched.store.executions import index as execution_index
+from raftsched.store.executions.table import ExecutionReader, Run, beyond_gap
 from raftsched.v1.execution_pb2 import ExecutionFilter
 
 # Neighbours that are read at once; a divisor of the index's blocks.

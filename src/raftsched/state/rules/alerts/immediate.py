@@ -15,10 +15,10 @@ from raftsched.state.memory import job_history
 from raftsched.state.memory.alerts import Rule, RuleGroup, rules_of_job
 from raftsched.state.memory.feed import Change
 from raftsched.state.rules.alerts import ledger
-from raftsched.store import execution_columns as columns
-from raftsched.store import keys, rows
-from raftsched.store.execution_columns import Segment
-from raftsched.store.execution_groups import scheduled_times_ms
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.executions import columns
+from raftsched.store.executions.columns import Segment
+from raftsched.store.executions.groups import scheduled_times_ms
 from raftsched.v1 import event_pb2, execution_pb2
 from raftsched.v1.alert_pb2 import (
     ALERT_KIND_DEAD_LETTER,
@@ -60,7 +60,7 @@ def _pieces(change: Change) -> Iterator[tuple[Segment | None, list[bytes]]]:
     if change.job_keys:
         yield None, change.job_keys
     for one in change.segments():
-        yield one, keys.split_ids(one.jobs)
+        yield one, id_columns.split_ids(one.jobs)
 
 
 def _execution(one: Segment, offset: int) -> rows.ExecutionRow:

@@ -3,7 +3,8 @@
 from raftsched.model import alerts
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.alerts import Rule
-from raftsched.store import alert_rows, keys, rows
+from raftsched.store import keys, rows
+from raftsched.store.records import alert_rows
 from raftsched.v1 import alert_pb2, event_pb2
 from raftsched.v1.alert_pb2 import Alert, AlertDelivery
 

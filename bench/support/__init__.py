@@ -1,0 +1,1 @@
+"""Parts that the benchmarks share: loads, workers, measurements and statistics."""

@@ -1,0 +1,92 @@
+"""The cases of bench.ten_times that need only a state machine. Each yields the name of a stage when that stage ends."""
+
+import os
+import shutil
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+from bench.apply_hot_path import QUEUE
+from bench.support.single_machine import DAY_MS, Bench, ack, profile
+from raftsched.dispatch.fire_pump import FIRE_LIMIT, READY_ENOUGH
+from raftsched.dispatch.lease_pump import LEASE_LIMIT, PAYLOAD_BYTES_LIMIT
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import limits
+from raftsched.state.results import Leased
+from raftsched.v1 import job_pb2
+
+COMMIT_EVERY_ROWS = 100_000
+PAYLOADS_A_BATCH = 15
+TRIGGERS_AN_ENTRY = 100
+
+
+def due_jobs(folder: Path, size: int) -> Iterator[str]:
+    """One-offs that are due in the same millisecond."""
+    with _opened(folder) as bench:
+        yield from _create_and_drain(bench, size, limits.BATCH_MAX_JOBS, b"")
+
+
+def payloads(folder: Path, size: int) -> Iterator[str]:
+    """One-offs with payloads of the largest size."""
+    needed_bytes = 1.25 * size * limits.PAYLOAD_MAX_BYTES
+    if shutil.disk_usage(folder).free < needed_bytes:
+        raise SystemExit(f"the payloads need {needed_bytes / 1e9:.0f} GB in {folder}; choose another disk with --data")
+    with _opened(folder) as bench:
+        yield from _create_and_drain(bench, size, PAYLOADS_A_BATCH, os.urandom(limits.PAYLOAD_MAX_BYTES))
+
+
+def history(folder: Path, size: int) -> Iterator[str]:
+    """One job that is triggered again and again, and is then deleted with its executions."""
+    with _opened(folder) as bench:
+        (job,) = bench.create(1, bench.now_ms + DAY_MS, every_ms=DAY_MS, overlap=job_pb2.OVERLAP_POLICY_ALLOW)
+        for done in range(0, size, TRIGGERS_AN_ENTRY):
+            count = min(TRIGGERS_AN_ENTRY, size - done)
+            bench.now_ms += 1_000
+            bench.repeat(command_pb2.Command(trigger_job={"job": job}), count)
+            _drain(bench, count)
+        bench.support.machine.commit()
+        yield "run"
+        bench.do(command_pb2.DeleteJob(job=job))
+        while (deadline_ms := bench.support.machine.next_deadline_ms()) is not None:
+            bench.now_ms = max(bench.now_ms, deadline_ms)
+            bench.tick_until_quiet()
+        bench.support.machine.commit()
+        yield "delete"
+
+
+@contextmanager
+def _opened(folder: Path) -> Iterator[Bench]:
+    bench = Bench(folder)
+    with closing(bench.support.machine):
+        yield bench
+
+
+def _create_and_drain(bench: Bench, size: int, batch: int, payload: bytes) -> Iterator[str]:
+    create = command_pb2.CreateJobs(profiles=[profile()], jobs=[{"due_ms": bench.now_ms, "payload": payload}] * batch)
+    for done in range(0, size, batch):
+        del create.jobs[size - done :]
+        bench.do(create)
+        bench.support.machine.commit()
+    yield "create"
+    _drain(bench, size)
+    bench.support.machine.commit()
+    yield "run"
+
+
+def _drain(bench: Bench, count: int) -> None:
+    """Fires, leases and acknowledges as the pumps do."""
+    session = bench.open_session()
+    lease = command_pb2.Lease(
+        session=session, queues=[QUEUE], limit=LEASE_LIMIT, payload_bytes_limit=PAYLOAD_BYTES_LIMIT
+    )
+    while count:
+        if bench.support.machine.leasable(QUEUE) < min(count, READY_ENOUGH):
+            bench.fire(FIRE_LIMIT)
+        leased = bench.do(lease)
+        assert isinstance(leased, Leased)
+        assert leased.executions, f"{count} executions are missing"
+        bench.do(ack([leased]))
+        count -= len(leased.executions)
+        if bench.support.machine.dirty_ops >= COMMIT_EVERY_ROWS:
+            bench.support.machine.commit()
+    bench.do(command_pb2.CloseSession(session=session))

@@ -1,0 +1,23 @@
+"""Admits calls that need level 2. A new cluster reaches it a moment after it has begun to serve."""
+
+import asyncio
+
+from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.core_gate import CoreGate, remaining_s
+from raftsched.model import levels
+from raftsched.v1 import job_pb2
+
+_PATIENCE_S = 2.0
+_LOOK_EVERY_S = 0.02
+
+
+async def require_level_2(gate: CoreGate, context: RpcContext) -> None:
+    """Waits a little for the level, so that an application can start with its cluster. Raises NodeTooOld."""
+    if gate.core.machine.level >= levels.LEVEL_2:
+        return
+    await gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
+    for _ in range(int(min(_PATIENCE_S, remaining_s(context) / 2) / _LOOK_EVERY_S)):
+        if gate.core.machine.level >= levels.LEVEL_2:
+            return
+        await asyncio.sleep(_LOOK_EVERY_S)
+    levels.require(levels.LEVEL_2, gate.core.machine.level, field="")

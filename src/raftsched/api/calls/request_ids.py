@@ -1,0 +1,28 @@
+"""What makes a call one that is carried out once: its request_id, what it is about, and what it asks for."""
+
+from typing import Any
+
+from raftsched.api.calls.canonical import canonical_bytes
+from raftsched.api.calls.validate import check_request_id
+from raftsched.internal.v1 import command_pb2
+from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
+from raftsched.store import keys
+
+
+def once(request: Any, *about: str | int) -> command_pb2.Once | None:
+    """For the command of a call, whose request has no field that is unknown; None without a request_id.
+
+    Raises InvalidField.
+    """
+    if not request.HasField("request_id"):
+        return None
+    check_request_id(request.request_id)
+    asked = type(request)()
+    asked.CopyFrom(request)
+    asked.ClearField("request_id")
+    asks_for = (request.DESCRIPTOR.name.encode(), canonical_bytes(asked))
+    return command_pb2.Once(
+        about="/".join(map(str, about)),
+        key=request.request_id,
+        fingerprint=keys.digest_key(asks_for)[:FINGERPRINT_BYTES],
+    )

@@ -1,0 +1,19 @@
+"""Reads the W3C trace context of a call. Nodes only pass it on, so they need no tracing library."""
+
+import re
+
+from raftsched.api.calls.grpc_types import RpcContext
+
+# Later versions may add fields. An id of only zeros is invalid.
+_TRACEPARENT = re.compile(r"(?!ff)[0-9a-f]{2}-((?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-[0-9a-f]{2})(-.*)?")
+_TRACESTATE = re.compile(r"[ -~]{0,512}")
+
+
+def trace_of(context: RpcContext) -> str:
+    """The value for Command.trace. An invalid header is ignored, as the standard asks."""
+    metadata = context.invocation_metadata() or ()
+    parents = [str(value) for key, value in metadata if key == "traceparent"]
+    if len(parents) != 1 or not (match := _TRACEPARENT.fullmatch(parents[0].strip())):
+        return ""
+    state = ",".join(str(value) for key, value in metadata if key == "tracestate")
+    return f"00-{match[1]} {state if _TRACESTATE.fullmatch(state) else ''}".rstrip()

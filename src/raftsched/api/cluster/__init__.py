@@ -1,0 +1,1 @@
+"""ClusterService: status, verification, backups and changes of membership."""

@@ -1,0 +1,80 @@
+"""A backup of the state as a stream; from a copy on disk, so that a slow receiver does not hold up the store."""
+
+import asyncio
+import errno
+import uuid
+from collections.abc import AsyncGenerator, Callable
+from pathlib import Path
+from typing import TypeVar
+
+from raftsched.api.ports import Core
+from raftsched.model.errors import DiskFull, TooManyRequests
+from raftsched.store.environment import Store, level_of_copy
+from raftsched.store.files.backup_file import backup_chunks, describe
+
+T = TypeVar("T")
+
+
+class Backups:
+    """One per server; one backup at a time, since each needs as much disk as the state."""
+
+    def __init__(self, core: Core) -> None:
+        self._core = core
+        # Whom one is being made for.
+        self._receiver = ""
+
+    async def stream(self, receiver: str) -> AsyncGenerator[bytes, None]:
+        """The bytes of a backup file of what is committed now. Raises TooManyRequests while another is being made, and
+        DiskFull."""
+        if self._receiver:
+            raise TooManyRequests(f"This node is already making a backup for {self._receiver}.")
+        self._receiver = receiver
+        store = self._core.store
+        copy = _copy_path(store)
+        try:
+            known = await self._core.status()
+            try:
+                state = await _to_its_end(lambda: store.copy_to(copy))
+            except OSError as error:
+                if error.errno == errno.ENOSPC:
+                    raise DiskFull(f"node {known.node_id} has no room for a backup: {error.strerror}") from error
+                raise
+            header = describe(
+                state,
+                size=copy.stat().st_size,
+                cluster_id=known.cluster_id,
+                node=known.node_id,
+                version=known.version,
+                level=level_of_copy(copy),
+            )
+            # On the loop: the file has just been written, so a piece costs well under a millisecond.
+            for piece in backup_chunks(header, copy):
+                yield piece
+        finally:
+            try:
+                # On a thread: that of a large state takes seconds, in which this node would hear no worker.
+                await _to_its_end(lambda: copy.unlink(missing_ok=True))
+            finally:
+                self._receiver = ""
+
+
+async def _to_its_end(call: Callable[[], T]) -> T:
+    """What the call returns, from a thread; also if the caller goes away meanwhile: a copy that is being made cannot be
+    stopped, and one that is there must go."""
+    running = asyncio.ensure_future(asyncio.to_thread(call))
+    cancelled: asyncio.CancelledError | None = None
+    while not running.done():
+        try:
+            await asyncio.wait([running])
+        except asyncio.CancelledError as error:
+            cancelled = error
+    if cancelled is not None:
+        raise cancelled
+    return running.result()
+
+
+def _copy_path(store: Store) -> Path:
+    """Among the snapshots on their way to other nodes: what a crash leaves there goes at the next start."""
+    folder = store.path.parent / "snapshots"
+    folder.mkdir(exist_ok=True)
+    return folder / f"backup-{uuid.uuid4().hex}.snapshot"

@@ -1,0 +1,256 @@
+"""ClusterService: what this node knows of the cluster, verification and backup of what it holds, who is a member."""
+
+import asyncio
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from contextlib import aclosing
+from heapq import nlargest
+from itertools import chain, islice
+from typing import cast
+
+from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.unknown_fields import refuse_unknown_fields
+from raftsched.api.calls.validate import check_node_address, check_node_id
+from raftsched.api.cluster.backup import Backups
+from raftsched.api.cluster.membership import change_member, transfer
+from raftsched.api.core_gate import SERVES_NOTHING, CoreGate
+from raftsched.api.jobs.messages import optional_duration, optional_timestamp, timestamp
+from raftsched.dispatch.cluster_view import ClusterView, DiskView
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import BackupNotRead, RaftschedError
+from raftsched.model.zones import database_version
+from raftsched.state.machine import Machine
+from raftsched.state.queries.cluster import WorkerRecord, counts, kept, list_workers, oldest_due_ms, queue_names
+from raftsched.state.results import VerificationStarted
+from raftsched.v1 import cluster_pb2, cluster_pb2_grpc, job_pb2
+
+# Queues in an answer: by mistake each job may have one of its own, and an answer has to be received.
+MOST_QUEUES = 1_000
+# Likewise the names of handlers, which each of ten thousand workers may have hundreds of.
+MOST_HANDLER_BYTES = 2 << 20
+# How long the receiver of a backup may read nothing: a slow disk or line takes a piece of it in less.
+BACKUP_UNREAD_S = 60.0
+
+
+class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
+    """One per server. Answers also while the node serves nothing else, so that operators can see why."""
+
+    def __init__(self, gate: CoreGate) -> None:
+        self._gate = gate
+        self._core = gate.core
+        self._backups = Backups(gate.core)
+
+    async def GetStatus(
+        self, request: cluster_pb2.GetStatusRequest, context: RpcContext
+    ) -> cluster_pb2.GetStatusResponse:
+        refuse_unknown_fields(request)
+        # What serves nothing has nothing newer to wait for, and is what operators look for.
+        if request.HasField("read") and self._core.health not in SERVES_NOTHING:
+            wait = self._gate.wait_readable if request.read.linearizable else self._gate.wait_known
+            await wait(request.read, context)
+        known = await self._core.status()
+        # On a thread: what ten thousand workers hold takes seconds to count, and this node would hear none meanwhile.
+        return await asyncio.to_thread(self._status, known)
+
+    def _status(self, known: ClusterView) -> cluster_pb2.GetStatusResponse:
+        machine = self._core.machine
+        with self._core.store.read() as view:
+            now = counts(view)
+            beside = kept(view)
+            oldest = oldest_due_ms(view)
+            workers = list_workers(view)
+            queues = _queues(queue_names(view, MOST_QUEUES), dict(machine.ready_by_queue), workers)
+        return cluster_pb2.GetStatusResponse(
+            node=known.node_id,
+            leader=known.leader_id or 0,
+            has_quorum=known.has_quorum,
+            term=known.term,
+            commit_index=known.commit_index,
+            applied_index=known.applied_index,
+            first_log_index=known.first_log_index,
+            state_digest=known.digest,
+            replicated_clock=timestamp(known.now_ms),
+            clock_ahead=optional_duration(known.clock.ahead_ms),
+            clock_set_back_time=optional_timestamp(known.clock.rewound_to_ms),
+            clock_set_back_by=optional_duration(known.clock.rewound_by_ms),
+            version=known.version,
+            level=known.level.current,
+            highest_level=known.level.highest,
+            level_held_back_by=known.level.held_back_by,
+            nodes=_nodes(known),
+            shard_owners=machine.shard_owners,
+            queues=queues,
+            workers=worker_messages(workers, machine),
+            jobs=now.jobs,
+            executions=now.executions,
+            dead_letters=now.dead_letters,
+            oldest_due_time=optional_timestamp(oldest),
+            health=cast("cluster_pb2.NodeHealth", known.health),
+            cluster_id=known.cluster_id,
+            warnings=known.warnings,
+            waits_for=known.waits_for,
+            time_zone_database=database_version(),
+            alarms=[
+                *_dead_letter_alarm(now.dead_letters, known.dead_letter_quota),
+                *_disk_alarm(known.node_id, known.full_disk),
+                *(cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_CLOCK, message=text) for text in known.clock.alarms),
+                *_refusal_alarm(self._core.refusal_of_work()),
+                *(
+                    cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_NODE_BEHIND, message=text)
+                    for text in known.level.alarms
+                ),
+            ],
+            kept=cluster_pb2.Kept(
+                skipped_ranges=beside.skipped_ranges,
+                attempts=beside.attempts,
+                request_ids=beside.request_ids,
+                dedup_keys=beside.dedup_keys,
+                sessions=beside.sessions,
+            ),
+        )
+
+    async def StartVerification(
+        self, request: cluster_pb2.StartVerificationRequest, context: RpcContext
+    ) -> cluster_pb2.StartVerificationResponse:
+        refuse_unknown_fields(request)
+        known = (await self._core.status()).verification
+        if known is not None and known.state == cluster_pb2.VERIFICATION_STATE_RUNNING:
+            return cluster_pb2.StartVerificationResponse(index=known.index)
+        started = await self._gate.submit(command_pb2.Command(verify=command_pb2.Verify()), context)
+        assert isinstance(started, VerificationStarted)
+        return cluster_pb2.StartVerificationResponse(index=started.index)
+
+    async def GetVerification(
+        self,
+        request: cluster_pb2.GetVerificationRequest,
+        context: RpcContext,  # noqa: ARG002
+    ) -> cluster_pb2.GetVerificationResponse:
+        refuse_unknown_fields(request)
+        known = await self._core.status()
+        newest = known.verification
+        if newest is None:
+            return cluster_pb2.GetVerificationResponse(node=known.node_id)
+        return cluster_pb2.GetVerificationResponse(
+            node=known.node_id,
+            index=newest.index,
+            state=cast("cluster_pb2.VerificationState", newest.state),
+            content_hash=newest.content_hash,
+            state_rows=newest.state_rows,
+            log_entries=newest.log_entries,
+            duration_ms=newest.duration_ms,
+            problem=newest.problem,
+            same=newest.same,
+            other=newest.other,
+        )
+
+    async def Backup(self, request: cluster_pb2.BackupRequest, context: RpcContext) -> None:
+        refuse_unknown_fields(request)
+        if request.without_quorum:
+            # Also of a node that was never filled to the end: there may be none that knows more.
+            await self._gate.wait_known(job_pb2.ReadOptions(min_index=self._core.machine.applied_index), context)
+        else:
+            # All that any node has confirmed before this call.
+            await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
+        # As for a worker's stream: beside the first message, which takes the headers along, gRPC sends no refusal.
+        await context.send_initial_metadata(())
+        async with aclosing(self._backups.stream(context.peer())) as pieces:
+            async for piece in pieces:
+                try:
+                    async with asyncio.timeout(BACKUP_UNREAD_S):
+                        await context.write(cluster_pb2.BackupResponse(data=piece))
+                except TimeoutError:
+                    raise BackupNotRead() from None
+
+    async def AddNode(self, request: cluster_pb2.AddNodeRequest, context: RpcContext) -> cluster_pb2.AddNodeResponse:
+        refuse_unknown_fields(request)
+        check_node_id(request.id)
+        check_node_address(request.address)
+        await change_member(self._gate, request, context)
+        return cluster_pb2.AddNodeResponse(nodes=_nodes(await self._core.status()))
+
+    async def RemoveNode(
+        self, request: cluster_pb2.RemoveNodeRequest, context: RpcContext
+    ) -> cluster_pb2.RemoveNodeResponse:
+        refuse_unknown_fields(request)
+        check_node_id(request.id)
+        is_removed = await change_member(self._gate, request, context)
+        # If this node is the one, it may never hear of it in full.
+        left = [node for node in _nodes(await self._core.status()) if node.id != request.id or not is_removed]
+        return cluster_pb2.RemoveNodeResponse(nodes=left)
+
+    async def TransferLeadership(
+        self, request: cluster_pb2.TransferLeadershipRequest, context: RpcContext
+    ) -> cluster_pb2.TransferLeadershipResponse:
+        refuse_unknown_fields(request)
+        if request.to:
+            check_node_id(request.to, "to")
+        return cluster_pb2.TransferLeadershipResponse(leader=await transfer(self._gate, request, context))
+
+
+def _dead_letter_alarm(dead_letters: int, quota: int) -> list[cluster_pb2.Alarm]:
+    if not 0 < quota < dead_letters:
+        return []
+    message = f"{dead_letters:,} dead letters, more than {quota:,}: replay or discard them, or delete their jobs"
+    return [cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_DEAD_LETTERS, message=message)]
+
+
+def _disk_alarm(node_id: int, disk: DiskView | None) -> list[cluster_pb2.Alarm]:
+    if disk is None:
+        return []
+    message = (
+        f"the disk of node {node_id} has room for {disk.room >> 20:,} MiB more; below {disk.reserve >> 20:,} MiB on"
+        " most nodes no new work is taken: make room on all"
+    )
+    return [cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_DISK, message=message)]
+
+
+def _refusal_alarm(refusal: RaftschedError | None) -> list[cluster_pb2.Alarm]:
+    if refusal is None:
+        return []
+    return [cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_NO_NEW_WORK, message=refusal.message)]
+
+
+def _nodes(known: ClusterView) -> list[cluster_pb2.Node]:
+    return [
+        cluster_pb2.Node(
+            id=peer.node_id,
+            address=peer.address,
+            connected=peer.connected,
+            http_url=peer.http_url,
+            match_index=peer.match_index,
+            role=cluster_pb2.NODE_ROLE_VOTER if peer.is_voter else cluster_pb2.NODE_ROLE_LEARNER,
+            version=release.name if (release := known.level.releases.get(peer.node_id)) else "",
+        )
+        for peer in known.peers
+    ]
+
+
+def _queues(used: list[str], ready: dict[str, int], workers: list[WorkerRecord]) -> list[cluster_pb2.Queue]:
+    """Up to MOST_QUEUES that have something ready, that workers serve, or that a job ever used: the largest backlogs
+    first of all. In order of name."""
+    served = Counter(queue for worker in workers for queue in set(worker.row.queues))
+    backlogs = nlargest(MOST_QUEUES, filter(ready.get, ready), key=ready.__getitem__)
+    shown = islice(dict.fromkeys(chain(backlogs, served, used)), MOST_QUEUES)
+    return [cluster_pb2.Queue(name=name, ready=ready.get(name, 0), workers=served[name]) for name in sorted(shown)]
+
+
+def worker_messages(workers: Sequence[WorkerRecord], machine: Machine) -> Iterator[cluster_pb2.Worker]:
+    """The workers, with their handlers until these fill the answer."""
+    room = MOST_HANDLER_BYTES
+    for worker in workers:
+        message, handlers = _worker(worker), machine.handlers_of(worker.session)
+        if room > 0 and not handlers.all_but:
+            message.handlers.extend(sorted(handlers.names))
+            room -= message.ByteSize()
+        yield message
+
+
+def _worker(worker: WorkerRecord) -> cluster_pb2.Worker:
+    return cluster_pb2.Worker(
+        session=worker.session,
+        name=worker.row.worker,
+        queues=worker.row.queues,
+        leased=worker.leased,
+        draining=worker.row.draining,
+        expire_time=timestamp(worker.row.expiry_ms),
+    )

@@ -1,0 +1,1 @@
+"""The services about executions: histories, dead letters, workers' streams, dedup keys and the change feed."""

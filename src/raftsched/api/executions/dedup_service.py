@@ -1,0 +1,138 @@
+"""DedupService: keys that handlers claim, so that a handler that runs twice takes effect once."""
+
+from collections.abc import Callable, Sequence
+from functools import lru_cache
+from itertools import groupby
+
+from raftsched.api.calls import validate
+from raftsched.api.calls.errors import outcome_error
+from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.unknown_fields import refuse_unknown_fields
+from raftsched.api.core_gate import CoreGate
+from raftsched.api.jobs.messages import timestamp
+from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels, limits
+from raftsched.model.errors import InvalidField
+from raftsched.state.results import KeyClaimed, KeysChanged, Rejected, Result
+from raftsched.v1 import dedup_pb2, dedup_pb2_grpc
+
+
+class DedupService(dedup_pb2_grpc.DedupServiceServicer):
+    """One per server."""
+
+    def __init__(self, gate: CoreGate) -> None:
+        self._gate = gate
+
+    async def Claim(self, request: dedup_pb2.ClaimRequest, context: RpcContext) -> dedup_pb2.ClaimResponse:
+        refuse_unknown_fields(request)
+        result = await self._gate.submit(command_pb2.Command(claim_key=_claim_command(request)), context)
+        return self._outcome(result).claim
+
+    async def Complete(self, request: dedup_pb2.CompleteRequest, context: RpcContext) -> dedup_pb2.CompleteResponse:
+        refuse_unknown_fields(request)
+        result = await self._gate.submit(command_pb2.Command(complete_key=_complete_command(request)), context)
+        return self._outcome(result).completion
+
+    async def BulkChangeKeys(
+        self, request: dedup_pb2.BulkChangeKeysRequest, context: RpcContext
+    ) -> dedup_pb2.BulkChangeKeysResponse:
+        count, most = len(request.completions) + len(request.claims), limits.DEDUP_BULK_MAX_REQUESTS
+        if not 1 <= count <= most:
+            raise InvalidField(
+                f"{count:,} claims and completions; 1–{most} are allowed", field="claims", limit=str(most)
+            )
+        refuse_unknown_fields(request)
+        command = command_pb2.Command()
+        completions, claims = command.change_keys.completions, command.change_keys.claims
+        invalid: dict[int, Rejected] = {}
+        for position, completion in enumerate(request.completions):
+            try:
+                _complete_command(completion, completions.add)
+            except InvalidField as error:
+                invalid[position] = Rejected(error)
+        for position, claim in enumerate(request.claims, len(request.completions)):
+            try:
+                _claim_command(claim, claims.add)
+            except InvalidField as error:
+                invalid[position] = Rejected(error)
+        results = list(await self._change(command, context)) if len(invalid) < count else []
+        for position, rejected in invalid.items():
+            results.insert(position, rejected)
+        # The claims of one lease usually have equal results.
+        response = dedup_pb2.BulkChangeKeysResponse()
+        for result, alike in groupby(results):
+            one = dedup_pb2.BulkChangeKeysResponse(outcomes=[self._outcome(result)])
+            response.MergeFromString(one.SerializeToString() * len(list(alike)))
+        return response
+
+    async def _change(self, command: command_pb2.Command, context: RpcContext) -> Sequence[Result]:
+        """Submits a ChangeKeys. At level 1, each of its parts becomes a command."""
+        completions, claims = command.change_keys.completions, command.change_keys.claims
+        if self._gate.core.machine.level >= levels.LEVEL_2:
+            changed = await self._gate.submit(command, context, ops=len(completions) + len(claims))
+            assert isinstance(changed, KeysChanged)
+            return changed.results
+        parts = [command_pb2.Command(complete_key=completion) for completion in completions]
+        parts += [command_pb2.Command(claim_key=claim) for claim in claims]
+        return [result for result, _ in await self._gate.submit_many(parts, lambda _view, _result: None, context)]
+
+    def _outcome(self, result: Result) -> dedup_pb2.KeyOutcome:
+        if isinstance(result, Rejected):
+            return dedup_pb2.KeyOutcome(error=outcome_error(result.error))
+        if not isinstance(result, KeyClaimed):
+            return dedup_pb2.KeyOutcome(completion=dedup_pb2.CompleteResponse(index=self._gate.answered_index))
+        claim = dedup_pb2.ClaimResponse(
+            claimed=result.claimed,
+            completed=result.completed,
+            result=result.result,
+            owner_token=result.token,
+            expire_time=timestamp(result.expiry_ms),
+            index=self._gate.answered_index,
+        )
+        return dedup_pb2.KeyOutcome(claim=claim)
+
+
+def _claim_command(
+    request: dedup_pb2.ClaimRequest, make: Callable[..., command_pb2.ClaimKey] = command_pb2.ClaimKey
+) -> command_pb2.ClaimKey:
+    namespace = _checked_namespace(request.namespace)
+    key, execution, token = request.key, request.execution_id, request.token
+    _check_key(key)
+    validate.check_id(execution, "execution_id")
+    validate.check_id(token, "token")
+    keep_ms = limits.DEDUP_KEEP_DEFAULT_MS
+    if request.HasField("keep"):
+        keep_ms = validate.duration_ms(
+            request.keep, "keep", low_ms=limits.DEDUP_KEEP_MIN_MS, high_ms=limits.DEDUP_KEEP_MAX_MS
+        )
+    return make(namespace=namespace, key=key, execution=execution, token=token, keep_ms=keep_ms)
+
+
+def _complete_command(
+    request: dedup_pb2.CompleteRequest, make: Callable[..., command_pb2.CompleteKey] = command_pb2.CompleteKey
+) -> command_pb2.CompleteKey:
+    namespace = _checked_namespace(request.namespace)
+    key, token, result = request.key, request.token, request.result
+    _check_key(key)
+    validate.check_id(token, "token")
+    if len(result) > limits.RESULT_MAX_BYTES:
+        raise InvalidField(
+            f"{len(result):,} bytes are too many; at most {limits.RESULT_MAX_BYTES:,} are allowed",
+            field="result",
+            limit=str(limits.RESULT_MAX_BYTES),
+        )
+    return make(namespace=namespace, key=key, token=token, result=result)
+
+
+@lru_cache(maxsize=256)
+def _checked_namespace(given: str) -> str:
+    namespace = given or DEFAULT_NAMESPACE
+    validate.check_namespace(namespace)
+    return namespace
+
+
+def _check_key(key: str) -> None:
+    if not key:
+        raise InvalidField(f"empty; 1–{limits.DEDUP_KEY_MAX_LENGTH} characters are allowed", field="key")
+    validate.check_text(key, limits.DEDUP_KEY_MAX_LENGTH, "key")

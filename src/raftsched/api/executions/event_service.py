@@ -1,0 +1,178 @@
+"""EventService: streams the change feed.
+
+Each stream pulls its next batch from the store once its reader has taken the last one. A slow reader therefore holds
+one batch and no transaction, and falls behind alone.
+"""
+
+import asyncio
+import time
+from collections.abc import AsyncIterator
+
+from raftsched.api.calls import validate
+from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.level_wait import require_level_2
+from raftsched.api.calls.unknown_fields import refuse_unknown_fields
+from raftsched.api.core_gate import SERVES_NOTHING, CoreGate
+from raftsched.api.jobs.names import id_of
+from raftsched.api.ports import Core
+from raftsched.model.errors import (
+    FeedPositionLost,
+    InvalidField,
+    NodeDraining,
+    NoQuorum,
+    NotAMember,
+    TooManyRequests,
+)
+from raftsched.state.queries.feed import FeedFilter, check_position, read_batch
+from raftsched.store.environment import View
+from raftsched.store.records.feed_rows import FeedHead
+from raftsched.v1 import cluster_pb2, event_pb2, event_pb2_grpc, job_pb2
+
+MAX_STREAMS = 1_000
+MAX_FILTER_JOBS = 1_000
+# Streams look for a new commit this often. They never ask for one, because a commit holds up the core thread.
+LOOK_EVERY_S = 0.1
+# A stream without events reports its position this often; sooner while the position moves.
+HEARTBEAT_S = 3.5
+PROGRESS_S = 1.0
+# A stream sits out an election, and then sends its reader to another node.
+LEADERLESS_S = 4.0
+_SHARED_BATCHES = 32
+_ENDS_STREAMS = SERVES_NOTHING | {
+    cluster_pb2.NODE_HEALTH_DRAINING: NodeDraining,
+    cluster_pb2.NODE_HEALTH_NOT_A_MEMBER: NotAMember,
+}
+
+Batch = event_pb2.WatchEventsResponse
+
+
+class EventService(event_pb2_grpc.EventServiceServicer):
+    """One per server."""
+
+    def __init__(self, gate: CoreGate) -> None:
+        self._gate = gate
+        self._core = gate.core
+        self._reader = _SharedReader(gate.core)
+        self._streams = 0
+
+    async def WatchEvents(self, request: event_pb2.WatchEventsRequest, context: RpcContext) -> AsyncIterator[Batch]:
+        refuse_unknown_fields(request)
+        _check_filter(request.filter)
+        if self._streams >= MAX_STREAMS:
+            raise TooManyRequests(f"This node already serves {MAX_STREAMS:,} event streams.", limit=str(MAX_STREAMS))
+        self._streams += 1
+        try:
+            position, wanted = await self._open(request, context)
+            yield Batch(index=position)
+            sent_index = position
+            sent_s = led_s = time.monotonic()
+            while True:
+                if self._core.machine.committed_index > position:
+                    batch = await self._reader.read(position, wanted)
+                    position = batch.index
+                else:
+                    await self._reader.wait_for_commit()
+                    batch = Batch(index=position)
+                now_s = time.monotonic()
+                if self._has_leader():
+                    led_s = now_s
+                elif now_s - led_s > LEADERLESS_S:
+                    raise NoQuorum()
+                if batch.events or now_s - sent_s >= (PROGRESS_S if position > sent_index else HEARTBEAT_S):
+                    yield batch
+                    sent_index, sent_s = position, now_s
+        finally:
+            self._streams -= 1
+
+    def _has_leader(self) -> bool:
+        """Raises the node's refusal if it will get no more entries."""
+        health = self._core.health
+        if health in _ENDS_STREAMS:
+            raise _ENDS_STREAMS[health]()
+        return health != cluster_pb2.NODE_HEALTH_NO_QUORUM
+
+    async def _open(self, request: event_pb2.WatchEventsRequest, context: RpcContext) -> tuple[int, FeedFilter]:
+        """The stream's first position and its filter."""
+        if not self._has_leader():
+            raise NoQuorum()
+        await require_level_2(self._gate, context)
+        # Only the quorum can tell a node that is behind from a position that the cluster never reached.
+        await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
+        with self._core.store.read() as view:
+            return _first_position(view, request), _resolved(view, request)
+
+
+class _SharedReader:
+    """Lets the streams of a node share one timer, and the batches of those at one position with equal filters."""
+
+    def __init__(self, core: Core) -> None:
+        self._core = core
+        self._batches: dict[tuple[int, FeedFilter], asyncio.Task[Batch]] = {}
+        self._timer: asyncio.Task[None] | None = None
+        # The streams take one thread at most, so other calls always find one.
+        self._turn = asyncio.Lock()
+
+    async def wait_for_commit(self) -> None:
+        """Returns after the next commit or change of health, or else within a second."""
+        if self._timer is None or self._timer.done():
+            self._timer = asyncio.create_task(self._look(self._core.machine.committed_index, self._core.health))
+        await asyncio.shield(self._timer)
+
+    async def _look(self, index: int, health: int) -> None:
+        for _ in range(round(PROGRESS_S / LOOK_EVERY_S)):
+            await asyncio.sleep(LOOK_EVERY_S)
+            if (self._core.machine.committed_index, self._core.health) != (index, health):
+                return
+
+    async def read(self, position: int, wanted: FeedFilter) -> Batch:
+        """The next batch, which callers must not change. Raises FeedPositionLost."""
+        task = self._batches.get((position, wanted))
+        if task is None:
+            task = self._batches[position, wanted] = asyncio.create_task(self._read(position, wanted))
+            if len(self._batches) > _SHARED_BATCHES:
+                del self._batches[next(iter(self._batches))]
+        return await asyncio.shield(task)
+
+    async def _read(self, position: int, wanted: FeedFilter) -> Batch:
+        def read() -> Batch:
+            with self._core.store.read() as view:
+                return read_batch(view, position, wanted)
+
+        async with self._turn:
+            return await asyncio.to_thread(read)
+
+
+def _first_position(view: View, request: event_pb2.WatchEventsRequest) -> int:
+    newest, kept_after = view.state().applied_index, FeedHead.read(view).kept_after
+    if not request.HasField("after_index"):
+        return kept_after if request.from_oldest else newest
+    if request.after_index > newest:
+        raise FeedPositionLost(
+            f"The cluster is at index {newest}, so index {request.after_index} comes from another cluster or from"
+            " before a restore. Read the present state again, and watch from there.",
+            kept_after=str(kept_after),
+        )
+    check_position(view, request.after_index)
+    return request.after_index
+
+
+def _check_filter(wanted: event_pb2.EventFilter) -> None:
+    for event_type in set(wanted.types):
+        if not event_type or event_type not in event_pb2.EventType.values():
+            raise InvalidField(f"{event_type} is not an EventType such as JOB_CREATED", field="filter.types")
+    validate.check_source(wanted, "filter")
+    if len(wanted.job_ids) + len(wanted.job_names) > MAX_FILTER_JOBS:
+        raise InvalidField(f"at most {MAX_FILTER_JOBS:,} jobs are allowed", field="filter.job_ids")
+    for job in wanted.job_ids:
+        validate.check_id(job, "filter.job_ids")
+    for name in wanted.job_names:
+        validate.check_job_name(name, "filter.job_names")
+
+
+def _resolved(view: View, request: event_pb2.WatchEventsRequest) -> FeedFilter:
+    """The request's filter, with ids in place of names. Raises JobNotFound."""
+    wanted = request.filter
+    jobs = {*wanted.job_ids, *(id_of(view, wanted.namespace, name, "filter.job_names") for name in wanted.job_names)}
+    return FeedFilter(
+        frozenset(wanted.types), wanted.namespace, wanted.queue, wanted.handler, frozenset(jobs), request.counts_only
+    )

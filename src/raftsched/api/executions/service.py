@@ -1,0 +1,236 @@
+"""ExecutionService: histories of jobs, occurrences that did not run, dead letters and their replay."""
+
+import asyncio
+from collections.abc import Sequence
+
+from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.request_ids import once
+from raftsched.api.calls.unknown_fields import refuse_unknown_fields
+from raftsched.api.calls.validate import check_id, check_request_id, timestamp_ms
+from raftsched.api.core_gate import CoreGate
+from raftsched.api.executions.listing import DeadLetterListing, ExecutionListing, FailureListing
+from raftsched.api.jobs.messages import (
+    attempt_message,
+    execution_message,
+    occurrence_message,
+    skipped_message,
+)
+from raftsched.api.jobs.names import resolve_job
+from raftsched.api.jobs.unstoppable import DROP_TIMEOUT_S, Unstoppable
+from raftsched.api.schedules.left_out import uses_excluding_calendars, with_left_out
+from raftsched.api.search.paging import Listing, Paging
+from raftsched.api.search.searching import progress
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import ExecutionNotFound, InvalidField, JobNotFound
+from raftsched.model.limits import REPLAY_MAX_EXECUTIONS
+from raftsched.state.queries.executions import (
+    ExecutionRecord,
+    attempts_of,
+    get_execution,
+    get_result,
+    list_skipped,
+    own_payload,
+)
+from raftsched.state.queries.jobs import JobRecord, get_job
+from raftsched.state.queries.occurrences import OccurrencePosition, list_occurrences
+from raftsched.state.queries.waiting import execution_wait_reason
+from raftsched.state.results import CancelNeedsWorker, Replayed
+from raftsched.store import id_columns, keys
+from raftsched.store.environment import View
+from raftsched.v1 import execution_pb2, execution_pb2_grpc
+
+
+class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
+    """One per server."""
+
+    def __init__(self, gate: CoreGate) -> None:
+        self._gate = gate
+        self._core = gate.core
+        self._cancelling = Unstoppable()
+
+    async def GetExecution(
+        self, request: execution_pb2.GetExecutionRequest, context: RpcContext
+    ) -> execution_pb2.GetExecutionResponse:
+        refuse_unknown_fields(request)
+        check_id(request.id)
+        await self._gate.wait_readable(request.read, context)
+        with self._core.store.read() as view:
+            record = get_execution(view, request.id)
+            if record is None:
+                raise ExecutionNotFound(execution_id=str(request.id))
+            execution = self._explained(view, record)
+            execution.attempts.extend(map(attempt_message, attempts_of(view, record)))
+            return execution_pb2.GetExecutionResponse(
+                execution=execution, payload=own_payload(view, record), index=_index(view)
+            )
+
+    async def ListExecutions(
+        self, request: execution_pb2.ListExecutionsRequest, context: RpcContext
+    ) -> execution_pb2.ListExecutionsResponse:
+        refuse_unknown_fields(request)
+        listing = ExecutionListing(request)
+        await self._gate.wait_readable(request.read, context)
+        return await listing.answer(self._core.store, self._explained)
+
+    def _explained(self, view: View, record: ExecutionRecord) -> execution_pb2.Execution:
+        execution = execution_message(record)
+        execution.wait_reason = execution_wait_reason(view, self._core.machine.crews_of, record.row)
+        return execution
+
+    async def ListSkippedOccurrences(
+        self, request: execution_pb2.ListSkippedOccurrencesRequest, context: RpcContext
+    ) -> execution_pb2.ListSkippedOccurrencesResponse:
+        await resolve_job(self._gate, request, "job_id", context)
+        paging = Paging(request, Listing.SKIPPED, keys.pack_id(request.job_id))
+        await self._gate.wait_readable(request.read, context)
+        with self._core.store.read() as view:
+            _job(view, request.job_id)
+            page = list_skipped(view, request.job_id, after_ms=paging.position, limit=paging.limit)
+            return execution_pb2.ListSkippedOccurrencesResponse(
+                occurrences=map(skipped_message, page.items),
+                next_page_token=paging.token(page.next),
+                index=_index(view),
+            )
+
+    async def GetResult(
+        self, request: execution_pb2.GetResultRequest, context: RpcContext
+    ) -> execution_pb2.GetResultResponse:
+        refuse_unknown_fields(request)
+        check_id(request.execution_id, "execution_id")
+        await self._gate.wait_readable(request.read, context)
+        with self._core.store.read() as view:
+            result = get_result(view, request.execution_id)
+            return execution_pb2.GetResultResponse(result=result, index=_index(view))
+
+    async def ListOccurrences(
+        self, request: execution_pb2.ListOccurrencesRequest, context: RpcContext
+    ) -> execution_pb2.ListOccurrencesResponse:
+        await resolve_job(self._gate, request, "job_id", context)
+        start_ms, end_ms = _range_ms(request)
+        paging = Paging(request, Listing.OCCURRENCES, id_columns.pack_ids((request.job_id, start_ms, end_ms)))
+        await self._gate.wait_readable(request.read, context)
+
+        def look() -> execution_pb2.ListOccurrencesResponse:
+            with self._core.store.read() as view:
+                job = _job(view, request.job_id)
+                place = OccurrencePosition(*(paging.pair or (end_ms, job.row.last_execution)))
+                page = list_occurrences(view, request.job_id, start_ms=start_ms, position=place, limit=paging.limit)
+                if uses_excluding_calendars(job):
+                    page = with_left_out(view, job, page, place, start_ms, paging.limit)
+                return execution_pb2.ListOccurrencesResponse(
+                    occurrences=map(occurrence_message, page.items),
+                    progress=progress(job.row.last_execution, page.next.execution, 0) if page.next else None,
+                    next_page_token=paging.token(page.next),
+                    index=_index(view),
+                )
+
+        # Ticks that calendars left out are evaluated anew, which takes some tens of milliseconds.
+        return await asyncio.to_thread(look)
+
+    async def ListDeadLetters(
+        self, request: execution_pb2.ListDeadLettersRequest, context: RpcContext
+    ) -> execution_pb2.ListDeadLettersResponse:
+        refuse_unknown_fields(request)
+        listing = DeadLetterListing(request)
+        await self._gate.wait_readable(request.read, context)
+        return await listing.answer(self._core.store)
+
+    async def ListFailureGroups(
+        self, request: execution_pb2.ListFailureGroupsRequest, context: RpcContext
+    ) -> execution_pb2.ListFailureGroupsResponse:
+        refuse_unknown_fields(request)
+        listing = FailureListing(request)
+        await self._gate.wait_readable(request.read, context)
+        return await listing.answer(self._core.store)
+
+    async def CancelExecution(
+        self, request: execution_pb2.CancelExecutionRequest, context: RpcContext
+    ) -> execution_pb2.CancelExecutionResponse:
+        refuse_unknown_fields(request)
+        check_id(request.id)
+        cancel = command_pb2.Command(
+            cancel_execution=command_pb2.CancelExecution(execution=request.id),
+            once=once(request, "execution", request.id),
+        )
+        record = await self._cancelling.run(self._cancel(cancel, context))
+        if record is None:
+            raise ExecutionNotFound(execution_id=str(request.id))
+        return execution_pb2.CancelExecutionResponse(
+            execution=execution_message(record), index=self._gate.answered_index
+        )
+
+    async def _cancel(self, command: command_pb2.Command, context: RpcContext) -> ExecutionRecord | None:
+        """The execution as it is then."""
+        execution = command.cancel_execution.execution
+        while True:
+            result, record = await self._gate.submit_and_read(
+                command, lambda view, _: get_execution(view, execution), context, at_least_s=DROP_TIMEOUT_S
+            )
+            if not isinstance(result, CancelNeedsWorker):
+                return record
+            # Each round is about another lease; who does not answer is taken to have begun.
+            dropped = await self._core.ask_worker(result.session, result.execution, result.token, DROP_TIMEOUT_S)
+            command.cancel_execution.dropped_token = result.token if dropped else 0
+            command.cancel_execution.begun_token = 0 if dropped else result.token
+
+    async def ReplayDeadLetters(
+        self, request: execution_pb2.ReplayDeadLettersRequest, context: RpcContext
+    ) -> execution_pb2.ReplayDeadLettersResponse:
+        ids = _dead_letter_ids(request)
+        command = command_pb2.Command(
+            replay_dead_letters=command_pb2.ReplayDeadLetters(executions=id_columns.pack_ids(ids))
+        )
+        replayed = await self._gate.submit(command, context, ops=len(ids))
+        assert isinstance(replayed, Replayed)
+        return execution_pb2.ReplayDeadLettersResponse(
+            new_execution_ids=replayed.executions, index=self._gate.answered_index
+        )
+
+    async def DiscardDeadLetters(
+        self, request: execution_pb2.DiscardDeadLettersRequest, context: RpcContext
+    ) -> execution_pb2.DiscardDeadLettersResponse:
+        ids = _dead_letter_ids(request)
+        discard = command_pb2.DiscardDeadLetters(executions=id_columns.pack_ids(ids))
+        await self._gate.submit(command_pb2.Command(discard_dead_letters=discard), context, ops=len(ids))
+        return execution_pb2.DiscardDeadLettersResponse(index=self._gate.answered_index)
+
+
+def _dead_letter_ids(
+    request: execution_pb2.ReplayDeadLettersRequest | execution_pb2.DiscardDeadLettersRequest,
+) -> Sequence[int]:
+    refuse_unknown_fields(request)
+    ids = request.execution_ids
+    if not ids:
+        raise InvalidField("At least one execution is required.", field="execution_ids")
+    if len(ids) > REPLAY_MAX_EXECUTIONS:
+        raise InvalidField(
+            f"At most {REPLAY_MAX_EXECUTIONS:,} executions at once.",
+            field="execution_ids",
+            limit=str(REPLAY_MAX_EXECUTIONS),
+        )
+    if request.HasField("request_id"):
+        check_request_id(request.request_id)
+    return ids
+
+
+def _range_ms(request: execution_pb2.ListOccurrencesRequest) -> tuple[int, int]:
+    """The first time that is listed, and the first after it that is not. Raises InvalidField."""
+    start_ms, end_ms = 0, keys.MAX_MS
+    if request.HasField("start"):
+        start_ms = min(max(timestamp_ms(request.start, "start"), 0), keys.MAX_MS)
+    if request.HasField("end"):
+        end_ms = min(max(timestamp_ms(request.end, "end"), 0), keys.MAX_MS)
+    if end_ms < start_ms:
+        raise InvalidField("before start", field="end")
+    return start_ms, end_ms
+
+
+def _job(view: View, job: int) -> JobRecord:
+    record = get_job(view, job)
+    if record is None:
+        raise JobNotFound(field="job_id", job_id=str(job))
+    return record
+
+
+def _index(view: View) -> int:
+    return view.state().applied_index

@@ -1,0 +1,391 @@
+"""Jobs as callers describe them: turned into the command that registers them, every field checked on the way, and
+compared with what is stored when a request is repeated.
+
+What many jobs share (their settings, their schedule) is checked once and stands in the command once.
+"""
+
+import struct
+from collections.abc import Sequence
+from hashlib import blake2b
+
+from google.protobuf.timestamp_pb2 import Timestamp
+
+from raftsched.api.calls import validate
+from raftsched.api.calls.canonical import canonical_bytes
+from raftsched.api.jobs import delays
+from raftsched.api.jobs.dependencies import WaitsFor, checked_upstreams
+from raftsched.api.jobs.setting_table import SETTINGS
+from raftsched.api.jobs.settings import DEFAULT_NAMESPACE, JobSettings, job_settings, profile_bytes
+from raftsched.api.schedules.jitter import AROUND, check_window
+from raftsched.api.schedules.recurrence import (
+    CronKey,
+    check_pace,
+    cron_difference,
+    cron_key,
+    interval_end_ms,
+    new_schedule,
+    no_calendar,
+    schedule_of_cron,
+)
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import cron_input, limits
+from raftsched.model.errors import InvalidField, RaftschedError
+from raftsched.model.schedule import first_interval_tick
+from raftsched.state.rules.occurrences.calendars import FindCalendar
+from raftsched.store import id_columns
+from raftsched.v1 import job_pb2
+
+# A request that is repeated must have the same fingerprint, whichever version of this code takes it: whoever changes
+# what goes into it changes this byte too.
+_FINGERPRINT_VERSION = b"\x02"
+# Profile, schedule, the time asked for, length of the name, of the payload, number of labels.
+FINGERPRINT_JOB = struct.Struct(">IIqIII")
+_LENGTH = struct.Struct(">I")
+# For an interval without a start: no Timestamp is that early.
+_UNSET_MS = -(1 << 63)
+
+# Of these a one-off has none of its own.
+_OF_SERIES = ("overlap", "overlap_limit", "catch_up")
+
+# A job's indexes of profile and schedule, the time that it asks for, and its due time.
+Placement = tuple[int, int, int, int]
+
+
+def create_jobs_command(
+    jobs: Sequence[job_pb2.Job],
+    request_id: str,
+    now_ms: int,
+    *,
+    batch: bool,
+    find_calendar: FindCalendar = no_calendar,
+    takes_over: bool = False,
+) -> command_pb2.Command:
+    """The command that registers `jobs` (at least one), all or none, under the idempotency key `request_id`.
+
+    The key lives in the namespace of the first job. `now_ms`, the proposer's clock, is what a run_at in the past means
+    and where tables of ticks begin. `find_calendar` finds those that schedules name. Raises InvalidField and
+    NotImplementedField; their fields begin with "jobs[i]." in a batch, else with "job.". For `takes_over`, see
+    CommandBuilder.
+    """
+    validate.check_request_id(request_id)
+    builder = CommandBuilder(now_ms, find_calendar, takes_over=takes_over)
+    index = 0
+    try:
+        for job in jobs:
+            builder.add(job)
+            index += 1
+    except RaftschedError as error:
+        error.field = f"jobs[{index}].{error.field}" if batch else f"job.{error.field}"
+        raise
+    return builder.finish(jobs[0].namespace or DEFAULT_NAMESPACE, request_id)
+
+
+def job_difference(stored: job_pb2.Job, requested: job_pb2.Job) -> list[str]:
+    """The names of the fields that differ, for people; `requested` has passed create_jobs_command.
+
+    What is said in two ways, such as no queue and the queue "default", is equal. Empty when no difference can be seen
+    any more: a stored job does not tell when its interval was asked to start, nor in the past of which time.
+    """
+    schedule = _schedule_difference(stored, _as_first_asked(requested, stored))
+    before, after = _profile(stored), _profile(requested)
+    names = [one.name for one in SETTINGS if getattr(before, one.stored) != getattr(after, one.stored)]
+    if schedule == ["schedule"]:
+        # Of a one-off and a series the policies differ for that reason alone.
+        names = [name for name in names if name not in _OF_SERIES]
+    names += [name for name in ("name", "payload") if getattr(stored, name) != getattr(requested, name)]
+    if dict(stored.labels) != dict(requested.labels):
+        names.append("labels")
+    return names + schedule
+
+
+class CommandBuilder:
+    """Gathers jobs. `add` runs once a job in batches of 10,000, so it leaves to others whatever is rare."""
+
+    def __init__(
+        self,
+        now_ms: int,
+        find_calendar: FindCalendar = no_calendar,
+        known: dict[bytes, command_pb2.NewSchedule] | None = None,
+        *,
+        takes_over: bool = False,
+    ) -> None:
+        """`known` lets builders with the same clock and calendars share the ticks that they compute.
+
+        `takes_over` says that the schedules follow earlier ones. The state machine then moves each job past the ticks
+        that are settled, so an interval keeps a start that has passed by `now_ms`.
+        """
+        self._takes_over = takes_over
+        self._known = {} if known is None else known
+        self._now_ms = now_ms
+        self._find_calendar = find_calendar
+        self._command = command_pb2.Command()
+        self._create = self._command.create_jobs
+        self._profiles: dict[JobSettings, int] = {}
+        self._profile_indexes: dict[bytes, int] = {}
+        # By what was asked for, of an interval in milliseconds: index, from 1, and interval, 0 for cron.
+        self._schedules: dict[tuple[CronKey | tuple[int, int], delays.Bounds], tuple[int, int]] = {}
+        self._schedule_indexes: dict[bytes, int] = {}
+        self._fingerprint = blake2b(_FINGERPRINT_VERSION, digest_size=16)
+        self._payload_bytes = 0
+
+    def add(self, job: job_pb2.Job, waits_for: WaitsFor | None = None) -> None:
+        """`waits_for`: other jobs that this job, which has no schedule, depends on.
+
+        Raises InvalidField and NotImplementedField, fields relative to the job.
+        """
+        kind = job.WhichOneof("schedule")
+        profile, schedule, asked_ms, due_ms = self._place(job, waits_for)
+        if kind == "delay":
+            self._create.delayed.append(len(self._create.jobs))
+        name, payload, labels = job.name, job.payload, job.labels
+        if name:
+            validate.check_text(name, limits.NAME_MAX_LENGTH, "name")
+        elif job.HasField("name"):
+            raise InvalidField("empty; leave it out for a job without a name", field="name")
+        if payload:
+            self._count_payload(payload)
+        new = self._create.jobs.add(profile=profile, schedule=schedule, due_ms=due_ms, name=name, payload=payload)
+        encoded_name = name.encode()
+        self._fingerprint.update(
+            FINGERPRINT_JOB.pack(profile, schedule, asked_ms, len(encoded_name), len(payload), len(labels))
+            + encoded_name
+            + payload
+        )
+        if labels:
+            self._add_labels(new, dict(labels))
+        if kind == "dependencies":
+            new.upstreams = id_columns.pack_ids(checked_upstreams(job.dependencies))
+            self._fingerprint.update(with_length(new.upstreams))
+        elif waits_for is not None:
+            new.upstream_positions.extend(waits_for.positions)
+            self._fingerprint.update(with_length(id_columns.pack_ids(waits_for.positions)))
+
+    def add_nodes(self, names: Sequence[str]) -> None:
+        """The jobs are the nodes of one workflow."""
+        self._create.nodes.extend(names)
+        for name in names:
+            self._fingerprint.update(with_length(name.encode()))
+
+    def finish(self, key_namespace: str, key: str) -> command_pb2.Command:
+        """The command, once all jobs are in."""
+        create = self._create
+        create.profiles.extend(self._profile_indexes)
+        # Jobs are fingerprinted by index; what the indexes stand for comes last.
+        for shared in (*self._profile_indexes, *self._schedule_indexes):
+            self._fingerprint.update(with_length(shared))
+        create.key_namespace = key_namespace
+        create.key = key
+        create.fingerprint = self._fingerprint.digest()
+        return self._command
+
+    def _place(self, job: job_pb2.Job, waits_for: WaitsFor | None = None) -> Placement:
+        """Checks everything but the job's name, payload, labels and upstreams, and adds its profile and schedule."""
+        kind = job.WhichOneof("schedule")
+        if (
+            job.id
+            or job.state
+            or job.last_execution_id
+            or job.HasField("create_time")
+            or job.HasField("next_run_time")
+            or job.HasField("cancel_time")
+            or job.etag
+            or job.pause_note
+            or job.workflow_id
+            or job.HasField("pause_time")
+        ):
+            refuse_output_fields(job)
+        bounds = delays.NO_BOUNDS
+        if job.HasField("start_delay") or job.HasField("end_delay"):
+            bounds, job = delays.bounds_of(job), delays.with_times(job, self._now_ms)
+        if kind in ("run_at", "delay"):
+            schedule, asked_ms, due_ms = 0, *self._one_off(job, kind)
+        elif kind == "cron":
+            schedule, asked_ms, due_ms = self._cron(job, bounds)
+        elif kind == "interval":
+            schedule, asked_ms, due_ms = self._interval(job.interval, bounds)
+        elif kind == "dependencies" or waits_for is not None:
+            schedule, asked_ms, due_ms = 0, 0, 0
+        else:
+            raise InvalidField(
+                "unset; set run_at or delay for one occurrence, cron or interval for a series, or dependencies",
+                field="schedule",
+            )
+        settings = job_settings(job, recurring=schedule != 0)
+        if waits_for is not None:
+            settings = settings._replace(dependency_rule=waits_for.rule)
+        profile = self._profiles.get(settings)
+        if profile is None:
+            profile = self._add_profile(settings)
+        if schedule and job.HasField("catch_up_interval"):
+            check_pace(job)
+        if schedule and job.jitter_mode == AROUND:
+            check_window(job, self._create.schedules[schedule - 1], self._now_ms)
+        return profile, schedule, asked_ms, due_ms
+
+    def _one_off(self, job: job_pb2.Job, kind: str) -> tuple[int, int]:
+        """The time that was asked for, and the due time."""
+        if kind == "delay":
+            delay_ms = delays.delay_ms(job, "delay")
+            return delays.ORIGIN_MS + delay_ms, self._now_ms + delay_ms
+        asked_ms = validate.timestamp_ms(job.run_at, "run_at")
+        _refuse_far_future(asked_ms, self._now_ms, "run_at")
+        return asked_ms, max(asked_ms, self._now_ms)
+
+    def _count_payload(self, payload: bytes) -> None:
+        validate.check_payload(payload)
+        self._payload_bytes += len(payload)
+        if self._payload_bytes > limits.BATCH_MAX_BYTES:
+            raise InvalidField(
+                f"this job takes the batch's payloads past {limits.BATCH_MAX_BYTES:,} bytes; send the batch in "
+                "several parts",
+                field="payload",
+                limit=str(limits.BATCH_MAX_BYTES),
+            )
+
+    def _add_labels(self, new: command_pb2.NewJob, labels: dict[str, str]) -> None:
+        if len(labels) > limits.LABELS_MAX_COUNT:
+            raise InvalidField(
+                f"{len(labels)} are too many; at most {limits.LABELS_MAX_COUNT} are allowed",
+                field="labels",
+                limit=str(limits.LABELS_MAX_COUNT),
+            )
+        for label, value in sorted(labels.items()):
+            validate.check_label(label, value)
+            self._fingerprint.update(with_length(label.encode()) + with_length(value.encode()))
+        new.labels.update(labels)
+
+    def _add_profile(self, settings: JobSettings) -> int:
+        # Two ways to say the same, such as no queue and the queue "default", are one profile.
+        serialized = profile_bytes(settings)
+        index = self._profile_indexes.setdefault(serialized, len(self._profile_indexes))
+        self._profiles[settings] = index
+        return index
+
+    def _cron(self, job: job_pb2.Job, bounds: delays.Bounds) -> tuple[int, int, int]:
+        """As _interval, which `@every` is another word for."""
+        namespace = job.namespace or DEFAULT_NAMESPACE
+        asked = cron_key(job, namespace), bounds
+        known = self._schedules.get(asked)
+        if known is None:
+            schedule = schedule_of_cron(job, namespace, self._now_ms)
+            known = self._schedules[asked] = self._add_schedule(schedule, bounds), schedule.every_ms
+        index, every_ms = known
+        if every_ms:
+            return index, _UNSET_MS, first_interval_tick(every_ms, None, self._now_ms)
+        return index, 0, 0
+
+    def _interval(self, interval: job_pb2.Interval, bounds: delays.Bounds) -> tuple[int, int, int]:
+        """Index of the schedule, the start that was asked for, and the first occurrence."""
+        every_ms = validate.duration_ms(
+            interval.every, "interval.every", low_ms=limits.INTERVAL_MIN_MS, high_ms=limits.INTERVAL_MAX_MS
+        )
+        start_ms, asked_ms = None, _UNSET_MS
+        if interval.HasField("start"):
+            start_ms = asked_ms = validate.timestamp_ms(interval.start, "interval.start")
+            _refuse_far_future(start_ms, self._now_ms, "interval.start")
+        if bounds.start_ms:
+            asked_ms = delays.ORIGIN_MS + bounds.start_ms
+        first_ms = first_interval_tick(every_ms, start_ms, self._now_ms)
+        end_ms = interval_end_ms(interval, first_ms, self._now_ms)
+        if self._takes_over and start_ms is not None:
+            # Due times are never before the epoch.
+            first_ms = max(start_ms, start_ms % every_ms)
+        asked = (every_ms, end_ms), bounds
+        known = self._schedules.get(asked)
+        if known is None:
+            schedule = command_pb2.Schedule(every_ms=every_ms, end_ms=end_ms)
+            known = self._schedules[asked] = self._add_schedule(schedule, bounds), every_ms
+        return known[0], asked_ms, first_ms
+
+    def _add_schedule(self, schedule: command_pb2.Schedule, bounds: delays.Bounds) -> int:
+        serialized = canonical_bytes(bounds.as_asked(schedule))
+        index = self._schedule_indexes.get(serialized)
+        if index is None:
+            if serialized not in self._known:
+                self._known[serialized] = new_schedule(schedule, self._now_ms, self._find_calendar)
+            self._create.schedules.append(self._known[serialized])
+            index = self._schedule_indexes[serialized] = len(self._create.schedules)
+        return index
+
+
+def future_or_now_ms(time: Timestamp, field: str, now_ms: int) -> int:
+    """A time in the past means now. Raises InvalidField."""
+    asked_ms = validate.timestamp_ms(time, field)
+    _refuse_far_future(asked_ms, now_ms, field)
+    return max(asked_ms, now_ms)
+
+
+def refuse_output_fields(job: job_pb2.Job) -> None:
+    for field in ("id", "state", "last_execution_id", "etag", "pause_note", "workflow_id"):
+        if getattr(job, field):
+            raise InvalidField("set by the server only; leave it unset", field=field)
+    for field in ("create_time", "next_run_time", "cancel_time", "pause_time"):
+        if job.HasField(field):
+            raise InvalidField("set by the server only; leave it unset", field=field)
+
+
+def _refuse_far_future(time_ms: int, now_ms: int, field: str) -> None:
+    if time_ms > now_ms + limits.HORIZON_MS:
+        raise InvalidField(f"more than {validate.span_text(limits.HORIZON_MS)} from now", field=field)
+
+
+def with_length(data: bytes) -> bytes:
+    return _LENGTH.pack(len(data)) + data
+
+
+def _profile(job: job_pb2.Job) -> command_pb2.Profile:
+    settings = job_settings(job, recurring=job.WhichOneof("schedule") in ("cron", "interval"))
+    return command_pb2.Profile.FromString(profile_bytes(settings))
+
+
+def _as_first_asked(requested: job_pb2.Job, stored: job_pb2.Job) -> job_pb2.Job:
+    """The requested job with its delays counted from the stored job's registration."""
+    asked_ms, created_ms = delays.counted_from_ms(requested, stored), stored.create_time.ToMilliseconds()
+    return delays.with_times(requested, asked_ms if abs(asked_ms - created_ms) < limits.SECOND_MS else created_ms)
+
+
+def _schedule_difference(stored: job_pb2.Job, requested: job_pb2.Job) -> list[str]:
+    requested = _every_as_interval(requested)
+    kind = requested.WhichOneof("schedule")
+    if stored.WhichOneof("schedule") != kind:
+        return ["schedule"]
+    if kind == "run_at":
+        return [] if _same_run_at(stored, requested) else ["run_at"]
+    if kind == "dependencies":
+        return [] if list(stored.dependencies.job_ids) == list(requested.dependencies.job_ids) else ["dependencies"]
+    if kind == "cron":
+        return cron_difference(stored, requested, stored.namespace)
+    return _interval_difference(stored, requested)
+
+
+def _same_run_at(stored: job_pb2.Job, requested: job_pb2.Job) -> bool:
+    before_ms = validate.timestamp_ms(stored.run_at, "run_at")
+    after_ms = validate.timestamp_ms(requested.run_at, "run_at")
+    created_ms = validate.timestamp_ms(stored.create_time, "create_time")
+    # A run_at in the past was replaced by the clock of the node that took it.
+    was_past = abs(before_ms - created_ms) <= limits.CLOCK_SKEW_MS and after_ms <= before_ms
+    return before_ms == after_ms or was_past
+
+
+def _every_as_interval(job: job_pb2.Job) -> job_pb2.Job:
+    every = cron_input.every_ms(job.cron.expression) if job.WhichOneof("schedule") == "cron" else None
+    if every is None:
+        return job
+    interval = job_pb2.Job(interval=job_pb2.Interval())
+    interval.interval.every.FromMilliseconds(every)
+    return interval
+
+
+def _interval_difference(stored: job_pb2.Job, requested: job_pb2.Job) -> list[str]:
+    every = requested.interval.every
+    if stored.interval.every != every:
+        return ["interval.every"]
+    if stored.interval.end != requested.interval.end:
+        return ["interval.end"]
+    if requested.interval.HasField("start") and stored.HasField("next_run_time"):
+        every_ms = every.seconds * 1000 + every.nanos // 1_000_000
+        start_ms = validate.timestamp_ms(requested.interval.start, "interval.start")
+        next_ms = validate.timestamp_ms(stored.next_run_time, "next_run_time")
+        if (next_ms - start_ms) % every_ms:
+            return ["interval.start"]
+    return []

@@ -1,0 +1,125 @@
+"""The command of a request that creates jobs, also of one that is repeated when it could not be made anew."""
+
+import asyncio
+import uuid
+from collections.abc import Callable, Sequence
+
+from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.unknown_fields import refuse_unknown_fields
+from raftsched.api.core_gate import CoreGate
+from raftsched.api.jobs.convert import create_jobs_command
+from raftsched.api.jobs.packed_batch import packed_command
+from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
+from raftsched.api.schedules.recurrence import calendars_for, leaves_out, no_calendar, uses_calendars
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels, limits
+from raftsched.model.errors import InvalidField
+from raftsched.state.rules.occurrences.calendars import FindCalendar, found_by, or_empty
+from raftsched.state.rules.requests.idempotency_keys import first_asked_ms
+from raftsched.store import keys
+from raftsched.v1 import job_pb2
+
+# Requests from this size on are converted on another thread, so that the event loop can send heartbeats meanwhile.
+THREAD_FROM_JOBS = 50
+# A request was converted a while before the replicated clock said when it was carried out.
+_LONGEST_WAY_MS = limits.MINUTE_MS
+
+# Names and labels count too, not only payloads; the rest of BATCH_MAX_BYTES is for what the core adds to a command.
+COMMAND_MAX_BYTES = limits.BATCH_MAX_BYTES - 1_024
+
+# Of the proposer's clock and the calendars there are.
+Convert = Callable[[int, FindCalendar], command_pb2.Command]
+
+
+def converted(
+    request: job_pb2.CreateJobRequest | job_pb2.BatchCreateJobsRequest,
+    now_ms: int,
+    find: FindCalendar,
+    naming: command_pb2.Naming | None = None,
+    level: int = levels.LEVEL_1,
+) -> command_pb2.Command:
+    """The command of a request, if it can be made now. Raises InvalidField and NotImplementedField."""
+    # A key of our own makes a command that is proposed twice, because its first answer was late, create once.
+    request_id = request.request_id if request.HasField("request_id") else str(uuid.uuid4())
+    batch = isinstance(request, job_pb2.BatchCreateJobsRequest)
+    jobs = (request.job,) if isinstance(request, job_pb2.CreateJobRequest) else request.jobs
+    command = None
+    if isinstance(request, job_pb2.BatchCreateJobsRequest) and len(jobs) > 1 and level >= levels.LEVEL_2:
+        command = packed_command(request, request_id, now_ms, find)
+    if command is None:
+        refuse_unknown_fields(request)
+        command = create_jobs_command(jobs, request_id, now_ms, batch=batch, find_calendar=find)
+    if naming is not None:
+        command.naming.CopyFrom(naming)
+    if command.ByteSize() > COMMAND_MAX_BYTES:
+        raise InvalidField(
+            f"The request makes a log entry of {command.ByteSize():,} bytes; at most {COMMAND_MAX_BYTES:,} are "
+            "allowed: send it in several parts.",
+            field="jobs" if batch else "job",
+            limit=str(COMMAND_MAX_BYTES),
+        )
+    return command
+
+
+async def creation_command(
+    gate: CoreGate, context: RpcContext, convert: Convert, jobs: Sequence[job_pb2.Job], request_id: str, now_ms: int
+) -> command_pb2.Command:
+    """Whether jobs can be created depends on the time and on calendars. A request that did create them may be repeated
+    when it cannot any more: it is converted as of then, to be answered as it was. `request_id`: empty when the caller
+    gave none. Raises what `convert` does.
+    """
+    store, has_calendars = gate.core.store, uses_calendars(jobs)
+
+    def made_now() -> command_pb2.Command:
+        if not has_calendars:
+            return convert(now_ms, no_calendar)
+        with calendars_for(jobs, store) as find:
+            return convert(now_ms, find)
+
+    def made_as_of(then_ms: int) -> command_pb2.Command:
+        with store.read() as view:
+            return convert(then_ms, or_empty(found_by(view)))
+
+    if has_calendars:
+        await gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
+    try:
+        return await _run(made_now, jobs)
+    except InvalidField:
+        if not jobs or not request_id:
+            raise
+        await gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
+        with store.read() as view:
+            asked_ms = first_asked_ms(view, jobs[0].namespace or DEFAULT_NAMESPACE, request_id)
+        if asked_ms is None:
+            raise
+        then_ms = asked_ms - _LONGEST_WAY_MS
+        return await _run(lambda: made_as_of(then_ms), jobs)
+
+
+async def _run(make: Callable[[], command_pb2.Command], jobs: Sequence[job_pb2.Job]) -> command_pb2.Command:
+    return await asyncio.to_thread(make) if len(jobs) >= THREAD_FROM_JOBS or leaves_out(jobs) else make()
+
+
+def is_plain(command: command_pb2.Command) -> bool:
+    """Whether a command that creates one job can go together with others in a CreateEach."""
+    create = command.create_jobs
+    (job,) = create.jobs
+    return not (create.schedules or job.name or job.upstreams)
+
+
+def as_one(commands: Sequence[command_pb2.Command]) -> command_pb2.Command:
+    """One command that does what these plain ones do, each by itself."""
+    numbers: dict[bytes, int] = {}
+    together = command_pb2.Command()
+    add = together.create_each.create.jobs.add
+    for command in commands:
+        job, (profile,) = command.create_jobs.jobs[0], command.create_jobs.profiles
+        new = add(profile=numbers.setdefault(profile, len(numbers)), due_ms=job.due_ms, payload=job.payload)
+        if job.labels:
+            new.labels.update(job.labels)
+    together.create_each.create.profiles.extend(numbers)
+    creates = [command.create_jobs for command in commands]
+    together.create_each.create.delayed.extend(at for at, one in enumerate(creates) if one.delayed)
+    together.create_each.keys = b"".join([keys.idempotency(one.key_namespace, one.key) for one in creates])
+    together.create_each.fingerprints = b"".join([one.fingerprint for one in creates])
+    return together

@@ -1,0 +1,137 @@
+"""Joins concurrent CreateJob calls into one command. Every node pays more for a command than for one more job in it.
+
+A create is proposed at once if no other is under way. Otherwise it waits for that one, as it would in the leader's
+queue, and then goes with the others that have come meanwhile.
+"""
+
+import asyncio
+from collections.abc import Hashable, Sequence
+from functools import partial
+from typing import NamedTuple
+
+from raftsched.api.calls.callers import caller_of
+from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.trace_context import trace_of
+from raftsched.api.core_gate import CoreGate, remaining_s
+from raftsched.api.jobs.creation import as_one, is_plain
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import InvalidField, RaftschedError
+from raftsched.state.queries.jobs import JobRecord, get_job
+from raftsched.state.results import CreatedEach, JobsCreated, Rejected, Result
+from raftsched.store.environment import View
+
+# No create waits longer for another, whose proposal may have been lost.
+PATIENCE_S = 0.05
+# Larger jobs go alone, and so do calls with less time left.
+_JOB_MAX_BYTES = 8_192
+_LEAST_REMAINING_S = 1
+# The answers to so many jobs take the core thread a few milliseconds.
+_MOST_WAITING = 100
+
+Answer = tuple[Result, JobRecord | None]
+
+
+class _Waiting(NamedTuple):
+    command: command_pb2.Command
+    context: RpcContext
+    # None: the command has to go alone.
+    answer: asyncio.Future[Answer | None]
+
+
+class JoinedCreates:
+    """One per server."""
+
+    def __init__(self, gate: CoreGate) -> None:
+        self._gate = gate
+        # Creates under way by themselves; `_tasks` has the joined ones.
+        self._alone = 0
+        self._waiting: list[_Waiting] = []
+        self._timer: asyncio.TimerHandle | None = None
+        self._tasks: set[asyncio.Task[Sequence[Answer]]] = set()
+
+    async def submit(self, command: command_pb2.Command, context: RpcContext) -> Answer:
+        """Works like CoreGate.submit_and_read, for a command that creates one job."""
+        if (self._alone or self._tasks) and (answer := await self._join(command, context)):
+            if isinstance(answer[0], Rejected):
+                raise answer[0].error
+            return answer
+        self._alone += 1
+        try:
+            return await self._gate.submit_and_read(command, read_created, context)
+        finally:
+            self._alone -= 1
+            self._send()
+
+    async def _join(self, command: command_pb2.Command, context: RpcContext) -> Answer | None:
+        if not is_plain(command) or command.ByteSize() > _JOB_MAX_BYTES or remaining_s(context) < _LEAST_REMAINING_S:
+            return None
+        loop = asyncio.get_running_loop()
+        waiting = _Waiting(command, context, loop.create_future())
+        self._waiting.append(waiting)
+        if len(self._waiting) == _MOST_WAITING:
+            self._send()
+        elif self._timer is None:
+            self._timer = loop.call_later(PATIENCE_S, self._send)
+        return await waiting.answer
+
+    def _send(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        waiting, self._waiting, self._timer = self._waiting, [], None
+        groups: dict[Hashable, list[_Waiting]] = {}
+        for one in waiting:
+            if not one.answer.done():
+                groups.setdefault(_group_of(one), []).append(one)
+        for group in groups.values():
+            # With full disks, the gate has to tell each repeat from new work.
+            if len(group) == 1 or self._gate.core.refusal_of_work() is not None:
+                _answer(group, ())
+            else:
+                context = min((one.context for one in group), key=remaining_s)
+                task = asyncio.create_task(create_each(self._gate, [one.command for one in group], context))
+                self._tasks.add(task)
+                task.add_done_callback(partial(self._ended, group))
+
+    def _ended(self, group: Sequence[_Waiting], task: asyncio.Task[Sequence[Answer]]) -> None:
+        self._tasks.remove(task)
+        answers: Sequence[Answer] = ()
+        try:
+            if not task.cancelled():
+                answers = task.result()
+        finally:
+            _answer(group, answers)
+            self._send()
+
+
+async def create_each(gate: CoreGate, commands: Sequence[command_pb2.Command], context: RpcContext) -> Sequence[Answer]:
+    """Submits plain creates as one command. Returns no answers if they cannot go together after all."""
+    if not commands:
+        return ()
+    try:
+        return (await gate.submit_and_read(as_one(commands), _read_each, context, ops=len(commands)))[1]
+    except InvalidField:
+        return ()
+    except RaftschedError as error:
+        return [(Rejected(error), None)] * len(commands)
+
+
+def read_created(view: View, result: Result) -> JobRecord | None:
+    """The one job that a command created, or had created before."""
+    return get_job(view, result.job_ids[0]) if isinstance(result, JobsCreated) else None
+
+
+def _read_each(view: View, result: Result) -> Sequence[Answer]:
+    results = result.results if isinstance(result, CreatedEach) else ()
+    return [(one, read_created(view, one)) for one in results]
+
+
+def _group_of(one: _Waiting) -> Hashable:
+    """A command has one trace context, one deadline, and one caller and namespace in the audit trail."""
+    caller = caller_of(one.context).SerializeToString()
+    return trace_of(one.context), int(remaining_s(one.context)), caller, one.command.create_jobs.key_namespace
+
+
+def _answer(group: Sequence[_Waiting], answers: Sequence[Answer]) -> None:
+    for number, one in enumerate(group):
+        if not one.answer.done():
+            one.answer.set_result(answers[number] if answers else None)

@@ -1,0 +1,160 @@
+"""The calls of JobService that change a job which is registered already."""
+
+import asyncio
+import uuid
+from collections.abc import Callable
+
+from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.request_ids import once
+from raftsched.api.calls.validate import check_payload, check_request_id, check_text
+from raftsched.api.core_gate import CoreGate
+from raftsched.api.jobs.convert import future_or_now_ms
+from raftsched.api.jobs.messages import job_message, timestamp
+from raftsched.api.jobs.names import resolve_job
+from raftsched.api.jobs.update import update_command
+from raftsched.api.schedules.recurrence import calendars_for, leaves_out
+from raftsched.api.schedules.tick_wait import wait_for_ticks
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import limits
+from raftsched.model.errors import EtagMismatch, InvalidField, JobNotFound, RaftschedError
+from raftsched.state.queries.jobs import JobRecord, get_job
+from raftsched.state.results import Triggered
+from raftsched.state.rules.requests.request_ids import was_carried_out
+from raftsched.v1 import job_pb2, job_pb2_grpc
+
+# Updates without an etag are made of the job as it is; so often it may change meanwhile.
+UPDATE_ROUNDS = 20
+
+
+class JobLifecycle(job_pb2_grpc.JobServiceServicer):
+    """The part of JobService that this file is about."""
+
+    def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:
+        self._wall_ms = wall_ms
+        self._gate = gate
+        self._core = gate.core
+
+    async def PauseJob(self, request: job_pb2.PauseJobRequest, context: RpcContext) -> job_pb2.PauseJobResponse:
+        naming = await resolve_job(self._gate, request, "id", context)
+        check_text(request.note, limits.PAUSE_NOTE_MAX_LENGTH, "note")
+        pause = command_pb2.PauseJob(job=request.id, note=request.note)
+        command = command_pb2.Command(pause_job=pause, once=once(request, "job", request.id), naming=naming)
+        job = await self._change(command, request.id, context)
+        return job_pb2.PauseJobResponse(job=job, index=self._gate.answered_index)
+
+    async def ResumeJob(self, request: job_pb2.ResumeJobRequest, context: RpcContext) -> job_pb2.ResumeJobResponse:
+        naming = await resolve_job(self._gate, request, "id", context)
+        resume = command_pb2.ResumeJob(job=request.id)
+        command = command_pb2.Command(resume_job=resume, once=once(request, "job", request.id), naming=naming)
+        job = await self._change(command, request.id, context)
+        return job_pb2.ResumeJobResponse(job=job, index=self._gate.answered_index)
+
+    async def UpdateJob(self, request: job_pb2.UpdateJobRequest, context: RpcContext) -> job_pb2.UpdateJobResponse:
+        naming = await resolve_job(self._gate, request, "job.id", context)
+        carried_out_once = once(request, "job", request.job.id)
+        for _ in range(UPDATE_ROUNDS):
+            # Not older than what the caller may have read the etag of.
+            await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
+            with self._core.store.read() as view:
+                record = found(get_job(view, request.job.id), job_id=str(request.job.id))
+                stored = job_message(record)
+                is_repeated = carried_out_once is not None and was_carried_out(view, carried_out_once)
+            if is_repeated:
+                return job_pb2.UpdateJobResponse(job=stored, index=self._gate.answered_index)
+            update = await self._update(stored, request, record.row.scheduled_for_ms)
+            if update is None and carried_out_once is None:
+                # Also when it is a repetition that has become this since.
+                return job_pb2.UpdateJobResponse(job=stored, index=self._gate.answered_index)
+            if update is None:
+                # Noted, or a late copy of it would undo what others change meanwhile.
+                update = command_pb2.UpdateJob(job=stored.id, etag=stored.etag)
+            elif request.etag and request.etag != stored.etag:
+                raise EtagMismatch(field="etag", job_id=str(request.job.id))
+            if update.changes_schedule:
+                await wait_for_ticks(self._gate, [stored.id], self._wall_ms, context)
+            command = command_pb2.Command(update_job=update, once=carried_out_once, naming=naming)
+            try:
+                job = await self._change(command, request.job.id, context)
+            except EtagMismatch:
+                if request.etag:
+                    raise
+                continue
+            return job_pb2.UpdateJobResponse(job=job, index=self._gate.answered_index)
+        raise EtagMismatch("other callers keep changing the job; try again", job_id=str(request.job.id))
+
+    async def _update(
+        self, stored: job_pb2.Job, request: job_pb2.UpdateJobRequest, tick_ms: int
+    ) -> command_pb2.UpdateJob | None:
+        """See update_command."""
+        jobs = (stored, request.job)
+
+        def make() -> command_pb2.UpdateJob | None:
+            with calendars_for(jobs, self._core.store) as find:
+                return update_command(stored, request, self._wall_ms(), find, tick_ms=tick_ms)
+
+        return await asyncio.to_thread(make) if leaves_out(jobs) else make()
+
+    async def RescheduleJob(
+        self, request: job_pb2.RescheduleJobRequest, context: RpcContext
+    ) -> job_pb2.RescheduleJobResponse:
+        naming = await resolve_job(self._gate, request, "id", context)
+        if not request.HasField("run_at"):
+            raise InvalidField("unset; give a time", field="run_at")
+        run_at_ms = future_or_now_ms(request.run_at, "run_at", self._wall_ms())
+        reschedule = command_pb2.RescheduleJob(job=request.id, due_ms=run_at_ms)
+        command = command_pb2.Command(reschedule_job=reschedule, once=once(request, "job", request.id), naming=naming)
+        job = await self._change(command, request.id, context)
+        return job_pb2.RescheduleJobResponse(job=job, index=self._gate.answered_index)
+
+    async def TriggerJob(self, request: job_pb2.TriggerJobRequest, context: RpcContext) -> job_pb2.TriggerJobResponse:
+        naming = await resolve_job(self._gate, request, "id", context)
+        if request.HasField("request_id"):
+            check_request_id(request.request_id)
+        check_payload(request.payload)
+        if request.ignore_overlap and request.refuse_overlap:
+            raise InvalidField("contradicts ignore_overlap; set only one of them", field="refuse_overlap")
+        # A key of our own makes a command that is proposed twice, because its first answer was late, run once.
+        trigger = command_pb2.TriggerJob(
+            job=request.id,
+            payload=request.payload if request.HasField("payload") else None,
+            ignore_overlap=request.ignore_overlap,
+            refuse_overlap=request.refuse_overlap,
+            key=request.request_id if request.HasField("request_id") else str(uuid.uuid4()),
+        )
+        triggered = await self._gate.submit(command_pb2.Command(trigger_job=trigger, naming=naming), context)
+        assert isinstance(triggered, Triggered)
+        return job_pb2.TriggerJobResponse(
+            execution_id=triggered.execution,
+            scheduled_for=timestamp(triggered.scheduled_for_ms),
+            skipped=triggered.skipped,
+            index=self._gate.answered_index,
+        )
+
+    async def DeleteJob(self, request: job_pb2.DeleteJobRequest, context: RpcContext) -> job_pb2.DeleteJobResponse:
+        naming = await resolve_job(self._gate, request, "id", context)
+        delete = command_pb2.DeleteJob(job=request.id)
+        await self._gate.submit(
+            command_pb2.Command(delete_job=delete, once=once(request, "job", request.id), naming=naming), context
+        )
+        return job_pb2.DeleteJobResponse(index=self._gate.answered_index)
+
+    async def _change(self, command: command_pb2.Command, job_id: int, context: RpcContext) -> job_pb2.Job:
+        """Has a command carried out, and returns the job as it left it."""
+        try:
+            _, record = await self._gate.submit_and_read(command, lambda view, _: get_job(view, job_id), context)
+        except RaftschedError as error:
+            error.field = outside_batch(error.field)
+            raise
+        return job_message(found(record, job_id=str(job_id)))
+
+
+def found(record: JobRecord | None, **key: str) -> JobRecord:
+    """Raises JobNotFound with that key."""
+    if record is None:
+        raise JobNotFound(**key)
+    return record
+
+
+def outside_batch(field: str) -> str:
+    """One job that is created or updated reaches the state machine as a batch; its caller knows it as "job"."""
+    return "job" + field.removeprefix("jobs[0]") if field.startswith("jobs[0]") else field

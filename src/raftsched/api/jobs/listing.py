@@ -1,0 +1,95 @@
+"""Answers ListJobs."""
+
+from raftsched.api.calls.canonical import canonical_bytes
+from raftsched.api.jobs.messages import job_message, run_message
+from raftsched.api.search.filters import check_job_filter, resolved_job_filter
+from raftsched.api.search.paging import Listing, Paging
+from raftsched.api.search.searching import SearchPage, progress
+from raftsched.model.errors import InvalidField
+from raftsched.state.queries.jobs import job_record
+from raftsched.state.queries.recent_runs import recent_runs
+from raftsched.state.queries.search import jobs
+from raftsched.store.environment import Store, View
+from raftsched.v1 import job_pb2
+
+MAX_RECENT_RUNS = 20
+_RUN_COST = 15
+_LISTINGS = {
+    job_pb2.JOB_ORDER_UNSPECIFIED: Listing.JOBS,
+    job_pb2.JOB_ORDER_OLDEST: Listing.JOBS,
+    job_pb2.JOB_ORDER_NEWEST: Listing.NEWEST_JOBS,
+    job_pb2.JOB_ORDER_NEXT_RUN: Listing.JOBS_BY_NEXT_RUN,
+}
+
+
+class JobListing:
+    """One request. Raises InvalidField."""
+
+    def __init__(self, request: job_pb2.ListJobsRequest) -> None:
+        check_job_filter(request.filter)
+        if request.order not in _LISTINGS:
+            raise InvalidField("must be OLDEST, NEWEST or NEXT_RUN", field="order")
+        if request.recent_runs > MAX_RECENT_RUNS:
+            raise InvalidField(
+                f"at most {MAX_RECENT_RUNS} are allowed", field="recent_runs", limit=str(MAX_RECENT_RUNS)
+            )
+        self._request = request
+        self._paging = Paging(request, _LISTINGS[request.order], canonical_bytes(request.filter))
+        self._listed: set[int] = set()
+
+    async def answer(self, store: Store) -> job_pb2.ListJobsResponse:
+        """Raises UnknownName."""
+        with store.read() as view:
+            wanted, state = resolved_job_filter(view, self._request.filter), view.state()
+        gather = self._by_next_run if self._request.order == job_pb2.JOB_ORDER_NEXT_RUN else self._by_id
+        answer = await gather(store, wanted, state.jobs)
+        answer.index = state.applied_index
+        return answer
+
+    async def _by_id(self, store: Store, wanted: job_pb2.JobFilter, last_id: int) -> job_pb2.ListJobsResponse:
+        newest_first = self._request.order == job_pb2.JOB_ORDER_NEWEST
+        start, end = (last_id + 1, 0) if newest_first else (0, last_id + 1)
+        page = SearchPage[job_pb2.Job, int](
+            lambda view, after_id: jobs.by_id(view, wanted, after_id, newest_first=newest_first),
+            self._job,
+            limit=self._paging.limit,
+            match_cost=_RUN_COST * self._request.recent_runs,
+        )
+        following = await page.fill(store, self._paging.position or start)
+        return job_pb2.ListJobsResponse(
+            jobs=page.items,
+            next_page_token=self._paging.token(following),
+            progress=None if following is None else progress(start, following, end),
+        )
+
+    async def _by_next_run(self, store: Store, wanted: job_pb2.JobFilter, last_id: int) -> job_pb2.ListJobsResponse:
+        page = SearchPage[job_pb2.Job, tuple[int, int]](
+            lambda view, after: jobs.by_next_run(view, wanted, after),
+            self._job,
+            limit=self._paging.limit,
+            match_cost=_RUN_COST * self._request.recent_runs,
+        )
+        following = await page.fill(store, self._paging.pair or (0, 0))
+        answer = job_pb2.ListJobsResponse(jobs=page.items, next_page_token=self._paging.token(following))
+        if following is None:
+            return answer
+        # The jobs with a next run count as the first half of the search.
+        due_ms, job = following
+        if due_ms == jobs.NEVER_MS:
+            answer.progress.fraction = (1 + progress(0, job, last_id + 1).fraction) / 2
+        else:
+            with store.read() as view:
+                first_ms, last_ms = jobs.due_span_ms(view)
+            answer.progress.fraction = progress(first_ms, due_ms + min(job / last_id, 1), last_ms + 1).fraction / 2
+        return answer
+
+    def _job(self, view: View, job_id: int, job_row: bytes) -> job_pb2.Job | None:
+        # A job that fires between two slices comes again at its next run.
+        if job_id in self._listed:
+            return None
+        self._listed.add(job_id)
+        record = job_record(view, job_id, job_row)
+        job = job_message(record)
+        if self._request.recent_runs:
+            job.recent_runs.extend(map(run_message, recent_runs(view, record, self._request.recent_runs)))
+        return job

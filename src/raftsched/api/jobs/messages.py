@@ -1,0 +1,258 @@
+"""What is stored, as the messages that callers read."""
+
+from functools import lru_cache
+from typing import cast
+
+from google.protobuf.duration_pb2 import Duration
+from google.protobuf.timestamp_pb2 import Timestamp
+
+from raftsched.api.jobs.setting_table import answer_from_table
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.failure_groups import LINE_MAX_LENGTH, main_line
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.queries.executions import ExecutionRecord, SkippedRecord
+from raftsched.state.queries.jobs import JobRecord
+from raftsched.state.queries.occurrences import OccurrenceRecord
+from raftsched.state.queries.search.steps import Found
+from raftsched.state.queries.workflows import NodeRecord
+from raftsched.store import id_columns, rows
+from raftsched.store.executions import attempt_rows
+from raftsched.v1 import execution_pb2, job_pb2, workflow_pb2
+
+_WAITS_TO_RUN_AGAIN = (ExecutionState.FAILED, ExecutionState.SNOOZED)
+
+
+def timestamp(time_ms: int) -> Timestamp:
+    """Of milliseconds since the epoch."""
+    seconds, ms = divmod(time_ms, 1000)
+    return Timestamp(seconds=seconds, nanos=ms * 1_000_000)
+
+
+def optional_timestamp(time_ms: int | None) -> Timestamp | None:
+    """None for None and 0, the rows' word for "not yet"."""
+    return timestamp(time_ms) if time_ms else None
+
+
+def duration(span_ms: int) -> Duration:
+    seconds, ms = divmod(span_ms, 1000)
+    return Duration(seconds=seconds, nanos=ms * 1_000_000)
+
+
+def optional_duration(span_ms: int) -> Duration | None:
+    return duration(span_ms) if span_ms else None
+
+
+def _jitter_mode(profile: command_pb2.Profile) -> job_pb2.JitterMode:
+    if not profile.jitter_ms:
+        return job_pb2.JITTER_MODE_UNSPECIFIED
+    return job_pb2.JITTER_MODE_AROUND if profile.jitter_around else job_pb2.JITTER_MODE_AFTER
+
+
+@lru_cache(maxsize=1_024)
+def _settings(serialized_profile: bytes) -> bytes:
+    """The serialized part of a Job that its profile decides."""
+    profile = command_pb2.Profile.FromString(serialized_profile)
+    job = job_pb2.Job(
+        namespace=profile.namespace,
+        handler=profile.handler,
+        content_type=profile.content_type,
+        queue=profile.queue,
+        tenant=profile.tenant,
+        jitter_mode=_jitter_mode(profile),
+        retry=_retry_policy(profile),
+        retention=_retention(profile),
+        concurrency_key=profile.concurrency_key,
+        concurrency_limit=profile.concurrency_limit,
+    )
+    answer_from_table(job, profile)
+    return job.SerializeToString()
+
+
+def job_message(record: JobRecord) -> job_pb2.Job:
+    """All fields, output-only ones too; settings that were left out at creation hold what they mean."""
+    row, profile, schedule = record.row, record.profile, record.schedule
+    job = job_pb2.Job(
+        id=record.id,
+        name=row.name or None,
+        payload=record.payload,
+        labels=row.labels or None,
+        state=cast("job_pb2.JobState", record.state),
+        create_time=timestamp(row.created_ms),
+        last_execution_id=row.last_execution,
+        cancel_time=optional_timestamp(row.cancelled_ms),
+        etag=record.etag,
+        pause_note=record.pause_note,
+        pause_time=optional_timestamp(record.paused_ms),
+        workflow_id=record.workflow,
+    )
+    job.MergeFromString(_settings(profile.SerializeToString()))
+    if record.wait is not None:
+        job.dependencies.job_ids.extend(id_columns.unpack_ids(record.wait.upstreams))
+        job.dependencies.rule = cast("job_pb2.DependencyRule", record.wait.rule)
+        job.overlap = cast("job_pb2.OverlapPolicy", profile.overlap)
+    elif schedule is None:
+        job.run_at.CopyFrom(timestamp(row.scheduled_for_ms))
+    else:
+        _describe_recurrence(job, profile, schedule)
+    if record.waits:
+        job.next_run_time.CopyFrom(timestamp(row.scheduled_for_ms))
+    if record.last_execution_row is not None:
+        job.last_run.CopyFrom(run_message((row.last_execution, record.last_execution_row)))
+    return job
+
+
+def run_message(run: Found | rows.SkippedRow) -> job_pb2.Run:
+    if isinstance(run, rows.SkippedRow):
+        return job_pb2.Run(
+            scheduled_for=timestamp(run.last_scheduled_for_ms),
+            outcome=job_pb2.RUN_OUTCOME_SKIPPED,
+            skip_reason=execution_pb2.SkipReason.Name(run.reason).removeprefix("SKIP_REASON_").lower(),
+            skip_count=run.count,
+        )
+    execution, execution_row = run
+    row = rows.ExecutionRow.unpack(execution_row)
+    return job_pb2.Run(
+        scheduled_for=timestamp(row.scheduled_for_ms),
+        outcome=cast("job_pb2.RunOutcome", row.status),
+        execution_id=execution,
+        attempt=row.attempt,
+        start_time=optional_timestamp(row.started_ms),
+        end_time=optional_timestamp(row.ended_ms),
+        error=main_line(row.error)[:LINE_MAX_LENGTH],
+    )
+
+
+def node_message(record: NodeRecord) -> workflow_pb2.WorkflowNode:
+    node = workflow_pb2.WorkflowNode(name=record.name, depends_on=record.depends_on)
+    if record.job is not None:
+        node.job.CopyFrom(job_message(record.job))
+        node.rule = node.job.dependencies.rule
+    return node
+
+
+def execution_message(record: ExecutionRecord) -> execution_pb2.Execution:
+    row = record.row
+    return execution_pb2.Execution(
+        id=record.id,
+        job_id=row.job,
+        scheduled_for=timestamp(row.scheduled_for_ms),
+        state=cast("execution_pb2.ExecutionState", row.status),
+        attempt=row.attempt,
+        lost_leases=row.lost_leases,
+        fire_time=timestamp(row.fired_ms),
+        lease_time=optional_timestamp(row.leased_ms),
+        start_time=optional_timestamp(row.started_ms),
+        end_time=optional_timestamp(row.ended_ms),
+        token=row.token,
+        worker=record.worker,
+        error=row.error,
+        retry_time=optional_timestamp(row.changed_ms) if row.status in _WAITS_TO_RUN_AGAIN else None,
+        replayed_as=0 if row.replayed_as == rows.DISCARDED else row.replayed_as,
+        discarded=row.replayed_as == rows.DISCARDED,
+        cause=cast("execution_pb2.ExecutionCause", row.cause or execution_pb2.EXECUTION_CAUSE_SCHEDULE),
+        cancel_requested=row.cancel_requested,
+        job_name=record.job_name,
+        namespace=record.profile.namespace,
+        handler=record.profile.handler,
+        queue=record.profile.queue,
+        error_class=record.failure.error_class if record.failure else "",
+        failure_group=record.failure.id if record.failure else "",
+        change_time=timestamp(record.change_ms),
+    )
+
+
+def attempt_message(row: attempt_rows.AttemptRow) -> execution_pb2.Attempt:
+    return execution_pb2.Attempt(
+        number=row.number,
+        worker=row.worker,
+        lease_time=optional_timestamp(row.leased_ms),
+        start_time=optional_timestamp(row.started_ms),
+        end_time=optional_timestamp(row.ended_ms),
+        outcome=cast("execution_pb2.AttemptOutcome", row.outcome),
+        error=row.error,
+        error_class=row.error_class,
+        token=row.token,
+    )
+
+
+def skipped_message(record: SkippedRecord) -> execution_pb2.SkippedOccurrence:
+    return execution_pb2.SkippedOccurrence(
+        scheduled_for=timestamp(record.scheduled_for_ms),
+        reason=cast("execution_pb2.SkipReason", record.row.reason),
+        count=record.row.count,
+        last_scheduled_for=timestamp(record.row.last_scheduled_for_ms),
+    )
+
+
+def occurrence_message(record: OccurrenceRecord) -> execution_pb2.Occurrence:
+    occurrence = execution_pb2.Occurrence(
+        scheduled_for=timestamp(record.scheduled_for_ms),
+        last_scheduled_for=timestamp(record.last_ms),
+        count=record.count,
+    )
+    if record.execution is not None:
+        occurrence.execution.CopyFrom(execution_message(record.execution))
+    elif record.queued:
+        occurrence.queued = True
+    else:
+        occurrence.skipped = cast("execution_pb2.SkipReason", record.skipped)
+    return occurrence
+
+
+def dead_letter_message(record: ExecutionRecord) -> execution_pb2.DeadLetter:
+    return execution_pb2.DeadLetter(
+        execution=execution_message(record),
+        namespace=record.profile.namespace,
+        handler=record.profile.handler,
+        job_name=record.job_name,
+        dead_time=timestamp(record.change_ms),
+    )
+
+
+def _retention(profile: command_pb2.Profile) -> job_pb2.Retention | None:
+    if not profile.retention_age_ms and not profile.retention_executions:
+        return None
+    return job_pb2.Retention(
+        max_age=optional_duration(profile.retention_age_ms), max_executions=profile.retention_executions
+    )
+
+
+def _retry_policy(profile: command_pb2.Profile) -> job_pb2.RetryPolicy:
+    return job_pb2.RetryPolicy(
+        max_attempts=profile.max_attempts,
+        initial_backoff=duration(profile.initial_backoff_ms),
+        max_backoff=duration(profile.max_backoff_ms),
+        multiplier=profile.multiplier,
+        jitter=profile.backoff_jitter,
+        backoff=cast("job_pb2.Backoff", profile.backoff or job_pb2.BACKOFF_EXPONENTIAL),
+        max_elapsed=optional_duration(profile.max_elapsed_ms),
+        non_retryable_errors=profile.non_retryable_errors,
+    )
+
+
+def _describe_recurrence(job: job_pb2.Job, profile: command_pb2.Profile, schedule: command_pb2.Schedule) -> None:
+    if schedule.every_ms:
+        job.interval.every.CopyFrom(duration(schedule.every_ms))
+        if schedule.end_ms:
+            job.interval.end.CopyFrom(timestamp(schedule.end_ms))
+    else:
+        job.cron.CopyFrom(_cron(schedule))
+    job.overlap = cast("job_pb2.OverlapPolicy", profile.overlap)
+    job.catch_up = cast("job_pb2.CatchUpPolicy", profile.catch_up)
+
+
+def _cron(schedule: command_pb2.Schedule) -> job_pb2.Cron:
+    return job_pb2.Cron(
+        expression=schedule.expression,
+        time_zone=schedule.time_zone,
+        more_expressions=schedule.more_expressions,
+        exclude=schedule.exclude,
+        gap=cast("job_pb2.GapPolicy", schedule.gap or job_pb2.GAP_POLICY_SHIFT),
+        fold=cast("job_pb2.FoldPolicy", schedule.fold or job_pb2.FOLD_POLICY_FIRST),
+        start=optional_timestamp(schedule.start_ms),
+        end=optional_timestamp(schedule.end_ms),
+        calendars=[
+            job_pb2.CalendarUse(calendar=use.calendar, rule=cast("job_pb2.CalendarRule", use.rule))
+            for use in schedule.calendars
+        ],
+    )

@@ -1,0 +1,139 @@
+"""Turns the job names of a request into ids. A name means the newest job that took it, whatever its state."""
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.level_wait import require_level_2
+from raftsched.api.calls.unknown_fields import refuse_unknown_fields
+from raftsched.api.calls.validate import check_id, check_job_name, check_namespace
+from raftsched.api.core_gate import CoreGate
+from raftsched.api.jobs.dependencies import check_count
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import InvalidField, JobNotFound
+from raftsched.state.queries.jobs import DEFAULT_NAME, JobRecord, get_job
+from raftsched.state.rules.requests.pinned_names import first_meant
+from raftsched.store import id_columns, keys
+from raftsched.store.environment import View
+from raftsched.store.jobs import names as job_names
+from raftsched.v1 import explain_pb2, forecast_pb2, job_pb2
+
+# A namespace and a name in it.
+Name = tuple[str, str]
+
+
+def id_of(view: View, namespace: str, name: str, field: str = "") -> int:
+    """Raises JobNotFound."""
+    namespace = namespace or DEFAULT_NAME
+    job_key = job_names.holder(view, namespace, name)
+    if job_key is None:
+        message = f"There is no job named {name!r} in the namespace {namespace}."
+        raise JobNotFound(message, field=field, namespace=namespace, name=name)
+    return keys.unpack_id(job_key)
+
+
+def checked_name(given: job_pb2.JobName, field: str) -> Name:
+    """Raises InvalidField."""
+    check_job_name(given.name, f"{field}.name")
+    check_namespace(given.namespace or DEFAULT_NAME, f"{field}.namespace")
+    return given.namespace or DEFAULT_NAME, given.name
+
+
+def requested_job(view: View, request: explain_pb2.ExplainRequest | forecast_pb2.CompareSchedulesRequest) -> JobRecord:
+    """Raises InvalidField and JobNotFound."""
+    is_named = request.HasField("job_name")
+    job_id = id_of(view, *checked_name(request.job_name, "job_name")) if is_named else request.job_id
+    check_id(job_id, "job_id")
+    if (job := get_job(view, job_id)) is None:
+        raise JobNotFound(job_id=str(job_id))
+    return job
+
+
+async def resolve_job(gate: CoreGate, request: Any, id_path: str, context: RpcContext) -> command_pb2.Naming | None:
+    """Replaces the request's name, if it has one, by the id at `id_path`. The result belongs in the request's command.
+
+    Raises InvalidField, also for unknown fields, and JobNotFound and NodeTooOld.
+    """
+    refuse_unknown_fields(request)
+    parent, _, id_field = id_path.rpartition(".")
+    holder = getattr(request, parent) if parent else request
+    field = "name" if id_path == "id" else "job_name"
+    if not request.HasField(field):
+        check_id(getattr(holder, id_field), id_path)
+        return None
+    if getattr(holder, id_field):
+        raise InvalidField("give either the job's id or its name", field=field)
+    name = checked_name(getattr(request, field), field)
+    ids, naming = await _look_up(gate, request, {name: ""}, context)
+    request.ClearField(field)
+    setattr(holder, id_field, ids[name])
+    return naming
+
+
+async def resolve_upstreams(
+    gate: CoreGate, request: Any, jobs: Sequence[job_pb2.Job], context: RpcContext
+) -> command_pb2.Naming | None:
+    """Works like resolve_job, for the dependencies of the jobs that the request creates."""
+    if not any(job.HasField("dependencies") and job.dependencies.job_names for job in jobs):
+        return None
+
+    def collect() -> dict[Name, str]:
+        return {name: field for at, job in enumerate(jobs) for name, field in _upstreams(job, f"jobs[{at}].").items()}
+
+    ids, naming = await _look_up(gate, request, await asyncio.to_thread(collect), context)
+    await asyncio.to_thread(_replace_upstreams, jobs, ids)
+    return naming
+
+
+def with_upstream_ids(view: View, job: job_pb2.Job) -> job_pb2.Job:
+    """The job with ids for the names in its dependencies. Raises InvalidField and JobNotFound."""
+    if not job.dependencies.job_names:
+        return job
+    resolved = job_pb2.Job()
+    resolved.CopyFrom(job)
+    _replace_upstreams([resolved], {name: id_of(view, *name, field) for name, field in _upstreams(job, "").items()})
+    return resolved
+
+
+async def _look_up(
+    gate: CoreGate, request: Any, fields: Mapping[Name, str], context: RpcContext
+) -> tuple[dict[Name, int], command_pb2.Naming | None]:
+    """`fields` has the field to blame for each name."""
+    if request_id := getattr(request, "request_id", ""):
+        await require_level_2(gate, context)
+    await gate.wait_readable(getattr(request, "read", job_pb2.ReadOptions(linearizable=True)), context)
+
+    def look() -> tuple[dict[Name, int], command_pb2.Naming | None]:
+        words = (request.DESCRIPTOR.name, request_id, *(part for name in fields for part in name))
+        digest = keys.digest_key([word.encode() for word in words])
+        with gate.core.store.read() as view:
+            known = first_meant(view, digest)
+            ids = (
+                id_columns.unpack_ids(known) if known else [id_of(view, *name, field) for name, field in fields.items()]
+            )
+        naming = command_pb2.Naming(request=digest, jobs=id_columns.pack_ids(ids)) if request_id else None
+        return dict(zip(fields, ids, strict=True)), naming
+
+    return look() if len(fields) == 1 else await asyncio.to_thread(look)
+
+
+def _upstreams(job: job_pb2.Job, prefix: str) -> dict[Name, str]:
+    namespace = job.namespace or DEFAULT_NAME
+    check_namespace(namespace, f"{prefix}namespace")
+    check_count(len(job.dependencies.job_names), f"{prefix}dependencies.job_names")
+    fields: dict[Name, str] = {}
+    for position, name in enumerate(job.dependencies.job_names):
+        field = f"{prefix}dependencies.job_names[{position}]"
+        check_job_name(name, field)
+        if (namespace, name) in fields:
+            raise InvalidField(f"{name!r} is named twice", field=field)
+        fields[namespace, name] = field
+    return fields
+
+
+def _replace_upstreams(jobs: Sequence[job_pb2.Job], ids: Mapping[Name, int]) -> None:
+    for job in jobs:
+        if names := job.dependencies.job_names:
+            job.dependencies.job_ids.extend([ids[job.namespace or DEFAULT_NAME, name] for name in names])
+            job.dependencies.ClearField("job_names")

@@ -1,0 +1,54 @@
+"""The part of a job's settings that decides which of its occurrences run: overlap, catching up, deadlines, an end."""
+
+from raftsched.api.jobs.setting_table import JobKind
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import limits
+from raftsched.model.errors import InvalidField
+from raftsched.v1 import job_pb2
+
+_SKIP = job_pb2.OVERLAP_POLICY_SKIP
+_ALLOW = job_pb2.OVERLAP_POLICY_ALLOW
+_QUEUE = job_pb2.OVERLAP_POLICY_QUEUE
+_LATEST = job_pb2.CATCH_UP_POLICY_LATEST
+_ALL = job_pb2.CATCH_UP_POLICY_ALL
+
+
+def overlap_policy(job: job_pb2.Job) -> int:
+    """The policy of a job that runs more than once, or its default; see set_occurrences."""
+    return job.overlap or (_ALLOW if job.HasField("dependencies") else _SKIP)
+
+
+def set_occurrences(profile: command_pb2.Profile, job: job_pb2.Job, kind: JobKind) -> None:
+    """Checks the policies, and adds them to a profile that `set_from_table` has filled. Raises InvalidField."""
+    if kind is JobKind.ONE_OFF:
+        profile.overlap, profile.catch_up = _ALLOW, _LATEST
+    else:
+        # A dependent job runs for each tick of its upstreams, if one of them recurs.
+        _set_overlap(profile, job.overlap or (_SKIP if kind is JobKind.RECURRING else _ALLOW))
+        _set_catch_up(profile, job.catch_up or _LATEST)
+    if 0 < profile.start_deadline_ms <= profile.jitter_ms:
+        raise InvalidField(
+            "must be longer than the jitter, by which each occurrence may be late", field="start_deadline"
+        )
+
+
+def _set_overlap(profile: command_pb2.Profile, overlap: int) -> None:
+    if overlap not in job_pb2.OverlapPolicy.values():
+        raise InvalidField(f"{overlap} is not a policy; SKIP, ALLOW, QUEUE and REPLACE are allowed", field="overlap")
+    limit = profile.overlap_limit
+    if limit and overlap not in (_ALLOW, _QUEUE):
+        raise InvalidField("applies only to ALLOW and QUEUE; leave it unset", field="overlap_limit")
+    profile.overlap = overlap
+    profile.overlap_limit = limit or (limits.OVERLAP_QUEUE_DEFAULT if overlap == _QUEUE else 0)
+
+
+def _set_catch_up(profile: command_pb2.Profile, catch_up: int) -> None:
+    if catch_up not in job_pb2.CatchUpPolicy.values():
+        raise InvalidField(f"{catch_up} is not a policy; LATEST, ALL and NONE are allowed", field="catch_up")
+    profile.catch_up = catch_up
+    for field, value in (
+        ("catch_up_limit", profile.catch_up_limit),
+        ("catch_up_interval", profile.catch_up_interval_ms),
+    ):
+        if value and catch_up != _ALL:
+            raise InvalidField("applies only to ALL; leave it unset", field=field)

@@ -1,0 +1,88 @@
+"""Recognizes a repeated create that is worded differently from the first request.
+
+A caller may send back the values of the first answer, such as the run_at that "now" or a delay came to. The fingerprint
+then differs, so the request is compared with the jobs that its request_id created.
+"""
+
+from collections.abc import Sequence
+
+from raftsched.api.calls.validate import timestamp_ms
+from raftsched.api.jobs import delays
+from raftsched.api.jobs.convert import job_difference
+from raftsched.api.jobs.messages import job_message
+from raftsched.model import levels, limits
+from raftsched.state.queries.jobs import JobRecord, get_job
+from raftsched.store import keys
+from raftsched.store.environment import View, level_of
+from raftsched.store.jobs.declarations import workflow_size
+from raftsched.store.meta import meta_keys
+from raftsched.v1 import job_pb2, workflow_pb2
+
+
+def describes_jobs(view: View, jobs: Sequence[job_pb2.Job], job_ids: Sequence[int], *, workflow: int = 0) -> bool:
+    """Whether the stored jobs are exactly the requested ones, which have passed the checks of a create."""
+    if len(jobs) != len(job_ids):
+        return False
+    # For a node of 0.1.0 the client has turned delays into times, by its own clock and possibly a few retries earlier.
+    slack_ms = limits.MINUTE_MS if any(map(delays.has_any, jobs)) and _is_of_level_1(view, job_ids[0]) else 0
+    for job, job_id in zip(jobs, job_ids, strict=True):
+        record = get_job(view, job_id)
+        if record is None or record.workflow != workflow or not _describes(job, record, slack_ms):
+            return False
+    return True
+
+
+def describes_workflow(view: View, nodes: Sequence[workflow_pb2.WorkflowNode], job_ids: Sequence[int]) -> bool:
+    """Like `describes_jobs`, including the nodes' names and dependencies."""
+    workflow = job_ids[0]
+    if workflow_size(view, workflow) != len(nodes):
+        return False
+    id_of = {node.name: job_id for node, job_id in zip(nodes, job_ids, strict=True)}
+    jobs = []
+    for position, node in enumerate(nodes):
+        if view.get(view.tables.workflows, keys.workflow_node(workflow, position)) != node.name.encode():
+            return False
+        job = job_pb2.Job()
+        job.CopyFrom(node.job)
+        if node.depends_on:
+            job.dependencies.job_ids.extend(id_of[name] for name in node.depends_on)
+            job.dependencies.rule = node.rule
+        jobs.append(job)
+    return describes_jobs(view, jobs, job_ids, workflow=workflow)
+
+
+def _is_of_level_1(view: View, job_id: int) -> bool:
+    last_id = int.from_bytes(view.get(view.tables.meta, meta_keys.META_LAST_JOB_OF_LEVEL_1) or b"")
+    return level_of(view) < levels.LEVEL_2 or job_id <= last_id
+
+
+def _describes(job: job_pb2.Job, record: JobRecord, slack_ms: int) -> bool:
+    stored = job_message(record)
+    asked_ms = delays.counted_from_ms(job, stored)
+    is_past_start = record.row.last_execution or not job.start_delay.ToMilliseconds()
+    if slack_ms and stored.HasField("interval") and is_past_start and not job.HasField("end_delay"):
+        # The next tick, which stands for the start, has moved on.
+        every_ms = stored.interval.every.ToMilliseconds()
+        asked_ms -= round((asked_ms - record.row.created_ms) / every_ms) * every_ms
+    if abs(asked_ms - record.row.created_ms) > slack_ms:
+        return False
+    timed = delays.with_times(job, asked_ms)
+    if job_difference(stored, timed):
+        return False
+    if timed.HasField("run_at"):
+        run_at_ms = timestamp_ms(timed.run_at, "run_at")
+        # A time in the past means now. The delays of other jobs have kept the fingerprint from recognizing it.
+        return run_at_ms == record.row.scheduled_for_ms or (slack_ms > 0 and run_at_ms <= record.row.created_ms)
+    if timed.interval.HasField("start"):
+        return _may_be_first_tick(timestamp_ms(timed.interval.start, "start"), record)
+    return True
+
+
+def _may_be_first_tick(start_ms: int, record: JobRecord) -> bool:
+    """An interval's start is not stored. The first answer gave its first tick as next_run_time."""
+    assert record.schedule is not None
+    job_row = record.row
+    if not job_row.last_execution:
+        return start_ms == job_row.scheduled_for_ms
+    is_tick = (job_row.scheduled_for_ms - start_ms) % record.schedule.every_ms == 0
+    return is_tick and job_row.created_ms <= start_ms <= job_row.scheduled_for_ms

@@ -1,0 +1,309 @@
+"""JobService: registers, reads, lists and cancels jobs."""
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from time import monotonic
+
+from raftsched.api.calls.errors import outcome_error
+from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.interceptor import log_refusal
+from raftsched.api.calls.request_ids import once
+from raftsched.api.calls.unknown_fields import refuse_own_unknown_fields, refuse_unknown_fields
+from raftsched.api.calls.validate import check_id, timestamp_ms
+from raftsched.api.core_gate import CoreGate
+from raftsched.api.jobs.convert import job_difference
+from raftsched.api.jobs.creation import THREAD_FROM_JOBS, converted, creation_command, is_plain
+from raftsched.api.jobs.joined_creates import JoinedCreates, create_each, read_created
+from raftsched.api.jobs.lifecycle import JobLifecycle, found, outside_batch
+from raftsched.api.jobs.listing import JobListing
+from raftsched.api.jobs.messages import job_message
+from raftsched.api.jobs.names import checked_name, id_of, resolve_job, resolve_upstreams
+from raftsched.api.jobs.reworded_creates import describes_jobs
+from raftsched.api.jobs.unstoppable import DROP_TIMEOUT_S, Unstoppable
+from raftsched.api.schedules.preview import DEFAULT_TICKS, MAX_TICKS, preview_new
+from raftsched.api.schedules.recurrence import calendars_for, leaves_out, no_calendar, uses_calendars
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import (
+    IdempotencyConflict,
+    InvalidField,
+    JobNotFound,
+    JobRunning,
+    RaftschedError,
+)
+from raftsched.model.limits import BATCH_MAX_JOBS, BULK_MAX_REQUESTS
+from raftsched.state.queries.jobs import JobRecord, get_job
+from raftsched.state.queries.waiting import job_wait_reason
+from raftsched.state.results import CancelNeedsWorker, JobsCreated, KeyConflict, Rejected
+from raftsched.store import keys
+from raftsched.store.environment import View
+from raftsched.v1 import job_pb2
+
+_BULK_METHOD = "/raftsched.v1.JobService/BulkCreateJobs"
+# Requests of a bulk that are handled before the event loop has its turn: a millisecond or two.
+_BULK_TURN = 50
+# An execution can change hands between the question to its worker and the answer; so often we ask about the same one.
+CANCEL_ROUNDS = 4
+
+
+class JobService(JobLifecycle):
+    """One per server. `wall_ms` tells what "now" means in a request."""
+
+    def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:
+        super().__init__(gate, wall_ms)
+        self._cancelling = Unstoppable()
+        self._joined = JoinedCreates(gate)
+
+    async def CreateJob(self, request: job_pb2.CreateJobRequest, context: RpcContext) -> job_pb2.CreateJobResponse:
+        if not request.HasField("job"):
+            raise InvalidField("A job is required.", field="job")
+        try:
+            created, job = await self._create(request, [request.job], context)
+        except RaftschedError as error:
+            error.field = outside_batch(error.field)
+            raise
+        return self._created_response(created, job)
+
+    async def BulkCreateJobs(
+        self, request: job_pb2.BulkCreateJobsRequest, context: RpcContext
+    ) -> job_pb2.BulkCreateJobsResponse:
+        refuse_own_unknown_fields(request)
+        if not request.requests:
+            raise InvalidField("At least one request is required.", field="requests")
+        if len(request.requests) > BULK_MAX_REQUESTS:
+            raise InvalidField(
+                f"At most {BULK_MAX_REQUESTS:,} requests at once.", field="requests", limit=str(BULK_MAX_REQUESTS)
+            )
+        began_s = monotonic()
+        answers = await self._create_together(request.requests, context)
+        others = [number for number in range(len(request.requests)) if number not in answers]
+        calls = [self._create_alone(request.requests[number], context) for number in others]
+        answers.update(zip(others, await asyncio.gather(*calls), strict=True))
+        for answer in answers.values():
+            if isinstance(answer, RaftschedError):
+                log_refusal(context, _BULK_METHOD, began_s, answer)
+        return job_pb2.BulkCreateJobsResponse(outcomes=[_outcome(answers[number]) for number in range(len(answers))])
+
+    async def BatchCreateJobs(
+        self, request: job_pb2.BatchCreateJobsRequest, context: RpcContext
+    ) -> job_pb2.BatchCreateJobsResponse:
+        if not request.jobs:
+            raise InvalidField("At least one job is required.", field="jobs")
+        if len(request.jobs) > BATCH_MAX_JOBS:
+            raise InvalidField(f"At most {BATCH_MAX_JOBS:,} jobs at once.", field="jobs", limit=str(BATCH_MAX_JOBS))
+        created, _ = await self._create(request, request.jobs, context)
+        return job_pb2.BatchCreateJobsResponse(
+            job_ids=created.job_ids, existed=created.existed, index=self._gate.answered_index
+        )
+
+    async def GetJob(self, request: job_pb2.GetJobRequest, context: RpcContext) -> job_pb2.GetJobResponse:
+        refuse_unknown_fields(request)
+        key = request.WhichOneof("key")
+        if key is None:
+            raise InvalidField("An id or a name is required.", field="id")
+        if key == "id":
+            check_id(request.id)
+        else:
+            checked_name(request.name, "name")
+        await self._gate.wait_readable(request.read, context)
+        with self._core.store.read() as view:
+            record = _look_up(view, request)
+            job = job_message(record)
+            job.wait_reason = job_wait_reason(view, self._core.machine.crews_of, record)
+            return job_pb2.GetJobResponse(job=job, index=view.state().applied_index)
+
+    async def ListJobs(self, request: job_pb2.ListJobsRequest, context: RpcContext) -> job_pb2.ListJobsResponse:
+        refuse_unknown_fields(request)
+        listing = JobListing(request)
+        await self._gate.wait_readable(request.read, context)
+        return await listing.answer(self._core.store)
+
+    async def PreviewSchedule(
+        self, request: job_pb2.PreviewScheduleRequest, context: RpcContext
+    ) -> job_pb2.PreviewScheduleResponse:
+        refuse_unknown_fields(request)
+        if not request.HasField("job"):
+            raise InvalidField("A job is required.", field="job")
+        if request.count > MAX_TICKS:
+            raise InvalidField(f"{request.count:,} is more than {MAX_TICKS:,}", field="count", limit=str(MAX_TICKS))
+        after_ms = timestamp_ms(request.after, "after") if request.HasField("after") else self._wall_ms()
+        await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=uses_calendars([request.job])), context)
+
+        def look() -> job_pb2.PreviewScheduleResponse:
+            with calendars_for([request.job], self._core.store) as find:
+                return preview_new(request.job, after_ms, request.count or DEFAULT_TICKS, find)
+
+        response = await asyncio.to_thread(look)
+        response.index = self._core.machine.committed_index
+        return response
+
+    async def CancelJob(self, request: job_pb2.CancelJobRequest, context: RpcContext) -> job_pb2.CancelJobResponse:
+        naming = await resolve_job(self._gate, request, "id", context)
+        cancel = command_pb2.Command(
+            cancel_job=command_pb2.CancelJob(job=request.id), once=once(request, "job", request.id), naming=naming
+        )
+        job = await self._cancelling.run(self._cancel(cancel, context))
+        return job_pb2.CancelJobResponse(job=job_message(job), index=self._gate.answered_index)
+
+    async def _create(
+        self,
+        request: job_pb2.CreateJobRequest | job_pb2.BatchCreateJobsRequest,
+        jobs: Sequence[job_pb2.Job],
+        context: RpcContext,
+    ) -> tuple[JobsCreated, JobRecord | None]:
+        """Raises IdempotencyConflict, NameTaken, InvalidField and what the core raises."""
+        naming = await resolve_upstreams(self._gate, request, jobs, context)
+        convert = partial(converted, request, naming=naming, level=self._core.machine.level)
+        command = await creation_command(self._gate, context, convert, jobs, request.request_id, self._wall_ms())
+        if batch := isinstance(request, job_pb2.BatchCreateJobsRequest):
+            result, found_then = await self._gate.submit(command, context, ops=len(jobs)), None
+        else:
+            result, found_then = await self._joined.submit(command, context)
+        if isinstance(result, KeyConflict):
+            await self._gate.wait_readable(job_pb2.ReadOptions(), context)
+            if repeated := await asyncio.to_thread(self._repeated, jobs, result):
+                return repeated
+            raise await self._conflict(jobs, result, batch=batch)
+        assert isinstance(result, JobsCreated)
+        return result, found_then
+
+    def _repeated(
+        self, jobs: Sequence[job_pb2.Job], conflict: KeyConflict
+    ) -> tuple[JobsCreated, JobRecord | None] | None:
+        """The answer to a request that repeats the first one in other words; None if it asks for other jobs."""
+        created = JobsCreated(conflict.job_ids, existed=True)
+        with self._core.store.read() as view:
+            return (created, read_created(view, created)) if describes_jobs(view, jobs, conflict.job_ids) else None
+
+    def _created_response(self, created: JobsCreated, job: JobRecord | None) -> job_pb2.CreateJobResponse:
+        if job is None:
+            raise JobNotFound(
+                "The job of this request was created, and has been removed since.", job_id=str(created.job_ids[0])
+            )
+        return job_pb2.CreateJobResponse(job=job_message(job), existed=created.existed, index=self._gate.answered_index)
+
+    async def _create_together(
+        self, requests: Sequence[job_pb2.CreateJobRequest], context: RpcContext
+    ) -> dict[int, job_pb2.CreateJobResponse | RaftschedError]:
+        """Answers by position. Requests that need a call of their own are left out: their schedule leaves out times,
+        they give upstreams by name, they cannot be made now but may have been before, they differ from the first
+        request with their key, or their job has been removed since."""
+        now_ms = self._wall_ms()
+        commands: dict[int, command_pb2.Command] = {}
+        for number, request in enumerate(requests):
+            await _take_turns(number)
+            if request.HasField("job") and not leaves_out([request.job]):
+                with suppress(RaftschedError):
+                    commands[number] = converted(request, now_ms, no_calendar)
+        refusals = zip([*commands], await self._gate.refusals([*commands.values()], context), strict=True)
+        answers: dict[int, job_pb2.CreateJobResponse | RaftschedError] = {
+            number: refusal for number, refusal in refusals if refusal is not None
+        }
+        for number in answers:
+            del commands[number]
+        plain = {number: command for number, command in commands.items() if is_plain(command)}
+        others = {number: command for number, command in commands.items() if number not in plain}
+        together, singly = await asyncio.gather(
+            create_each(self._gate, [*plain.values()], context),
+            self._gate.submit_many([*others.values()], read_created, context),
+        )
+        for number, (result, job) in (*zip(plain, together, strict=False), *zip(others, singly, strict=True)):
+            await _take_turns(number)
+            if isinstance(result, Rejected):
+                result.error.field = outside_batch(result.error.field)
+                answers[number] = result.error
+            elif isinstance(result, JobsCreated) and job is not None:
+                answers[number] = self._created_response(result, job)
+        return answers
+
+    async def _create_alone(
+        self, request: job_pb2.CreateJobRequest, context: RpcContext
+    ) -> job_pb2.CreateJobResponse | RaftschedError:
+        try:
+            return await self.CreateJob(request, context)
+        except RaftschedError as error:
+            return error
+
+    async def _conflict(
+        self, jobs: Sequence[job_pb2.Job], conflict: KeyConflict, *, batch: bool
+    ) -> IdempotencyConflict:
+        """Says how the request differs from the one that used its key first."""
+        first_id = str(conflict.job_ids[0])
+        if len(jobs) != len(conflict.job_ids):
+            return IdempotencyConflict(
+                f"That request_id was used for a request with {len(conflict.job_ids)} jobs; this one has {len(jobs)}.",
+                field="request_id",
+                first_job_id=first_id,
+                differs="jobs",
+            )
+        difference = (
+            await asyncio.to_thread(self._first_difference, jobs, conflict.job_ids)
+            if len(jobs) >= THREAD_FROM_JOBS
+            else self._first_difference(jobs, conflict.job_ids)
+        )
+        if difference is None:
+            # Such as the start of an interval, which is not stored.
+            return IdempotencyConflict(field="request_id", first_job_id=first_id)
+        number, names = difference
+        where = ", ".join(names)
+        return IdempotencyConflict(
+            "That request_id was used before for a request that differs in"
+            f" {f'jobs[{number}]: {where}' if batch else where}.",
+            field="request_id",
+            first_job_id=first_id,
+            differs=where,
+        )
+
+    def _first_difference(
+        self, jobs: Sequence[job_pb2.Job], first_ids: Sequence[int]
+    ) -> tuple[int, Sequence[str]] | None:
+        """Position of the first job that is not as the stored one, and the fields in which it differs."""
+        with self._core.store.read() as view:
+            for number, (job, job_id) in enumerate(zip(jobs, first_ids, strict=True)):
+                stored = get_job(view, job_id)
+                # One that has been removed since tells nothing.
+                names = job_difference(job_message(stored), job) if stored is not None else ()
+                if names:
+                    return number, names
+        return None
+
+    async def _cancel(self, command: command_pb2.Command, context: RpcContext) -> JobRecord:
+        job_id = command.cancel_job.job
+        leases: Counter[int] = Counter()
+        while True:
+            result, job = await self._gate.submit_and_read(
+                command, lambda view, _: get_job(view, job_id), context, at_least_s=DROP_TIMEOUT_S
+            )
+            if not isinstance(result, CancelNeedsWorker):
+                return found(job, job_id=str(job_id))
+            leases[result.execution] += 1
+            if leases[result.execution] > CANCEL_ROUNDS:
+                raise JobRunning("The job's execution kept moving between workers; try again.")
+            dropped = await self._core.ask_worker(result.session, result.execution, result.token, DROP_TIMEOUT_S)
+            if not dropped:
+                raise JobRunning(
+                    "An execution of the job is running; it cannot be cancelled now."
+                    if dropped is False
+                    else "A worker holds an execution of the job and did not say in time whether it has begun.",
+                    execution_id=str(result.execution),
+                )
+            command.cancel_job.dropped.add(token=result.token, executions=keys.pack_id(result.execution))
+
+
+async def _take_turns(number: int) -> None:
+    """For each of many: lets the event loop do something else now and then."""
+    if number % _BULK_TURN == _BULK_TURN - 1:
+        await asyncio.sleep(0)
+
+
+def _outcome(answer: job_pb2.CreateJobResponse | RaftschedError) -> job_pb2.CreateOutcome:
+    if not isinstance(answer, RaftschedError):
+        return job_pb2.CreateOutcome(created=answer)
+    return job_pb2.CreateOutcome(error=outcome_error(answer))
+
+
+def _look_up(view: View, request: job_pb2.GetJobRequest) -> JobRecord:
+    job_id = request.id or id_of(view, request.name.namespace, request.name.name)
+    return found(get_job(view, job_id), job_id=str(job_id))

@@ -1,0 +1,192 @@
+"""The part of a job that many jobs share, checked and turned into the profile that is stored once for all of them."""
+
+from collections.abc import Sequence
+from functools import lru_cache
+from typing import Any, NamedTuple
+
+from google.protobuf.duration_pb2 import Duration
+from google.protobuf.message import Message
+
+from raftsched.api.calls import validate
+from raftsched.api.calls.canonical import canonical_bytes
+from raftsched.api.jobs.occurrence_settings import set_occurrences
+from raftsched.api.jobs.setting_table import SETTINGS, JobKind, set_from_table
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import limits
+from raftsched.model.errors import InvalidField
+from raftsched.v1 import job_pb2
+
+DEFAULT_NAMESPACE = "default"
+DEFAULT_QUEUE = "default"
+DEFAULT_CONTENT_TYPE = "application/octet-stream"
+DEFAULT_TIME_ZONE = "UTC"
+
+# The fields of Job that go into the profile whole. Jobs with different dependencies may share one.
+_SHARED = {setting.name.partition(".")[0] for setting in SETTINGS} - {"dependencies"}
+_NAME_OF = {field: field.name for field in job_pb2.Job.DESCRIPTOR.fields if field.name in _SHARED}
+
+
+class JobSettings(NamedTuple):
+    """The part of a job that becomes its profile, unchecked, in a form that is quick to compare."""
+
+    # Name and value of each field that is set. Messages are serialized: as bytes, NaN equals itself.
+    given: tuple[tuple[str, Any], ...]
+    recurring: bool
+    # A value of DependencyRule, 0 for a job that depends on nothing.
+    dependency_rule: int
+
+    @property
+    def kind(self) -> JobKind:
+        if self.recurring:
+            return JobKind.RECURRING
+        return JobKind.DEPENDENT if self.dependency_rule else JobKind.ONE_OFF
+
+
+def job_settings(job: job_pb2.Job, *, recurring: bool) -> JobSettings:
+    """Reads nothing but fields; checks nothing."""
+    given = [
+        (_NAME_OF[field], value.SerializeToString() if isinstance(value, Message) else value)
+        for field, value in job.ListFields()
+        if field in _NAME_OF
+    ]
+    rule = job.dependencies.rule or job_pb2.DEPENDENCY_RULE_ALL_SUCCESS if job.HasField("dependencies") else 0
+    return JobSettings(tuple(given), recurring, rule)
+
+
+@lru_cache(maxsize=16_384)
+def profile_bytes(settings: JobSettings) -> bytes:
+    """The serialized internal.v1.Profile. Raises InvalidField, fields relative to the job."""
+    job, kind = job_pb2.Job(), settings.kind
+    for name, value in settings.given:
+        if isinstance(value, bytes):
+            getattr(job, name).MergeFromString(value)
+        else:
+            setattr(job, name, value)
+    namespace = job.namespace or DEFAULT_NAMESPACE
+    queue = job.queue or DEFAULT_QUEUE
+    content_type = job.content_type or DEFAULT_CONTENT_TYPE
+    validate.check_namespace(namespace)
+    validate.check_handler(job.handler)
+    validate.check_queue(queue)
+    validate.check_content_type(content_type)
+    validate.check_text(job.tenant, limits.TENANT_MAX_LENGTH, "tenant")
+    profile = command_pb2.Profile(
+        namespace=namespace,
+        handler=job.handler,
+        queue=queue,
+        content_type=content_type,
+        tenant=job.tenant,
+        dependency_rule=settings.dependency_rule,
+    )
+    set_from_table(profile, {name: getattr(job, name) for name, _ in settings.given}, kind)
+    _set_jitter_mode(profile, job.jitter_mode)
+    set_occurrences(profile, job, kind)
+    if job.concurrency_key or job.concurrency_limit:
+        _set_concurrency(profile, job)
+    _set_retry(profile, job.retry)
+    if job.HasField("retention"):
+        _set_retention(profile, job.retention)
+    return canonical_bytes(profile)
+
+
+def _set_jitter_mode(profile: command_pb2.Profile, mode: int) -> None:
+    if mode not in job_pb2.JitterMode.values():
+        raise InvalidField(f"{mode} is not a mode; AFTER and AROUND are allowed", field="jitter_mode")
+    profile.jitter_around = mode == job_pb2.JITTER_MODE_AROUND
+    if profile.jitter_around and not profile.jitter_ms:
+        raise InvalidField("AROUND needs a jitter; give a jitter, or leave the mode unset", field="jitter_mode")
+
+
+def _set_concurrency(profile: command_pb2.Profile, job: job_pb2.Job) -> None:
+    if not job.concurrency_key:
+        raise InvalidField("needs a concurrency_key", field="concurrency_limit")
+    validate.check_text(job.concurrency_key, limits.CONCURRENCY_KEY_MAX_LENGTH, "concurrency_key")
+    if not 1 <= job.concurrency_limit <= limits.CONCURRENCY_MAX:
+        raise InvalidField(
+            f"{job.concurrency_limit} is not 1–{limits.CONCURRENCY_MAX:,}, as a concurrency_key requires",
+            field="concurrency_limit",
+        )
+    profile.concurrency_key = job.concurrency_key
+    profile.concurrency_limit = job.concurrency_limit
+
+
+def _set_retention(profile: command_pb2.Profile, retention: job_pb2.Retention) -> None:
+    if retention.HasField("max_age"):
+        profile.retention_age_ms = validate.duration_ms(
+            retention.max_age,
+            "retention.max_age",
+            low_ms=limits.RETENTION_AGE_MIN_MS,
+            high_ms=limits.RETENTION_AGE_MAX_MS,
+        )
+    most = limits.RETENTION_EXECUTIONS_MAX
+    if retention.max_executions > most:
+        raise InvalidField(f"{retention.max_executions} is not 1–{most:,}", field="retention.max_executions")
+    profile.retention_executions = retention.max_executions
+
+
+def _set_retry(profile: command_pb2.Profile, retry: job_pb2.RetryPolicy) -> None:
+    if retry.max_attempts > limits.MAX_ATTEMPTS_MAX:
+        raise InvalidField(f"{retry.max_attempts} is not 1–{limits.MAX_ATTEMPTS_MAX:,}", field="retry.max_attempts")
+    initial_ms, max_ms = limits.INITIAL_BACKOFF_DEFAULT_MS, limits.MAX_BACKOFF_DEFAULT_MS
+    if retry.HasField("initial_backoff"):
+        initial_ms = _backoff_ms(retry.initial_backoff, "retry.initial_backoff")
+        # A long first delay without a word on the longest is meant.
+        max_ms = max(initial_ms, max_ms)
+    if retry.HasField("max_backoff"):
+        max_ms = _backoff_ms(retry.max_backoff, "retry.max_backoff")
+        if max_ms < initial_ms:
+            raise InvalidField(
+                f"{validate.span_text(max_ms)} is less than the initial backoff of {validate.span_text(initial_ms)}",
+                field="retry.max_backoff",
+            )
+    multiplier = retry.multiplier or limits.MULTIPLIER_DEFAULT
+    # Written so that NaN, which is neither less nor greater, is refused.
+    if not 1.0 <= multiplier <= limits.MULTIPLIER_MAX:
+        raise InvalidField(f"{multiplier} is not 1–{limits.MULTIPLIER_MAX:.0f}", field="retry.multiplier")
+    if not 0.0 <= retry.jitter <= 1.0:
+        raise InvalidField(f"{retry.jitter} is not 0–1", field="retry.jitter")
+    profile.max_attempts = retry.max_attempts or limits.MAX_ATTEMPTS_DEFAULT
+    profile.initial_backoff_ms = initial_ms
+    profile.max_backoff_ms = max_ms
+    profile.multiplier = multiplier
+    # Minus zero is another number on the wire.
+    profile.backoff_jitter = abs(retry.jitter)
+    if retry.backoff not in job_pb2.Backoff.values():
+        raise InvalidField(
+            f"{retry.backoff} is not a backoff; EXPONENTIAL, FIXED and LINEAR are allowed", field="retry.backoff"
+        )
+    if retry.backoff in (job_pb2.BACKOFF_FIXED, job_pb2.BACKOFF_LINEAR) and multiplier != limits.MULTIPLIER_DEFAULT:
+        # The default passes: answers hold it in any case, and may be sent back.
+        raise InvalidField("applies only to EXPONENTIAL; leave it unset", field="retry.multiplier")
+    # EXPONENTIAL is the default, hence 0: one way to say it is enough.
+    profile.backoff = 0 if retry.backoff == job_pb2.BACKOFF_EXPONENTIAL else retry.backoff
+    if retry.HasField("max_elapsed"):
+        profile.max_elapsed_ms = validate.duration_ms(
+            retry.max_elapsed, "retry.max_elapsed", low_ms=1, high_ms=limits.MAX_ELAPSED_MAX_MS
+        )
+    _set_non_retryable(profile, retry.non_retryable_errors)
+
+
+def _set_non_retryable(profile: command_pb2.Profile, names: Sequence[str]) -> None:
+    field = "retry.non_retryable_errors"
+    if len(names) > limits.NON_RETRYABLE_MAX_COUNT:
+        raise InvalidField(
+            f"{len(names)} are too many; at most {limits.NON_RETRYABLE_MAX_COUNT} are allowed", field=field
+        )
+    for number, name in enumerate(names):
+        if not name:
+            raise InvalidField(
+                f"empty; 1–{limits.ERROR_CLASS_MAX_LENGTH} characters are allowed", field=f"{field}[{number}]"
+            )
+        validate.check_text(name, limits.ERROR_CLASS_MAX_LENGTH, f"{field}[{number}]")
+        if any(map(str.isspace, name)):
+            raise InvalidField(
+                "a class name has no blanks; write it like ValueError or shop.CardDeclined",
+                field=f"{field}[{number}]",
+            )
+    # A set: neither order nor repeats make another profile.
+    profile.non_retryable_errors.extend(sorted(set(names)))
+
+
+def _backoff_ms(backoff: Duration, field: str) -> int:
+    return validate.duration_ms(backoff, field, low_ms=0, high_ms=limits.BACKOFF_MAX_MS)

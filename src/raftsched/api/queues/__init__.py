@@ -1,0 +1,1 @@
+"""QueueService and LimitService."""

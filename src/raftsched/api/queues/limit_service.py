@@ -1,0 +1,174 @@
+"""LimitService: how fast, and how many at once, executions of a queue, tenant or handler are leased."""
+
+import asyncio
+import math
+from typing import cast
+
+from raftsched.api.calls import validate
+from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.request_ids import once
+from raftsched.api.calls.unknown_fields import refuse_unknown_fields
+from raftsched.api.core_gate import CoreGate
+from raftsched.api.search.paging import (
+    Listing,
+    decode_text_token,
+    decode_token,
+    encode_text_token,
+    encode_token,
+    page_size,
+)
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels, limits
+from raftsched.model.errors import InvalidField
+from raftsched.state.queries.limits import LimitRecord, get_limit, limit_name, list_limits
+from raftsched.state.results import LimitStored
+from raftsched.store.environment import View, level_of
+from raftsched.v1 import job_pb2, limit_pb2, limit_pb2_grpc
+
+_TENANT = limit_pb2.LIMIT_SCOPE_TENANT
+
+
+class LimitService(limit_pb2_grpc.LimitServiceServicer):
+    """One per server."""
+
+    def __init__(self, gate: CoreGate) -> None:
+        self._gate = gate
+
+    async def PutLimit(self, request: limit_pb2.PutLimitRequest, context: RpcContext) -> limit_pb2.PutLimitResponse:
+        refuse_unknown_fields(request)
+        command = put_command(request.limit)
+        put = command_pb2.Command(put_limit=command, once=once(request, "limit", command.scope, command.name))
+        stored = await self._gate.submit(put, context)
+        if isinstance(stored, LimitStored):
+            record = LimitRecord(command.scope, command.name, stored.row, stored.leased)
+            return limit_pb2.PutLimitResponse(limit=_message(record), index=self._gate.answered_index)
+        await self._gate.wait_readable(job_pb2.ReadOptions(), context)
+
+        def look() -> LimitRecord | None:
+            with self._gate.core.store.read() as view:
+                return get_limit(view, self._gate.core.machine.leased_under, command.scope, command.name)
+
+        # On a thread, as below.
+        now = await asyncio.to_thread(look)
+        # Of one that has been deleted since, what it is about.
+        limit = _message(now) if now is not None else limit_pb2.Limit(scope=request.limit.scope, name=command.name)
+        return limit_pb2.PutLimitResponse(limit=limit, index=self._gate.answered_index)
+
+    async def ListLimits(
+        self, request: limit_pb2.ListLimitsRequest, context: RpcContext
+    ) -> limit_pb2.ListLimitsResponse:
+        refuse_unknown_fields(request)
+        limit = page_size(request.page_size)
+        await self._gate.wait_readable(request.read, context)
+
+        def look() -> limit_pb2.ListLimitsResponse:
+            with self._gate.core.store.read() as view:
+                page = list_limits(
+                    view, self._gate.core.machine.leased_under, after=_position(view, request.page_token), limit=limit
+                )
+                return limit_pb2.ListLimitsResponse(
+                    limits=map(_message, page.items),
+                    next_page_token=_token(view, page.items[-1]) if page.next is not None else "",
+                    index=view.state().applied_index,
+                )
+
+        # A page of 1,000 would hold up the event loop.
+        return await asyncio.to_thread(look)
+
+    async def DeleteLimit(
+        self, request: limit_pb2.DeleteLimitRequest, context: RpcContext
+    ) -> limit_pb2.DeleteLimitResponse:
+        refuse_unknown_fields(request)
+        _check_name(request.scope, request.name, "")
+        command = command_pb2.DeleteLimit(scope=request.scope, name=request.name)
+        delete = command_pb2.Command(delete_limit=command, once=once(request, "limit", request.scope, request.name))
+        await self._gate.submit(delete, context)
+        return limit_pb2.DeleteLimitResponse(index=self._gate.answered_index)
+
+
+def put_command(limit: limit_pb2.Limit) -> command_pb2.PutLimit:
+    """Raises InvalidField."""
+    _check_name(limit.scope, limit.name, "limit.")
+    if limit.leased:
+        raise InvalidField("set by the server only; leave it unset", field="limit.leased")
+    for field, high in (
+        ("concurrency", limits.CONCURRENCY_MAX),
+        ("burst", limits.BURST_MAX),
+        ("weight", limits.WEIGHT_MAX),
+    ):
+        if getattr(limit, field) > high:
+            raise InvalidField(f"{getattr(limit, field):,} is not 1–{high:,}", field=f"limit.{field}")
+    if limit.burst and not limit.rate_per_s:
+        raise InvalidField("needs a rate_per_s", field="limit.burst")
+    if limit.weight and limit.scope != _TENANT:
+        raise InvalidField("only tenants are served by weight; leave it unset", field="limit.weight")
+    if not (limit.concurrency or limit.rate_per_s or limit.weight):
+        raise InvalidField("limits nothing; set concurrency, rate_per_s, or a tenant's weight", field="limit")
+    return command_pb2.PutLimit(
+        scope=limit.scope,
+        name=limit.name,
+        concurrency=limit.concurrency,
+        rate=_rate(limit.rate_per_s),
+        burst=limit.burst,
+        weight=limit.weight,
+    )
+
+
+def _rate(per_s: float) -> int:
+    """Executions in 1,000 seconds. Raises InvalidField."""
+    if per_s == 0:
+        return 0
+    # Written so that NaN, which is neither less nor greater, is refused.
+    if not (math.isfinite(per_s) and limits.RATE_PER_S_MIN <= per_s <= limits.RATE_PER_S_MAX):
+        raise InvalidField(
+            f"{per_s} is not {limits.RATE_PER_S_MIN}–{limits.RATE_PER_S_MAX:,}", field="limit.rate_per_s"
+        )
+    rate = round(per_s * 1000)
+    if not math.isclose(rate, per_s * 1000, rel_tol=1e-9):
+        raise InvalidField(f"{per_s} is not a multiple of {limits.RATE_PER_S_MIN}", field="limit.rate_per_s")
+    return rate
+
+
+def _check_name(scope: int, name: str, prefix: str) -> None:
+    if scope == limit_pb2.LIMIT_SCOPE_QUEUE:
+        validate.check_queue(name, f"{prefix}name")
+    elif scope == limit_pb2.LIMIT_SCOPE_HANDLER:
+        validate.check_handler(name, f"{prefix}name")
+    elif scope == _TENANT:
+        if not name:
+            raise InvalidField(f"empty; 1–{limits.TENANT_MAX_LENGTH} characters are allowed", field=f"{prefix}name")
+        validate.check_text(name, limits.TENANT_MAX_LENGTH, f"{prefix}name")
+    else:
+        raise InvalidField(f"{scope} is not a scope; QUEUE, TENANT and HANDLER are allowed", field=f"{prefix}scope")
+
+
+def _message(record: LimitRecord) -> limit_pb2.Limit:
+    row = record.row
+    return limit_pb2.Limit(
+        scope=cast("limit_pb2.LimitScope", record.scope),
+        name=record.name,
+        concurrency=row.concurrency,
+        rate_per_s=row.rate / 1000,
+        burst=row.burst,
+        weight=row.weight if record.scope == _TENANT else 0,
+        leased=record.leased,
+    )
+
+
+def _token(view: View, last: LimitRecord) -> str:
+    """From level 2 on a token holds the name itself, since the name's id may go with the limit between two pages."""
+    if level_of(view) < levels.LEVEL_2:
+        return encode_token(Listing.LIMITS, b"", last.scope, last.row.id)
+    return encode_text_token(Listing.LIMITS, b"", chr(last.scope) + last.name)
+
+
+def _position(view: View, token: str) -> tuple[int, str] | None:
+    """The scope and name in a token of either form; None for the first page. Raises InvalidField."""
+    numbers = decode_token(token.partition(".")[0] or token, Listing.LIMITS, b"")
+    if numbers is None:
+        return None
+    text = decode_text_token(token, Listing.LIMITS, b"")
+    scope, name = (ord(text[0]), text[1:]) if text else (numbers[0], limit_name(view, *numbers))
+    if name is None or scope not in limit_pb2.LimitScope.values():
+        raise InvalidField("The token is out of date; list again from the first page.", field="page_token")
+    return scope, name

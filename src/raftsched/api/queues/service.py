@@ -1,0 +1,145 @@
+"""QueueService: shows queues and their workers, and pauses and resumes queues."""
+
+import asyncio
+from collections.abc import Callable, Sequence
+from heapq import nsmallest
+
+from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.request_ids import once
+from raftsched.api.calls.unknown_fields import refuse_unknown_fields
+from raftsched.api.calls.validate import check_queue, check_text
+from raftsched.api.cluster.service import worker_messages
+from raftsched.api.core_gate import CoreGate
+from raftsched.api.jobs.messages import duration, timestamp
+from raftsched.api.search.paging import Listing, Paging, decode_text_token, encode_text_token, page_size
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels, limits
+from raftsched.model.errors import QueueNotFound
+from raftsched.state.memory.queue_meters import Flow
+from raftsched.state.memory.queues import QueueStats
+from raftsched.state.queries.cluster import get_worker
+from raftsched.state.queries.pages import PAGE_MAX_BYTES
+from raftsched.state.queries.queues import list_queues
+from raftsched.v1 import queue_pb2, queue_pb2_grpc
+
+
+class QueueService(queue_pb2_grpc.QueueServiceServicer):
+    """One per server."""
+
+    def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:
+        self._gate = gate
+        self._core = gate.core
+        self._wall_ms = wall_ms
+
+    async def ListQueues(
+        self, request: queue_pb2.ListQueuesRequest, context: RpcContext
+    ) -> queue_pb2.ListQueuesResponse:
+        refuse_unknown_fields(request)
+        if request.prefix:
+            check_queue(request.prefix, "prefix")
+        limit, scope = page_size(request.page_size), f"{request.busy}/{request.prefix}".encode()
+        after = decode_text_token(request.page_token, Listing.QUEUES, scope)
+        await self._gate.wait_readable(request.read, context)
+        queues, now_ms = self._core.machine.queues, self._now_ms()
+
+        def look() -> queue_pb2.ListQueuesResponse:
+            with self._core.store.read() as view:
+                page = list_queues(
+                    view, queues, now_ms, prefix=request.prefix, busy=request.busy, after=after, limit=limit
+                )
+                return queue_pb2.ListQueuesResponse(
+                    queues=[self._message(stats, now_ms) for stats in page.items],
+                    next_page_token=encode_text_token(Listing.QUEUES, scope, page.next) if page.next else "",
+                    index=view.state().applied_index,
+                )
+
+        return await asyncio.to_thread(look)
+
+    async def GetQueue(self, request: queue_pb2.GetQueueRequest, context: RpcContext) -> queue_pb2.GetQueueResponse:
+        refuse_unknown_fields(request)
+        check_queue(request.name, "name")
+        await self._gate.wait_readable(request.read, context)
+        with self._core.store.read() as view:
+            if not self._core.machine.queues.exists(view, request.name):
+                raise QueueNotFound(field="name", queue=request.name)
+            return queue_pb2.GetQueueResponse(queue=self._status(request.name), index=view.state().applied_index)
+
+    async def PauseQueue(
+        self, request: queue_pb2.PauseQueueRequest, context: RpcContext
+    ) -> queue_pb2.PauseQueueResponse:
+        self._check_change(request)
+        check_text(request.note, limits.PAUSE_NOTE_MAX_LENGTH, "note")
+        pause = command_pb2.PauseQueue(queue=request.name, note=request.note)
+        await self._gate.submit(
+            command_pb2.Command(pause_queue=pause, once=once(request, "queue", request.name)), context
+        )
+        return queue_pb2.PauseQueueResponse(queue=self._status(request.name), index=self._gate.answered_index)
+
+    async def ResumeQueue(
+        self, request: queue_pb2.ResumeQueueRequest, context: RpcContext
+    ) -> queue_pb2.ResumeQueueResponse:
+        self._check_change(request)
+        resume = command_pb2.ResumeQueue(queue=request.name)
+        await self._gate.submit(
+            command_pb2.Command(resume_queue=resume, once=once(request, "queue", request.name)), context
+        )
+        return queue_pb2.ResumeQueueResponse(queue=self._status(request.name), index=self._gate.answered_index)
+
+    async def ListWorkers(
+        self, request: queue_pb2.ListWorkersRequest, context: RpcContext
+    ) -> queue_pb2.ListWorkersResponse:
+        refuse_unknown_fields(request)
+        if request.queue:
+            check_queue(request.queue)
+        paging = Paging(request, Listing.WORKERS, request.queue.encode())
+        await self._gate.wait_readable(request.read, context)
+        return await asyncio.to_thread(self._workers, request.queue, paging)
+
+    def _workers(self, queue: str, paging: Paging) -> queue_pb2.ListWorkersResponse:
+        machine = self._core.machine
+        sessions = machine.queues.crews.sessions_of(queue) if queue else list(machine.sessions)
+        following = nsmallest(paging.limit + 1, (session for session in sessions if session >= (paging.position or 0)))
+        with self._core.store.read() as view:
+            response = queue_pb2.ListWorkersResponse(total=len(sessions), index=view.state().applied_index)
+            size_bytes = 0
+            for number, session in enumerate(following):
+                if number == paging.limit or size_bytes > PAGE_MAX_BYTES // 2:
+                    response.next_page_token = paging.token(session)
+                    break
+                if (worker := get_worker(view, session)) is not None:
+                    response.workers.extend(worker_messages([worker], machine))
+                    size_bytes += response.workers[-1].ByteSize()
+        return response
+
+    def _check_change(self, request: queue_pb2.PauseQueueRequest | queue_pb2.ResumeQueueRequest) -> None:
+        refuse_unknown_fields(request)
+        check_queue(request.name, "name")
+        levels.require(levels.LEVEL_2, self._core.machine.level, field="name")
+
+    def _now_ms(self) -> int:
+        return max(self._wall_ms(), self._core.machine.now_ms)
+
+    def _status(self, name: str) -> queue_pb2.QueueStatus:
+        now_ms = self._now_ms()
+        return self._message(self._core.machine.queues.stats(name, now_ms), now_ms)
+
+    def _message(self, stats: QueueStats, now_ms: int) -> queue_pb2.QueueStatus:
+        pause = stats.pause
+        return queue_pb2.QueueStatus(
+            name=stats.name,
+            ready=stats.ready,
+            running=stats.running,
+            workers=stats.workers,
+            oldest_ready_age=duration(stats.oldest_ready_age_ms) if stats.ready else None,
+            rates=rates_message(self._core.machine.queues.rates(stats.name, now_ms)),
+            pause=None
+            if pause is None
+            else queue_pb2.QueuePause(
+                pause_time=timestamp(pause.paused_ms), paused_by=pause.paused_by, note=pause.note
+            ),
+        )
+
+
+def rates_message(per_s: Sequence[float]) -> queue_pb2.QueueRates:
+    """The message for rates that are indexed by Flow."""
+    return queue_pb2.QueueRates(**{f"{flow.name.lower()}_per_s": round(per_s[flow], 3) for flow in Flow})

@@ -1,0 +1,1 @@
+"""Valid schedules and their first ticks, previews, calendars and backfills."""

@@ -1,0 +1,45 @@
+"""The jitter of a job as callers describe it. One that lies around the scheduled times must be narrow.
+
+If it were wider than half the time between two ticks, several could be due at the moment at which a job is registered
+or its jitter changes, and no run would tell by its time which tick it is for.
+"""
+
+from collections.abc import Sequence
+from itertools import pairwise
+
+from raftsched.api.calls import validate
+from raftsched.api.schedules.recurrence import schedule_of_cron
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import InvalidField
+from raftsched.model.schedule import initial_ticks
+from raftsched.state.rules.occurrences.calendars import FindCalendar, cron_schedule
+from raftsched.v1 import job_pb2
+
+AROUND = job_pb2.JITTER_MODE_AROUND
+
+
+def check_window(job: job_pb2.Job, schedule: command_pb2.NewSchedule, now_ms: int) -> None:
+    """For a jitter AROUND the coming ticks of a schedule. Raises InvalidField."""
+    every_ms = command_pb2.Schedule.FromString(schedule.schedule).every_ms
+    _check_gap(job, every_ms or _shortest_gap_ms([tick_ms for tick_ms in schedule.ticks_ms if tick_ms > now_ms]))
+
+
+def check_new_window(job: job_pb2.Job, namespace: str, now_ms: int, find: FindCalendar) -> None:
+    """As check_window, for a job whose cron schedule stays as it is."""
+    value, _ = cron_schedule(schedule_of_cron(job, namespace, now_ms), find)
+    _check_gap(job, _shortest_gap_ms(initial_ticks(value, now_ms).ticks_ms))
+
+
+def _check_gap(job: job_pb2.Job, gap_ms: int | None) -> None:
+    jitter_ms = validate.milliseconds(job.jitter)
+    if gap_ms is not None and 2 * jitter_ms > gap_ms:
+        raise InvalidField(
+            f"{validate.span_text(jitter_ms)} is more than half the time between two ticks, which is"
+            f" {validate.span_text(gap_ms)} at the least; shorten it, or use jitter_mode AFTER",
+            field="jitter",
+        )
+
+
+def _shortest_gap_ms(ticks_ms: Sequence[int]) -> int | None:
+    """None: there are not two."""
+    return min((after_ms - before_ms for before_ms, after_ms in pairwise(ticks_ms)), default=None)

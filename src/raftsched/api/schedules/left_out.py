@@ -1,0 +1,93 @@
+"""Ticks that a calendar left out, as part of the occurrence record.
+
+The state knows nothing of them: they never were in a tick table. They follow from the schedule that a job has, since it
+has it, and from the calendars as they are now.
+"""
+
+from collections.abc import Sequence
+from itertools import groupby
+
+from raftsched.api.schedules.recurrence import ticks_per_day
+from raftsched.model.cron import parse_cron
+from raftsched.model.left_out import left_out, may_leave_out
+from raftsched.model.limits import DAY_MS
+from raftsched.state.queries.jobs import JobRecord
+from raftsched.state.queries.occurrences import OccurrencePage, OccurrencePosition, OccurrenceRecord, skipped_until_ms
+from raftsched.state.rules.occurrences.calendars import cron_schedule, found_by
+from raftsched.store import keys, rows
+from raftsched.store.environment import View
+from raftsched.v1 import execution_pb2
+
+# A page ends with the day or hour in which it has looked at so many ticks. Each takes about 10 µs.
+MAX_TICKS = 2_500
+_HOUR_MS = DAY_MS // 24
+
+
+def uses_excluding_calendars(job: JobRecord) -> bool:
+    return job.schedule is not None and bool(job.schedule.calendars)
+
+
+def with_left_out(
+    view: View, job: JobRecord, page: OccurrencePage, position: OccurrencePosition, start_ms: int, limit: int
+) -> OccurrencePage:
+    """The page with what calendars left out in its time: neighbours between which nothing happened are one range.
+
+    `position` is where the page began. It may end earlier then, to hold no more than `limit` items.
+    """
+    assert job.schedule is not None
+    schedule, _ = cron_schedule(job.schedule, found_by(view))
+    since = view.get(view.tables.extras, keys.extra(keys.pack_id(job.id), keys.EXTRA_SCHEDULED_SINCE))
+    since_ms = keys.unpack_id(since) if since is not None else job.row.created_ms
+    until_ms = min(position.before_ms, view.state().now_ms + 1, _over_ms(job))
+    from_ms = max(start_ms, since_ms + 1)
+    if page.next is not None:
+        # What is skipped from an earlier time on, a later page tells.
+        told_ms = skipped_until_ms(view, keys.pack_id(job.id), page.next.before_ms)
+        from_ms = max(from_ms, page.next.before_ms if told_ms is None else told_ms + 1)
+    ticks_ms: list[int] = []
+    reached_ms = until_ms
+    looked_at, each_day = 0, ticks_per_day(job.schedule)
+    each_hour = sum(len(parse_cron(expression).seconds_of_hour) for expression in schedule.expressions)
+    step_ms, each_step = (DAY_MS, each_day) if each_day <= MAX_TICKS else (_HOUR_MS, each_hour)
+    while reached_ms > from_ms and looked_at < MAX_TICKS:
+        is_near = may_leave_out(schedule, reached_ms - DAY_MS, reached_ms)
+        before_ms, reached_ms = reached_ms, max(from_ms, reached_ms - (step_ms if is_near else DAY_MS))
+        if is_near and may_leave_out(schedule, reached_ms, before_ms):
+            looked_at += each_step
+            ticks_ms = [*left_out(schedule, reached_ms, before_ms), *ticks_ms]
+    items = _merged(page.items, ticks_ms)
+    following = page.next
+    if reached_ms > from_ms:
+        items = [item for item in items if item.scheduled_for_ms >= reached_ms]
+        following = OccurrencePosition(reached_ms, position.execution)
+    if len(items) > limit:
+        items = items[:limit]
+        following = OccurrencePosition(items[-1].scheduled_for_ms, position.execution)
+    return OccurrencePage(items, following)
+
+
+def _over_ms(job: JobRecord) -> int:
+    """From then on nothing is scheduled; of a pause the resumption will tell."""
+    if job.row.state == rows.JOB_CANCELLED:
+        return job.row.cancelled_ms
+    if job.row.state == rows.JOB_COMPLETED:
+        return job.row.scheduled_for_ms + 1
+    return job.paused_ms or keys.MAX_MS
+
+
+def _merged(items: Sequence[OccurrenceRecord], ticks_ms: Sequence[int]) -> list[OccurrenceRecord]:
+    """Newest first. What a range covers, or something happened to, is told by that."""
+    told = [(item.scheduled_for_ms, item.last_ms) for item in reversed(items)]
+    found: list[tuple[int, int]] = []
+    at = 0
+    for tick_ms in ticks_ms:
+        while at < len(told) and told[at][1] < tick_ms:
+            at += 1
+        if at == len(told) or tick_ms < told[at][0]:
+            found.append((at, tick_ms))
+    ranges = []
+    for _, group in groupby(found, key=lambda one: one[0]):
+        times_ms = [tick_ms for _, tick_ms in group]
+        skipped = execution_pb2.SKIP_REASON_CALENDAR
+        ranges.append(OccurrenceRecord(times_ms[0], times_ms[-1], len(times_ms), skipped=skipped))
+    return sorted([*items, *ranges], key=lambda item: -item.scheduled_for_ms)

@@ -1,0 +1,108 @@
+"""Previews the schedule of a registered job, or of a job that passes the checks for registering."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import cast
+
+from raftsched.api.jobs.convert import create_jobs_command
+from raftsched.api.jobs.messages import optional_timestamp, timestamp
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import InvalidField
+from raftsched.model.plans import Plan
+from raftsched.model.schedule_marks import Mark
+from raftsched.state.queries.jobs import JobRecord
+from raftsched.state.rules.occurrences.calendars import FindCalendar, cron_schedule, found_by, or_empty
+from raftsched.store import keys
+from raftsched.store.environment import View
+from raftsched.v1 import job_pb2
+
+MAX_TICKS = 1_000
+DEFAULT_TICKS = 10
+# No request is ever made with it.
+_UNUSED_KEY = "preview"
+_NO_TICKS = "a job that depends on other jobs has no ticks to preview"
+
+
+def preview_new(job: job_pb2.Job, after_ms: int, count: int, find: FindCalendar) -> job_pb2.PreviewScheduleResponse:
+    """The first ticks of a job that is registered at `after_ms`. Raises what registering it would, and InvalidField."""
+    return _from_registration(_new_plan(job, after_ms, find), after_ms, min(count, job.max_runs or count))
+
+
+def preview_changed(
+    view: View, job: JobRecord, changed: job_pb2.Job, after_ms: int, count: int
+) -> job_pb2.PreviewScheduleResponse:
+    """The ticks of a job after an update. Its runs so far count, and an interval of the same length keeps its phase."""
+    whole = job_pb2.Job(namespace=job.profile.namespace, name=job.row.name or None, handler=job.profile.handler)
+    whole.MergeFrom(changed)
+    plan = _new_plan(whole, after_ms, found_by(view))
+    count = min(count, runs_left(view, job.id, whole.max_runs))
+    has_start = whole.interval.HasField("start") or whole.HasField("start_delay")
+    if job.schedule is not None and 0 < job.schedule.every_ms == plan.every_ms and not has_start:
+        return _response(plan, after_ms, replace(plan, first_ms=job.row.scheduled_for_ms).ticks(after_ms, count))
+    return _from_registration(plan, after_ms, count)
+
+
+def preview_registered(view: View, job: JobRecord, after_ms: int, count: int) -> job_pb2.PreviewScheduleResponse:
+    """The coming ticks of a job's schedule, whatever the job's state. Raises InvalidField."""
+    if job.wait is not None:
+        raise InvalidField(_NO_TICKS, field="job_id")
+    plan = registered_plan(view, job)
+    return _response(plan, after_ms, plan.ticks(after_ms, min(count, runs_left(view, job.id, job.profile.max_runs))))
+
+
+def registered_plan(view: View, job: JobRecord) -> Plan:
+    """The plan of a job without upstreams. An interval begins with the tick that the job waits for."""
+    return plan_of(job.schedule, job.row.scheduled_for_ms, or_empty(found_by(view)))
+
+
+def plan_of(schedule: command_pb2.Schedule | None, first_ms: int, find: FindCalendar) -> Plan:
+    """`schedule` is None for a one-off."""
+    if schedule is None:
+        return Plan(first_ms=first_ms)
+    if schedule.every_ms:
+        return Plan(first_ms=first_ms, every_ms=schedule.every_ms, end_ms=schedule.end_ms)
+    return Plan(cron_schedule(schedule, find)[0])
+
+
+def runs_left(view: View, job: int, max_runs: int) -> int:
+    """The number of ticks that max_runs still allows; huge without it."""
+    if not max_runs:
+        return keys.MAX_MS
+    runs = view.get(view.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_RUNS))
+    return max(0, max_runs - int.from_bytes(runs or b""))
+
+
+def mark_message(mark: Mark) -> job_pb2.ScheduleMark:
+    return job_pb2.ScheduleMark(
+        kind=cast("job_pb2.ScheduleMarkKind", mark.kind),
+        time=timestamp(mark.time_ms),
+        tick=optional_timestamp(mark.tick_ms),
+        note=mark.note,
+        cause=mark.cause,
+        count=mark.count,
+    )
+
+
+def _new_plan(job: job_pb2.Job, now_ms: int, find: FindCalendar) -> Plan:
+    create = create_jobs_command([job], _UNUSED_KEY, now_ms, batch=False, find_calendar=find).create_jobs
+    if job.HasField("dependencies"):
+        raise InvalidField(_NO_TICKS, field="job.dependencies")
+    schedule = command_pb2.Schedule.FromString(create.schedules[0].schedule) if create.schedules else None
+    return plan_of(schedule, create.jobs[0].due_ms, find)
+
+
+def _from_registration(plan: Plan, now_ms: int, count: int) -> job_pb2.PreviewScheduleResponse:
+    """A one-off or an interval may begin at the very time of its registration."""
+    if plan.cron is None and not plan.every_ms:
+        return _response(plan, now_ms, [plan.first_ms])
+    return _response(plan, now_ms, plan.ticks(now_ms if plan.cron else plan.first_ms - 1, count))
+
+
+def _response(plan: Plan, after_ms: int, ticks_ms: Sequence[int]) -> job_pb2.PreviewScheduleResponse:
+    marks, is_complete = plan.marks(after_ms, max(ticks_ms, default=after_ms))
+    return job_pb2.PreviewScheduleResponse(
+        ticks=map(timestamp, ticks_ms),
+        description=plan.words,
+        marks=map(mark_message, marks),
+        marks_incomplete=not is_complete,
+    )

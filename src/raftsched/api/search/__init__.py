@@ -1,0 +1,1 @@
+"""Valid filters, the pages of a search, and bulk actions."""

@@ -1,0 +1,222 @@
+"""BulkService: counts, starts, shows and cancels actions on everything that matches a filter."""
+
+import asyncio
+import copy
+import uuid
+from collections.abc import Iterator
+from contextlib import contextmanager
+from itertools import islice
+
+from raftsched.api.calls.canonical import canonical_bytes
+from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.level_wait import require_level_2
+from raftsched.api.calls.request_ids import once
+from raftsched.api.calls.unknown_fields import refuse_unknown_fields
+from raftsched.api.calls.validate import check_id, check_request_id, check_text
+from raftsched.api.core_gate import CoreGate
+from raftsched.api.search import filters
+from raftsched.api.search.paging import Listing, Paging, decode_token, encode_token
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import limits
+from raftsched.model.bulk_kinds import ON_EXECUTIONS
+from raftsched.model.errors import InvalidField, RaftschedError
+from raftsched.state.queries import bulk_search
+from raftsched.state.queries.search.steps import take
+from raftsched.state.results import BulkActionCreated
+from raftsched.state.rules.jobs import bulk_actions
+from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
+from raftsched.store import keys
+from raftsched.store.environment import View
+from raftsched.v1 import bulk_pb2, bulk_pb2_grpc, execution_pb2, job_pb2
+
+# A page of a preview searches in so many turns of the event loop, each for about so many microseconds.
+PREVIEW_TURNS = 60
+TURN_COST = 4_000
+EXAMPLES = 10
+# Filters and refusals make an action large, so a page holds no more.
+MOST_LISTED = 100
+
+_OUTPUT_ONLY = ("id", "state", "changed", "refused", "refusals", "progress", "caller", "create_time", "end_time")
+_HELD = "a worker held an execution of the job"
+# The state keeps only a refusal's reason, so these words may change without a new level.
+_REFUSED_BECAUSE = {
+    bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS: "its job is cancelled, or it was discarded meanwhile",
+    bulk_pb2.BULK_KIND_PAUSE_JOBS: "no run of the job was left to pause",
+    bulk_pb2.BULK_KIND_RESUME_JOBS: "the job had ended meanwhile",
+    bulk_pb2.BULK_KIND_CANCEL_JOBS: _HELD,
+    bulk_pb2.BULK_KIND_DELETE_JOBS: _HELD,
+}
+
+
+class BulkService(bulk_pb2_grpc.BulkServiceServicer):
+    """One per server."""
+
+    def __init__(self, gate: CoreGate) -> None:
+        self._gate = gate
+        self._core = gate.core
+
+    async def PreviewBulkAction(
+        self, request: bulk_pb2.PreviewBulkActionRequest, context: RpcContext
+    ) -> bulk_pb2.PreviewBulkActionResponse:
+        refuse_unknown_fields(request)
+        action = _checked(request.action)
+        scope = canonical_bytes(action)
+        place = decode_token(request.page_token, Listing.BULK_PREVIEW, scope)
+        await self._gate.wait_readable(request.read, context)
+        with self._core.store.read() as view:
+            _resolve(view, action)
+            state = view.state()
+        newest_id = state.executions if action.kind in ON_EXECUTIONS else state.jobs
+        if action.HasField("newest_id"):
+            newest_id = min(newest_id, action.newest_id)
+        position, first_position = place or (newest_id, newest_id)
+        answer = bulk_pb2.PreviewBulkActionResponse(index=state.applied_index, newest_id=first_position)
+        for _ in range(PREVIEW_TURNS):
+            with self._core.store.read() as view:
+                walk = bulk_search.newest_first(view, action, min(position, newest_id))
+                page = take(walk, limit=TURN_COST, max_cost=TURN_COST)
+            answer.count += len(page.items)
+            answer.example_ids.extend([item for item, _ in page.items[: EXAMPLES - len(answer.example_ids)]])
+            if not page.next:
+                return answer
+            position = page.next
+            await asyncio.sleep(0)
+        answer.next_page_token = encode_token(Listing.BULK_PREVIEW, scope, position, first_position)
+        return answer
+
+    async def CreateBulkAction(
+        self, request: bulk_pb2.CreateBulkActionRequest, context: RpcContext
+    ) -> bulk_pb2.CreateBulkActionResponse:
+        refuse_unknown_fields(request)
+        action = _checked(request.action)
+        key = request.request_id if request.HasField("request_id") else str(uuid.uuid4())
+        check_request_id(key)
+        create = command_pb2.CreateBulkAction(key=key, fingerprint=_fingerprint(action))
+        await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
+        await require_level_2(self._gate, context)
+        with self._core.store.read() as view:
+            # The names in a repeated request may be gone by now.
+            if known := bulk_actions.action_of_request(view, key, create.fingerprint):
+                return bulk_pb2.CreateBulkActionResponse(action=_message(view, known), index=self._gate.answered_index)
+            _resolve(view, action)
+        create.action = action.SerializeToString(deterministic=True)
+        created = await self._gate.submit(command_pb2.Command(create_bulk_action=create), context)
+        assert isinstance(created, BulkActionCreated)
+        action, index = await self._read(created.action, job_pb2.ReadOptions(), context)
+        return bulk_pb2.CreateBulkActionResponse(action=action, index=index)
+
+    async def GetBulkAction(
+        self, request: bulk_pb2.GetBulkActionRequest, context: RpcContext
+    ) -> bulk_pb2.GetBulkActionResponse:
+        refuse_unknown_fields(request)
+        check_id(request.id)
+        action, index = await self._read(request.id, request.read, context)
+        return bulk_pb2.GetBulkActionResponse(action=action, index=index)
+
+    async def ListBulkActions(
+        self, request: bulk_pb2.ListBulkActionsRequest, context: RpcContext
+    ) -> bulk_pb2.ListBulkActionsResponse:
+        refuse_unknown_fields(request)
+        paging = Paging(request, Listing.BULK_ACTIONS)
+        await self._gate.wait_readable(request.read, context)
+        with self._core.store.read() as view:
+            kept = bulk_actions.newest_first(view, paging.position or keys.MAX_ID)
+            numbers = list(islice(kept, min(paging.limit, MOST_LISTED)))
+            return bulk_pb2.ListBulkActionsResponse(
+                actions=[_message(view, number) for number in numbers],
+                next_page_token=paging.token(numbers[-1] if next(kept, None) else None),
+                index=view.state().applied_index,
+            )
+
+    async def CancelBulkAction(
+        self, request: bulk_pb2.CancelBulkActionRequest, context: RpcContext
+    ) -> bulk_pb2.CancelBulkActionResponse:
+        refuse_unknown_fields(request)
+        check_id(request.id)
+        cancel = command_pb2.Command(
+            cancel_bulk_action=command_pb2.CancelBulkAction(action=request.id), once=once(request, "bulk", request.id)
+        )
+        # An action that exists proves level 2, also on a node that lags behind.
+        await self._read(request.id, job_pb2.ReadOptions(linearizable=True), context)
+        await self._gate.submit(cancel, context)
+        action, index = await self._read(request.id, job_pb2.ReadOptions(), context)
+        return bulk_pb2.CancelBulkActionResponse(action=action, index=index)
+
+    async def _read(
+        self, number: int, options: job_pb2.ReadOptions, context: RpcContext
+    ) -> tuple[bulk_pb2.BulkAction, int]:
+        await self._gate.wait_readable(options, context)
+        with self._core.store.read() as view:
+            return _message(view, number), view.state().applied_index
+
+
+def _message(view: View, number: int) -> bulk_pb2.BulkAction:
+    action = bulk_actions.whole(bulk_actions.get_action(view, number))
+    for refusal in action.refusals:
+        refusal.message = _REFUSED_BECAUSE.get(action.kind, "its state had changed meanwhile")
+    return action
+
+
+def _checked(given: bulk_pb2.BulkAction) -> bulk_pb2.BulkAction:
+    """A copy without the output fields. Raises InvalidField."""
+    action = _without(given, *_OUTPUT_ONLY)
+    if action.kind not in bulk_search.STATES:
+        names = ", ".join(name.removeprefix("BULK_KIND_") for name in bulk_pb2.BulkKind.keys()[1:])
+        raise InvalidField(f"must be one of {names}", field="action.kind")
+    side, other = _side(action), action.WhichOneof("filter")
+    if other not in (None, side):
+        raise InvalidField(f"does not go with this kind, which filters `{side}`", field=f"action.{other}")
+    with _naming_fields_of(action):
+        filters.check_job_filter(action.jobs)
+        filters.check_execution_filter(action.executions)
+        _check_states(action)
+    narrowing = {field.name for field, _ in getattr(action, side).ListFields()} - {"namespace", "unresolved"}
+    if not narrowing and not action.all:
+        raise InvalidField("must be set to act on everything; or else give a filter", field="action.all")
+    check_text(action.note, limits.PAUSE_NOTE_MAX_LENGTH, "action.note")
+    if action.note and action.kind != bulk_pb2.BULK_KIND_PAUSE_JOBS:
+        raise InvalidField("is only for PAUSE_JOBS", field="action.note")
+    return action
+
+
+def _check_states(action: bulk_pb2.BulkAction) -> None:
+    taken = bulk_search.STATES[action.kind]
+    asked = {*action.executions.states, action.jobs.state} - {0}
+    if asked and not asked & taken:
+        enum, field = (job_pb2.JobState, "state") if action.jobs.state else (execution_pb2.ExecutionState, "states")
+        names = ", ".join(enum.Name(state).partition("_STATE_")[2] for state in sorted(taken))
+        raise InvalidField(f"can match nothing, since this action takes only {names}", field=f"filter.{field}")
+
+
+def _resolve(view: View, action: bulk_pb2.BulkAction) -> None:
+    with _naming_fields_of(action):
+        if action.kind in ON_EXECUTIONS:
+            action.executions.CopyFrom(filters.resolved_execution_filter(view, action.executions))
+        else:
+            filters.resolved_job_filter(view, action.jobs)
+
+
+def _fingerprint(action: bulk_pb2.BulkAction) -> bytes:
+    """A caller who repeats the preview too gets other numbers from it, so these do not count."""
+    return keys.digest_key((canonical_bytes(_without(action, "newest_id", "expected")),))[:FINGERPRINT_BYTES]
+
+
+def _without(given: bulk_pb2.BulkAction, *fields: str) -> bulk_pb2.BulkAction:
+    action = copy.deepcopy(given)
+    for field in fields:
+        action.ClearField(field)
+    return action
+
+
+def _side(action: bulk_pb2.BulkAction) -> str:
+    return "executions" if action.kind in ON_EXECUTIONS else "jobs"
+
+
+@contextmanager
+def _naming_fields_of(action: bulk_pb2.BulkAction) -> Iterator[None]:
+    """Lists call their filter "filter"; an action has another name for it."""
+    try:
+        yield
+    except RaftschedError as error:
+        error.field = error.field.replace("filter", f"action.{_side(action)}", 1)
+        raise

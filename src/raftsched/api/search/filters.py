@@ -1,0 +1,94 @@
+"""Checks the filters of lists and bulk actions. A filter that nothing can match is refused, since it is a typo."""
+
+import copy
+import re
+from collections.abc import Sequence
+
+from raftsched.api.calls import validate
+from raftsched.api.jobs.names import id_of
+from raftsched.model import limits
+from raftsched.model.errors import InvalidField, JobNotFound
+from raftsched.model.failure_groups import GROUP_ID_LENGTH
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.queries.jobs import interned_id
+from raftsched.store import keys
+from raftsched.store.environment import View
+from raftsched.v1.execution_pb2 import ExecutionFilter
+from raftsched.v1.job_pb2 import JobFilter, JobState
+
+ERROR_PART_MAX_LENGTH = 1_000
+_MAX_STATES = 100
+_GROUP_ID = re.compile(rf"[0-9a-f]{{{GROUP_ID_LENGTH}}}")
+
+
+def check_job_filter(wanted: JobFilter) -> None:
+    """Raises InvalidField."""
+    _check_shared(wanted)
+    if wanted.state not in JobState.values():
+        names = ", ".join(JobState.keys()[1:])
+        raise InvalidField(f"{wanted.state} is not a state; the states are {names}", field="filter.state")
+    _check_states(wanted.last_outcomes, "filter.last_outcomes")
+
+
+def check_execution_filter(wanted: ExecutionFilter) -> None:
+    """Raises InvalidField."""
+    _check_shared(wanted)
+    _check_states(wanted.states, "filter.states")
+    since_ms = validate.timestamp_ms(wanted.since, "filter.since")
+    until_ms = validate.timestamp_ms(wanted.until, "filter.until")
+    if wanted.HasField("since") and wanted.HasField("until") and until_ms < since_ms:
+        raise InvalidField("must not be before `since`", field="filter.until")
+    validate.check_text(wanted.error_class, limits.ERROR_CLASS_MAX_LENGTH, "filter.error_class")
+    if len(wanted.error_contains) > ERROR_PART_MAX_LENGTH:
+        raise InvalidField(f"at most {ERROR_PART_MAX_LENGTH:,} characters are allowed", field="filter.error_contains")
+    if wanted.failure_group and not _GROUP_ID.fullmatch(wanted.failure_group):
+        raise InvalidField(
+            f"must be the id of a failure group: {GROUP_ID_LENGTH} characters of [0-9a-f]", field="filter.failure_group"
+        )
+    if wanted.job_name:
+        validate.check_job_name(wanted.job_name, "filter.job_name")
+        if wanted.job_id:
+            raise InvalidField("give either the job's id or its name", field="filter.job_name")
+
+
+def resolved_job_filter(view: View, wanted: JobFilter) -> JobFilter:
+    """Returns a checked filter. Raises UnknownName for a name that no job ever had."""
+    _check_known(view, wanted)
+    return wanted
+
+
+def resolved_execution_filter(view: View, wanted: ExecutionFilter) -> ExecutionFilter:
+    """Returns a copy of a checked filter that names its job by id. Raises UnknownName and JobNotFound."""
+    _check_known(view, wanted)
+    resolved = copy.deepcopy(wanted)
+    if wanted.job_name:
+        resolved.job_id, resolved.job_name = id_of(view, wanted.namespace, wanted.job_name, "filter.job_name"), ""
+    elif wanted.job_id and view.get(view.tables.jobs, keys.pack_id(wanted.job_id)) is None:
+        raise JobNotFound(field="filter.job_id", job_id=str(wanted.job_id))
+    return resolved
+
+
+def _check_shared(wanted: JobFilter | ExecutionFilter) -> None:
+    if wanted.namespace:
+        validate.check_namespace(wanted.namespace, "filter.namespace")
+    if wanted.handler:
+        validate.check_handler(wanted.handler, "filter.handler")
+    if wanted.queue:
+        validate.check_queue(wanted.queue, "filter.queue")
+    if wanted.name_contains:
+        validate.check_job_name(wanted.name_contains, "filter.name_contains")
+    if len(wanted.labels) > limits.LABELS_MAX_COUNT:
+        raise InvalidField(f"at most {limits.LABELS_MAX_COUNT} labels are allowed", field="filter.labels")
+    for key, value in wanted.labels.items():
+        validate.check_label(key, value, "filter.labels")
+
+
+def _check_states(states: Sequence[int], field: str) -> None:
+    if len(states) > _MAX_STATES or not set(states) <= set(ExecutionState):
+        raise InvalidField(f"must be some of {', '.join(state.name for state in ExecutionState)}", field=field)
+
+
+def _check_known(view: View, wanted: JobFilter | ExecutionFilter) -> None:
+    interned_id(view, keys.NAMESPACE, wanted.namespace, "filter.namespace")
+    interned_id(view, keys.QUEUE, wanted.queue, "filter.queue")
+    interned_id(view, keys.HANDLER, wanted.handler, "filter.handler")

@@ -1,0 +1,1 @@
+"""WorkflowService: valid workflows, actions on a whole workflow, and the answers about its runs."""

@@ -1,0 +1,120 @@
+"""WorkflowService: registers workflows and shows how far their nodes are."""
+
+import asyncio
+import copy
+import uuid
+from collections.abc import Callable
+
+from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.unknown_fields import refuse_unknown_fields
+from raftsched.api.core_gate import CoreGate
+from raftsched.api.jobs import delays
+from raftsched.api.jobs.creation import COMMAND_MAX_BYTES, creation_command
+from raftsched.api.jobs.messages import node_message
+from raftsched.api.jobs.reworded_creates import describes_workflow
+from raftsched.api.search.paging import Listing, Paging
+from raftsched.api.workflows.convert import create_workflow_command
+from raftsched.api.workflows.lifecycle import WorkflowLifecycle, workflow_key
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
+from raftsched.model.errors import IdempotencyConflict, InvalidField, RaftschedError, WorkflowNotFound
+from raftsched.state.queries.workflows import list_nodes
+from raftsched.state.results import JobsCreated, KeyConflict
+from raftsched.state.rules.occurrences.calendars import FindCalendar
+from raftsched.store import keys
+from raftsched.store.environment import View
+from raftsched.store.jobs.declarations import find_workflow, workflow_size
+from raftsched.v1 import job_pb2, workflow_pb2
+
+
+class WorkflowService(WorkflowLifecycle):
+    """One per server. `wall_ms` tells what "now" means in a request."""
+
+    def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:
+        self._gate = gate
+        self._core = gate.core
+        self._wall_ms = wall_ms
+
+    async def CreateWorkflow(
+        self, request: workflow_pb2.CreateWorkflowRequest, context: RpcContext
+    ) -> workflow_pb2.CreateWorkflowResponse:
+        # A key of our own makes a command that is proposed twice, because its first answer was late, create once.
+        request_id = request.request_id if request.HasField("request_id") else str(uuid.uuid4())
+
+        def convert(now_ms: int, find: FindCalendar) -> command_pb2.Command:
+            refuse_unknown_fields(request)
+            command = create_workflow_command(request.nodes, request_id, now_ms, find)
+            if self._core.machine.level < levels.LEVEL_2 and any(delays.has_any(node.job) for node in request.nodes):
+                # A node of 0.1.0 may get the repeat, with times for the delays. It compares only the fingerprint.
+                timed = copy.deepcopy(request)
+                for node in timed.nodes:
+                    node.job.CopyFrom(delays.with_times(node.job, now_ms))
+                return create_workflow_command(timed.nodes, request_id, now_ms, find)
+            return command
+
+        jobs = [node.job for node in request.nodes]
+        command = await creation_command(self._gate, context, convert, jobs, request.request_id, self._wall_ms())
+        if command.ByteSize() > COMMAND_MAX_BYTES:
+            raise InvalidField(
+                f"The request makes a log entry of {command.ByteSize():,} bytes; at most {COMMAND_MAX_BYTES:,} "
+                "are allowed.",
+                field="nodes",
+                limit=str(COMMAND_MAX_BYTES),
+            )
+        # A dependency costs about as much as a job.
+        ops = sum(1 + len(node.depends_on) for node in request.nodes)
+        try:
+            result = await self._gate.submit(command, context, ops=ops)
+        except RaftschedError as error:
+            error.field = _of_node(error.field)
+            raise
+        if isinstance(result, KeyConflict):
+            await self._gate.wait_readable(job_pb2.ReadOptions(), context)
+            result = await asyncio.to_thread(self._repeated, request, result)
+        assert isinstance(result, JobsCreated)
+        return workflow_pb2.CreateWorkflowResponse(
+            workflow_id=result.job_ids[0],
+            job_ids=result.job_ids,
+            existed=result.existed,
+            index=self._gate.answered_index,
+        )
+
+    def _repeated(self, request: workflow_pb2.CreateWorkflowRequest, conflict: KeyConflict) -> JobsCreated:
+        """Raises IdempotencyConflict unless the request repeats the first one in other words."""
+        with self._core.store.read() as view:
+            if describes_workflow(view, request.nodes, conflict.job_ids):
+                return JobsCreated(conflict.job_ids, existed=True)
+        raise IdempotencyConflict(
+            f"That request_id was used before for a request that differs; it created {len(conflict.job_ids)} jobs.",
+            field="request_id",
+            first_job_id=str(conflict.job_ids[0]),
+        )
+
+    async def GetWorkflow(
+        self, request: workflow_pb2.GetWorkflowRequest, context: RpcContext
+    ) -> workflow_pb2.GetWorkflowResponse:
+        key = workflow_key(request)
+
+        def look(view: View) -> workflow_pb2.GetWorkflowResponse:
+            workflow = key.id or find_workflow(view, key)
+            paging = Paging(request, Listing.WORKFLOW, keys.pack_id(workflow))
+            size = workflow_size(view, workflow)
+            if size is None:
+                raise WorkflowNotFound(workflow_id=str(workflow))
+            page = list_nodes(view, workflow, size, first=paging.position or 0, limit=paging.limit)
+            return workflow_pb2.GetWorkflowResponse(
+                id=workflow,
+                nodes=map(node_message, page.items),
+                next_page_token=paging.token(page.next),
+                index=view.state().applied_index,
+            )
+
+        return await self._read(look, request.read, context)
+
+
+def _of_node(field: str) -> str:
+    """The state machine knows the nodes as jobs: jobs[3].name is nodes[3].job.name."""
+    if not field.startswith("jobs["):
+        return field
+    number, _, rest = field.removeprefix("jobs[").partition("]")
+    return f"nodes[{number}].job{rest}"

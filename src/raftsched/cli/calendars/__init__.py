@@ -1,0 +1,1 @@
+"""`raftsched calendar`, and the reading of calendar files."""

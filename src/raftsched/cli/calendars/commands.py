@@ -1,0 +1,158 @@
+"""`raftsched calendar`: days and windows of time that schedules leave out, or move away from."""
+
+from itertools import islice
+from pathlib import Path
+from zoneinfo import ZoneInfo
+
+import click
+
+from raftsched.cli.calendars.file import DATE_COLUMN, DATE_ORDER, read_calendar
+from raftsched.cli.calendars.text import TextOptions
+from raftsched.cli.connection import Connection, connects
+from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, failure_of
+from raftsched.cli.printing.output import print_facts, print_json, print_table
+from raftsched.cli.reading.values import GIVEN, ZONE, WholeNumber
+from raftsched.client import Calendar, JobState, SyncClient
+from raftsched.client.errors import RaftschedError
+
+# No index leads from a calendar to its jobs, so the search for them is bounded.
+_SEARCHED_JOBS = 5_000
+_NAMED_JOBS = 5
+
+
+@click.group("calendar", epilog=EXIT_CODES_HELP)
+def calendar() -> None:
+    """Manage holidays and other times that schedules avoid."""
+
+
+@calendar.command("put", epilog=EXIT_CODES_HELP)
+@click.argument("name", type=GIVEN)
+@click.argument("file", type=click.Path(path_type=Path, dir_okay=False, exists=True, allow_dash=True))
+@click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of windows without an offset.")
+@click.option("--namespace", default="", help="Namespace to work in.  [default: default]")
+@DATE_ORDER
+@DATE_COLUMN
+@connects
+def put(
+    connection: Connection,
+    name: str,
+    file: Path,
+    tz: ZoneInfo | None,
+    date_order: str | None,
+    date_column: str | None,
+    namespace: str,
+) -> None:
+    """Create or replace the calendar NAME from FILE.
+
+    FILE is iCalendar (.ics), CSV or text; - reads standard input. A line of text holds a day (YYYY-MM-DD), a range of
+    days (FIRST/LAST, both included), or a window (START/END with times of day, END not included). A # begins a comment.
+    An empty file is refused; a file with only a comment empties the calendar.
+
+    Days are read in the time zone of the schedule that uses the calendar. The change affects ticks that are more than a
+    minute away. Repeating the command changes nothing.
+
+    \b
+    Examples:
+      printf '2026-12-25\\n2026-12-26  # Boxing Day\\n' | raftsched calendar put bank-holidays -
+      echo 2026-12-31T18:00/2027-01-01T06:00 | raftsched calendar put freeze - --tz Europe/Berlin
+    """
+    content = read_calendar(file, TextOptions(tz, date_order, date_column))
+    with connection.client() as client:
+        stored = client.put_calendar(Calendar(name, sorted(content.days), sorted(content.windows), namespace=namespace))
+    if connection.as_json:
+        print_json(stored)
+    else:
+        days, spans = _counted(len(stored.dates), "day"), _counted(len(stored.windows), "window")
+        click.echo(f"calendar {stored.name} has {days} and {spans}")
+
+
+@calendar.command("get", epilog=EXIT_CODES_HELP)
+@click.argument("name", type=GIVEN)
+@click.option("--namespace", default="", help="Namespace to work in.  [default: default]")
+@connects
+def get(connection: Connection, name: str, namespace: str) -> None:
+    """Show a calendar.
+
+    \b
+    Examples:
+      raftsched calendar get bank-holidays
+      raftsched calendar get bank-holidays --json
+    """
+    with connection.client() as client:
+        found = client.get_calendar(name, namespace=namespace, linearizable=True)
+    if connection.as_json:
+        print_json(found)
+        return
+    print_facts(
+        [
+            ("name", found.name),
+            ("namespace", found.namespace),
+            ("days", ", ".join(day.isoformat() for day in found.dates) or None),
+            ("windows", ", ".join(f"{start.isoformat()}/{end.isoformat()}" for start, end in found.windows) or None),
+        ]
+    )
+
+
+@calendar.command("list", epilog=EXIT_CODES_HELP)
+@click.option("--namespace", default="", help="Namespace to work in.  [default: default]")
+@click.option("--limit", type=WholeNumber(1), default=100, show_default=True, help="Maximum number of rows.")
+@connects
+def list_calendars(connection: Connection, namespace: str, limit: int) -> None:
+    """List the calendars of a namespace, in order of name.
+
+    \b
+    Examples:
+      raftsched calendar list
+      raftsched calendar list --namespace billing --json
+    """
+    with connection.client() as client:
+        found = list(islice(client.calendars(namespace=namespace, linearizable=True), limit + 1))
+    more = len(found) > limit
+    if connection.as_json:
+        print_json({"calendars": found[:limit], "more": more})
+        return
+    print_table(
+        ("name", "days", "windows"),
+        ((one.name, len(one.dates), len(one.windows)) for one in found[:limit]),
+        empty="there are no calendars",
+    )
+    if more:
+        click.echo(f"there are more than {limit}: see --limit")
+
+
+@calendar.command("delete", epilog=EXIT_CODES_HELP)
+@click.argument("name", type=GIVEN)
+@click.option("--namespace", default="", help="Namespace to work in.  [default: default]")
+@connects
+def delete(connection: Connection, name: str, namespace: str) -> None:
+    """Delete a calendar that no job uses.
+
+    \b
+    Examples:
+      raftsched calendar delete bank-holidays
+    """
+    with connection.client() as client:
+        try:
+            client.delete_calendar(name, namespace=namespace)
+        except RaftschedError as error:
+            failure = failure_of(error, connection.addresses)
+            if error.reason == "CALENDAR_IN_USE" and (users := _jobs_using(client, name, namespace)):
+                failure.advice = f"cancel or update the jobs that use the calendar, such as {', '.join(users)}"
+            raise failure from error
+    if connection.as_json:
+        print_json({"name": name, "deleted": True})
+    else:
+        click.echo(f"calendar {name} is deleted")
+
+
+def _counted(number: int, what: str) -> str:
+    return f"{number} {what}{'' if number == 1 else 's'}"
+
+
+def _jobs_using(client: SyncClient, name: str, namespace: str) -> list[str]:
+    users = (
+        f"job {job.id} ({job.name or job.handler})"
+        for job in islice(client.list(namespace=namespace, page_size=1_000, linearizable=True), _SEARCHED_JOBS)
+        if job.state in (JobState.SCHEDULED, JobState.PAUSED) and any(use.calendar == name for use in job.calendars)
+    )
+    return list(islice(users, _NAMED_JOBS))

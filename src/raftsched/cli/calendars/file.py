@@ -1,0 +1,65 @@
+"""Opens a calendar file for `calendar put` and `schedule next`, and picks the reader by the file's content."""
+
+import re
+from datetime import UTC, datetime
+from pathlib import Path
+
+import click
+
+from raftsched.cli.calendars.content import CalendarContent
+from raftsched.cli.calendars.text import TextOptions, read_text
+from raftsched.cli.reading.dates import DATE_ORDERS
+from raftsched.cli.reading.input_warnings import warn
+from raftsched.cli.reading.text_files import decoded, read_file, with_unix_line_ends, without_undecoded
+from raftsched.cli.reading.values import Word
+
+# An exported calendar takes one or two KiB for each event.
+_MAX_FILE_MIB = 16
+_SHOWN_WARNINGS = 10
+_KINDS = "a calendar file is iCalendar (.ics), CSV, or text with one day a line as YYYY-MM-DD"
+_OTHER_FORMATS = (
+    (re.compile(r'\s*(?:\{|\[\s*["{\[\]])'), "JSON", "extract the days first, for example with jq -r '.[].date'"),
+    (re.compile(r"\s*<"), "HTML or XML", "download or export the calendar itself"),
+    (re.compile(r"PK\x03\x04|%PDF|[^\0]*\0"), "not text", "save a spreadsheet as CSV first"),
+)
+
+DATE_ORDER = click.option(
+    "--date-order",
+    type=Word(DATE_ORDERS),
+    help="Read a calendar file's dates such as 01/02/2030 with the day first (dmy) or the month first (mdy).",
+)
+DATE_COLUMN = click.option(
+    "--date-column", metavar="NAME", help="Take the days from this column of a CSV file with several date columns."
+)
+
+
+def read_calendar(file: Path, options: TextOptions) -> CalendarContent:
+    """Reads a file, or standard input for "-", and keeps its warnings for the user. Raises BadParameter."""
+    try:
+        content = parse_calendar(read_file(file, _MAX_FILE_MIB), options)
+    except ValueError as error:
+        raise click.BadParameter(f"{file}: {error}", param_hint="'FILE'") from None
+    warnings = list(dict.fromkeys(content.warnings))
+    if len(warnings) > _SHOWN_WARNINGS:
+        warnings[_SHOWN_WARNINGS:] = [f"{len(warnings) - _SHOWN_WARNINGS} more warnings are not shown"]
+    for warning in warnings:
+        warn(f"{file}: {warning}")
+    return content
+
+
+def parse_calendar(content: bytes, options: TextOptions) -> CalendarContent:
+    """Reads the content of a calendar file. Raises ValueError, naming the line or the event."""
+    # Dates are ASCII but for dashes and blanks, so a wrong guess at a legacy encoding spoils only names.
+    text = with_unix_line_ends(without_undecoded(decoded(content)))
+    if not text.strip():
+        # An empty file usually means that the program which should have written it failed.
+        raise ValueError("the file is empty; to make a calendar without days, give a file that holds only a comment")
+    if re.search(r"^BEGIN:V(?:CALENDAR|EVENT)", text.lstrip(), re.IGNORECASE | re.MULTILINE):
+        # Imported here, because the library would slow down the start of every command.
+        from raftsched.cli.calendars.ics import read_ics
+
+        return read_ics(text, options.zone, datetime.now(UTC).year)
+    for pattern, name, advice in _OTHER_FORMATS:
+        if pattern.match(text):
+            raise ValueError(f"the file is {name}, but {_KINDS}; {advice}")
+    return read_text(text, options)

@@ -1,0 +1,1 @@
+"""`raftsched cluster` and `restore`: status, members, verification and backups."""

@@ -1,0 +1,221 @@
+"""`raftsched cluster backup` writes a running cluster's state to a file, `raftsched restore` makes new nodes of it."""
+
+import os
+import tempfile
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import asdict
+from pathlib import Path
+
+import click
+import grpc
+
+from raftsched.cli.cluster.commands import ask_nodes
+from raftsched.cli.cluster.node_stubs import cluster_stub, first_answer
+from raftsched.cli.connection import Connection, chosen_connection, connects
+from raftsched.cli.node.data_folder import locked
+from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, UNAVAILABLE, USAGE, Failure, reported
+from raftsched.cli.printing.output import print_facts, print_json
+from raftsched.cli.printing.progress import Show, progress
+from raftsched.cli.reading.values import HomePath, WholeNumber
+from raftsched.client import NodeHealth, SyncClient
+from raftsched.model.errors import RaftschedError
+from raftsched.node import damage_note, identity
+from raftsched.node.identity import RESTORING, Identity
+from raftsched.store.files.backup_file import BackupHeader, read_backup
+from raftsched.store.files.durable import make_folder, sync_folder
+from raftsched.v1 import cluster_pb2
+
+_PATH = HomePath(path_type=Path)
+
+
+@click.command("backup", epilog=EXIT_CODES_HELP)
+@click.argument("file", type=_PATH)
+@click.option("--without-quorum", is_flag=True, help="Back up a surviving node after the majority is lost for good.")
+@connects
+def backup(connection: Connection, file: Path, without_quorum: bool) -> None:
+    """Write the state of the running cluster to FILE.
+
+    The backup holds everything that was confirmed before the command began: jobs, schedules, executions, history and
+    dead letters. The node named by --node makes the backup while it keeps working; without --node, a follower is
+    preferred. FILE must not exist yet. It appears once it is complete, on disk and checked.
+
+    With --without-quorum, the most up-to-date running node makes the backup. Changes confirmed just before the majority
+    was lost may be missing.
+
+    \b
+    Examples:
+      raftsched cluster backup /backups/raftsched-$(date +%F).backup
+      raftsched cluster backup --without-quorum /backups/last.backup
+    """
+    try:
+        if file.exists():
+            raise click.UsageError(f"{file} exists already")
+        if not file.parent.is_dir():
+            raise click.UsageError(f"there is no folder {file.parent} to write {file.name} to")
+    except OSError as error:
+        raise click.UsageError(f"{file}: {error.strerror}") from error
+    with connection.client() as client:
+        try:
+            addresses = [_knows_most(connection, client)] if without_quorum else _order(connection, client)
+            request = cluster_pb2.BackupRequest(without_quorum=without_quorum)
+            with _beside(file) as partial, progress(connection, "a node copies its data") as show:
+                address = _fetch(request, addresses, connection.credentials(), partial, show)
+                show("checking the backup")
+                header = read_backup(partial)
+                if file.exists():
+                    raise Failure(f"another command has written {file} meanwhile; the file is left unchanged")
+                partial.rename(file)
+            sync_folder(file.absolute().parent)
+        except OSError as error:
+            raise Failure(str(error)) from error
+        except RaftschedError as error:
+            raise Failure(f"the backup arrived incomplete or damaged: {error.message}", reason=error.reason) from error
+    if connection.as_json:
+        print_json({"file": str(file), "from": address, **asdict(header)})
+    else:
+        _print(header, [("file", file), ("from", f"node {header.node}, {address}")])
+
+
+@contextmanager
+def _beside(file: Path) -> Iterator[Path]:
+    """A file of this process alone to write to first: one shared with another backup to the same place would go on
+    changing after it got its name. Gone at the end, unless it was renamed."""
+    descriptor, name = tempfile.mkstemp(prefix=f"{file.name}.", suffix=".part", dir=file.absolute().parent)
+    os.close(descriptor)
+    partial = Path(name)
+    try:
+        yield partial
+    finally:
+        with suppress(OSError):
+            partial.unlink(missing_ok=True)
+
+
+def _order(connection: Connection, client: SyncClient) -> Sequence[str]:
+    """The nodes that were named, else all, the leader last: it has enough to do."""
+    if len(connection.nodes) == 1:
+        return connection.nodes
+    status = client.status()
+    addresses = {node.id: node.address for node in sorted(status.nodes, key=lambda node: node.id)}
+    leader = addresses.get(status.leader or 0)
+    # Those of RAFTSCHED_NODES are the whole cluster, as a rule.
+    return sorted(connection.nodes or addresses.values(), key=lambda address: address == leader)
+
+
+def _knows_most(connection: Connection, client: SyncClient) -> str:
+    """The node that was named, else that which has applied most of those that answer and are whole."""
+    if len(connection.nodes) == 1:
+        return connection.nodes[0]
+    answers = ask_nodes(client.status(), connection.credentials())
+    applied = {
+        one.address: one.status.applied_index
+        for one in answers
+        if one.status and one.status.health != NodeHealth.DIVERGED
+    }
+    if not applied:
+        raise Failure("no undamaged node answers", exit_code=UNAVAILABLE, advice="name a running node with --node")
+    return max(applied, key=applied.__getitem__)
+
+
+def _fetch(
+    request: cluster_pb2.BackupRequest,
+    addresses: Sequence[str],
+    credentials: grpc.ChannelCredentials | None,
+    file: Path,
+    show: Show,
+) -> str:
+    """Writes what the first node that can make one sends; returns its address."""
+
+    def ask(address: str) -> str:
+        with cluster_stub(address, credentials) as stub, file.open("wb") as opened:
+            for piece in stub.Backup(request):
+                opened.write(piece.data)
+                show(f"received {opened.tell() >> 20:,} MiB")
+            opened.flush()
+            os.fsync(opened.fileno())
+        return address
+
+    return first_answer(addresses, ask)
+
+
+@click.command("restore")
+@click.argument("file", type=_PATH)
+@click.option("--data", "data_dir", type=_PATH, required=True, help="Data folder to create for the new node.")
+@click.option("--id", "node_id", type=WholeNumber(1, 65_535), required=True, help="The new node's number.")
+@click.option("--cluster-id", required=True, help="Name of the new cluster; must differ from the old name.")
+@click.option("--json", "as_json", is_flag=True, help="Print the answer as one JSON document.")
+def restore(file: Path, data_dir: Path, node_id: int, cluster_id: str, as_json: bool) -> None:
+    """Create a data folder for a NEW cluster from a backup.
+
+    Run the command once for each node of the new cluster, with the same FILE, then start all nodes.
+
+    The new cluster continues from the moment of the backup, so jobs that the old cluster ran after that moment run
+    again. Recurring jobs treat missed ticks by their catch-up policy. Executions that workers held are leased again
+    once the old sessions end, and may run twice.
+
+    \b
+    Example, on three machines:
+      raftsched restore r.backup --data /var/lib/raftsched --id 1 --cluster-id production-2
+      raftsched restore r.backup --data /var/lib/raftsched --id 2 --cluster-id production-2
+      raftsched restore r.backup --data /var/lib/raftsched --id 3 --cluster-id production-2
+
+    \b
+    Exit codes: 0 done, 1 the file is damaged or the folder cannot be used, 2 wrong usage.
+    """
+    as_json = chosen_connection(as_json=as_json).as_json
+    with reported(as_json=as_json):
+        try:
+            header = read_backup(file)
+            if header.cluster_id == cluster_id:
+                raise Failure(
+                    f"the backup comes from the cluster {cluster_id!r} itself",
+                    exit_code=USAGE,
+                    advice="choose another --cluster-id: nodes of the old cluster must not be taken for new ones",
+                )
+            _refuse_if_used(data_dir)
+            make_folder(data_dir)
+            with locked(data_dir):
+                # Again: a node may have been started there meanwhile.
+                _refuse_if_used(data_dir)
+                _restore(file, data_dir, Identity(cluster_id, node_id))
+        except RaftschedError as error:
+            raise Failure(error.message, reason=error.reason) from error
+        except OSError as error:
+            raise Failure(str(error)) from error
+    if as_json:
+        print_json({"data": str(data_dir), "node_id": node_id, "new_cluster_id": cluster_id, **asdict(header)})
+    else:
+        _print(header, [("node", f"{node_id} of {cluster_id}, in {data_dir}")])
+
+
+def _refuse_if_used(data_dir: Path) -> None:
+    """Raises Failure when the folder holds anything of a node."""
+    # What is there beside a restore that was cut off is that restore's.
+    own = () if (data_dir / RESTORING).exists() else (identity.NAME,)
+    for name in (*own, "log", "state", damage_note.NAME):
+        if (data_dir / name).exists():
+            raise Failure(
+                f"the data folder {data_dir} holds a {name} already",
+                advice="name a new folder with --data, or move this folder's content elsewhere",
+            )
+
+
+def _restore(file: Path, data_dir: Path, owner: Identity) -> None:
+    # Imported here so that the commands which only ask a cluster start without the store.
+    from raftsched.node.restore import restore as restore_state
+
+    restore_state(file, data_dir, owner)
+
+
+def _print(header: BackupHeader, facts: list[tuple[str, object]]) -> None:
+    print_facts(
+        [
+            *facts,
+            ("cluster", header.cluster_id),
+            ("as of entry", f"{header.index}, term {header.term}"),
+            ("digest", header.digest[:12]),
+            ("jobs", header.jobs),
+            ("executions", header.executions),
+            ("size", f"{header.size} bytes"),
+        ]
+    )

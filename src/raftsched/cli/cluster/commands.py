@@ -1,0 +1,232 @@
+"""`raftsched cluster`: the state of the cluster, as each of its nodes tells it."""
+
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from typing import Any
+
+import click
+import grpc
+
+from raftsched.cli.connection import Connection
+from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, UNAVAILABLE
+from raftsched.cli.printing.output import document, print_facts, print_json, print_table
+from raftsched.cli.printing.watching import connects_and_watches
+from raftsched.client import Alarm, AlarmKind, ClusterStatus, Kept, NodeHealth, NodeRole, SyncClient
+from raftsched.client.errors import RaftschedError, Unavailable
+
+# What of a status is about the node that answers.
+_OF_ONE_NODE = {
+    "node",
+    "nodes",
+    "health",
+    "applied_index",
+    "commit_index",
+    "first_log_index",
+    "state_digest",
+    "version",
+    "highest_level",
+    "waits_for",
+}
+
+# One node that hangs should not keep an operator waiting.
+_NODE_TIMEOUT_S = 3.0
+
+
+@dataclass(frozen=True)
+class NodeAnswer:
+    """What one node said of itself; `status` is None when it said nothing, and `error` why."""
+
+    id: int
+    address: str
+    status: ClusterStatus | None
+    error: str
+
+
+@click.group("cluster", epilog=EXIT_CODES_HELP)
+def cluster() -> None:
+    """Inspect, resize, verify and back up the cluster."""
+
+
+@cluster.command("status", epilog=EXIT_CODES_HELP)
+@connects_and_watches
+def status(connection: Connection) -> None:
+    """Show the nodes, the leader, queues, workers and counts.
+
+    Each node reports its own state. The exit code is 1 if a node is down or not SERVING. It is 5 if no node answers or
+    the cluster has no quorum.
+
+    \b
+    Examples:
+      raftsched cluster status
+      raftsched cluster status --node 10.0.0.2:7100 --json
+    """
+    with connection.client() as client:
+        first = client.status()
+        answers = ask_nodes(first, connection.credentials())
+    # Of those that answered, the one that knows most.
+    best = max((one.status for one in answers if one.status), key=_knowledge, default=first)
+    best = _with_level_facts(best, answers)
+    if connection.as_json:
+        of_cluster = _cluster_document(best) | {
+            "alarms": document(_alarms(best, answers)),
+            "warnings": _warnings(answers),
+        }
+        print_json({"cluster": of_cluster, "nodes": [_node_document(one) for one in answers]})
+    else:
+        _print_status(best, answers)
+    if not best.has_quorum:
+        raise SystemExit(UNAVAILABLE)
+    if any(one.status is None or one.status.health != NodeHealth.SERVING for one in answers):
+        raise SystemExit(1)
+
+
+def ask_nodes(known: ClusterStatus, credentials: grpc.ChannelCredentials | None) -> list[NodeAnswer]:
+    """Asks every node that `known` lists, by the addresses it lists."""
+    answers = []
+    addresses = [one.address for one in known.nodes]
+    with SyncClient(addresses, timeout_s=_NODE_TIMEOUT_S, credentials=credentials) as client:
+        for one in sorted(known.nodes, key=lambda node: node.id):
+            try:
+                answers.append(NodeAnswer(one.id, one.address, client.status(one.address), ""))
+            except RaftschedError as error:
+                silent = isinstance(error, Unavailable)
+                answers.append(NodeAnswer(one.id, one.address, None, "does not answer" if silent else error.message))
+    return answers
+
+
+def _knowledge(status: ClusterStatus) -> tuple[bool, bool, int]:
+    # Only the leader knows how far the others are.
+    return status.has_quorum, status.leader == status.node, status.applied_index
+
+
+def _with_level_facts(best: ClusterStatus, answers: list[NodeAnswer]) -> ClusterStatus:
+    """Adds what the nodes of the newest release know of the level, since the leader may be too old to know it."""
+    statuses = [best, *(one.status for one in answers if one.status and one.status.has_quorum)]
+    newest = max(statuses, key=lambda status: (status.level, status.highest_level, _knowledge(status)))
+    behind = (alarm for status in statuses for alarm in status.alarms if alarm.kind == AlarmKind.NODE_BEHIND)
+    alarms = tuple(dict.fromkeys([*best.alarms, *behind]))
+    return replace(best, level=newest.level, level_held_back_by=newest.level_held_back_by, alarms=alarms)
+
+
+def _alarms(best: ClusterStatus, answers: list[NodeAnswer]) -> list[Alarm]:
+    """Those that are the same for all nodes, once, and those that each node has of its own."""
+    own = [alarm for one in answers if one.status for alarm in one.status.alarms if alarm.kind == AlarmKind.DISK]
+    return [*(alarm for alarm in best.alarms if alarm.kind != AlarmKind.DISK), *own]
+
+
+def _warnings(answers: list[NodeAnswer]) -> list[str]:
+    return [warning for one in answers if one.status for warning in one.status.warnings]
+
+
+def _cluster_document(best: ClusterStatus) -> dict[str, Any]:
+    of_cluster: dict[str, Any] = document(best)
+    return {key: value for key, value in of_cluster.items() if key not in _OF_ONE_NODE}
+
+
+def _node_document(one: NodeAnswer) -> dict[str, Any]:
+    return {"id": one.id, "address": one.address, "error": one.error, "status": document(one.status)}
+
+
+def _print_status(best: ClusterStatus, answers: list[NodeAnswer]) -> None:
+    clock = best.replicated_clock
+    due = best.oldest_due_time
+    behind = clock - due if clock and due and due < clock else None
+    print_facts(
+        [
+            ("cluster", best.cluster_id),
+            ("leader", f"node {best.leader}, term {best.term}" if best.leader else "none"),
+            ("quorum", _quorum_text(best)),
+            ("level", best.level),
+            *(("held back", obstacle) for obstacle in best.level_held_back_by),
+            *((f"HTTP of node {one.id}", one.http_url) for one in best.nodes if one.http_url),
+            ("jobs", best.jobs),
+            ("executions", best.executions),
+            ("dead letters", best.dead_letters),
+            ("oldest due", due),
+            ("behind by", behind),
+            ("clock ahead by", best.clock_ahead),
+            ("clock set back at", best.clock_set_back_time),
+            ("clock set back by", best.clock_set_back_by),
+            ("tz database", best.time_zone_database),
+            ("kept beside", _kept_text(best.kept)),
+            *(("WARNING", warning) for warning in _warnings(answers)),
+            *(("ALARM", alarm.message) for alarm in _alarms(best, answers)),
+        ]
+    )
+    print_table(
+        ("node", "address", "role", "health", "applied", "committed", "log from", "digest", "version", "level"),
+        (_node_row(one) for one in answers),
+        empty="",
+        title="\nnodes",
+    )
+    if best.queues:
+        rows = ((one.name, one.ready, one.workers) for one in best.queues)
+        print_table(("queue", "ready", "workers"), rows, empty="", title="\nqueues")
+    if best.workers:
+        print_table(
+            ("session", "worker", "queues", "holds", "expires in"),
+            (
+                (
+                    one.session,
+                    f"{one.name} (draining)" if one.draining else one.name,
+                    one.queues,
+                    one.leased,
+                    _until(one.expire_time, clock),
+                )
+                for one in best.workers
+            ),
+            empty="",
+            title="\nworkers",
+        )
+
+
+def _quorum_text(best: ClusterStatus) -> str:
+    if best.health == NodeHealth.NOT_A_MEMBER:
+        # What it knows of the others is from when it was removed.
+        return (
+            f"unknown: node {best.node} is no member (removed, or not added yet) and reaches no member; ask "
+            "another node"
+        )
+    return "yes" if best.has_quorum else "NO: nothing can be registered or run; see the nodes' logs"
+
+
+def _kept_text(kept: Kept) -> str:
+    return (
+        f"{kept.skipped_ranges} skipped ranges, {kept.attempts} attempts, {kept.request_ids} request ids,"
+        f" {kept.dedup_keys} dedup keys, {kept.sessions} sessions"
+    )
+
+
+def _node_row(one: NodeAnswer) -> tuple[Any, ...]:
+    if one.status is None:
+        return (one.id, one.address, None, one.error, None, None, None, None, None, None)
+    own = one.status
+    digest = own.state_digest[:12]
+    return (
+        one.id,
+        one.address,
+        _role(own),
+        own.health,
+        own.applied_index,
+        own.commit_index,
+        own.first_log_index,
+        digest,
+        own.version,
+        own.level if own.level == own.highest_level else f"{own.level} of {own.highest_level}",
+    )
+
+
+def _role(own: ClusterStatus) -> str:
+    if own.health == NodeHealth.NOT_A_MEMBER:
+        return "none"
+    if own.leader == own.node:
+        return "leader"
+    is_learner = any(node.id == own.node and node.role == NodeRole.LEARNER for node in own.nodes)
+    return "learner" if is_learner else "follower"
+
+
+def _until(moment: datetime | None, clock: datetime | None) -> str | None:
+    if moment is None:
+        return None
+    seconds = (moment - (clock or datetime.now(UTC))).total_seconds()
+    return f"{seconds:.1f} s" if seconds >= 0 else "overdue"

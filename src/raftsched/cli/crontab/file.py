@@ -1,0 +1,317 @@
+"""Reads crontab files: schedule lines, environment lines, `%` input, user columns, as crontab(5) describes them.
+
+Cron daemons disagree on CRON_TZ, backslashes and `%`. A dialect selects one daemon's reading. Without a dialect, each
+line that they would read differently gets a note. crontab/jobs.py checks the expressions.
+"""
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+
+from raftsched.cli.reading.text_files import decoded, has_undecoded, without_undecoded
+from raftsched.model.cron_dialects import weekday_warning
+
+DIALECTS = ("debian", "cronie", "busybox")
+
+# Names for expressions in crontab(5).
+_NICKNAMES = {
+    "@yearly": "0 0 1 1 *",
+    "@annually": "0 0 1 1 *",
+    "@monthly": "0 0 1 * *",
+    "@weekly": "0 0 * * 0",
+    "@daily": "0 0 * * *",
+    "@midnight": "0 0 * * *",
+    "@hourly": "0 * * * *",
+}
+
+_VARIABLE_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*\Z")
+_ASSIGNMENT = re.compile(r"""\s*(?:"([^"]*)"|'([^']*)'|([^\s='"]+))\s*=\s*(.*)\Z""", re.DOTALL)
+USER_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*\$?\Z")
+_LIKE_A_SETTING = re.compile(r"""(?:(?:export|env|set)\s+)?["']?([^\W\d][^\s="']*)["']?\s*=|((?:CRON_)?TZ)\b""")
+_WEEKDAY = r"(?:sun|mon|tue|wed|thu|fri|sat|(?:sun|mon|tues|wednes|thurs|fri|satur)day)"
+_FIELD = rf"(?:[0-9*?~](?:[0-9*?~,/#LW-]|(?<=[,-]){_WEEKDAY})*|{_WEEKDAY}(?:[-,#/][\w,#/-]+|L)?|(?-i:[HL]))"
+_EXTRA_FIELDS = re.compile(rf"{_FIELD}(\s+{_FIELD})?(?:\s|\Z)", re.IGNORECASE)
+_SETTING_BEFORE_SCHEDULE = re.compile(
+    rf"""(\w+\s*=\s*(?:"[^"]*"|'[^']*'|(?!{_FIELD}\s)[^\s"']+))\s+(?:\w+=\S+\s+)*"""
+    rf"(?:(?:{_FIELD}\s+){{3}}\S+\s+{_FIELD}|{'|'.join(_NICKNAMES)})\s+\S",
+    re.IGNORECASE,
+)
+_ANACRON_LINE = re.compile(
+    r"(?:[0-9]+|@\w+)\s+[0-9]+\s+(?!(?:LW?|L-[0-9]+|H|W[0-9]+)\s)[A-Z_][\w.-]*\s+\S", re.IGNORECASE
+)
+# cronie and the BSDs take these before the command: mail only on failure, do not log, do not overlap.
+_COMMAND_FLAGS = re.compile(r"(?:-[nqs]+\s+)+")
+# A lone carriage return may also be part of a command, as the argument of `tr -d`.
+_LINE_END = re.compile(r"\r{0,2}\n|\r(?=[ \t]*(?:[\r#@*0-9]|\w+=))")
+
+# Variables that other crons act upon; here they only reach the command's environment.
+_ONLY_ENVIRONMENT = {
+    "MAILTO": "output is not mailed; the shell worker logs it",
+    "MAILFROM": "output is not mailed; the shell worker logs it",
+    "RANDOM_DELAY": "starts are not delayed by it; see --jitter",
+    "CRON_WITHIN": "occurrences are never dropped for being late",
+    "TZ": "only the commands see this zone; CRON_TZ or --tz sets the zone of the schedules",
+}
+
+
+@dataclass(frozen=True)
+class Entry:
+    """One schedule line.
+
+    `expression` has five fields. `time_zone` is "" when no CRON_TZ applies. `user` is None in a user's own crontab.
+    `stdin` is the command's input. `written_command` is the text from which `command` and `stdin` were read.
+    """
+
+    line: int
+    text: str
+    expression: str
+    time_zone: str
+    user: str | None
+    command: str
+    stdin: str
+    environment: dict[str, str]
+    written_command: str
+
+
+@dataclass(frozen=True)
+class Remark:
+    """Something to tell the user about a line: why it was refused, or what it does not do here."""
+
+    line: int
+    text: str
+    reason: str
+
+
+@dataclass
+class Crontab:
+    """The content of a file. Lines in `refused` are not among `entries`."""
+
+    entries: list[Entry] = field(default_factory=list)
+    refused: list[Remark] = field(default_factory=list)
+    notes: list[Remark] = field(default_factory=list)
+    has_unreadable_setting: bool = False
+
+
+class _Unreadable(Exception):
+    """The line cannot be taken; the message says why."""
+
+
+def parse_crontab(content: bytes, *, system: bool, dialect: str | None = None) -> Crontab:
+    """Reads a whole file. With `system`, lines have a user column, as in /etc/crontab and /etc/cron.d."""
+    reader = _Reader(system, dialect)
+    whole = decoded(content)
+    lines = _LINE_END.split(whole) if "\n" in whole.rstrip() else re.split(r"\r\n?|\n", whole)
+    for number, line in enumerate(lines, start=1):
+        text = line.lstrip().rstrip(" \t\r")
+        if text and not text.startswith("#"):
+            reader.read(number, text, has_line_end=number < len(lines))
+    return reader.crontab
+
+
+class _Reader:
+    """Reads line after line, and remembers the settings that apply to the next."""
+
+    def __init__(self, system: bool, dialect: str | None) -> None:
+        self.crontab = Crontab()
+        self._system = system
+        self._dialect = dialect
+        self._environment: dict[str, str] = {}
+        # Maps a variable to the line that failed to set it. No job is taken until a later line sets it.
+        self._unreadable: dict[str, int] = {}
+
+    def read(self, number: int, text: str, *, has_line_end: bool) -> None:
+        try:
+            notes = self._take(number, text)
+        except _Unreadable as error:
+            self.crontab.refused.append(Remark(number, without_undecoded(text).replace("\0", "\\0"), str(error)))
+            if (setting := _LIKE_A_SETTING.match(text)) and not _SETTING_BEFORE_SCHEDULE.match(text):
+                self._unreadable[setting[1] or setting[2]] = number
+                self.crontab.has_unreadable_setting = True
+            return
+        if not has_line_end and self._dialect in (None, "debian"):
+            notes.append(
+                "the last line has no line end; Debian's cron ignores such a file, so its jobs may never have run"
+            )
+        self.crontab.notes += [Remark(number, text, note) for note in notes]
+
+    def _take(self, number: int, text: str) -> list[str]:
+        """Takes a setting or an entry, and returns the notes about it."""
+        if has_undecoded(text):
+            raise _Unreadable("the line is not valid UTF-8; convert the file, such as with iconv -f latin1 -t utf-8")
+        if "\0" in text:
+            raise _Unreadable("the line contains a NUL byte")
+        if in_front := _SETTING_BEFORE_SCHEDULE.match(text):
+            raise _Unreadable(
+                f"{in_front[1]} belongs on a line of its own, before the schedule; or quote the whole value"
+            )
+        if assignment := _parse_assignment(text):
+            name, value = assignment
+            self._environment[name] = value
+            self._unreadable.pop(name, None)
+            return list(_setting_notes(name, value, self._dialect))
+        if _LIKE_A_SETTING.match(text):
+            raise _Unreadable("write a setting as NAME=value, without export, and with letters, digits and _ in NAME")
+        return self._take_entry(number, text)
+
+    def _take_entry(self, number: int, text: str) -> list[str]:
+        notes = ["the leading - (do not log) is left out; the worker logs every run"] if text[0] == "-" else []
+        expression, rest = _split_schedule(text.removeprefix("-").lstrip() or text, system=self._system)
+        user = None
+        if self._system:
+            user, rest = _first_word(rest)
+            if not USER_NAME.match(user):
+                raise _Unreadable(f"expected a user name after the schedule, found {user[:60]!r}")
+        if flags := _COMMAND_FLAGS.match(rest):
+            notes.append(f"cron's option {flags[0].strip()} before the command is left out")
+            rest = rest[flags.end() :]
+        if not rest:
+            raise _Unreadable("there is no command after the " + ("user name" if self._system else "schedule"))
+        command, stdin = split_percent(rest, self._dialect)
+        if not command.strip():
+            raise _Unreadable("the command is empty before its first %")
+        for name, line in self._unreadable.items():
+            raise _Unreadable(
+                f"the job would run without {name}, because line {line} cannot be read; correct that line"
+            )
+        zone = "" if self._dialect == "debian" else self._environment.get("CRON_TZ", "")
+        entry = Entry(number, text, expression, zone, user, command, stdin, dict(self._environment), rest)
+        self.crontab.entries.append(entry)
+        return [*notes, *_entry_notes(entry, self._dialect)]
+
+
+def _setting_notes(name: str, value: str, dialect: str | None) -> Iterator[str]:
+    if name in _ONLY_ENVIRONMENT and value:
+        yield f"{name}: {_ONLY_ENVIRONMENT[name]}"
+    if name == "CRON_TZ" and value and dialect is None:
+        yield (
+            "CRON_TZ sets the zone of the lines below, as in cronie. The cron of Debian and Ubuntu ignores it: "
+            "for a file from there, give --dialect debian to keep the hours at which its jobs ran"
+        )
+    if name != "CRON_TZ" and name.upper() in ("CRON_TZ", "CRONTZ", "CRON_TIMEZONE", "TIMEZONE"):
+        yield f"{name} does not set the zone of the schedules; write CRON_TZ"
+    if re.search(r"\s#", value):
+        yield f"the # and the text after it are part of the value of {name}, as in cron"
+    if re.search(r"\$[{(A-Za-z]|(?:^|:)~/", value):
+        yield f"$ and ~ in the value of {name} are not expanded, as in cron"
+    if value.startswith(tuple("“”„‘’")):
+        yield f"the curly quotes are part of the value of {name}; write straight quotes"
+
+
+def _entry_notes(entry: Entry, dialect: str | None) -> Iterator[str]:
+    if warning := weekday_warning(entry.expression):
+        yield warning
+    if "~" in entry.expression:
+        yield "~ becomes one fixed value of its range, which stays the same at each import"
+    if dialect != "busybox" and "%" in re.sub(r"\\.", "", entry.written_command):
+        yield (
+            "the command ends before its first %, and the rest is its input; write \\% for a percent sign, "
+            "or give --dialect busybox for a file of BusyBox or supercronic"
+        )
+    if dialect is None and entry.command != split_percent(entry.written_command, "cronie")[0]:
+        yield "two backslashes become one, as in Debian's cron; --dialect cronie keeps both"
+    if entry.written_command.endswith(" \\"):
+        yield "a backslash does not continue the command on the next line; write the command on one line"
+
+
+def split_percent(command: str, dialect: str | None = None) -> tuple[str, str]:
+    """Splits a command at its first bare `%` into (command, standard input); see crontab(5).
+
+    `\\%` stands for a percent sign in both parts; further bare `%` in the input are line ends. Debian's cron also
+    turns two backslashes in the command into one (do_command.c). BusyBox passes the whole text to the shell.
+    """
+    if dialect == "busybox":
+        return command, ""
+    head: list[str] = []
+    position = 0
+    while position < len(command) and command[position] != "%":
+        position = _take_character(command, position, head, escapable="%" if dialect == "cronie" else "%\\")
+    body: list[str] = []
+    position += 1
+    while position < len(command):
+        if command[position] == "%":
+            body.append("\n")
+            position += 1
+        else:
+            position = _take_character(command, position, body, escapable="%")
+    text = "".join(body)
+    if text and not text.endswith("\n"):
+        text += "\n"
+    return "".join(head), text
+
+
+def _take_character(command: str, position: int, into: list[str], escapable: str) -> int:
+    """Takes one character, or a backslash with the character after it. An `escapable` one loses its backslash."""
+    if command[position] != "\\" or position + 1 == len(command):
+        into.append(command[position])
+        return position + 1
+    into.append(command[position + 1] if command[position + 1] in escapable else command[position : position + 2])
+    return position + 2
+
+
+def _parse_assignment(text: str) -> tuple[str, str] | None:
+    """NAME = value, either part in matching quotes to keep blanks; None when the line is something else."""
+    match = _ASSIGNMENT.match(text)
+    if match is None:
+        return None
+    name = next(group for group in match.groups()[:3] if group is not None)
+    if not _VARIABLE_NAME.match(name):
+        return None
+    value = match.group(4)
+    if value[:1] not in ("'", '"'):
+        return name, value.rstrip()
+    end = value.find(value[0], 1)
+    if end < 0:
+        raise _Unreadable(f"the quote that begins the value of {name} is not closed")
+    if value[end + 1 :].strip():
+        raise _Unreadable(f"there is text after the quoted value of {name}; a comment may not follow a setting")
+    return name, value[1:end]
+
+
+def _split_schedule(text: str, *, system: bool) -> tuple[str, str]:
+    """(five-field expression, rest of the line)."""
+    if _ANACRON_LINE.match(text):
+        raise _Unreadable(
+            "the line has the form of an anacrontab (period, delay, name, command); write five fields, or @daily, "
+            "@weekly or @monthly, and then the command. A missed run is caught up, as with anacron"
+        )
+    if text.startswith("@"):
+        nickname, rest = _first_word(text)
+        if nickname.lower() == "@reboot":
+            raise _Unreadable("@reboot: a cluster does not boot; run this from the machine's own init system")
+        if nickname.lower() == "@every":
+            raise _Unreadable("a crontab has no intervals; use: raftsched job create shell.run --every DURATION")
+        expression = _NICKNAMES.get(nickname.lower())
+        if expression is None:
+            raise _Unreadable(f"unknown schedule {nickname}; known are {', '.join(_NICKNAMES)}")
+        return expression, rest
+    fields: list[str] = []
+    rest = text
+    while len(fields) < 5 and rest:
+        word, rest = _first_word(rest)
+        fields.append(word)
+    if not re.match(r"[0-9*~]|H\b", fields[0]):
+        raise _Unreadable(f"not a schedule, a setting or a comment: a line may not begin with {fields[0][:60]!r}")
+    if len(fields) < 5:
+        raise _Unreadable(f"a schedule has five fields, this line has {len(fields)}")
+    if any(one.endswith(",") for one in fields):
+        raise _Unreadable("a blank ends a field; write lists without blanks, such as 1,3")
+    if (extra := _EXTRA_FIELDS.match(rest)) and not _begins_with_name(rest, system=system):
+        six = " ".join((*fields, _first_word(rest)[0]))
+        cause = "seven fields, with seconds and a year" if extra[1] else "six fields, with seconds first or a year last"
+        raise _Unreadable(
+            f"a crontab line has five fields, but this line has {cause}. Leave a year out; "
+            f'for seconds use: raftsched job create shell.run --cron "{six}"'
+        )
+    return " ".join(fields), rest
+
+
+def _begins_with_name(rest: str, *, system: bool) -> bool:
+    """Tells a user or a program named `mon` from a sixth field, which a user or a command would have to follow."""
+    word, after = _first_word(rest)
+    return word.isalpha() and (not after or after.startswith(tuple("/[(" if system else "-<>|&;")))
+
+
+def _first_word(text: str) -> tuple[str, str]:
+    """(word, what follows its blanks); two empty strings for blank text."""
+    words = text.split(None, 1)
+    return (words[0] if words else "", words[1] if len(words) == 2 else "")

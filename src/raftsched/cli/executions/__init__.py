@@ -1,0 +1,1 @@
+"""`raftsched execution`, `dead-letter` and `failures`."""

@@ -1,0 +1,198 @@
+"""`raftsched execution`: shows one execution with its attempts."""
+
+import sys
+from collections.abc import Sequence
+from dataclasses import dataclass
+from itertools import islice
+from typing import Any
+
+import click
+
+from raftsched.cli.connection import Connection, connects
+from raftsched.cli.jobs.waiting import Waiter
+from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
+from raftsched.cli.printing.output import harmless, print_facts, print_json, print_table, shortened
+from raftsched.cli.printing.progress import progress
+from raftsched.cli.printing.watching import connects_and_watches
+from raftsched.cli.reading.values import WholeNumber
+from raftsched.cli.search.bulk_options import connects_in_bulk
+from raftsched.client import Attempt, AttemptOutcome, BulkKind, Execution, ExecutionState, SkippedOccurrence, SyncClient
+from raftsched.model.failure_groups import main_line
+
+# Occurrences that are looked at for those that were skipped.
+_LOOKED_AT = 10_000
+
+
+@dataclass(frozen=True, slots=True)
+class _Result:
+    execution_id: int
+    result: bytes
+
+
+@click.group("execution", epilog=EXIT_CODES_HELP)
+def execution() -> None:
+    """List, inspect and cancel executions.
+
+    Use `raftsched job history` to list the executions of a job.
+    """
+
+
+@execution.command("get", epilog=EXIT_CODES_HELP)
+@click.argument("execution_id", type=WholeNumber(1))
+@connects_and_watches
+def get(connection: Connection, execution_id: int) -> None:
+    """Show an execution and its latest attempts.
+
+    Each attempt is listed with its worker, times and outcome.
+
+    \b
+    Examples:
+      raftsched execution get 1201
+      raftsched execution get 1201 --json
+    """
+    with connection.client() as client:
+        found = client.get_execution(execution_id, linearizable=True)
+    if connection.as_json:
+        print_json(found)
+        return
+    print_facts(_facts(found))
+    if found.attempts:
+        print_table(
+            ("attempt", "outcome", "worker", "leased", "started", "ended", "error class", "error"),
+            map(_attempt_row, found.attempts),
+            empty="",
+            title="\nattempts",
+        )
+
+
+@execution.command("result", epilog=EXIT_CODES_HELP)
+@click.argument("execution_id", type=WholeNumber(1))
+@connects
+def result(connection: Connection, execution_id: int) -> None:
+    """Print the result of a successful execution.
+
+    A pipe or file gets exactly the bytes that the handler returned. A terminal shows control characters as escapes.
+
+    \b
+    Examples:
+      raftsched execution result 1201
+      raftsched execution result 1201 --json
+    """
+    with connection.client() as client:
+        returned = client.get_result(execution_id, linearizable=True)
+    if connection.as_json:
+        print_json(_Result(execution_id, returned))
+    elif sys.stdout.isatty():
+        click.echo(harmless(returned.decode(errors="backslashreplace")).removesuffix("\n"))
+    else:
+        click.echo(returned, nl=False)
+
+
+@execution.command("cancel", epilog=EXIT_CODES_HELP)
+@click.argument("execution_id", type=WholeNumber(1), required=False)
+@connects_in_bulk(BulkKind.CANCEL_EXECUTIONS, "execution_id")
+def cancel(connection: Connection, execution_id: int, request_id: str | None, wait: bool) -> None:
+    """Cancel an execution.
+
+    A running handler is asked to stop. If the handler carries on, the execution is cancelled when the handler ends, or
+    at the run timeout.
+
+    With a filter, the command counts the matches, asks, and starts a bulk action; see `raftsched bulk`.
+
+    \b
+    Examples:
+      raftsched execution cancel 1201
+      raftsched execution cancel --queue mail --state pending
+    """
+    with connection.client() as client:
+        found = client.cancel_execution(execution_id, request_id=request_id)
+        if wait:
+            with progress(connection, "waiting for the handler to stop") as show:
+                found = Waiter(client, show).ended(found)
+    if connection.as_json:
+        print_json(found)
+    elif found.state is ExecutionState.CANCELLED:
+        click.echo(f"execution {found.id} is cancelled")
+    else:
+        click.echo(f"execution {found.id} runs; its worker was told to stop it")
+
+
+def _facts(found: Execution) -> list[tuple[str, Any]]:
+    return [
+        ("id", found.id),
+        ("job", found.job_id),
+        ("job name", found.job_name),
+        ("handler", found.handler),
+        ("state", found.state),
+        ("waits", found.wait_reason),
+        ("cancel requested", "yes" if found.cancel_requested else None),
+        ("cause", found.cause),
+        ("scheduled for", found.scheduled_for),
+        ("fired", found.fire_time),
+        ("runs again", found.retry_time),
+        ("started", found.start_time),
+        ("ended", found.end_time),
+        ("attempt", found.attempt),
+        ("lost leases", found.lost_leases or None),
+        ("worker", found.worker),
+        ("token", found.token or None),
+        ("replayed as", found.replayed_as),
+        ("discarded", "yes" if found.discarded else None),
+        ("payload", found.payload),
+        ("failure group", found.failure_group),
+        ("last error", found.error),
+    ]
+
+
+def _attempt_row(attempt: Attempt) -> tuple[Any, ...]:
+    return (
+        attempt.number,
+        "under way" if attempt.outcome is AttemptOutcome.UNSPECIFIED else attempt.outcome,
+        attempt.worker,
+        attempt.lease_time,
+        attempt.start_time,
+        attempt.end_time,
+        attempt.error_class,
+        shortened(attempt.error),
+    )
+
+
+def print_executions(executions: list[Execution]) -> None:
+    """The table of a job's history."""
+    print_table(
+        ("execution", "scheduled for", "state", "attempt", "started", "took", "worker", "error"),
+        (
+            (
+                one.id,
+                one.scheduled_for,
+                one.state,
+                one.attempt,
+                one.start_time,
+                one.end_time - one.start_time if one.start_time and one.end_time else None,
+                one.worker,
+                # Of an attempt before the one that did it.
+                None if one.state == ExecutionState.SUCCEEDED else shortened(one.wait_reason or main_line(one.error)),
+            )
+            for one in executions
+        ),
+        empty="the job has not run yet",
+    )
+
+
+def newest_skipped(
+    client: SyncClient, job_id: int, executions: Sequence[Execution], limit: int
+) -> list[SkippedOccurrence]:
+    """What of a job was skipped, newest first, as far back as these, its `limit` newest executions or all there are."""
+    start = min(one.scheduled_for for one in executions) if len(executions) == limit else None
+    found = islice(client.occurrences(job_id, start=start, page_size=1_000, linearizable=True), _LOOKED_AT)
+    skipped = (
+        SkippedOccurrence(
+            scheduled_for=one.scheduled_for,
+            last_scheduled_for=one.last_scheduled_for,
+            count=one.count,
+            reason=one.skipped,
+        )
+        for one in found
+        if one.skipped is not None
+    )
+    return list(islice(skipped, limit))

@@ -1,0 +1,128 @@
+"""`raftsched dead-letter`: shows executions that ran out of attempts, and starts them again or discards them."""
+
+from collections.abc import Sequence
+from typing import Any
+
+import click
+
+from raftsched.cli.connection import Connection
+from raftsched.cli.jobs.waiting import conclude
+from raftsched.cli.printing.exit_codes import ERROR, EXIT_CODES_HELP
+from raftsched.cli.printing.output import print_json, print_table
+from raftsched.cli.reading.values import WholeNumber
+from raftsched.cli.search.bulk_options import connects_in_bulk
+from raftsched.client import BulkKind, Execution, JobNotFound, JobState, RaftschedError, SyncClient
+from raftsched.client.calls.execution_calls import BATCH_REPLAYS
+
+# Of one dead letter among others: its job is cancelled, or somebody has discarded it since it was listed.
+_REFUSALS = ("ILLEGAL_TRANSITION", "NOT_DEAD_LETTER", "EXECUTION_NOT_FOUND")
+
+
+@click.group("dead-letter", epilog=EXIT_CODES_HELP)
+def dead_letter() -> None:
+    """List, replay and discard executions that failed for good."""
+
+
+@dead_letter.command("replay", epilog=EXIT_CODES_HELP)
+@click.argument("execution_ids", type=WholeNumber(1), nargs=-1)
+@connects_in_bulk(BulkKind.REPLAY_DEAD_LETTERS, "execution_ids", lists_all=True)
+def replay(
+    connection: Connection, execution_ids: tuple[int, ...], namespace: str, request_id: str | None, wait: bool
+) -> None:
+    """Run dead letters again.
+
+    Each dead letter gets a new execution at once, with a full set of attempts. Repeating the command starts nothing
+    twice.
+
+    Dead letters of cancelled jobs cannot be replayed. With --all, the command names them, replays the others and exits
+    with 1.
+
+    With a filter, the command counts the matches, asks, and starts a bulk action; see `raftsched bulk`. A bare --all
+    lists each new execution instead; for very many dead letters, use --all --yes.
+
+    With ids, --wait waits for the new executions. With a filter, it waits until all of them have been created.
+
+    \b
+    Examples:
+      raftsched dead-letter replay 1201 1207
+      raftsched dead-letter replay --all
+      raftsched dead-letter replay --like 1201
+      raftsched dead-letter replay --handler mail.send --since 12h --yes --wait
+    """
+    refused: dict[int, str] = {}
+    with connection.client() as client:
+        if not execution_ids:
+            letters = [one.execution for one in client.dead_letters(namespace=namespace, linearizable=True)]
+            pairs, refused = _replay_each(client, letters)
+        else:
+            pairs = list(zip(execution_ids, client.replay(execution_ids, request_id=request_id), strict=True))
+    told: dict[str, Any] = {"replayed": [{"execution_id": before, "replayed_as": after} for before, after in pairs]}
+    if refused:
+        told["refused"] = [{"execution_id": number, "reason": reason} for number, reason in refused.items()]
+    if not connection.as_json:
+        print_table(
+            ("dead letter", "replayed as"),
+            pairs,
+            empty="none was replayed" if refused else "there are no dead letters",
+        )
+        if refused:
+            print_table(("dead letter", "not replayed"), refused.items(), empty="", title="\nrefused")
+    conclude(connection, told, lambda waiter: waiter.executions(new for _, new in pairs), wait=wait)
+    if refused:
+        raise SystemExit(ERROR)
+
+
+def _replay_each(client: SyncClient, letters: Sequence[Execution]) -> tuple[list[tuple[int, int]], dict[int, str]]:
+    """Dead letters with what they were replayed as, and those that cannot be, with why.
+
+    The cluster replays all that it is asked for or none, and one that is refused must not hold up the others.
+    """
+    jobs = {one.id: one.job_id for one in letters}
+    pairs: list[tuple[int, int]] = []
+    refused: dict[int, str] = {}
+    waiting = list(jobs)
+    while waiting:
+        batch = waiting[:BATCH_REPLAYS]
+        try:
+            pairs += zip(batch, client.replay(batch), strict=True)
+            waiting = waiting[len(batch) :]
+        except RaftschedError as error:
+            number = int(error.metadata.get("execution", "0"))
+            if error.reason not in _REFUSALS or number not in jobs:
+                raise
+            reason = error.violations[0].description if error.violations else error.message
+            # All of its job at once: there may be thousands.
+            is_over = _is_over(client, jobs[number])
+            refused |= {one: reason for one in waiting if one == number or (is_over and jobs[one] == jobs[number])}
+            waiting = [one for one in waiting if one not in refused]
+    return pairs, refused
+
+
+def _is_over(client: SyncClient, job_id: int) -> bool:
+    try:
+        return client.get(job_id, linearizable=True).state is JobState.CANCELLED
+    except JobNotFound:
+        return True
+
+
+@dead_letter.command("discard", epilog=EXIT_CODES_HELP)
+@click.argument("execution_ids", type=WholeNumber(1), nargs=-1)
+@connects_in_bulk(BulkKind.DISCARD_DEAD_LETTERS, "execution_ids")
+def discard(connection: Connection, execution_ids: tuple[int, ...], request_id: str | None) -> None:
+    """Discard dead letters for good.
+
+    Discarded executions leave the list. Retention later removes them like other finished executions.
+
+    With a filter, the command counts the matches, asks, and starts a bulk action; see `raftsched bulk`.
+
+    \b
+    Examples:
+      raftsched dead-letter discard 1201 1207
+      raftsched dead-letter discard --until '30d ago'
+    """
+    with connection.client() as client:
+        client.discard(execution_ids, request_id=request_id)
+    if connection.as_json:
+        print_json({"discarded": execution_ids})
+    else:
+        click.echo(f"discarded {len(execution_ids)} dead letter{'s' if len(execution_ids) > 1 else ''}")

@@ -1,0 +1,138 @@
+"""`raftsched failures`: counts failures by their kind of error, and shows the command that runs them again."""
+
+import shlex
+
+import click
+
+from raftsched.cli.connection import Connection
+from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
+from raftsched.cli.printing.output import harmless, print_facts, print_json, print_table
+from raftsched.cli.printing.watching import connects_and_watches
+from raftsched.cli.reading.names import JOB
+from raftsched.cli.reading.values import WholeNumber
+from raftsched.cli.search.filter_options import as_options, dead_letter_filter_options
+from raftsched.cli.search.list_commands import search_progress
+from raftsched.client import Execution, ExecutionState, Failures
+from raftsched.client.messages.filters import DeadLetterFilter
+
+_FAILED = (ExecutionState.FAILED, ExecutionState.DEAD_LETTER)
+
+
+@click.command("failures", epilog=EXIT_CODES_HELP)
+@click.argument("failed_job", metavar="[JOB]", type=JOB, required=False)
+@dead_letter_filter_options
+@click.option("--limit", type=WholeNumber(1), default=20, show_default=True, help="Maximum number of groups.")
+@click.option(
+    "--count-up-to",
+    type=WholeNumber(1),
+    default=100_000,
+    show_default=True,
+    help="Stop after about this many failures.",
+)
+@connects_and_watches
+def failures(
+    connection: Connection, failed_job: int | str | None, where: DeadLetterFilter, limit: int, count_up_to: int
+) -> None:
+    """Show failures, grouped by their kind of error.
+
+    The command counts dead letters and executions that wait for a retry. With the id or name of a JOB, it shows that
+    job's latest failure in full, and counts the similar failures of all jobs.
+
+    \b
+    Examples:
+      raftsched failures --since 12h
+      raftsched failures nightly-report
+    """
+    if failed_job and "job" in where:
+        raise click.UsageError("give either JOB or --job")
+    # With --watch, the next round gets the same dictionary.
+    where = where.copy()
+    latest, found = None, Failures(groups=(), complete=True)
+    with connection.client() as client, search_progress(connection) as show:
+        if failed_job:
+            of_job: DeadLetterFilter = {**where, "job": failed_job}
+            latest = next(client.find_executions(state=_FAILED, page_size=1, linearizable=True, **of_job), None)
+        if latest is not None:
+            where["failure_group"] = latest.failure_group
+            if latest.namespace != client.namespace:
+                where.setdefault("namespace", latest.namespace)
+        if latest is not None or not failed_job:
+            found = client.failures(count_up_to=count_up_to, linearizable=True, on_progress=show, **where)
+    if connection.as_json:
+        groups = found.groups
+        print_json(
+            {"latest": latest, "groups": groups[:limit], "more": len(groups) > limit, "complete": found.complete}
+        )
+        return
+    if latest is not None:
+        _print_failure(latest)
+    elif failed_job:
+        click.echo(harmless(f"no failed execution of job {failed_job} was found"))
+        click.echo(f"if it did not run at all, see: {_command(connection, 'why', str(failed_job), *_namespace(where))}")
+        return
+    _print_groups(found, limit, title="similar failures" if latest else "")
+    if group := next((group for group in found.groups[:limit] if group.dead_letters), None):
+        options = as_options({**where, "failure_group": group.id})
+        click.echo(f"\nto run the dead letters of {'this' if len(found.groups) == 1 else 'a'} group again:")
+        click.echo(f"  {_command(connection, 'dead-letter', 'replay', *options)}")
+
+
+def _namespace(where: DeadLetterFilter) -> list[str]:
+    return ["--namespace", where["namespace"]] if "namespace" in where else []
+
+
+def _print_failure(one: Execution) -> None:
+    print_facts(
+        [
+            ("job", f"{one.job_name} ({one.job_id})" if one.job_name else one.job_id),
+            ("execution", one.id),
+            ("state", one.state),
+            ("scheduled for", one.scheduled_for),
+            ("failed", one.change_time),
+            ("attempts", one.attempt),
+            ("worker", one.worker),
+            ("runs again", one.retry_time),
+            ("replayed as", one.replayed_as),
+            ("discarded", "yes" if one.discarded else None),
+            ("error", one.error),
+        ]
+    )
+    click.echo()
+
+
+def _print_groups(found: Failures, limit: int, title: str) -> None:
+    print_table(
+        ("group", "dead", "retrying", "first", "last", "handlers", "error"),
+        (
+            (
+                group.id,
+                group.dead_letters,
+                group.count - group.dead_letters,
+                group.first_time,
+                group.last_time,
+                group.handlers,
+                ": ".join(filter(None, (group.error_class, group.pattern))),
+            )
+            for group in found.groups[:limit]
+        ),
+        empty="no matching failure waits for a retry or a replay",
+        title=title,
+    )
+    if len(found.groups) > limit:
+        click.echo(f"there are {len(found.groups):,} groups: see --limit")
+    if not found.complete:
+        counted = sum(group.count for group in found.groups)
+        click.echo(f"only the newest {counted:,} failures were counted: see --count-up-to")
+
+
+def _command(connection: Connection, *words: str) -> str:
+    """A command line to paste, which reaches the same cluster as this command."""
+    context = click.get_current_context()
+    root, typed = context.find_root(), click.core.ParameterSource.COMMANDLINE
+    options = []
+    if typed in (context.get_parameter_source("nodes"), root.get_parameter_source("nodes")):
+        options += [f"--node={node}" for node in connection.nodes]
+    for part in ("certificate", "key", "authority"):
+        if root.get_parameter_source(f"tls_{part}") is typed:
+            options.append(f"--tls-{part}={root.params[f'tls_{part}']}")
+    return harmless(shlex.join(["raftsched", *options, *words]))

@@ -1,0 +1,1 @@
+"""`raftsched job` and `backfill`: the options that describe a job, and the commands that show or change one."""

@@ -1,0 +1,203 @@
+"""`raftsched backfill`: runs a recurring job for scheduled times that are past."""
+
+from datetime import datetime, timedelta
+from itertools import islice
+from zoneinfo import ZoneInfo
+
+import click
+
+from raftsched.cli.connection import Connection, connects
+from raftsched.cli.jobs.waiting import conclude, wait_option
+from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
+from raftsched.cli.printing.output import print_facts, print_json, print_table
+from raftsched.cli.printing.watching import connects_and_watches
+from raftsched.cli.reading.names import chosen_job, job_argument
+from raftsched.cli.reading.values import DURATION, GIVEN, ZONE, WholeNumber
+from raftsched.cli.schedules.options import moment
+from raftsched.client import Backfill
+
+
+@click.group("backfill", epilog=EXIT_CODES_HELP)
+def backfill() -> None:
+    """Run a recurring job for past times that it missed."""
+
+
+@backfill.command("preview", epilog=EXIT_CODES_HELP)
+@job_argument
+@click.option(
+    "--start", required=True, metavar="TIME", help="Start of the range, such as 2030-01-31T00:00Z or '2d ago'."
+)
+@click.option(
+    "--end", default="now", show_default=True, metavar="TIME", help="End of the range; this time is not included."
+)
+@click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of times without an offset.")
+@connects
+def preview(
+    connection: Connection,
+    job_id: int | str | None,
+    name: str | None,
+    namespace: str,
+    start: str,
+    end: str,
+    tz: ZoneInfo | None,
+) -> None:
+    """Count the runs that a backfill would start.
+
+    The command shows how many scheduled times the range holds and how many need no run. It changes nothing.
+
+    \b
+    Examples:
+      raftsched backfill preview 42 --start 2026-01-01T00:00Z --end 2026-02-01T00:00Z
+    """
+    first, last = _range(start, end, tz)
+    with connection.client(namespace) as client:
+        found = client.preview_backfill(chosen_job(job_id, name), first, last, linearizable=True)
+    if connection.as_json:
+        print_json(found)
+        return
+    click.echo(
+        f"{found.total} scheduled times; {found.passed_over} have run or wait to run, "
+        f"{found.total - found.passed_over} would be run"
+    )
+
+
+@backfill.command("create", epilog=EXIT_CODES_HELP)
+@job_argument
+@click.option(
+    "--start", required=True, metavar="TIME", help="Start of the range, such as 2030-01-31T00:00Z or '2d ago'."
+)
+@click.option(
+    "--end", default="now", show_default=True, metavar="TIME", help="End of the range; this time is not included."
+)
+@click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of times without an offset.")
+@click.option(
+    "--interval", type=DURATION, metavar="DURATION", help="Shortest time between two executions.  [default: 1s]"
+)
+@click.option(
+    "--priority", type=WholeNumber(0, 9), default=0, show_default=True, help="Priority of the backfill's executions."
+)
+@click.option("--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: repeated commands create one backfill.")
+@wait_option
+@connects
+def create(
+    connection: Connection,
+    job_id: int | str | None,
+    name: str | None,
+    namespace: str,
+    start: str,
+    end: str,
+    tz: ZoneInfo | None,
+    interval: int | None,
+    priority: int,
+    request_id: str | None,
+    wait: bool,
+) -> None:
+    """Run a job for the missed times of a range.
+
+    The runs start one after the other, oldest first.
+
+    \b
+    Examples:
+      raftsched backfill create 42 --start 2026-01-01T00:00Z --end 2026-02-01T00:00Z --interval 10s
+    """
+    first, last = _range(start, end, tz)
+    with connection.client(namespace) as client:
+        created = client.create_backfill(
+            chosen_job(job_id, name),
+            first,
+            last,
+            interval=None if interval is None else timedelta(milliseconds=interval),
+            priority=priority,
+            request_id=request_id,
+        )
+    if not connection.as_json:
+        click.echo(f"backfill {created.id} of job {created.job_id} runs: {created.total} scheduled times")
+    conclude(connection, created, lambda waiter: waiter.backfill(created), wait=wait)
+
+
+@backfill.command("get", epilog=EXIT_CODES_HELP)
+@click.argument("backfill_id", type=WholeNumber(1))
+@connects_and_watches
+def get(connection: Connection, backfill_id: int) -> None:
+    """Show the progress of a backfill.
+
+    \b
+    Examples:
+      raftsched backfill get 3
+    """
+    with connection.client() as client:
+        found = client.get_backfill(backfill_id, linearizable=True)
+    if connection.as_json:
+        print_json(found)
+        return
+    print_facts(
+        [
+            ("id", found.id),
+            ("job", found.job_id),
+            ("state", found.state),
+            ("start", found.start),
+            ("end", found.end),
+            ("interval", found.interval),
+            ("priority", found.priority),
+            ("scheduled times", found.total),
+            ("fired", found.fired),
+            ("passed over", found.passed_over),
+            ("created", found.create_time),
+        ]
+    )
+
+
+@backfill.command("list", epilog=EXIT_CODES_HELP)
+@job_argument
+@click.option("--limit", type=WholeNumber(1), default=100, show_default=True, help="Maximum number of rows.")
+@connects_and_watches
+def list_backfills(
+    connection: Connection, job_id: int | str | None, name: str | None, namespace: str, limit: int
+) -> None:
+    """List the backfills of a job, newest first.
+
+    \b
+    Examples:
+      raftsched backfill list nightly
+    """
+    with connection.client(namespace) as client:
+        found = list(islice(client.backfills(chosen_job(job_id, name), linearizable=True), limit + 1))
+    more = len(found) > limit
+    if connection.as_json:
+        print_json({"backfills": found[:limit], "more": more})
+        return
+    print_table(
+        ("backfill", "state", "start", "end", "times", "fired", "passed over"),
+        (_row(one) for one in found[:limit]),
+        empty="it has none",
+    )
+    if more:
+        click.echo(f"there are more than {limit}: see --limit")
+
+
+@backfill.command("cancel", epilog=EXIT_CODES_HELP)
+@click.argument("backfill_id", type=WholeNumber(1))
+@connects
+def cancel(connection: Connection, backfill_id: int) -> None:
+    """Stop a backfill.
+
+    Executions that have already fired continue. Repeating the command is harmless.
+
+    \b
+    Examples:
+      raftsched backfill cancel 3
+    """
+    with connection.client() as client:
+        found = client.cancel_backfill(backfill_id)
+    if connection.as_json:
+        print_json(found)
+    else:
+        click.echo(f"backfill {found.id} is {found.state}: {found.fired} of {found.total} have fired")
+
+
+def _range(start: str, end: str, tz: ZoneInfo | None) -> tuple[datetime, datetime]:
+    return moment(start, tz, "--start"), moment(end, tz, "--end")
+
+
+def _row(one: Backfill) -> tuple[object, ...]:
+    return one.id, one.state, one.start, one.end, one.total, one.fired, one.passed_over

@@ -1,0 +1,207 @@
+"""`raftsched job pause`, `resume` and their like: commands that change a job which is registered already."""
+
+from datetime import UTC, datetime
+from pathlib import Path
+from zoneinfo import ZoneInfo
+
+import click
+
+from raftsched.cli.connection import Connection, connects
+from raftsched.cli.jobs.several_jobs import change_each
+from raftsched.cli.jobs.spec import read_payload
+from raftsched.cli.jobs.waiting import conclude, wait_option
+from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
+from raftsched.cli.printing.output import local_time, print_json
+from raftsched.cli.reading.names import chosen_job, job_argument, jobs_argument, shown_job
+from raftsched.cli.reading.values import GIVEN, ZONE
+from raftsched.cli.schedules.options import moment
+from raftsched.cli.search.bulk_options import connects_in_bulk
+from raftsched.client import BulkKind, Job, SyncClient, Triggered
+
+
+@click.command("pause", epilog=EXIT_CODES_HELP)
+@jobs_argument
+@click.option("--note", default="", help="Reason for the pause, shown by `job get`.")
+@connects_in_bulk(BulkKind.PAUSE_JOBS, "job_id", "name")
+def pause(
+    connection: Connection,
+    job_id: tuple[int | str, ...],
+    name: str | None,
+    namespace: str,
+    request_id: str | None,
+    note: str,
+) -> None:
+    """Stop a job from firing until it is resumed.
+
+    Executions under way continue. Repeating the command is harmless; a new --note replaces the old note.
+
+    With a filter, the command counts the matches, asks, and starts a bulk action; see `raftsched bulk`.
+
+    \b
+    Examples:
+      raftsched job pause 42 --note "the mail server is down"
+      raftsched job pause nightly
+      raftsched job pause --label team=billing
+    """
+    change_each(
+        connection,
+        lambda client, job: client.pause(job, note, request_id=request_id),
+        lambda job: _line(job, "is paused"),
+        job_id=job_id,
+        name=name,
+        namespace=namespace,
+    )
+
+
+@click.command("resume", epilog=EXIT_CODES_HELP)
+@jobs_argument
+@connects_in_bulk(BulkKind.RESUME_JOBS, "job_id", "name")
+def resume(
+    connection: Connection, job_id: tuple[int | str, ...], name: str | None, namespace: str, request_id: str | None
+) -> None:
+    """Let a paused job fire again.
+
+    The job's catch-up policy decides which missed occurrences run. A job that is not paused stays unchanged. A job that
+    will never run again cannot be resumed.
+
+    With a filter, the command counts the matches, asks, and starts a bulk action; see `raftsched bulk`.
+
+    \b
+    Examples:
+      raftsched job resume 42
+      raftsched job resume nightly
+      raftsched job resume --label team=billing
+    """
+    change_each(
+        connection,
+        lambda client, job: client.resume(job, request_id=request_id),
+        lambda job: _line(job, "goes on"),
+        job_id=job_id,
+        name=name,
+        namespace=namespace,
+    )
+
+
+@click.command("delete", epilog=EXIT_CODES_HELP)
+@jobs_argument
+@connects_in_bulk(BulkKind.DELETE_JOBS, "job_id", "name")
+def delete(
+    connection: Connection, job_id: tuple[int | str, ...], name: str | None, namespace: str, request_id: str | None
+) -> None:
+    """Delete a job with its history and dead letters.
+
+    The command is refused while an execution of the job is leased or running. Pause a busy recurring job first.
+
+    With a filter, the command counts the matches, asks, and starts a bulk action; see `raftsched bulk`.
+
+    \b
+    Examples:
+      raftsched job delete 42
+      raftsched job delete nightly
+      raftsched job delete --state cancelled --dry-run
+    """
+
+    def remove(client: SyncClient, job: int | str) -> dict[str, object]:
+        shown = shown_job(client, job, request_id)
+        client.delete(job, request_id=request_id)
+        return {"name" if isinstance(shown, str) else "id": shown, "deleted": True}
+
+    change_each(
+        connection,
+        remove,
+        lambda job: f"job {job.get('id') or job['name']} is deleted",
+        job_id=job_id,
+        name=name,
+        namespace=namespace,
+    )
+
+
+@click.command("reschedule", epilog=EXIT_CODES_HELP)
+@job_argument
+@click.option("--run-at", required=True, metavar="TIME", help="New time: ISO 8601, 'in 5m' or 'now'.")
+@click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of a time without an offset.")
+@connects
+def reschedule(
+    connection: Connection, job_id: int | str | None, name: str | None, namespace: str, run_at: str, tz: ZoneInfo | None
+) -> None:
+    """Move a one-off job that has not run yet to another time.
+
+    \b
+    Examples:
+      raftsched job reschedule 42 --run-at "in 1h"
+      raftsched job reschedule launch --run-at 2027-01-01T09:00 --tz Europe/Berlin
+    """
+    time = moment(run_at, tz, "--run-at")
+    with connection.client(namespace) as client:
+        rescheduled = client.reschedule(chosen_job(job_id, name), time)
+    if connection.as_json:
+        print_json(rescheduled)
+    else:
+        click.echo(_line(rescheduled, "is rescheduled"))
+
+
+@click.command("trigger", epilog=EXIT_CODES_HELP)
+@job_argument
+@click.option("--payload", metavar="TEXT", help="Payload for this run, instead of the job's payload.")
+@click.option(
+    "--payload-file",
+    metavar="FILE",
+    type=click.Path(path_type=Path, dir_okay=False, allow_dash=True),
+    help="File with the payload; - reads standard input.",
+)
+@click.option("--ignore-overlap", is_flag=True, help="Run even if the job has unfinished executions.")
+@click.option(
+    "--refuse-overlap", is_flag=True, help="Fail instead of recording a skip if the overlap policy forbids the run."
+)
+@click.option("--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: repeated commands run the job once.")
+@wait_option
+@connects
+def trigger(
+    connection: Connection,
+    job_id: int | str | None,
+    name: str | None,
+    namespace: str,
+    payload: str | None,
+    payload_file: Path | None,
+    ignore_overlap: bool,
+    refuse_overlap: bool,
+    request_id: str | None,
+    wait: bool,
+) -> None:
+    """Run a job now, in addition to its schedule.
+
+    A paused job can be triggered too. The job's overlap policy applies unless you give --ignore-overlap.
+
+    \b
+    Examples:
+      raftsched job trigger 42 --wait
+      raftsched job trigger nightly --payload '{"day": "2026-01-31"}' --refuse-overlap
+    """
+    given = read_payload(payload, payload_file) if payload is not None or payload_file is not None else None
+    with connection.client(namespace) as client:
+        job = shown_job(client, chosen_job(job_id, name), request_id)
+        started = client.trigger(
+            chosen_job(job_id, name),
+            payload=given,
+            ignore_overlap=ignore_overlap,
+            refuse_overlap=refuse_overlap,
+            request_id=request_id,
+        )
+    if not connection.as_json:
+        click.echo(f"job {job} {_fate(started)}")
+    conclude(connection, started, lambda waiter: waiter.trigger(job, started), wait=wait, namespace=namespace)
+
+
+def _fate(started: Triggered) -> str:
+    if started.execution_id is not None:
+        return f"runs as execution {started.execution_id}"
+    if started.skipped:
+        return "does not run: its overlap policy forbids it now (recorded as skipped)"
+    return "waits in its overlap queue until the earlier runs have ended"
+
+
+def _line(job: Job, change: str) -> str:
+    next_time = job.next_run_time
+    # A past time is left out, because the job may not catch up on it.
+    coming = f", next run {local_time(next_time)}" if next_time and next_time > datetime.now(UTC) else ""
+    return f"job {job.id} {change}{coming}"

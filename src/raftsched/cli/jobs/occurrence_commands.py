@@ -1,0 +1,79 @@
+"""`raftsched job occurrences`: what happened to each scheduled time of a job."""
+
+from collections.abc import Iterator
+from itertools import islice
+from typing import Any
+from zoneinfo import ZoneInfo
+
+import click
+
+from raftsched.cli.connection import Connection
+from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
+from raftsched.cli.printing.output import print_json, print_table
+from raftsched.cli.printing.watching import connects_and_watches
+from raftsched.cli.reading.names import chosen_job, job_argument
+from raftsched.cli.reading.values import ZONE, WholeNumber
+from raftsched.cli.schedules.options import moment
+from raftsched.client import Occurrence
+
+_MAX_SHOWN = 100_000
+
+
+@click.command("occurrences", epilog=EXIT_CODES_HELP)
+@job_argument
+@click.option("--start", metavar="TIME", help="Earliest scheduled time to show, such as 2030-01-31T00:00Z or '2d ago'.")
+@click.option("--end", metavar="TIME", help="Show only scheduled times before this time.")
+@click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of times without an offset.")
+@click.option(
+    "--limit", type=WholeNumber(1, _MAX_SHOWN), default=100, show_default=True, help="Maximum number of rows."
+)
+@connects_and_watches
+def occurrences(
+    connection: Connection,
+    job_id: int | str | None,
+    name: str | None,
+    namespace: str,
+    start: str | None,
+    end: str | None,
+    tz: ZoneInfo | None,
+    limit: int,
+) -> None:
+    """Show the outcome of each scheduled time of a job.
+
+    An occurrence has run, is waiting, or was skipped for the reason shown. The newest come first.
+
+    \b
+    Examples:
+      raftsched job occurrences 42
+      raftsched job occurrences nightly --start 2026-03-01 --end 2026-04-01 --tz Europe/Berlin --json
+    """
+    with connection.client(namespace) as client:
+        found = client.get(chosen_job(job_id, name), linearizable=True)
+        listed = client.occurrences(
+            found.id,
+            start=moment(start, tz, "--start") if start else None,
+            end=moment(end, tz, "--end") if end else None,
+            linearizable=True,
+        )
+        shown = list(islice(listed, limit))
+    if connection.as_json:
+        print_json({"job_id": found.id, "occurrences": shown})
+        return
+    print_table(
+        ("scheduled for", "to", "count", "outcome", "execution", "started", "cause"),
+        _rows(shown),
+        empty="nothing came due in that time" if start or end else "nothing has come due yet",
+    )
+
+
+def _rows(shown: list[Occurrence]) -> Iterator[tuple[Any, ...]]:
+    for one in shown:
+        last = one.last_scheduled_for if one.count > 1 else None
+        if one.execution is not None:
+            ran = one.execution
+            yield one.scheduled_for, last, one.count, ran.state.lower(), ran.id, ran.start_time, ran.cause
+        elif one.skipped is not None:
+            reason = one.skipped.lower().replace("_", " ")
+            yield one.scheduled_for, last, one.count, f"skipped: {reason}", None, None, None
+        else:
+            yield one.scheduled_for, last, one.count, "queued", None, None, None

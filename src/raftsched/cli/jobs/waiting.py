@@ -1,0 +1,154 @@
+"""`--wait`: follows the work that a command has started, and turns its outcome into the exit code."""
+
+import time
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from typing import Any
+
+import click
+
+from raftsched.cli.connection import Connection
+from raftsched.cli.printing.exit_codes import ERROR, INTERRUPTED, Failure, failure_of
+from raftsched.cli.printing.output import document, harmless, print_json
+from raftsched.cli.printing.progress import Show, progress
+from raftsched.client import (
+    Backfill,
+    BackfillState,
+    Execution,
+    ExecutionCause,
+    ExecutionState,
+    RaftschedError,
+    RunState,
+    SyncClient,
+    Triggered,
+)
+from raftsched.client.calls.waiting import NEVER_RUNS, pause_after_s
+from raftsched.model.failure_groups import main_line
+
+_ENDS = (ExecutionState.SUCCEEDED, ExecutionState.DEAD_LETTER, ExecutionState.CANCELLED)
+_UNDER_WAY = (RunState.WAITING, RunState.PENDING, RunState.RUNNING, RunState.RETRYING, RunState.PAUSED)
+_GOES_ON = "the work goes on, so do not start it again; follow it with: raftsched execution list --watch"
+
+wait_option = click.option("--wait", is_flag=True, help="Wait for the end, and exit with 1 unless it is a success.")
+
+
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    succeeded: bool
+    summary: str
+    # The command that tells more about a failure.
+    command: str = ""
+
+
+class Waiter:
+    """Each public method returns once its subject has ended, retries included."""
+
+    def __init__(self, client: SyncClient, show: Show) -> None:
+        self._client = client
+        self._show = show
+        self._began_s = time.monotonic()
+
+    def job(self, job_id: int) -> Outcome:
+        """Waits for the job's newest run, or for its first."""
+        while (job := self._client.get(job_id, linearizable=True)).last_execution_id is None:
+            if job.state in NEVER_RUNS:
+                return Outcome(False, f"job {job.id} is {job.state} and has not run", f"raftsched why {job.id}")
+            self._pause(f"job {job.id} is {job.state}")
+        return self.executions([job.last_execution_id])
+
+    def trigger(self, job: int | str, started: Triggered) -> Outcome:
+        if started.execution_id is not None:
+            return self.executions([started.execution_id])
+        start, end = started.scheduled_for, started.scheduled_for + timedelta(milliseconds=1)
+        while not started.skipped:
+            found = next(self._client.occurrences(job, start=start, end=end, linearizable=True), None)
+            if found and found.execution:
+                return self._outcome_of([found.execution])
+            if not (found and found.queued):
+                break
+            self._pause("the run waits in the job's overlap queue")
+        return Outcome(False, "the run was skipped")
+
+    def executions(self, ids: Iterable[int]) -> Outcome:
+        return self._outcome_of([self._client.get_execution(one, linearizable=True) for one in ids])
+
+    def backfill(self, backfill: Backfill) -> Outcome:
+        while backfill.state is BackfillState.RUNNING:
+            self._pause(f"started {backfill.fired:,} of {backfill.total - backfill.passed_over:,} runs")
+            backfill = self._client.get_backfill(backfill.id, linearizable=True)
+        if backfill.state is BackfillState.CANCELLED:
+            return Outcome(False, f"backfill {backfill.id} was cancelled after {backfill.fired:,} runs")
+        times = self._client.occurrences(backfill.job_id, start=backfill.start, end=backfill.end, linearizable=True)
+        runs = (one.execution for one in times if one.execution)
+        return self._outcome_of([run for run in runs if _belongs_to(run, backfill)])
+
+    def workflow(self, workflow: int | str, scheduled_for: datetime | None = None) -> Outcome:
+        workflow = self._client.get_workflow(workflow, linearizable=True).id
+        while (run := self._client.workflow_run(workflow, scheduled_for, linearizable=True)).state in _UNDER_WAY:
+            if run.state is RunState.RUNNING:
+                scheduled_for = run.scheduled_for
+            self._pause(f"nodes: {_totals(run.counts.items())}")
+        summary = f"the run is {run.state}; nodes: {_totals(run.counts.items())}"
+        if run.state is RunState.SUCCEEDED:
+            return Outcome(True, summary)
+        return Outcome(False, summary, f"raftsched workflow get {workflow} --at {document(run.scheduled_for)}")
+
+    def ended(self, run: Execution, prefix: str = "") -> Execution:
+        while run.state not in _ENDS:
+            run = self._client.get_execution(run.id, linearizable=True)
+            if run.state not in _ENDS:
+                self._pause(prefix + _standing(run))
+        return run
+
+    def _outcome_of(self, runs: Sequence[Execution]) -> Outcome:
+        ended = [self.ended(run, f"{done:,} of {len(runs):,} done; " if done else "") for done, run in enumerate(runs)]
+        failed = next((run for run in ended if run.state is not ExecutionState.SUCCEEDED), None)
+        totals = _totals(Counter(run.state for run in ended).items()) or "none"
+        summary = _standing(ended[0]) if len(ended) == 1 else f"executions: {totals}"
+        return Outcome(failed is None, summary, f"raftsched execution get {failed.id}" if failed else "")
+
+    def _pause(self, standing: str) -> None:
+        self._show(standing)
+        time.sleep(pause_after_s(time.monotonic() - self._began_s))
+
+
+def conclude(
+    connection: Connection, answer: Any, follow: Callable[[Waiter], Outcome], *, wait: bool, namespace: str = ""
+) -> None:
+    """Ends a command that has started work. With --json it prints the answer, to which --wait adds `waited`."""
+    if not wait:
+        if connection.as_json:
+            print_json(answer)
+        return
+    with connection.client(namespace) as client, progress(connection, "waiting") as show:
+        try:
+            outcome = follow(Waiter(client, show))
+        except KeyboardInterrupt:
+            raise Failure("the wait was interrupted", exit_code=INTERRUPTED, advice=_GOES_ON) from None
+        except RaftschedError as error:
+            failure = failure_of(error, connection.addresses)
+            failure.message = f"the work was started, but its outcome is unknown: {failure.message}"
+            failure.advice = "look before you start it again: raftsched execution list"
+            raise failure from error
+    if connection.as_json:
+        print_json({**document(answer), "waited": outcome})
+    else:
+        click.echo(harmless(outcome.summary) + (f"\n  {outcome.command}" if outcome.command else ""))
+    if not outcome.succeeded:
+        raise SystemExit(ERROR)
+
+
+def _belongs_to(run: Execution, backfill: Backfill) -> bool:
+    is_later = bool(run.fire_time and backfill.create_time and run.fire_time >= backfill.create_time)
+    return is_later and run.cause in (ExecutionCause.BACKFILL, ExecutionCause.REPLAY)
+
+
+def _standing(run: Execution) -> str:
+    detail = "" if run.state is ExecutionState.SUCCEEDED else run.wait_reason or main_line(run.error)
+    return f"execution {run.id} is {run.state}" + (f": {detail}" if detail else "")
+
+
+def _totals(counts: Iterable[tuple[str, int]]) -> str:
+    return ", ".join(f"{count:,} {state}" for state, count in sorted(counts))

@@ -1,0 +1,1 @@
+"""`raftsched dev` and `demo`: real nodes and workers on this machine."""

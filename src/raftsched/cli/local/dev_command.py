@@ -1,0 +1,140 @@
+"""`raftsched dev`: a cluster of real nodes and a worker on this machine, to develop against."""
+
+import signal
+import threading
+from collections.abc import Sequence
+from pathlib import Path
+from types import FrameType
+
+import click
+
+from raftsched.cli.local.cluster import LocalCluster, OtherPorts, PortTaken, TooSlow
+from raftsched.cli.local.processes import ProcessEnded
+from raftsched.cli.printing.exit_codes import USAGE, Failure, reported
+from raftsched.cli.reading.values import HomePath, WholeNumber, Word
+
+DEFAULT_BASE_PORT = 7101
+_START_WITHIN_S = 30.0
+_LOOK_EVERY_S = 0.3
+
+
+@click.command("dev")
+@click.option(
+    "--data",
+    "folder",
+    type=HomePath(path_type=Path, file_okay=False),
+    default=Path("raftsched-dev"),
+    show_default=True,
+    help="Folder for data and logs. A restart with the same folder, nodes and ports continues the cluster.",
+)
+@click.option("--nodes", "count", type=Word(("1", "3", "5")), default="3", show_default=True, help="Number of nodes.")
+@click.option(
+    "--base-port",
+    type=WholeNumber(1, 65_530),
+    default=DEFAULT_BASE_PORT,
+    show_default=True,
+    help="Port of node 1; the other nodes take the next ports.",
+)
+@click.option(
+    "--worker", "application", metavar="MODULE:APP", help="Also run a worker with these handlers; see raftsched worker."
+)
+@click.option("--shell", is_flag=True, help="Also run a worker that runs shell commands; see raftsched worker --shell.")
+@click.option(
+    "--allow-webhook",
+    "webhooks",
+    multiple=True,
+    metavar="URL",
+    help="Let alerts be posted to this URL and the paths below it; repeat for several.",
+)
+def dev(
+    folder: Path, count: str, base_port: int, application: str | None, shell: bool, webhooks: tuple[str, ...]
+) -> None:
+    """Run a whole cluster on this machine, until Ctrl-C.
+
+    Each node and worker is a separate process with its own log file. Ctrl-C drains the workers and then the nodes; a
+    second Ctrl-C kills them. If a process ends by itself, the others are stopped and the exit code is 1.
+
+    \b
+    Examples:
+      raftsched dev
+      raftsched dev --worker myapp:app --data /var/tmp/try
+      tail -F raftsched-dev/logs/*.log         (in another terminal, like the next)
+      raftsched cluster status
+    """
+    with reported(as_json=False):
+        if base_port + int(count) > 65_536:
+            raise Failure("--base-port leaves no room for all nodes", exit_code=USAGE)
+        try:
+            folder.mkdir(parents=True, exist_ok=True)
+            options = [f"--allow-webhook={url}" for url in webhooks]
+            cluster = LocalCluster(folder.resolve(), range(base_port, base_port + int(count)), "dev", options)
+        except OSError as error:
+            raise Failure(
+                f"{error.filename or folder}: {error.strerror}",
+                exit_code=USAGE,
+                advice="choose another folder with --data",
+            ) from error
+        stop = threading.Event()
+
+        def ask_to_stop(_number: int, _frame: FrameType | None) -> None:
+            if stop.is_set():
+                raise KeyboardInterrupt
+            stop.set()
+
+        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+            signal.signal(number, ask_to_stop)
+        with cluster:
+            try:
+                _start(cluster, application, shell, stop)
+                while not stop.wait(_LOOK_EVERY_S):
+                    cluster.check()
+            except OtherPorts as error:
+                raise Failure(str(error), exit_code=USAGE, advice=_other_ports_advice(error.ports)) from error
+            except PortTaken as error:
+                raise Failure(
+                    str(error),
+                    advice="stop that process (another raftsched dev?), or choose another --base-port and another "
+                    "--data",
+                ) from error
+            except (ProcessEnded, TooSlow) as error:
+                cluster.stop()
+                raise Failure(str(error), advice="read the log; the other processes have been ended") from error
+            click.echo("ending the workers, then the nodes")
+            complaints = cluster.stop()
+        if complaints:
+            raise Failure("; ".join(complaints))
+        click.echo("all processes have ended well")
+
+
+def _other_ports_advice(ports: Sequence[int]) -> str:
+    other = "choose another folder with --data"
+    if list(ports) != list(range(ports[0], ports[0] + len(ports))):
+        # Those of a demo, say.
+        return other
+    return f"say --base-port {ports[0]} --nodes {len(ports)}, or {other}"
+
+
+def _start(cluster: LocalCluster, application: str | None, shell: bool, stop: threading.Event) -> None:
+    cluster.start_nodes()
+    for number, address in cluster.addresses.items():
+        node = cluster.nodes[number]
+        click.echo(f"node {number}   {address}   process {node.pid}   log {node.log_path}")
+    cluster.wait_for(lambda: stop.is_set() or cluster.serving(), _START_WITHIN_S, "the start of the cluster")
+    if stop.is_set():
+        return
+    if application:
+        cluster.start_worker("worker", [application, "--name", "dev"])
+    if shell:
+        cluster.start_worker("shell worker", ["--shell", "--name", "dev-shell", "--queue", "shell"])
+    for worker in cluster.workers:
+        click.echo(f"{worker.name}   process {worker.pid}   log {worker.log_path}")
+    if urls := cluster.http_urls():
+        click.echo(f"dashboard and REST API   {'   '.join(urls)}")
+    nodes = " ".join(cluster.addresses.values())
+    click.echo(
+        f"the cluster is up; node {cluster.leader()} leads. For other terminals:\n\n"
+        f"  export RAFTSCHED_NODES='{nodes}'\n"
+    )
+    if not cluster.workers:
+        click.echo("no worker runs yet: raftsched worker module:app, or raftsched worker --shell\n")
+    click.echo("Ctrl-C ends all")

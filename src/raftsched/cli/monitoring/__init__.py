@@ -1,0 +1,1 @@
+"""`raftsched why`, `alert`, `audit` and `events`."""

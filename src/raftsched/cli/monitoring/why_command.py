@@ -1,0 +1,83 @@
+"""`raftsched why`: says why a job, an execution or a queue does not run."""
+
+import textwrap
+from zoneinfo import ZoneInfo
+
+import click
+
+from raftsched.cli.connection import Connection
+from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
+from raftsched.cli.printing.output import console, harmless, print_json
+from raftsched.cli.printing.watching import connects_and_watches
+from raftsched.cli.reading.names import JOB, QUEUE, chosen_job, name_option, namespace_option
+from raftsched.cli.reading.values import GIVEN, ZONE, WholeNumber
+from raftsched.cli.schedules.options import moment
+from raftsched.client import Explanation
+from raftsched.model.zones import zone
+
+
+@click.command("why", epilog=EXIT_CODES_HELP)
+@click.argument("job", type=JOB, required=False)
+@name_option
+@namespace_option
+@click.option("--execution", type=WholeNumber(1), metavar="ID", help="Explain this execution instead of a job.")
+@click.option("--queue", type=QUEUE, help="Explain this queue instead of a job.")
+@click.option("--on", "day", type=GIVEN, metavar="DAY", help="Ask about a day: sunday, yesterday or 2030-01-31.")
+@click.option("--at", type=GIVEN, metavar="TIME", help="Ask about one scheduled minute, such as 2030-01-31T02:00Z.")
+@click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of --on, --at and the answer.  [default: the job's]")
+@connects_and_watches
+def why(
+    connection: Connection,
+    job: int | str | None,
+    name: str | None,
+    namespace: str,
+    execution: int | None,
+    queue: str | None,
+    day: str | None,
+    at: str | None,
+    tz: ZoneInfo | None,
+) -> None:
+    """Say why a job does not run, did not run, or failed.
+
+    JOB is an id or a name. The answer gives the cause, the remedy, and a command to go on with. It needs no quorum.
+
+    \b
+    Examples:
+      raftsched why nightly
+      raftsched why nightly --on sunday
+      raftsched why --execution 1201
+      raftsched why --queue mail --json
+    """
+    if sum(subject is not None for subject in (job, name, execution, queue)) != 1:
+        raise click.UsageError("give exactly one of JOB, --name, --execution and --queue")
+    if (day and at) or ((day or at) and not (job or name)):
+        raise click.UsageError("give either --on or --at, and only for a job")
+    time_zone = tz.key if tz else ""
+    with connection.client(namespace) as client:
+        if execution is not None:
+            answer = client.explain_execution(execution, time_zone=time_zone)
+        elif queue is not None:
+            answer = client.explain_queue(queue, time_zone=time_zone)
+        else:
+            subject = chosen_job(job, name)
+            if at and tz is None:
+                found = client.get(subject)
+                tz = zone(found.time_zone) if found.time_zone else None
+            when = moment(at, tz, "--at") if at else day
+            answer = client.explain(subject, when=when, time_zone=time_zone)
+    if connection.as_json:
+        print_json(answer)
+        return
+    _print(answer, "")
+    for other in answer.also:
+        click.echo()
+        _print(other, "Also: ")
+
+
+def _print(explanation: Explanation, prefix: str) -> None:
+    """Wraps the sentences for a terminal. The command stays on one line, to be copied."""
+    output = console()
+    for text in filter(None, map(harmless, (prefix + explanation.summary, explanation.remedy))):
+        click.echo(textwrap.fill(text, output.width, break_on_hyphens=False) if output.is_terminal else text)
+    if explanation.command:
+        click.secho(f"  {harmless(explanation.command)}", bold=True)

@@ -1,0 +1,97 @@
+"""Keeps a node's data folder to one process at a time, and always to the same member of the same cluster."""
+
+import fcntl
+import json
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import asdict
+from pathlib import Path
+
+from raftsched.cli.printing.exit_codes import Failure
+from raftsched.node import identity
+from raftsched.node.identity import RESTORING, Identity
+from raftsched.store.files.durable import make_folder
+
+_LOCK_FILE = "lock"
+
+
+@contextmanager
+def claimed(folder: Path, node_id: int, cluster_id: str) -> Iterator[None]:
+    """Makes the folder if need be and holds it. Raises Failure when it is in use, belongs to another node
+    or was left half restored."""
+    try:
+        make_folder(folder)
+        descriptor = os.open(folder / _LOCK_FILE, os.O_RDWR | os.O_CREAT, 0o600)
+    except OSError as error:
+        raise Failure(f"the data folder {folder} cannot be used: {error.strerror}") from error
+    try:
+        _lock(descriptor, folder)
+        _check_identity(folder, node_id, cluster_id)
+        yield
+    finally:
+        os.close(descriptor)
+
+
+@contextmanager
+def locked(folder: Path) -> Iterator[None]:
+    """Holds a folder that is there, whoever's it is. Raises Failure when it is in use."""
+    try:
+        descriptor = os.open(folder / _LOCK_FILE, os.O_RDWR | os.O_CREAT, 0o600)
+    except OSError as error:
+        raise Failure(f"the data folder {folder} cannot be used: {error.strerror}") from error
+    try:
+        _lock(descriptor, folder)
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def _lock(descriptor: int, folder: Path) -> None:
+    try:
+        # The kernel lets go of it however this process ends.
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        raise Failure(
+            f"another process uses the data folder {folder}",
+            advice="stop that process, or give this node a folder of its own",
+        ) from None
+
+
+def _check_identity(folder: Path, node_id: int, cluster_id: str) -> None:
+    if (folder / RESTORING).exists():
+        raise Failure(
+            f"a restore into the data folder {folder} was cut off",
+            advice="repeat raftsched restore, or empty the folder",
+        )
+    file = folder / identity.NAME
+    own = Identity(cluster_id, node_id)
+    if not file.exists():
+        if held := [name for name in ("log", "state") if (folder / name).exists()]:
+            raise _nobodys(
+                f"the data folder {folder} holds a {held[0]}, but no {identity.NAME} that names its node", own
+            )
+        identity.write(folder, own)
+        return
+    try:
+        found = json.loads(file.read_text())
+    except ValueError:
+        found = None
+    if not isinstance(found, dict):
+        raise _nobodys(f"{file} is damaged", own)
+    if found != asdict(own):
+        raise Failure(
+            f"the data folder {folder} belongs to node {found.get('node_id')} of cluster {found.get('cluster_id')!r}, "
+            f"this is node {node_id} of cluster {cluster_id!r}",
+            # Never to make the folder this node's: it would have forgotten what it promised to the others.
+            advice="correct the node's settings, or give it an empty folder, which the other nodes fill",
+        )
+
+
+def _nobodys(problem: str, own: Identity) -> Failure:
+    """Only the operator can know whose the folder is: another node's log holds other votes and promises."""
+    return Failure(
+        problem,
+        advice="give the node an empty folder, which the other nodes fill. If you are sure that the folder belongs to "
+        f"this node, write into {identity.NAME}: {json.dumps(asdict(own))}",
+    )

@@ -1,0 +1,96 @@
+"""The options of `raftsched node` for its HTTP port, and their way into the node's settings."""
+
+import re
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any, TypeVar
+
+import click
+
+from raftsched.cli.reading.text_files import decoded, read_file
+from raftsched.cli.reading.values import HomePath, parse_address
+from raftsched.model.errors import InvalidField
+from raftsched.node.http_settings import OFF, HttpSettings, origin_of
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+MIN_TOKEN_LENGTH = 16
+_PATH = HomePath(path_type=Path)
+_OPTIONS = (
+    click.option(
+        "--http-listen",
+        metavar="HOST:PORT",
+        help="Address of the REST API and the dashboard, or off.  [default: 127.0.0.1, 1,000 ports above --listen]",
+    ),
+    click.option("--http-url", metavar="URL", help="URL at which browsers reach this node, if a proxy is in between."),
+    click.option(
+        "--http-host",
+        "http_hosts",
+        multiple=True,
+        envvar=["RAFTSCHED_HTTP_HOST", "RAFTSCHED_HTTP_HOSTS"],
+        metavar="NAME",
+        help="Another host name to answer to, such as a load balancer's; repeat for each.",
+    ),
+    click.option("--http-certificate", type=_PATH, help="PEM file: the certificate for HTTPS."),
+    click.option("--http-key", type=_PATH, help="PEM file with that certificate's private key."),
+    click.option("--http-read-token-file", type=_PATH, help="File with the bearer token that allows reading."),
+    click.option("--http-write-token-file", type=_PATH, help="File with the bearer token that allows everything."),
+    click.option(
+        "--http-insecure/--no-http-insecure", default=None, help="Allow an HTTP port that lacks TLS or tokens."
+    ),
+)
+
+
+def http_options(command: F) -> F:
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command
+
+
+def http_settings(settings: Mapping[str, Any]) -> HttpSettings:
+    """Reads the settings that begin with "http_", and the token files. Raises InvalidField."""
+
+    def read(name: str, parse: Callable[[Any], Any], default: Any = "") -> Any:
+        try:
+            return parse(settings[f"http_{name}"]) if f"http_{name}" in settings else default
+        except ValueError as error:
+            raise InvalidField(f"is wrong: {error}", field=f"http.{name}") from None
+
+    return HttpSettings(
+        listen=read("listen", lambda text: OFF if text.strip().lower() == OFF else parse_address(text)),
+        url=read("url", origin_of),
+        hosts=read("hosts", lambda texts: tuple(map(_host_name, " ".join(texts).replace(",", " ").split())), ()),
+        certificate=read("certificate", _existing, None),
+        key=read("key", _existing, None),
+        read_token=read("read_token_file", _token),
+        write_token=read("write_token_file", _token),
+        insecure=settings.get("http_insecure", False),
+    )
+
+
+def _host_name(text: str) -> str:
+    found = re.fullmatch(r"(?:https?://)?([\w.-]+)(?::[0-9]+)?/?", text)
+    if found is None:
+        raise ValueError(f"{text!r} is not a host name, such as jobs.example.com")
+    return found[1].encode("idna").decode()
+
+
+def _existing(path: Path) -> Path:
+    if not path.is_file():
+        raise ValueError(f"there is no file {path}")
+    return path
+
+
+def _token(path: Path) -> str:
+    """The file's only line, apart from blank lines and comments. Messages never quote it."""
+    try:
+        lines = [line.strip() for line in decoded(read_file(path, max_mib=1)).splitlines()]
+    except ValueError as error:
+        raise ValueError(f"{path}: {error}") from None
+    token = "\n".join(line for line in lines if line and line.split()[0] != "#")
+    if len(token) < MIN_TOKEN_LENGTH or not re.fullmatch(r"[!-~]+", token):
+        raise ValueError(
+            f"{path} must hold one line of at least {MIN_TOKEN_LENGTH} ASCII characters without blanks;"
+            " make one with: openssl rand -hex 32"
+        )
+    return token

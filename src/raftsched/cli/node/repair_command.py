@@ -1,0 +1,105 @@
+"""`raftsched repair`: sets a stopped node's damaged files aside, so that the other nodes fill it again."""
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from raftsched.cli.connection import chosen_connection
+from raftsched.cli.node.data_folder import locked
+from raftsched.cli.printing.exit_codes import Failure, reported
+from raftsched.cli.printing.output import print_json
+from raftsched.cli.reading.values import HomePath
+from raftsched.model.errors import OtherFormat
+from raftsched.node import identity
+
+if TYPE_CHECKING:
+    from raftsched.node.repair import Findings, Repaired
+
+
+@click.command("repair")
+@click.option(
+    "--data",
+    "data_dir",
+    type=HomePath(path_type=Path, file_okay=False),
+    envvar="RAFTSCHED_DATA",
+    required=True,
+    help="The node's data folder.",
+)
+@click.option("--all", "everything", is_flag=True, help="Set the log aside too, even if it is intact.")
+@click.option("--check", is_flag=True, help="Only look for damage: change nothing, exit with 1 if there is any.")
+@click.option("--json", "as_json", is_flag=True, help="Print the answer as one JSON document.")
+def repair(data_dir: Path, everything: bool, check: bool, as_json: bool) -> None:
+    """Prepare a damaged node to be rebuilt by the others.
+
+    Stop the node, run this command, and start the node again. The command moves the node's state into a folder named
+    damaged-TIME, along with the log if the log is damaged. The restarted node keeps its place in the cluster and
+    fetches the missing data from the leader. Delete the folder once the node serves again.
+
+    The other nodes must hold the data that this node gives up. A node without its log counts for nothing until it
+    has recovered. Repair one node at a time. Never set aside the logs of a majority, or the state of all nodes.
+
+    \b
+    Exit codes: 0 done, or --check found nothing; 1 --check found damage, or the folder is in use or not a node's.
+
+    \b
+    Examples:
+      raftsched repair --data /var/lib/raftsched --check
+      raftsched repair --data /var/lib/raftsched
+    """
+    # Imported here so that the commands which only ask a cluster start without Raft and the store.
+    from raftsched.node.repair import examine, set_aside
+
+    as_json = chosen_connection(as_json=as_json).as_json
+    with reported(as_json=as_json):
+        try:
+            if not (data_dir / identity.NAME).exists():
+                raise Failure(f"{data_dir} is not the data folder of a node: it has no {identity.NAME}")
+            with locked(data_dir):
+                if check:
+                    _tell_findings(examine(data_dir), as_json)
+                else:
+                    _tell_repaired(set_aside(data_dir, everything=everything), as_json)
+        except OtherFormat as error:
+            raise not_to_be_repaired(error) from error
+        except OSError as error:
+            raise Failure(str(error)) from error
+
+
+def not_to_be_repaired(error: OtherFormat) -> Failure:
+    """For files that another version has written: a repair would lose them."""
+    return Failure(
+        error.message,
+        reason=error.reason,
+        advice="the folder is not damaged, so do not repair it: run a release that reads these files "
+        "(docs/operating/upgrade.md)",
+    )
+
+
+def _tell_findings(findings: "Findings", as_json: bool) -> None:
+    if as_json:
+        print_json(findings)
+    else:
+        click.echo(f"log: {findings.log_problem or 'whole'}")
+        click.echo(f"state: {findings.state_problem or 'its structure is whole; compare it with: cluster verify'}")
+    if findings.log_problem or findings.state_problem:
+        raise SystemExit(1)
+
+
+def _tell_repaired(repaired: "Repaired", as_json: bool) -> None:
+    if as_json:
+        folder = str(repaired.folder) if repaired.folder else None
+        print_json({"folder": folder, "moved": repaired.moved, "bytes": repaired.size, "findings": repaired.findings})
+        return
+    for problem in (repaired.findings.log_problem, repaired.findings.state_problem):
+        if problem:
+            click.echo(f"found: {problem}")
+    if repaired.folder is None:
+        click.echo("nothing to set aside: the folder holds neither state nor log")
+        return
+    click.echo(f"set aside: {', '.join(repaired.moved)} in {repaired.folder}, {repaired.size >> 10} KiB")
+    if "log" in repaired.moved:
+        click.echo("The node counts for nothing until it is SERVING: stop or repair no other node before that.")
+    else:
+        click.echo("The log is whole and stays: the node votes as before.")
+    click.echo(f"Start the node. When it serves again, delete {repaired.folder}.")

@@ -1,0 +1,312 @@
+"""Puts the settings of a node together: command line over environment over TOML file, and says which one is wrong."""
+
+import tomllib
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from raftsched.cli.node.http_options import http_settings
+from raftsched.cli.reading.text_files import decoded, has_undecoded, read_file, with_unix_line_ends
+from raftsched.cli.reading.values import home_path, parse_address, parse_size, usual_word
+from raftsched.model.durations import parse_duration_ms
+from raftsched.model.errors import InvalidField
+from raftsched.model.retention import RetentionSettings
+from raftsched.node.alerts.settings import SMTP_SECURITY, AlertSettings, SmtpSettings
+from raftsched.node.config import DEFAULT_CLUSTER_ID, NodeConfig, TlsFiles
+
+LOG_FORMATS = ("text", "json")
+LOG_LEVELS = ("debug", "info", "warning", "error")
+
+_WILDCARDS = {"0.0.0.0", "[::]", "*"}
+
+
+class SettingsError(Exception):
+    """A setting is missing or wrong; the message says which and where it came from.
+
+    `setting` is its name in `combine`, where it is only known to be wrong beside the others.
+    """
+
+    def __init__(self, message: str, *, setting: str = ""):
+        self.setting = setting
+        super().__init__(message)
+
+
+def read_settings_file(path: Path) -> dict[str, Any]:
+    """The settings of a TOML file, by their names in `combine`. Relative paths are relative to the file.
+
+    Raises SettingsError naming the file and the key.
+    """
+    try:
+        document = tomllib.loads(with_unix_line_ends(decoded(read_file(path, max_mib=1))))
+    except (tomllib.TOMLDecodeError, RecursionError) as error:
+        raise SettingsError(f'{path}: not TOML: {error}; write key = "text", with straight quotes') from error
+    except ValueError as error:
+        raise SettingsError(f"{path}: {error}") from error
+    settings: dict[str, Any] = {}
+    for key, value in document.items():
+        read = _KEYS.get(key)
+        if read is None:
+            raise SettingsError(f"{path}: unknown key {key!r}; known are {', '.join(_KEYS)}")
+        try:
+            settings.update(read(key, value, path.absolute().parent))
+        except ValueError as error:
+            raise SettingsError(f"{path}: {error}") from None
+    return settings
+
+
+def combine(given: Mapping[str, Any], from_file: Mapping[str, Any]) -> dict[str, Any]:
+    """Lays the settings of the command line and the environment, unless None or empty, over those of the file."""
+    return {**from_file, **{name: value for name, value in given.items() if value not in (None, {}, ())}}
+
+
+def node_config(settings: Mapping[str, Any]) -> NodeConfig:
+    """Checks that all is there and fits together. Raises SettingsError."""
+    for name, flag in (("node_id", "--id"), ("data_dir", "--data"), ("listen", "--listen")):
+        if name not in settings:
+            raise SettingsError(f"{name} is missing: give {flag}, or {name} in the --config file")
+    node_id: int = settings["node_id"]
+    listen: str = settings["listen"]
+    peers: dict[int, str] = dict(settings.get("peers", {}))
+    if node_id not in peers:
+        peers[node_id] = _own_address(node_id, listen, peers)
+    try:
+        return NodeConfig(
+            node_id=node_id,
+            data_dir=settings["data_dir"],
+            listen=listen,
+            peers=dict(sorted(peers.items())),
+            cluster_id=settings.get("cluster_id", DEFAULT_CLUSTER_ID),
+            tls=_tls_files(settings),
+            alerts=AlertSettings(
+                allow_webhooks=tuple(settings.get("allow_webhooks", ())), **settings.get("alerts", {})
+            ),
+            http=http_settings(settings),
+            retention=RetentionSettings(**settings.get("retention", {})),
+            **{name: settings[name] for name in _PASSED_ON if name in settings},
+        )
+    except InvalidField as error:
+        raise SettingsError(f"{error.field} {error.message}") from error
+
+
+def _own_address(node_id: int, listen: str, peers: Mapping[int, str]) -> str:
+    """Where others reach a node that `peers` does not name. Raises SettingsError."""
+    is_wildcard = listen.rpartition(":")[0] in _WILDCARDS
+    if peers and (is_wildcard or listen in peers.values()):
+        # Rather a wrong number than a node that has been left out.
+        raise SettingsError(
+            f"node_id: {node_id} is not one of the nodes in peers ({', '.join(map(str, sorted(peers)))}): "
+            f"correct it, or give this node's own address too, --peer {node_id}=HOST:PORT",
+            setting="node_id",
+        )
+    if is_wildcard:
+        raise SettingsError(
+            f"listen is {listen}, which other nodes cannot connect to: "
+            f"give this node's own address too, --peer {node_id}=HOST:PORT",
+            setting="listen",
+        )
+    return listen
+
+
+def _tls_files(settings: Mapping[str, Any]) -> TlsFiles | None:
+    names = ("tls_certificate", "tls_key", "tls_authority")
+    missing = [name for name in names if name not in settings]
+    if len(missing) == len(names):
+        return None
+    if missing:
+        raise SettingsError(f"TLS needs certificate, key and authority; missing: {', '.join(missing)}")
+    for name in names:
+        if not settings[name].is_file():
+            raise SettingsError(f"{name}: there is no file {settings[name]}")
+    return TlsFiles(settings["tls_certificate"], settings["tls_key"], settings["tls_authority"])
+
+
+# Settings that go to NodeConfig under their own name and have their default there.
+_PASSED_ON = (
+    "session_ttl_ms",
+    "started_after_ms",
+    "log_keep_entries",
+    "drain_grace_s",
+    "routes",
+    "upgrade_hold",
+    "upgrade_alarm_after_ms",
+    "disk_reserve_bytes",
+    "verify_every_ms",
+)
+
+_Reader = Callable[[str, Any, Path], dict[str, Any]]
+
+
+def _integer(key: str, value: Any, _folder: Path) -> dict[str, Any]:
+    if not isinstance(value, int) or isinstance(value, bool):
+        raise ValueError(f"{key} must be a whole number, not {value!r}")
+    return {key: value}
+
+
+def _text(key: str, value: Any, _folder: Path) -> dict[str, Any]:
+    if not isinstance(value, str) or not value:
+        raise ValueError(f"{key} must be a string, not {value!r}")
+    if has_undecoded(value):
+        raise ValueError(f"{key} is not valid UTF-8; save the file as UTF-8")
+    return {key: value}
+
+
+def _path(key: str, value: Any, folder: Path) -> dict[str, Any]:
+    _text(key, value, folder)
+    return {key: _with_key(key, lambda text: home_path(text, folder), value)}
+
+
+def _address(key: str, value: Any, folder: Path) -> dict[str, Any]:
+    _text(key, value, folder)
+    return {key: _with_key(key, parse_address, value)}
+
+
+def _peers(key: str, value: Any, folder: Path) -> dict[str, Any]:
+    if not isinstance(value, dict):
+        raise ValueError(f'{key} must be a table of node ids and addresses, such as 2 = "10.0.0.2:7100"')
+    peers: dict[int, str] = {}
+    for number, address in value.items():
+        if not number.isascii() or not number.isdigit():
+            raise ValueError(f"{key}: {number!r} is not a node id")
+        peers |= {int(number): _address(f"{key}.{number}", address, folder)[f"{key}.{number}"]}
+    return {key: peers}
+
+
+def _duration(key: str, value: Any, folder: Path) -> dict[str, Any]:
+    _text(key, value, folder)
+    duration_ms = _with_key(key, parse_duration_ms, value)
+    return {"drain_grace_s": duration_ms / 1000} if key == "drain_grace" else {f"{key}_ms": duration_ms}
+
+
+def _size(key: str, value: Any, folder: Path) -> dict[str, Any]:
+    _text(key, value, folder)
+    return {f"{key}_bytes": _with_key(key, parse_size, value)}
+
+
+def _choice(*choices: str) -> _Reader:
+    def read(key: str, value: Any, _folder: Path) -> dict[str, Any]:
+        word = usual_word(str(value))
+        if word not in choices:
+            raise ValueError(f"{key} must be one of {', '.join(choices)}, not {value!r}")
+        return {key: word}
+
+    return read
+
+
+def _tls(key: str, value: Any, folder: Path) -> dict[str, Any]:
+    _check_table(key, value, ("certificate", "key", "authority"))
+    settings: dict[str, Any] = {}
+    for part, text in value.items():
+        settings |= {f"tls_{part}": _path(f"{key}.{part}", text, folder)[f"{key}.{part}"]}
+    return settings
+
+
+def _flag(key: str, value: Any, _folder: Path) -> dict[str, Any]:
+    if not isinstance(value, bool):
+        raise ValueError(f"{key} must be true or false, without quotes, not {value!r}")
+    return {key: value}
+
+
+def _texts(key: str, value: Any, folder: Path) -> dict[str, Any]:
+    return {key: [_text(key, one, folder)[key] for one in (value if isinstance(value, list) else [value])]}
+
+
+def _http(key: str, value: Any, folder: Path) -> dict[str, Any]:
+    readers: dict[str, _Reader] = {"listen": _text, "url": _text, "hosts": _texts, "insecure": _flag}
+    readers |= dict.fromkeys(("certificate", "key", "read_token_file", "write_token_file"), _path)
+    _check_table(key, value, [*readers])
+    return {f"http_{part}": readers[part](f"{key}.{part}", one, folder)[f"{key}.{part}"] for part, one in value.items()}
+
+
+def _retention(key: str, value: Any, folder: Path) -> dict[str, Any]:
+    _check_table(
+        key, value, ("max_age", "max_executions", "request_ids", "dead_letter_quota", "audit_age", "audit_records")
+    )
+    settings: dict[str, int] = {}
+    for part, field in (("max_age", "age_ms"), ("request_ids", "request_id_age_ms"), ("audit_age", "audit_age_ms")):
+        if part in value:
+            settings[field] = _duration(f"{key}.{part}", value[part], folder)[f"{key}.{part}_ms"]
+    for part, field in (
+        ("max_executions", "executions"),
+        ("dead_letter_quota", "dead_letter_quota"),
+        ("audit_records", "audit_records"),
+    ):
+        if part in value:
+            settings[field] = _integer(f"{key}.{part}", value[part], folder)[f"{key}.{part}"]
+    return {key: settings}
+
+
+def _alerts(key: str, value: Any, folder: Path) -> dict[str, Any]:
+    readers: dict[str, _Reader] = {"allow_webhooks": _texts, "allow_emails": _texts, "authority": _path, "smtp": _smtp}
+    settings = _parts(key, value, folder, readers | {"queue_stalled_after": _duration, "certificate_notice": _duration})
+    if "authority" in settings and not settings["authority"].is_file():
+        raise ValueError(f"{key}.authority: there is no file {settings['authority']}")
+    settings["allow_emails"] = tuple(settings.get("allow_emails", ()))
+    return {"allow_webhooks": settings.pop("allow_webhooks", ()), key: settings}
+
+
+def _smtp(key: str, value: Any, folder: Path) -> dict[str, Any]:
+    readers: dict[str, _Reader] = {"server": _address, "sender": _text, "security": _choice(*SMTP_SECURITY)}
+    settings = _parts(key, value, folder, readers | {"user": _text, "password_file": _path})
+    if not {"server", "sender"} <= settings.keys():
+        raise ValueError(f'[{key}] needs server = "HOST:PORT" and sender = "ADDRESS"')
+    if path := settings.pop("password_file", None):
+        content = _with_key(f"{key}.password_file", lambda name: read_file(Path(name), max_mib=1), str(path))
+        settings["password"] = decoded(content).rstrip("\r\n")
+    try:
+        return {key: SmtpSettings(**settings)}
+    except InvalidField as error:
+        raise ValueError(f"{error.field} {error.message}") from None
+
+
+def _parts(key: str, value: Any, folder: Path, readers: Mapping[str, _Reader]) -> dict[str, Any]:
+    """Reads a table, with a reader for each of its keys."""
+    _check_table(key, value, [*readers])
+    found = (readers[part](f"{key}.{part}", one, folder) for part, one in value.items())
+    return {name.removeprefix(f"{key}."): one for settings in found for name, one in settings.items()}
+
+
+def _upgrade(key: str, value: Any, folder: Path) -> dict[str, Any]:
+    _check_table(key, value, ("hold", "alarm_after"))
+    settings = {"upgrade_hold": _flag(f"{key}.hold", value.get("hold", False), folder)[f"{key}.hold"]}
+    if "alarm_after" in value:
+        name = f"{key}.alarm_after"
+        settings["upgrade_alarm_after_ms"] = _duration(name, value["alarm_after"], folder)[f"{name}_ms"]
+    return settings
+
+
+def _check_table(key: str, value: Any, known: Sequence[str]) -> None:
+    if not isinstance(value, dict):
+        raise ValueError(f"{key} must be a table with {', '.join(known)}")
+    for part in value:
+        if part not in known:
+            raise ValueError(f"unknown key {part!r} in [{key}]; known are {', '.join(known)}")
+
+
+def _with_key(key: str, parse: Callable[[str], Any], value: str) -> Any:
+    try:
+        return parse(value)
+    except ValueError as error:
+        raise ValueError(f"{key}: {error}") from None
+
+
+_KEYS: dict[str, _Reader] = {
+    "node_id": _integer,
+    "data_dir": _path,
+    "listen": _address,
+    "cluster_id": _text,
+    "session_ttl": _duration,
+    "started_after": _duration,
+    "drain_grace": _duration,
+    "log_keep_entries": _integer,
+    "disk_reserve": _size,
+    "verify_every": _duration,
+    "log_format": _choice(*LOG_FORMATS),
+    "log_level": _choice(*LOG_LEVELS),
+    "peers": _peers,
+    "routes": _peers,
+    "tls": _tls,
+    "http": _http,
+    "upgrade": _upgrade,
+    "alerts": _alerts,
+    "retention": _retention,
+}

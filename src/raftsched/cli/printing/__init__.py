@@ -1,0 +1,1 @@
+"""The output of commands: tables, JSON, progress, errors and exit codes."""

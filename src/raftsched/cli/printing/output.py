@@ -1,0 +1,169 @@
+"""How values are shown: one JSON document for programs, tables for people.
+
+JSON keys are those of the API. Times are ISO 8601 in UTC; durations are whole milliseconds under `<field>_ms`.
+"""
+
+import base64
+import dataclasses
+import json
+import re
+import sys
+from collections.abc import Iterable, Sequence
+from datetime import UTC, date, datetime, timedelta
+from enum import Enum
+from typing import Any
+
+import click
+from rich.console import Console
+from rich.text import Text
+
+from raftsched.cli.printing.tables import table_lines
+from raftsched.model.durations import format_duration
+
+# Control characters steer a terminal, bidirectional overrides reorder its text, and surrogates cannot be printed.
+_UNSAFE = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069\ud800-\udfff]")
+
+_STATE_STYLES = {
+    "SUCCEEDED": "green",
+    "SERVING": "green",
+    "RUNNING": "cyan",
+    "LEASED": "cyan",
+    "ACTIVE": "cyan",
+    "FAILED": "yellow",
+    "SNOOZED": "yellow",
+    "DRAINING": "yellow",
+    "NO_QUORUM": "red",
+    "DIVERGED": "red",
+    "DEAD_LETTER": "red",
+    "UPSTREAM_FAILED": "red",
+    "CANCELLED": "dim",
+}
+
+
+def document(value: Any) -> Any:
+    """A client value as JSON knows it; see the module for times and durations. Bytes get a text and a base64 form."""
+    if dataclasses.is_dataclass(value) and not isinstance(value, type):
+        result: dict[str, Any] = {}
+        for field in dataclasses.fields(value):
+            item = getattr(value, field.name)
+            if isinstance(item, bytes):
+                result[field.name] = _text_or_none(item)
+                result[f"{field.name}_base64"] = base64.b64encode(item).decode()
+            elif isinstance(item, timedelta) or (item is None and "timedelta" in str(field.type)):
+                result[f"{field.name}_ms"] = None if item is None else duration_ms(item)
+            else:
+                result[field.name] = document(item)
+        return result
+    if isinstance(value, Enum):
+        return value.value
+    if isinstance(value, datetime):
+        return value.astimezone(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    if isinstance(value, date):
+        return value.isoformat()
+    if isinstance(value, dict):
+        return {str(key): document(item) for key, item in value.items()}
+    if isinstance(value, list | tuple):
+        return [document(item) for item in value]
+    return value
+
+
+def print_json(value: Any) -> None:
+    """One document on standard output."""
+    text = json.dumps(document(value), indent=2, ensure_ascii=False)
+    click.echo(_UNSAFE.sub(lambda found: f"\\u{ord(found[0]):04x}", text))
+
+
+def harmless(text: str) -> str:
+    """Shows the characters that would steer a terminal as escapes, such as \\x1b. Tabs and line ends stay."""
+    return _UNSAFE.sub(lambda found: ascii(found[0])[1:-1], text.replace("\r\n", "\n"))
+
+
+def console() -> Console:
+    """Returns a console for standard output that leaves long lines whole."""
+    return Console(highlight=False, soft_wrap=True)
+
+
+def print_table(columns: Sequence[str], rows: Iterable[Sequence[Any]], *, empty: str, title: str = "") -> None:
+    """Prints a table for people, or `empty` if there are no rows. In a narrow terminal, times get shorter."""
+    values = list(rows)
+    if not values:
+        click.echo(empty)
+        return
+    output = console()
+    lines = table_lines(columns, [[cell(value) for value in row] for row in values])
+    if output.is_terminal and any(line.cell_len > output.width for line in lines):
+        lines = table_lines(columns, [[_short_cell(value) for value in row] for row in values], output)
+    if title:
+        output.print(Text(title, style="italic"))
+    output.print(Text("\n").join(lines))
+
+
+def print_facts(facts: Iterable[tuple[str, Any]]) -> None:
+    """Prints a name and its value on each line. Names without a value are left out."""
+    given = [(name, cell(value)) for name, value in facts if value not in (None, "", (), {})]
+    indent = max((len(name) for name, _ in given), default=0) + 2
+    output = console()
+    for name, value in given:
+        parts = value.wrap(output, max(output.width - indent, 20)) if output.is_terminal else value.split()
+        for number, part in enumerate(parts):
+            line = Text.assemble((("" if number else name).ljust(indent), "bold"), part)
+            line.rstrip()
+            output.print(line)
+
+
+def cell(value: Any) -> Text:
+    """One value for people: local times, durations with units, states in colour. Never read as markup."""
+    if isinstance(value, Text):
+        return value
+    if value is None:
+        return Text("-", style="dim")
+    if isinstance(value, Enum):
+        return Text(str(value.value), style=_STATE_STYLES.get(str(value.value), ""))
+    return Text(harmless(_plain_text(value)).expandtabs())
+
+
+def _short_cell(value: Any) -> Text:
+    if not isinstance(value, datetime):
+        return cell(value)
+    local = value.astimezone()
+    return Text(local.strftime("%H:%M:%S" if local.date() == date.today() else "%Y-%m-%d %H:%M:%S"))
+
+
+def _plain_text(value: Any) -> str:
+    if isinstance(value, datetime):
+        return local_time(value)
+    if isinstance(value, timedelta):
+        return format_duration(duration_ms(value))
+    if isinstance(value, dict):
+        return ", ".join(f"{key}={item}" for key, item in sorted(value.items()))
+    if isinstance(value, list | tuple):
+        return ", ".join(str(item) for item in value)
+    if isinstance(value, bytes):
+        text = _text_or_none(value)
+        return f"{len(value)} bytes that are not text" if text is None else text
+    return str(value)
+
+
+def local_time(moment: datetime) -> str:
+    """In this machine's zone, with milliseconds where there are any."""
+    local = moment.astimezone()
+    fraction = f".{local.microsecond // 1000:03d}" if local.microsecond else ""
+    return local.strftime(f"%Y-%m-%d %H:%M:%S{fraction} %Z")
+
+
+def duration_ms(value: timedelta) -> int:
+    """Whole milliseconds."""
+    return value // timedelta(milliseconds=1)
+
+
+def shortened(text: str, limit: int = 80) -> str:
+    """Puts a text on one line for a table cell. A terminal gets only its beginning; a pipe gets all of it."""
+    line = " ".join(text.split())
+    return line if len(line) <= limit or not sys.stdout.isatty() else line[: limit - 1] + "…"
+
+
+def _text_or_none(value: bytes) -> str | None:
+    try:
+        return value.decode()
+    except UnicodeDecodeError:
+        return None

@@ -1,0 +1,35 @@
+"""Shows the progress of a long command on standard error."""
+
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+import click
+from rich.console import Console
+from rich.text import Text
+
+from raftsched.cli.connection import Connection
+from raftsched.cli.printing.output import harmless
+
+LOG_EVERY_S = 10.0
+
+Show = Callable[[str], None]
+
+
+@contextmanager
+def progress(connection: Connection, first: str) -> Iterator[Show]:
+    """A terminal gets one line that is erased at the end. A log gets a new line now and then, and --json nothing."""
+    if sys.stderr.isatty() and not connection.as_json:
+        with Console(stderr=True).status(Text(first)) as status:
+            yield lambda text: status.update(Text(harmless(text)))
+        return
+    logged, logged_s = "", time.monotonic()
+
+    def log(text: str) -> None:
+        nonlocal logged, logged_s
+        if not connection.as_json and text != logged and time.monotonic() >= logged_s + LOG_EVERY_S:
+            logged, logged_s = text, time.monotonic()
+            click.echo(harmless(text), err=True)
+
+    yield log

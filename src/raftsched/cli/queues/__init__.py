@@ -1,0 +1,1 @@
+"""`raftsched queue` and `limit`."""

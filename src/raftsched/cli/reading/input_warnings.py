@@ -1,0 +1,32 @@
+"""Warns about input that a command accepted but that may not mean what its author thinks.
+
+Warnings go to standard error once the command has succeeded, so a failure with --json still prints one document there.
+"""
+
+from collections.abc import Iterable
+
+import click
+
+from raftsched.cli.printing.output import harmless
+from raftsched.client.messages import quartz
+from raftsched.model.cron_dialects import weekday_warning
+
+
+def warn(message: str) -> None:
+    """Keeps a warning for the end of the running command."""
+    click.get_current_context().meta.setdefault(__name__, []).append(message)
+
+
+def warn_about_weekdays(expressions: Iterable[str]) -> None:
+    """Warns about each cron expression whose weekday numbers may be Quartz's."""
+    for message in filter(None, map(weekday_warning, expressions)):
+        warn(message)
+        # The SDK would repeat the warning in the log.
+        quartz.log.disabled = True
+        click.get_current_context().call_on_close(lambda: setattr(quartz.log, "disabled", False))
+
+
+def print_warnings(*_result: object, **_options: object) -> None:
+    """Prints each kept warning once. The main group calls this function after a command has succeeded."""
+    for message in dict.fromkeys(click.get_current_context().meta.get(__name__, ())):
+        click.echo(f"warning: {harmless(message)}", err=True)

@@ -1,0 +1,177 @@
+"""Click parameter types for the values that people type: durations (as milliseconds), sizes, zones, addresses."""
+
+import os
+import re
+import time
+from collections.abc import Callable
+from decimal import Decimal
+from enum import StrEnum
+from pathlib import Path
+from typing import Any, TypeVar, cast
+from zoneinfo import ZoneInfo
+
+import click
+
+from raftsched.client.transport.addresses import split_addresses
+from raftsched.model import zones
+from raftsched.model.durations import parse_duration_ms
+from raftsched.model.errors import InvalidField
+
+T = TypeVar("T")
+
+_SIZE = re.compile(r"([0-9]{1,20}(?:\.[0-9]{1,9})?)(?:b|bytes|([kmgt])(b|ib?))")
+_SYNONYMS = {"warn": "warning", "err": "error", "canceled": "cancelled"}
+_LOCALTIME = Path("/etc/localtime")
+_HOST = re.compile(r"(?:\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9]([A-Za-z0-9_.-]*[A-Za-z0-9])?)\Z")
+
+
+def parse_size(text: str) -> int:
+    """Reads "512MiB", "1.5 GiB" and "1GB" (1,000,000,000) as bytes. Raises ValueError."""
+    found = _SIZE.fullmatch("".join(text.lower().split()))
+    if found is None:
+        raise ValueError(f"{text!r} is not a size: write a number with a unit, such as 512MiB, 2GiB or 1GB")
+    power = "kmgt".index(found[2]) + 1 if found[2] else 0
+    return int(Decimal(found[1]) * (1000 if found[3] == "b" else 1024) ** power)
+
+
+def parse_zone(name: str) -> ZoneInfo:
+    """Reads the name of an IANA time zone, in any case. Raises ValueError."""
+    spelled = name.strip().lower().replace(" ", "_")
+    if spelled == "factory":
+        raise ValueError("`Factory` is not a time zone but the mark of a machine without one; write UTC")
+    try:
+        return zones.zone(next((known for known in zones.zone_names() if known.lower() == spelled), name))
+    except InvalidField as error:
+        raise ValueError(error.message) from None
+
+
+def parse_address(text: str) -> str:
+    """HOST:PORT, an IPv6 host in brackets. Raises ValueError."""
+    if re.search(r":[0-9]+[,; ]+[^,; ]", text):
+        raise ValueError(f"{text!r} holds several addresses; give each HOST:PORT by itself")
+    if "://" in text:
+        raise ValueError(f"{text!r} is a URL; write only HOST:PORT")
+    host, colon, port = text.strip().rpartition(":")
+    if not colon or not _HOST.match(host):
+        raise ValueError(f"{text!r} is not HOST:PORT (an IPv6 address goes in brackets)")
+    if not port.isascii() or not port.isdigit() or not 1 <= int(port) <= 65_535:
+        raise ValueError(f"{text!r} has no port from 1 to 65535")
+    return f"{host}:{int(port)}"
+
+
+def parse_peer(text: str) -> tuple[int, str]:
+    """ID=HOST:PORT. Raises ValueError."""
+    number, equals, address = text.partition("=")
+    if not equals or not number.isascii() or not number.isdigit() or int(number) < 1:
+        raise ValueError(f"{text!r} is not ID=HOST:PORT, such as 2=10.0.0.2:7100")
+    return int(number), parse_address(address)
+
+
+def parse_pair(text: str) -> tuple[str, str]:
+    """KEY=VALUE. Raises ValueError."""
+    key, equals, value = text.partition("=")
+    if not equals or not key:
+        raise ValueError(f"{text!r} is not KEY=VALUE")
+    return key, value
+
+
+def parse_given(text: str) -> str:
+    """Refuses empty text, which usually comes from a shell variable that was not set. Raises ValueError."""
+    if not text:
+        raise ValueError("the value must not be empty; leave the option out instead")
+    return text
+
+
+def usual_word(text: str) -> str:
+    """Returns a keyword in lower case, with underscores, and in this project's spelling."""
+    word = text.strip().lower().replace("-", "_")
+    return _SYNONYMS.get(word, word)
+
+
+def home_path(text: str, folder: Path = Path()) -> Path:
+    """Expands ~ and $VARIABLE in a path that no shell has seen; `folder` is its base. Raises ValueError."""
+    # Release 0.1.0 took both literally, and a node must still find the data that it stored there.
+    if os.path.exists(folder / text):
+        return folder / text
+    expanded = os.path.expanduser(os.path.expandvars(text))
+    if expanded.startswith("~") or "$" in expanded:
+        raise ValueError(f"{text!r} names an unknown user or variable; write the full path")
+    return folder / expanded
+
+
+class HomePath(click.Path):
+    """A path that may begin with ~, which shells do not expand in --data=~/x, nor systemd in a variable."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        try:
+            return super().convert(home_path(os.fspath(value)), param, ctx)
+        except ValueError as error:
+            self.fail(str(error), param, ctx)
+
+
+class WholeNumber(click.IntRange):
+    """An integer within bounds, which messages call a "number"."""
+
+    name = "number"
+
+
+class Word(click.Choice):  # type: ignore[type-arg]  # Choice is not generic in click 8.1.
+    """A choice of words that may be written in any case, and with hyphens or underscores."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        spellings = {choice.replace("-", "_"): choice for choice in self.choices}
+        return super().convert(spellings.get(usual_word(str(value)), value), param, ctx)
+
+
+class ListOption(click.Option):
+    """A repeatable option whose environment variable separates the values by blanks or commas."""
+
+    def value_from_envvar(self, ctx: click.Context) -> list[str] | None:
+        return split_addresses(self.resolve_envvar_value(ctx) or "") or None
+
+
+def any_of(kind: type[StrEnum]) -> Word:
+    """Offers the members of an enum in lower case, without UNSPECIFIED."""
+    return Word([member.lower() for member in kind if member != "UNSPECIFIED"])
+
+
+def _click_type(parse: Callable[[str], T], name: str) -> Callable[[Any], T]:
+    """A click parameter type that shows what the parser has to say."""
+
+    def convert(value: Any) -> T:
+        if not isinstance(value, str):
+            return cast(T, value)
+        try:
+            return parse(value)
+        except ValueError as error:
+            raise click.BadParameter(str(error)) from None
+
+    convert.__name__ = name
+    return convert
+
+
+GIVEN = _click_type(parse_given, "text")
+DURATION = _click_type(parse_duration_ms, "duration")
+ADDRESS = _click_type(parse_address, "host:port")
+PEER = _click_type(parse_peer, "id=host:port")
+PAIR = _click_type(parse_pair, "key=value")
+ZONE = _click_type(parse_zone, "zone")
+
+
+def wall_clock_ms() -> int:
+    """This machine's clock."""
+    return time.time_ns() // 1_000_000
+
+
+def local_zone_name() -> str:
+    """This machine's time zone, as cron would use it: $TZ, else what /etc/localtime links to, without that UTC.
+
+    Raises UsageError where /etc/localtime is a copy, as in some containers: it does not say its zone's name.
+    """
+    place = _LOCALTIME.resolve()
+    for name in (os.environ.get("TZ", "").lstrip(":"), str(place).partition("/zoneinfo/")[2]):
+        if name in zones.zone_names():
+            return name
+    if place.exists():
+        raise click.UsageError(f"{_LOCALTIME} does not tell the name of this machine's time zone: give --tz")
+    return "UTC"

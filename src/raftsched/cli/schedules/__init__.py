@@ -1,0 +1,1 @@
+"""The schedule options of a job, and `raftsched schedule`."""

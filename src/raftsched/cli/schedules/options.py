@@ -1,0 +1,186 @@
+"""How a job's schedule is written on the command line, and shown."""
+
+from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
+from typing import Any, TypeVar
+from zoneinfo import ZoneInfo
+
+import click
+
+from raftsched.cli.printing.output import duration_ms
+from raftsched.cli.reading.input_warnings import warn_about_weekdays
+from raftsched.cli.reading.moments import parse_moment_ms
+from raftsched.cli.reading.values import DURATION, ZONE, Word, wall_clock_ms
+from raftsched.client import CalendarRule, CalendarUse, FoldPolicy, GapPolicy, Job
+from raftsched.model.durations import format_duration
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+GAPS = ("shift", "skip")
+FOLDS = ("first", "last", "both")
+_RULES = {"exclude": CalendarRule.EXCLUDE, "next-open-day": CalendarRule.NEXT_OPEN_DAY}
+
+
+def checked_expressions(_context: click.Context, _option: click.Parameter, texts: tuple[str, ...]) -> tuple[str, ...]:
+    """The click callback of every parameter that takes cron expressions."""
+    warn_about_weekdays(texts)
+    return texts
+
+
+EXCLUDE = click.option(
+    "--exclude",
+    multiple=True,
+    callback=checked_expressions,
+    metavar="EXPRESSION",
+    help="Leave out the times of this cron expression; repeat for several.",
+)
+GAP = click.option("--gap", type=Word(GAPS), help="Policy for a fixed time that the clocks skip.  [default: shift]")
+FOLD = click.option("--fold", type=Word(FOLDS), help="Policy for a fixed time that comes twice.  [default: first]")
+
+_OPTIONS = (
+    click.option(
+        "--cron",
+        multiple=True,
+        callback=checked_expressions,
+        metavar="EXPRESSION",
+        help="Run at each tick: five fields, or six with seconds first; repeat for several.",
+    ),
+    click.option("--every", type=DURATION, metavar="DURATION", help="Run at this interval, counted from --start."),
+    click.option(
+        "--start",
+        metavar="TIME",
+        help="Leave out ticks before this time. Ticks of --every lie whole intervals after it.  [default: now]",
+    ),
+    click.option("--end", metavar="TIME", help="Leave out ticks at or after this time."),
+    EXCLUDE,
+    GAP,
+    FOLD,
+    click.option(
+        "--calendar",
+        "calendars",
+        multiple=True,
+        metavar="NAME[:RULE]",
+        help="Calendar for --cron, not for intervals. RULE is exclude (the default) or next-open-day. Repeat for "
+        "several.",
+    ),
+    click.option(
+        "--tz",
+        type=ZONE,
+        metavar="ZONE",
+        help="Time zone of times without an offset, and of --cron.  [default for --cron: UTC]",
+    ),
+)
+
+
+def schedule_options(command: F) -> F:
+    """Adds the options that `schedule_fields` reads."""
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command
+
+
+def schedule_fields(options: dict[str, Any]) -> dict[str, Any]:
+    """The fields of JobSpec that tell when a recurring job runs. Raises UsageError and BadParameter."""
+    tz: ZoneInfo | None = options["tz"]
+    crons = options["cron"]
+    is_interval = any(text.lstrip().lower().startswith(("@every", "rate")) for text in crons)
+    for name, flag in (("exclude", "--exclude"), ("gap", "--gap"), ("fold", "--fold"), ("calendars", "--calendar")):
+        if options[name] and (not crons or is_interval):
+            raise click.UsageError(
+                f"{flag} belongs to --cron with an expression such as '0 9 * * *', not to an interval (--every, @every)"
+            )
+    for name in ("start", "end"):
+        if options[name] is not None and not crons and options["every"] is None:
+            raise click.UsageError(f"--{name} belongs to --cron or --every")
+    if tz is not None and not crons and all(options[name] is None for name in ("run_at", "start", "end")):
+        raise click.UsageError("--tz belongs to --cron, or to times without offset (--run-at, --start, --end)")
+    return {
+        "cron": crons[0] if crons else None,
+        "more_crons": crons[1:],
+        "time_zone": tz.key if tz and crons else "",
+        "every": timedelta(milliseconds=options["every"]) if options["every"] is not None else None,
+        "start": time_or_delay(options["start"], tz, "--start") if options["start"] is not None else None,
+        "end": time_or_delay(options["end"], tz, "--end") if options["end"] is not None else None,
+        "exclude": options["exclude"],
+        "gap": GapPolicy((options["gap"] or "unspecified").upper()),
+        "fold": FoldPolicy((options["fold"] or "unspecified").upper()),
+        "calendars": [calendar_option(text) for text in options["calendars"]],
+    }
+
+
+def moment(text: str, tz: ZoneInfo | None, flag: str) -> datetime:
+    """The time that an option stands for. Raises BadParameter."""
+    try:
+        moment_ms = parse_moment_ms(text, tz, wall_clock_ms())
+        return datetime.fromtimestamp(moment_ms / 1000, UTC)
+    except (ValueError, OverflowError) as error:
+        raise click.BadParameter(str(error), param_hint=f"'{flag}'") from None
+
+
+def time_or_delay(text: str, tz: ZoneInfo | None, flag: str) -> datetime | timedelta:
+    """Like `parse_time_or_delay`, for an option. Raises BadParameter."""
+    try:
+        return parse_time_or_delay(text, tz, past_is_now=flag == "--run-at")
+    except (ValueError, OverflowError) as error:
+        raise click.BadParameter(str(error), param_hint=f"'{flag}'") from None
+
+
+def parse_time_or_delay(
+    text: str, tz: ZoneInfo | None, zone_option: str = "--tz", *, past_is_now: bool = False
+) -> datetime | timedelta:
+    """A time that moves with the clock ("now", "in 5m") comes as a delay, which is the same in every repeat.
+
+    With `past_is_now`, "2h ago" is a delay of zero. Raises ValueError.
+    """
+    now_ms = wall_clock_ms()
+    moment_ms = parse_moment_ms(text, tz, now_ms, zone_option)
+    if (past_is_now or moment_ms >= now_ms) and parse_moment_ms(text, tz, now_ms + 1) == moment_ms + 1:
+        return timedelta(milliseconds=max(0, moment_ms - now_ms))
+    return datetime.fromtimestamp(moment_ms / 1000, UTC)
+
+
+def calendar_option(text: str) -> CalendarUse:
+    """What a --calendar stands for. Raises BadParameter."""
+    try:
+        return parse_use(text)
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="'--calendar'") from None
+
+
+def parse_use(text: str) -> CalendarUse:
+    """NAME[:RULE]. Raises ValueError."""
+    name, colon, rule = text.rpartition(":")
+    if not colon:
+        return CalendarUse(text)
+    if rule not in _RULES:
+        raise ValueError(f"{rule!r} is not exclude or next-open-day")
+    return CalendarUse(name, _RULES[rule])
+
+
+def schedule_text(job: Job) -> str:
+    """A job's schedule in a few words."""
+    if job.cron is not None:
+        return f"{', '.join((job.cron, *job.more_crons))} ({job.time_zone or 'UTC'})"
+    if job.every is not None:
+        return f"every {format_duration(duration_ms(job.every))}"
+    if job.depends_on:
+        return f"after {len(job.depends_on)} job{'s' if len(job.depends_on) > 1 else ''}"
+    return "once"
+
+
+def schedule_summary(job: Job) -> str:
+    """Returns a job's schedule with the names of its calendars, for a cell of a table."""
+    return ", ".join((schedule_text(job), *(f"calendar {use.calendar}" for use in job.calendars)))
+
+
+def schedule_facts(job: Job) -> list[tuple[str, Any]]:
+    """What else there is to say of it."""
+    uses = [f"{use.calendar}:{use.rule.lower().replace('_', '-')}" for use in job.calendars]
+    return [
+        ("start", job.start),
+        ("end", job.end),
+        ("excluded", ", ".join(job.exclude) or None),
+        ("gap", job.gap.lower() if job.cron is not None else None),
+        ("fold", job.fold.lower() if job.cron is not None else None),
+        ("calendars", ", ".join(uses) or None),
+    ]

@@ -1,0 +1,49 @@
+"""Previews cron expressions without a cluster, in the form that a cluster would answer."""
+
+from collections.abc import Sequence
+from datetime import UTC, datetime
+
+from raftsched.cli.printing.output import harmless
+from raftsched.client import ScheduleMark, ScheduleMarkKind, SchedulePreview
+from raftsched.model.cron_input import every_ms
+from raftsched.model.plans import Plan
+from raftsched.model.recurrence import CronSchedule
+
+
+def local_plan(wanted: CronSchedule, after_ms: int) -> Plan:
+    """An interval (@every) counts from `after_ms`."""
+    is_alone = len(wanted.expressions) == 1 and not (wanted.exclude or wanted.calendars or wanted.start_ms)
+    if is_alone and (span_ms := every_ms(wanted.expressions[0])) is not None:
+        return Plan(first_ms=after_ms + span_ms, every_ms=span_ms, end_ms=wanted.end_ms or 0)
+    return Plan(wanted)
+
+
+def local_preview(plan: Plan, after_ms: int, ticks_ms: Sequence[int]) -> SchedulePreview:
+    marks, is_complete = plan.marks(after_ms, max(ticks_ms, default=after_ms))
+    return SchedulePreview(
+        description=plan.words,
+        ticks=tuple(map(instant, ticks_ms)),
+        marks=tuple(
+            ScheduleMark(
+                kind=ScheduleMarkKind(mark.kind.name),
+                time=instant(mark.time_ms),
+                count=mark.count,
+                tick=None if mark.tick_ms is None else instant(mark.tick_ms),
+                note=mark.note,
+                cause=mark.cause,
+            )
+            for mark in marks
+        ),
+        marks_incomplete=not is_complete,
+    )
+
+
+def preview_notes(preview: SchedulePreview, subject: str) -> str:
+    """The schedule in words, and a line for each mark."""
+    more = ["More ticks may be moved or left out."] if preview.marks_incomplete else []
+    lines = [f"{subject} runs {preview.description}.", *(mark.note for mark in preview.marks), *more]
+    return harmless("\n  ".join(lines))
+
+
+def instant(time_ms: int) -> datetime:
+    return datetime.fromtimestamp(time_ms / 1000, UTC)

@@ -1,0 +1,1 @@
+"""Filters on the command line, and the lists and bulk actions that take them."""

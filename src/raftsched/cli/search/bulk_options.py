@@ -1,0 +1,136 @@
+"""Lets a command about one job or execution act on all that match a filter: it counts, asks, starts and follows."""
+
+import functools
+import inspect
+from collections.abc import Callable
+from dataclasses import dataclass, fields
+from typing import Any
+
+import click
+
+from raftsched.cli.connection import Connection, connects, request_id_option
+from raftsched.cli.printing.exit_codes import USAGE, Failure
+from raftsched.cli.printing.output import print_json
+from raftsched.cli.reading.values import WholeNumber
+from raftsched.cli.search.bulk_commands import WORDS, counted, follow, report
+from raftsched.cli.search.filter_options import (
+    Command,
+    dead_letter_filter_options,
+    execution_filter_options,
+    job_filter_options,
+)
+from raftsched.client import BulkKind, SyncClient
+
+# Most actions end within this time, so the command tells their outcome even without --wait.
+SHORT_WAIT_S = 2.0
+
+_FILTERS = {"job": job_filter_options, "execution": execution_filter_options, "dead letter": dead_letter_filter_options}
+_NAMED_BY = {
+    "job": "either the job's id or its name",
+    "execution": "the execution's id",
+    "dead letter": "the executions' ids",
+}
+_LIKE = click.option(
+    "--like", type=WholeNumber(1), metavar="EXECUTION_ID", help="Match failures similar to this one, in its namespace."
+)
+_OPTIONS = (
+    click.option("--all", "takes_all", is_flag=True, help="Take everything in the namespace, without a filter."),
+    click.option("--dry-run", is_flag=True, help="Only count the matches."),
+    click.option("--yes", "-y", is_flag=True, help="Do not ask before acting on the matches."),
+    request_id_option,
+    click.option("--wait", is_flag=True, help="Wait for the end, and show the progress."),
+)
+
+
+@dataclass(frozen=True, slots=True)
+class _Manner:
+    """The values of _OPTIONS."""
+
+    takes_all: bool = False
+    dry_run: bool = False
+    yes: bool = False
+    wait: bool = False
+    request_id: str | None = None
+
+
+def connects_in_bulk(kind: BulkKind, *naming: str, lists_all: bool = False) -> Callable[[Command], Command]:
+    """Works like `connects`, and adds filters and `--namespace`.
+
+    The command itself runs if one of its parameters in `naming` is given. With `lists_all`, it serves a bare --all.
+    """
+    _, _, noun = WORDS[kind]
+
+    def decorate(function: Command) -> Command:
+        @functools.wraps(function)
+        def choose(connection: Connection, where: dict[str, Any], like: int | None = None, **named: Any) -> None:
+            manner = _Manner(**{field.name: named.pop(field.name) for field in fields(_Manner)})
+            namespace = where.get("namespace", "")
+            is_named = any(named[name] for name in naming)
+            is_filtered = bool(where.keys() - {"namespace"} or like)
+            is_listed = lists_all and manner == _Manner(takes_all=True) and not is_filtered and namespace != "*"
+            if is_named == (is_filtered or manner.takes_all):
+                raise click.UsageError(f"give {_NAMED_BY[noun]}, or --all, or a filter")
+            if is_named and manner.dry_run:
+                raise click.UsageError("--dry-run goes with a filter or --all")
+            if is_named or is_listed:
+                offered = {"namespace": namespace, "request_id": manner.request_id, "wait": manner.wait}
+                taken = inspect.signature(function).parameters
+                function(connection, **named, **{name: value for name, value in offered.items() if name in taken})
+                return
+            with connection.client() as client:
+                where = _similar(client, like, where) if like else where
+                _act(connection, client, kind, where, manner, named.get("note", ""))
+
+        command = connects(choose)
+        for option in reversed((_LIKE, *_OPTIONS) if noun == "dead letter" else _OPTIONS):
+            command = option(command)
+        return _FILTERS[noun](command)
+
+    return decorate
+
+
+def _similar(client: SyncClient, execution_id: int, where: dict[str, Any]) -> dict[str, Any]:
+    if "failure_group" in where:
+        raise click.UsageError("give either --like or --group")
+    model = client.get_execution(execution_id, linearizable=True)
+    if not model.failure_group:
+        raise Failure(f"execution {execution_id} has no error to compare with", exit_code=USAGE, field="like")
+    return {"namespace": model.namespace, "failure_group": model.failure_group, **where}
+
+
+def _act(
+    connection: Connection, client: SyncClient, kind: BulkKind, where: dict[str, Any], manner: _Manner, note: str
+) -> None:
+    verb, _, noun = WORDS[kind]
+    preview = client.preview_bulk_action(kind, all=manner.takes_all, **where)
+    deed = f"{verb} {counted(preview.count, noun)}"
+    if manner.dry_run and connection.as_json:
+        print_json(preview)
+    elif not preview.count and (manner.dry_run or not (connection.as_json or manner.request_id)):
+        click.echo(f"there is no matching {noun} to {verb}")
+    elif manner.dry_run:
+        more = ", …" if preview.count > len(preview.example_ids) else ""
+        click.echo(f"would {deed}: {', '.join(map(str, preview.example_ids))}{more}")
+    else:
+        if preview.count and not manner.yes:
+            _confirm(connection, deed)
+        action = client.create_bulk_action(
+            kind, all=manner.takes_all, preview=preview, note=note, request_id=manner.request_id, **where
+        )
+        if manner.wait:
+            report(connection, follow(connection, client, action))
+        else:
+            report(connection, client.wait_bulk_action(action.id, timeout_s=SHORT_WAIT_S))
+
+
+def _confirm(connection: Connection, deed: str) -> None:
+    unanswered = Failure(f"this would {deed}", exit_code=USAGE, advice="Add --yes to go ahead.")
+    if connection.as_json:
+        raise unanswered
+    try:
+        is_confirmed = click.confirm(f"{deed.capitalize()}?", err=True)
+    except click.Abort:
+        click.echo(err=True)
+        raise unanswered from None
+    if not is_confirmed:
+        raise Failure("nothing was changed")

@@ -1,0 +1,141 @@
+"""The options that choose jobs and executions. A command gets those that were given as one argument, `where`."""
+
+import functools
+from collections.abc import Callable, Mapping
+from datetime import datetime, timedelta
+from typing import Any
+from zoneinfo import ZoneInfo
+
+import click
+
+from raftsched.cli.printing.output import document
+from raftsched.cli.reading.moments import parse_past_ms
+from raftsched.cli.reading.names import JOB, QUEUE
+from raftsched.cli.reading.values import GIVEN, PAIR, ZONE, Word, any_of, local_zone_name, parse_zone, wall_clock_ms
+from raftsched.client import ExecutionState, JobState
+from raftsched.client.messages.fields import EPOCH
+
+Command = Callable[..., None]
+# By the name of the SDK's argument: the option and its settings.
+Options = dict[str, tuple[str, dict[str, Any]]]
+
+# A person who asks for running or failed executions means these states too.
+_ALSO_MEANT = {"running": ("leased",), "failed": ("dead_letter",)}
+_STATES_HELP = "repeat for several. Running includes leased, and failed includes dead_letter."
+
+
+class _JobStateWord(Word):
+    """Points to --last when it is given a state that only runs have."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        word = str(value).lower()
+        if word not in self.choices and word in any_of(ExecutionState).choices:
+            self.fail(f"{word} is a state of runs; use --last {word} to match jobs by their last run", param, ctx)
+        return super().convert(value, param, ctx)
+
+
+def _option(flag: str, metavar: str | None, text: str, **settings: Any) -> tuple[str, dict[str, Any]]:
+    return flag, {"metavar": metavar, "help": text, "type": GIVEN, **settings}
+
+
+_SHARED: Options = {
+    "namespace": _option("--namespace", None, "Namespace to work in, or '*' for all.  [default: default]", type=str),
+    "name_contains": _option("--search", None, "Match a part of the job's name, in upper or lower case."),
+    "handler": _option("--handler", None, "Match this handler."),
+    "queue": _option("--queue", None, "Match this queue.", type=QUEUE),
+    "labels": _option("--label", "KEY=VALUE", "Match this label; repeat to require several.", type=PAIR, multiple=True),
+}
+_JOBS: Options = {
+    **_SHARED,
+    "state": _option("--state", None, "Match jobs in this state.", type=_JobStateWord(any_of(JobState).choices)),
+    "last_outcome": _option(
+        "--last",
+        None,
+        f"Match the state of the job's last run; {_STATES_HELP}",
+        type=any_of(ExecutionState),
+        multiple=True,
+    ),
+}
+_DEAD_LETTERS: Options = {
+    **_SHARED,
+    "job": _option("--job", "JOB", "Match one job, by its id or name.", type=JOB),
+    "since": _option("--since", "TIME", "Match executions whose latest event is no older: '12h', 'yesterday 22:00'."),
+    "until": _option("--until", "TIME", "Match executions whose latest event is before this time."),
+    "tz": _option("--tz", "ZONE", "Time zone of times without an offset.  [default: this machine's]", type=ZONE),
+    "error_class": _option("--error-class", "CLASS", "Match this class of error, such as TimeoutError."),
+    "error_contains": _option("--error", None, "Match a part of the error's text, in upper or lower case."),
+    "failure_group": _option("--group", "ID", "Match a group of similar failures; see `raftsched failures`."),
+}
+_EXECUTIONS: Options = {
+    "state": _option("--state", None, f"Match this state; {_STATES_HELP}", type=any_of(ExecutionState), multiple=True),
+    **_DEAD_LETTERS,
+}
+
+
+def job_filter_options(function: Command) -> Command:
+    return _with_options(function, _JOBS)
+
+
+def job_list_options(function: Command) -> Command:
+    """Works like job_filter_options, except that an empty handler or queue matches all: a list does no harm."""
+    lenient = {name: (_JOBS[name][0], _JOBS[name][1] | {"type": str}) for name in ("handler", "queue")}
+    return _with_options(function, _JOBS | lenient)
+
+
+def dead_letter_filter_options(function: Command) -> Command:
+    return _with_options(function, _DEAD_LETTERS)
+
+
+def execution_filter_options(function: Command) -> Command:
+    return _with_options(function, _EXECUTIONS)
+
+
+def as_options(where: Mapping[str, Any]) -> list[str]:
+    """The options that choose the same dead letters, at any later time."""
+    words: list[str] = []
+    for name, value in where.items():
+        flag, _ = _DEAD_LETTERS[name]
+        for text in map("=".join, value.items()) if name == "labels" else [str(document(value))]:
+            words += (flag, text)
+    return words
+
+
+def _with_options(function: Command, options: Options) -> Command:
+    @functools.wraps(function)
+    def with_filter(*arguments: Any, **named: Any) -> None:
+        given = {name: value for name in options if (value := named.pop(name))}
+        zone = given.pop("tz", None)
+        function(*arguments, where={name: _value(name, value, zone) for name, value in given.items()}, **named)
+
+    command: Command = with_filter
+    for name, (flag, settings) in reversed(options.items()):
+        command = click.option(flag, name, **settings)(command)
+    return command
+
+
+def _value(name: str, value: Any, zone: ZoneInfo | None) -> Any:
+    match name:
+        case "labels":
+            return dict(value)
+        case "since" | "until":
+            return past_time(value, zone, f"--{name}")
+        case "state" if isinstance(value, str):
+            return JobState(value.upper())
+        case "state" | "last_outcome":
+            return [ExecutionState(state.upper()) for word in value for state in (word, *_ALSO_MEANT.get(word, ()))]
+    return value
+
+
+def past_time(text: str, zone: ZoneInfo | None, option: str) -> datetime:
+    try:
+        return EPOCH + timedelta(milliseconds=parse_past_ms(text, zone or _local_zone(), wall_clock_ms()))
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint=option) from None
+
+
+def _local_zone() -> ZoneInfo | None:
+    """None if the machine does not tell. A time that needs a zone then asks for --tz."""
+    try:
+        return parse_zone(local_zone_name())
+    except click.UsageError:
+        return None

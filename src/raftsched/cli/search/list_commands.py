@@ -1,0 +1,203 @@
+"""`job list`, `execution list` and `dead-letter list`: searches by filter."""
+
+import sys
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from datetime import UTC, datetime, timedelta
+from itertools import islice
+from typing import Any
+
+import click
+
+from raftsched.cli.connection import Connection
+from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
+from raftsched.cli.printing.output import print_json, print_table, shortened
+from raftsched.cli.printing.watching import connects_and_watches
+from raftsched.cli.reading.values import WholeNumber, any_of
+from raftsched.cli.schedules.options import schedule_summary
+from raftsched.cli.search.filter_options import dead_letter_filter_options, execution_filter_options, job_list_options
+from raftsched.client import DeadLetter, Execution, ExecutionState, Job, JobOrder, RunOutcome
+from raftsched.client.messages.filters import ALL_NAMESPACES, DeadLetterFilter, ExecutionFilter, JobFilter
+from raftsched.model.failure_groups import main_line
+from raftsched.model.limits import PAGE_SIZE_MAX
+
+_HISTORY_LENGTH = 7
+_MARKS = {
+    RunOutcome.SUCCEEDED: "+",
+    RunOutcome.DEAD_LETTER: "X",
+    RunOutcome.FAILED: "x",
+    RunOutcome.LEASED: ">",
+    RunOutcome.RUNNING: ">",
+    RunOutcome.SKIPPED: "s",
+    RunOutcome.CANCELLED: "c",
+}
+_PROGRESS_AFTER_S = 0.5
+
+_limit_option = click.option(
+    "--limit", type=WholeNumber(1), default=100, show_default=True, help="Maximum number of rows."
+)
+
+
+@click.command("list", epilog=EXIT_CODES_HELP)
+@job_list_options
+@click.option("--sort", type=any_of(JobOrder), default="oldest", show_default=True, help="Order of the jobs.")
+@_limit_option
+@connects_and_watches
+def list_jobs(connection: Connection, where: JobFilter, sort: str, limit: int) -> None:
+    """List jobs with their last and next runs.
+
+    The history has a mark for each recent run, with the newest on the right: + succeeded, X dead letter, x failed and
+    will be retried, > running, s skipped, c cancelled, and a dot for waiting.
+
+    \b
+    Examples:
+      raftsched job list --search invoice
+      raftsched job list --last failed --sort newest
+      raftsched job list --label team=billing --sort next_run --limit 1000 --json
+    """
+    with connection.client() as client:
+        found = _first(
+            connection, limit, client.list, order=JobOrder(sort.upper()), recent_runs=_HISTORY_LENGTH, **where
+        )
+    advice = "--limit, --search and --sort"
+    _show(connection, "jobs", found, limit, _job_row, where, empty="no job matches", advice=advice)
+
+
+@click.command("list", epilog=EXIT_CODES_HELP)
+@execution_filter_options
+@_limit_option
+@connects_and_watches
+def list_executions(connection: Connection, where: ExecutionFilter, limit: int) -> None:
+    """List the executions of all jobs, newest first.
+
+    \b
+    Examples:
+      raftsched execution list --state running
+      raftsched execution list --state failed --since "yesterday 18:00"
+      raftsched execution list --job nightly --error-class TimeoutError --json
+    """
+    with connection.client() as client:
+        found = _first(connection, limit, client.find_executions, **where)
+    _show(connection, "executions", found, limit, _execution_row, where, empty="no execution matches", advice="--limit")
+
+
+@click.command("list", epilog=EXIT_CODES_HELP)
+@dead_letter_filter_options
+@click.option("--newest", is_flag=True, help="List the newest first. A list of all namespaces always does.")
+@_limit_option
+@connects_and_watches
+def list_dead_letters(connection: Connection, where: DeadLetterFilter, newest: bool, limit: int) -> None:
+    """List dead letters, oldest first.
+
+    Use `raftsched failures` to count them by their kind of error.
+
+    \b
+    Examples:
+      raftsched dead-letter list --newest
+      raftsched dead-letter list --handler mail.send --since 12h --limit 1000 --json
+    """
+    with connection.client() as client:
+        found = _first(connection, limit, client.dead_letters, newest_first=newest, **where)
+    empty = "no dead letter matches" if where.keys() - {"namespace"} else "there are no dead letters"
+    advice = "--limit" if newest else "--limit and --newest"
+    _show(connection, "dead_letters", found, limit, _dead_letter_row, where, empty=empty, advice=advice)
+
+
+@contextmanager
+def search_progress(connection: Connection) -> Iterator[Callable[[float], None]]:
+    """Yields a function that shows a long search's progress on a terminal. The line is erased at the end."""
+    from_s, line = time.monotonic() + _PROGRESS_AFTER_S, ""
+
+    def show(fraction: float) -> None:
+        nonlocal line
+        if sys.stderr.isatty() and not connection.as_json and time.monotonic() >= from_s:
+            line = f"searching: {fraction:4.0%}"
+            click.echo(f"\r{line}", err=True, nl=False)
+
+    try:
+        yield show
+    finally:
+        if line:
+            click.echo(f"\r{' ' * len(line)}\r", err=True, nl=False)
+
+
+def _first(connection: Connection, limit: int, search: Callable[..., Iterator[Any]], **arguments: Any) -> list[Any]:
+    """Fetches one item beyond the limit, to tell whether there are more."""
+    with search_progress(connection) as show:
+        found = search(page_size=min(limit + 1, PAGE_SIZE_MAX), linearizable=True, on_progress=show, **arguments)
+        return list(islice(found, min(limit + 1, sys.maxsize)))
+
+
+def _show(
+    connection: Connection,
+    key: str,
+    found: Sequence[Any],
+    limit: int,
+    row: Callable[[Any], dict[str, Any]],
+    where: JobFilter | DeadLetterFilter,
+    *,
+    empty: str,
+    advice: str,
+) -> None:
+    if connection.as_json:
+        print_json({key: found[:limit], "more": len(found) > limit})
+        return
+    is_mixed = where.get("namespace") == ALL_NAMESPACES
+    rows = [({"namespace": one.namespace} if is_mixed else {}) | row(one) for one in found[:limit]]
+    print_table(list(rows[0]) if rows else (), [list(one.values()) for one in rows], empty=empty)
+    if len(found) > limit:
+        click.echo(f"there are more than {limit}: see {advice}")
+
+
+def _job_row(job: Job) -> dict[str, Any]:
+    last = job.last_run
+    return {
+        "id": job.id,
+        "state": job.state,
+        "name": job.name or None,
+        "last outcome": last and last.outcome,
+        "history": "".join(_MARKS.get(run.outcome, ".") for run in reversed(job.recent_runs)) or None,
+        "last run": last and (last.start_time or last.scheduled_for),
+        "next run": job.next_run_time,
+        "handler": job.handler,
+        "schedule": schedule_summary(job),
+        "labels": job.labels,
+    }
+
+
+def _execution_row(one: Execution) -> dict[str, Any]:
+    started, ended = one.start_time, one.end_time
+    if one.state in (ExecutionState.LEASED, ExecutionState.RUNNING):
+        started = started if one.state is ExecutionState.RUNNING else one.lease_time
+        ended = datetime.now(UTC)
+    return {
+        "execution": one.id,
+        "job": one.job_name or one.job_id,
+        "state": one.state,
+        "started": started,
+        "took": max(ended - started, timedelta()) if started and ended else None,
+        "worker": one.worker or None,
+        "handler": one.handler,
+        "attempt": one.attempt,
+        "note": _note(one),
+    }
+
+
+def _note(one: Execution) -> str:
+    if one.state is ExecutionState.SUCCEEDED:
+        return ""
+    fate = f"(replayed as {one.replayed_as}) " if one.replayed_as else "(discarded) " if one.discarded else ""
+    return shortened(one.wait_reason or fate + main_line(one.error))
+
+
+def _dead_letter_row(one: DeadLetter) -> dict[str, Any]:
+    return {
+        "execution": one.execution.id,
+        "job": one.execution.job_id,
+        "name": one.job_name,
+        "handler": one.handler,
+        "attempts": one.execution.attempt,
+        "dead since": one.dead_time,
+        "error": shortened(main_line(one.execution.error)),
+    }

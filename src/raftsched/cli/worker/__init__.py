@@ -1,0 +1,1 @@
+"""`raftsched worker`, with its built-in handlers for shell commands and URLs."""

@@ -1,0 +1,216 @@
+"""`raftsched worker`: runs the handlers of an application, shell commands, or requests to a URL."""
+
+import importlib
+import logging
+import os
+import sys
+from datetime import timedelta
+
+import click
+
+from raftsched.cli.connection import Connection, chosen_connection, node_option
+from raftsched.cli.node.settings import LOG_FORMATS, LOG_LEVELS
+from raftsched.cli.printing.exit_codes import USAGE, Failure, reported
+from raftsched.cli.reading.values import DURATION, WholeNumber, Word
+from raftsched.cli.worker.bounded_exit import bounded_exit
+from raftsched.cli.worker.log_setup import add_worker_logging
+from raftsched.cli.worker.shell_handler import SHELL_HANDLER, run_shell
+from raftsched.cli.worker.shell_process import own_account
+from raftsched.client import Worker, enable_tracing
+from raftsched.client.worker.logs import print_at_once
+
+# Commands are processes: a machine runs fewer of them at once than coroutines.
+_SHELL_CONCURRENCY = 10
+_HEADERS_VARIABLE = "RAFTSCHED_HTTP_HEADERS"
+_HTTP_TIMEOUT_MS = 600_000
+
+
+@click.command("worker")
+@click.argument("application", required=False, metavar="[MODULE:APP]")
+@click.option("--shell", is_flag=True, help="Run the shell commands that jobs carry; read the warning above first.")
+@click.option("--http", "url", metavar="URL", help="Post each execution to this URL.")
+@click.option(
+    "--handler", "handlers", multiple=True, help="With --http: a handler to serve; repeat for several.  [default: all]"
+)
+@click.option(
+    "--http-header",
+    "headers",
+    multiple=True,
+    metavar="'NAME: VALUE'",
+    help=f"A header for each request; repeat for several. Put secrets in {_HEADERS_VARIABLE}, one header a line.",
+)
+@click.option(
+    "--http-timeout",
+    "timeout_ms",
+    type=DURATION,
+    metavar="DURATION",
+    help="Time to wait for an answer, for jobs without a run timeout.  [default: 10m]",
+)
+@node_option
+@click.option(
+    "--queue", "queues", multiple=True, help="A queue to serve; repeat for several.  [default: the application's]"
+)
+@click.option(
+    "--concurrency",
+    type=WholeNumber(1),
+    help="Number of handlers that run at once.  [default: the application's; --shell: 10; --http: 100]",
+)
+@click.option("--name", default="", help="Name of the worker in lists and logs.  [default: host and process id]")
+@click.option(
+    "--grace",
+    "grace_ms",
+    type=DURATION,
+    metavar="DURATION",
+    help="Time that handlers get to finish when the worker stops.  [default: the application's]",
+)
+@click.option("--trace", is_flag=True, help="Export a span for each attempt; see docs/traces.md.")
+@click.option("--log-format", type=Word(LOG_FORMATS), default="text", show_default=True, help="Format of log lines.")
+@click.option("--log-level", type=Word(LOG_LEVELS), default="info", show_default=True, help="Lowest level to log.")
+def worker(
+    application: str | None,
+    shell: bool,
+    url: str | None,
+    handlers: tuple[str, ...],
+    headers: tuple[str, ...],
+    timeout_ms: int | None,
+    nodes: tuple[str, ...],
+    queues: tuple[str, ...],
+    concurrency: int | None,
+    name: str,
+    grace_ms: int | None,
+    trace: bool,
+    log_format: str,
+    log_level: str,
+) -> None:
+    """Run a worker, until SIGTERM or Ctrl-C.
+
+    MODULE is a module that can be imported from the current folder, and APP is a raftsched.client.Worker in it. Options
+    override the application's settings. After the first signal the worker takes no new work and lets its handlers
+    finish. After a second signal it no longer waits.
+
+    With --shell the worker runs the handler shell.run. WHOEVER CAN REGISTER JOBS CAN THEN RUN ANY COMMAND HERE as the
+    worker's user. A worker that runs as root switches to the user that a job names; other workers refuse jobs for other
+    users.
+
+    A shell job's payload is {"command": "df -h", "stdin": "", "env": {}, "user": null}. The command runs with $SHELL -c
+    (or /bin/sh), in the user's home and with cron's small environment. Its output becomes the execution's result. A
+    non-zero exit status fails the attempt, with the end of the output as the error. A cancel, a timeout or a lost lease
+    kills the command and its child processes.
+
+    With --http the worker posts each payload to URL. A 2xx answer completes the execution, a 5xx answer or none retries
+    it, and a 4xx answer fails it for good. See docs/http-handlers.md.
+
+    \b
+    Examples:
+      raftsched worker mail:app
+      raftsched worker mail:app --node 10.0.0.1:7100 --node 10.0.0.2:7100 --queue mail --concurrency 500
+      raftsched worker --shell --queue shell
+      raftsched worker --http http://localhost:8000/jobs --queue web
+
+    \b
+    Exit codes: 0 stopped as told, 1 the cluster refused it or it failed, 2 wrong usage.
+    """
+    with reported(as_json=False):
+        if bool(application) + shell + (url is not None) != 1:
+            raise Failure("give either MODULE:APP or --shell or --http URL", exit_code=USAGE)
+        if url is None and (handlers or headers or timeout_ms is not None):
+            raise Failure("--handler, --http-header and --http-timeout go with --http URL", exit_code=USAGE)
+        connection = chosen_connection(nodes)
+        print_at_once()
+        # Before the import, so that the application can choose another level.
+        logging.root.setLevel(log_level.upper())
+        if url is not None:
+            app = _http_worker(connection, url, handlers, headers, timeout_ms)
+        else:
+            app = _shell_worker(connection) if shell else _load(application or "")
+        if trace:
+            _trace()
+        if connection.nodes:
+            app.addresses = connection.nodes
+        if connection.tls:
+            app.credentials = connection.credentials()
+        app.queues = queues or app.queues
+        app.concurrency = concurrency or app.concurrency
+        app.name = name or app.name
+        app.grace = app.grace if grace_ms is None else timedelta(milliseconds=grace_ms)
+        add_worker_logging(_if_given("log_format", log_format), _if_given("log_level", log_level), app.name)
+        if log_format != "json":
+            served = ", ".join(app.handler_names) or "any handler"
+            click.echo(f"worker {app.name} serves {', '.join(app.queues)} with {served}", err=True)
+        if shell:
+            _warn(app)
+        with bounded_exit(app.grace.total_seconds()):
+            app.run()
+
+
+def _trace() -> None:
+    try:
+        enable_tracing(export=True)
+    except ImportError as error:
+        raise Failure(f"--trace: {error}", exit_code=USAGE) from error
+
+
+def _if_given(option: str, value: str) -> str | None:
+    source = click.get_current_context().get_parameter_source(option)
+    return None if source is click.core.ParameterSource.DEFAULT else value
+
+
+def _load(application: str) -> Worker:
+    module_name, colon, attribute = application.partition(":")
+    if not colon or not module_name or not attribute:
+        raise Failure(f"{application!r} is not MODULE:APP, such as mail:app", exit_code=USAGE)
+    # Modules in the current folder can be imported, as with `python -m`.
+    sys.path.insert(0, os.getcwd())
+    try:
+        module = importlib.import_module(module_name)
+    except ModuleNotFoundError as error:
+        if error.name is None or not f"{module_name}.".startswith(f"{error.name}."):
+            raise
+        raise Failure(
+            f"there is no module {error.name} here or among the installed ones",
+            exit_code=USAGE,
+            advice="run the command in the folder that holds the module",
+        ) from error
+    app = getattr(module, attribute, None)
+    if not isinstance(app, Worker):
+        what = "has nothing of that name" if app is None else f"is a {type(app).__name__}"
+        raise Failure(f"{application} is not a raftsched.client.Worker: it {what}", exit_code=USAGE)
+    if not app.has_handlers:
+        raise Failure(f"{application} has no handlers", exit_code=USAGE)
+    return app
+
+
+def _shell_worker(connection: Connection) -> Worker:
+    # Commands are started by fork and exec at once; gRPC need not get ready for more, nor say that it cannot.
+    os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
+    app = Worker(connection.addresses, concurrency=_SHELL_CONCURRENCY)
+    app.handler(SHELL_HANDLER)(run_shell)
+    return app
+
+
+def _http_worker(
+    connection: Connection, url: str, handlers: tuple[str, ...], headers: tuple[str, ...], timeout_ms: int | None
+) -> Worker:
+    # Other workers start faster without aiohttp.
+    from raftsched.cli.worker.http_worker import HttpWorker
+
+    return HttpWorker(
+        connection.addresses,
+        url,
+        handlers=handlers,
+        headers=(*headers, os.environ.get(_HEADERS_VARIABLE, "")),
+        timeout_s=(_HTTP_TIMEOUT_MS if timeout_ms is None else timeout_ms) / 1000,
+    )
+
+
+def _warn(app: Worker) -> None:
+    account = own_account()
+    click.echo(
+        f"it runs ANY shell command that a job of queue {', '.join(app.queues)} carries, as user {account.name}"
+        + (
+            " or, since that is root, as any user the job names"
+            if account.uid == 0
+            else "; jobs for others are refused"
+        ),
+        err=True,
+    )

@@ -1,0 +1,137 @@
+"""The handler of `raftsched worker --http`: posts an execution to a URL, and turns the answer into its outcome."""
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
+from datetime import UTC, datetime
+from email.utils import parsedate_to_datetime
+from http import HTTPStatus
+from urllib.parse import quote
+
+import aiohttp
+
+from raftsched.client import Context
+from raftsched.client.messages.failure_reports import Report, ReportedFailure, cut
+from raftsched.client.messages.results import MAX_RESULT_BYTES
+from raftsched.model.limits import BACKOFF_MAX_MS
+from raftsched.version import VERSION
+
+log = logging.getLogger(__name__)
+
+NO_ANSWER_CLASS = "http.NoAnswer"
+# Below the two seconds after which gunicorn closes an idle connection. A request that meets the close costs an attempt.
+_KEEP_IDLE_S = 1.0
+_CONNECT_S = 10.0
+
+
+class HttpHandler:
+    """A handler while `connected` lasts. `timeout_s` bounds the attempts of jobs that have no run timeout."""
+
+    def __init__(self, url: str, *, headers: Mapping[str, str], timeout_s: float) -> None:
+        self._url = url
+        self._headers = {"User-Agent": f"raftsched/{VERSION}", **headers}
+        self._timeout_s = timeout_s
+
+    @asynccontextmanager
+    async def connected(self) -> AsyncIterator[None]:
+        """Keeps a pool of connections, which the worker's concurrency bounds."""
+        async with aiohttp.ClientSession(
+            connector=aiohttp.TCPConnector(limit=0, keepalive_timeout=_KEEP_IDLE_S),
+            cookie_jar=aiohttp.DummyCookieJar(),
+            headers=self._headers,
+            timeout=aiohttp.ClientTimeout(connect=_CONNECT_S),
+        ) as self._session:
+            yield
+
+    async def __call__(self, context: Context, payload: bytes) -> bytes:
+        """Returns the body of a 2xx answer. A cancel leaves the request unfinished, which closes its connection."""
+        request = self._session.post(self._url, data=payload, headers=_headers_of(context), allow_redirects=False)
+        try:
+            async with asyncio.timeout(None if context.deadline else self._timeout_s), request as response:
+                body = await _start_of_body(response)
+        except aiohttp.ClientError as error:
+            # The text of a ClientResponseError has the URL, which may hold a secret.
+            why = error.message if isinstance(error, aiohttp.ClientResponseError) else str(error)
+            raise ReportedFailure(Report(cut(f"no answer: {why}"), classes=(NO_ANSWER_CLASS,))) from error
+        except TimeoutError as error:
+            report = Report(f"no answer within {self._timeout_s:g} s", classes=(NO_ANSWER_CLASS,))
+            raise ReportedFailure(report) from error
+        if not HTTPStatus.OK <= response.status < HTTPStatus.MULTIPLE_CHOICES:
+            raise ReportedFailure(_report_of(response, body))
+        if len(body) > MAX_RESULT_BYTES:
+            log.warning("the result keeps only the first %d bytes of the answer", MAX_RESULT_BYTES)
+        return body[:MAX_RESULT_BYTES]
+
+
+def _headers_of(context: Context) -> dict[str, str]:
+    values = {
+        "Namespace": context.namespace,
+        "Queue": context.queue,
+        "Handler": context.handler,
+        "Tenant": context.tenant,
+        "Job-Id": context.job_id,
+        "Execution-Id": context.execution_id,
+        "Attempt": context.attempt,
+        "Max-Attempts": context.max_attempts,
+        "Token": context.token,
+        "Scheduled-For": _instant(context.scheduled_for),
+        "Deadline": _instant(context.deadline) if context.deadline else "",
+    }
+    return {
+        "Content-Type": context.content_type or "application/octet-stream",
+        "Idempotency-Key": context.idempotency_key,
+        **context.trace_headers,
+        **{f"Raftsched-{name}": quote(str(value), safe="/:") for name, value in values.items() if value},
+    }
+
+
+def _instant(moment: datetime) -> str:
+    return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+async def _start_of_body(response: aiohttp.ClientResponse) -> bytes:
+    """Keeps a little more than a result holds. The rest is read too: a server may stream while it still works."""
+    body = bytearray()
+    async for piece in response.content.iter_any():
+        if len(body) <= MAX_RESULT_BYTES:
+            body += piece
+    return bytes(body)
+
+
+def _report_of(response: aiohttp.ClientResponse, body: bytes) -> Report:
+    status = response.status
+    delay_ms = retry_after_ms(response.headers, datetime.now(UTC))
+    detail = body.decode(errors="replace").strip()
+    if status < HTTPStatus.BAD_REQUEST and "Location" in response.headers:
+        detail = f"redirects are not followed; this one leads to {response.headers['Location'].partition('?')[0]}"
+    heading = f"HTTP {status} {response.reason or ''}".rstrip()
+    return Report(
+        cut(f"{heading}: {detail}" if detail else heading),
+        permanent=status < HTTPStatus.INTERNAL_SERVER_ERROR and "Retry-After" not in response.headers,
+        classes=(f"http.Status{status}", f"http.Status{status // 100}xx"),
+        retry_after_ms=delay_ms,
+    )
+
+
+def retry_after_ms(headers: Mapping[str, str], now: datetime) -> int:
+    """The delay that Retry-After asks for (RFC 9110, 10.2.3); 0 if the header is missing or unreadable.
+
+    A date counts from the answer's Date, so that a server with a wrong clock is understood.
+    """
+    text = headers.get("Retry-After", "").strip()
+    if text.isascii() and text.replace(".", "", 1).isdigit():
+        delay_s = float(text)
+    elif until := _date(text):
+        delay_s = (until - (_date(headers.get("Date", "")) or now)).total_seconds()
+    else:
+        return 0
+    return round(min(max(1, delay_s * 1000), BACKOFF_MAX_MS))
+
+
+def _date(text: str) -> datetime | None:
+    try:
+        moment = parsedate_to_datetime(text)
+    except (ValueError, OverflowError):
+        return None
+    return moment if moment.tzinfo else moment.replace(tzinfo=UTC)

@@ -1,0 +1,1 @@
+"""`raftsched workflow`, and the reading of workflow files."""

@@ -1,0 +1,187 @@
+"""`raftsched workflow list`, `get` and `history`."""
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime
+from itertools import islice
+from typing import Any
+from zoneinfo import ZoneInfo
+
+import click
+
+from raftsched.cli.connection import Connection
+from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
+from raftsched.cli.printing.output import cell, print_facts, print_json, print_table, shortened
+from raftsched.cli.printing.watching import connects_and_watches
+from raftsched.cli.reading.names import any_namespace, workflow_argument
+from raftsched.cli.reading.values import GIVEN, ZONE, WholeNumber, any_of
+from raftsched.cli.schedules.options import time_or_delay
+from raftsched.client import NodeRun, NodeState, NodeTooOld, WorkflowInfo, WorkflowRun, WorkflowState
+from raftsched.model.failure_groups import main_line
+
+
+@click.command("list", epilog=EXIT_CODES_HELP)
+@click.option(
+    "--namespace", type=any_namespace, metavar="TEXT", default="", help="Match this namespace.  [default: all]"
+)
+@click.option("--state", type=any_of(WorkflowState), help="Match workflows in this state.")
+@click.option("--search", default="", metavar="TEXT", help="Match a part of the workflow's name.")
+@click.option("--limit", type=WholeNumber(0), default=100, show_default=True, help="Maximum number of rows (0: all).")
+@connects_and_watches
+def list_workflows(connection: Connection, namespace: str, state: str | None, search: str, limit: int) -> None:
+    """List workflows with their last runs, newest first.
+
+    A workflow without a name shows its first node in brackets.
+
+    \b
+    Examples:
+      raftsched workflow list
+      raftsched workflow list --state paused
+    """
+    with connection.client() as client:
+        wanted = WorkflowState((state or "unspecified").upper())
+        listed = client.workflows(namespace=namespace, state=wanted, search=search, linearizable=True)
+        found = list(islice(listed, limit or None))
+        has_more = next(listed, None) is not None
+    if connection.as_json:
+        print_json({"workflows": found, "more": has_more})
+        return
+    print_table(
+        ("id", "name", "state", "nodes", "last run", "next run", "namespace"),
+        (
+            (
+                one.id,
+                one.name or f"({one.first_node})",
+                one.state,
+                one.node_count,
+                one.last_run and one.last_run.state,
+                one.next_run_time,
+                one.namespace,
+            )
+            for one in found
+        ),
+        empty="no workflow matches",
+    )
+    if has_more:
+        click.echo(f"there are more than {limit}: see --limit")
+
+
+@click.command("get", epilog=EXIT_CODES_HELP)
+@workflow_argument
+@click.option(
+    "--at", type=GIVEN, metavar="TIME", help="Show the newest run at or before this time.  [default: the newest run]"
+)
+@click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of --at, if it has no offset.")
+@connects_and_watches
+def get(connection: Connection, workflow_id: int | str, namespace: str, at: str | None, tz: ZoneInfo | None) -> None:
+    """Show a workflow, and each node's state in one run.
+
+    \b
+    Examples:
+      raftsched workflow get etl
+      raftsched workflow get etl --at "1d ago"
+      raftsched workflow get 17 --json
+    """
+    when = time_or_delay(at, tz, "--at") if at else None
+    until = when if when is None or isinstance(when, datetime) else datetime.now(UTC) + when
+    info: WorkflowInfo | None = None
+    run: WorkflowRun | None = None
+    with connection.client(namespace) as client:
+        try:
+            info = client.get_workflow(workflow_id, linearizable=True)
+            workflow_id, run = info.id, client.workflow_run(info.id, until)
+        except NodeTooOld:
+            # An older node can still show the jobs.
+            if at:
+                raise
+        needs_jobs = connection.as_json or run is None
+        nodes = list(client.workflow(workflow_id, page_size=1_000, linearizable=True)) if needs_jobs else []
+    if connection.as_json:
+        print_json({"id": workflow_id, "nodes": nodes, "workflow": info, "run": run})
+    elif info is None or run is None:
+        _print_jobs(nodes)
+    else:
+        _print_run(info, run)
+
+
+@click.command("history", epilog=EXIT_CODES_HELP)
+@workflow_argument
+@click.option("--limit", type=WholeNumber(0), default=20, show_default=True, help="Maximum number of rows (0: all).")
+@connects_and_watches
+def history(connection: Connection, workflow_id: int | str, namespace: str, limit: int) -> None:
+    """List a workflow's runs, newest first.
+
+    \b
+    Examples:
+      raftsched workflow history etl
+    """
+    with connection.client(namespace) as client:
+        runs = list(
+            islice(client.workflow_runs(workflow_id, page_size=min(limit, 1_000), linearizable=True), limit or None)
+        )
+    if connection.as_json:
+        print_json({"runs": runs})
+        return
+    print_table(
+        ("scheduled for", "state", "took", "failed", "nodes"),
+        (
+            (run.scheduled_for, run.state, _took(run.start_time, run.end_time), run.failed_nodes, _totals(run.counts))
+            for run in runs
+        ),
+        empty="the workflow has had no run",
+    )
+
+
+def _print_run(info: WorkflowInfo, run: WorkflowRun) -> None:
+    facts = {
+        "workflow": info.id,
+        "name": info.name,
+        "application": info.application,
+        "state": info.state,
+        "pause note": info.pause_note,
+        "cron": info.cron and f"{info.cron} in {info.time_zone}",
+        "every": info.every,
+        "next run": info.next_run_time,
+        "run shown": f"{cell(run.scheduled_for).plain}, {run.state}",
+    }
+    print_facts(facts.items())
+    click.echo()
+    print_table(
+        ("node", "state", "job", "execution", "took", "depends on", "rule", "error"),
+        map(_node_row, run.nodes),
+        empty="",
+    )
+    click.echo(f"{len(run.nodes)} nodes: {_totals(run.counts)}")
+
+
+def _node_row(node: NodeRun) -> tuple[object, ...]:
+    ran = node.execution
+    execution, took, error = (ran.id, _took(ran.start_time, ran.end_time), ran.error) if ran else (None, None, "")
+    return (
+        node.name,
+        node.state,
+        node.job_id,
+        execution,
+        took,
+        node.depends_on,
+        node.rule if node.depends_on else "",
+        shortened(main_line(error)),
+    )
+
+
+def _print_jobs(nodes: Sequence[NodeState]) -> None:
+    """Nodes of 0.1.0 know the states of jobs, but no runs."""
+    rows = [
+        (node.name, node.job.state if node.job else "removed", node.job and node.job.id, node.depends_on)
+        for node in nodes
+    ]
+    print_table(("node", "state", "job", "depends on"), rows, empty="")
+    click.echo(f"{len(nodes)} nodes: {_totals(Counter(row[1] for row in rows))}")
+
+
+def _took(start: datetime | None, end: datetime | None) -> object:
+    return end - start if start and end and end >= start else None
+
+
+def _totals(counts: Mapping[Any, int]) -> str:
+    return ", ".join(f"{count} {state}" for state, count in sorted(counts.items()))

@@ -1,0 +1,191 @@
+"""The client's calls about alerts, their rules and their channels."""
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Mapping, Sequence
+from datetime import timedelta
+
+from google.protobuf.message import Message
+
+from raftsched.client.alerts import (
+    Alert,
+    AlertChannel,
+    AlertDelivery,
+    AlertKind,
+    AlertRule,
+    alert_value,
+    channel_value,
+    delivery_value,
+    rule_value,
+)
+from raftsched.client.calls.part import ClientPart
+from raftsched.client.errors import DeadlineExceeded
+from raftsched.client.messages import convert
+from raftsched.client.messages.fields import as_span, assign, build, extend, member_name, set_duration, set_labels
+from raftsched.client.values import SkipReason
+from raftsched.v1 import alert_pb2
+
+_LOOK_EVERY_S = 0.25
+# A node waits this long for a receiver's answer.
+_ATTEMPT_S = 15.0
+
+
+class AlertCalls(ClientPart):
+    """A part of Client."""
+
+    def alerts(
+        self,
+        *,
+        resolved: bool = False,
+        job: int | str | None = None,
+        namespace: str | None = None,
+        page_size: int = 0,
+        linearizable: bool = False,
+    ) -> AsyncIterator[Alert]:
+        """The open alerts, the cluster's alarms first. With `resolved`, the resolved ones instead, newest first.
+
+        `job` is an id or a name. `namespace` defaults to the client's, and "" means all.
+        """
+        namespace = self.namespace if namespace is None else namespace
+        request = build(alert_pb2.ListAlertsRequest, resolved=resolved, namespace=namespace, page_size=page_size)
+        _set_job(request, job)
+        return self._pages(
+            lambda stubs: stubs.alerts.ListAlerts, request, linearizable, lambda page: page.alerts, alert_value
+        )
+
+    async def put_alert_rule(
+        self,
+        name: str,
+        kind: AlertKind,
+        *,
+        job: int | str | None = None,
+        labels: Mapping[str, str] | None = None,
+        queue: str = "",
+        handler: str = "",
+        threshold: float | timedelta | None = None,
+        failures: int = 0,
+        skip_reasons: Sequence[SkipReason] = (),
+        channels: Sequence[str] = (),
+        namespace: str = "",
+        request_id: str | None = None,
+    ) -> AlertRule:
+        """Creates or replaces a rule. Safe to repeat. Raises ChannelNotFound.
+
+        Args:
+            job, labels, queue, handler: The jobs to watch; `job` is an id or a name. Default: the whole namespace.
+            threshold: For STARTS_LATE, NEVER_STARTED, RUNS_TOO_LONG and SILENT: a timedelta, or seconds.
+            failures: For REPEATED_FAILURES: the failed attempts in a row. Default: 3.
+            skip_reasons: For SKIPPED. Default: OVERLAP, CATCH_UP, START_DEADLINE and UPSTREAM.
+            channels: The names of the channels that get the rule's alerts.
+        """
+        rule = build(
+            alert_pb2.AlertRule,
+            namespace=namespace or self.namespace,
+            name=name,
+            kind="ALERT_KIND_" + member_name(AlertKind, kind, "kind"),
+            queue=queue,
+            handler=handler,
+            failures=failures,
+        )
+        _set_job(rule, job)
+        set_labels(rule, labels or {})
+        if threshold is not None:
+            set_duration(rule.threshold, as_span(threshold, "threshold"), "threshold")
+        reasons = ["SKIP_REASON_" + member_name(SkipReason, one, "skip_reasons") for one in skip_reasons]
+        extend(rule, "skip_reasons", reasons)
+        extend(rule, "channels", [channels] if isinstance(channels, str) else channels)
+        request = build(alert_pb2.PutAlertRuleRequest, rule=rule, request_id=convert.request_id(request_id))
+        return rule_value((await self._mutate(lambda stubs: stubs.alerts.PutAlertRule, request)).rule)
+
+    def alert_rules(
+        self, *, namespace: str | None = None, page_size: int = 0, linearizable: bool = False
+    ) -> AsyncIterator[AlertRule]:
+        """The rules in order of name. `namespace` defaults to the client's, and "" means all."""
+        namespace = self.namespace if namespace is None else namespace
+        request = build(alert_pb2.ListAlertRulesRequest, namespace=namespace, page_size=page_size)
+        return self._pages(
+            lambda stubs: stubs.alerts.ListAlertRules, request, linearizable, lambda page: page.rules, rule_value
+        )
+
+    async def delete_alert_rule(self, name: str, *, namespace: str = "", request_id: str | None = None) -> None:
+        """Deletes a rule and resolves its open alerts; harmless when there is none."""
+        request = build(
+            alert_pb2.DeleteAlertRuleRequest,
+            namespace=namespace or self.namespace,
+            name=name,
+            request_id=convert.request_id(request_id),
+        )
+        await self._mutate(lambda stubs: stubs.alerts.DeleteAlertRule, request)
+
+    async def put_alert_channel(
+        self,
+        name: str,
+        *,
+        url: str = "",
+        secret: str = "",
+        email: str = "",
+        cluster_alarms: bool = False,
+        request_id: str | None = None,
+    ) -> AlertChannel:
+        """Creates or replaces a channel. The nodes' settings must allow its address. Safe to repeat.
+
+        Args:
+            url, secret: A webhook, and the secret that signs its messages; `new_webhook_secret` makes one.
+            email: An address to write to instead.
+            cluster_alarms: The channel also gets the cluster's alarms.
+        """
+        channel = build(
+            alert_pb2.AlertChannel, name=name, url=url, secret=secret, email=email, cluster_alarms=cluster_alarms
+        )
+        request = build(alert_pb2.PutAlertChannelRequest, channel=channel, request_id=convert.request_id(request_id))
+        return channel_value((await self._mutate(lambda stubs: stubs.alerts.PutAlertChannel, request)).channel)
+
+    def alert_channels(self, *, page_size: int = 0, linearizable: bool = False) -> AsyncIterator[AlertChannel]:
+        """The channels in order of name, without their secrets."""
+        request = build(alert_pb2.ListAlertChannelsRequest, page_size=page_size)
+        return self._pages(
+            lambda stubs: stubs.alerts.ListAlertChannels,
+            request,
+            linearizable,
+            lambda page: page.channels,
+            channel_value,
+        )
+
+    async def delete_alert_channel(self, name: str, *, request_id: str | None = None) -> None:
+        """Deletes a channel with its deliveries; harmless when there is none. Raises ChannelInUse."""
+        request = build(alert_pb2.DeleteAlertChannelRequest, name=name, request_id=convert.request_id(request_id))
+        await self._mutate(lambda stubs: stubs.alerts.DeleteAlertChannel, request)
+
+    async def test_alert_channel(self, name: str, *, request_id: str | None = None) -> AlertDelivery:
+        """Sends a test message, and returns its delivery once that is DELIVERED or FAILED.
+
+        Raises ChannelNotFound, and DeadlineExceeded if earlier messages hold the test up.
+        """
+        request = build(alert_pb2.TestAlertChannelRequest, name=name, request_id=convert.request_id(request_id))
+        queued = await self._mutate(lambda stubs: stubs.alerts.TestAlertChannel, request)
+        deadline_s = time.monotonic() + _ATTEMPT_S + self._timeout_s
+        while time.monotonic() < deadline_s:
+            await asyncio.sleep(_LOOK_EVERY_S)
+            listing = alert_pb2.ListAlertDeliveriesRequest(channel=name, page_size=1_000, read=self._read(False))
+            for found in (await self._call(lambda stubs: stubs.alerts.ListAlertDeliveries, listing)).deliveries:
+                if found.message_id == queued.message_id and found.state != alert_pb2.DELIVERY_STATE_PENDING:
+                    return delivery_value(found)
+        raise DeadlineExceeded(f"the test message {queued.message_id} still waits; see the channel's deliveries")
+
+    def alert_deliveries(
+        self, channel: str, *, page_size: int = 0, linearizable: bool = False
+    ) -> AsyncIterator[AlertDelivery]:
+        """A channel's messages with their attempts, newest first. Raises ChannelNotFound."""
+        request = build(alert_pb2.ListAlertDeliveriesRequest, channel=channel, page_size=page_size)
+        return self._pages(
+            lambda stubs: stubs.alerts.ListAlertDeliveries,
+            request,
+            linearizable,
+            lambda page: page.deliveries,
+            delivery_value,
+        )
+
+
+def _set_job(message: Message, job: int | str | None) -> None:
+    if job is not None:
+        assign(message, "job_name" if isinstance(job, str) else "job_id", job, "job")

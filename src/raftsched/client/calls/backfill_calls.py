@@ -1,0 +1,93 @@
+"""The client's calls about backfills: runs of a recurring job for scheduled times that are past."""
+
+from collections.abc import AsyncIterator
+from datetime import datetime, timedelta
+from functools import partial
+
+from raftsched.client.backfills import Backfill, BackfillPreview, backfill_value
+from raftsched.client.calls.part import ClientPart
+from raftsched.client.messages import convert
+from raftsched.client.messages.fields import assign, build, set_duration, set_time
+from raftsched.client.messages.names import change_job, id_of, pages_of_job
+from raftsched.v1 import backfill_pb2
+
+
+class BackfillCalls(ClientPart):
+    """A part of Client."""
+
+    async def preview_backfill(
+        self, job_id: int | str, start: datetime, end: datetime, *, linearizable: bool = False
+    ) -> BackfillPreview:
+        """Counts the job's scheduled times in a range, and how many of them have run. Changes nothing.
+
+        The range includes `start` and excludes `end`. Raises InvalidField for more than 100,000 times, JobStateForbids
+        and JobNotFound.
+        """
+        job_id = await id_of(self, job_id, linearizable=linearizable)
+        request = build(backfill_pb2.PreviewBackfillRequest, job_id=job_id, read=self._read(linearizable))
+        set_time(request.start, start, "start")
+        set_time(request.end, end, "end")
+        answer: backfill_pb2.PreviewBackfillResponse = await self._call(
+            lambda stubs: stubs.backfills.PreviewBackfill, request
+        )
+        return BackfillPreview(total=answer.total, passed_over=answer.passed_over)
+
+    async def create_backfill(
+        self,
+        job_id: int | str,
+        start: datetime,
+        end: datetime,
+        *,
+        interval: timedelta | None = None,
+        priority: int = 0,
+        request_id: str | None = None,
+    ) -> Backfill:
+        """Runs the job for the scheduled times of a past range that have not run, oldest first.
+
+        The runs are at least `interval` apart (1 s by default), and have `priority` instead of the job's. A scheduled
+        time runs once, however many backfills name it. Raises JobStateForbids while another backfill of the job runs,
+        and the errors of `preview_backfill`.
+        """
+        request = build(backfill_pb2.CreateBackfillRequest, request_id=convert.request_id(request_id))
+        set_time(request.backfill.start, start, "start")
+        set_time(request.backfill.end, end, "end")
+        if interval is not None:
+            set_duration(request.backfill.interval, interval, "interval")
+        assign(request.backfill, "priority", priority)
+        answer: backfill_pb2.CreateBackfillResponse = await change_job(
+            self,
+            job_id,
+            partial(self._mutate, lambda stubs: stubs.backfills.CreateBackfill),
+            request,
+            "backfill.job_id",
+        )
+        return backfill_value(answer.backfill)
+
+    async def get_backfill(self, backfill_id: int, *, linearizable: bool = False) -> Backfill:
+        """The backfill with that id. Raises BackfillNotFound."""
+        request = build(backfill_pb2.GetBackfillRequest, id=backfill_id, read=self._read(linearizable))
+        answer: backfill_pb2.GetBackfillResponse = await self._call(lambda stubs: stubs.backfills.GetBackfill, request)
+        return backfill_value(answer.backfill)
+
+    def backfills(
+        self, job_id: int | str, *, page_size: int = 0, linearizable: bool = False
+    ) -> AsyncIterator[Backfill]:
+        """The backfills of a job, newest first, page by page as they are consumed."""
+        request = build(backfill_pb2.ListBackfillsRequest, page_size=page_size)
+        return pages_of_job(
+            self,
+            job_id,
+            lambda stubs: stubs.backfills.ListBackfills,
+            request,
+            linearizable,
+            lambda page: page.backfills,
+            backfill_value,
+        )
+
+    async def cancel_backfill(self, backfill_id: int, *, request_id: str | None = None) -> Backfill:
+        """Stops a backfill. Executions that have fired go on. Safe to repeat. Raises BackfillNotFound."""
+        request = build(backfill_pb2.CancelBackfillRequest, id=backfill_id, request_id=convert.request_id(request_id))
+        answer: backfill_pb2.CancelBackfillResponse = await self._mutate(
+            lambda stubs: stubs.backfills.CancelBackfill, request
+        )
+        return backfill_value(answer.backfill)

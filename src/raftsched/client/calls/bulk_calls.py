@@ -1,0 +1,105 @@
+"""The client's calls about bulk actions: one deed for everything that matches a filter."""
+
+import asyncio
+import math
+import time
+from collections.abc import AsyncIterator
+from typing import Any
+
+from raftsched.client.bulk_actions import BulkAction, BulkKind, BulkPreview, BulkState, bulk_action_value
+from raftsched.client.calls.part import ClientPart
+from raftsched.client.messages import convert
+from raftsched.client.messages.fields import build, member_name, require
+from raftsched.client.messages.filters import execution_filter, job_filter
+from raftsched.client.transport.channels import checked_timeout
+from raftsched.v1 import bulk_pb2
+
+_EXAMPLES = 10
+_FIRST_POLL_S = 0.02
+_LONGEST_POLL_S = 1.0
+
+
+class BulkCalls(ClientPart):
+    """A part of Client."""
+
+    async def preview_bulk_action(self, /, kind: BulkKind, *, all: bool = False, **where: Any) -> BulkPreview:
+        """Counts the items that `create_bulk_action` would take now. Changes nothing."""
+        request = bulk_pb2.PreviewBulkActionRequest(action=self._bulk_action(kind, where, all=all))
+        count = 0
+        examples: tuple[int, ...] = ()
+        while True:
+            request.read.CopyFrom(self._read(not request.page_token))
+            page: bulk_pb2.PreviewBulkActionResponse = await self._call(
+                lambda stubs: stubs.bulk.PreviewBulkAction, request
+            )
+            count, examples = count + page.count, (*examples, *page.example_ids)[:_EXAMPLES]
+            if not page.next_page_token:
+                return BulkPreview(count=count, newest_id=page.newest_id, example_ids=examples)
+            request.page_token = page.next_page_token
+
+    async def create_bulk_action(
+        self,
+        /,
+        kind: BulkKind,
+        *,
+        all: bool = False,
+        preview: BulkPreview | None = None,
+        note: str = "",
+        request_id: str | None = None,
+        **where: Any,
+    ) -> BulkAction:
+        """Starts an action on the existing items that match, and returns at once. The cluster does the rest.
+
+        Args:
+            kind: The deed.
+            all: Must be true if `where` names no more than a namespace.
+            preview: Spares the items that came after this count, and lets the progress be told by it.
+            note: The note of paused jobs.
+            where: The arguments of JobFilter or ExecutionFilter, by the kind.
+        """
+        action = self._bulk_action(kind, where, all=all, note=note)
+        if preview is not None:
+            require(preview, BulkPreview, "preview")
+            action.newest_id, action.expected = preview.newest_id, preview.count
+        request = build(bulk_pb2.CreateBulkActionRequest, action=action, request_id=convert.request_id(request_id))
+        return bulk_action_value((await self._mutate(lambda stubs: stubs.bulk.CreateBulkAction, request)).action)
+
+    async def get_bulk_action(self, action_id: int, *, linearizable: bool = False) -> BulkAction:
+        """The action with its progress. Raises BulkActionNotFound."""
+        request = build(bulk_pb2.GetBulkActionRequest, id=action_id, read=self._read(linearizable))
+        return bulk_action_value((await self._call(lambda stubs: stubs.bulk.GetBulkAction, request)).action)
+
+    async def wait_bulk_action(self, action_id: int, *, timeout_s: float = math.inf) -> BulkAction:
+        """Returns the action once it has ended, or still RUNNING after `timeout_s`. Raises BulkActionNotFound."""
+        deadline_s, poll_s = time.monotonic() + checked_timeout(timeout_s), _FIRST_POLL_S
+        while True:
+            action = await self.get_bulk_action(action_id, linearizable=True)
+            left_s = deadline_s - time.monotonic()
+            if action.state is not BulkState.RUNNING or left_s <= 0:
+                return action
+            await asyncio.sleep(min(poll_s, left_s))
+            poll_s = min(2 * poll_s, _LONGEST_POLL_S)
+
+    def bulk_actions(self, *, page_size: int = 0, linearizable: bool = False) -> AsyncIterator[BulkAction]:
+        """The last 1,000 actions, newest first, page by page as they are consumed."""
+        request = build(bulk_pb2.ListBulkActionsRequest, page_size=page_size)
+        return self._pages(
+            lambda stubs: stubs.bulk.ListBulkActions,
+            request,
+            linearizable,
+            lambda page: page.actions,
+            bulk_action_value,
+        )
+
+    async def cancel_bulk_action(self, action_id: int, *, request_id: str | None = None) -> BulkAction:
+        """Stops an action. Its work so far stays done. Safe to repeat. Raises BulkActionNotFound."""
+        request = build(bulk_pb2.CancelBulkActionRequest, id=action_id, request_id=convert.request_id(request_id))
+        return bulk_action_value((await self._mutate(lambda stubs: stubs.bulk.CancelBulkAction, request)).action)
+
+    def _bulk_action(self, kind: BulkKind, where: Any, **fields: Any) -> bulk_pb2.BulkAction:
+        name = member_name(BulkKind, kind, "kind")
+        if name.endswith("_JOBS"):
+            fields["jobs"] = job_filter(where, self.namespace)
+        else:
+            fields["executions"] = execution_filter(where, self.namespace)
+        return build(bulk_pb2.BulkAction, kind=f"BULK_KIND_{name}", **fields)

@@ -1,0 +1,185 @@
+"""The client's calls that register jobs."""
+
+import asyncio
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from datetime import datetime, timedelta
+from functools import partial
+from time import monotonic
+from types import TracebackType
+from typing import Any, NamedTuple, Self
+
+from raftsched.client.calls.part import ClientPart
+from raftsched.client.errors import RaftschedError
+from raftsched.client.messages import convert
+from raftsched.client.messages.batches import Batcher
+from raftsched.client.messages.fields import counted_from, within
+from raftsched.client.schedules import CalendarUse, FoldPolicy, GapPolicy
+from raftsched.client.transport.delays import create_on_any_release
+from raftsched.client.values import (
+    CatchUpPolicy,
+    DependencyRule,
+    JitterMode,
+    Job,
+    JobSpec,
+    OverlapPolicy,
+    Retention,
+    RetryPolicy,
+)
+from raftsched.v1 import job_pb2
+
+# create_many lets the event loop run this often while it reads specs.
+_TURN_S = 0.001
+
+
+class CreateCalls(ClientPart):
+    """A part of Client."""
+
+    async def create(
+        self,
+        handler: str,
+        *,
+        run_at: datetime | None = None,
+        delay: timedelta | float | None = None,
+        cron: str | None = None,
+        time_zone: str = "",
+        every: timedelta | None = None,
+        start: datetime | timedelta | None = None,
+        end: datetime | timedelta | None = None,
+        more_crons: Sequence[str] = (),
+        exclude: Sequence[str] = (),
+        gap: GapPolicy = GapPolicy.UNSPECIFIED,
+        fold: FoldPolicy = FoldPolicy.UNSPECIFIED,
+        calendars: Sequence[CalendarUse | str] = (),
+        depends_on: Sequence[int | str] = (),
+        rule: DependencyRule = DependencyRule.UNSPECIFIED,
+        payload: Any = None,
+        content_type: str = "",
+        namespace: str = "",
+        name: str | None = None,
+        queue: str = "",
+        priority: int = 0,
+        tenant: str = "",
+        labels: Mapping[str, str] | None = None,
+        retry: RetryPolicy | None = None,
+        run_timeout: timedelta | None = None,
+        overlap: OverlapPolicy = OverlapPolicy.UNSPECIFIED,
+        catch_up: CatchUpPolicy = CatchUpPolicy.UNSPECIFIED,
+        jitter: timedelta | None = None,
+        pause_after_failures: int = 0,
+        concurrency_key: str = "",
+        concurrency_limit: int = 0,
+        overlap_limit: int = 0,
+        catch_up_window: timedelta | None = None,
+        catch_up_limit: int = 0,
+        catch_up_interval: timedelta | None = None,
+        max_runs: int = 0,
+        start_deadline: timedelta | None = None,
+        retention: Retention | None = None,
+        jitter_mode: JitterMode = JitterMode.UNSPECIFIED,
+        request_id: str | None = None,
+    ) -> Job:
+        """Registers one job, which is on a quorum's disks when this returns.
+
+        `create("mail.send")` runs the job now, and `delay=timedelta(hours=1)` an hour later. `help(JobSpec)` explains
+        every argument and its default, apart from `request_id`.
+
+        `request_id` makes the call safe to repeat. The same id with the same arguments returns the same job, with
+        `existed` set. With other arguments it raises IdempotencyConflict. By default each call registers a new job.
+
+        Raises InvalidField, NameTaken, and DisksNearlyFull until somebody makes room for new jobs.
+        """
+        # All other arguments are the fields of JobSpec.
+        fields = {**locals(), "labels": labels or {}}
+        del fields["self"], fields["request_id"]
+        return await self.create_spec(JobSpec(**fields), request_id=request_id)
+
+    async def create_spec(self, spec: JobSpec, *, request_id: str | None = None) -> Job:
+        """Registers one job; as create."""
+        with within("job"):
+            job = convert.job_message(spec, self.namespace)
+        request = job_pb2.CreateJobRequest(job=job, request_id=convert.request_id(request_id))
+        answer: job_pb2.CreateJobResponse = await create_on_any_release(self, self._create, request)
+        return convert.job_value(answer.job, existed=answer.existed)
+
+    async def create_many(self, specs: Iterable[JobSpec], *, request_id: str | None = None) -> Sequence[int]:
+        """Registers many jobs and returns their ids in the same order.
+
+        The jobs go in batches of up to 10,000, each all or none. If a batch is refused, the error's `field` counts from
+        the first spec, and its `created_ids` holds the jobs of earlier batches. Repeat the whole call with the same
+        specs and `request_id` to register only the missing jobs. The next batch is read from `specs` while the
+        cluster works on the previous one.
+        """
+        batcher, turn_s = Batcher(self.namespace), 0.0
+        with ManyCreated(self, request_id) as many:
+            try:
+                for spec in specs:
+                    if full := batcher.add(spec):
+                        await many.send(full)
+                    if monotonic() > turn_s:
+                        await asyncio.sleep(0)
+                        turn_s = monotonic() + _TURN_S
+            except Exception:
+                await many.wait()
+                raise
+            await many.send(batcher.batch)
+            return await many.wait()
+
+
+class _Sent(NamedTuple):
+    batch: job_pb2.BatchCreateJobsRequest
+    call: asyncio.Task[None]
+    time_s: float
+
+
+class ManyCreated:
+    """Sends the batches of one create_many. Only one is under way, so no batch follows a refused one."""
+
+    def __init__(self, client: ClientPart, request_id: str | None) -> None:
+        self._client = client
+        self._key = convert.request_id(request_id)
+        self._ids: list[int] = []
+        self._batches = 0
+        self._under_way: _Sent | None = None
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        """Adds the jobs so far to an error, and cancels a batch that nobody waits for. Any thread."""
+        if isinstance(error, RaftschedError):
+            error.created_ids = tuple(self._ids)
+            error.request_id = self._key
+        if (sent := self._under_way) is not None:
+            # A closed loop has ended all its tasks.
+            with suppress(RuntimeError):
+                sent.call.get_loop().call_soon_threadsafe(sent.call.cancel)
+
+    async def send(self, batch: job_pb2.BatchCreateJobsRequest) -> None:
+        """Waits for the previous batch, and starts this one."""
+        await self.wait()
+        if batch.jobs:
+            batch.request_id = f"{self._key}/{self._batches}"
+            self._batches += 1
+            self._under_way = _Sent(batch, asyncio.create_task(self._create(batch)), monotonic())
+
+    async def wait(self) -> list[int]:
+        """The ids of all jobs that were sent. Raises the error of the last batch."""
+        sent, self._under_way = self._under_way, None
+        if sent is not None:
+            # A slow source of specs may have blocked the event loop while the call's time ran out.
+            was_held_up = monotonic() - sent.time_s > self._client._timeout_s / 2
+            try:
+                await sent.call
+            except RaftschedError as error:
+                if not (was_held_up and error.retryable):
+                    raise
+                await self._create(sent.batch)
+        return self._ids
+
+    async def _create(self, batch: job_pb2.BatchCreateJobsRequest) -> None:
+        call = partial(self._client._mutate, lambda stubs: stubs.jobs.BatchCreateJobs)
+        with counted_from(len(self._ids)):
+            self._ids += (await create_on_any_release(self._client, call, batch)).job_ids

@@ -1,0 +1,195 @@
+"""The client's calls that create or update by name."""
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any
+
+from raftsched.client.calls.part import ClientPart
+from raftsched.client.ensured import Ensured, EnsureOutcome, FieldDifference, LimitSpec, ResourceKind, WorkflowSpec
+from raftsched.client.errors import InvalidField, RaftschedError
+from raftsched.client.messages import convert
+from raftsched.client.messages.convert_schedules import calendar_message
+from raftsched.client.messages.fields import build, enum_value, require, within
+from raftsched.client.schedules import Calendar
+from raftsched.client.values import Job, JobSpec
+from raftsched.v1 import apply_pb2, limit_pb2
+
+# Larger applications are checked whole, and then changed in calls of so many resources.
+SLICE = 500
+# The lists of a request, in the order of its results.
+_LISTS = ("calendars", "limits", "jobs", "workflows")
+# A call gets this much more time for each job.
+_JOB_S = 0.01
+
+
+class EnsureCalls(ClientPart):
+    """A part of Client."""
+
+    async def ensure_job(self, spec: JobSpec, *, dry_run: bool = False, request_id: str | None = None) -> Ensured:
+        """Creates the job with the spec's name, changes what differs, or leaves the job alone.
+
+        Every replica of an application may call this at each start. Settings that the spec leaves out return to their
+        defaults. A paused job stays paused, and a cancelled job is created anew. A one-off that has fired runs again
+        only for another `run_at` in the future. `dry_run` reports the effect and changes nothing.
+        """
+        require(spec, JobSpec, "spec")
+        with within("job"):
+            job = convert.job_message(spec, self.namespace)
+        request = build(apply_pb2.EnsureJobRequest, job=job, dry_run=dry_run, request_id=convert.request_id(request_id))
+        answer = await self._mutate(lambda stubs: stubs.apply.EnsureJob, request)
+        return _value(answer.result, convert.job_value(answer.job) if answer.HasField("job") else None)
+
+    async def ensure_workflow(
+        self, spec: WorkflowSpec, *, dry_run: bool = False, request_id: str | None = None
+    ) -> Ensured:
+        """Works like ensure_job for a workflow.
+
+        Other nodes, edges or rules replace the workflow by one with a new id. The old workflow finishes the runs that
+        it has begun, and is then cancelled.
+        """
+        require(spec, WorkflowSpec, "spec")
+        with within("workflow"):
+            workflow = _workflow_message(spec, self.namespace)
+        request = build(
+            apply_pb2.EnsureWorkflowRequest,
+            workflow=workflow,
+            dry_run=dry_run,
+            request_id=convert.request_id(request_id),
+        )
+        answer = await self._mutate(lambda stubs: stubs.apply.EnsureWorkflow, request, _JOB_S * len(workflow.nodes))
+        return _value(answer.result)
+
+    async def ensure_calendar(
+        self, calendar: Calendar, *, dry_run: bool = False, request_id: str | None = None
+    ) -> Ensured:
+        """Works like put_calendar, but reports the differences and writes nothing if there are none."""
+        message = calendar_message(calendar, self.namespace)
+        request = build(
+            apply_pb2.EnsureCalendarRequest,
+            calendar=message,
+            dry_run=dry_run,
+            request_id=convert.request_id(request_id),
+        )
+        return _value((await self._mutate(lambda stubs: stubs.apply.EnsureCalendar, request)).result)
+
+    async def ensure_limit(self, spec: LimitSpec, *, dry_run: bool = False, request_id: str | None = None) -> Ensured:
+        """Works like put_limit, but reports the differences and writes nothing if there are none."""
+        require(spec, LimitSpec, "spec")
+        with within("limit"):
+            limit = _limit_message(spec)
+        request = build(
+            apply_pb2.EnsureLimitRequest, limit=limit, dry_run=dry_run, request_id=convert.request_id(request_id)
+        )
+        return _value((await self._mutate(lambda stubs: stubs.apply.EnsureLimit, request)).result)
+
+    async def apply(
+        self,
+        resources: Iterable[JobSpec | WorkflowSpec | Calendar | LimitSpec],
+        *,
+        application: str = "",
+        dry_run: bool = False,
+        prune: bool = False,
+        take_over: bool = False,
+        progress: Callable[[int, int], None] | None = None,
+        request_id: str | None = None,
+    ) -> Sequence[Ensured]:
+        """Ensures many resources in the client's namespace. All are checked before any changes.
+
+        Args:
+            application: The owner of the resources from now on. Default: owners stay as they are.
+            dry_run: Reports the effects and changes nothing.
+            prune: Removes the resources that the application owns and this call lacks.
+            take_over: Takes resources from other applications, instead of raising OwnedByOther.
+            progress: Gets the number of changes made and of all changes, if there are more than 500 resources.
+
+        Returns the effects on calendars, limits, jobs and workflows, then the pruned resources. An error's `field`
+        counts within a kind, as in "jobs[3].queue". Repeat a call that was interrupted.
+        """
+        terms = {
+            "namespace": self.namespace,
+            "application": application,
+            "take_over": take_over,
+            "request_id": convert.request_id(request_id),
+        }
+        whole = build(apply_pb2.ApplyRequest, dry_run=dry_run, prune=prune, **terms)
+        for resource in resources:
+            _add(whole, resource)
+        places = [(name, number) for name in _LISTS for number in range(len(getattr(whole, name)))]
+        if dry_run or len(places) <= SLICE:
+            return await self._apply(whole)
+        whole.dry_run = True
+        changing = [at for at, one in enumerate(await self._apply(whole)) if one.changed and at < len(places)]
+        made: dict[int, Ensured] = {}
+        for start in range(0, len(changing), SLICE):
+            some = changing[start : start + SLICE]
+            made.update(zip(some, await self._apply_part(whole, [places[at] for at in some], terms), strict=True))
+            if progress is not None:
+                progress(len(made), len(changing))
+        # The last call prunes, and mends whatever others have changed meanwhile.
+        whole.dry_run = False
+        return [made.get(at, one) for at, one in enumerate(await self._apply(whole))]
+
+    async def _apply_part(
+        self, whole: apply_pb2.ApplyRequest, places: Sequence[tuple[str, int]], terms: dict[str, Any]
+    ) -> Sequence[Ensured]:
+        part, paths = apply_pb2.ApplyRequest(**terms), {}
+        for name, number in places:
+            paths[f"{name}[{len(getattr(part, name))}]"] = f"{name}[{number}]"
+            getattr(part, name).append(getattr(whole, name)[number])
+        try:
+            return await self._apply(part)
+        except RaftschedError as error:
+            path, dot, rest = error.field.partition(".")
+            error.field = paths.get(path, path) + dot + rest
+            raise
+
+    async def _apply(self, request: apply_pb2.ApplyRequest) -> Sequence[Ensured]:
+        jobs = len(request.jobs) + sum(len(workflow.nodes) for workflow in request.workflows)
+        # The size of a prune is not known here.
+        work_s = _JOB_S * jobs + (self._timeout_s if request.prune else 0.0)
+        answer = await self._mutate(lambda stubs: stubs.apply.Apply, request, work_s)
+        return [_value(result) for result in answer.results]
+
+
+def _add(request: apply_pb2.ApplyRequest, resource: object) -> None:
+    if isinstance(resource, JobSpec):
+        with within(f"jobs[{len(request.jobs)}]"):
+            request.jobs.append(convert.job_message(resource, request.namespace))
+    elif isinstance(resource, WorkflowSpec):
+        with within(f"workflows[{len(request.workflows)}]"):
+            request.workflows.append(_workflow_message(resource, request.namespace))
+    elif isinstance(resource, Calendar):
+        with within(f"calendars[{len(request.calendars)}]"):
+            request.calendars.append(calendar_message(resource, request.namespace))
+    elif isinstance(resource, LimitSpec):
+        with within(f"limits[{len(request.limits)}]"):
+            request.limits.append(_limit_message(resource))
+    else:
+        raise InvalidField(
+            f"holds a {type(resource).__name__}; give JobSpec, WorkflowSpec, Calendar or LimitSpec", field="resources"
+        )
+
+
+def _workflow_message(spec: WorkflowSpec, namespace: str) -> apply_pb2.WorkflowDefinition:
+    workflow = build(apply_pb2.WorkflowDefinition, namespace=namespace, name=spec.name, adopt_id=spec.adopt_id)
+    for number, node in enumerate(spec.nodes):
+        with within(f"nodes[{number}]"):
+            workflow.nodes.append(convert.node_message(node, namespace))
+    return workflow
+
+
+def _limit_message(spec: LimitSpec) -> limit_pb2.Limit:
+    limit, names = limit_pb2.Limit(), ("name", "concurrency", "rate_per_s", "burst", "weight")
+    convert.fill_limit(limit, spec.scope, {name: getattr(spec, name) for name in names})
+    return limit
+
+
+def _value(result: apply_pb2.Ensured, job: Job | None = None) -> Ensured:
+    return Ensured(
+        kind=enum_value(ResourceKind, apply_pb2.ResourceKind.Name, result.kind, "RESOURCE_KIND_"),
+        name=result.name,
+        outcome=enum_value(EnsureOutcome, apply_pb2.EnsureOutcome.Name, result.outcome, "ENSURE_OUTCOME_"),
+        id=result.id,
+        differences=tuple(FieldDifference(one.field, one.before, one.after) for one in result.differences),
+        paused=result.paused,
+        job=job,
+    )

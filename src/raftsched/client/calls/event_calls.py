@@ -1,0 +1,110 @@
+"""The client's reader of the change feed, which moves to another node when its stream breaks."""
+
+import asyncio
+from collections.abc import AsyncIterator, Iterable
+from functools import partial
+from typing import Any
+
+import grpc.aio
+
+from raftsched.client.calls.job_calls import JobCalls
+from raftsched.client.errors import DeadlineExceeded, Unavailable
+from raftsched.client.events import EventBatch, EventType
+from raftsched.client.messages.fields import assign, build, extend, member_name
+from raftsched.client.transport.channels import Stubs, error_of
+from raftsched.v1 import event_pb2
+
+# Nodes send a batch every 5 seconds, so a stream that is silent for this long is dead.
+_SILENCE_S = 12.0
+_REOPEN_AFTER_S = 0.05
+
+
+class EventCalls(JobCalls):
+    """A part of Client."""
+
+    async def watch(
+        self,
+        *,
+        after_index: int | None = None,
+        from_oldest: bool = False,
+        types: Iterable[EventType] = (),
+        namespace: str | None = None,
+        queue: str = "",
+        handler: str = "",
+        jobs: Iterable[int | str] = (),
+    ) -> AsyncIterator[EventBatch]:
+        """Follows the changes of jobs, executions and alerts, in order, without loss or repeat across nodes.
+
+        The first batch is empty and gives the starting position. Empty batches also come while nothing happens.
+
+        Args:
+            after_index: Starts after the batch with this index. Default: starts when the first batch is asked for.
+            from_oldest: Without an `after_index`, starts with the oldest event that is kept.
+            types, queue, handler: Only such events.
+            namespace: Default: the client's. "" means all namespaces, and the cluster's alarms.
+            jobs: Only the events of these jobs, by id or name.
+
+        Raises FeedPositionLost when the next events are no longer kept, and Unavailable when no node has answered for
+        the client's timeout.
+        """
+        request = build(event_pb2.WatchEventsRequest, after_index=after_index, from_oldest=from_oldest)
+        wanted = request.filter
+        assign(wanted, "namespace", self.namespace if namespace is None else namespace)
+        assign(wanted, "queue", queue)
+        assign(wanted, "handler", handler)
+        for one in [types] if isinstance(types, str) else types:
+            extend(wanted, "types", ["EVENT_TYPE_" + member_name(EventType, one, "types")])
+        for job in [jobs] if isinstance(jobs, int | str) else jobs:
+            # A name is looked up once, because it may belong to another job by the time the stream is opened again.
+            if isinstance(job, str):
+                wanted.job_ids.append((await self.get_by_name(job, namespace=namespace or "", linearizable=True)).id)
+            else:
+                extend(wanted, "job_ids", [job], "jobs")
+        while True:
+            stream, batch = await self._pool.call(
+                lambda stubs: partial(_open, stubs), request, timeout_s=self._timeout_s
+            )
+            try:
+                while batch is not None:
+                    request.after_index = batch.index
+                    self._index = max(self._index, batch.index)
+                    yield EventBatch(batch)
+                    batch = await _next_batch(stream)
+            finally:
+                stream.cancel()
+            await asyncio.sleep(_REOPEN_AFTER_S)
+
+
+async def _open(stubs: Stubs, request: event_pb2.WatchEventsRequest, **options: Any) -> tuple[Any, Any]:
+    """A stream and its first batch. The pool retries this like a unary call."""
+    timeout_s = options.pop("timeout")
+    stream = stubs.events.WatchEvents(request, **options)
+    try:
+        async with asyncio.timeout(timeout_s):
+            first = await stream.read()
+    except TimeoutError:
+        raise DeadlineExceeded(code=grpc.StatusCode.DEADLINE_EXCEEDED) from None
+    if not isinstance(first, event_pb2.WatchEventsResponse):
+        raise Unavailable("the node ended the stream of events at once")
+    return stream, first
+
+
+async def _next_batch(stream: Any) -> event_pb2.WatchEventsResponse | None:
+    """None when the stream has broken and another may work."""
+    try:
+        async with asyncio.timeout(_SILENCE_S):
+            batch = await stream.read()
+    except TimeoutError:
+        return None
+    except asyncio.CancelledError:
+        # Closing a channel cancels its streams, but not the task that reads them.
+        task = asyncio.current_task()
+        if task is not None and task.cancelling():
+            raise
+        return None
+    except grpc.aio.AioRpcError as failure:
+        error = error_of(failure, mutates=False)
+        if error.retryable or failure.code() is grpc.StatusCode.CANCELLED:
+            return None
+        raise error from None
+    return batch if isinstance(batch, event_pb2.WatchEventsResponse) else None

@@ -1,0 +1,132 @@
+"""The client's calls that read and change executions, occurrences and dead letters."""
+
+from collections.abc import AsyncIterator, Iterable, Sequence
+from dataclasses import replace
+from datetime import datetime
+
+from raftsched.client.calls.part import ClientPart
+from raftsched.client.messages import convert
+from raftsched.client.messages.fields import build, counted_from, extend, set_time
+from raftsched.client.messages.names import pages_of_job
+from raftsched.client.values import (
+    Execution,
+    Occurrence,
+    SkippedOccurrence,
+)
+from raftsched.v1 import execution_pb2
+
+# The most executions in one ReplayDeadLetters or DiscardDeadLetters; see execution.proto.
+BATCH_REPLAYS = 1_000
+
+
+class ExecutionCalls(ClientPart):
+    """A part of Client."""
+
+    async def get_execution(self, execution_id: int, *, linearizable: bool = False) -> Execution:
+        """The execution with that id. Raises ExecutionNotFound."""
+        request = build(execution_pb2.GetExecutionRequest, id=execution_id, read=self._read(linearizable))
+        answer: execution_pb2.GetExecutionResponse = await self._call(
+            lambda stubs: stubs.executions.GetExecution, request
+        )
+        payload = answer.payload if answer.HasField("payload") else None
+        return replace(convert.execution_value(answer.execution), payload=payload)
+
+    async def cancel_execution(self, execution_id: int, *, request_id: str | None = None) -> Execution:
+        """Cancels one execution and returns it.
+
+        A running handler is asked to stop, and repeating the call asks again. The execution is CANCELLED once the
+        handler has stopped, but succeeds if the handler returns. Raises ExecutionFinished and ExecutionNotFound.
+        """
+        request = build(
+            execution_pb2.CancelExecutionRequest, id=execution_id, request_id=convert.request_id(request_id)
+        )
+        answer: execution_pb2.CancelExecutionResponse = await self._mutate(
+            lambda stubs: stubs.executions.CancelExecution, request
+        )
+        return convert.execution_value(answer.execution)
+
+    def executions(
+        self, job_id: int | str, *, page_size: int = 0, linearizable: bool = False
+    ) -> AsyncIterator[Execution]:
+        """The executions of a job, newest first, page by page as they are consumed."""
+        request = build(execution_pb2.ListExecutionsRequest, page_size=page_size)
+        return pages_of_job(
+            self,
+            job_id,
+            lambda stubs: stubs.executions.ListExecutions,
+            request,
+            linearizable,
+            lambda page: page.executions,
+            convert.execution_value,
+        )
+
+    def skipped(
+        self, job_id: int | str, *, page_size: int = 0, linearizable: bool = False
+    ) -> AsyncIterator[SkippedOccurrence]:
+        """The occurrences of a job that did not run, with the reason, oldest first."""
+        request = build(execution_pb2.ListSkippedOccurrencesRequest, page_size=page_size)
+        return pages_of_job(
+            self,
+            job_id,
+            lambda stubs: stubs.executions.ListSkippedOccurrences,
+            request,
+            linearizable,
+            lambda page: page.occurrences,
+            convert.skipped_value,
+        )
+
+    def occurrences(
+        self,
+        job_id: int | str,
+        *,
+        start: datetime | None = None,
+        end: datetime | None = None,
+        page_size: int = 0,
+        linearizable: bool = False,
+    ) -> AsyncIterator[Occurrence]:
+        """The outcome of each scheduled time of a job, newest first, from `start` up to but excluding `end`."""
+        request = build(execution_pb2.ListOccurrencesRequest, page_size=page_size)
+        if start is not None:
+            set_time(request.start, start, "start")
+        if end is not None:
+            set_time(request.end, end, "end")
+        return pages_of_job(
+            self,
+            job_id,
+            lambda stubs: stubs.executions.ListOccurrences,
+            request,
+            linearizable,
+            lambda page: page.occurrences,
+            convert.occurrence_value,
+        )
+
+    async def replay(self, execution_ids: Iterable[int], *, request_id: str | None = None) -> Sequence[int]:
+        """Starts a new execution for each of these dead letters; returns their ids in the same order.
+
+        They go in batches of up to 1,000. Repeating it gives the same ids. Raises NotDeadLetter, ExecutionNotFound.
+        """
+        key = convert.request_id(request_id)
+        old = [*execution_ids]
+        new: list[int] = []
+        for first in range(0, len(old), BATCH_REPLAYS):
+            request = build(execution_pb2.ReplayDeadLettersRequest, request_id=f"{key}/{first // BATCH_REPLAYS}")
+            with counted_from(first):
+                extend(request, "execution_ids", old[first : first + BATCH_REPLAYS])
+                answer: execution_pb2.ReplayDeadLettersResponse = await self._mutate(
+                    lambda stubs: stubs.executions.ReplayDeadLetters, request
+                )
+            new.extend(answer.new_execution_ids)
+        return new
+
+    async def discard(self, execution_ids: Iterable[int], *, request_id: str | None = None) -> None:
+        """Discards dead letters. They can no longer be replayed, and retention removes them in time.
+
+        The ids go in batches of up to 1,000. Safe to repeat. Raises NotDeadLetter and ExecutionNotFound.
+        """
+        key = convert.request_id(request_id)
+        ids = [*execution_ids]
+        for first in range(0, len(ids), BATCH_REPLAYS):
+            request = build(execution_pb2.DiscardDeadLettersRequest, request_id=f"{key}/{first // BATCH_REPLAYS}")
+            with counted_from(first):
+                extend(request, "execution_ids", ids[first : first + BATCH_REPLAYS])
+                await self._mutate(lambda stubs: stubs.executions.DiscardDeadLetters, request)

@@ -1,0 +1,132 @@
+"""The client's calls that read and change registered jobs."""
+
+from datetime import datetime
+from functools import partial
+from typing import Any
+
+from raftsched.client.calls.part import ClientPart
+from raftsched.client.messages import convert
+from raftsched.client.messages.fields import build, set_time, within
+from raftsched.client.messages.names import change_job, key_fields
+from raftsched.client.messages.updates import job_changes, update_on_any_release
+from raftsched.client.values import (
+    Job,
+    Triggered,
+)
+from raftsched.v1 import job_pb2
+
+
+class JobCalls(ClientPart):
+    """A part of Client."""
+
+    async def get(self, job_id: int | str, *, linearizable: bool = False) -> Job:
+        """The job with that id or name. Raises JobNotFound."""
+        request = build(job_pb2.GetJobRequest, **key_fields(job_id, self.namespace), read=self._read(linearizable))
+        answer: job_pb2.GetJobResponse = await self._call(lambda stubs: stubs.jobs.GetJob, request)
+        return convert.job_value(answer.job)
+
+    async def get_by_name(self, name: str, *, namespace: str = "", linearizable: bool = False) -> Job:
+        """The newest job with that name. Raises JobNotFound."""
+        request = build(
+            job_pb2.GetJobRequest,
+            name=build(job_pb2.JobName, namespace=namespace or self.namespace, name=name),
+            read=self._read(linearizable),
+        )
+        answer: job_pb2.GetJobResponse = await self._call(lambda stubs: stubs.jobs.GetJob, request)
+        return convert.job_value(answer.job)
+
+    async def cancel(self, job_id: int | str, *, request_id: str | None = None) -> Job:
+        """Cancels the job and returns it; harmless when repeated.
+
+        Raises JobRunning while an execution of it runs, JobFinished when nothing is left to cancel, JobNotFound.
+        """
+        request = build(job_pb2.CancelJobRequest, request_id=convert.request_id(request_id))
+        answer: job_pb2.CancelJobResponse = await self._change_job(job_id, lambda stubs: stubs.jobs.CancelJob, request)
+        return convert.job_value(answer.job)
+
+    async def pause(self, job_id: int | str, note: str = "", *, request_id: str | None = None) -> Job:
+        """Stops the job from firing until it is resumed. Executions under way go on.
+
+        Safe to repeat; a new note replaces the old note. Raises JobStateForbids if the job will not run again, and
+        JobNotFound.
+        """
+        request = build(job_pb2.PauseJobRequest, note=note, request_id=convert.request_id(request_id))
+        answer: job_pb2.PauseJobResponse = await self._change_job(job_id, lambda stubs: stubs.jobs.PauseJob, request)
+        return convert.job_value(answer.job)
+
+    async def resume(self, job_id: int | str, *, request_id: str | None = None) -> Job:
+        """Resumes a paused job. Its catch-up policy decides which missed occurrences run.
+
+        A job that is not paused stays as it is. Raises JobStateForbids if the job will not run again, and JobNotFound.
+        """
+        request = build(job_pb2.ResumeJobRequest, request_id=convert.request_id(request_id))
+        answer: job_pb2.ResumeJobResponse = await self._change_job(job_id, lambda stubs: stubs.jobs.ResumeJob, request)
+        return convert.job_value(answer.job)
+
+    async def delete(self, job_id: int | str, *, request_id: str | None = None) -> None:
+        """Removes the job with its history; its name is free at once. Harmless when repeated.
+
+        Raises JobStateForbids while an execution of it is leased or running, JobNotFound.
+        """
+        request = build(job_pb2.DeleteJobRequest, request_id=convert.request_id(request_id))
+        await self._change_job(job_id, lambda stubs: stubs.jobs.DeleteJob, request)
+
+    async def update(
+        self, job_id: int | str, /, *, etag: str = "", request_id: str | None = None, **changes: Any
+    ) -> Job:
+        """Changes the given settings, named as in JobSpec, and keeps all others.
+
+        A new `cron` keeps the time zone, calendars, exclusions and bounds. `retry` and `retention` also take a mapping
+        of the fields to change: `retry={"max_attempts": 10}`. JobSpec's default value, such as `end=None`, unsets a
+        setting. A tick that is already due fires once under the old settings, and executions under way keep theirs.
+
+        With the `etag` of an earlier answer it raises EtagMismatch if the job has changed since. Raises InvalidField,
+        NameTaken, JobStateForbids, JobNotFound.
+        """
+        with within("job"):
+            job, names = job_changes(changes)
+        request = build(job_pb2.UpdateJobRequest, job=job, etag=etag, request_id=convert.request_id(request_id))
+        request.update_mask.paths.extend(names)
+        return convert.job_value(
+            await change_job(self, job_id, partial(update_on_any_release, self), request, "job.id")
+        )
+
+    async def reschedule(self, job_id: int | str, run_at: datetime, *, request_id: str | None = None) -> Job:
+        """Moves a one-off that has not fired to another time. Raises JobStateForbids and JobNotFound."""
+        request = build(job_pb2.RescheduleJobRequest, request_id=convert.request_id(request_id))
+        set_time(request.run_at, run_at, "run_at")
+        answer: job_pb2.RescheduleJobResponse = await self._change_job(
+            job_id, lambda stubs: stubs.jobs.RescheduleJob, request
+        )
+        return convert.job_value(answer.job)
+
+    async def trigger(
+        self,
+        job_id: int | str,
+        *,
+        payload: Any = None,
+        ignore_overlap: bool = False,
+        refuse_overlap: bool = False,
+        request_id: str | None = None,
+    ) -> Triggered:
+        """Runs a job now, outside its schedule. A `payload` replaces the job's for this execution (see JobSpec).
+
+        A run that the overlap policy forbids is recorded as skipped. With `refuse_overlap` it raises OverlapRefused
+        instead, and with `ignore_overlap` it starts anyway. One `request_id` starts one execution, however often it is
+        sent. Raises JobStateForbids for a job that is cancelled or depends on others, and JobNotFound.
+        """
+        request = build(
+            job_pb2.TriggerJobRequest,
+            ignore_overlap=ignore_overlap,
+            refuse_overlap=refuse_overlap,
+            request_id=convert.request_id(request_id),
+        )
+        if payload is not None:
+            request.payload = convert.payload_bytes(payload)
+        answer: job_pb2.TriggerJobResponse = await self._change_job(
+            job_id, lambda stubs: stubs.jobs.TriggerJob, request
+        )
+        return convert.triggered_value(answer)
+
+    async def _change_job(self, job: int | str, method: Any, request: Any) -> Any:
+        return await change_job(self, job, partial(self._mutate, method), request)

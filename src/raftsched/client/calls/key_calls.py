@@ -1,0 +1,56 @@
+"""The client's calls about keys that handlers claim; see `Context.dedup` for the usual way."""
+
+from datetime import timedelta
+from functools import lru_cache
+
+from raftsched.client.calls.gathered import GatheredKeys
+from raftsched.client.calls.part import ClientPart
+from raftsched.client.messages import convert
+from raftsched.client.messages.fields import build, set_duration
+from raftsched.client.values import KeyClaim
+from raftsched.v1 import dedup_pb2
+
+
+class KeyCalls(ClientPart):
+    """A part of Client. Concurrent calls share their requests to the cluster."""
+
+    _keys: GatheredKeys
+
+    async def claim_key(
+        self, key: str, *, execution_id: int, token: int, namespace: str = "", keep: timedelta | None = None
+    ) -> KeyClaim:
+        """Claims a key for one run of an execution. Safe to repeat.
+
+        The first run to claim the key gets `claimed`. If its lease ends before it completes the key, the next run does.
+        The key is kept for `keep` after its last change, 7 days by default. Raises LeaseOver if the calling run was
+        overtaken.
+        """
+        request = build(
+            dedup_pb2.ClaimRequest,
+            namespace=namespace or self.namespace,
+            key=key,
+            execution_id=execution_id,
+            token=token,
+        )
+        if keep is not None:
+            set_duration(request.keep, keep, "keep")
+        answer: dedup_pb2.ClaimResponse = await self._keys.call(request)
+        self._index = max(self._index, answer.index)
+        return _claim_value(answer.SerializeToString())
+
+    async def complete_key(self, key: str, *, token: int, result: bytes = b"", namespace: str = "") -> None:
+        """Marks a claimed key as done. Later claims get `result`, of up to 64 KiB.
+
+        Safe to repeat. Raises KeyNotOwned if another run has claimed the key since.
+        """
+        request = build(
+            dedup_pb2.CompleteRequest, namespace=namespace or self.namespace, key=key, token=token, result=result
+        )
+        answer: dedup_pb2.CompleteResponse = await self._keys.call(request)
+        self._index = max(self._index, answer.index)
+
+
+@lru_cache(maxsize=4)
+def _claim_value(answer: bytes) -> KeyClaim:
+    """Cached, because the claims of one bulk call usually get equal answers."""
+    return convert.claim_value(dedup_pb2.ClaimResponse.FromString(answer))

@@ -1,0 +1,245 @@
+"""The client's calls that search jobs, executions and failures.
+
+A long search takes many pages. `on_progress` hears the share that is done after each; it must not call the client.
+"""
+
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime
+from enum import StrEnum
+from typing import Any, Unpack
+
+from raftsched.client.calls.part import ClientPart
+from raftsched.client.errors import InvalidField
+from raftsched.client.messages import convert
+from raftsched.client.messages.fields import assign, build, member_name, time_value
+from raftsched.client.messages.filters import (
+    ExecutionFilter,
+    FailureConditions,
+    JobFilter,
+    States,
+    execution_filter,
+    job_filter,
+)
+from raftsched.client.values import DeadLetter, Execution, Job, JobState
+from raftsched.v1 import execution_pb2, job_pb2
+
+OnProgress = Callable[[float], None]
+_MAX_HANDLERS = 10
+
+
+class JobOrder(StrEnum):
+    """The order of a list of jobs."""
+
+    UNSPECIFIED = "UNSPECIFIED"  # the same as OLDEST
+    OLDEST = "OLDEST"
+    NEWEST = "NEWEST"
+    NEXT_RUN = "NEXT_RUN"  # jobs without a next run come last
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FailureGroup:
+    """Failures of one error class whose messages differ only in numbers, ids and the like."""
+
+    # The value for the filter `failure_group`.
+    id: str
+    error_class: str
+    # The shared message, with * for the parts that vary.
+    pattern: str
+    count: int
+    # The part of `count` that can be replayed or discarded.
+    dead_letters: int
+    first_time: datetime
+    last_time: datetime
+    # The newest execution of the group.
+    example: Execution
+    # Up to 10.
+    handlers: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Failures:
+    """Groups of failures, the largest first. Unless `complete`, older failures were not counted."""
+
+    groups: tuple[FailureGroup, ...]
+    complete: bool
+
+
+class SearchCalls(ClientPart):
+    """A part of Client."""
+
+    def list(
+        self,
+        *,
+        namespace: str = "",
+        state: JobState | None = None,
+        handler: str = "",
+        labels: Mapping[str, str] | None = None,
+        queue: str = "",
+        page_size: int = 0,
+        linearizable: bool = False,
+        name_contains: str = "",
+        last_outcome: States | None = None,
+        order: JobOrder = JobOrder.OLDEST,
+        recent_runs: int = 0,
+        on_progress: OnProgress | None = None,
+    ) -> AsyncIterator[Job]:
+        """The jobs that match all given filters; see JobFilter. Pages are fetched as they are consumed.
+
+        `recent_runs` asks for a history of up to 20 entries with each job.
+        """
+        where = JobFilter(
+            namespace=namespace,
+            state=state,
+            handler=handler,
+            labels=labels or None,
+            queue=queue,
+            name_contains=name_contains,
+            last_outcome=last_outcome,
+        )
+        request = build(
+            job_pb2.ListJobsRequest,
+            filter=job_filter(where, self.namespace),
+            page_size=page_size,
+            recent_runs=recent_runs,
+        )
+        if order != JobOrder.OLDEST:
+            assign(request, "order", f"JOB_ORDER_{member_name(JobOrder, order, 'order')}")
+        seen: set[int] = set()
+
+        def new_jobs(page: job_pb2.ListJobsResponse) -> Sequence[job_pb2.Job]:
+            jobs = [job for job in _reported(page, on_progress).jobs if job.id not in seen]
+            # A job that fires between two pages comes again at its next run.
+            if order == JobOrder.NEXT_RUN:
+                seen.update(job.id for job in jobs)
+            return jobs
+
+        return self._pages(lambda stubs: stubs.jobs.ListJobs, request, linearizable, new_jobs, convert.job_value)
+
+    def find_executions(
+        self,
+        *,
+        page_size: int = 0,
+        linearizable: bool = False,
+        on_progress: OnProgress | None = None,
+        **where: Unpack[ExecutionFilter],
+    ) -> AsyncIterator[Execution]:
+        """The executions of all jobs that match the filters, newest first; see ExecutionFilter."""
+        request = build(
+            execution_pb2.ListExecutionsRequest, filter=execution_filter(where, self.namespace), page_size=page_size
+        )
+        return self._pages(
+            lambda stubs: stubs.executions.ListExecutions,
+            request,
+            linearizable,
+            lambda page: _reported(page, on_progress).executions,
+            convert.execution_value,
+        )
+
+    def dead_letters(
+        self,
+        *,
+        namespace: str = "",
+        page_size: int = 0,
+        linearizable: bool = False,
+        newest_first: bool = False,
+        on_progress: OnProgress | None = None,
+        **where: Unpack[FailureConditions],
+    ) -> AsyncIterator[DeadLetter]:
+        """The dead letters that were neither replayed nor discarded, oldest first; see DeadLetterFilter.
+
+        The dead letters of all namespaces ("*") always come with the newest execution first.
+        """
+        wanted = execution_filter({"namespace": namespace or self.namespace, **where})
+        if not wanted.namespace:
+            wanted.states[:], wanted.unresolved = [execution_pb2.EXECUTION_STATE_DEAD_LETTER], True
+            return self._pages(
+                lambda stubs: stubs.executions.ListExecutions,
+                build(execution_pb2.ListExecutionsRequest, filter=wanted, page_size=page_size),
+                linearizable,
+                lambda page: _reported(page, on_progress).executions,
+                _dead_letter,
+            )
+        request = build(
+            execution_pb2.ListDeadLettersRequest,
+            namespace=wanted.namespace,
+            page_size=page_size,
+            newest_first=newest_first,
+        )
+        # Nodes of release 0.1.0 know no filter.
+        wanted.ClearField("namespace")
+        if wanted.ListFields():
+            request.filter.CopyFrom(wanted)
+        return self._pages(
+            lambda stubs: stubs.executions.ListDeadLetters,
+            request,
+            linearizable,
+            lambda page: _reported(page, on_progress).dead_letters,
+            convert.dead_letter_value,
+        )
+
+    async def failures(
+        self,
+        *,
+        count_up_to: int = 100_000,
+        linearizable: bool = False,
+        on_progress: OnProgress | None = None,
+        **where: Unpack[ExecutionFilter],
+    ) -> Failures:
+        """Counts failures by their kind of error, from the newest back, and stops soon after `count_up_to`.
+
+        Without a `state` it counts executions that wait for a retry, and dead letters that can be replayed.
+        """
+        if not isinstance(count_up_to, int) or count_up_to < 1:
+            raise InvalidField("must be a whole number from 1 on", field="count_up_to")
+        request = execution_pb2.ListFailureGroupsRequest(filter=execution_filter(where, self.namespace))
+        groups: dict[str, FailureGroup] = {}
+        while count_up_to > 0:
+            request.read.CopyFrom(self._read(linearizable))
+            page = await self._call(lambda stubs: stubs.executions.ListFailureGroups, request)
+            for group in map(_group_value, _reported(page, on_progress).groups):
+                groups[group.id] = _sum(groups[group.id], group) if group.id in groups else group
+                count_up_to -= group.count
+            request.page_token = page.next_page_token
+            if not request.page_token:
+                break
+        largest_first = sorted(groups.values(), key=lambda group: -group.count)
+        return Failures(groups=tuple(largest_first), complete=not request.page_token)
+
+
+def _reported(page: Any, on_progress: OnProgress | None) -> Any:
+    if on_progress is not None and page.HasField("progress"):
+        on_progress(page.progress.fraction)
+    return page
+
+
+def _dead_letter(message: execution_pb2.Execution) -> DeadLetter:
+    one = convert.execution_value(message)
+    return DeadLetter(
+        execution=one, namespace=one.namespace, handler=one.handler, job_name=one.job_name, dead_time=one.change_time
+    )
+
+
+def _group_value(group: execution_pb2.FailureGroup) -> FailureGroup:
+    return FailureGroup(
+        id=group.id,
+        error_class=group.error_class,
+        pattern=group.pattern,
+        count=group.count,
+        dead_letters=group.dead_letters,
+        first_time=time_value(group.first_time),
+        last_time=time_value(group.last_time),
+        example=convert.execution_value(group.example),
+        handlers=tuple(group.handlers),
+    )
+
+
+def _sum(newer: FailureGroup, older: FailureGroup) -> FailureGroup:
+    return replace(
+        newer,
+        count=newer.count + older.count,
+        dead_letters=newer.dead_letters + older.dead_letters,
+        first_time=min(newer.first_time, older.first_time),
+        last_time=max(newer.last_time, older.last_time),
+        handlers=tuple(dict.fromkeys(newer.handlers + older.handlers))[:_MAX_HANDLERS],
+    )

@@ -1,0 +1,107 @@
+"""Waits for the result of a job."""
+
+import asyncio
+import math
+from datetime import timedelta
+
+from raftsched.client.calls.workflow_calls import WorkflowCalls
+from raftsched.client.errors import InvalidField, JobFailed, WaitTimeout
+from raftsched.client.messages.fields import as_span
+from raftsched.client.values import Execution, ExecutionState, Job, JobState, Triggered
+
+# The pause between two looks is a share of the time waited so far, so short jobs answer fast and long ones cost little.
+_PAUSE_SHARE = 0.2
+_SHORTEST_PAUSE_S = 0.01
+_LONGEST_PAUSE_S = 1.0
+# The look at the end of the timeout may take this long, so that a timeout of 0 still returns a result that is there.
+LAST_LOOK_S = 1.0
+
+NEVER_RUNS = (JobState.CANCELLED, JobState.COMPLETED, JobState.UPSTREAM_FAILED)
+
+
+class WaitCalls(WorkflowCalls):
+    """A part of Client."""
+
+    async def get(self, job_id: int | str, *, linearizable: bool = False) -> Job:
+        raise NotImplementedError
+
+    async def get_execution(self, execution_id: int, *, linearizable: bool = False) -> Execution:
+        raise NotImplementedError
+
+    async def wait_result(self, job: Job | Triggered | int | str, timeout: float | timedelta | None = None) -> bytes:  # noqa: ASYNC109
+        """Waits until the job has succeeded, through all its retries, and returns its handler's result.
+
+        `job` is a job, its id or name, or the answer of `trigger`. A recurring job gives the result of its newest
+        execution, or of its first if it has not run yet. `timeout` is in seconds; None waits without a limit.
+
+        Raises JobFailed if the job became a dead letter, was cancelled or can no longer run. Raises WaitTimeout, which
+        is a TimeoutError, when the time is over; the job goes on. Raises JobNotFound.
+        """
+        timeout_s = timeout_seconds(timeout)
+        watch = _Watch(self, job)
+        now_s = asyncio.get_running_loop().time
+        began_s = now_s()
+        try:
+            async with asyncio.timeout(None if timeout_s == math.inf else timeout_s + LAST_LOOK_S):
+                while (result := await watch.look()) is None:
+                    waited_s = now_s() - began_s
+                    if waited_s >= timeout_s:
+                        raise TimeoutError
+                    await asyncio.sleep(min(pause_after_s(waited_s), timeout_s - waited_s))
+        except TimeoutError:
+            raise WaitTimeout(f"No result after {timeout_s:g} s: {watch.seen}.") from None
+        return result
+
+
+def pause_after_s(waited_s: float) -> float:
+    return min(max(_SHORTEST_PAUSE_S, waited_s * _PAUSE_SHARE), _LONGEST_PAUSE_S)
+
+
+def timeout_seconds(timeout: float | timedelta | None) -> float:
+    """Infinite for None. Raises InvalidField."""
+    return math.inf if timeout is None or timeout == math.inf else as_span(timeout, "timeout").total_seconds()
+
+
+class _Watch:
+    """Follows a job until it has an execution, and that execution from then on.
+
+    Reads are linearizable: a node that is cut off would show an old state for ever.
+    """
+
+    def __init__(self, client: WaitCalls, job: Job | Triggered | int | str) -> None:
+        self._client = client
+        self._execution_id: int | None = None
+        self.seen = "no node has answered"
+        if not isinstance(job, Triggered):
+            self._job_id = job.id if isinstance(job, Job) else job
+        elif job.execution_id is None:
+            raise InvalidField("the trigger started no execution: it was skipped or queued", field="job")
+        else:
+            self._execution_id = job.execution_id
+
+    async def look(self) -> bytes | None:
+        """The result; None while there may still be one. Raises JobFailed."""
+        if self._execution_id is None:
+            job = await self._client.get(self._job_id, linearizable=True)
+            self._job_id = job.id
+            self.seen = f"job {job.id} is {job.state}"
+            if job.last_execution_id is None:
+                if job.state in NEVER_RUNS:
+                    raise JobFailed(f"{self.seen} and has not run", metadata={"state": job.state})
+                return None
+            self._execution_id = job.last_execution_id
+        execution = await self._client.get_execution(self._execution_id, linearizable=True)
+        self.seen = f"execution {execution.id} of job {execution.job_id} is {execution.state}"
+        if execution.wait_reason:
+            self.seen += f"; {execution.wait_reason}"
+        if execution.state is ExecutionState.SUCCEEDED:
+            return await self._client.get_result(execution.id)
+        if execution.replayed_as is not None:
+            self._execution_id = execution.replayed_as
+            return await self.look()
+        if execution.state in (ExecutionState.DEAD_LETTER, ExecutionState.CANCELLED):
+            raise JobFailed(
+                f"{self.seen}: {execution.error}" if execution.error else self.seen,
+                metadata={"state": execution.state, "execution_id": str(execution.id), "error": execution.error},
+            )
+        return None

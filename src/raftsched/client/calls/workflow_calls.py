@@ -1,0 +1,178 @@
+"""The client's calls about workflows and results."""
+
+from collections.abc import AsyncIterator, Iterable
+from datetime import datetime
+from functools import partial
+
+from raftsched.client.calls.part import ClientPart
+from raftsched.client.messages import convert
+from raftsched.client.messages.fields import build, member_name, set_time, time_value, within
+from raftsched.client.messages.names import key_fields
+from raftsched.client.transport.delays import create_on_any_release
+from raftsched.client.values import Node, NodeState, Workflow
+from raftsched.client.workflow_values import (
+    NodeRun,
+    WorkflowInfo,
+    WorkflowRun,
+    WorkflowState,
+    node_run_value,
+    run_value,
+    workflow_value,
+)
+from raftsched.v1 import execution_pb2, workflow_pb2
+
+
+def _node(number: int, node: Node, namespace: str) -> workflow_pb2.WorkflowNode:
+    with within(f"nodes[{number}]"):
+        return convert.node_message(node, namespace)
+
+
+class WorkflowCalls(ClientPart):
+    """A part of Client."""
+
+    async def create_workflow(self, nodes: Iterable[Node], *, request_id: str | None = None) -> Workflow:
+        """Registers a job for each node, all or none: up to 10,000, with up to 50,000 dependencies together.
+
+        `request_id` is an idempotency key, as in create. Raises DependencyCycle and UnknownNode, which name the path,
+        InvalidField, NameTaken and IdempotencyConflict.
+        """
+        request = build(
+            workflow_pb2.CreateWorkflowRequest,
+            nodes=[_node(number, node, self.namespace) for number, node in enumerate(nodes)],
+            request_id=convert.request_id(request_id),
+        )
+        answer: workflow_pb2.CreateWorkflowResponse = await create_on_any_release(
+            self, partial(self._mutate, lambda stubs: stubs.workflows.CreateWorkflow), request
+        )
+        jobs = dict(zip((node.name for node in request.nodes), answer.job_ids, strict=True))
+        return Workflow(id=answer.workflow_id, job_ids=jobs, existed=answer.existed)
+
+    def workflow(
+        self, workflow_id: int | str, *, page_size: int = 0, linearizable: bool = False
+    ) -> AsyncIterator[NodeState]:
+        """The nodes of a workflow, by id or name, with their jobs, in order of creation. Raises WorkflowNotFound."""
+        request = build(workflow_pb2.GetWorkflowRequest, **key_fields(workflow_id, self.namespace), page_size=page_size)
+        return self._pages(
+            lambda stubs: stubs.workflows.GetWorkflow,
+            request,
+            linearizable,
+            lambda page: page.nodes,
+            convert.node_value,
+        )
+
+    def workflows(
+        self,
+        *,
+        namespace: str | None = None,
+        state: WorkflowState = WorkflowState.UNSPECIFIED,
+        search: str = "",
+        page_size: int = 0,
+        linearizable: bool = False,
+    ) -> AsyncIterator[WorkflowInfo]:
+        """Workflows, newest first. `search` is a part of the name. `namespace` defaults to the client's; "" is all."""
+        request = build(
+            workflow_pb2.ListWorkflowsRequest,
+            namespace=self.namespace if namespace is None else namespace,
+            state=f"WORKFLOW_STATE_{member_name(WorkflowState, state, 'state')}",
+            search=search,
+            page_size=page_size,
+        )
+        return self._pages(
+            lambda stubs: stubs.workflows.ListWorkflows,
+            request,
+            linearizable,
+            lambda page: page.workflows,
+            workflow_value,
+        )
+
+    async def get_workflow(self, workflow: int | str, *, linearizable: bool = False) -> WorkflowInfo:
+        """The workflow with this id or name. Raises WorkflowNotFound."""
+        key = key_fields(workflow, self.namespace)
+        request = build(workflow_pb2.GetWorkflowRunRequest, **key, page_size=1, read=self._read(linearizable))
+        return workflow_value((await self._call(lambda stubs: stubs.workflows.GetWorkflowRun, request)).workflow)
+
+    async def workflow_run(
+        self, workflow: int | str, scheduled_for: datetime | None = None, *, linearizable: bool = False
+    ) -> WorkflowRun:
+        """The newest run at or before that time, with each node's state and edges. Raises WorkflowNotFound.
+
+        The default is the newest run of all, or the coming run of a workflow that has had none.
+        """
+        request = build(workflow_pb2.GetWorkflowRunRequest, **key_fields(workflow, self.namespace))
+        if scheduled_for is not None:
+            set_time(request.scheduled_for, scheduled_for, "scheduled_for")
+        nodes: list[NodeRun] = []
+        while True:
+            request.read.CopyFrom(self._read(linearizable))
+            page = await self._call(lambda stubs: stubs.workflows.GetWorkflowRun, request)
+            nodes += map(node_run_value, page.nodes)
+            if not page.next_page_token:
+                return run_value(page.run, tuple(nodes))
+            request = workflow_pb2.GetWorkflowRunRequest(id=page.workflow.id, page_token=page.next_page_token)
+
+    def workflow_runs(
+        self, workflow: int | str, *, page_size: int = 0, linearizable: bool = False
+    ) -> AsyncIterator[WorkflowRun]:
+        """A workflow's runs, newest first. Raises WorkflowNotFound."""
+        request = build(
+            workflow_pb2.ListWorkflowRunsRequest, **key_fields(workflow, self.namespace), page_size=page_size
+        )
+        return self._pages(
+            lambda stubs: stubs.workflows.ListWorkflowRuns, request, linearizable, lambda page: page.runs, run_value
+        )
+
+    async def pause_workflow(
+        self, workflow: int | str, *, note: str = "", request_id: str | None = None
+    ) -> WorkflowInfo:
+        """Pauses every node that is still to run. Executions under way go on."""
+        key = key_fields(workflow, self.namespace)
+        request = build(workflow_pb2.PauseWorkflowRequest, **key, note=note, request_id=convert.request_id(request_id))
+        answer = await self._mutate(lambda stubs: stubs.workflows.PauseWorkflow, request)
+        return workflow_value(answer.workflow)
+
+    async def resume_workflow(self, workflow: int | str, *, request_id: str | None = None) -> WorkflowInfo:
+        """Resumes every paused node. The roots' catch-up policy handles missed ticks."""
+        key = key_fields(workflow, self.namespace)
+        request = build(workflow_pb2.ResumeWorkflowRequest, **key, request_id=convert.request_id(request_id))
+        answer = await self._mutate(lambda stubs: stubs.workflows.ResumeWorkflow, request)
+        return workflow_value(answer.workflow)
+
+    async def cancel_workflow(self, workflow: int | str, *, request_id: str | None = None) -> WorkflowInfo:
+        """Cancels every node and its unfinished executions. Running handlers are told to stop."""
+        key = key_fields(workflow, self.namespace)
+        request = build(workflow_pb2.CancelWorkflowRequest, **key, request_id=convert.request_id(request_id))
+        answer = await self._mutate(lambda stubs: stubs.workflows.CancelWorkflow, request)
+        return workflow_value(answer.workflow)
+
+    async def delete_workflow(self, workflow: int | str, *, request_id: str | None = None) -> None:
+        """Cancels a workflow, and removes its jobs with their history."""
+        key = key_fields(workflow, self.namespace)
+        request = build(workflow_pb2.DeleteWorkflowRequest, **key, request_id=convert.request_id(request_id))
+        await self._mutate(lambda stubs: stubs.workflows.DeleteWorkflow, request)
+
+    async def trigger_workflow(
+        self, workflow: int | str, *, ignore_overlap: bool = False, request_id: str | None = None
+    ) -> datetime:
+        """Starts a run now, and returns the time by which workflow_run finds it.
+
+        Raises OverlapRefused if a root's overlap policy forbids the run and `ignore_overlap` is not set. Raises
+        JobStateForbids if the workflow is paused, is cancelled, or has had its only run.
+        """
+        key = key_fields(workflow, self.namespace)
+        request = build(
+            workflow_pb2.TriggerWorkflowRequest,
+            **key,
+            ignore_overlap=ignore_overlap,
+            request_id=convert.request_id(request_id),
+        )
+        answer = await self._mutate(lambda stubs: stubs.workflows.TriggerWorkflow, request)
+        return time_value(answer.scheduled_for)
+
+    async def get_result(self, execution_id: int, *, linearizable: bool = False) -> bytes:
+        """The value that an execution's handler returned, as bytes; empty if it returned nothing.
+
+        Raises ExecutionNotFound, and NoResult unless the execution has succeeded.
+        """
+        request = build(execution_pb2.GetResultRequest, execution_id=execution_id, read=self._read(linearizable))
+        answer: execution_pb2.GetResultResponse = await self._call(lambda stubs: stubs.executions.GetResult, request)
+        return answer.result

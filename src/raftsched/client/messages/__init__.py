@@ -1,0 +1,1 @@
+"""Conversions between the SDK's values and protobuf messages."""

@@ -1,0 +1,408 @@
+"""Client values to protobuf messages and back."""
+
+import json
+import uuid
+from collections.abc import Iterable, Mapping
+from functools import lru_cache
+from typing import Any
+
+from raftsched.client import cluster_values, values
+from raftsched.client.errors import InvalidField
+from raftsched.client.messages.convert_schedules import recurrence, set_rule, set_schedule
+from raftsched.client.messages.fields import (
+    assign,
+    enum_value,
+    extend,
+    member_name,
+    optional_time,
+    require,
+    set_duration,
+    set_labels,
+    span_value,
+    time_value,
+    within,
+)
+from raftsched.client.messages.plain_settings import plain_settings, set_plain_settings
+from raftsched.client.runs import run_value
+from raftsched.client.schedules import CalendarRule, CalendarUse, FoldPolicy, GapPolicy
+from raftsched.v1 import cluster_pb2, dedup_pb2, execution_pb2, job_pb2, limit_pb2, workflow_pb2
+
+_JSON = "application/json"
+_TEXT = "text/plain; charset=utf-8"
+_json_text = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False).encode
+
+
+def job_message(spec: values.JobSpec, namespace: str, *, needs_schedule: bool = True) -> job_pb2.Job:
+    """The Job to register; `namespace` serves where the spec names none. Raises InvalidField."""
+    job = job_pb2.Job()
+    set_own_parts(job, spec)
+    set_shared_parts(job, spec, namespace, needs_schedule=needs_schedule)
+    return job
+
+
+def set_own_parts(job: job_pb2.Job, spec: values.JobSpec) -> None:
+    """Sets the payload, name and labels. Raises InvalidField."""
+    if spec.payload is not None:
+        job.payload, content_type = _encode_payload(spec.payload)
+        if not spec.content_type:
+            job.content_type = content_type
+    if spec.name is not None:
+        if not spec.name:
+            raise InvalidField("must not be empty; leave it out for a job without a name", field="name")
+        assign(job, "name", spec.name)
+    if spec.labels:
+        set_labels(job, spec.labels)
+
+
+def set_shared_parts(job: job_pb2.Job, spec: values.JobSpec, namespace: str, *, needs_schedule: bool = True) -> None:
+    """Sets the schedule and the settings. Raises InvalidField."""
+    assign(job, "namespace", spec.namespace or namespace)
+    if spec.handler:
+        assign(job, "handler", spec.handler)
+    if spec.content_type:
+        assign(job, "content_type", spec.content_type)
+    set_plain_settings(job, spec)
+    set_schedule(job, spec, is_needed=needs_schedule)
+    if spec.retry is not None:
+        require(spec.retry, values.RetryPolicy, "retry")
+        with within("retry"):
+            _set_retry(job.retry, spec.retry)
+    if spec.retention is not None:
+        require(spec.retention, values.Retention, "retention")
+        with within("retention"):
+            _set_retention(job.retention, spec.retention)
+
+
+def request_id(given: str | None) -> str:
+    """The caller's, or a new one. Raises InvalidField for an empty one: it would protect nothing."""
+    if given is not None and not (isinstance(given, str) and given):
+        raise InvalidField("must be a string that is not empty; leave it out to have one made", field="request_id")
+    return uuid.uuid4().hex if given is None else given
+
+
+def job_value(job: job_pb2.Job, *, existed: bool = False) -> values.Job:
+    schedule = job.WhichOneof("schedule")
+    return values.Job(
+        id=job.id,
+        namespace=job.namespace,
+        name=job.name,
+        handler=job.handler,
+        payload=job.payload,
+        content_type=job.content_type,
+        labels=dict(job.labels),
+        run_at=time_value(job.run_at) if schedule == "run_at" else None,
+        cron=job.cron.expression if schedule == "cron" else None,
+        every=span_value(job.interval.every) if schedule == "interval" else None,
+        time_zone=job.cron.time_zone or "UTC" if schedule == "cron" else "",
+        start=optional_time(recurrence(job), "start"),
+        end=optional_time(recurrence(job), "end"),
+        more_crons=tuple(job.cron.more_expressions),
+        exclude=tuple(job.cron.exclude),
+        gap=enum_value(GapPolicy, job_pb2.GapPolicy.Name, job.cron.gap, "GAP_POLICY_"),
+        fold=enum_value(FoldPolicy, job_pb2.FoldPolicy.Name, job.cron.fold, "FOLD_POLICY_"),
+        calendars=tuple(
+            CalendarUse(use.calendar, enum_value(CalendarRule, job_pb2.CalendarRule.Name, use.rule, "CALENDAR_RULE_"))
+            for use in job.cron.calendars
+        ),
+        retry=_retry_value(job.retry.SerializeToString()),
+        state=enum_value(values.JobState, job_pb2.JobState.Name, job.state, "JOB_STATE_"),
+        create_time=optional_time(job, "create_time"),
+        next_run_time=optional_time(job, "next_run_time"),
+        last_execution_id=job.last_execution_id or None,
+        cancel_time=optional_time(job, "cancel_time"),
+        existed=existed,
+        **plain_settings(job),
+        etag=job.etag,
+        depends_on=tuple(job.dependencies.job_ids),
+        rule=_rule(job.dependencies.rule),
+        workflow_id=job.workflow_id or None,
+        pause_note=job.pause_note,
+        wait_reason=job.wait_reason,
+        last_run=run_value(job.last_run) if job.HasField("last_run") else None,
+        recent_runs=tuple(map(run_value, job.recent_runs)),
+        pause_time=optional_time(job, "pause_time"),
+        retention=values.Retention(
+            max_age=span_value(job.retention.max_age) if job.retention.HasField("max_age") else None,
+            max_executions=job.retention.max_executions,
+        ),
+    )
+
+
+# Most jobs share a few policies, and decoding one costs a sixth of decoding the job.
+@lru_cache(maxsize=256)
+def _retry_value(serialized: bytes) -> values.RetryPolicy:
+    retry = job_pb2.RetryPolicy.FromString(serialized)
+    return values.RetryPolicy(
+        max_attempts=retry.max_attempts,
+        initial_backoff=span_value(retry.initial_backoff),
+        max_backoff=span_value(retry.max_backoff),
+        multiplier=retry.multiplier,
+        jitter=retry.jitter,
+        backoff=enum_value(values.Backoff, job_pb2.Backoff.Name, retry.backoff, "BACKOFF_"),
+        max_elapsed=span_value(retry.max_elapsed) if retry.HasField("max_elapsed") else None,
+        non_retryable_errors=tuple(retry.non_retryable_errors),
+    )
+
+
+def node_message(node: values.Node, namespace: str) -> workflow_pb2.WorkflowNode:
+    """Raises InvalidField."""
+    message = workflow_pb2.WorkflowNode()
+    assign(message, "name", node.name)
+    with within("job"):
+        message.job.CopyFrom(job_message(node.job, namespace, needs_schedule=not node.depends_on))
+    extend(message, "depends_on", node.depends_on)
+    set_rule(message, node.rule)
+    return message
+
+
+def node_value(node: workflow_pb2.WorkflowNode) -> values.NodeState:
+    return values.NodeState(
+        name=node.name,
+        job=job_value(node.job) if node.HasField("job") else None,
+        depends_on=tuple(node.depends_on),
+        rule=_rule(node.rule),
+    )
+
+
+def execution_value(execution: execution_pb2.Execution) -> values.Execution:
+    return values.Execution(
+        id=execution.id,
+        job_id=execution.job_id,
+        scheduled_for=time_value(execution.scheduled_for),
+        state=enum_value(values.ExecutionState, execution_pb2.ExecutionState.Name, execution.state, "EXECUTION_STATE_"),
+        attempt=execution.attempt,
+        lost_leases=execution.lost_leases,
+        fire_time=optional_time(execution, "fire_time"),
+        lease_time=optional_time(execution, "lease_time"),
+        start_time=optional_time(execution, "start_time"),
+        end_time=optional_time(execution, "end_time"),
+        token=execution.token,
+        worker=execution.worker,
+        error=execution.error,
+        retry_time=optional_time(execution, "retry_time"),
+        replayed_as=execution.replayed_as or None,
+        cause=enum_value(values.ExecutionCause, execution_pb2.ExecutionCause.Name, execution.cause, "EXECUTION_CAUSE_"),
+        cancel_requested=execution.cancel_requested,
+        wait_reason=execution.wait_reason,
+        job_name=execution.job_name,
+        namespace=execution.namespace,
+        handler=execution.handler,
+        queue=execution.queue,
+        error_class=execution.error_class,
+        failure_group=execution.failure_group,
+        change_time=optional_time(execution, "change_time"),
+        discarded=execution.discarded,
+        attempts=tuple(map(_attempt, execution.attempts)),
+    )
+
+
+def _attempt(attempt: execution_pb2.Attempt) -> values.Attempt:
+    return values.Attempt(
+        number=attempt.number,
+        worker=attempt.worker,
+        lease_time=optional_time(attempt, "lease_time"),
+        start_time=optional_time(attempt, "start_time"),
+        end_time=optional_time(attempt, "end_time"),
+        outcome=enum_value(
+            values.AttemptOutcome, execution_pb2.AttemptOutcome.Name, attempt.outcome, "ATTEMPT_OUTCOME_"
+        ),
+        error=attempt.error,
+        error_class=attempt.error_class,
+        token=attempt.token,
+    )
+
+
+def triggered_value(answer: job_pb2.TriggerJobResponse) -> values.Triggered:
+    return values.Triggered(
+        execution_id=answer.execution_id or None, scheduled_for=time_value(answer.scheduled_for), skipped=answer.skipped
+    )
+
+
+def payload_bytes(payload: Any) -> bytes:
+    """As JobSpec's payload is sent. Raises InvalidField."""
+    return _encode_payload(payload)[0]
+
+
+def skipped_value(skipped: execution_pb2.SkippedOccurrence) -> values.SkippedOccurrence:
+    return values.SkippedOccurrence(
+        scheduled_for=time_value(skipped.scheduled_for),
+        last_scheduled_for=time_value(skipped.last_scheduled_for),
+        count=skipped.count,
+        reason=enum_value(values.SkipReason, execution_pb2.SkipReason.Name, skipped.reason, "SKIP_REASON_"),
+    )
+
+
+def occurrence_value(occurrence: execution_pb2.Occurrence) -> values.Occurrence:
+    outcome = occurrence.WhichOneof("outcome")
+    skipped = None
+    if outcome == "skipped":
+        skipped = enum_value(values.SkipReason, execution_pb2.SkipReason.Name, occurrence.skipped, "SKIP_REASON_")
+    return values.Occurrence(
+        scheduled_for=time_value(occurrence.scheduled_for),
+        last_scheduled_for=time_value(occurrence.last_scheduled_for),
+        count=occurrence.count,
+        execution=execution_value(occurrence.execution) if outcome == "execution" else None,
+        skipped=skipped,
+        queued=occurrence.queued,
+    )
+
+
+def claim_value(answer: dedup_pb2.ClaimResponse) -> values.KeyClaim:
+    return values.KeyClaim(
+        claimed=answer.claimed,
+        completed=answer.completed,
+        result=answer.result,
+        owner_token=answer.owner_token,
+        expire_time=optional_time(answer, "expire_time"),
+    )
+
+
+def dead_letter_value(dead: execution_pb2.DeadLetter) -> values.DeadLetter:
+    return values.DeadLetter(
+        execution=execution_value(dead.execution),
+        namespace=dead.namespace,
+        handler=dead.handler,
+        job_name=dead.job_name,
+        dead_time=optional_time(dead, "dead_time"),
+    )
+
+
+def status_value(status: cluster_pb2.GetStatusResponse) -> cluster_values.ClusterStatus:
+    return cluster_values.ClusterStatus(
+        node=status.node,
+        leader=status.leader or None,
+        has_quorum=status.has_quorum,
+        term=status.term,
+        commit_index=status.commit_index,
+        applied_index=status.applied_index,
+        first_log_index=status.first_log_index,
+        state_digest=status.state_digest,
+        replicated_clock=optional_time(status, "replicated_clock"),
+        clock_ahead=span_value(status.clock_ahead) or None,
+        clock_set_back_time=optional_time(status, "clock_set_back_time"),
+        clock_set_back_by=span_value(status.clock_set_back_by) or None,
+        version=status.version,
+        level=status.level or 1,
+        highest_level=status.highest_level or 1,
+        level_held_back_by=tuple(status.level_held_back_by),
+        warnings=tuple(status.warnings),
+        waits_for=tuple(status.waits_for),
+        nodes=node_values(status.nodes),
+        shard_owners=tuple(status.shard_owners),
+        queues=tuple(
+            cluster_values.QueueStatus(name=queue.name, ready=queue.ready, workers=queue.workers)
+            for queue in status.queues
+        ),
+        workers=tuple(worker_value(worker) for worker in status.workers),
+        jobs=status.jobs,
+        executions=status.executions,
+        dead_letters=status.dead_letters,
+        oldest_due_time=optional_time(status, "oldest_due_time"),
+        health=enum_value(cluster_values.NodeHealth, cluster_pb2.NodeHealth.Name, status.health, "NODE_HEALTH_"),
+        cluster_id=status.cluster_id,
+        time_zone_database=status.time_zone_database,
+        alarms=tuple(
+            cluster_values.Alarm(
+                kind=enum_value(cluster_values.AlarmKind, cluster_pb2.AlarmKind.Name, alarm.kind, "ALARM_KIND_"),
+                message=alarm.message,
+            )
+            for alarm in status.alarms
+        ),
+        kept=cluster_values.Kept(
+            skipped_ranges=status.kept.skipped_ranges,
+            attempts=status.kept.attempts,
+            request_ids=status.kept.request_ids,
+            dedup_keys=status.kept.dedup_keys,
+            sessions=status.kept.sessions,
+        ),
+    )
+
+
+def worker_value(worker: cluster_pb2.Worker) -> cluster_values.WorkerStatus:
+    return cluster_values.WorkerStatus(
+        session=worker.session,
+        name=worker.name,
+        draining=worker.draining,
+        queues=tuple(worker.queues),
+        leased=worker.leased,
+        handlers=tuple(worker.handlers),
+        expire_time=optional_time(worker, "expire_time"),
+    )
+
+
+def fill_limit(
+    message: limit_pb2.Limit | limit_pb2.DeleteLimitRequest, scope: values.LimitScope, fields: Mapping[str, Any]
+) -> None:
+    """Raises InvalidField."""
+    assign(message, "scope", f"LIMIT_SCOPE_{member_name(values.LimitScope, scope, 'scope')}")
+    for field, value in fields.items():
+        assign(message, field, value)
+
+
+def limit_value(limit: limit_pb2.Limit) -> values.Limit:
+    return values.Limit(
+        scope=enum_value(values.LimitScope, limit_pb2.LimitScope.Name, limit.scope, "LIMIT_SCOPE_"),
+        name=limit.name,
+        concurrency=limit.concurrency,
+        rate_per_s=limit.rate_per_s,
+        burst=limit.burst,
+        weight=limit.weight,
+        leased=limit.leased,
+    )
+
+
+def node_values(nodes: Iterable[cluster_pb2.Node]) -> tuple[cluster_values.NodeStatus, ...]:
+    return tuple(
+        cluster_values.NodeStatus(
+            id=node.id,
+            address=node.address,
+            connected=node.connected,
+            match_index=node.match_index,
+            role=enum_value(cluster_values.NodeRole, cluster_pb2.NodeRole.Name, node.role, "NODE_ROLE_"),
+            version=node.version,
+            http_url=node.http_url,
+        )
+        for node in nodes
+    )
+
+
+def _rule(rule: job_pb2.DependencyRule) -> values.DependencyRule:
+    return enum_value(values.DependencyRule, job_pb2.DependencyRule.Name, rule, "DEPENDENCY_RULE_")
+
+
+def _set_retention(message: job_pb2.Retention, retention: values.Retention) -> None:
+    # An empty one is none, and the cluster's defaults count.
+    message.SetInParent()
+    if retention.max_age is not None:
+        set_duration(message.max_age, retention.max_age, "max_age")
+    assign(message, "max_executions", retention.max_executions)
+
+
+def _set_retry(message: job_pb2.RetryPolicy, retry: values.RetryPolicy) -> None:
+    assign(message, "max_attempts", retry.max_attempts)
+    set_duration(message.initial_backoff, retry.initial_backoff, "initial_backoff")
+    if retry.max_backoff is not None:
+        set_duration(message.max_backoff, retry.max_backoff, "max_backoff")
+    assign(message, "multiplier", retry.multiplier)
+    assign(message, "jitter", retry.jitter)
+    if retry.backoff is not values.Backoff.UNSPECIFIED:
+        assign(message, "backoff", f"BACKOFF_{member_name(values.Backoff, retry.backoff, 'backoff')}")
+    if retry.max_elapsed is not None:
+        set_duration(message.max_elapsed, retry.max_elapsed, "max_elapsed")
+    extend(message, "non_retryable_errors", retry.non_retryable_errors)
+
+
+def _encode_payload(payload: Any) -> tuple[bytes, str]:
+    if payload is None:
+        return b"", ""
+    if isinstance(payload, bytes | bytearray | memoryview):
+        return bytes(payload), ""
+    if isinstance(payload, str):
+        try:
+            return payload.encode(), _TEXT
+        except UnicodeEncodeError as error:
+            raise InvalidField("has characters that are not Unicode", field="payload") from error
+    try:
+        return _json_text(payload).encode(), _JSON
+    except (TypeError, ValueError, RecursionError) as error:
+        raise InvalidField(f"neither bytes, str nor JSON: {error}", field="payload") from error

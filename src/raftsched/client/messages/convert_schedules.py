@@ -1,0 +1,140 @@
+"""Schedules and calendars to protobuf messages and back."""
+
+from collections.abc import Iterable, Sequence
+from datetime import date, datetime, timedelta
+
+from google.protobuf.message import Message
+
+from raftsched.client import values
+from raftsched.client.errors import InvalidField
+from raftsched.client.messages import quartz
+from raftsched.client.messages.fields import (
+    EPOCH,
+    as_span,
+    assign,
+    counted_from,
+    extend,
+    member_name,
+    require,
+    set_duration,
+    set_time,
+    time_value,
+)
+from raftsched.client.schedules import Calendar, CalendarRule, CalendarUse, FoldPolicy, GapPolicy
+from raftsched.v1 import calendar_pb2, job_pb2
+
+
+def set_schedule(job: job_pb2.Job, spec: values.JobSpec, *, is_needed: bool) -> None:
+    """With `is_needed`, a job that names no schedule runs now. Raises InvalidField."""
+    given = [name for name in ("run_at", "delay", "cron", "every") if getattr(spec, name) is not None]
+    if len(given) + bool(spec.depends_on) > 1:
+        hint = "; to put off a series, give start a timedelta" if given[0] == "delay" and given[1:] else ""
+        raise InvalidField(f"give at most one of run_at, delay, cron, every and depends_on{hint}", field="schedule")
+    if spec.rule is not values.DependencyRule.UNSPECIFIED and not spec.depends_on:
+        raise InvalidField("only a job with depends_on has a rule", field="rule")
+    if spec.time_zone and spec.cron is None:
+        raise InvalidField("only a cron schedule has a time zone", field="time_zone")
+    for field in ("more_crons", "exclude", "gap", "fold", "calendars"):
+        if getattr(spec, field) not in ((), [], "UNSPECIFIED") and spec.cron is None:
+            raise InvalidField("only a cron schedule has that", field=field)
+    for field in ("start", "end"):
+        if getattr(spec, field) is not None and spec.every is None and spec.cron is None:
+            raise InvalidField("only a cron or interval schedule has that", field=field)
+    if spec.cron is not None:
+        _set_cron(job.cron, spec)
+    elif spec.depends_on:
+        _set_upstreams(job.dependencies, spec.depends_on)
+        set_rule(job.dependencies, spec.rule)
+    elif spec.every is not None:
+        set_duration(job.interval.every, spec.every, "every")
+    elif is_needed or given:
+        set_one_off(job, spec)
+    for bound, value in (("start", spec.start), ("end", spec.end)):
+        if value is not None:
+            _set_bound(job, bound, value)
+
+
+def set_one_off(job: job_pb2.Job, spec: values.JobSpec) -> None:
+    """Sets or replaces the time of a job that runs once. Raises InvalidField."""
+    if spec.run_at is not None:
+        set_time(job.run_at, spec.run_at, "run_at")
+    elif spec.delay is not None and (delay := as_span(spec.delay, "delay")):
+        set_duration(job.delay, delay, "delay")
+    else:
+        # A time in the past means now, and this one is the same in every repeat.
+        set_time(job.run_at, EPOCH, "run_at")
+
+
+def _set_bound(job: job_pb2.Job, bound: str, value: datetime | timedelta) -> None:
+    if isinstance(value, timedelta):
+        set_duration(getattr(job, f"{bound}_delay"), as_span(value, bound), bound)
+    else:
+        set_time(getattr(recurrence(job), bound), value, bound)
+
+
+def _set_cron(cron: job_pb2.Cron, spec: values.JobSpec) -> None:
+    cron.SetInParent()
+    assign(cron, "expression", spec.cron, "cron")
+    assign(cron, "time_zone", spec.time_zone)
+    for field, name in (("more_expressions", "more_crons"), ("exclude", "exclude")):
+        extend(cron, field, getattr(spec, name), name)
+    for expression in (cron.expression, *cron.more_expressions, *cron.exclude):
+        quartz.warn_once(expression)
+    if spec.gap is not GapPolicy.UNSPECIFIED:
+        assign(cron, "gap", f"GAP_POLICY_{member_name(GapPolicy, spec.gap, 'gap')}")
+    if spec.fold is not FoldPolicy.UNSPECIFIED:
+        assign(cron, "fold", f"FOLD_POLICY_{member_name(FoldPolicy, spec.fold, 'fold')}")
+    if isinstance(spec.calendars, str) or not isinstance(spec.calendars, Iterable):
+        raise InvalidField("must be a sequence of calendars", field="calendars")
+    for number, given in enumerate(spec.calendars):
+        use = CalendarUse(given) if isinstance(given, str) else given
+        require(use, CalendarUse, f"calendars[{number}]")
+        added = cron.calendars.add()
+        assign(added, "calendar", use.calendar)
+        assign(added, "rule", f"CALENDAR_RULE_{member_name(CalendarRule, use.rule, 'calendars')}")
+
+
+def recurrence(job: job_pb2.Job) -> job_pb2.Cron | job_pb2.Interval:
+    """What of the job has a start and an end."""
+    return job.interval if job.WhichOneof("schedule") == "interval" else job.cron
+
+
+def calendar_message(calendar: Calendar, namespace: str) -> calendar_pb2.Calendar:
+    """`namespace` serves where the calendar names none. Raises InvalidField."""
+    message = calendar_pb2.Calendar()
+    assign(message, "namespace", calendar.namespace or namespace)
+    assign(message, "name", calendar.name)
+    for number, day in enumerate(calendar.dates):
+        if not isinstance(day, date) or isinstance(day, datetime):
+            raise InvalidField("must be a datetime.date", field=f"dates[{number}]")
+        message.dates.append(day.isoformat())
+    for number, given in enumerate(calendar.windows):
+        if not isinstance(given, Sequence) or len(given) != 2:
+            raise InvalidField("must be a start and an end", field=f"windows[{number}]")
+        start, end = given
+        window = message.windows.add()
+        set_time(window.start, start, f"windows[{number}]")
+        set_time(window.end, end, f"windows[{number}]")
+    return message
+
+
+def calendar_value(calendar: calendar_pb2.Calendar) -> Calendar:
+    return Calendar(
+        calendar.name,
+        tuple(map(date.fromisoformat, calendar.dates)),
+        tuple((time_value(window.start), time_value(window.end)) for window in calendar.windows),
+        namespace=calendar.namespace,
+    )
+
+
+def set_rule(message: Message, rule: values.DependencyRule) -> None:
+    if rule is not values.DependencyRule.UNSPECIFIED:
+        assign(message, "rule", f"DEPENDENCY_RULE_{member_name(values.DependencyRule, rule, 'rule')}")
+
+
+def _set_upstreams(dependencies: job_pb2.Dependencies, upstreams: Iterable[int | str]) -> None:
+    if isinstance(upstreams, str | bytes) or not isinstance(upstreams, Iterable):
+        raise InvalidField("must be a sequence of ids and names", field="depends_on")
+    for position, upstream in enumerate(upstreams):
+        with counted_from(position):
+            extend(dependencies, "job_names" if isinstance(upstream, str) else "job_ids", [upstream], "depends_on")

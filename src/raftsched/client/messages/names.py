@@ -1,0 +1,65 @@
+"""Lets calls take a name wherever they take an id. A string is always a name, even if it consists of digits."""
+
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
+from typing import Any, TypeVar
+
+from raftsched.client.calls.part import ClientPart
+from raftsched.client.errors import NodeTooOld
+from raftsched.client.messages.fields import assign, build
+from raftsched.client.transport.delays import rest_of_timeout
+from raftsched.v1 import job_pb2
+
+T = TypeVar("T")
+
+
+def key_fields(key: int | str, namespace: str, prefix: str = "") -> dict[str, Any]:
+    """The field `id` or `name` of a request about a job or a workflow."""
+    if isinstance(key, str):
+        return {f"{prefix}name": build(job_pb2.JobName, namespace=namespace, name=key)}
+    return {f"{prefix}id": key}
+
+
+async def id_of(client: ClientPart, job: int | str, *, linearizable: bool) -> int:
+    """Raises JobNotFound for an unknown name."""
+    if not isinstance(job, str):
+        return job
+    request = build(job_pb2.GetJobRequest, **key_fields(job, client.namespace), read=client._read(linearizable))
+    answer: job_pb2.GetJobResponse = await client._call(lambda stubs: stubs.jobs.GetJob, request)
+    return answer.job.id
+
+
+async def change_job(
+    client: ClientPart, job: int | str, send: Callable[[Any], Awaitable[T]], request: Any, id_path: str = "id"
+) -> T:
+    """Puts the job into the request and sends it. Below level 2, the client looks a name up itself."""
+    parent, _, id_field = id_path.rpartition(".")
+    holder = getattr(request, parent) if parent else request
+    if not isinstance(job, str):
+        assign(holder, id_field, job, id_path)
+        return await send(request)
+    began_s, name_field = time.monotonic(), "job_name" if parent else "name"
+    getattr(request, name_field).CopyFrom(build(job_pb2.JobName, namespace=client.namespace, name=job))
+    try:
+        return await send(request)
+    except NodeTooOld:
+        request.ClearField(name_field)
+    async with rest_of_timeout(client, began_s, request.request_id):
+        setattr(holder, id_field, await id_of(client, job, linearizable=True))
+        return await send(request)
+
+
+def pages_of_job(
+    client: ClientPart, job: int | str, method: Any, request: Any, linearizable: bool, items: Any, value: Any
+) -> AsyncIterator[Any]:
+    """A name is looked up once, so that all pages are about one job."""
+
+    async def by_name() -> AsyncIterator[Any]:
+        request.job_id = await id_of(client, job, linearizable=linearizable)
+        async for item in client._pages(method, request, linearizable, items, value):
+            yield item
+
+    if isinstance(job, str):
+        return by_name()
+    assign(request, "job_id", job)
+    return client._pages(method, request, linearizable, items, value)

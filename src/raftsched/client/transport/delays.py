@@ -1,0 +1,123 @@
+"""Sends jobs with delays to nodes of 0.1.0, which take absolute times only.
+
+The client then counts from its own clock. A repeat must carry the same times as the first request, so it reads them
+from the job that the request_id created.
+"""
+
+import asyncio
+import contextlib
+import copy
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+from raftsched.client.calls.part import ClientPart
+from raftsched.client.errors import DeadlineExceeded, IdempotencyConflict, JobNotFound, NodeTooOld
+from raftsched.client.messages.convert_schedules import recurrence
+from raftsched.client.messages.fields import set_time, span_value, time_value
+from raftsched.v1 import job_pb2, workflow_pb2
+
+_DELAYS = ("delay", "start_delay", "end_delay")
+# The longest time between a client's look at its clock and the job's creation, the clocks' difference included.
+_LONGEST_WAY = timedelta(minutes=1)
+
+
+async def create_on_any_release(client: ClientPart, send: Callable[[Any], Awaitable[Any]], request: Any) -> Any:
+    """The answer to a request that creates a job, a batch or a workflow."""
+    began_s = time.monotonic()
+    try:
+        return await send(request)
+    except NodeTooOld as refusal:
+        if refusal.field.rpartition(".")[2] not in _DELAYS:
+            raise
+    async with rest_of_timeout(client, began_s, request.request_id):
+        return await _create_with_times(client, send, request)
+
+
+@contextlib.asynccontextmanager
+async def rest_of_timeout(client: ClientPart, began_s: float, request_id: str) -> AsyncIterator[None]:
+    """Keeps the further requests of one call within that call's timeout. Raises DeadlineExceeded."""
+    try:
+        async with asyncio.timeout(began_s + client._timeout_s - time.monotonic()):
+            yield
+    except TimeoutError:
+        error = DeadlineExceeded()
+        error.request_id = request_id
+        raise error from None
+
+
+async def _create_with_times(client: ClientPart, send: Callable[[Any], Awaitable[Any]], request: Any) -> Any:
+    try:
+        return await send(with_times(request, datetime.now(UTC)))
+    except IdempotencyConflict as conflict:
+        then = await _first_asked(client, request, int(conflict.metadata["first_job_id"]))
+        if then is None:
+            raise
+    try:
+        return await send(with_times(request, then))
+    except IdempotencyConflict as conflict:
+        # The first request went to a newer node, or its time had passed on arrival. The node names any other difference
+        # of jobs, but none of workflows.
+        if "differs" in conflict.metadata or isinstance(request, workflow_pb2.CreateWorkflowRequest):
+            raise
+        first = int(conflict.metadata["first_job_id"])
+    if isinstance(request, job_pb2.BatchCreateJobsRequest):
+        return job_pb2.BatchCreateJobsResponse(job_ids=range(first, first + len(request.jobs)), existed=True)
+    return job_pb2.CreateJobResponse(job=await stored_job(client, first), existed=True)
+
+
+async def stored_job(client: ClientPart, job_id: int) -> job_pb2.Job:
+    """The job as it is now. Raises JobNotFound."""
+    request = job_pb2.GetJobRequest(id=job_id, read=client._read(True))
+    answer: job_pb2.GetJobResponse = await client._call(lambda stubs: stubs.jobs.GetJob, request)
+    return answer.job
+
+
+def with_times(request: Any, now: datetime) -> Any:
+    """A copy of the request with each delay turned into its time."""
+    timed = copy.deepcopy(request)
+    for job in _jobs(timed):
+        if job.HasField("delay"):
+            set_time(job.run_at, now + span_value(job.delay), "delay")
+        if job.HasField("interval") and not span_value(job.start_delay):
+            # An interval counts from now by default, by the node's clock.
+            job.ClearField("start_delay")
+        for bound, field in (("start", "start_delay"), ("end", "end_delay")):
+            if job.HasField(field):
+                set_time(getattr(recurrence(job), bound), now + span_value(getattr(job, field)), bound)
+                job.ClearField(field)
+    return timed
+
+
+def _jobs(request: Any) -> Sequence[job_pb2.Job]:
+    if isinstance(request, workflow_pb2.CreateWorkflowRequest):
+        return [node.job for node in request.nodes]
+    return request.jobs if isinstance(request, job_pb2.BatchCreateJobsRequest) else [request.job]
+
+
+def _counts_from_client(job: job_pb2.Job) -> bool:
+    """Whether `with_times` gives the job a time."""
+    has_start = bool(span_value(job.start_delay)) if job.HasField("interval") else job.HasField("start_delay")
+    return has_start or job.HasField("delay") or job.HasField("end_delay")
+
+
+async def _first_asked(client: ClientPart, request: Any, first_job_id: int) -> datetime | None:
+    """The time that the first request counted from; None if its jobs do not fit this request."""
+    counting = (pair for pair in enumerate(_jobs(request), first_job_id) if _counts_from_client(pair[1]))
+    job_id, job = next(counting, (0, None))
+    if job is None:
+        return None
+    try:
+        stored = await stored_job(client, job_id)
+    except JobNotFound:
+        return None
+    start = stored.cron.start if stored.HasField("cron") else stored.next_run_time
+    times = {"delay": stored.run_at, "end_delay": recurrence(stored).end, "start_delay": start}
+    field = next(filter(job.HasField, times))
+    then, created = time_value(times[field]) - span_value(getattr(job, field)), time_value(stored.create_time)
+    if field == "start_delay" and stored.HasField("interval"):
+        # Only the next tick is stored.
+        every = span_value(stored.interval.every)
+        then -= max(0, round((then - created) / every)) * every
+    return then if abs(then - created) <= _LONGEST_WAY else None

@@ -1,0 +1,46 @@
+"""Judges by the peers' reports which of them may dispatch shards."""
+
+from collections.abc import Callable, Set
+from dataclasses import dataclass
+
+# A peer that has not reported for so long does not dispatch: its shards go to the others.
+SILENT_AFTER_S = 2.0
+# A peer whose state is older than this does not dispatch either: it would fire and lease late.
+BEHIND_AFTER_S = 5.0
+
+
+@dataclass(slots=True)
+class _Peer:
+    credit: int
+    heard_s: float
+    # The last time that the peer had applied `expected_index`, which then moves on to this node's own index.
+    kept_up_s: float
+    expected_index: int
+
+
+class LivePeers:
+    def __init__(self) -> None:
+        self._peers: dict[int, _Peer] = {}
+
+    def __contains__(self, node_id: int) -> bool:
+        return node_id in self._peers
+
+    def reported(self, node_id: int, *, credit: int, applied_index: int, own_index: int, now_s: float) -> None:
+        before = self._peers.get(node_id)
+        if before is None or applied_index >= before.expected_index:
+            self._peers[node_id] = _Peer(credit, now_s, now_s, own_index)
+        else:
+            self._peers[node_id] = _Peer(credit, now_s, before.kept_up_s, before.expected_index)
+
+    def follow_members(self, peers: Set[int]) -> None:
+        for gone in self._peers.keys() - peers:
+            del self._peers[gone]
+
+    def credits(self, now_s: float, keeps_up: Callable[[int, float], bool]) -> dict[int, int]:
+        """The workers' credit at each live peer. A peer may be heard and hear nothing, so Raft is asked too."""
+        since_s = now_s - SILENT_AFTER_S
+        return {
+            node_id: peer.credit
+            for node_id, peer in self._peers.items()
+            if peer.heard_s > since_s and peer.kept_up_s > now_s - BEHIND_AFTER_S and keeps_up(node_id, since_s)
+        }

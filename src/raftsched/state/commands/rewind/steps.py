@@ -1,0 +1,100 @@
+"""Rewinds the replicated clock, and then sweeps the store in bounded steps of Tick.
+
+The clock goes back with one entry. Every row stays valid: until the sweep reaches it, its time is merely late.
+The sweep's position is in the store, so any leader continues it. Another rewind starts it over.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from itertools import islice
+
+from raftsched.state.commands.rewind import jobs, timers
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules.row_budget import Budget
+from raftsched.store import keys
+from raftsched.store.meta import rewind_rows
+
+# Most rows need no more than a glance, so a step reads this many for each unit of Tick's limit.
+_ROWS_PER_UNIT = 5
+# Rows that are read before any of them is repaired.
+_READ_AT_ONCE = 200
+
+
+@dataclass(frozen=True, slots=True)
+class _Phase:
+    """`repair` gets each row of the table with this prefix. It returns True if the row needs another call."""
+
+    table: str
+    repair: Callable[[ApplyContext, bytes, bytes], bool | None]
+    prefix: bytes = b""
+
+
+# Small tables come first. Tick tables must come before the jobs that look up their ticks.
+_PHASES = (
+    _Phase("deadlines", timers.repair_session, bytes((keys.SESSION_EXPIRY,))),
+    _Phase("leases", timers.repair_lease),
+    _Phase("limits", timers.repair_limit),
+    _Phase("deadlines", timers.repair_deletion, bytes((keys.DELETION,))),
+    _Phase("deadlines", timers.repair_backfill, bytes((keys.BACKFILL,))),
+    _Phase("schedules", jobs.repair_schedule),
+    _Phase("due", timers.repair_retry),
+    _Phase("jobs", jobs.repair_job),
+    _Phase("dedup", timers.repair_claim),
+)
+
+
+def begin_rewind(context: ApplyContext, to_ms: int) -> None:
+    """Sets the clock back to that time."""
+    before, state, by_ms = context.rewind, context.state, context.now_ms - to_ms
+    context.rewind = replace(
+        before,
+        epoch=before.epoch + 1,
+        to_ms=to_ms,
+        by_ms=by_ms,
+        from_ms=max(context.now_ms, before.from_ms if before.phase else 0),
+        last_execution=state.executions,
+        walked_job=0,
+        phase=1,
+        place=b"",
+    )
+    # A lane stays parked beyond its time until a lease looks at it. That time must not return to the future, since a
+    # replica that has restarted knows nothing of it.
+    context.ready.unpark_refilled(context.now_ms)
+    context.suspects.unpark_refilled(context.now_ms)
+    context.now_ms = to_ms
+    state.session_floor_ms = max(0, state.session_floor_ms - by_ms)
+    _store(context)
+
+
+def continue_rewind(context: ApplyContext, limit: int) -> None:
+    """Goes on with the sweep, if there is one."""
+    rewind = context.rewind
+    if not rewind.phase:
+        return
+    if context.now_ms >= rewind.from_ms:
+        # The clock has caught up, so no stored time is ahead of it.
+        rewind.phase = 0
+    budget, left = Budget(context.writer), limit * _ROWS_PER_UNIT
+    while rewind.phase and left > 0 and not budget.is_spent:
+        left -= _repair_some(context, min(left, _READ_AT_ONCE), budget)
+    _store(context)
+
+
+def _repair_some(context: ApplyContext, limit: int, budget: Budget) -> int:
+    """Repairs up to `limit` rows of the current phase. Returns the number of rows read."""
+    rewind = context.rewind
+    phase = _PHASES[rewind.phase - 1]
+    cursor = context.writer.cursor(getattr(context.tables, phase.table))
+    found = []
+    if cursor.set_range(rewind.place or phase.prefix):
+        found = [(key, value) for key, value in islice(cursor.iternext(), limit + 1) if key.startswith(phase.prefix)]
+    for number, (key, value) in enumerate(found):
+        if number == limit or budget.is_spent or phase.repair(context, key, value):
+            rewind.place = key
+            return len(found)
+    rewind.phase, rewind.place = (rewind.phase + 1) % (len(_PHASES) + 1), b""
+    return len(found)
+
+
+def _store(context: ApplyContext) -> None:
+    context.writer.put(context.tables.meta, rewind_rows.META_REWIND, context.rewind.pack())

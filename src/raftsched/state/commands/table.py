@@ -1,0 +1,151 @@
+"""The table of commands: the function of each command at each level."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from raftsched.model import levels
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.commands import (
+    alerts,
+    announce,
+    bulk,
+    deadlines,
+    dedup,
+    ensure,
+    retention,
+    sweep,
+    walks,
+    workflows,
+)
+from raftsched.state.commands.backfill import apply_cancel_backfill, apply_create_backfill
+from raftsched.state.commands.calendars import apply_delete_calendar, apply_put_calendar
+from raftsched.state.commands.cancel import apply_cancel_job
+from raftsched.state.commands.cancel_execution import apply_cancel_execution
+from raftsched.state.commands.create import apply_create_jobs
+from raftsched.state.commands.create_each import apply_create_each
+from raftsched.state.commands.dead_letters import apply_discard_dead_letters, apply_replay_dead_letters
+from raftsched.state.commands.delete import apply_delete_job
+from raftsched.state.commands.fail import apply_fail
+from raftsched.state.commands.fire import apply_fire
+from raftsched.state.commands.leadership import apply_assign_shards, apply_leader_started
+from raftsched.state.commands.lease import apply_lease
+from raftsched.state.commands.name_handlers import apply_name_handlers
+from raftsched.state.commands.pause import apply_pause_job, apply_resume_job, follow_failures
+from raftsched.state.commands.pause_queue import apply_pause_queue, apply_resume_queue
+from raftsched.state.commands.put_limit import apply_delete_limit, apply_put_limit
+from raftsched.state.commands.relay_cancel import apply_relay_cancel
+from raftsched.state.commands.restamp import apply_replace_ticks
+from raftsched.state.commands.schedules import apply_extend_ticks
+from raftsched.state.commands.sessions import apply_close_session, apply_open_session, apply_renew
+from raftsched.state.commands.set_level import apply_set_level
+from raftsched.state.commands.settle import apply_ack, apply_release, apply_started
+from raftsched.state.commands.trigger import apply_trigger_job
+from raftsched.state.commands.update import apply_reschedule_job, apply_update_job
+from raftsched.state.commands.verify import apply_verify
+from raftsched.state.context import ApplyContext
+from raftsched.state.memory.ended_executions import EndedExecutions
+from raftsched.state.results import Result
+from raftsched.state.rules.graphs import work_list
+from raftsched.state.rules.occurrences import overlap
+from raftsched.state.rules.records import tallies
+
+_Apply = Callable[[ApplyContext, Any], Result]
+
+# The function of each command at level 1, by the name of its field in Command.op.
+_APPLY: dict[str, _Apply] = {
+    "create_jobs": apply_create_jobs,
+    "create_each": apply_create_each,
+    "cancel_job": apply_cancel_job,
+    "cancel_execution": apply_cancel_execution,
+    "trigger_job": apply_trigger_job,
+    "update_job": apply_update_job,
+    "reschedule_job": apply_reschedule_job,
+    "delete_job": apply_delete_job,
+    "create_backfill": apply_create_backfill,
+    "cancel_backfill": apply_cancel_backfill,
+    "pause_job": apply_pause_job,
+    "resume_job": apply_resume_job,
+    "replay_dead_letters": apply_replay_dead_letters,
+    "discard_dead_letters": apply_discard_dead_letters,
+    "fire": apply_fire,
+    "tick": deadlines.apply_tick,
+    "extend_ticks": apply_extend_ticks,
+    "replace_ticks": apply_replace_ticks,
+    "put_calendar": apply_put_calendar,
+    "delete_calendar": apply_delete_calendar,
+    "assign_shards": apply_assign_shards,
+    "leader_started": apply_leader_started,
+    "verify": apply_verify,
+    "set_level": apply_set_level,
+    "open_session": apply_open_session,
+    "close_session": apply_close_session,
+    "renew": apply_renew,
+    "lease": apply_lease,
+    "release": apply_release,
+    "started": apply_started,
+    "ack": apply_ack,
+    "fail": apply_fail,
+    "reclaim": retention.apply_reclaim,
+    "claim_key": dedup.apply_claim_key,
+    "complete_key": dedup.apply_complete_key,
+    "put_limit": apply_put_limit,
+    "delete_limit": apply_delete_limit,
+}
+# Commands that are new at a level, or have another function from that level on.
+_APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
+    levels.LEVEL_2: {
+        "announce_member": announce.apply_announce_member,
+        "create_bulk_action": bulk.apply_create_bulk_action,
+        "cancel_bulk_action": bulk.apply_cancel_bulk_action,
+        "bulk_step": bulk.apply_bulk_step,
+        "note_transfer": announce.apply_note_transfer,
+        "change_workflow": workflows.apply_change_workflow,
+        "trigger_workflow": workflows.apply_trigger_workflow,
+        "ensure": ensure.apply_ensure,
+        "change_keys": dedup.apply_change_keys,
+        "name_handlers": apply_name_handlers,
+        "pause_queue": apply_pause_queue,
+        "resume_queue": apply_resume_queue,
+        "put_alert_rule": alerts.apply_put_rule,
+        "delete_alert_rule": alerts.apply_delete_rule,
+        "put_alert_channel": alerts.apply_put_channel,
+        "delete_alert_channel": alerts.apply_delete_channel,
+        "test_alert_channel": alerts.apply_test_channel,
+        "report_alerts": alerts.apply_report,
+        "record_delivery": alerts.apply_record_delivery,
+        "relay_cancel": apply_relay_cancel,
+        "sweep": sweep.apply_sweep,
+    },
+    levels.LEVEL_3: {},
+}
+# Told of executions that have ended, in this order.
+END_FOLLOWERS: tuple[Callable[[ApplyContext, EndedExecutions, ExecutionState], None], ...] = (
+    follow_failures,
+    work_list.follow,
+    overlap.follow_ends,
+    tallies.follow_ends,
+    walks.follow_ends,
+)
+# Commands that hold times by their proposer's clock.
+DATED = frozenset(
+    {
+        "create_jobs",
+        "create_each",
+        "update_job",
+        "ensure",
+        "reschedule_job",
+        "create_backfill",
+        "extend_ticks",
+        "replace_ticks",
+    }
+)
+
+
+def function_of(name: str, level: int) -> _Apply | None:
+    """The function of a command at a level; None: the level has no such command."""
+    for since in range(level, levels.LEVEL_1, -1):
+        if name in _APPLY_FROM_LEVEL[since]:
+            return _APPLY_FROM_LEVEL[since][name]
+    return _APPLY.get(name)

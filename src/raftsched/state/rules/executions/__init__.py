@@ -1,0 +1,1 @@
+"""An execution from its lease to its end: attempts, failures, retries and cancels."""

@@ -1,0 +1,88 @@
+"""The attempts of an execution that did not simply succeed: who ran each, when, and how it ended.
+
+A success is not written here: the execution's own row tells of its newest attempt.
+"""
+
+from collections.abc import Sequence
+
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules.records import tallies
+from raftsched.store import keys, rows
+from raftsched.store.executions import attempt_rows, columns, shared_attempts
+from raftsched.store.executions.attempt_rows import MAX_ATTEMPTS
+from raftsched.store.executions.table import is_kept_in_columns
+
+
+def record(
+    context: ApplyContext,
+    execution_key: bytes,
+    execution_row: bytes,
+    outcome: int,
+    *,
+    started_ms: int,
+    ended_ms: int,
+    error: str = "",
+    error_class: str = "",
+) -> None:
+    """Keeps how the attempt of a leased or running execution ended, `execution_row` being its row until then.
+
+    `outcome` is a value of raftsched.v1.AttemptOutcome. It replaces an earlier record of the same lease.
+    """
+    tallies.attempt_ended(context, execution_row, outcome, started_ms, ended_ms)
+    session, token = keys.unpack_pair(execution_row[rows.EXECUTION_LEASE])
+    attempt = attempt_rows.AttemptRow(
+        number=rows.number_at(execution_row, rows.EXECUTION_ATTEMPT),
+        outcome=outcome,
+        leased_ms=keys.unpack_id(execution_row[rows.EXECUTION_LEASED_MS]),
+        started_ms=started_ms,
+        ended_ms=ended_ms,
+        worker=_worker(context, session),
+        error_class=error_class,
+        error=attempt_rows.cut_error(error),
+        token=token,
+    )
+    _put(context, execution_key, attempt)
+
+
+def record_failed(context: ApplyContext, failed: Sequence[columns.Segment], outcome: int, error_class: str) -> None:
+    """Like `record`, for executions of one lease as their failures have left them."""
+    tallies.attempts_ended(context, failed, outcome)
+    session, _ = keys.unpack_pair(failed[0].state[columns.LEASE])
+    common = attempt_rows.AttemptRow(0, outcome, 0, 0, 0, _worker(context, session), error_class, "")
+    shared = []
+    for one in failed:
+        # Newer attempts do not push shared ones out, so only the first few are shared.
+        if is_kept_in_columns(one) and one.failures <= MAX_ATTEMPTS:
+            shared.append(one)
+            continue
+        for execution_key, execution_row in one.items():
+            _put(context, execution_key, shared_attempts.attempt_of(common, execution_row))
+    if shared:
+        shared_attempts.add(context.writer, common, shared)
+
+
+def _put(context: ApplyContext, execution_key: bytes, attempt: attempt_rows.AttemptRow) -> None:
+    context.writer.put(context.tables.attempts, keys.attempt(execution_key, attempt.token), attempt.pack())
+    for key in _kept(context, execution_key)[:-MAX_ATTEMPTS]:
+        context.writer.delete(context.tables.attempts, key)
+
+
+def _kept(context: ApplyContext, execution_key: bytes) -> list[bytes]:
+    """Keys of the execution's attempts, oldest first."""
+    found = []
+    cursor = context.writer.cursor(context.tables.attempts)
+    if cursor.set_range(execution_key):
+        for key in cursor.iternext(values=False):
+            if not key.startswith(execution_key):
+                break
+            found.append(key)
+    return found
+
+
+def _worker(context: ApplyContext, session: int) -> str:
+    """The worker's name, kept with the attempt since sessions are forgotten earlier."""
+    row = context.sessions.get(session)
+    if row is None:
+        value = context.writer.get(context.tables.sessions, keys.pack_id(session))
+        row = rows.SessionRow.unpack(value) if value is not None else None
+    return row.worker if row is not None else ""

@@ -1,0 +1,126 @@
+"""Ends the attempts of many executions that failed alike, with the outcome that failures.py gives each by itself.
+
+Neighbours with the same backoff stay in columns, so their next lease costs no more than their first.
+"""
+
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.context import ApplyContext
+from raftsched.state.memory.ended_executions import EndedExecutions
+from raftsched.state.memory.queue_meters import Flow
+from raftsched.state.rules.executions import attempts, endings, failures, lease_blocks, run_times
+from raftsched.state.rules.executions.transitions import BURY, FAIL
+from raftsched.state.rules.firing import due
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.executions import columns, groups
+from raftsched.store.executions.columns import Segment
+from raftsched.store.executions.similar_texts import Texts
+
+# Stand-ins for the time of the next attempt: there is none, it would begin too late, or it depends on the execution.
+_NEVER, _TOO_LATE, _VARIES = -1, -2, -3
+
+
+def fail_block(context: ApplyContext, block: command_pb2.FailedBlock) -> list[int]:
+    """Returns the positions of the executions that are left to failures.py: stale ones, and rare cases."""
+    asked = id_columns.unpack_ids(block.executions)
+    held = _held(context, block)
+    failed = list(_failed(context, block, asked, held)) if held else []
+    if failed:
+        _write(context, failed, block.error_classes)
+    if groups.count(failed) == len(asked):
+        return []
+    done = set(id_columns.unpack_ids(groups.ids(failed)))
+    return [at for at, execution in enumerate(asked) if execution not in done]
+
+
+def _held(context: ApplyContext, block: command_pb2.FailedBlock) -> list[Segment]:
+    """The executions that run under the block's token, without the segments in which a cancel waits."""
+    if HANDLER_MISSING_CLASS in block.error_classes:
+        return []
+    token = keys.pack_id(block.token)
+    return [
+        one
+        for one in columns.within_chunks(context.executions.find(columns.runs_of(block.executions)))
+        if one.state[columns.TOKEN] == token
+        and one.status in FAIL
+        and not any(cause & rows.CANCEL_REQUESTED for cause in set(groups.causes([one])))
+    ]
+
+
+def _failed(
+    context: ApplyContext, block: command_pb2.FailedBlock, asked: Sequence[int], held: Sequence[Segment]
+) -> Iterator[Segment]:
+    """The executions as their failures leave them."""
+    leased_ms = keys.unpack_id(held[0].state[columns.LEASED_MS])
+    times = run_times.bounded_column(context, leased_ms, id_columns.interleave(block.started_ms, block.ended_ms))
+    if run_times.is_reported_late(context, min(id_columns.unpack_ids(times)[columns.ENDS])):
+        return
+    errors, policy = Texts(block.errors), _Policy(context, block)
+    for whole in held:
+        first_began_ms = whole.first_began_ms or leased_ms
+        for one, retry_ms in policy.by_retry_time(whole, first_began_ms):
+            if retry_ms == _TOO_LATE:
+                continue
+            steps, changed_ms = (BURY, context.now_ms) if retry_ms == _NEVER else (FAIL, retry_ms)
+            start = bisect_left(asked, one.first)
+            stop = start + one.count
+            yield one.failed(
+                steps[one.status],
+                times[start * columns.TIMES_BYTES : stop * columns.TIMES_BYTES],
+                rows.EXECUTION_EXTRA.pack(changed_ms, 0, first_began_ms) + errors.part(start, stop),
+                clears_suspicion=retry_ms != _NEVER,
+            )
+
+
+class _Policy:
+    """Applies the retry policies to one kind of failure, and remembers the answers."""
+
+    def __init__(self, context: ApplyContext, block: command_pb2.FailedBlock) -> None:
+        self._context = context
+        self._failure = failures.Failure(0, 0, "", block.permanent, tuple(block.error_classes), block.retry_after_ms)
+        self._known: dict[tuple[bytes, int, int], int] = {}
+
+    def by_retry_time(self, whole: Segment, first_began_ms: int) -> Iterator[tuple[Segment, int]]:
+        """The segment, or else each of its executions, with the time of the next attempt."""
+        failed = whole.failures + 1
+        retry_ms, *others = {self._shared_ms(key, failed, first_began_ms) for key in set(whole.profile_keys())}
+        # Dead letters get rows of their own, since they are replayed and discarded one by one.
+        if not others and retry_ms not in (_NEVER, _VARIES):
+            yield whole, retry_ms
+            return
+        for execution in range(whole.first, whole.end):
+            one = whole.part(execution, execution + 1)
+            (profile_key,) = one.profile_keys()
+            yield one, self._retry_ms(profile_key, failed, first_began_ms, execution)
+
+    def _shared_ms(self, profile_key: bytes, failed: int, first_began_ms: int) -> int:
+        case = profile_key, failed, first_began_ms
+        if case not in self._known:
+            has_jitter = self._context.catalog.profile(profile_key).message.backoff_jitter > 0
+            varies = has_jitter and not self._failure.retry_after_ms
+            self._known[case] = _VARIES if varies else self._retry_ms(*case, execution=0)
+        return self._known[case]
+
+    def _retry_ms(self, profile_key: bytes, failed: int, first_began_ms: int, execution: int) -> int:
+        profile = self._context.catalog.profile(profile_key)
+        if failures.is_last(profile, failed, self._failure):
+            return _NEVER
+        retry_ms = self._context.now_ms + failures.delay_ms(profile, execution, failed, self._failure)
+        return _TOO_LATE if failures.is_too_late(profile, first_began_ms, retry_ms) else retry_ms
+
+
+def _write(context: ApplyContext, failed: Sequence[Segment], classes: Sequence[str]) -> None:
+    lease_blocks.remove(context, failed[0].state[columns.LEASE], groups.ids(failed), failed)
+    context.queues.count_block(Flow.FAILED, groups.tally(failed))
+    attempts.record_failed(context, failed, failures.outcome_of(classes), classes[0] if classes else "")
+    context.executions.put_groups(failed, ended_by_ms=context.now_ms)
+    due.put_retries(context, [one for one in failed if one.status != ExecutionState.DEAD_LETTER])
+    dead = [one for one in failed if one.status == ExecutionState.DEAD_LETTER]
+    for one in dead:
+        failures.list_dead_letter(context, context.catalog.profile(*one.profile_keys()).namespace, one.first)
+    if dead:
+        endings.ended(context, EndedExecutions(dead), ExecutionState.DEAD_LETTER)

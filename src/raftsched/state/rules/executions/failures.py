@@ -1,0 +1,299 @@
+"""A failed attempt, a snooze or a lost lease leads to another run of the execution, or to the dead letters."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from raftsched.model import suspicion
+from raftsched.model.limits import ERROR_MAX_BYTES, MAX_LOST_LEASES
+from raftsched.model.retry import RUN_TIMEOUT_CLASS, backoff_ms, is_retryable
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.context import ApplyContext
+from raftsched.state.memory.catalog import Profile
+from raftsched.state.memory.queue_meters import Flow
+from raftsched.state.rules.executions import attempts, endings, run_times
+from raftsched.state.rules.executions.revoke import end_as_revoked
+from raftsched.state.rules.executions.transitions import BURY, FAIL, LOSE, SNOOZE
+from raftsched.state.rules.firing import due
+from raftsched.state.rules.records import census
+from raftsched.store import keys, rows
+from raftsched.v1 import execution_pb2
+
+_STATUS = rows.EXECUTION_STATUS
+_AFTER_FAILURE = {int(ExecutionState.FAILED), int(ExecutionState.DEAD_LETTER), int(ExecutionState.PENDING)}
+_SNOOZED = int(ExecutionState.SNOOZED)
+_LOST_TOO_OFTEN = "its workers stopped, or were cut off, while they held it"
+_KILLS_WORKERS = (
+    "its workers died or froze, the last one while it ran nothing else. The handler may use up the memory, end or"
+    " crash the process, or hold the GIL; with process=True it would harm only itself"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Failure:
+    """How an attempt ended without success. `classes` are those of its error, the nearest first; `retry_after_ms` not
+    0: the next attempt is due so long from now, whatever the job's policy says."""
+
+    started_ms: int
+    ended_ms: int
+    error: str
+    permanent: bool = False
+    classes: Sequence[str] = ()
+    retry_after_ms: int = 0
+
+
+def failed_already(execution_row: bytes) -> bool:
+    """Whether the attempt of the row's token has ended with a failure, or was put off."""
+    execution = rows.ExecutionRow.unpack(execution_row)
+    if execution.status == _SNOOZED:
+        return True
+    return execution.status in _AFTER_FAILURE and 0 < execution.attempt <= execution.failures
+
+
+def fail(context: ApplyContext, execution_key: bytes, execution_row: bytes, failure: Failure) -> None:
+    """Ends the attempt of a leased or running execution whose lease block it has left.
+
+    It waits for its backoff, or becomes a dead letter: when the failure is permanent or of a class that is not
+    retried, was the last attempt allowed, or the next one would begin too late.
+    """
+    if execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
+        _end_as_asked(context, execution_key, execution_row, failure)
+        return
+    profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
+    context.queues.count(Flow.FAILED, profile.queue, 1)
+    failures = rows.number_at(execution_row, rows.EXECUTION_FAILURES) + 1
+    _record(context, execution_key, execution_row, outcome_of(failure.classes), failure)
+    first_began_ms = _first_began_ms(execution_row)
+    execution_row = rows.changed_execution(
+        execution_row, failures=failures, started_ms=failure.started_ms, ended_ms=failure.ended_ms
+    )
+    retry_ms = context.now_ms + delay_ms(profile, keys.unpack_id(execution_key), failures, failure)
+    was_last = is_last(profile, failures, failure)
+    is_late = not was_last and is_too_late(profile, first_began_ms, retry_ms)
+    if was_last or is_late:
+        error = _too_late(profile, failure.error) if is_late else failure.error
+        _bury(context, execution_key, execution_row, profile.namespace, first_began_ms, error)
+        return
+    _wait(context, execution_key, execution_row, FAIL[execution_row[_STATUS]], retry_ms, first_began_ms, failure.error)
+
+
+def outcome_of(classes: Sequence[str]) -> int:
+    timed_out = RUN_TIMEOUT_CLASS in classes
+    return execution_pb2.ATTEMPT_OUTCOME_TIMED_OUT if timed_out else execution_pb2.ATTEMPT_OUTCOME_FAILED
+
+
+def is_last(profile: Profile, failures: int, failure: Failure) -> bool:
+    """Whether no attempt follows this failure. `failures` includes it."""
+    settings = profile.message
+    if failure.permanent or failures >= settings.max_attempts:
+        return True
+    return bool(settings.non_retryable_errors) and not is_retryable(failure.classes, settings.non_retryable_errors)
+
+
+def delay_ms(profile: Profile, execution: int, failures: int, failure: Failure) -> int:
+    """The time from this failure to the next attempt."""
+    settings = profile.message
+    return failure.retry_after_ms or backoff_ms(
+        execution,
+        failures,
+        initial_ms=settings.initial_backoff_ms,
+        max_ms=settings.max_backoff_ms,
+        multiplier=settings.multiplier,
+        jitter=settings.backoff_jitter,
+        backoff=settings.backoff,
+    )
+
+
+def snooze(context: ApplyContext, execution_key: bytes, execution_row: bytes, failure: Failure) -> None:
+    """Lets a leased or running execution, which has left its lease block, run again after `retry_after_ms`.
+
+    That is no failure and uses no attempt; but after a failure a time that is too late for an attempt stays so.
+    """
+    if execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
+        _end_as_asked(context, execution_key, execution_row, failure)
+        return
+    profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
+    _record(context, execution_key, execution_row, execution_pb2.ATTEMPT_OUTCOME_SNOOZED, failure)
+    # As long as none has failed or was lost, the first attempt is still to come.
+    first_began_ms = rows.number_at(execution_row, rows.EXECUTION_FIRST_BEGAN_MS)
+    retry_ms = context.now_ms + failure.retry_after_ms
+    execution_row = rows.changed_execution(execution_row, started_ms=failure.started_ms, ended_ms=failure.ended_ms)
+    if is_too_late(profile, first_began_ms, retry_ms):
+        _bury(
+            context,
+            execution_key,
+            execution_row,
+            profile.namespace,
+            first_began_ms,
+            _too_late(profile, _error_of(execution_row)),
+        )
+        return
+    _wait(
+        context,
+        execution_key,
+        execution_row,
+        SNOOZE[execution_row[_STATUS]],
+        retry_ms,
+        first_began_ms,
+        _error_of(execution_row),
+    )
+
+
+def may_end_by_timeout(context: ApplyContext, execution_row: bytes) -> bool:
+    """Whether a run timeout of the present attempt may make the execution a dead letter."""
+    profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
+    failures = rows.number_at(execution_row, rows.EXECUTION_FAILURES) + 1
+    return is_last(profile, failures, Failure(0, 0, "", classes=(RUN_TIMEOUT_CLASS,)))
+
+
+def lose(
+    context: ApplyContext, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes], crashed_with: int
+) -> None:
+    """Makes the executions of a lease block that is gone PENDING again.
+
+    `crashed_with` counts all that their worker held when it died; 0: the loss raises no suspicion. An execution becomes
+    a dead letter when its worker died of it alone, or when it has lost too many leases.
+    """
+    # By suspicion and lane.
+    ready: dict[int, dict[bytes, list[int]]] = {}
+    written, values = [], []
+    for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
+        profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
+        lost = rows.number_at(execution_row, rows.EXECUTION_LOST_LEASES) + 1
+        counted = rows.changed_execution(execution_row, lost_leases=lost)
+        attempts.record(
+            context,
+            execution_key,
+            execution_row,
+            execution_pb2.ATTEMPT_OUTCOME_LEASE_LOST,
+            started_ms=keys.unpack_id(execution_row[rows.EXECUTION_STARTED_MS]),
+            ended_ms=context.now_ms,
+        )
+        if execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
+            end_as_revoked(context, execution_key, counted, context.now_ms)
+            continue
+        before = execution_row[rows.EXECUTION_SUSPICION]
+        is_culprit = crashed_with > 0 and before == suspicion.ALONE
+        if is_culprit or lost >= MAX_LOST_LEASES:
+            error = f"lost its lease {lost} times: {_KILLS_WORKERS if is_culprit else _LOST_TOO_OFTEN}"
+            _bury(context, execution_key, counted, profile.namespace, _first_began_ms(execution_row), error)
+            continue
+        first_began_ms = _first_began_ms(execution_row) if profile.message.max_elapsed_ms else None
+        after = suspicion.after_crash(before, crashed_with) if crashed_with else before
+        value = rows.changed_execution(
+            counted, status=LOSE[execution_row[_STATUS]], suspicion=after, first_began_ms=first_began_ms
+        )
+        written.append(execution_key)
+        values.append(value)
+        ready.setdefault(after, {}).setdefault(profile.lane, []).append(keys.unpack_id(execution_key))
+    if written:
+        context.executions.put_many(written, values)
+    for after, lanes in ready.items():
+        context.ready_for(after).add(lanes)
+
+
+def without_late(
+    context: ApplyContext, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]
+) -> tuple[list[bytes], list[bytes]]:
+    """Of PENDING executions that have left the ready queue, those that may still begin; the others are dead letters."""
+    kept_keys, kept = [], []
+    for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
+        profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
+        first_began_ms = rows.number_at(execution_row, rows.EXECUTION_FIRST_BEGAN_MS)
+        if not is_too_late(profile, first_began_ms, context.now_ms):
+            kept_keys.append(execution_key)
+            kept.append(execution_row)
+            continue
+        _bury(
+            context,
+            execution_key,
+            execution_row,
+            profile.namespace,
+            first_began_ms,
+            _too_late(profile, _error_of(execution_row)),
+        )
+    return kept_keys, kept
+
+
+def _end_as_asked(context: ApplyContext, execution_key: bytes, execution_row: bytes, failure: Failure) -> None:
+    """An execution that a caller wanted cancelled has ended without success: it is not tried again."""
+    _record(context, execution_key, execution_row, execution_pb2.ATTEMPT_OUTCOME_FAILED, failure)
+    execution_row = rows.changed_execution(execution_row, started_ms=failure.started_ms)
+    end_as_revoked(context, execution_key, execution_row, failure.ended_ms, error=failure.error)
+
+
+def _record(context: ApplyContext, execution_key: bytes, execution_row: bytes, outcome: int, failure: Failure) -> None:
+    attempts.record(
+        context,
+        execution_key,
+        execution_row,
+        outcome,
+        started_ms=failure.started_ms,
+        ended_ms=failure.ended_ms,
+        error=failure.error,
+        error_class=failure.classes[0] if failure.classes else "",
+    )
+
+
+def _first_began_ms(execution_row: bytes) -> int:
+    """The lease time of the first attempt, for an execution whose present attempt is over."""
+    known_ms = rows.number_at(execution_row, rows.EXECUTION_FIRST_BEGAN_MS)
+    return known_ms or rows.number_at(execution_row, rows.EXECUTION_LEASED_MS)
+
+
+def _error_of(execution_row: bytes) -> str:
+    """The error that a row keeps of an earlier attempt."""
+    return execution_row[rows.EXECUTION_ERROR].decode(errors="replace")
+
+
+def is_too_late(profile: Profile, first_began_ms: int, begins_ms: int) -> bool:
+    """Whether the job's policy has no attempt begin then."""
+    limit_ms = profile.message.max_elapsed_ms
+    return limit_ms > 0 and first_began_ms > 0 and begins_ms > first_began_ms + limit_ms
+
+
+def _too_late(profile: Profile, error: str) -> str:
+    reason = f"not tried again: max_elapsed of {profile.message.max_elapsed_ms} ms is over"
+    text = f"{reason}; the last error was: {error}" if error else reason
+    return text.encode()[:ERROR_MAX_BYTES].decode(errors="ignore")
+
+
+def _wait(
+    context: ApplyContext,
+    execution_key: bytes,
+    execution_row: bytes,
+    status: bytes,
+    retry_ms: int,
+    first_began_ms: int,
+    error: str,
+) -> None:
+    """Writes a row that waits for `retry_ms`, and its entry in the due index. The attempt's end clears suspicion."""
+    execution_row = rows.changed_execution(
+        run_times.before_backoff(context, execution_row),
+        status=status,
+        suspicion=suspicion.NONE,
+        changed_ms=retry_ms,
+        first_began_ms=first_began_ms,
+        error=error,
+    )
+    context.executions.put(execution_key, execution_row)
+    key = keys.due(keys.unpack_id(execution_row[rows.EXECUTION_JOB]), retry_ms, keys.unpack_id(execution_key))
+    due.put(context, key, rows.DUE_RETRY)
+
+
+def _bury(
+    context: ApplyContext, execution_key: bytes, execution_row: bytes, namespace: int, first_began_ms: int, error: str
+) -> None:
+    """Writes a row that says DEAD_LETTER, and its entry in the dead letters."""
+    status = BURY[execution_row[_STATUS]]
+    execution_row = rows.changed_execution(
+        execution_row, status=status, changed_ms=context.now_ms, first_began_ms=first_began_ms, error=error
+    )
+    context.executions.put(execution_key, execution_row)
+    list_dead_letter(context, namespace, keys.unpack_id(execution_key))
+    endings.one_ended(context, execution_key, execution_row, ExecutionState.DEAD_LETTER)
+
+
+def list_dead_letter(context: ApplyContext, namespace: int, execution: int) -> None:
+    entry = keys.dead_letter(namespace, context.now_ms, execution)
+    context.writer.put(context.tables.dead_letters, entry, b"")
+    census.count_dead_letter(context, entry, 1)

@@ -1,0 +1,27 @@
+"""Puts executions back into the ready queue once their backoff or snooze is over."""
+
+from collections.abc import Sequence
+
+from raftsched.model.errors import ImpossibleState
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules.executions.transitions import RETRY
+from raftsched.store.executions import columns
+
+
+def make_retries_ready(context: ApplyContext, executions: Sequence[int]) -> None:
+    """The backoff of these executions is over: they are ready again."""
+    places = {execution: at for at, execution in enumerate(executions)}
+    waiting = context.executions.segments(columns.runs(sorted(places)))
+    if any(one.status not in RETRY for one in waiting):
+        raise ImpossibleState("an execution waits for its backoff though it has not failed")
+    context.executions.put_groups([one.after_backoff(RETRY[one.status]) for one in waiting])
+    lanes: dict[bytes, list[int]] = {}
+    # The digests of level 1 depend on the order of the lanes.
+    for one in sorted(waiting, key=lambda one: places[one.first]):
+        profiles = one.profile_keys()
+        if len(profiles) == 1:
+            lanes.setdefault(context.catalog.profile(profiles[0]).lane, []).extend(range(one.first, one.end))
+            continue
+        for execution, profile in enumerate(profiles, one.first):
+            lanes.setdefault(context.catalog.profile(profile).lane, []).append(execution)
+    context.ready.add(lanes)

@@ -1,0 +1,49 @@
+"""Ends an execution as CANCELLED wherever it is: it leaves its queue or its backoff, or its worker loses the lease."""
+
+from raftsched.model.errors import ImpossibleState
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.context import ApplyContext
+from raftsched.state.results import LeaseEnded
+from raftsched.state.rules.executions import endings, lease_blocks
+from raftsched.state.rules.executions.transitions import RETRY, REVOKE
+from raftsched.state.rules.firing import due
+from raftsched.store import keys, rows
+
+_STATUS = rows.EXECUTION_STATUS
+
+
+def revoke(context: ApplyContext, execution_key: bytes, execution_row: bytes, reason: int) -> None:
+    """Cancels an execution that is not finished, by force.
+
+    Nothing that its worker says under the old token counts any more; it is told so with `reason`, a value of
+    raftsched.v1.CancelReason.
+    """
+    status = execution_row[_STATUS]
+    execution = keys.unpack_id(execution_key)
+    ended_ms = None
+    if status == ExecutionState.PENDING:
+        ready = context.ready_for(execution_row[rows.EXECUTION_SUSPICION])
+        ready.remove(context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).lane, execution)
+    elif status in RETRY:
+        decoded = rows.ExecutionRow.unpack(execution_row)
+        if not due.remove(context, keys.due(decoded.job, decoded.changed_ms, execution)):
+            raise ImpossibleState(f"execution {execution} waits for its next attempt but has no due row")
+    else:
+        lease_blocks.remove(context, execution_row[rows.EXECUTION_LEASE], execution_key)
+        session, token = keys.unpack_pair(execution_row[rows.EXECUTION_LEASE])
+        context.effects.leases_ended.append(LeaseEnded(session, token, [execution], reason))
+        ended_ms = context.now_ms if status == ExecutionState.RUNNING else None
+    end_as_revoked(context, execution_key, execution_row, ended_ms)
+
+
+def end_as_revoked(
+    context: ApplyContext, execution_key: bytes, execution_row: bytes, ended_ms: int | None = None, *, error: str = ""
+) -> None:
+    """Writes an execution that waits nowhere any more as CANCELLED.
+
+    `ended_ms` and `error`, if given, replace those of an earlier attempt.
+    """
+    status = REVOKE[execution_row[_STATUS]]
+    value = rows.changed_execution(execution_row, status=status, ended_ms=ended_ms, changed_ms=0, error=error or None)
+    context.executions.put(execution_key, value)
+    endings.one_ended(context, execution_key, value, ExecutionState.CANCELLED)

@@ -1,0 +1,1 @@
+"""The due index, and the way from a due job to an execution."""

@@ -1,0 +1,102 @@
+"""What Tick does of a backfill: it finds out what has run, then fires one scheduled time after the other."""
+
+from dataclasses import replace
+
+from raftsched.model.limits import JITTER_MAX_MS
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules.firing.backfills import chunks, end, pass_over, pass_over_until
+from raftsched.state.rules.occurrences import overlap, unfinished
+from raftsched.store import keys, rows
+from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key, ticks_key
+from raftsched.v1 import backfill_pb2, execution_pb2, job_pb2
+
+# Executions that one step of the search looks at.
+SEARCH_AT_ONCE = 1_000
+# A backfill that has to wait looks no more often than this whether it may go on.
+WAIT_MS = 1_000
+_FIRED_ALL = int(backfill_pb2.BACKFILL_STATE_DONE)
+_CANCELLED = int(backfill_pb2.BACKFILL_STATE_CANCELLED)
+
+
+def step(context: ApplyContext, deadline: bytes) -> None:
+    """One step of the backfill whose row in deadlines this is."""
+    number = keys.unpack_deadline(deadline)[2]
+    (value,) = context.writer.get_all(context.tables.backfills, [backfill_key(number)])
+    backfill = BackfillRow.unpack(value)
+    job_key = keys.pack_id(backfill.job)
+    job_row = context.writer.get(context.tables.jobs, job_key)
+    if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
+        end(context, number, backfill, _CANCELLED)
+    elif backfill.search:
+        _search(context, number, backfill, job_key)
+    else:
+        _fire(context, number, backfill, job_key, job_row)
+
+
+def _search(context: ApplyContext, number: int, backfill: BackfillRow, job_key: bytes) -> None:
+    """Passes over the times that have an execution: none of those fired before the first of these times, but for what
+    the job's jitter had it run early."""
+    ran: set[int] = set()
+    execution, searched_ms, passed = backfill.search, backfill.searched_ms, 0
+    for _ in range(SEARCH_AT_ONCE):
+        execution_row = context.executions.get(keys.pack_id(execution))
+        if execution_row is None or execution_row[rows.EXECUTION_JOB] != job_key:
+            # What ran before is not kept any more, so nobody can tell: all that was due until then counts as run.
+            early_ms = context.catalog.profile(keys.pack_small_id(backfill.profile)).early_by(backfill.job)
+            passed += pass_over_until(context, number, searched_ms + early_ms)
+            execution = 0
+            break
+        searched_ms = keys.unpack_id(execution_row[rows.EXECUTION_FIRED_MS])
+        ran.add(keys.unpack_id(execution_row[rows.EXECUTION_SCHEDULED_FOR]))
+        execution = (
+            keys.unpack_id(execution_row[rows.EXECUTION_PREVIOUS])
+            if searched_ms + JITTER_MAX_MS >= backfill.start_ms
+            else 0
+        )
+        if not execution:
+            break
+    # Reading them is as much work as writing.
+    context.writer.written_rows += len(ran)
+    passed += pass_over(context, number, ran)
+    backfill = replace(backfill, search=execution, searched_ms=searched_ms, passed_over=backfill.passed_over + passed)
+    _plan(context, number, backfill, context.now_ms)
+
+
+def _fire(context: ApplyContext, number: int, backfill: BackfillRow, job_key: bytes, job_row: bytes) -> None:
+    found = chunks(context, number, 1)
+    if not found:
+        end(context, number, backfill, _FIRED_ALL)
+        return
+    if _must_wait(context, job_key, job_row):
+        _plan(context, number, backfill, context.now_ms + max(backfill.interval_ms, WAIT_MS))
+        return
+    key, column = found[0]
+    tick_ms = keys.unpack_id(column[: keys.ID_BYTES])
+    rest = column[keys.ID_BYTES :]
+    context.writer.delete(context.tables.backfills, key)
+    if rest:
+        context.writer.put(context.tables.backfills, ticks_key(number, keys.unpack_id(rest[: keys.ID_BYTES])), rest)
+    cause = execution_pb2.EXECUTION_CAUSE_BACKFILL
+    overlap.start(context, job_key, job_row, tick_ms, cause, profile=keys.pack_small_id(backfill.profile))
+    backfill = replace(backfill, fired=backfill.fired + 1)
+    if rest or chunks(context, number, 1):
+        _plan(context, number, backfill, context.now_ms + backfill.interval_ms)
+    else:
+        end(context, number, backfill, _FIRED_ALL)
+
+
+def _must_wait(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+    """While the job is paused, or its overlap policy would skip, queue or replace anything."""
+    if job_row[rows.JOB_STATE] == rows.JOB_PAUSED or overlap.is_refused(context, job_key, job_row):
+        return True
+    policy = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.overlap
+    if policy not in (job_pb2.OVERLAP_POLICY_QUEUE, job_pb2.OVERLAP_POLICY_REPLACE):
+        return False
+    return bool(unfinished.of_job(context, job_key, 1))
+
+
+def _plan(context: ApplyContext, number: int, backfill: BackfillRow, next_ms: int) -> None:
+    """Writes the row, with its next step at that time."""
+    context.writer.delete(context.tables.deadlines, keys.deadline(keys.BACKFILL, backfill.next_ms, number))
+    context.writer.put(context.tables.deadlines, keys.deadline(keys.BACKFILL, next_ms, number), b"")
+    context.writer.put(context.tables.backfills, backfill_key(number), replace(backfill, next_ms=next_ms).pack())

@@ -1,0 +1,97 @@
+"""Changes to a stored backfill: passing over some of its times, ending it, and removing it with its job."""
+
+from dataclasses import replace
+
+from raftsched.state.context import ApplyContext
+from raftsched.store import id_columns, keys
+from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key, id_of, of_job, ticks_key, ticks_of
+from raftsched.v1 import backfill_pb2
+
+_RUNNING = int(backfill_pb2.BACKFILL_STATE_RUNNING)
+_CANCELLED = int(backfill_pb2.BACKFILL_STATE_CANCELLED)
+
+
+def end(context: ApplyContext, number: int, row: BackfillRow, state: int) -> None:
+    """It fires nothing more; what has fired goes on."""
+    if row.state != _RUNNING:
+        return
+    left = chunks(context, number, keys.MAX_ID)
+    if left:
+        context.writer.delete_neighbours(context.tables.backfills, [key for key, _ in left])
+    context.writer.delete(context.tables.deadlines, keys.deadline(keys.BACKFILL, row.next_ms, number))
+    ended = replace(row, state=state, next_ms=0, search=0)
+    context.writer.put(context.tables.backfills, backfill_key(number), ended.pack())
+
+
+def forget_some(context: ApplyContext, job_key: bytes, limit: int) -> int:
+    """Removes up to `limit` backfills of a job that is deleted; how many."""
+    writer, table = context.writer, context.tables.backfills
+    cursor = writer.cursor(table)
+    found: list[bytes] = []
+    if cursor.set_range(of_job(job_key)):
+        for key in cursor.iternext(values=False):
+            if not key.startswith(of_job(job_key)[: -keys.ID_BYTES]) or len(found) == limit:
+                break
+            found.append(key)
+    for key in found:
+        number = id_of(key)
+        (value,) = writer.get_all(table, [backfill_key(number)])
+        end(context, number, BackfillRow.unpack(value), _CANCELLED)
+        writer.delete(table, backfill_key(number))
+        context.catalog.marks.user_left()
+        writer.delete(table, key)
+    return len(found)
+
+
+def chunks(context: ApplyContext, number: int, limit: int) -> list[tuple[bytes, bytes]]:
+    """Keys and columns of up to `limit` rows of a backfill's ticks, oldest first."""
+    prefix = ticks_of(number)
+    found: list[tuple[bytes, bytes]] = []
+    cursor = context.writer.cursor(context.tables.backfills)
+    if cursor.set_range(prefix):
+        for key, value in cursor.iternext():
+            if not key.startswith(prefix) or len(found) == limit:
+                break
+            found.append((key, value))
+    return found
+
+
+def pass_over(context: ApplyContext, number: int, ticks_ms: set[int]) -> int:
+    """Takes these times out of a backfill's list, as far as they are in it; how many were."""
+    writer, table = context.writer, context.tables.backfills
+    prefix = ticks_of(number)
+    gone = 0
+    left = set(ticks_ms)
+    while left:
+        latest_ms = max(left)
+        cursor = writer.cursor(table)
+        found = cursor.set_range(ticks_key(number, latest_ms + 1))
+        if not (cursor.prev() if found else cursor.last()) or not cursor.key().startswith(prefix):
+            break
+        key, column = cursor.key(), id_columns.unpack_ids(cursor.value())
+        kept = [tick_ms for tick_ms in column if tick_ms not in left]
+        if not kept:
+            writer.delete(table, key)
+        elif len(kept) < len(column):
+            writer.put(table, key, id_columns.pack_ids(kept))
+        gone += len(column) - len(kept)
+        # Whatever is not before this row was looked at.
+        first_ms = keys.unpack_id(key[-keys.ID_BYTES :])
+        left = {tick_ms for tick_ms in left if tick_ms < first_ms}
+    return gone
+
+
+def pass_over_until(context: ApplyContext, number: int, until_ms: int) -> int:
+    """Takes all times up to that one out of a backfill's list; how many there were."""
+    writer, table = context.writer, context.tables.backfills
+    gone = 0
+    for key, column in chunks(context, number, keys.MAX_ID):
+        ticks_ms = id_columns.unpack_ids(column)
+        if ticks_ms[0] > until_ms:
+            break
+        kept = [tick_ms for tick_ms in ticks_ms if tick_ms > until_ms]
+        writer.delete(table, key)
+        if kept:
+            writer.put(table, ticks_key(number, kept[0]), id_columns.pack_ids(kept))
+        gone += len(ticks_ms) - len(kept)
+    return gone

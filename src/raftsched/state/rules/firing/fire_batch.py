@@ -1,0 +1,159 @@
+"""Gathers the writes of one Fire, and gives its new executions their ids."""
+
+from collections.abc import Hashable, Iterable, Sequence
+from dataclasses import dataclass, field
+from itertools import chain
+from operator import itemgetter
+from typing import NamedTuple, TypeVar
+
+from raftsched.state.context import ApplyContext, grouped
+from raftsched.state.rules.firing import fire_order
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.executions.columns import Segment, segment
+from raftsched.store.executions.groups import picked
+from raftsched.store.id_runs import column_of
+
+L = TypeVar("L", bound=Hashable)
+_FIRED = bytes((rows.JOB_FIRED,))
+# Local names spare the loops below an attribute look-up for each row.
+_LAST = rows.JOB_LAST_EXECUTION
+_TICK = rows.JOB_SCHEDULED_FOR
+_AFTER_LAST = rows.JOB_AFTER_LAST_EXECUTION
+_AFTER_TICK = rows.JOB_AFTER_SCHEDULED_FOR
+_EXECUTION_HEAD = rows.JOB_EXECUTION_HEAD
+
+
+@dataclass(slots=True)
+class DueJobs:
+    """Jobs that are due: where each waited (keys.DUE_PLACE), its key, its row and its lane."""
+
+    places: Sequence[bytes]
+    keys: Sequence[bytes]
+    rows: Sequence[bytes]
+    lanes: Sequence[bytes]
+
+    def __len__(self) -> int:
+        return len(self.keys)
+
+    def by(self, labels: Sequence[L]) -> Iterable[tuple[L, "DueJobs"]]:
+        """Groups the jobs by label, in order of first appearance. A single label stands for all."""
+        if labels.count(labels[0]) == len(labels):
+            return ((labels[0], self),)
+        numbers = range(len(labels))
+        return [(label, self.some(chosen)) for label, chosen in grouped(labels, numbers)]
+
+    def some(self, numbers: Sequence[int]) -> "DueJobs":
+        """The jobs with these numbers, the first being 0. Free when that is all in their order."""
+        if numbers == range(len(self)):
+            return self
+        if len(numbers) > 1:
+            return DueJobs(*map(itemgetter(*numbers), (self.places, self.keys, self.rows, self.lanes)))
+        if not numbers:
+            return DueJobs((), (), (), ())
+        (at,) = numbers
+        return DueJobs((self.places[at],), (self.keys[at],), (self.rows[at],), (self.lanes[at],))
+
+
+class _Part(NamedTuple):
+    """Jobs that get an execution each, and whose rows get the same state and tick. See `segment` for `heads`."""
+
+    jobs: DueJobs
+    heads: Sequence[bytes]
+    state: bytes
+    tick: bytes
+
+
+@dataclass(slots=True)
+class Batch:
+    """The writes of one command, gathered so that each table is written once."""
+
+    next_execution: int
+    # The state of all new executions.
+    new_state: bytes
+    # Levels 1 and 2 give ids as the jobs come.
+    numbers_at_once: bool
+    executions: list[Segment] = field(default_factory=list)
+    job_keys: list[bytes] = field(default_factory=list)
+    job_values: list[bytes] = field(default_factory=list)
+    # Jobs that wait for another tick, and when they are due.
+    due_jobs: list[int] = field(default_factory=list)
+    due_ms: list[int] = field(default_factory=list)
+    starved_keys: list[bytes] = field(default_factory=list)
+    # The lane of each new execution.
+    lanes: list[bytes] = field(default_factory=list)
+    # Jobs that are fired one by one, once all this is written: where each waited, its key and its row.
+    singly: list[tuple[bytes, bytes, bytes]] = field(default_factory=list)
+    _parts: list[_Part] = field(default_factory=list)
+
+    def add(self, jobs: DueJobs, heads: Sequence[bytes], state: bytes, tick: bytes, order: Sequence[int] = ()) -> None:
+        """Gives each job an execution. Only levels 1 and 2 follow the `order` of the new ids."""
+        self._parts.append(_Part(jobs, heads, state, tick))
+        if self.numbers_at_once:
+            self._number(jobs.lanes, order or range(len(jobs)))
+
+    def add_one_offs(self, jobs: DueJobs, order: Sequence[int] = ()) -> None:
+        if jobs:
+            self.add(jobs, [job_row[_EXECUTION_HEAD] for job_row in jobs.rows], _FIRED, b"", order)
+
+    def add_singly(self, jobs: DueJobs) -> None:
+        self.singly += zip(jobs.places, jobs.keys, jobs.rows, strict=True)
+
+    def never_run(self, found: DueJobs, one_offs: Sequence[int]) -> Sequence[int]:
+        """The one-offs without an execution. The others were triggered, and fire singly: two runs may now overlap."""
+        has_run = [at for at in one_offs if found.rows[at][_LAST] != keys.NO_EXECUTION]
+        if not has_run:
+            return one_offs
+        self.add_singly(found.some(has_run))
+        return [at for at in one_offs if found.rows[at][_LAST] == keys.NO_EXECUTION]
+
+    def finish(self, context: ApplyContext) -> None:
+        """Gives ids to the executions that have none yet, in one order for all."""
+        if self._parts:
+            lanes = _joined([part.jobs.lanes for part in self._parts])
+            self._number(lanes, fire_order.as_leased(context, lanes))
+
+    def _number(self, lanes: Sequence[bytes], order: Sequence[int]) -> None:
+        """Gives the next ids to the jobs of all parts. `order` lists their places."""
+        parts, self._parts = self._parts, []
+        first, count = self.next_execution, len(lanes)
+        job_keys, heads = _joined([part.jobs.keys for part in parts]), _joined([part.heads for part in parts])
+        # The jobs' rows are written as they come, since neighbours need no search.
+        self.job_keys += job_keys
+        if order == range(count):
+            executions = column_of(first, count)
+        else:
+            ids = [0] * count
+            for execution, at in enumerate(order, first):
+                ids[at] = execution
+            executions = id_columns.pack_ids(ids)
+            job_keys, heads, lanes = picked(job_keys, order), picked(heads, order), picked(lanes, order)
+        self.executions.append(segment(first, b"".join(job_keys), heads, self.new_state))
+        self.lanes += lanes
+        self.next_execution += count
+        start = 0
+        for jobs, _, state, tick in parts:
+            end = start + len(jobs.rows) * keys.ID_BYTES
+            self.job_values += _stamped(jobs.rows, state, executions[start:end], tick)
+            start = end
+
+
+def _joined(parts: Sequence[Sequence[L]]) -> Sequence[L]:
+    return parts[0] if len(parts) == 1 else list(chain.from_iterable(parts))
+
+
+def _stamped(job_rows: Sequence[bytes], state: bytes, executions: bytes, tick: bytes) -> list[bytes]:
+    """The rows in another state, each with its newest execution and, if given, the tick that all wait for."""
+    width, count = rows.JOB.size, len(job_rows)
+    if count == 1 or len(job_rows[0]) != width or len(joined := bytearray(b"".join(job_rows))) != width * count:
+        # Some have names or labels, or the job is alone.
+        after = _AFTER_TICK if tick else _AFTER_LAST
+        return [
+            state + execution_key + tick + job_row[after]
+            for execution_key, job_row in zip(id_columns.split_ids(executions), job_rows, strict=True)
+        ]
+    joined[::width] = state * count
+    for at in range(keys.ID_BYTES):
+        joined[_LAST.start + at :: width] = executions[at :: keys.ID_BYTES]
+    for at, byte in enumerate(tick, _TICK.start):
+        joined[at::width] = bytes((byte,)) * count
+    return id_columns.split(joined, width)

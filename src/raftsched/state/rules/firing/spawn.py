@@ -1,0 +1,87 @@
+"""Starts executions beside their jobs' schedules: a replay, a trigger, a backfill, a dependency that is met."""
+
+from collections.abc import Iterable, Sequence
+
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.context import ApplyContext, grouped
+from raftsched.state.rules.executions.transitions import status
+from raftsched.state.rules.occurrences import ran_ahead
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.executions.columns import segment
+from raftsched.v1 import execution_pb2
+
+_PENDING = status(ExecutionState.PENDING)
+_JOB_FIRED = bytes((rows.JOB_FIRED,))
+_BESIDE = bytes((keys.EXTRA_BESIDE,))
+_DEPENDENCY = bytes((execution_pb2.EXECUTION_CAUSE_DEPENDENCY,))
+
+
+def spawn(
+    context: ApplyContext,
+    job_key: bytes,
+    job_row: bytes,
+    scheduled_for_ms: int,
+    cause: int,
+    *,
+    profile: bytes | None = None,
+) -> tuple[bytes, bytes]:
+    """A new PENDING execution, the newest of its job; its key, and the job's row as it was written.
+
+    `cause` is a value of raftsched.v1.ExecutionCause. `profile`, a profile's key, stands in for the job's own.
+    """
+    context.state.executions += 1
+    execution = context.state.executions
+    execution_key = keys.pack_id(execution)
+    profile = job_row[rows.JOB_PROFILE] if profile is None else profile
+    head = (
+        job_key
+        + job_row[rows.JOB_LAST_EXECUTION]
+        + keys.pack_id(scheduled_for_ms)
+        + bytes((cause,))
+        + job_row[rows.JOB_PAYLOAD_BYTES]
+        + profile
+        + keys.pack_id(context.now_ms)
+    )
+    unleased = bytes(rows.EXECUTION_STATUS - len(head))
+    rest = bytes(rows.EXECUTION_BYTES - rows.EXECUTION_STARTED_MS.start)
+    context.executions.put(execution_key, head + unleased + _PENDING + rest)
+    if not cause and ran_ahead.has_run(context, job_key, scheduled_for_ms):
+        # The tick has waited in the overlap queue since before a rewind.
+        ran_ahead.note(context, job_key, scheduled_for_ms, execution_key)
+    job_row = rows.changed_job(job_row, last_execution=execution_key)
+    context.writer.put(context.tables.jobs, job_key, job_row)
+    context.ready.add({context.catalog.profile(profile).lane: [execution]})
+    return execution_key, job_row
+
+
+def spawn_dependents(context: ApplyContext, met: Sequence[tuple[bytes, bytes, int]]) -> Iterable[tuple[bytes, int]]:
+    """Starts many jobs whose dependencies are met, and returns each job's key with its execution.
+
+    `met` holds each job's key, its row and its tick, which is 0 for a job that runs once.
+    """
+    if not met:
+        return ()
+    now, first, join = keys.pack_id(context.now_ms), context.state.executions + 1, b"".join
+    job_keys: list[bytes] = []
+    job_rows, heads, beside, runs = [], [], [], []
+    for profile, alike in grouped([job_row[rows.JOB_PROFILE] for _, job_row, _ in met], met):
+        runs.append((context.catalog.profile(profile).lane, first + len(job_keys), len(alike)))
+        execution_keys = id_columns.pack_id_range(first + len(job_keys), len(alike))
+        for execution_key, (job_key, job_row, tick_ms) in zip(execution_keys, alike, strict=True):
+            if tick_ms:
+                time = keys.pack_id(tick_ms)
+                job_rows.append(rows.changed_job(job_row, last_execution=execution_key))
+            else:
+                time = now
+                job_rows.append(join((_JOB_FIRED, execution_key, now, job_row[rows.JOB_AFTER_SCHEDULED_FOR])))
+            job_keys.append(job_key)
+            previous, payload_bytes = job_row[rows.JOB_LAST_EXECUTION], job_row[rows.JOB_PAYLOAD_BYTES]
+            heads.append(join((previous, time, _DEPENDENCY, payload_bytes, profile)))
+            beside.append(join((job_key, _BESIDE, time, execution_key)))
+    state = now + bytes(rows.EXECUTION_STATUS - rows.EXECUTION_FIRED_MS.stop) + _PENDING
+    context.state.executions += len(met)
+    context.executions.put_groups([segment(first, b"".join(job_keys), heads, state)])
+    context.writer.put_many(context.tables.jobs, job_keys, job_rows)
+    context.writer.put_same(context.tables.extras, beside, b"")
+    context.ready.add_runs(runs)
+    return zip(job_keys, range(first, first + len(met)), strict=True)

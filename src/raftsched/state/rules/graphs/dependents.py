@@ -1,0 +1,201 @@
+"""What CreateJobs does about jobs that depend on others: checked before anything is written, then written."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import limits
+from raftsched.model.dag import Rule, ordered
+from raftsched.model.errors import InvalidField, JobNotFound
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.context import ApplyContext, check_column
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs.graph_rows import (
+    EDGES_ONCE,
+    EDGES_RECURRING,
+    Ended,
+    Instance,
+    Outcome,
+    Wait,
+    Work,
+    WorkKind,
+)
+
+_RULES = frozenset(map(int, Rule))
+_OUTCOMES: dict[int, Ended] = {
+    ExecutionState.SUCCEEDED: Ended.SUCCEEDED,
+    ExecutionState.DEAD_LETTER: Ended.FAILED,
+    ExecutionState.CANCELLED: Ended.SKIPPED,
+}
+
+
+@dataclass(slots=True)
+class _Upstreams:
+    """The jobs outside of the command that jobs of it depend on."""
+
+    recurring: set[bytes] = field(default_factory=set)
+    # Of these, those that will not run again.
+    gone: list[bytes] = field(default_factory=list)
+    # Of those that run once, and have.
+    outcomes: dict[bytes, Outcome] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """What is to be written for the jobs that depend on others, by their positions in the command."""
+
+    rules: dict[int, int]
+    # Keys of jobs outside of the command, and positions in it.
+    outside: dict[int, list[bytes]]
+    inside: dict[int, list[int]]
+    recurring: set[int]
+    upstreams: _Upstreams
+
+
+def check(
+    context: ApplyContext, command: command_pb2.CreateJobs, profiles: Sequence[command_pb2.Profile]
+) -> Plan | None:
+    """None when no job depends on another. Raises InvalidField, DependencyCycle or JobNotFound."""
+    rules = {}
+    of_profile = [profile.dependency_rule for profile in profiles]
+    if not any(of_profile) and not any(job.upstreams or job.upstream_positions for job in command.jobs):
+        return None
+    for number, job in enumerate(command.jobs):
+        rule = of_profile[job.profile]
+        if rule or job.upstreams or job.upstream_positions:
+            if rule not in _RULES or not (job.upstreams or job.upstream_positions) or job.schedule:
+                raise InvalidField(
+                    "is not a rule with jobs that it is about, or there is a schedule beside it",
+                    field=f"jobs[{number}].dependencies",
+                )
+            rules[number] = rule
+    if not rules:
+        return None
+    outside, inside = _edges(command, rules)
+    upstreams = _find(context, outside)
+    order = list(rules)
+    if any(inside.values()):
+        by_position = [inside.get(number, []) for number in range(len(command.jobs))]
+        names = command.nodes or [f"jobs[{number}]" for number in range(len(command.jobs))]
+        order = [number for number in ordered(by_position, names, "jobs") if number in rules]
+    recurring = {number for number, job in enumerate(command.jobs) if job.schedule}
+    for number in order:
+        if not upstreams.recurring.isdisjoint(outside[number]) or not recurring.isdisjoint(inside[number]):
+            recurring.add(number)
+    return Plan(rules, outside, inside, recurring, upstreams)
+
+
+def write(context: ApplyContext, plan: Plan, first: int) -> None:
+    """Writes edges, headers and what has been counted already; `first` is the id of the command's first job."""
+    writer, tables = context.writer, context.tables
+    edges: list[bytes] = []
+    waits: list[tuple[bytes, bytes]] = []
+    met = []
+    positions = {position for of_job in plan.inside.values() for position in of_job}
+    job_keys = id_columns.pack_id_range(first, 1 + max(positions.union(plan.rules)))
+    outside = {key for of_job in plan.outside.values() for key in of_job}
+    recurring = outside & plan.upstreams.recurring | {job_keys[position] for position in positions & plan.recurring}
+    once = (outside | {job_keys[position] for position in positions}) - recurring
+    for number, rule in plan.rules.items():
+        job_key = job_keys[number]
+        upstreams = plan.outside[number] + [job_keys[position] for position in plan.inside[number]]
+        edges += [upstream + job_key for upstream in upstreams]
+        of_once = len(once.intersection(upstreams)) if recurring else len(upstreams)
+        waits.append((job_key, Wait(rule, number in plan.recurring, of_once, b"".join(upstreams)).pack()))
+        counted: Sequence[tuple[bytes, Outcome]] = ()
+        if plan.upstreams.outcomes:
+            counted = [(key, plan.upstreams.outcomes[key]) for key in upstreams if key in plan.upstreams.outcomes]
+        if counted:
+            counts = Instance()
+            for upstream, outcome in counted:
+                counts.count(outcome.ended, 1)
+                waits.append((job_key + keys.NO_INSTANCE + upstream, outcome.pack()))
+            waits.append((job_key + keys.NO_INSTANCE, counts.pack()))
+            met.append(Work(WorkKind.JUDGE, first + number))
+    waits.sort()
+    writer.put_many(tables.waits, [key for key, _ in waits], [value for _, value in waits])
+    writer.put_same(tables.edges, sorted(edges), b"")
+    for mark, marked in ((EDGES_ONCE, once), (EDGES_RECURRING, recurring)):
+        if marked:
+            writer.put_same(tables.edges, [keys.edges_of(upstream) for upstream in sorted(marked)], mark)
+    context.graph.has_edges = True
+    for work in met:
+        context.graph.add(work)
+    for upstream in plan.upstreams.gone:
+        # Those that were there before have been told, which does no harm.
+        context.graph.add(Work(WorkKind.GONE, keys.unpack_id(upstream)))
+
+
+def _edges(
+    command: command_pb2.CreateJobs, rules: dict[int, int]
+) -> tuple[dict[int, list[bytes]], dict[int, list[int]]]:
+    """What each job depends on. Raises InvalidField."""
+    outside, inside, total, count = {}, {}, 0, len(command.jobs)
+    for number in rules:
+        job, where = command.jobs[number], f"jobs[{number}].dependencies"
+        check_column(job.upstreams, f"{where}.job_ids")
+        ids, positions = id_columns.split_ids(job.upstreams), list(job.upstream_positions)
+        if len(set(ids)) != len(ids) or len(set(positions)) != len(positions):
+            raise InvalidField("names a job twice", field=f"{where}.job_ids")
+        if positions and max(positions) >= count:
+            raise InvalidField("is not one of the jobs", field=f"{where}.upstream_positions")
+        if len(ids) + len(positions) > limits.UPSTREAMS_MAX_COUNT:
+            raise InvalidField(
+                f"{len(ids) + len(positions)} are too many; at most {limits.UPSTREAMS_MAX_COUNT} are right",
+                field=f"{where}.job_ids",
+                limit=str(limits.UPSTREAMS_MAX_COUNT),
+            )
+        outside[number], inside[number] = ids, positions
+        total += len(ids) + len(positions)
+    if total > limits.EDGES_MAX_COUNT:
+        raise InvalidField(
+            f"the jobs have {total:,} dependencies together; at most {limits.EDGES_MAX_COUNT:,} are right at once",
+            field="jobs",
+            limit=str(limits.EDGES_MAX_COUNT),
+        )
+    return outside, inside
+
+
+def _find(context: ApplyContext, outside: dict[int, list[bytes]]) -> _Upstreams:
+    """Looks up the jobs that exist already. Raises JobNotFound."""
+    writer, tables = context.writer, context.tables
+    wanted = list(dict.fromkeys(job_key for of_job in outside.values() for job_key in of_job))
+    found = dict(writer.get_many(tables.jobs, wanted))
+    for number, of_job in outside.items():
+        for place, job_key in enumerate(of_job):
+            if job_key not in found:
+                raise JobNotFound(
+                    field=f"jobs[{number}].dependencies.job_ids[{place}]", job_id=str(keys.unpack_id(job_key))
+                )
+    marks = dict(writer.get_many(tables.edges, [keys.edges_of(job_key) for job_key in wanted]))
+    upstreams = _Upstreams()
+    fired: dict[bytes, bytes] = {}
+    for job_key, job_row in found.items():
+        mark = marks.get(keys.edges_of(job_key)) or _mark(context, job_key, job_row)
+        if mark == EDGES_RECURRING:
+            upstreams.recurring.add(job_key)
+            if job_row[rows.JOB_STATE] in (rows.JOB_CANCELLED, rows.JOB_UPSTREAM_FAILED):
+                upstreams.gone.append(job_key)
+        elif job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
+            upstreams.outcomes[job_key] = Outcome(Ended.SKIPPED, keys.unpack_id(job_row[rows.JOB_LAST_EXECUTION]))
+        elif job_row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED:
+            upstreams.outcomes[job_key] = Outcome(Ended.FAILED, 0)
+        elif job_row[rows.JOB_STATE] == rows.JOB_FIRED:
+            fired[job_key] = job_row[rows.JOB_LAST_EXECUTION]
+    executions = dict(context.executions.get_many(fired.values()))
+    for job_key, execution_key in fired.items():
+        ended = _OUTCOMES.get(executions[execution_key][rows.EXECUTION_STATUS]) if execution_key in executions else None
+        if ended is not None:
+            upstreams.outcomes[job_key] = Outcome(ended, keys.unpack_id(execution_key))
+    return upstreams
+
+
+def _mark(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
+    """Whether a job that nobody depended on so far runs once or by ticks."""
+    if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
+        return EDGES_RECURRING
+    if context.catalog.profile(job_row[rows.JOB_PROFILE]).depends:
+        value = context.writer.get(context.tables.waits, job_key)
+        if value is not None and Wait.unpack(value).recurring:
+            return EDGES_RECURRING
+    return EDGES_ONCE

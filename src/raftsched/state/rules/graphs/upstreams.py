@@ -1,0 +1,65 @@
+"""The upstreams of leased executions: how each ended, and the execution whose result a handler may ask for."""
+
+from collections.abc import Sequence
+
+from raftsched.state.context import ApplyContext
+from raftsched.state.results import Upstream
+from raftsched.store import id_columns, keys
+from raftsched.store.executions.groups import Group, jobs, scheduled_times_ms, tally
+from raftsched.store.jobs.graph_rows import WAIT_RECURRING, Ended, pack_outcome, unpack_outcome, upstreams_of
+from raftsched.v1 import worker_pb2
+
+# Looked up for one lease: more would hold up everything else that waits for its turn.
+MAX_AT_ONCE = 5_000
+# What one of them takes in a message to a worker, its name included.
+BYTES_EACH = 64
+
+_WORKFLOW = bytes((keys.EXTRA_WORKFLOW,))
+_UNFINISHED = pack_outcome(Ended.NONE, 0)
+# By the way in which an upstream ended: with an execution, or without one.
+_STATES: dict[int, worker_pb2.UpstreamState] = {
+    Ended.NONE: worker_pb2.UPSTREAM_STATE_UNFINISHED,
+    Ended.SUCCEEDED: worker_pb2.UPSTREAM_STATE_SUCCEEDED,
+    Ended.FAILED: worker_pb2.UPSTREAM_STATE_FAILED,
+    Ended.SKIPPED: worker_pb2.UPSTREAM_STATE_SKIPPED,
+}
+_STATES_UNRUN = _STATES | {int(Ended.FAILED): worker_pb2.UPSTREAM_STATE_UPSTREAM_FAILED}
+
+
+def any_depends(context: ApplyContext, found: Sequence[Group]) -> bool:
+    """Whether any of these executions may follow others."""
+    return context.graph.has_edges and any(traits.depends for traits in context.catalog.traits(tally(found)))
+
+
+def count_each(context: ApplyContext, found: Sequence[Group]) -> list[int]:
+    """How many upstreams each of these executions has, or a little more."""
+    waits = context.writer.get_each(context.tables.waits, id_columns.split_ids(jobs(found)))
+    return [len(wait) // keys.ID_BYTES if wait else 0 for wait in waits]
+
+
+def of_executions(context: ApplyContext, taken: Sequence[Group]) -> list[tuple[int, Sequence[Upstream]]]:
+    """(id, upstreams) of the executions that follow others, the upstreams in the order of the job's request."""
+    # A cursor finds a key next to its last one without a search from the root.
+    tables = context.tables
+    wait_row, extra, name_of = (
+        context.writer.cursor(table).get for table in (tables.waits, tables.extras, tables.workflows)
+    )
+    listed: list[tuple[int, Sequence[Upstream]]] = []
+    for one in taken:
+        times_ms = scheduled_times_ms(one.head_column)
+        for at, job_key in enumerate(id_columns.split_ids(one.jobs)):
+            if (wait := wait_row(job_key)) is None:
+                continue
+            common = job_key + keys.NO_INSTANCE
+            own = job_key + keys.pack_id(times_ms[at]) if wait[WAIT_RECURRING] else common
+            workflow = int.from_bytes(extra(job_key + _WORKFLOW) or b"")
+            found = []
+            for upstream in upstreams_of(wait):
+                outcome = wait_row(own + upstream) or wait_row(common + upstream) or _UNFINISHED
+                ended, execution = unpack_outcome(outcome)
+                job, state = int.from_bytes(upstream), (_STATES if execution else _STATES_UNRUN)[ended]
+                # A job of a workflow depends on jobs of that workflow only.
+                name = name_of(keys.workflow_node(workflow, job - workflow)) if workflow else None
+                found.append(Upstream(name.decode() if name else "", job, execution, state))
+            listed.append((one.ids[at], found))
+    return listed

@@ -1,0 +1,63 @@
+"""Reads the bulk actions that the cluster keeps, and says in which order they take their items."""
+
+from collections.abc import Iterator
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import BulkActionNotFound, IdempotencyConflict
+from raftsched.store import keys
+from raftsched.store.environment import Reader, View
+from raftsched.store.jobs import bulk_rows
+from raftsched.v1 import bulk_pb2
+
+
+def get_action(reader: Reader, number: int) -> command_pb2.StoredBulkAction:
+    """Raises BulkActionNotFound."""
+    value = reader.get(reader.tables.bulk_actions, bulk_rows.action(number))
+    if value is None:
+        raise BulkActionNotFound(id=str(number))
+    return command_pb2.StoredBulkAction.FromString(value)
+
+
+def whole(stored: command_pb2.StoredBulkAction) -> bulk_pb2.BulkAction:
+    """The action with its filter and its progress."""
+    action = bulk_pb2.BulkAction.FromString(stored.asked)
+    action.MergeFrom(stored.status)
+    if action.state == bulk_pb2.BULK_STATE_DONE:
+        action.progress = 1.0
+    elif action.expected:
+        action.progress = min(1.0, (action.changed + action.refused) / action.expected)
+    elif action.newest_id:
+        action.progress = stored.passed / action.newest_id
+    return action
+
+
+def action_of_request(reader: Reader, request_id: str, fingerprint: bytes) -> int | None:
+    """The action that this request has created before. Raises IdempotencyConflict."""
+    known = reader.get(reader.tables.idempotency, bulk_rows.request(request_id))
+    if known is None:
+        return None
+    if not known.startswith(fingerprint):
+        raise IdempotencyConflict(field="request_id")
+    return bulk_rows.id_of(known)
+
+
+def newest_first(view: View, below: int = keys.MAX_ID) -> Iterator[int]:
+    """The ids of the kept actions."""
+    cursor = view.cursor(view.tables.bulk_actions)
+    if cursor.prev() if cursor.set_range(bulk_rows.action(below)) else cursor.last():
+        yield from map(bulk_rows.id_of, cursor.iterprev(values=False))
+
+
+def running(view: View) -> list[int]:
+    """The ids of the running actions, ascending."""
+    cursor = view.cursor(view.tables.bulk_actions)
+    return [*map(bulk_rows.id_of, cursor.iternext(values=False))] if cursor.set_range(bulk_rows.RUNNING) else []
+
+
+def rank(action: bulk_pb2.BulkAction, item: int) -> int:
+    """The place of an id in the action's order, from 1 to `newest_id`. The function is its own inverse.
+
+    Replays go oldest first, so that they run in their first order. All else goes newest first, so that a job is
+    cancelled before the end of its upstream could start it.
+    """
+    return item if action.kind == bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS else action.newest_id + 1 - item

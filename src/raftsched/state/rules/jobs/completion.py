@@ -1,0 +1,16 @@
+"""A recurring job that is through: it waits for nothing any more, and its name is free."""
+
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules.occurrences import catch_up
+from raftsched.store import rows
+from raftsched.v1 import event_pb2
+
+
+def complete(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
+    """For a recurring job that stands in neither due nor starved; its row as it is then written."""
+    context.ticks.use(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]), -1)
+    catch_up.caught_up(context, job_key, job_row)
+    job_row = rows.changed_job(job_row, state=rows.JOB_COMPLETED)
+    context.writer.put(context.tables.jobs, job_key, job_row)
+    context.feed.job(event_pb2.EVENT_TYPE_JOB_COMPLETED, job_key, job_row)
+    return job_row

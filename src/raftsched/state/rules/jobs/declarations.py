@@ -1,0 +1,115 @@
+"""Writes declarations, and removes them with their resources.
+
+The declaration of a one-off that has run outlives the job, or the next deployment would run the job again.
+"""
+
+from collections.abc import Mapping
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.state.context import ApplyContext
+from raftsched.store import keys, rows
+from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs.declarations import get_declaration, with_prefix
+from raftsched.v1 import apply_pb2
+
+# Removed one-offs that are remembered without an owner. An owner's one-offs are remembered until it prunes them.
+REMEMBERED_MAX = 1_000_000
+
+
+def put(context: ApplyContext, declared: command_pb2.Declaration) -> None:
+    """Creates or replaces a declaration."""
+    key, table = declared_keys.key_of(declared), context.tables.declared
+    forget(context, key)
+    context.writer.put(table, key, declared.SerializeToString(deterministic=True))
+    if declared.owner:
+        context.writer.put(table, declared_keys.owned_by(declared.owner) + key, b"")
+    if declared.remembered:
+        context.writer.put(table, declared_keys.REMEMBERED + keys.pack_id(declared.remembered), key)
+
+
+def forget(context: ApplyContext, key: bytes, holder: int | None = None) -> None:
+    """Removes a declaration, unless it is about another job or workflow than `holder`."""
+    declared, table = get_declaration(context.writer, key), context.tables.declared
+    if declared is None or holder not in (None, declared.id):
+        return
+    context.writer.delete(table, key)
+    if declared.owner:
+        context.writer.delete(table, declared_keys.owned_by(declared.owner) + key)
+    if declared.remembered:
+        context.writer.delete(table, declared_keys.REMEMBERED + keys.pack_id(declared.remembered))
+
+
+def forget_job(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+    """Call before a job is deleted or renamed."""
+    if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
+        forget(context, _key_of_job(context, job_row), keys.unpack_id(job_key))
+
+
+def of_workflow(context: ApplyContext, workflow: int) -> command_pb2.Declaration | None:
+    """The workflow's declaration, unless it has no name or has been replaced."""
+    named = get_declaration(context.writer, declared_keys.workflow_name(workflow))
+    declared = get_declaration(context.writer, declared_keys.key_of(named)) if named is not None else None
+    return declared if declared is not None and declared.id == workflow else None
+
+
+def jobs_leave(context: ApplyContext, jobs: Mapping[bytes, bytes]) -> None:
+    """Call before jobs, given by key and row, are removed."""
+    writer = context.writer
+    if not writer.has_rows(context.tables.declared):
+        return
+    for job_key, job_row in jobs.items():
+        if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
+            declared = get_declaration(writer, _key_of_job(context, job_row))
+            if declared is not None and declared.id == keys.unpack_id(job_key):
+                declared.has_run = job_row[rows.JOB_STATE] == rows.JOB_FIRED
+                _outlive(context, declared)
+    if not context.graph.has_edges:
+        return
+    fired = [job_key for job_key, job_row in jobs.items() if job_row[rows.JOB_STATE] == rows.JOB_FIRED]
+    found = writer.get_many(context.tables.extras, [keys.extra(job_key, keys.EXTRA_WORKFLOW) for job_key in fired])
+    for workflow in sorted({value for _, value in found}):
+        declared = of_workflow(context, keys.unpack_id(workflow))
+        if declared is not None and not declared.has_run:
+            declared.has_run = True
+            put(context, declared)
+
+
+def workflow_left(context: ApplyContext, workflow: int) -> None:
+    """Call when the last job of a workflow is gone."""
+    if (declared := of_workflow(context, workflow)) is not None:
+        _outlive(context, declared)
+    if context.writer.has_rows(context.tables.declared):
+        context.writer.delete(context.tables.declared, declared_keys.workflow_name(workflow))
+
+
+def _outlive(context: ApplyContext, declared: command_pb2.Declaration) -> None:
+    """Keeps the declaration of a removed resource only if the resource has run."""
+    if not declared.has_run:
+        forget(context, declared_keys.key_of(declared))
+        return
+    if not declared.owner:
+        declared.remembered = _next_number(context)
+    put(context, declared)
+
+
+def _next_number(context: ApplyContext) -> int:
+    """The place of one more remembered declaration. The oldest makes room for it if needed."""
+    prefix = declared_keys.REMEMBERED
+    first = next(with_prefix(context.writer, context.tables.declared, prefix), None)
+    if first is None:
+        return 1
+    cursor = context.writer.cursor(context.tables.declared)
+    if cursor.set_range(prefix + keys.LAST_ID):
+        cursor.prev()
+    else:
+        cursor.last()
+    number = keys.unpack_id(cursor.key().removeprefix(prefix)) + 1
+    place, oldest = first
+    if number - keys.unpack_id(place.removeprefix(prefix)) >= REMEMBERED_MAX:
+        forget(context, oldest)
+    return number
+
+
+def _key_of_job(context: ApplyContext, job_row: bytes) -> bytes:
+    namespace = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace
+    return declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, namespace, rows.JobRow.unpack(job_row).name)

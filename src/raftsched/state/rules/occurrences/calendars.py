@@ -1,0 +1,91 @@
+"""Stored calendars and schedules, turned into the values that ticks are computed from."""
+
+from collections.abc import Callable
+from functools import lru_cache
+
+from google.protobuf.timestamp_pb2 import Timestamp
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.calendars import Calendar, CalendarUse, calendar_of
+from raftsched.model.errors import ImpossibleState, InvalidField
+from raftsched.model.recurrence import CronSchedule, Fold, Gap
+from raftsched.model.zones import TZDATA, ZoneData
+from raftsched.state.context import ApplyContext
+from raftsched.store import keys, rows
+from raftsched.store.environment import View
+from raftsched.store.jobs.calendar_rows import calendar_record
+from raftsched.v1 import job_pb2
+
+# (namespace, name) -> the calendar's row.
+FindCalendar = Callable[[str, str], bytes | None]
+
+
+def check_calendars(context: ApplyContext, schedule: command_pb2.Schedule, field: str) -> None:
+    """Raises InvalidField unless all calendars that the schedule names are there."""
+    for number, use in enumerate(schedule.calendars):
+        key = keys.calendar(use.namespace, use.calendar)
+        if len(key) > keys.MAX_KEY_BYTES or context.writer.get(context.tables.calendars, key) is None:
+            raise InvalidField(f"there is no calendar `{use.calendar}`", field=f"{field}.calendars[{number}].calendar")
+
+
+def cron_schedule(schedule: command_pb2.Schedule, find: FindCalendar) -> tuple[CronSchedule, int]:
+    """A cron schedule as a value, and the version of its newest calendar (0: it has none).
+
+    Raises InvalidField, field "calendars[0].calendar"…, when there is no such calendar.
+    """
+    uses = []
+    version = 0
+    for number, use in enumerate(schedule.calendars):
+        value = find(use.namespace, use.calendar)
+        if value is None:
+            raise InvalidField(
+                f"there is no calendar `{use.calendar}` in namespace `{use.namespace}`",
+                field=f"calendars[{number}].calendar",
+            )
+        uses.append(CalendarUse(_as_value(value), use.rule == job_pb2.CALENDAR_RULE_NEXT_OPEN_DAY, use.calendar))
+        version = max(version, rows.CALENDAR.unpack_from(value)[0])
+    return (
+        CronSchedule(
+            expressions=(schedule.expression, *schedule.more_expressions),
+            time_zone=schedule.time_zone,
+            exclude=tuple(schedule.exclude),
+            gap=Gap(schedule.gap or Gap.SHIFT),
+            fold=Fold(schedule.fold or Fold.FIRST),
+            start_ms=schedule.start_ms or None,
+            end_ms=schedule.end_ms or None,
+            calendars=tuple(uses),
+        ),
+        version,
+    )
+
+
+def tick_rules(schedule: CronSchedule, calendars_version: int, zones: ZoneData = TZDATA) -> command_pb2.TickRules:
+    """The versions of zones and calendars that the schedule's ticks depend on if they are computed now."""
+    database = "" if schedule.time_zone == "UTC" else zones.version
+    return command_pb2.TickRules(time_zone_database=database, calendars_version=calendars_version)
+
+
+def found_by(view: View) -> FindCalendar:
+    """The calendars of a view."""
+    return lambda namespace, name: view.get(view.tables.calendars, keys.calendar(namespace, name))
+
+
+def or_empty(find: FindCalendar) -> FindCalendar:
+    """A look-up that treats a missing calendar as an empty one."""
+    return lambda namespace, name: find(namespace, name) or rows.CALENDAR.pack(0)
+
+
+@lru_cache(maxsize=64)
+def _as_value(value: bytes) -> Calendar:
+    message = calendar_record(value).message
+    try:
+        return calendar_of(
+            message.dates,
+            [(_ms(window.start), _ms(window.end)) for window in message.windows],
+        )
+    except ValueError as error:
+        raise ImpossibleState(f"calendar {message.name} holds what is no date") from error
+
+
+def _ms(moment: Timestamp) -> int:
+    return moment.seconds * 1000 + moment.nanos // 1_000_000

@@ -1,0 +1,241 @@
+"""Whether an occurrence may start while others of its job are not finished, and what becomes of it when it may not.
+
+A replay starts in any case, since a person asked for it; like everything else it counts as unfinished afterwards.
+"""
+
+from dataclasses import dataclass
+
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.context import ApplyContext
+from raftsched.state.memory.catalog import Profile
+from raftsched.state.memory.ended_executions import EndedExecutions
+from raftsched.state.rules.executions.revoke import revoke
+from raftsched.state.rules.executions.transitions import IS_TERMINAL
+from raftsched.state.rules.firing.spawn import spawn
+from raftsched.state.rules.occurrences import overlap_queue, skipped, start_deadline, unfinished
+from raftsched.store import keys, rows
+from raftsched.store.jobs.graph_rows import Work, WorkKind
+from raftsched.v1 import execution_pb2, job_pb2, worker_pb2
+
+# Unfinished executions of one job that one occurrence replaces; more can only come from replays and triggers that
+# were to ignore the policy, and the next occurrence goes on with them.
+REPLACE_AT_ONCE = 1_000
+# What these start stands in an index, since its times need not ascend with the executions' ids.
+_OF_SCHEDULE = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE)
+_SKIP = job_pb2.OVERLAP_POLICY_SKIP
+_ALLOW = job_pb2.OVERLAP_POLICY_ALLOW
+_QUEUE = job_pb2.OVERLAP_POLICY_QUEUE
+_REPLACE = job_pb2.OVERLAP_POLICY_REPLACE
+
+
+@dataclass(frozen=True, slots=True)
+class Start:
+    """The fate of an occurrence; `job_row` is the job's row as it is now."""
+
+    execution_key: bytes | None
+    # It waits in the job's overlap queue.
+    queued: bool
+    # It was recorded as skipped.
+    skipped: bool
+    job_row: bytes
+
+
+def start(
+    context: ApplyContext,
+    job_key: bytes,
+    job_row: bytes,
+    scheduled_for_ms: int,
+    cause: int,
+    *,
+    profile: bytes | None = None,
+    payload: bytes | None = None,
+    ignore_overlap: bool = False,
+) -> Start:
+    """Starts an occurrence under the job's overlap policy; `job_row` is the job's row as it is now.
+
+    `cause` is a value of raftsched.v1.ExecutionCause, 0 for the schedule. `profile`, the key of one, stands in for the
+    job's own, with the same policy; `payload` stands in for the job's.
+    """
+    settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
+    if profile is not None:
+        context.catalog.keep_profile(profile)
+    if not ignore_overlap:
+        if is_refused(context, job_key, job_row):
+            reason = execution_pb2.SKIP_REASON_OVERLAP
+            skipped.record_one(context, job_key, job_row, reason, scheduled_for_ms, is_tick=not cause)
+            return Start(None, queued=False, skipped=True, job_row=job_row)
+        if settings.overlap == _QUEUE and _must_wait(context, job_key):
+            place = overlap_queue.add(context, job_key, scheduled_for_ms, cause, profile, payload)
+            start_deadline.watch_waiting(context, settings, job_key, place, scheduled_for_ms, cause)
+            return Start(None, queued=True, skipped=False, job_row=job_row)
+        if settings.overlap == _REPLACE and _replace(context, job_key):
+            # What followed the cancelling may have changed the job.
+            job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
+    execution_key, job_row = _spawn(context, settings, job_key, job_row, scheduled_for_ms, cause, profile, payload)
+    return Start(execution_key, queued=False, skipped=False, job_row=job_row)
+
+
+def is_refused(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+    """Whether an occurrence that came now would be skipped, since others of the job are not finished or wait."""
+    settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
+    if settings.overlap == _SKIP:
+        return job_key in context.tracked or _is_unfinished(context, job_row[rows.JOB_LAST_EXECUTION])
+    if settings.overlap == _ALLOW and settings.overlap_limit:
+        return unfinished.are_so_many(context, job_key, settings.overlap_limit)
+    if settings.overlap == _QUEUE:
+        return overlap_queue.holds(context, job_key, settings.overlap_limit)
+    return False
+
+
+def start_waiting(context: ApplyContext, job_key: bytes) -> None:
+    """Starts the next occurrence of the job's overlap queue, if nothing of the job is unfinished and it is not paused.
+
+    Those whose start deadline is over are recorded as skipped on the way.
+    """
+    if unfinished.of_job(context, job_key, 1):
+        return
+    job_row = context.writer.get(context.tables.jobs, job_key)
+    if job_row is None or job_row[rows.JOB_STATE] in (rows.JOB_PAUSED, rows.JOB_HELD, rows.JOB_CANCELLED):
+        return
+    settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
+    while first := overlap_queue.of_job(context, job_key, 1):
+        (occurrence,) = first
+        overlap_queue.remove(context, job_key, occurrence.place)
+        if start_deadline.is_over(context, settings, occurrence.scheduled_for_ms, occurrence.cause):
+            start_deadline.record(context, job_key, job_row, occurrence.scheduled_for_ms, occurrence.cause)
+            continue
+        execution_key, _ = _spawn(
+            context,
+            settings,
+            job_key,
+            job_row,
+            occurrence.scheduled_for_ms,
+            occurrence.cause,
+            occurrence.profile,
+            occurrence.payload,
+        )
+        _tell_instance(context, job_key, occurrence, keys.unpack_id(execution_key))
+        return
+
+
+def drop_waiting(context: ApplyContext, job_key: bytes, job_row: bytes, reason: int) -> None:
+    """Records what waits in the job's overlap queue as skipped for this reason."""
+    for occurrence in overlap_queue.of_job(context, job_key):
+        overlap_queue.remove(context, job_key, occurrence.place)
+        is_tick = not occurrence.cause
+        skipped.record_one(context, job_key, job_row, reason, occurrence.scheduled_for_ms, is_tick=is_tick)
+        _tell_instance(context, job_key, occurrence, 0)
+
+
+def _tell_instance(context: ApplyContext, job_key: bytes, occurrence: overlap_queue.Waiting, execution: int) -> None:
+    """Of a job that waits for others: what became of an occurrence of the queue, execution 0 if it was skipped."""
+    if occurrence.cause == execution_pb2.EXECUTION_CAUSE_DEPENDENCY:
+        job = keys.unpack_id(job_key)
+        context.graph.add(Work(WorkKind.LEFT_QUEUE, job, occurrence.scheduled_for_ms, execution))
+
+
+def policy_changed(context: ApplyContext, job_key: bytes, before: bytes, job_row: bytes) -> None:
+    """Call when a job's row, so far `before`, has come to name another profile: what is unfinished counts under the new
+    policy too."""
+    settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
+    matters = settings.tracks_unfinished or settings.overlap == _SKIP
+    found, has_more = unfinished.under_way(context, job_key, before) if matters else ([], False)
+    if has_more:
+        unfinished.leave_unsearched(context, job_key)
+    for execution_key in unfinished.of_job(context, job_key):
+        unfinished.remove(context, job_key, execution_key)
+    unfinished.untrack(context, job_key)
+    if settings.overlap != _QUEUE:
+        drop_waiting(context, job_key, job_row, execution_pb2.SKIP_REASON_UPDATED)
+    if not matters:
+        return
+    if settings.tracks_unfinished:
+        known = all(
+            context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).tracks_unfinished
+            for _, execution_row in found
+        )
+    else:
+        known = all(execution_key == job_row[rows.JOB_LAST_EXECUTION] for execution_key, _ in found)
+        found = [] if known else found
+    for execution_key, _ in found:
+        unfinished.add(context, job_key, execution_key)
+    if not known:
+        unfinished.track(context, job_key)
+
+
+def follow_ends(context: ApplyContext, ended: EndedExecutions, _status: ExecutionState) -> None:
+    """What has ended is not unfinished any more; of the jobs with a queue the next one starts."""
+    if not unfinished.any_tracked(context):
+        return
+    profile, tracked = context.catalog.profile, context.tracked
+    tracking = {key for key in ended.profiles if profile(key).tracks_unfinished}
+    if not tracking and not tracked:
+        return
+    jobs: dict[bytes, None] = {}
+    for execution_key, execution_row in ended.items:
+        job_key = execution_row[rows.EXECUTION_JOB]
+        if execution_row[rows.EXECUTION_PROFILE] in tracking or job_key in tracked:
+            unfinished.remove(context, job_key, execution_key)
+            jobs[job_key] = None
+    for job_key in jobs:
+        if not unfinished.of_job(context, job_key, 1):
+            unfinished.untrack(context, job_key)
+            start_waiting(context, job_key)
+
+
+def _must_wait(context: ApplyContext, job_key: bytes) -> bool:
+    return bool(unfinished.of_job(context, job_key, 1) or overlap_queue.of_job(context, job_key, 1))
+
+
+def _is_unfinished(context: ApplyContext, execution_key: bytes) -> bool:
+    if execution_key == keys.NO_EXECUTION:
+        return False
+    execution_row = context.executions.get(execution_key)
+    return execution_row is not None and execution_row[rows.EXECUTION_STATUS] not in IS_TERMINAL
+
+
+def _replace(context: ApplyContext, job_key: bytes) -> bool:
+    """Cancels what is unfinished of the job; whether anything was."""
+    execution_keys = unfinished.of_job(context, job_key, REPLACE_AT_ONCE)
+    for execution_key in execution_keys:
+        execution_row = context.executions.get_all([execution_key])[0]
+        revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REPLACED)
+    return bool(execution_keys)
+
+
+def _spawn(
+    context: ApplyContext,
+    settings: Profile,
+    job_key: bytes,
+    job_row: bytes,
+    scheduled_for_ms: int,
+    cause: int,
+    profile: bytes | None,
+    payload: bytes | None,
+) -> tuple[bytes, bytes]:
+    before = job_row[rows.JOB_LAST_EXECUTION]
+    was_unfinished = settings.overlap == _SKIP and _is_unfinished(context, before)
+    execution_key, job_row = spawn(context, job_key, job_row, scheduled_for_ms, cause, profile=profile)
+    if payload is not None:
+        give_payload(context, execution_key, payload)
+    if settings.tracks_unfinished or job_key in context.tracked:
+        unfinished.add(context, job_key, execution_key)
+        if profile is not None and not context.catalog.profile(profile).tracks_unfinished:
+            unfinished.track(context, job_key)
+    elif was_unfinished:
+        # Two at once: from now on it is not enough to look at the newest.
+        unfinished.track(context, job_key)
+        unfinished.add(context, job_key, before)
+        unfinished.add(context, job_key, execution_key)
+    if cause not in _OF_SCHEDULE:
+        context.writer.put(context.tables.extras, keys.extra_beside(job_key, scheduled_for_ms, execution_key), b"")
+    start_deadline.watch(context, settings, execution_key, scheduled_for_ms, cause)
+    return execution_key, job_row
+
+
+def give_payload(context: ApplyContext, execution_key: bytes, payload: bytes) -> None:
+    """For an execution that has its job's: from now on it has this one, whatever becomes of the job's."""
+    execution_row = context.executions.get_all([execution_key])[0]
+    value = rows.changed_execution(execution_row, add_flags=rows.OWN_PAYLOAD, payload_bytes=len(payload))
+    context.executions.put(execution_key, value, same_state=True)
+    context.writer.put(context.tables.execution_payloads, execution_key, payload)

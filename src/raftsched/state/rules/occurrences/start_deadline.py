@@ -1,0 +1,127 @@
+"""Start deadlines: an occurrence that no worker has taken in time is recorded as skipped and never starts.
+
+Only the first start counts: what waits for another attempt, or lost its lease, has started; what a worker gave back has
+not. A replay, a backfill or a dependency that is met runs however long ago its scheduled time is.
+"""
+
+from collections.abc import Sequence
+
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.context import ApplyContext
+from raftsched.state.memory.catalog import Profile
+from raftsched.state.rules.executions.revoke import end_as_revoked, revoke
+from raftsched.state.rules.occurrences import overlap_queue, skipped
+from raftsched.store import keys, rows
+from raftsched.store.executions.columns import Segment
+from raftsched.store.executions.groups import tally
+from raftsched.v1 import execution_pb2, worker_pb2
+
+_CAUSES = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE, execution_pb2.EXECUTION_CAUSE_TRIGGER)
+
+
+def is_over(context: ApplyContext, settings: Profile, scheduled_for_ms: int, cause: int) -> bool:
+    """Whether an occurrence that has not started must not start any more."""
+    deadline_ms = settings.start_deadline_ms
+    return bool(deadline_ms) and cause in _CAUSES and context.now_ms >= scheduled_for_ms + deadline_ms
+
+
+def watch(context: ApplyContext, settings: Profile, execution_key: bytes, scheduled_for_ms: int, cause: int) -> None:
+    """Tick looks at the execution when its deadline is over."""
+    if settings.start_deadline_ms and cause in _CAUSES:
+        deadline_ms = scheduled_for_ms + settings.start_deadline_ms
+        key = keys.deadline(keys.START_DEADLINE, deadline_ms, keys.unpack_id(execution_key))
+        context.writer.put(context.tables.deadlines, key, b"")
+
+
+def watch_again(context: ApplyContext, given_back: Sequence[Segment]) -> None:
+    """Of executions that a worker gave back unbegun: the deadline of some may have been over while it held them."""
+    if any(traits.start_deadline_ms for traits in context.catalog.traits(tally(given_back))):
+        for execution_key, execution_row in [item for one in given_back for item in one.items()]:
+            settings = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
+            watch(
+                context,
+                settings,
+                execution_key,
+                keys.unpack_id(execution_row[rows.EXECUTION_SCHEDULED_FOR]),
+                rows.cause_of(execution_row),
+            )
+
+
+def watch_waiting(
+    context: ApplyContext, settings: Profile, job_key: bytes, place: int, scheduled_for_ms: int, cause: int
+) -> None:
+    """Tick looks at this place of the job's overlap queue when the deadline is over."""
+    if settings.start_deadline_ms and cause in _CAUSES:
+        deadline_ms = scheduled_for_ms + settings.start_deadline_ms
+        key = keys.deadline(keys.START_DEADLINE, deadline_ms, keys.unpack_id(job_key), place)
+        context.writer.put(context.tables.deadlines, key, b"")
+
+
+def record(context: ApplyContext, job_key: bytes, job_row: bytes, scheduled_for_ms: int, cause: int) -> None:
+    """Records the occurrence as skipped."""
+    reason = execution_pb2.SKIP_REASON_START_DEADLINE
+    skipped.record_one(context, job_key, job_row, reason, scheduled_for_ms, is_tick=not cause)
+
+
+def without_expired(
+    context: ApplyContext, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]
+) -> tuple[list[bytes], list[bytes]]:
+    """Of executions that have left the ready queue to be leased, those that still may start; the others are ended."""
+    kept = []
+    for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
+        if _has_expired(context, execution_row):
+            end_as_revoked(context, execution_key, execution_row)
+            _record_execution(context, execution_row)
+        else:
+            kept.append((execution_key, execution_row))
+    return [execution_key for execution_key, _ in kept], [execution_row for _, execution_row in kept]
+
+
+def end_one(context: ApplyContext, deadline: bytes) -> None:
+    """The time of a deadlines row of the kind START_DEADLINE has come; the row is removed."""
+    _, _, number, place = keys.unpack_deadline(deadline)
+    context.writer.delete(context.tables.deadlines, deadline)
+    key = keys.pack_id(number)
+    if place:
+        _end_waiting(context, key, place)
+        return
+    execution_row = context.executions.get(key)
+    if (
+        execution_row is not None
+        and execution_row[rows.EXECUTION_STATUS] == ExecutionState.PENDING
+        and _has_expired(context, execution_row)
+    ):
+        revoke(context, key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)
+        _record_execution(context, execution_row)
+
+
+def _end_waiting(context: ApplyContext, job_key: bytes, place: int) -> None:
+    occurrence = overlap_queue.find(context, job_key, place)
+    job_row = context.writer.get(context.tables.jobs, job_key)
+    if occurrence is None or job_row is None:
+        return
+    settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
+    # The place may be another occurrence's by now.
+    if is_over(context, settings, occurrence.scheduled_for_ms, occurrence.cause):
+        overlap_queue.remove(context, job_key, place)
+        record(context, job_key, job_row, occurrence.scheduled_for_ms, occurrence.cause)
+
+
+def _has_expired(context: ApplyContext, execution_row: bytes) -> bool:
+    settings = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
+    scheduled_for_ms = keys.unpack_id(execution_row[rows.EXECUTION_SCHEDULED_FOR])
+    has_begun = any(execution_row[rows.EXECUTION_ATTEMPT])
+    return not has_begun and is_over(context, settings, scheduled_for_ms, rows.cause_of(execution_row))
+
+
+def _record_execution(context: ApplyContext, execution_row: bytes) -> None:
+    job_key = execution_row[rows.EXECUTION_JOB]
+    job_row = context.writer.get(context.tables.jobs, job_key)
+    if job_row is not None:
+        record(
+            context,
+            job_key,
+            job_row,
+            keys.unpack_id(execution_row[rows.EXECUTION_SCHEDULED_FOR]),
+            rows.cause_of(execution_row),
+        )

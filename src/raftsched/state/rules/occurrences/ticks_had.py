@@ -1,0 +1,71 @@
+"""Up to which time a job has had its ticks: also some that are still to come, if its jitter lies around them."""
+
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules.occurrences import overlap_queue, ran_ahead
+from raftsched.store import keys, rows
+from raftsched.v1 import execution_pb2
+
+# Executions of one job looked at, newest first, for the last one that was a tick's.
+_MAX_EXECUTIONS = 100
+_NOT_OF_SCHEDULE = (
+    execution_pb2.EXECUTION_CAUSE_TRIGGER,
+    execution_pb2.EXECUTION_CAUSE_BACKFILL,
+    execution_pb2.EXECUTION_CAUSE_REPLAY,
+)
+
+
+def settled_until_ms(context: ApplyContext, job_key: bytes, job_row: bytes) -> int:
+    """Now, or a later tick that the job (its key and row) has had already. What was due has been fired."""
+    now_ms = context.now_ms
+    scheduled_for_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
+    if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE or scheduled_for_ms <= now_ms:
+        return now_ms
+    schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
+    is_starved = (
+        context.writer.get(context.tables.starved, keys.starved(schedule.id, keys.unpack_id(job_key))) is not None
+    )
+    if is_starved or job_row[rows.JOB_STATE] == rows.JOB_COMPLETED:
+        return scheduled_for_ms
+    until_ms = max(now_ms, last_had_ms(context, job_key, job_row))
+    # Not for an interval, whose first tick may be of any time.
+    before_ms = None if schedule.every_ms else context.ticks.timetable(schedule).before(scheduled_for_ms)
+    return max(until_ms, before_ms or 0)
+
+
+def last_had_ms(context: ApplyContext, job_key: bytes, job_row: bytes) -> int:
+    """The latest time up to which the job has had its ticks: created, given its schedule, queued, fired or skipped."""
+    since = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_SCHEDULED_SINCE))
+    queued = [
+        one.scheduled_for_ms
+        for one in overlap_queue.of_job(context, job_key)
+        if _counts(context, job_key, one.cause, one.scheduled_for_ms)
+    ]
+    had_ms = max(
+        keys.unpack_id(job_row[rows.JOB_CREATED_MS]), keys.unpack_id(since) if since is not None else 0, *queued
+    )
+    execution_key = job_row[rows.JOB_LAST_EXECUTION]
+    for _ in range(_MAX_EXECUTIONS):
+        if execution_key == keys.NO_EXECUTION:
+            break
+        execution_row = context.executions.get(execution_key)
+        if execution_row is None:
+            break
+        tick_ms = keys.unpack_id(execution_row[rows.EXECUTION_SCHEDULED_FOR])
+        if _counts(context, job_key, rows.cause_of(execution_row), tick_ms):
+            had_ms = max(had_ms, tick_ms)
+            break
+        execution_key = execution_row[rows.EXECUTION_PREVIOUS]
+    cursor = context.writer.cursor(context.tables.skipped)
+    end_ms = keys.MAX_ID
+    if context.now_ms < context.rewind.from_ms:
+        # Later ranges are about ticks that came due while the clock was ahead.
+        end_ms = context.now_ms + context.catalog.profile(job_row[rows.JOB_PROFILE]).early_ms + 1
+    found_later = cursor.set_range(job_key + keys.pack_id(end_ms))
+    if (cursor.prev() if found_later else cursor.last()) and cursor.key()[: keys.ID_BYTES] == job_key:
+        had_ms = max(had_ms, min(end_ms - 1, rows.SkippedRow.unpack(cursor.value()).last_scheduled_for_ms))
+    return had_ms
+
+
+def _counts(context: ApplyContext, job_key: bytes, cause: int, time_ms: int) -> bool:
+    """Whether an occurrence shows that the job has had all ticks up to its time."""
+    return cause not in _NOT_OF_SCHEDULE and not ran_ahead.has_run(context, job_key, time_ms)

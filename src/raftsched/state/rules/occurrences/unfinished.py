@@ -1,0 +1,100 @@
+"""Which executions of a job are not finished, for the jobs of which that has to be known.
+
+Those are the jobs whose overlap policy asks for it at every occurrence (Profile.tracks_unfinished), and for a while
+those of `context.tracked`. Of any other job with the policy SKIP only the newest execution can be unfinished.
+"""
+
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules.executions.transitions import IS_TERMINAL
+from raftsched.store import keys, rows
+from raftsched.store.meta import meta_keys
+from raftsched.store.writer import has_so_many
+
+# Executions of one job that one command looks at. Of a job with more, those under way that it does not come to are
+# found when their turn comes.
+MAX_EXECUTIONS = 1_000
+
+# Key and row.
+Execution = tuple[bytes, bytes]
+
+
+def under_way(context: ApplyContext, job_key: bytes, job_row: bytes) -> tuple[list[Execution], bool]:
+    """The executions of a job, whose row this is, that are not finished, newest first; whether there may be more.
+
+    Only where any number may overlap, or might until the policy changed, the job's history has to be searched.
+    """
+    settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
+    if context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_UNSEARCHED)) is not None:
+        return _search(context, job_row[rows.JOB_LAST_EXECUTION], MAX_EXECUTIONS)
+    if settings.tracks_unfinished or job_key in context.tracked:
+        tracked = of_job(context, job_key, MAX_EXECUTIONS + 1)
+        found = context.executions.get_many(tracked[:MAX_EXECUTIONS])
+        return list(reversed(found)), len(tracked) > MAX_EXECUTIONS
+    if settings.skips_overlap:
+        return _search(context, job_row[rows.JOB_LAST_EXECUTION], 1)[0], False
+    return _search(context, job_row[rows.JOB_LAST_EXECUTION], MAX_EXECUTIONS)
+
+
+def leave_unsearched(context: ApplyContext, job_key: bytes) -> None:
+    """More executions than were looked at may be under way of a job whose policy changes: `under_way` searches."""
+    context.writer.put(context.tables.extras, keys.extra(job_key, keys.EXTRA_UNSEARCHED), b"")
+
+
+def _search(context: ApplyContext, newest: bytes, limit: int) -> tuple[list[Execution], bool]:
+    found: list[Execution] = []
+    execution_key = newest
+    for _ in range(limit):
+        if execution_key == keys.NO_EXECUTION:
+            break
+        execution_row = context.executions.get(execution_key)
+        if execution_row is None:
+            # What came before is over: it is not kept any more, but for dead letters.
+            return found, False
+        if execution_row[rows.EXECUTION_STATUS] not in IS_TERMINAL:
+            found.append((execution_key, execution_row))
+        execution_key = execution_row[rows.EXECUTION_PREVIOUS]
+    return found, execution_key != keys.NO_EXECUTION
+
+
+def of_job(context: ApplyContext, job_key: bytes, limit: int | None = None) -> list[bytes]:
+    """Keys of the unfinished executions of a job that is kept track of, oldest first, up to `limit`."""
+    found: list[bytes] = []
+    cursor = context.writer.cursor(context.tables.unfinished)
+    if cursor.set_range(job_key):
+        for key in cursor.iternext(values=False):
+            if not key.startswith(job_key) or len(found) == limit:
+                break
+            found.append(key[keys.ID_BYTES :])
+    return found
+
+
+def are_so_many(context: ApplyContext, job_key: bytes, count: int) -> bool:
+    """Whether so many executions of a job that is kept track of, or more, are unfinished."""
+    return has_so_many(context.writer, context.tables.unfinished, job_key, count)
+
+
+def add(context: ApplyContext, job_key: bytes, execution_key: bytes) -> None:
+    context.writer.put(context.tables.unfinished, keys.unfinished(job_key, execution_key), b"")
+
+
+def remove(context: ApplyContext, job_key: bytes, execution_key: bytes) -> bool:
+    """Whether it stood there."""
+    return context.writer.delete(context.tables.unfinished, keys.unfinished(job_key, execution_key))
+
+
+def track(context: ApplyContext, job_key: bytes) -> None:
+    """From now on, until none of its executions is unfinished, this job is kept track of whatever its profile says."""
+    if job_key not in context.tracked:
+        context.writer.put(context.tables.meta, meta_keys.META_TRACKED + job_key, b"")
+        context.tracked.add(job_key)
+
+
+def untrack(context: ApplyContext, job_key: bytes) -> None:
+    if job_key in context.tracked:
+        context.writer.delete(context.tables.meta, meta_keys.META_TRACKED + job_key)
+        context.tracked.discard(job_key)
+
+
+def any_tracked(context: ApplyContext) -> bool:
+    """Whether any execution of any job stands here; costs next to nothing."""
+    return context.writer.has_rows(context.tables.unfinished)

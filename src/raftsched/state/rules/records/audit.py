@@ -1,0 +1,159 @@
+"""Writes the audit trail, in the entry of each change, and removes its oldest records.
+
+The proposer describes a call in Command.audit. A described command is recorded if it writes any row, so refusals and
+repetitions leave no record. The creation of jobs costs one row, however many they are.
+"""
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import WorkflowNotFound
+from raftsched.state.context import ApplyContext, check_column
+from raftsched.state.results import BulkActionCreated, Result
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.environment import Table
+from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key
+from raftsched.store.jobs.declarations import find_workflow, workflow_size
+from raftsched.store.records import audit_rows
+from raftsched.v1 import audit_pb2
+
+_BLOCK_SUBJECTS = 200
+
+
+def apply_recorded(
+    command: command_pb2.Command, apply: Callable[[ApplyContext, Any], Result], context: ApplyContext, operation: Any
+) -> Result:
+    """Applies the command's operation, and records it under the command's token."""
+    record = command.audit
+    is_create = isinstance(operation, command_pb2.CreateJobs | command_pb2.CreateEach)
+    jobs = () if is_create else _jobs_of(context, operation)
+    if len(jobs) == 1 and not record.name:
+        _name_job(context, record, jobs[0])
+    written, newest_job = context.writer.written_rows, context.state.jobs
+    result = apply(context, operation)
+    if context.writer.written_rows == written:
+        return result
+    if isinstance(result, BulkActionCreated):
+        record.name = str(result.action)
+    created = context.state.jobs - newest_job
+    if jobs or created:
+        record.job_id, record.job_count = jobs[0] if jobs else newest_job + 1, len(jobs) + created
+    if is_create and not command.create_jobs.schedules:
+        _put(context, context.tables.audit_creates, context.token, record, created)
+        return result
+    subjects = [audit_rows.job_subject(job) for job in jobs]
+    if command.request and not created and not command.HasField("once"):
+        # Without a request_id, the second copy of a proposal may write the same rows again.
+        subjects.append(audit_rows.proposal_subject(command.request))
+        if _first_link(context, subjects[-1]) is not None:
+            return result
+    _put(context, context.tables.audit, context.token, record, created)
+    _link(context, keys.pack_id(context.token), subjects)
+    return result
+
+
+def add(context: ApplyContext, record_id: int, record: audit_pb2.AuditRecord) -> None:
+    """Records a change that Raft has made."""
+    _put(context, context.tables.audit, record_id, record, 0)
+
+
+def link_jobs(context: ApplyContext, record_id: int, jobs: Iterable[int]) -> None:
+    """Lists an earlier record for more jobs, unless retention has removed it."""
+    record_key = keys.pack_id(record_id)
+    if context.writer.get(context.tables.audit, record_key) is not None:
+        subjects = map(audit_rows.job_subject, sorted(set(jobs)))
+        table = context.tables.audit_links
+        _link(context, record_key, [one for one in subjects if context.writer.get(table, one + record_key) is None])
+
+
+def jobs_of_executions(context: ApplyContext, execution_keys: Sequence[bytes]) -> list[int]:
+    """The jobs of the executions that exist, ascending."""
+    found = context.executions.get_many(execution_keys)
+    return sorted({keys.unpack_id(execution_row[rows.EXECUTION_JOB]) for _, execution_row in found})
+
+
+def _jobs_of(context: ApplyContext, operation: Any) -> Sequence[int]:
+    """The existing jobs that an operation is about."""
+    match operation:
+        case command_pb2.CancelExecution():
+            return jobs_of_executions(context, [keys.pack_id(operation.execution)])
+        case command_pb2.ReplayDeadLetters() | command_pb2.DiscardDeadLetters():
+            check_column(operation.executions, "execution_ids")
+            return jobs_of_executions(context, id_columns.split_ids(operation.executions))
+        case command_pb2.ChangeWorkflow() | command_pb2.TriggerWorkflow():
+            try:
+                first = find_workflow(context.writer, operation.workflow)
+            except WorkflowNotFound:
+                # The command itself tells a repetition from a mistake.
+                return []
+            return range(first, first + (workflow_size(context.writer, first) or 0))
+        case command_pb2.Ensure():
+            first, count = operation.declaration.id, operation.declaration.count
+            return [one.job for one in operation.updates] or range(first, min(first + count, context.state.jobs + 1))
+        case command_pb2.CancelBackfill():
+            value = context.writer.get(context.tables.backfills, backfill_key(operation.backfill))
+            return [BackfillRow.unpack(value).job] if value is not None else []
+    job = getattr(operation, "job", None)
+    return [job] if job and isinstance(job, int) else []
+
+
+def _name_job(context: ApplyContext, record: audit_pb2.AuditRecord, job: int) -> None:
+    job_row = context.writer.get(context.tables.jobs, keys.pack_id(job))
+    if job_row is not None:
+        record.name = rows.JobRow.unpack(job_row).name
+        record.namespace = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace
+
+
+def _put(context: ApplyContext, table: Table, record_id: int, record: audit_pb2.AuditRecord, created: int) -> None:
+    head = audit_rows.Head(context.rewind.epoch, context.now_ms, context.state.jobs, created)
+    context.writer.put(table, keys.pack_id(record_id), audit_rows.pack(head, record))
+
+
+def _link(context: ApplyContext, record_key: bytes, subjects: Sequence[bytes]) -> None:
+    table = context.tables.audit_links
+    for start in range(0, len(subjects), _BLOCK_SUBJECTS):
+        block = subjects[start : start + _BLOCK_SUBJECTS]
+        context.writer.put_same(table, [subject + record_key for subject in block], b"")
+        context.writer.put(table, audit_rows.blocks_of(record_key) + block[0], b"".join(block))
+
+
+def _first_link(context: ApplyContext, prefix: bytes) -> tuple[bytes, bytes] | None:
+    cursor = context.writer.cursor(context.tables.audit_links)
+    return cursor.item() if cursor.set_range(prefix) and cursor.key().startswith(prefix) else None
+
+
+# --- retention ---
+
+
+def has_old(context: ApplyContext, age_ms: int, most: int) -> bool:
+    """Whether `forget_old` would remove something."""
+    return any(_expired(context, table, age_ms, most) for table in (context.tables.audit, context.tables.audit_creates))
+
+
+def forget_old(context: ApplyContext, age_ms: int, most: int, limit: int) -> int:
+    """Removes about `limit` rows of records that are too old or too many; returns their number. A bound of 0 is off."""
+    removed = 0
+    for table in (context.tables.audit, context.tables.audit_creates):
+        while removed < limit and (record_key := _expired(context, table, age_ms, most)):
+            if block := _first_link(context, audit_rows.blocks_of(record_key)):
+                block_key, subjects = block
+                links = [subject + record_key for subject in id_columns.split(subjects, audit_rows.SUBJECT_BYTES)]
+                context.writer.delete_many(context.tables.audit_links, [*links, block_key])
+                removed += len(links)
+            else:
+                context.writer.delete(table, record_key)
+                removed += 1
+    return removed
+
+
+def _expired(context: ApplyContext, table: Table, age_ms: int, most: int) -> bytes | None:
+    """The key of the table's oldest record, if that may go."""
+    cursor = context.writer.cursor(table)
+    if not cursor.first():
+        return None
+    head = audit_rows.head_of(cursor.value())
+    # A record from a clock that ran ahead is at least as old as the rewind.
+    time_ms = head.time_ms if head.epoch == context.rewind.epoch else min(head.time_ms, context.rewind.to_ms)
+    is_over = 0 < age_ms <= context.now_ms - time_ms or 0 < most < context.writer.entries(table)
+    return cursor.key() if is_over else None

@@ -1,0 +1,38 @@
+"""Adds the executions of level 1 to the execution index, newest first and some with each Tick."""
+
+from raftsched.state.context import ApplyContext
+from raftsched.store import keys
+from raftsched.store.executions import index as execution_index
+from raftsched.store.executions.index import BLOCK_BITS, META_UNINDEXED
+
+# The work of a block apart from its segments, counted in segments.
+_BLOCK_COST = 32
+
+
+def begin_level(context: ApplyContext) -> None:
+    _go_on_at(context, context.executions.newest_until(keys.MAX_ID))
+
+
+def is_under_way(context: ApplyContext) -> bool:
+    return context.writer.get(context.tables.meta, META_UNINDEXED) is not None
+
+
+def index_some(context: ApplyContext, limit: int) -> None:
+    """Indexes whole blocks, until about `limit` segments are done."""
+    if not is_under_way(context):
+        return
+    newest = execution_index.unindexed_until(context.writer)
+    while newest and limit > 0:
+        first = max(1, newest >> BLOCK_BITS << BLOCK_BITS)
+        segments = context.executions.find([(first, newest + 1 - first)])
+        context.executions.index(segments)
+        limit -= _BLOCK_COST + len(segments)
+        newest = context.executions.newest_until(first - 1)
+    _go_on_at(context, newest)
+
+
+def _go_on_at(context: ApplyContext, newest: int) -> None:
+    if newest:
+        context.writer.put(context.tables.meta, META_UNINDEXED, keys.pack_id(newest))
+    else:
+        context.writer.delete(context.tables.meta, META_UNINDEXED)

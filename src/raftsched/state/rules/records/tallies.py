@@ -1,0 +1,135 @@
+"""Counts events for the metrics. Only the node that proposed a command counts its events, so nodes add up."""
+
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import chain
+
+from raftsched.model.meters import OTHER
+from raftsched.model.sums import sums
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.context import ApplyContext
+from raftsched.state.memory.catalog import Traits
+from raftsched.state.memory.ended_executions import EndedExecutions
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.executions import columns, groups
+from raftsched.store.executions.groups import Group
+from raftsched.store.records.feed_rows import Source
+from raftsched.v1 import execution_pb2
+
+
+def leased(context: ApplyContext, taken: Sequence[Group]) -> None:
+    """Call with the executions as they were before the lease. Only a first lease has a start delay."""
+    fresh = [part for one in taken for part in one.never_leased()]
+    for (queue, due_ms), count in _due_times(context, fresh).items():
+        context.tally.start_delays.of((queue,), context.now_ms).observe(max(0, context.now_ms - due_ms) / 1000, count)
+
+
+def _due_times(context: ApplyContext, fresh: Sequence[Group]) -> Mapping[tuple[str, int], int]:
+    """Counts executions by their queue and the time at which they were due."""
+    catalog, heads = context.catalog, b"".join([one.heads for one in fresh])
+    found = catalog.traits(groups.tally(fresh))
+    if not any(traits.jitter_ms or traits.depends for traits in found) and not any(groups.causes(fresh)):
+        times_ms, counts = groups.scheduled_times_ms(heads), groups.head_counts(fresh)
+        if len(queues := {traits.source.queue for traits in found}) == 1:
+            return {(queue, due_ms): count for queue in queues for due_ms, count in sums(times_ms, counts).items()}
+        each_queue = [traits.source.queue for traits in catalog.traits_of(groups.profile_ids(heads))]
+        return sums(list(zip(each_queue, times_ms, strict=True)), counts)
+    heads = groups.head_column(fresh)
+    each = zip(
+        catalog.by_id(groups.profile_ids(heads)),
+        id_columns.unpack_ids(groups.jobs(fresh)),
+        groups.causes(fresh),
+        groups.scheduled_times_ms(heads),
+        chain.from_iterable([one.fired_times_ms() for one in fresh]),
+        strict=True,
+    )
+    return Counter(
+        (profile.source.queue, fired_ms if cause or profile.depends else profile.due_ms(job, scheduled_for_ms))
+        for profile, job, cause, scheduled_for_ms, fired_ms in each
+    )
+
+
+def succeeded(context: ApplyContext, ended: Sequence[Group]) -> None:
+    _runs_ended(context, ended, "succeeded", 0)
+
+
+def attempts_ended(context: ApplyContext, ended: Sequence[Group], outcome: int) -> None:
+    """Like `attempt_ended`, for executions of one lease that have failed."""
+    word = execution_pb2.AttemptOutcome.Name(outcome).removeprefix("ATTEMPT_OUTCOME_").lower()
+    _runs_ended(context, ended, word, keys.unpack_id(ended[0].state[columns.LEASED_MS]))
+
+
+def _runs_ended(context: ApplyContext, ended: Sequence[Group], outcome: str, default_start_ms: int) -> None:
+    if not context.is_own:
+        return
+    for traits, runs in _runs_by_traits(context, ended).items():
+        pairs = map(keys.unpack_pair, runs)
+        lengths_ms = [ended_ms - (started_ms or default_start_ms) for started_ms, ended_ms in pairs]
+        for length_ms, count in sums(lengths_ms, runs.values()).items():
+            _finished(context, traits.source, outcome, length_ms, count)
+
+
+def _runs_by_traits(context: ApplyContext, ended: Sequence[Group]) -> Mapping[Traits, Counter[bytes]]:
+    """Counts the executions by their start and end."""
+    runs: dict[Traits, Counter[bytes]] = {traits: Counter() for traits in context.catalog.traits(groups.tally(ended))}
+    found = list(runs)
+    for one in ended:
+        if len(runs) > 1:
+            found = context.catalog.traits_of(groups.profile_ids(one.heads))
+        times = id_columns.split(one.times, columns.TIMES_BYTES)
+        by_traits = groups.places_by(found) if len(found) > 1 else {found[0]: range(one.count)}
+        for traits, places in by_traits.items():
+            if len(times) == 1:
+                runs[traits][times[0]] += len(places)
+            else:
+                runs[traits].update(groups.picked(times, places) if len(places) < one.count else times)
+    return runs
+
+
+def attempt_ended(context: ApplyContext, execution_row: bytes, outcome: int, started_ms: int, ended_ms: int) -> None:
+    """`outcome` is a value of raftsched.v1.AttemptOutcome other than success."""
+    if not context.is_own:
+        return
+    profile_key = execution_row[rows.EXECUTION_PROFILE]
+    if outcome == execution_pb2.ATTEMPT_OUTCOME_LEASE_LOST:
+        context.tally.leases_lost.of((_namespace(context, profile_key),), context.now_ms).add()
+        return
+    word = execution_pb2.AttemptOutcome.Name(outcome).removeprefix("ATTEMPT_OUTCOME_").lower()
+    started_ms = started_ms or rows.number_at(execution_row, rows.EXECUTION_LEASED_MS)
+    _finished(context, context.catalog.profile(profile_key).source, word, ended_ms - started_ms, 1)
+
+
+def follow_ends(context: ApplyContext, ended: EndedExecutions, status: ExecutionState) -> None:
+    if context.is_own:
+        outcome = status.name.lower()
+        for traits, count in context.catalog.traits(ended.tally).items():
+            context.tally.occurrences.of((traits.source.namespace, outcome, ""), context.now_ms).add(count)
+
+
+def skipped(context: ApplyContext, job_key: bytes, reason: int, count: int) -> None:
+    if context.is_own and (job_row := context.writer.get(context.tables.jobs, job_key)):
+        word = execution_pb2.SkipReason.Name(reason).removeprefix("SKIP_REASON_").lower()
+        labels = _namespace(context, job_row[rows.JOB_PROFILE]), "skipped", word
+        context.tally.occurrences.of(labels, context.now_ms).add(count)
+
+
+def stale(context: ApplyContext, execution_ids: Iterable[int]) -> None:
+    """Counts results that came under an old token. An execution that is gone has no namespace."""
+    if context.is_own and (wanted := sorted(set(execution_ids))):
+        found = context.executions.find(columns.runs(wanted))
+        for traits, count in context.catalog.traits(groups.tally(found)).items():
+            context.tally.stale_results.of((traits.source.namespace,), context.now_ms).add(count)
+        if gone := len(wanted) - groups.count(found):
+            context.tally.stale_results.of((OTHER,), context.now_ms).add(gone)
+
+
+def _finished(context: ApplyContext, source: Source, outcome: str, length_ms: int, count: int) -> None:
+    labels = source.handler, source.queue, outcome
+    context.tally.finished.of(labels, context.now_ms).add(count)
+    # A worker that does not tell the start sends 0, so the run seems to have begun in 1970.
+    if 0 <= length_ms < context.now_ms // 2:
+        context.tally.durations.of(labels, context.now_ms).observe(length_ms / 1000, count)
+
+
+def _namespace(context: ApplyContext, profile_key: bytes) -> str:
+    return context.catalog.profile(profile_key).message.namespace

@@ -1,0 +1,59 @@
+"""Carries a caller's trace context from the command that makes work to the leases of that work."""
+
+from collections.abc import Sequence
+
+from raftsched.model import levels
+from raftsched.state.context import ApplyContext
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.cursors import find_among
+from raftsched.store.executions import groups
+from raftsched.store.executions.groups import Group
+from raftsched.store.records.trace_rows import OF_EXECUTION, OF_JOB
+from raftsched.v1 import worker_pb2
+
+
+def keep(context: ApplyContext, kind: bytes, new_keys: Sequence[bytes]) -> None:
+    """Stores the command's trace context, if it has one, for new jobs or executions in order of id."""
+    if context.trace and context.level >= levels.LEVEL_2:
+        context.writer.put_same(context.tables.traces, [kind + key for key in new_keys], context.trace.encode())
+
+
+def forget(context: ApplyContext, kind: bytes, gone_keys: Sequence[bytes]) -> None:
+    if context.writer.has_rows(context.tables.traces) and (found := _find(context, kind, gone_keys)):
+        context.writer.delete_many(context.tables.traces, [kind + key for key in found])
+
+
+def of_block(context: ApplyContext, leased: Sequence[Group]) -> list[worker_pb2.TraceContext]:
+    """Each trace context of these executions once."""
+    if not context.writer.has_rows(context.tables.traces):
+        return []
+    execution_keys = groups.numbers(leased)
+    of_triggers = _find(context, OF_EXECUTION, execution_keys)
+    of_jobs = _find(context, OF_JOB, id_columns.split_ids(groups.jobs(leased)))
+    if not of_triggers and not of_jobs:
+        return []
+    job_rows = context.writer.get_many(context.tables.jobs, list(of_jobs))
+    recurring = {job_key for job_key, job_row in job_rows if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE}
+    traced: dict[tuple[bytes, bool], list[int]] = {}
+    for execution_key, execution_row in zip(execution_keys, groups.rows_of(leased), strict=True):
+        job_key = execution_row[rows.EXECUTION_JOB]
+        if execution_key in of_triggers:
+            group = of_triggers[execution_key], False
+        elif job_key in of_jobs:
+            group = (
+                of_jobs[job_key],
+                job_key in recurring or execution_row[rows.EXECUTION_PREVIOUS] != keys.NO_EXECUTION,
+            )
+        else:
+            continue
+        traced.setdefault(group, []).append(keys.unpack_id(execution_key))
+    return [_message(trace, ids, is_link=is_link) for (trace, is_link), ids in traced.items()]
+
+
+def _find(context: ApplyContext, kind: bytes, wanted: Sequence[bytes]) -> dict[bytes, bytes]:
+    return find_among(context.writer.cursor(context.tables.traces), kind, wanted)
+
+
+def _message(trace: bytes, execution_ids: Sequence[int], *, is_link: bool) -> worker_pb2.TraceContext:
+    parent, _, state = trace.decode().partition(" ")
+    return worker_pb2.TraceContext(execution_ids=execution_ids, traceparent=parent, tracestate=state, is_link=is_link)

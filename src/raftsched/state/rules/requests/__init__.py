@@ -1,0 +1,1 @@
+"""The admission of callers' commands, and the answer to a command that is repeated."""

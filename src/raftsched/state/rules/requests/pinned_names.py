@@ -1,0 +1,37 @@
+"""Keeps a repeated request with the jobs that its names meant the first time.
+
+A name passes to another job when its holder is cancelled, deleted or renamed. A late copy of "cancel nightly" must not
+cancel that other job, so the ids are kept as long as the request_id.
+"""
+
+from collections.abc import Callable
+from typing import Any
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import OutcomeUnknown
+from raftsched.state.context import ApplyContext
+from raftsched.state.results import CancelNeedsWorker, KeyConflict, Result
+from raftsched.state.rules.requests import idempotency_keys
+from raftsched.store import keys
+from raftsched.store.environment import Reader
+
+
+def first_meant(reader: Reader, request: bytes) -> bytes | None:
+    """The packed ids with which the request was carried out, if it was."""
+    return reader.get(reader.tables.idempotency, _key(request))
+
+
+def apply_named(
+    naming: command_pb2.Naming, apply: Callable[[ApplyContext, Any], Result], context: ApplyContext, operation: Any
+) -> Result:
+    known = first_meant(context.writer, naming.request)
+    if known not in (None, naming.jobs):
+        raise OutcomeUnknown("Another copy of this request was carried out meanwhile; repeat it to get that answer.")
+    result = apply(context, operation)
+    if known is None and not isinstance(result, CancelNeedsWorker | KeyConflict):
+        idempotency_keys.put(context, _key(naming.request), naming.jobs)
+    return result
+
+
+def _key(request: bytes) -> bytes:
+    return keys.digest_key((b"naming", b"", b"", request))

@@ -1,0 +1,65 @@
+"""Calls that are carried out once: a copy that comes later, whatever has happened since, changes nothing.
+
+Most commands are harmless when they are repeated at once, but a pause that arrives again after the resume is not. What
+succeeded is remembered by the request_id of its caller, beside the keys of jobs and for as long. What was refused is
+not: it may be tried again.
+"""
+
+from collections.abc import Callable
+from typing import Any
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import IdempotencyConflict, InvalidField
+from raftsched.model.limits import REQUEST_ID_MAX_LENGTH
+from raftsched.state.context import ApplyContext
+from raftsched.state.results import CancelNeedsWorker, Repeated, Result
+from raftsched.state.rules.requests import idempotency_keys
+from raftsched.store import keys
+from raftsched.store.environment import Reader
+
+MAX_ABOUT_BYTES = 1_000
+
+
+def apply_once(
+    once: command_pb2.Once, apply: Callable[[ApplyContext, Any], Result], context: ApplyContext, operation: Any
+) -> Result:
+    check(once)
+    if was_carried_out(context.writer, once):
+        return Repeated()
+    result = apply(context, operation)
+    if not isinstance(result, CancelNeedsWorker):
+        remember(context, once)
+    return result
+
+
+def was_carried_out(reader: Reader, once: command_pb2.Once) -> bool:
+    """Raises IdempotencyConflict when the key named another request about the same thing."""
+    known = reader.get(reader.tables.idempotency, _key(once))
+    if known is not None and known != once.fingerprint:
+        raise IdempotencyConflict(field="request_id")
+    return known is not None
+
+
+def is_taken(reader: Reader, once: command_pb2.Once) -> bool:
+    """Whether any request about the same thing has used the key."""
+    return reader.get(reader.tables.idempotency, _key(once)) is not None
+
+
+def check(once: command_pb2.Once) -> None:
+    """Raises InvalidField."""
+    if not 1 <= len(once.key) <= REQUEST_ID_MAX_LENGTH:
+        raise InvalidField(f"is not 1–{REQUEST_ID_MAX_LENGTH} characters long", field="request_id")
+    if len(once.about.encode()) > MAX_ABOUT_BYTES:
+        raise InvalidField("is too long", field="about")
+    if len(once.fingerprint) != idempotency_keys.FINGERPRINT_BYTES:
+        raise InvalidField(f"is not {idempotency_keys.FINGERPRINT_BYTES} bytes", field="fingerprint")
+
+
+def remember(context: ApplyContext, once: command_pb2.Once) -> None:
+    """The command has been carried out."""
+    idempotency_keys.put(context, _key(once), once.fingerprint)
+
+
+def _key(once: command_pb2.Once) -> bytes:
+    # Four parts, hence no key of a job, a trigger or a backfill.
+    return keys.digest_key((b"once", b"", once.about.encode(), once.key.encode()))

@@ -1,0 +1,1 @@
+"""The layout of executions, as rows and as columns, with their attempts, index and dedup keys."""

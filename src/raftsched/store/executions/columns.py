@@ -1,0 +1,405 @@
+"""Executions side by side: the rows of neighbours as columns, of which most hold one value for all.
+
+A drain of a hot bucket fires, leases and acknowledges thousands of executions that have consecutive ids and differ in
+little but their jobs. Kept as columns they cost a few bytes each, and a step that is the same for all of them is one
+assignment. What rows mean is said in rows.py; here they are cut at fixed places:
+
+    job | previous execution | scheduled time to profile | fired time to status | started and ended time
+
+Executions that share the fourth piece, which every step of their life changes, form a segment.
+"""
+
+import struct
+from array import array
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+
+from raftsched.model.errors import StoreCorrupt
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.executions.similar_texts import Texts
+from raftsched.store.id_runs import column_of
+
+# Executions whose ids differ in the last bits only are stored under one key.
+CHUNK_BITS = 6
+CHUNK = 1 << CHUNK_BITS
+
+JOB_BYTES = PREVIOUS_BYTES = 8
+HEAD_BYTES = 16
+STATE_BYTES = 39
+TIMES_BYTES = 16
+# In the numbers of a column of times.
+STARTS, ENDS = slice(0, None, 2), slice(1, None, 2)
+# In a head.
+_PROFILE = slice(12, 16)
+# In a state.
+FIRED_MS = slice(0, 8)
+_FAILURES = slice(8, 10)
+_SUSPICION_AT = 10
+_FAILURES_AND_LOST_LEASES = slice(8, 12)
+ATTEMPT_AT = 12
+LEASE = slice(14, 30)
+TOKEN = slice(22, 30)
+LEASED_MS = slice(30, 38)
+LEASE_AND_STATUS = slice(14, 39)
+_STATUS_AT = 38
+# In an extra.
+_CHANGED_MS = slice(0, 8)
+_FIRST_BEGAN_MS = slice(16, 24)
+_ERRORS_AT = rows.EXECUTION_EXTRA.size
+NO_TIMES = bytes(TIMES_BYTES)
+_PREVIOUS_AT = JOB_BYTES
+_HEAD_AT = _PREVIOUS_AT + PREVIOUS_BYTES
+STATE_AT = _HEAD_AT + HEAD_BYTES
+_TIMES_AT = STATE_AT + STATE_BYTES
+STATE = slice(STATE_AT, _TIMES_AT)
+assert _TIMES_AT + TIMES_BYTES == rows.EXECUTION_BYTES
+
+# Place of the first in its chunk, count, flags; then the pieces, the state before the others.
+_HEADER = struct.Struct(">BBB")
+_PREVIOUS_EACH, _HEAD_EACH, _TIMES_EACH = 1, 2, 4
+# With this flag the length of an extra follows the pieces, and then the extra.
+_HAS_EXTRA = 8
+
+
+@dataclass(slots=True)
+class Segment:
+    """`count` executions from the id `first` on, all in one state. Never changed: what is other is another one.
+
+    `jobs` has a value for each. `previous`, `heads` and `times` have one for each, or one for all. The `extra` is the
+    rows' tail: numbers that all share, then the errors (similar_texts.py). At level 1 only single executions have one.
+    """
+
+    first: int
+    count: int
+    jobs: bytes
+    previous: bytes
+    heads: bytes
+    state: bytes
+    times: bytes = NO_TIMES
+    extra: bytes = b""
+
+    @property
+    def end(self) -> int:
+        """The id after the last one."""
+        return self.first + self.count
+
+    @property
+    def ids(self) -> Sequence[int]:
+        return range(self.first, self.first + self.count)
+
+    def segments(self) -> "list[Segment]":
+        return [self]
+
+    def by_lease(self) -> "list[Segment]":
+        """The executions in groups that have one lease each."""
+        return [self]
+
+    def never_leased(self) -> "list[Segment]":
+        return [] if any(self.state[TOKEN]) else [self]
+
+    def fired_times_ms(self) -> Sequence[int]:
+        return (self.fired_ms,) * self.count
+
+    def failure_counts(self) -> Sequence[int]:
+        return (self.failures,) * self.count
+
+    def rows(self) -> list[bytes]:
+        """The row of each."""
+        if self.count == 1:
+            return [self.jobs + self.previous + self.heads + self.state + self.times + self.extra]
+        if not self.extra:
+            return self._fixed_rows()
+        shared, errors = self.extra[:_ERRORS_AT], Texts(self.extra[_ERRORS_AT:])
+        return [row + shared + errors.text(at) for at, row in enumerate(self._fixed_rows())]
+
+    def _fixed_rows(self) -> list[bytes]:
+        previous, heads, times = self._each(self.previous, 8), self._each(self.heads, 16), self._each(self.times, 16)
+        state = self.state
+        if isinstance(previous, bytes) and isinstance(heads, bytes) and isinstance(times, bytes):
+            tail = previous + heads + state + times
+            return [job + tail for job in id_columns.split_ids(self.jobs)]
+        columns = (
+            [column] * self.count if isinstance(column, bytes) else column for column in (previous, heads, times)
+        )
+        return [
+            job + before + head + state + time
+            for job, before, head, time in zip(id_columns.split_ids(self.jobs), *columns, strict=True)
+        ]
+
+    def items(self) -> list[tuple[bytes, bytes]]:
+        """Key and row of each."""
+        return list(zip(id_columns.pack_id_range(self.first, self.count), self.rows(), strict=True))
+
+    def _each(self, column: bytes, width: int) -> bytes | list[bytes]:
+        return column if len(column) == width else id_columns.split(column, width)
+
+    def part(self, first: int, end: int) -> "Segment":
+        """Those from the id `first` to before `end`, which are some of them."""
+        if end - first == self.count:
+            return self
+        previous, heads, times = self.previous, self.heads, self.times
+        start, stop = first - self.first, end - self.first
+        return Segment(
+            first,
+            end - first,
+            self.jobs[start * JOB_BYTES : stop * JOB_BYTES],
+            previous if len(previous) == PREVIOUS_BYTES else _cut(previous, PREVIOUS_BYTES, start, stop),
+            heads if len(heads) == HEAD_BYTES else _cut(heads, HEAD_BYTES, start, stop),
+            self.state,
+            times if len(times) == TIMES_BYTES else _cut(times, TIMES_BYTES, start, stop),
+            self.extra and self.extra[:_ERRORS_AT] + Texts(self.extra[_ERRORS_AT:]).part(start, stop),
+        )
+
+    def with_state(self, state: bytes, times: bytes) -> "Segment":
+        """In another state; `times` has a value for each, or one for all."""
+        return Segment(
+            self.first,
+            self.count,
+            self.jobs,
+            self.previous,
+            self.heads,
+            state,
+            times if len(times) == TIMES_BYTES else _shortest(times, TIMES_BYTES),
+            self.extra,
+        )
+
+    @property
+    def status(self) -> int:
+        return self.state[_STATUS_AT]
+
+    @property
+    def fired_ms(self) -> int:
+        return int.from_bytes(self.state[: _FAILURES.start])
+
+    @property
+    def failures(self) -> int:
+        return int.from_bytes(self.state[_FAILURES], "big")
+
+    @property
+    def suspicion(self) -> int:
+        return self.state[_SUSPICION_AT]
+
+    @property
+    def changed_ms(self) -> int:
+        return int.from_bytes(self.extra[_CHANGED_MS])
+
+    @property
+    def first_began_ms(self) -> int:
+        return int.from_bytes(self.extra[_FIRST_BEGAN_MS])
+
+    def span_ms(self, ended_by_ms: int = 0) -> tuple[int, int]:
+        """Bounds on the latest time that each of these executions has recorded. `ended_by_ms` bounds their runs."""
+        earliest_ms = int.from_bytes(max(self.state[FIRED_MS], self.state[LEASED_MS]))
+        return earliest_ms, max(earliest_ms, ended_by_ms or max(id_columns.unpack_ids(self.times)))
+
+    def profile_keys(self) -> Sequence[bytes]:
+        """The key of each execution's profile, or one key for all."""
+        if len(self.heads) == HEAD_BYTES:
+            return (self.heads[_PROFILE],)
+        return struct.unpack("12x4s" * self.count, self.heads)
+
+    def leased(self, lease_and_status: bytes) -> "Segment":
+        """The executions at the beginning of their next attempt."""
+        return self.with_state(self.state[:ATTEMPT_AT] + (self.failures + 1).to_bytes(2) + lease_and_status, NO_TIMES)
+
+    def with_status(self, status: bytes, times: bytes) -> "Segment":
+        """As with_state, where only the status is another."""
+        return self.with_state(self.state[:_STATUS_AT] + status, times)
+
+    def failed(self, status: bytes, times: bytes, extra: bytes, *, clears_suspicion: bool) -> "Segment":
+        """The executions with one more failure."""
+        counts = struct.pack(">HB", self.failures + 1, 0 if clears_suspicion else self.suspicion)
+        state = self.state[: _FAILURES.start] + counts + self.state[_SUSPICION_AT + 1 : _STATUS_AT] + status
+        times = _shortest(times, TIMES_BYTES)
+        return Segment(self.first, self.count, self.jobs, self.previous, self.heads, state, times, extra)
+
+    def after_backoff(self, status: bytes) -> "Segment":
+        state, extra = self.state[:_STATUS_AT] + status, keys.pack_id(0) + self.extra[_CHANGED_MS.stop :]
+        return Segment(self.first, self.count, self.jobs, self.previous, self.heads, state, self.times, extra)
+
+    def given_back(self, status: bytes) -> "Segment":
+        """As with_status, of what a worker has not begun: where no attempt was before this one, there was none."""
+        if self.extra or any(self.state[_FAILURES_AND_LOST_LEASES]):
+            return self.with_status(status, self.times)
+        return self.with_state(
+            self.state[:ATTEMPT_AT] + bytes(2) + self.state[LEASE.start : _STATUS_AT] + status, self.times
+        )
+
+    @property
+    def head_column(self) -> bytes:
+        """A head for each."""
+        return self.heads if len(self.heads) > HEAD_BYTES else self.heads * self.count
+
+
+def _cut(column: bytes, width: int, start: int, stop: int) -> bytes:
+    return _shortest(column[start * width : stop * width], width)
+
+
+def _shortest(column: bytes, width: int) -> bytes:
+    """One value where all are equal."""
+    first = column[:width]
+    return first if column == first * (len(column) // width) else column
+
+
+def segment(first: int, jobs: bytes, heads: Sequence[bytes], state: bytes) -> Segment:
+    """New executions. `heads`: of each, the previous execution and what stands in `heads`."""
+    one = heads[0]
+    if one == heads[-1] and heads.count(one) == len(heads):
+        return Segment(first, len(heads), jobs, one[:PREVIOUS_BYTES], one[PREVIOUS_BYTES:], state)
+    words = array("Q", b"".join(heads))
+    previous, head_column = words[::3].tobytes(), id_columns.interleave(words[1::3].tobytes(), words[2::3].tobytes())
+    return Segment(
+        first, len(heads), jobs, _shortest(previous, PREVIOUS_BYTES), _shortest(head_column, HEAD_BYTES), state
+    )
+
+
+def within_chunks(segments: Iterable[Segment]) -> list[Segment]:
+    """The same, cut where chunks begin."""
+    pieces = []
+    for one in segments:
+        if one.first % CHUNK + one.count <= CHUNK:
+            pieces.append(one)
+        else:
+            pieces += [one.part(first, end) for first, end in chunk_spans(one.first, one.end)]
+    return pieces
+
+
+def chunk_spans(first: int, end: int) -> Iterator[tuple[int, int]]:
+    """The ids from `first` to before `end`, cut where chunks begin."""
+    while first < end:
+        stop = min(end, ((first >> CHUNK_BITS) + 1) << CHUNK_BITS)
+        yield first, stop
+        first = stop
+
+
+def of_row(number: int, row: bytes) -> Segment:
+    """One execution by its row."""
+    return Segment(
+        number,
+        1,
+        row[:_PREVIOUS_AT],
+        row[_PREVIOUS_AT:_HEAD_AT],
+        row[_HEAD_AT:STATE_AT],
+        row[STATE_AT:_TIMES_AT],
+        row[_TIMES_AT : rows.EXECUTION_BYTES],
+        row[rows.EXECUTION_BYTES :],
+    )
+
+
+def joined(segments: Iterable[Segment]) -> list[Segment]:
+    """The same in as few segments as possible; they are given in order of id, and stay within their chunks."""
+    found: list[list[Segment]] = []
+    end, state = 0, b""
+    for one in segments:
+        if one.first == end and end % CHUNK and one.state == state and not (one.extra or found[-1][-1].extra):
+            found[-1].append(one)
+        else:
+            found.append([one])
+        end, state = one.first + one.count, one.state
+    return [_join(group) if len(group) > 1 else group[0] for group in found]
+
+
+def _join(group: Sequence[Segment]) -> Segment:
+    return Segment(
+        group[0].first,
+        sum(one.count for one in group),
+        b"".join([one.jobs for one in group]),
+        _join_column([(one.previous, one.count) for one in group], PREVIOUS_BYTES),
+        _join_column([(one.heads, one.count) for one in group], HEAD_BYTES),
+        group[0].state,
+        _join_column([(one.times, one.count) for one in group], TIMES_BYTES),
+    )
+
+
+def _join_column(pieces: Sequence[tuple[bytes, int]], width: int) -> bytes:
+    first = pieces[0][0]
+    if len(first) == width and all(column == first for column, _ in pieces):
+        return first
+    return b"".join([column if len(column) == width * count else column * count for column, count in pieces])
+
+
+def first(one: Segment) -> int:
+    """To sort by."""
+    return one.first
+
+
+def runs(ids: Iterable[int]) -> list[tuple[int, int]]:
+    """(first, how many) of these, in their order."""
+    found: list[tuple[int, int]] = []
+    start = end = -1
+    for number in ids:
+        if number != end:
+            if end != start:
+                found.append((start, end - start))
+            start = number
+        end = number + 1
+    if end != start:
+        found.append((start, end - start))
+    return found
+
+
+def runs_of(column: bytes) -> list[tuple[int, int]]:
+    """Like `runs`, for a column."""
+    return as_one_run(column) or runs(id_columns.unpack_ids(column))
+
+
+def as_one_run(column: bytes) -> list[tuple[int, int]]:
+    """The run of a column of consecutive ids. Any other column gives an empty list."""
+    first, last = int.from_bytes(column[: keys.ID_BYTES]), int.from_bytes(column[-keys.ID_BYTES :])
+    count = len(column) // keys.ID_BYTES
+    return [(first, count)] if last - first + 1 == count and column == column_of(first, count) else []
+
+
+# --- as they are stored ---
+
+
+def pack(segments: Iterable[Segment]) -> bytes:
+    """The value of a chunk: its segments in order of id."""
+    parts: list[bytes] = []
+    for one in segments:
+        flags = (
+            (len(one.previous) > PREVIOUS_BYTES) * _PREVIOUS_EACH
+            | (len(one.heads) > HEAD_BYTES) * _HEAD_EACH
+            | (len(one.times) > TIMES_BYTES) * _TIMES_EACH
+            | (_HAS_EXTRA if one.extra else 0)
+        )
+        header = _HEADER.pack(one.first & (CHUNK - 1), one.count, flags)
+        parts += (header, one.state, one.jobs, one.previous, one.heads, one.times)
+        if one.extra:
+            parts += (keys.pack_small_id(len(one.extra)), one.extra)
+    return b"".join(parts)
+
+
+def unpack(chunk: int, value: bytes) -> list[Segment]:
+    """The segments of a chunk. Raises StoreCorrupt."""
+    found = []
+    end, first_id = 0, chunk << CHUNK_BITS
+    while end < len(value):
+        header = value[end : end + _HEADER.size]
+        if len(header) < _HEADER.size or not header[1]:
+            break
+        place, count, flags = header
+        state_at = end + _HEADER.size
+        jobs_at = state_at + STATE_BYTES
+        previous_at = jobs_at + JOB_BYTES * count
+        heads_at = previous_at + PREVIOUS_BYTES * (count if flags & _PREVIOUS_EACH else 1)
+        times_at = heads_at + HEAD_BYTES * (count if flags & _HEAD_EACH else 1)
+        end = extra_at = times_end = times_at + TIMES_BYTES * (count if flags & _TIMES_EACH else 1)
+        if flags & _HAS_EXTRA:
+            extra_at += keys.SMALL_ID_BYTES
+            end = extra_at + int.from_bytes(value[times_end:extra_at])
+        found.append(
+            Segment(
+                first_id + place,
+                count,
+                value[jobs_at:previous_at],
+                value[previous_at:heads_at],
+                value[heads_at:times_at],
+                value[state_at:jobs_at],
+                value[times_at:times_end],
+                value[extra_at:end],
+            )
+        )
+    if end != len(value):
+        raise StoreCorrupt(f"chunk {chunk} of the executions has {len(value)} bytes, which is not what it says")
+    return found

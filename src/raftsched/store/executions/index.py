@@ -1,0 +1,237 @@
+"""Summaries of neighbouring executions, with which a search passes millions of them unread. Kept from level 2 on.
+
+    (kind u8, id >> 10 u64) -> a bit for each execution of that kind, the lowest id in the lowest bit
+    (128 + bits u8, id >> bits u64) -> a span: earliest_ms u64, latest_ms u64
+
+A kind is a state, with two exceptions: settled dead letters have their own, and plain successes have none. The bits are
+exact. A span holds the `change_ms` of all its executions; it only grows, and goes with the last of them.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections import defaultdict
+from collections.abc import Callable, Iterable
+from functools import lru_cache
+
+from raftsched.model import levels
+from raftsched.model.transitions import ExecutionState
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.cursors import seek_back
+from raftsched.store.environment import Reader, View, level_of
+from raftsched.store.executions.columns import Segment
+from raftsched.store.executions.groups import Group
+from raftsched.store.writer import Writer
+
+BLOCK_BITS = 10
+# 100 million executions make 382 wide spans of 256 blocks each.
+SPAN_BITS = (18, BLOCK_BITS)
+# The kind of dead letters that were replayed or discarded.
+SETTLED = 9
+KINDS = (*map(int, ExecutionState), SETTLED)
+# meta: the newest execution (u64) of level 1 that may still be missing here.
+META_UNINDEXED = b"unindexed_executions"
+
+_BLOCK = 1 << BLOCK_BITS
+_ALL_BITS = (1 << _BLOCK) - 1
+_KEY = struct.Struct(">BQ")
+_SPAN = struct.Struct(">QQ")
+_SPAN_TAG = 128
+_UNCHANGED = b"\xff"
+# For each kind, a table that turns marks into the binary digits of that kind.
+_DIGITS = {kind: b"0" * kind + b"1" + b"0" * (255 - kind) for kind in (0, *KINDS)}
+_SUCCEEDED, _DEAD_LETTER = int(ExecutionState.SUCCEEDED), int(ExecutionState.DEAD_LETTER)
+
+
+def change_ms(execution_row: bytes) -> int:
+    """The time of an execution's latest event; see Execution.change_time."""
+    if execution_row[rows.EXECUTION_STATUS] == _DEAD_LETTER:
+        return rows.number_at(execution_row, rows.EXECUTION_CHANGED_MS)
+    return int.from_bytes(
+        max(
+            execution_row[rows.EXECUTION_FIRED_MS],
+            execution_row[rows.EXECUTION_LEASED_MS],
+            execution_row[rows.EXECUTION_STARTED_MS],
+            execution_row[rows.EXECUTION_ENDED_MS],
+        )
+    )
+
+
+def is_settled(execution_row: bytes) -> bool:
+    """Whether the execution is a dead letter that was replayed or discarded."""
+    return any(execution_row[rows.EXECUTION_REPLAYED_AS])
+
+
+def unindexed_until(reader: Reader) -> int:
+    """The index is complete only above this id."""
+    if level_of(reader) < levels.LEVEL_2:
+        return keys.MAX_ID
+    return int.from_bytes(reader.get(reader.tables.meta, META_UNINDEXED) or b"")
+
+
+def span_ms(view: View, bits: int, execution: int) -> tuple[int, int] | None:
+    """The span of the executions whose ids differ from this id only in the last `bits`; None if there are none."""
+    view.catch_up()
+    value = view.get(view.tables.execution_index, _span_key(bits, execution))
+    return None if value is None else _SPAN.unpack(value)
+
+
+def nearest_block(view: View, kinds: Iterable[int], execution: int) -> tuple[int, int]:
+    """The first id and the bits of the newest block with any of these kinds, up to the execution's; else (0, 0)."""
+    view.catch_up()
+    cursor = view.cursor(view.tables.execution_index)
+    found = {0: 0}
+    for kind in kinds:
+        if seek_back(cursor, _KEY.pack(kind, execution >> BLOCK_BITS)):
+            its_kind, block = _KEY.unpack(cursor.key())
+            if its_kind == kind:
+                found[block] = found.get(block, 0) | int.from_bytes(cursor.value())
+    block = max(found)
+    return block << BLOCK_BITS, found[block]
+
+
+def note(writer: Writer, segments: Iterable[Segment], ended_by_ms: int = 0) -> None:
+    """Records the present state of these executions at once, as level 2 does. `ended_by_ms` bounds their runs."""
+    kinds: dict[int, dict[int, int]] = {}
+    times_ms: dict[int, list[int]] = {}
+    for alike in _alike(segments, any_times=bool(ended_by_ms)):
+        kind, span = _summary(alike[0], ended_by_ms)
+        for block, bits in _bits([(one.first, one.first + one.count) for one in alike]).items():
+            by_kind = kinds.setdefault(block, {})
+            by_kind[kind] = by_kind.get(kind, 0) | bits
+            times_ms.setdefault(block, []).extend(span)
+    _write(writer, kinds, _spans(times_ms))
+
+
+class Notes:
+    """Gathers changes to the index, and writes each block once before a commit. From level 3 on.
+
+    A scattered lease touches a block for nearly every execution. The rows do not depend on when they are written.
+    """
+
+    def __init__(self, writer: Writer) -> None:
+        self._writer = writer
+        # By block: the new kind of each execution, the lowest id first; and times that the block's spans must hold.
+        self._marks: defaultdict[int, bytearray] = defaultdict(lambda: bytearray(_UNCHANGED * _BLOCK))
+        self._times_ms: defaultdict[int, list[int]] = defaultdict(list)
+
+    def note(self, changed: Iterable[Group], ended_by_ms: int = 0) -> None:
+        """Like `note`. Dead letters must come as segments."""
+        marks, times_ms = self._marks, self._times_ms
+        for one in changed:
+            if isinstance(one, Segment):
+                kind, span = _summary(one, ended_by_ms)
+                first, end = one.first, one.first + one.count
+                while first < end:
+                    block, at = divmod(first, _BLOCK)
+                    size = min(end - first, _BLOCK - at)
+                    marks[block][at : at + size] = bytes((kind,)) * size
+                    times_ms[block] += span
+                    first += size
+                continue
+            status, span = one.status, one.span_ms(ended_by_ms)
+            for kind, ids in (
+                ((0, one.ids), (status, one.with_extras())) if status == _SUCCEEDED else ((status, one.ids),)
+            ):
+                for execution in ids:
+                    marks[execution >> BLOCK_BITS][execution % _BLOCK] = kind
+            for block in {execution >> BLOCK_BITS for execution in one.ids}:
+                times_ms[block] += span
+        self._writer.defer(self.write)
+
+    def write(self) -> None:
+        kinds = {
+            block: {kind: int(marks.translate(digits)[::-1], 2) for kind, digits in _DIGITS.items() if kind in marks}
+            for block, marks in self._marks.items()
+        }
+        with self._writer.uncounted():
+            _write(self._writer, kinds, _spans(self._times_ms))
+        self._marks.clear()
+        self._times_ms.clear()
+
+
+def _spans(times_ms: dict[int, list[int]]) -> dict[bytes, list[int]]:
+    """Turns the times of blocks into the times of their spans, by key."""
+    spans: dict[bytes, list[int]] = {}
+    for block, its_ms in times_ms.items():
+        bounds_ms = min(its_ms), max(its_ms)
+        for bits in SPAN_BITS:
+            spans.setdefault(_span_key(bits, block << BLOCK_BITS), []).extend(bounds_ms)
+    return spans
+
+
+def forget(writer: Writer, ranges: Iterable[tuple[int, int]], newest_until: Callable[[int], int]) -> None:
+    """Drops executions that were removed. `newest_until` finds the newest id that is left, up to a given id."""
+    gone = _bits(ranges)
+    _write(writer, {block: {0: bits} for block, bits in gone.items()}, {})
+    for block in gone:
+        for span_bits in reversed(SPAN_BITS):
+            first = block << BLOCK_BITS >> span_bits << span_bits
+            if newest_until(first + (1 << span_bits) - 1) >= max(first, 1):
+                break
+            writer.delete(writer.tables.execution_index, _span_key(span_bits, first))
+
+
+def _alike(segments: Iterable[Segment], *, any_times: bool) -> Iterable[list[Segment]]:
+    """Groups segments that have the same summary."""
+    groups: dict[tuple[bytes, bytes, bytes], list[Segment]] = {}
+    for one in segments:
+        tail = one.extra[: rows.EXECUTION_EXTRA.size]
+        groups.setdefault((one.state, b"" if any_times else one.times, tail), []).append(one)
+    return groups.values()
+
+
+def _summary(one: Segment, ended_by_ms: int) -> tuple[int, tuple[int, int]]:
+    """The kind of a segment, 0 for none, and bounds on its change times."""
+    status = one.status
+    if not one.extra:
+        return 0 if status == _SUCCEEDED else status, one.span_ms(ended_by_ms)
+    if status != _DEAD_LETTER:
+        return status, one.span_ms(ended_by_ms)
+    (execution_row,) = one.rows()
+    time_ms = change_ms(execution_row)
+    return SETTLED if is_settled(execution_row) else status, (time_ms, time_ms)
+
+
+def _bits(ranges: Iterable[tuple[int, int]]) -> dict[int, int]:
+    """The bits of these ranges of ids, by block."""
+    found: dict[int, int] = {}
+    for first, end in ranges:
+        block, bits = first >> BLOCK_BITS, (1 << end - first) - 1 << first % _BLOCK
+        while bits:
+            found[block] = found.get(block, 0) | bits & _ALL_BITS
+            block, bits = block + 1, bits >> _BLOCK
+    return found
+
+
+def _write(writer: Writer, kinds: dict[int, dict[int, int]], spans: dict[bytes, list[int]]) -> None:
+    """Moves bits to their kinds, block by block, and widens spans to hold these times."""
+    table = writer.tables.execution_index
+    stored = dict(writer.get_many(table, [*spans, *(key for block in kinds for key in _kind_keys(block))]))
+    values: dict[bytes, bytes] = {}
+    emptied = []
+    for block, by_kind in kinds.items():
+        unchanged = ~sum(by_kind.values())
+        for kind, key in zip(KINDS, _kind_keys(block), strict=True):
+            if key not in stored and kind not in by_kind:
+                continue
+            if bits := int.from_bytes(stored.get(key, b"")) & unchanged | by_kind.get(kind, 0):
+                values[key] = bits.to_bytes(_BLOCK // 8)
+            else:
+                emptied.append(key)
+    for key, times_ms in spans.items():
+        held_ms = [*times_ms, *id_columns.unpack_ids(stored.get(key, b""))]
+        values[key] = _SPAN.pack(min(held_ms), max(held_ms))
+    if changed := [key for key, value in values.items() if value != stored.get(key)]:
+        writer.put_many(table, changed, [values[key] for key in changed])
+    if emptied:
+        writer.delete_many(table, emptied)
+
+
+@lru_cache(maxsize=256)
+def _kind_keys(block: int) -> tuple[bytes, ...]:
+    return tuple(_KEY.pack(kind, block) for kind in KINDS)
+
+
+def _span_key(bits: int, execution: int) -> bytes:
+    return _KEY.pack(_SPAN_TAG + bits, execution >> bits)

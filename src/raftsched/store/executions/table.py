@@ -1,0 +1,405 @@
+"""The executions: by id as rows, and whole ranges of them as columns.
+
+Where many neighbours are in one state they are stored as columns (executions/columns.py); a few are rows of their own,
+so that what happens to one execution does not touch many. Nothing else reads or writes these two tables.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from heapq import merge
+from itertools import groupby, pairwise
+from typing import Protocol, cast
+
+import lmdb
+
+from raftsched.model import levels
+from raftsched.model.errors import ImpossibleState
+from raftsched.store import id_columns, keys
+from raftsched.store.cursors import seek_back
+from raftsched.store.environment import Reader, Tables, level_of
+from raftsched.store.executions import columns, groups
+from raftsched.store.executions import index as execution_index
+from raftsched.store.executions.columns import CHUNK_BITS, Segment
+from raftsched.store.executions.groups import Group, RowGroup
+from raftsched.store.id_runs import adjoining
+from raftsched.store.meta import meta_keys
+from raftsched.store.rows import EXECUTION_STATUS
+from raftsched.store.writer import Writer
+
+# Fewer neighbours in one state are rows of their own.
+FEWEST_IN_COLUMNS = 8
+# So are neighbours whose errors differ much: a change to one execution copies its whole chunk.
+EXTRA_BYTES_EACH = 256
+# Decoded chunks that the writing thread keeps, some 40 MB at most. When there are more, all are forgotten.
+CACHED_CHUNKS = 2_048
+# One lease turns so many chunks into rows at most, which takes some 10 ms.
+MOST_LOOSENED = 100
+
+# (first id, how many)
+Run = tuple[int, int]
+# From the first id to before the second.
+Range = tuple[int, int]
+
+
+class Reads(Protocol):
+    """A View or a Writer."""
+
+    tables: Tables
+
+    def get(self, table: lmdb._Database, key: bytes) -> bytes | None: ...
+
+    def get_many(self, table: lmdb._Database, wanted: Iterable[bytes]) -> list[tuple[bytes, bytes]]: ...
+
+    def cursor(self, table: lmdb._Database) -> lmdb.Cursor[bytes]: ...
+
+
+class ExecutionReader:
+    """Rows by the 8-byte keys of ids."""
+
+    def __init__(self, reads: Reads) -> None:
+        self._reads = reads
+        self._rows = reads.tables.executions
+        self._columns = reads.tables.execution_columns
+
+    def get(self, number: bytes) -> bytes | None:
+        """The row of an execution."""
+        row = self._reads.get(self._rows, number)
+        if row is not None:
+            return row
+        wanted = keys.unpack_id(number)
+        chunk = wanted >> CHUNK_BITS
+        for one in self._chunks([chunk])[chunk]:
+            if one.first <= wanted < one.end:
+                return one.part(wanted, wanted + 1).rows()[0]
+        return None
+
+    def newest_until(self, execution: int) -> int:
+        """The newest id that exists, up to this one; 0 if there is none."""
+        cursor = self._reads.cursor(self._rows)
+        newest = keys.unpack_id(cursor.key()) if seek_back(cursor, keys.pack_id(execution)) else 0
+        cursor = self._reads.cursor(self._columns)
+        if seek_back(cursor, keys.pack_id(execution >> CHUNK_BITS)):
+            for key, value in cursor.iterprev():
+                for one in reversed(columns.unpack(keys.unpack_id(key), value)):
+                    if one.first <= execution:
+                        return max(newest, min(one.end - 1, execution))
+        return newest
+
+    def get_many(self, numbers: Iterable[bytes]) -> list[tuple[bytes, bytes]]:
+        """(key, row) of those that exist, in the order asked for."""
+        asked = list(numbers)
+        found = self._reads.get_many(self._rows, asked)
+        if len(found) == len(asked):
+            return found
+        known = dict(found)
+        others = sorted({keys.unpack_id(number) for number in asked if number not in known})
+        together, _ = self._in_columns([(first, first + count) for first, count in columns.runs(others)])
+        for one in together:
+            known.update(one.items())
+        return [(number, row) for number in asked if (row := known.get(number)) is not None]
+
+    def get_all(self, numbers: Sequence[bytes]) -> list[bytes]:
+        """The rows of executions that must exist, in the order asked for. Raises ImpossibleState when one does not."""
+        found = self.get_many(numbers)
+        if len(found) != len(numbers):
+            raise ImpossibleState(f"{len(numbers) - len(found)} executions are missing that others refer to")
+        return [row for _, row in found]
+
+    def walk(self, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
+        """Keys and rows in order of id, from `start` on; nothing may be written meanwhile."""
+        rows = self._reads.cursor(self._rows)
+        has_rows = rows.set_range(start) if start else rows.first()
+        return merge(rows.iternext() if has_rows else (), self._walk_columns(keys.unpack_id(start) if start else 0))
+
+    def _walk_columns(self, start: int) -> Iterator[tuple[bytes, bytes]]:
+        cursor = self._reads.cursor(self._columns)
+        if not cursor.set_range(keys.pack_id(start >> CHUNK_BITS)):
+            return
+        for key, value in cursor.iternext():
+            for one in columns.unpack(keys.unpack_id(key), value):
+                if one.end > start:
+                    yield from one.part(max(start, one.first), one.end).items()
+
+    def segments(self, runs: Sequence[Run]) -> list[Segment]:
+        """Executions that must exist, in this order. Raises ImpossibleState when one does not."""
+        found = self.find(runs)
+        missing = sum(count for _, count in runs) - groups.count(found)
+        if missing:
+            raise ImpossibleState(f"{missing} executions are missing that others refer to")
+        return found
+
+    def find(self, runs: Sequence[Run]) -> list[Segment]:
+        """Those of these executions that exist, in this order."""
+        wanted = [(first, first + count) for first, count in runs if count]
+        found, gaps = self._in_columns(wanted)
+        alone = [columns.of_row(int.from_bytes(key), row) for key, row in self._find_rows(gaps)] if gaps else []
+        if not alone:
+            return found
+        found = sorted([*found, *alone], key=columns.first)
+        if any(one[1] > other[0] for one, other in pairwise(sorted(wanted))):
+            return [one for run in runs for one in self.find([run])]
+        firsts = [one.first for one in found]
+        return [one for first, end in wanted for one in found[bisect_left(firsts, first) : bisect_left(firsts, end)]]
+
+    def _in_columns(self, ranges: Sequence[Range]) -> tuple[list[Segment], list[Range]]:
+        """The parts of these ranges that are kept as columns, and the ranges that are not; both in the given order."""
+        found, gaps = [], []
+        spans = [range(first >> CHUNK_BITS, (end - 1 >> CHUNK_BITS) + 1) for first, end in ranges]
+        chunks = self._chunks({number for span in spans for number in span})
+        for (first, end), span in zip(ranges, spans, strict=True):
+            at = first
+            for number in span:
+                for one in chunks[number]:
+                    if one.first >= end:
+                        break
+                    if (stop := one.first + one.count) > at:
+                        if one.first > at:
+                            gaps.append((at, one.first))
+                            at = one.first
+                        found.append(one.part(at, stop if stop < end else end))
+                        at = stop
+            if at < end:
+                gaps.append((at, end))
+        return found, gaps
+
+    def _find_rows(self, ranges: Iterable[Range]) -> list[tuple[bytes, bytes]]:
+        """The keys and rows of executions in these ranges that are kept as rows, in any order."""
+        alone: list[bytes] = []
+        found: list[tuple[bytes, bytes]] = []
+        cursor = self._reads.cursor(self._rows)
+        for first, end in ranges:
+            if end == first + 1:
+                alone.append(keys.pack_id(first))
+            elif cursor.set_range(keys.pack_id(first)):
+                after = keys.pack_id(end)
+                for key, row in cursor.iternext():
+                    if key >= after:
+                        break
+                    found.append((key, row))
+        return found + self._reads.get_many(self._rows, alone) if alone else found
+
+    def _chunks(self, numbers: Collection[int]) -> dict[int, list[Segment]]:
+        """The segments of at least these chunks. A chunk that does not exist has none."""
+        found = dict(self._reads.get_many(self._columns, map(keys.pack_id, numbers)))
+        return {number: columns.unpack(number, found.get(keys.pack_id(number), b"")) for number in numbers}
+
+
+class Executions(ExecutionReader):
+    """Reads like ExecutionReader, and writes. Every write of an execution counts for the writer's digest."""
+
+    def __init__(self, writer: Writer) -> None:
+        super().__init__(writer)
+        self._writer = writer
+        self._cached: dict[int, list[Segment]] = {}
+        self._notes = execution_index.Notes(writer)
+        # The rest of the present lease's allowance.
+        self._chunks_to_loosen = 0
+        # The level decides how executions are gathered and indexed.
+        self.level = level_of(writer)
+        # Told of all executions that are put, unless the caller says that they keep the `same_state`.
+        self.on_transition: Callable[[Sequence[Group]], None] | None = None
+
+    def begin_lease(self) -> None:
+        self._chunks_to_loosen = MOST_LOOSENED
+
+    def gather(self, runs: Sequence[Run], *, to_lease: bool = False) -> Sequence[Group]:
+        """Like `find`, but from level 3 on the executions that are stored as rows come in few groups.
+
+        A lease that picks a few executions out of a segment turns the whole segment into rows. Its other executions
+        will most likely be picked too, and would each rewrite the chunk.
+        """
+        if self.level < levels.LEVEL_3:
+            return self.find(runs)
+        found: list[Group] = []
+        loose: list[int] = []
+        for first, count in runs:
+            if count == 1:
+                loose.append(first)
+                continue
+            at = first
+            for one in self._in_columns([(first, first + count)])[0] if count >= FEWEST_IN_COLUMNS else ():
+                loose += range(at, one.first)
+                if loose:
+                    found += self._gather_loose(loose, to_lease)
+                    loose = []
+                found.append(one)
+                at = one.first + one.count
+            loose += range(at, first + count)
+        return found + self._gather_loose(loose, to_lease) if loose else found
+
+    def _gather_loose(self, ids: Sequence[int], to_lease: bool) -> list[Group]:
+        execution_keys = id_columns.split_ids(id_columns.pack_ids(ids))
+        stored = self._writer.get_each(self._rows, execution_keys)
+        if to_lease and self._chunks_to_loosen and not all(stored):
+            missing = [at for at, row in enumerate(stored) if row is None]
+            loosened = self._loosen([ids[at] for at in missing])
+            for at in missing:
+                stored[at] = loosened.get(execution_keys[at])
+        found: list[Group] = []
+        start = 0
+        for status, alike in groupby([row and row[EXECUTION_STATUS] for row in stored]):
+            part = slice(start, start := start + len(list(alike)))
+            if status is None:
+                found += self._in_columns([(first, first + count) for first, count in columns.runs(ids[part])])[0]
+            else:
+                found.append(RowGroup(ids[part], execution_keys[part], cast("list[bytes]", stored[part]), None))
+        return found
+
+    def _loosen(self, ids: Sequence[int]) -> dict[bytes, bytes]:
+        """Turns the segments that hold these executions into rows, within the allowance, and returns the rows."""
+        wanted, numbers = set(ids), sorted({execution >> CHUNK_BITS for execution in ids})[: self._chunks_to_loosen]
+        self._chunks_to_loosen -= len(numbers)
+        chunks = self._chunks(numbers)
+        loosened: dict[bytes, bytes] = {}
+        for number in numbers:
+            kept = []
+            for one in chunks[number]:
+                if wanted.isdisjoint(one.ids):
+                    kept.append(one)
+                else:
+                    loosened.update(one.items())
+            self._cached[number] = kept
+            if kept:
+                self._writer.put(self._columns, keys.pack_id(number), columns.pack(kept))
+            else:
+                self._writer.delete(self._columns, keys.pack_id(number))
+        self._writer.put_many(self._rows, list(loosened), list(loosened.values()))
+        return loosened
+
+    def put(self, number: bytes, row: bytes, *, same_state: bool = False) -> None:
+        self.put_groups([columns.of_row(keys.unpack_id(number), row)], same_state=same_state)
+
+    def put_many(self, numbers: Sequence[bytes], rows: Sequence[bytes], *, same_state: bool = False) -> None:
+        """In any order; of one that is named twice the last row counts."""
+        by_id = dict(zip(id_columns.unpack_ids(b"".join(numbers)), rows, strict=True))
+        before = self._writer.written_rows
+        self.put_groups([columns.of_row(number, by_id[number]) for number in sorted(by_id)], same_state=same_state)
+        # Given one by one they are as much work as rows of their own, also where they become columns.
+        self._writer.written_rows = max(self._writer.written_rows, before + len(by_id))
+
+    def put_groups(self, changed: Sequence[Group], *, same_state: bool = False, ended_by_ms: int = 0) -> None:
+        """Adds or replaces executions. Segments come in order of id, and row groups stem from `gather`.
+
+        A bound on the runs of the executions, `ended_by_ms`, saves the index reading each.
+        """
+        if self.on_transition is not None and not same_state:
+            self.on_transition(changed)
+        segments = []
+        alone: dict[bytes, bytes] = {}
+        for one in changed:
+            if isinstance(one, RowGroup):
+                self._writer.put_many(self._rows, one.keys, one.rows())
+            elif len(changed) < FEWEST_IN_COLUMNS and self._stays_a_row(one):
+                alone[keys.pack_id(one.first)] = one.rows()[0]
+            else:
+                segments.append(one)
+        if alone:
+            self._writer.put_many(self._rows, list(alone), list(alone.values()))
+        if segments:
+            pieces = columns.joined(columns.within_chunks(segments))
+            self._replace(pieces, [(one.first, one.first + one.count) for one in pieces])
+        self.index(changed, ended_by_ms)
+
+    def _stays_a_row(self, one: Segment) -> bool:
+        """Whether a lone execution can be written without a look at its neighbours."""
+        chunk = one.first >> CHUNK_BITS
+        return one.count == 1 and self.level >= levels.LEVEL_3 and not self._chunks((chunk,))[chunk]
+
+    def index(self, changed: Sequence[Group], ended_by_ms: int = 0) -> None:
+        """Records the present state of these executions in the execution index."""
+        if self.level >= levels.LEVEL_3:
+            self._notes.note(changed, ended_by_ms)
+        elif self.level >= levels.LEVEL_2:
+            execution_index.note(self._writer, groups.segments(changed), ended_by_ms)
+
+    def delete(self, numbers: Sequence[bytes]) -> None:
+        """Removes executions that must exist, given in order of id."""
+        runs = columns.runs(id_columns.unpack_ids(b"".join(numbers)))
+        self._replace((), [span for first, count in runs for span in columns.chunk_spans(first, first + count)])
+        if self.level >= levels.LEVEL_2:
+            self._notes.write()
+            execution_index.forget(self._writer, [(first, first + count) for first, count in runs], self.newest_until)
+        meta = self._writer.tables.meta
+        before = self._writer.get(meta, meta_keys.META_REMOVED)
+        removed = len(numbers) + (keys.unpack_id(before) if before is not None else 0)
+        self._writer.put(meta, meta_keys.META_REMOVED, keys.pack_id(removed))
+
+    def _chunks(self, numbers: Collection[int]) -> dict[int, list[Segment]]:
+        if len(self._cached) > CACHED_CHUNKS:
+            self._cached.clear()
+        if missing := [number for number in numbers if number not in self._cached]:
+            self._cached.update(super()._chunks(missing))
+        return self._cached
+
+    def _replace(self, segments: Sequence[Segment], ranges: Sequence[Range]) -> None:
+        """Puts segments in place of what is in these ranges; both in order of id, and cut where chunks begin."""
+        new: dict[int, list[Segment]] = {}
+        for one in segments:
+            new.setdefault(one.first >> CHUNK_BITS, []).append(one)
+        gone: dict[int, list[Range]] = {}
+        for first, end in ranges:
+            gone.setdefault(first >> CHUNK_BITS, []).append((first, end))
+        chunks = self._chunks(gone)
+        put: dict[bytes, bytes] = {}
+        alone: list[Segment] = []
+        gaps: list[Range] = []
+        for chunk, cut in gone.items():
+            old, left = chunks[chunk], new.get(chunk, [])
+            kept, replaced = _without(old, cut)
+            if kept:
+                left = columns.joined(sorted(kept + left, key=columns.first))
+            if replaced < sum([end - first for first, end in cut]):
+                gaps += cut
+            together = self._cached[chunk] = []
+            for one in left:
+                (together if is_kept_in_columns(one) else alone).append(one)
+            if together:
+                put[keys.pack_id(chunk)] = columns.pack(together)
+            elif old:
+                self._writer.delete(self._columns, keys.pack_id(chunk))
+        if put:
+            self._writer.put_many(self._columns, list(put), list(put.values()))
+        if alone or gaps:
+            self._replace_rows(alone, gaps)
+
+    def _replace_rows(self, alone: Sequence[Segment], ranges: Sequence[Range]) -> None:
+        """Writes `alone` as rows, and removes all other rows in these ranges."""
+        numbers = groups.numbers(alone)
+        stays = set(numbers)
+        rewritten = {(one.first, one.first + one.count) for one in alone}
+        others = adjoining([span for span in ranges if span not in rewritten])
+        gone = sorted([key for key, _ in self._find_rows(others) if key not in stays])
+        if gone:
+            self._writer.delete_many(self._rows, gone)
+        if numbers:
+            self._writer.put_many(self._rows, numbers, groups.rows_of(alone))
+
+
+def is_kept_in_columns(one: Segment) -> bool:
+    return one.count >= FEWEST_IN_COLUMNS and len(one.extra) <= EXTRA_BYTES_EACH * one.count
+
+
+def _without(segments: Iterable[Segment], ranges: Sequence[Range]) -> tuple[list[Segment], int]:
+    """The executions outside the ranges, which are in order, and the number of executions inside."""
+    left, inside = [], 0
+    for one in segments:
+        at, stop = one.first, one.first + one.count
+        inside += one.count
+        for first, end in ranges:
+            if end <= at or first >= stop:
+                continue
+            if first > at:
+                left.append(one.part(at, first))
+                inside -= first - at
+            at = end
+        if at < stop:
+            left.append(one.part(at, stop))
+            inside -= stop - at
+    return left, inside
+
+
+def beyond_gap(reader: Reader, job_key: bytes, gone: bytes) -> bytes:
+    """The execution to go on at where `gone` is not kept any more; it may be gone too. NO_EXECUTION: history ends."""
+    return reader.get(reader.tables.extras, keys.extra_gap(job_key, gone)) or keys.NO_EXECUTION

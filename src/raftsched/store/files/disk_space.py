@@ -1,0 +1,103 @@
+"""Takes disk space for a file, and gives the space of an LMDB file's free pages back, both with fallocate(2).
+
+LMDB never shortens its file, and a compact copy needs room that a full disk lacks. Holes need none. LMDB does not read
+a free page, so a hole in its place is safe whenever LMDB itself may overwrite the page.
+"""
+
+import ctypes
+import errno
+import os
+import time
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from raftsched.model.errors import StoreCorrupt
+from raftsched.store.files.pages import ROOT_PAGES, UNREADABLE, Pages
+
+_KEEP_SIZE, _PUNCH_HOLE = 1, 2
+# The unit of st_blocks.
+_BLOCK_BYTES = 512
+# The longest hole that one system call makes.
+_RUN_PAGES = 1_024
+_LIBC = ctypes.CDLL(None, use_errno=True)
+
+
+def allocated_bytes(path: Path) -> int:
+    """The disk space that a file takes; 0 when there is no such file."""
+    try:
+        return path.stat().st_blocks * _BLOCK_BYTES
+    except FileNotFoundError:
+        return 0
+
+
+def allocate(path: Path, size: int) -> None:
+    """Makes a file that takes `size` bytes of its disk, without writing them. Raises OSError, and leaves no file."""
+    try:
+        with path.open("wb") as file:
+            _fallocate(file.fileno(), 0, 0, size)
+    except OSError:
+        path.unlink(missing_ok=True)
+        raise
+
+
+def release_free_pages(data: Path, *, freed_before: int, wanted_bytes: int, within_s: float) -> int:
+    """Turns pages freed before a commit into holes, and returns the bytes gained. No write transaction may be open.
+
+    The pages freed last go first, since LMDB needs them last. Raises OSError and StoreCorrupt.
+    """
+    before, gained, end_s = allocated_bytes(data), 0, None
+    with data.open("r+b", buffering=0) as file:
+        try:
+            for offset, size in _free_ranges(Pages(file.fileno()), freed_before):
+                if not _has_data(file.fileno(), offset, size):
+                    continue
+                # Counted from the first new hole, so that old holes cannot use up every call's time.
+                end_s = end_s or time.monotonic() + within_s
+                _fallocate(file.fileno(), _PUNCH_HOLE | _KEEP_SIZE, offset, size)
+                gained = before - allocated_bytes(data)
+                if gained >= wanted_bytes or time.monotonic() >= end_s:
+                    break
+        except UNREADABLE as error:
+            raise StoreCorrupt(f"{data} is damaged in its list of free pages: {error}") from error
+    return max(0, gained)
+
+
+def _free_ranges(pages: Pages, freed_before: int) -> Iterator[tuple[int, int]]:
+    """Yields (offset, size) in bytes."""
+    root = max(pages.roots(), key=lambda root: root.commit)
+    for commit, free in pages.free_pages(root):
+        if commit < freed_before:
+            for first, count in _runs(free):
+                if first < ROOT_PAGES or first + count - 1 > root.last_page:
+                    raise LookupError(f"page {first} cannot be free")
+                yield first * pages.page_bytes, count * pages.page_bytes
+
+
+def _runs(descending: Sequence[int]) -> Iterator[tuple[int, int]]:
+    """Yields (lowest, count) for each run of consecutive numbers."""
+    lowest = count = 0
+    for number in descending:
+        if count and (number != lowest - 1 or count == _RUN_PAGES):
+            yield lowest, count
+            count = 0
+        lowest, count = number, count + 1
+    if count:
+        yield lowest, count
+
+
+def _has_data(descriptor: int, offset: int, size: int) -> bool:
+    try:
+        return os.lseek(descriptor, offset, os.SEEK_DATA) < offset + size
+    except OSError as error:
+        if error.errno != errno.ENXIO:
+            raise
+        return False
+
+
+def _fallocate(descriptor: int, mode: int, offset: int, size: int) -> None:
+    # os.posix_fallocate makes no holes, and writes every block where the file system lacks the call.
+    if not hasattr(_LIBC, "fallocate"):
+        raise OSError(errno.EOPNOTSUPP, os.strerror(errno.EOPNOTSUPP))
+    if _LIBC.fallocate(descriptor, mode, ctypes.c_int64(offset), ctypes.c_int64(size)):
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number))

@@ -1,0 +1,1 @@
+"""The rows beside a job's own: its name, declaration, graph, backfills, calendars and bulk actions."""

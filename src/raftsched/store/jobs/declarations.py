@@ -1,0 +1,91 @@
+"""The reads of declarations and workflows that commands and queries share.
+
+A declaration records the owner and the requested times of a resource that is kept by name.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import lmdb
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import WorkflowNotFound
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.environment import Reader, View
+from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs import names as job_names
+from raftsched.store.jobs.graph_rows import Work
+from raftsched.store.writer import Writer
+from raftsched.v1 import apply_pb2, limit_pb2
+
+
+def get_declaration(reader: Reader, key: bytes) -> command_pb2.Declaration | None:
+    value = reader.get(reader.tables.declared, key)
+    return command_pb2.Declaration.FromString(value) if value is not None else None
+
+
+def find_workflow(reader: Reader, key: command_pb2.WorkflowKey) -> int:
+    """The workflow's id. A name may outlive its workflow. Raises WorkflowNotFound."""
+    if not key.name:
+        if workflow_size(reader, key.id) is None:
+            raise WorkflowNotFound(workflow_id=str(key.id))
+        return key.id
+    declared = get_declaration(
+        reader, declared_keys.declaration(apply_pb2.RESOURCE_KIND_WORKFLOW, key.namespace, key.name)
+    )
+    if declared is None:
+        raise WorkflowNotFound(namespace=key.namespace, name=key.name)
+    return declared.id
+
+
+def workflow_size(view: Reader, workflow: int) -> int | None:
+    """How many nodes the workflow has; None when there is no such workflow."""
+    value = view.get(view.tables.workflows, keys.pack_id(workflow))
+    return int(rows.WORKFLOW.unpack(value)[0]) if value is not None else None
+
+
+def owned_keys(view: View, owner: str) -> list[bytes]:
+    """The keys of all declarations of an owner."""
+    prefix = declared_keys.owned_by(owner)
+    return [key.removeprefix(prefix) for key, _ in with_prefix(view, view.tables.declared, prefix)]
+
+
+def limit_name(scope: int, name: str) -> str:
+    """The name under which a limit is declared, such as "queue/mail"."""
+    return f"{limit_pb2.LimitScope.Name(scope).removeprefix('LIMIT_SCOPE_').lower()}/{name}"
+
+
+def guard(reader: View | Writer, declared: command_pb2.Declaration) -> bytes:
+    """A digest of the state that a change is planned from. The firing of a recurring job does not alter it."""
+    tables = reader.tables
+    parts = [reader.get(tables.declared, declared_keys.key_of(declared)) or b""]
+    if declared.kind == apply_pb2.RESOURCE_KIND_JOB:
+        parts.append(job_names.holder(reader, declared.namespace, declared.name) or b"")
+    elif declared.kind == apply_pb2.RESOURCE_KIND_WORKFLOW:
+        parts.append(reader.get(tables.declared, declared_keys.workflow_name(declared.id)) or b"")
+    for job_key, job_row in reader.get_many(tables.jobs, id_columns.pack_id_range(declared.id, declared.count)):
+        state = rows.JOB_WAITING if job_row[rows.JOB_STATE] == rows.JOB_STARVED else job_row[rows.JOB_STATE]
+        parts.append(job_key + bytes((state,)) + job_row[rows.JOB_PAYLOAD_TO_SCHEDULE])
+    return keys.digest_key(parts)
+
+
+def is_changing(reader: View | Writer, workflow: int) -> bool:
+    """Whether a pause, resume, cancel or delete has yet to reach some nodes of the workflow."""
+    found = with_prefix(reader, reader.tables.declared, declared_keys.walks_of(workflow))
+    return any(command_pb2.Walk.FromString(value).action != command_pb2.WALK_ACTION_DRAIN for _, value in found)
+
+
+def graph_work(reader: View | Writer) -> Iterator[Work]:
+    """The work list of graphs, oldest first."""
+    return (work for _, row in with_prefix(reader, reader.tables.waits, keys.NO_JOB) for work in Work.unpack_all(row))
+
+
+def with_prefix(reader: View | Writer, table: lmdb._Database, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
+    """The rows whose keys begin with the prefix."""
+    cursor = reader.cursor(table)
+    if cursor.set_range(prefix):
+        for key, value in cursor.iternext():
+            if not key.startswith(prefix):
+                return
+            yield key, value

@@ -1,0 +1,1 @@
+"""The rows of the table `meta`: progress, membership, rewinds and sweeps."""

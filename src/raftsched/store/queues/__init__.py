@@ -1,0 +1,1 @@
+"""The rows of ready executions, paused queues, limits and workers' handlers."""

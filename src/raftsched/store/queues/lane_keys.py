@@ -1,0 +1,39 @@
+"""The keys of the ready queue. Each begins with a lane, whose prefixes are the groups that take turns."""
+
+import struct
+
+from raftsched.store.keys import ID_BYTES, unpack_small_id
+
+_LANE = struct.Struct(">IBIIII")
+
+# ready: (lane, first execution u64) -> ready_rows. A lane is (queue u32, 255 - priority u8, tenant u32, handler u32,
+# concurrency key u32, concurrency limit u32): executions of one lane are within the same limits. Handlers, concurrency
+# keys and the rest are interned; 0: no concurrency key.
+QUEUE_BYTES = 4
+# Queue and priority.
+PRIORITY_PREFIX_BYTES = 5
+LANE_PRIORITY = 4
+# Queue, priority and tenant.
+SHARE_BYTES = 9
+LANE_BYTES = 21
+LANE_TENANT, LANE_HANDLER, LANE_CONCURRENCY_KEY = slice(5, 9), slice(9, 13), slice(13, 17)
+RUN_FIRST = slice(-ID_BYTES, None)
+# suspects: as ready, after the suspicion u8. crew_turns: (prefix of a lane, digest of handlers) -> as meta_turn.
+SUSPECT_SUSPICION = 0
+
+
+def lane(
+    queue: int, priority: int, tenant: int, handler: int = 0, concurrency_key: int = 0, concurrency_limit: int = 0
+) -> bytes:
+    """Prefix of the ready runs that share all of these."""
+    return _LANE.pack(queue, 255 - priority, tenant, handler, concurrency_key, concurrency_limit)
+
+
+def lane_queue(key: bytes) -> int:
+    return unpack_small_id(key[:QUEUE_BYTES])
+
+
+def lane_limited(key: bytes) -> tuple[int, int, int]:
+    """(handler, concurrency key, concurrency limit)."""
+    _, _, _, handler, concurrency_key, concurrency_limit = _LANE.unpack(key[:LANE_BYTES])
+    return handler, concurrency_key, concurrency_limit

@@ -1,0 +1,73 @@
+"""The layout of the ready queue. A run holds executions with consecutive ids.
+
+    ready: (lane, first execution u64) -> count u32, and from level 2 on ready_ms u64
+
+From level 2 on, a mixed run holds executions of one Fire, queue and priority, whatever their lanes:
+
+    mixed_runs: (queue u32, 255 - priority u8, first execution u64) -> ready_ms u64, then a bit for each execution that
+        is still ready, the first in the lowest bit
+    mixed_runs: (that key, LANES) -> count u32, so many lanes, then a bit for each execution whose lane is listed
+"""
+
+from collections.abc import Iterator, Sequence
+from itertools import compress, count
+from typing import NamedTuple
+
+import lmdb
+
+from raftsched.store import keys
+from raftsched.store.queues import lane_keys
+
+RUN_COUNT, RUN_READY_MS = slice(0, 4), slice(4, 12)
+MIXED_KEY = slice(0, lane_keys.PRIORITY_PREFIX_BYTES + keys.ID_BYTES)
+LANES = b"\x01"
+
+
+class MixedRun(NamedTuple):
+    """`ready` has the id and lane of each execution that is left, in order of id."""
+
+    level: bytes
+    ready_ms: int
+    ready: list[tuple[int, bytes]]
+
+
+def pack_mixed(ready_ms: int, bits: int) -> bytes:
+    return keys.pack_id(ready_ms) + _pack_bits(bits)
+
+
+def unpack_mixed(value: bytes) -> tuple[int, int]:
+    return int.from_bytes(value[: keys.ID_BYTES]), int.from_bytes(value[keys.ID_BYTES :])
+
+
+def pack_lanes(lanes: Sequence[bytes], bits: int) -> bytes:
+    return keys.pack_small_id(len(lanes)) + b"".join(lanes) + _pack_bits(bits)
+
+
+def unpack_lanes(value: bytes, bits: int) -> list[bytes]:
+    """The lanes of the executions with these bits, which must be listed."""
+    end = keys.SMALL_ID_BYTES + lane_keys.LANE_BYTES * int.from_bytes(value[: keys.SMALL_ID_BYTES])
+    wanted = compress(_flags(bits), _flags(int.from_bytes(value[end:])))
+    return [
+        value[at : at + lane_keys.LANE_BYTES]
+        for at in compress(count(keys.SMALL_ID_BYTES, lane_keys.LANE_BYTES), wanted)
+    ]
+
+
+def mixed_runs(cursor: "lmdb.Cursor[bytes]", start: bytes = b"") -> Iterator[MixedRun]:
+    """The mixed runs from a queue or level on, in order of key."""
+    found = cursor.iternext() if cursor.set_range(start) else iter(())
+    for (key, value), (_, lanes) in zip(found, found, strict=True):
+        ready_ms, bits = unpack_mixed(value)
+        ids = compress(count(int.from_bytes(key[lane_keys.RUN_FIRST])), _flags(bits))
+        yield MixedRun(
+            key[: lane_keys.PRIORITY_PREFIX_BYTES], ready_ms, list(zip(ids, unpack_lanes(lanes, bits), strict=True))
+        )
+
+
+def _pack_bits(bits: int) -> bytes:
+    return bits.to_bytes((bits.bit_length() + 7) // 8)
+
+
+def _flags(bits: int) -> bytes:
+    """A byte for each bit, the lowest first. A cleared bit gives 0."""
+    return f"{bits:b}".encode().replace(b"0", b"\0")[::-1]

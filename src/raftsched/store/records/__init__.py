@@ -1,0 +1,1 @@
+"""The rows of alerts, the audit trail, the census, the change feed and traces."""

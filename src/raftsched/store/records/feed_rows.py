@@ -1,0 +1,176 @@
+"""The layout of the change feed: a row for each entry that changed something, made of blocks.
+
+    feed: index u64 -> time_ms u64, then the blocks
+    meta: META_FEED -> FeedHead
+
+Blocks hold names rather than interned ids, so they stay readable when their jobs are gone. From level 3 on, a
+mixed block holds executions of many sources. Readers get a plain block for each of its sources.
+"""
+
+import json
+import struct
+from collections.abc import Iterable, Iterator, Sequence
+from functools import lru_cache
+from itertools import chain, dropwhile
+from typing import NamedTuple
+
+from raftsched.store import id_columns, keys
+from raftsched.store.environment import Reader
+from raftsched.store.executions.columns import runs
+from raftsched.store.executions.groups import picked, places_by
+
+META_FEED = b"feed"
+_HEAD = struct.Struct(">QQ")
+_TIME = struct.Struct(">Q")
+# Type, skip reason, and the lengths of the namespace, queue, handler, jobs, runs and alert that follow.
+_BLOCK = struct.Struct(">BBHHHIII")
+# In the place of the type. The real type follows, then the lengths of the names, sources, jobs and executions.
+_MIXED = 255
+_MIXED_BLOCK = struct.Struct(">BBIIII")
+_ALL_BYTES = bytes(range(256))
+
+
+class FeedHead(NamedTuple):
+    """The feed has every change after the index `kept_after`, in `size_bytes`."""
+
+    kept_after: int
+    size_bytes: int
+
+    @classmethod
+    def read(cls, reader: Reader) -> "FeedHead":
+        value = reader.get(reader.tables.meta, META_FEED)
+        return cls(*_HEAD.unpack(value)) if value else cls(0, 0)
+
+    def pack(self) -> bytes:
+        return _HEAD.pack(*self)
+
+
+class Source(NamedTuple):
+    """The names that the jobs of a block share."""
+
+    namespace: str
+    queue: str
+    handler: str
+
+
+class Block(NamedTuple):
+    """One change of many jobs or executions. `type` is a raftsched.v1.EventType."""
+
+    type: int
+    source: Source
+    # A column of ids; for executions, the job of each.
+    jobs: bytes
+    # A column of pairs: an execution's id, and the number of consecutive ones from there.
+    runs: bytes = b""
+    skip_reason: int = 0
+    # A serialized raftsched.v1.Alert.
+    alert: bytes = b""
+
+    def pieces(self) -> Iterator[tuple[int, bytes]]:
+        """The first execution of each run, with the run's jobs. A block of jobs is one piece, with the execution 0."""
+        if not self.runs:
+            yield 0, self.jobs
+        start = 0
+        for first, count in struct.iter_unpack(">QQ", self.runs):
+            end = start + count * keys.ID_BYTES
+            yield first, self.jobs[start:end]
+            start = end
+
+
+class MixedBlock(NamedTuple):
+    """One change of executions with the source of each. `jobs` and `executions` are columns of ids."""
+
+    type: int
+    sources: Sequence[Source]
+    jobs: bytes
+    executions: bytes
+
+    def pack(self) -> bytes:
+        numbers = {source: number for number, source in enumerate(dict.fromkeys(self.sources))}
+        names = json.dumps(list(numbers)).encode()
+        sources = id_columns.pack_ids(list(map(numbers.__getitem__, self.sources)))
+        tail = names, _narrowed(sources), _narrowed(self.jobs), _narrowed(self.executions)
+        return b"".join((_MIXED_BLOCK.pack(_MIXED, self.type, *map(len, tail)), *tail))
+
+
+def _unmixed(event_type: int, names: bytes, *columns: bytes) -> Iterator[Block]:
+    numbers, jobs, executions = [id_columns.unpack_ids(_widened(column)) for column in columns]
+    # A column of zeros alone would be empty, but a mixed block has at least two sources.
+    for source, places in zip(json.loads(names), places_by(numbers).values(), strict=True):
+        its_runs = id_columns.pack_ids(list(chain.from_iterable(runs(picked(executions, places)))))
+        yield Block(event_type, Source(*source), id_columns.pack_ids(picked(jobs, places)), its_runs)
+
+
+def pack_row(time_ms: int, blocks: Iterable[Block | MixedBlock]) -> bytes:
+    parts = [_TIME.pack(time_ms)]
+    for block in blocks:
+        if isinstance(block, MixedBlock):
+            parts.append(block.pack())
+            continue
+        tail = (*map(str.encode, block.source), _narrowed(block.jobs), _narrowed(block.runs), block.alert)
+        parts += (_BLOCK.pack(block.type, block.skip_reason, *map(len, tail)), *tail)
+    return b"".join(parts)
+
+
+def time_of(row: bytes) -> int:
+    return int(_TIME.unpack_from(row)[0])
+
+
+def blocks_of(row: bytes) -> Iterator[Block]:
+    at = _TIME.size
+    while at < len(row):
+        layout = _MIXED_BLOCK if row[at] == _MIXED else _BLOCK
+        event_type, detail, *lengths = layout.unpack_from(row, at)
+        at += layout.size
+        parts = []
+        for length in lengths:
+            parts.append(row[at : at + length])
+            at += length
+        if event_type == _MIXED:
+            yield from _unmixed(detail, *parts)
+            continue
+        *names, jobs, its_runs, alert = parts
+        yield Block(event_type, Source(*map(bytes.decode, names)), _widened(jobs), _widened(its_runs), detail, alert)
+
+
+def _narrowed(column: bytes) -> bytes:
+    """A column without the leading zeros that its numbers share: their width, their first bytes, second bytes, …"""
+    if len(column) == keys.ID_BYTES:
+        digits = column.lstrip(b"\0")
+        return bytes((len(digits),)) + digits
+    zeros = bytes(len(column) // keys.ID_BYTES)
+    planes = list(dropwhile(zeros.__eq__, [column[at :: keys.ID_BYTES] for at in range(keys.ID_BYTES)]))
+    return b"".join([bytes((len(planes),)), *planes])
+
+
+def _widened(narrowed: bytes) -> bytes:
+    width = narrowed[0]
+    count = width and (len(narrowed) - 1) // width
+    column = bytearray(count * keys.ID_BYTES)
+    for plane in range(width):
+        start = 1 + plane * count
+        column[keys.ID_BYTES - width + plane :: keys.ID_BYTES] = narrowed[start : start + count]
+    return bytes(column)
+
+
+def consecutive(column: bytes) -> Iterator[tuple[int, int]]:
+    """Cuts a column of job ids into (first id, count). Neighbours fire together, so they are compared in one go."""
+    at = 0
+    while at < len(column):
+        first, expected = _neighbours_from(column[at : at + keys.ID_BYTES])
+        piece = column[at : at + len(expected)]
+        if expected.startswith(piece):
+            yield first, len(piece) // keys.ID_BYTES
+        else:
+            yield from ((job, 1) for job in id_columns.unpack_ids(piece))
+        at += len(piece)
+
+
+@lru_cache(maxsize=4_096)
+def _neighbours_from(job_key: bytes) -> tuple[int, bytes]:
+    """A job's id, and the column from there to its last neighbour. Firing, leasing and ending ask for the same."""
+    low = job_key[-1]
+    count = keys.NEIGHBOURS - low % keys.NEIGHBOURS
+    column = bytearray(job_key * count)
+    column[keys.ID_BYTES - 1 :: keys.ID_BYTES] = _ALL_BYTES[low : low + count]
+    return int.from_bytes(job_key), bytes(column)

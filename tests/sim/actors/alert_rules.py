@@ -1,0 +1,66 @@
+"""Puts and deletes alert rules through any node, and checks at the end that the leader has missed no breach."""
+
+import random
+from collections.abc import Sequence
+
+from google.protobuf.message import Message
+
+from raftsched.internal.v1 import alerting_pb2
+from raftsched.model import alerts, levels
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.machine import Machine
+from raftsched.state.memory.alerts import Rule
+from raftsched.store import keys, rows
+from raftsched.v1 import alert_pb2
+from tests.sim.world.node import SimNode
+from tests.unit.state.support.alerts import put_channel, put_rule
+from tests.unit.state.support.machines import wrapped
+
+
+class AlertRules:
+    """Each rule watches a whole namespace, and has a name that is never used again."""
+
+    def __init__(self, nodes: Sequence[SimNode], rng: random.Random) -> None:
+        self._nodes = nodes
+        self._rng = rng
+        self._count = 0
+
+    def change_some(self) -> None:
+        node = self._rng.choice(self._nodes)
+        if not node.is_answering or node.live.machine.level < levels.LEVEL_2:
+            return
+        rules = [rule.message for rule in node.live.machine.alerts.rules.values()]
+        operations: list[Message] = [put_channel()]
+        for kind in sorted({*alerts.IMMEDIATE_KINDS, *alerts.TIMED_KINDS} - {rule.kind for rule in rules}):
+            self._count += 1
+            operations.append(
+                put_rule(kind, self._rng.choice((1_000, 4_000)), name=f"r{self._count}", channels=["ops"])
+            )
+        if rules and self._rng.random() < 0.2:
+            operations.append(alerting_pb2.DeleteAlertRule(namespace="default", name=self._rng.choice(rules).name))
+        for operation in operations:
+            node.live.submit_nowait(wrapped(operation), 1, lambda _result: None)
+
+    def are_met(self, until_ms: int) -> bool:
+        """Whether the one-offs that ended by then have the timed alerts that they should have, and no others."""
+        machine = self._nodes[0].live.machine
+        rules = [rule for rule in machine.alerts.rules.values() if rule.message.kind in alerts.TIMED_KINDS]
+        return all(_is_met(machine, rule, until_ms) for rule in rules)
+
+
+def _is_met(machine: Machine, rule: Rule, until_ms: int) -> bool:
+    view = machine.view()
+    for job_key, job_row in view.cursor(view.tables.jobs):
+        if job_row[rows.JOB_STATE] != rows.JOB_FIRED:
+            continue
+        last = rows.ExecutionRow.unpack(machine._context.executions.get_all([job_row[rows.JOB_LAST_EXECUTION]])[0])
+        if last.previous or last.fired_ms > until_ms or machine.profile(last.profile).namespace != "default":
+            continue
+        is_open = keys.unpack_id(job_key) in rule.open
+        if last.status == ExecutionState.SUCCEEDED and is_open:
+            return False
+        is_dead = last.status == ExecutionState.DEAD_LETTER and not last.replayed_as
+        # A rule that has been full may have put the job into its summary.
+        if is_dead and not rule.filled_ms and is_open != (rule.message.kind == alert_pb2.ALERT_KIND_SILENT):
+            return False
+    return True

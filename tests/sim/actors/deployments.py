@@ -1,0 +1,111 @@
+"""Replicas that apply changing versions of one application at once, an operator among them, and their judgement.
+
+The usual accounting knows one job for each payload, so seeds with deployments have their own clients and checks.
+"""
+
+import asyncio
+from collections import Counter, defaultdict
+from contextlib import suppress
+
+from raftsched.model.errors import JobNotFound, JobStateForbids, NodeTooOld, OverlapRefused, WorkflowNotFound
+from raftsched.store import keys, rows
+from raftsched.v1 import apply_pb2, job_pb2, workflow_pb2
+from tests.sim.actors.client import REPEATS_WITHIN_MS, NoAnswer, SimClient
+from tests.sim.checks.ledger import Ledger
+from tests.sim.checks.settlement import StateView
+from tests.sim.world.timeline import Violation
+from tests.unit.state.support.applications import EVERY_MS, drawn_application, job
+
+_LIVE = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_PAUSED)
+_ACTIONS = ("Pause", "Resume", "Resume", "Trigger", "Trigger", "Cancel", "Delete")
+
+
+class Deployer(SimClient):
+    """Leaves the workflow "steady" alone, pauses "held" for good, and does anything to "wild"."""
+
+    async def _run(self) -> None:
+        choices = (
+            self._deploy,
+            self._deploy,
+            self._deploy,
+            self._operate,
+            self._operate,
+            self._hold,
+            self._cancel_by_name,
+            self._deploy_other,
+        )
+        while self.is_open:
+            await asyncio.sleep(self._rng.uniform(0.1, 3.0))
+            try:
+                await self._rng.choice(choices)()
+            except (NoAnswer, NodeTooOld, WorkflowNotFound) as error:
+                self._ledger.count(type(error).__name__)
+        self.has_ended = True
+
+    async def _deploy(self) -> None:
+        answer = await self._call("Apply", self._named(drawn_application(self._rng)))
+        for result in answer.results:
+            self._answered(answer.index, apply_pb2.EnsureOutcome.Name(result.outcome).removeprefix("ENSURE_OUTCOME_"))
+            if result.name == "foreign":
+                raise Violation("an application has pruned the job of another")
+
+    async def _deploy_other(self) -> None:
+        foreign = job("foreign", name="foreign", cron={"expression": "*/5 * * * * *"})
+        await self._call("Apply", apply_pb2.ApplyRequest(application="other", jobs=[foreign], prune=True))
+
+    async def _cancel_by_name(self) -> None:
+        """Sends the same cancel again after the name has passed to a new job."""
+        passing = job("passing", name="passing", cron={"expression": "0 0 29 2 *"})
+        cancel = self._named(job_pb2.CancelJobRequest(name=job_pb2.JobName(name="passing")))
+        began_ms, cancelled = self._cluster_ms(), set()
+        for _ in range(2):
+            await self._call("Apply", apply_pb2.ApplyRequest(jobs=[passing]))
+            # Retention may have removed the cancelled job.
+            with suppress(JobNotFound):
+                cancelled.add((await self._call("cancel", cancel)).job.id)
+        if cancel.request_id and len(cancelled) > 1 and self._cluster_ms() - began_ms < REPEATS_WITHIN_MS:
+            raise Violation(f"one request has cancelled the jobs {sorted(cancelled)}")
+
+    async def _hold(self) -> None:
+        if "held" not in self._ledger.calls:
+            await self._act("Pause", "held")
+            self._ledger.count("held")
+
+    async def _operate(self) -> None:
+        try:
+            await self._act(self._rng.choice(_ACTIONS), "wild")
+        except (JobStateForbids, OverlapRefused):
+            self._ledger.count("actions refused")
+
+    async def _act(self, action: str, name: str) -> None:
+        request = getattr(workflow_pb2, f"{action}WorkflowRequest")(name=job_pb2.JobName(name=name))
+        self._answered((await self._call(f"{action}Workflow", self._named(request))).index, action)
+
+
+def judge(ledger: Ledger, view: StateView, until_ms: int) -> str:
+    """Follows each name through all jobs that have had it. Raises Violation."""
+    archive = ledger.archive
+    jobs = view.jobs()
+    payloads = {keys.unpack_id(key): value.decode() for key, value in view.table("payloads")} | archive.payloads
+    ran: defaultdict[str, list[int]] = defaultdict(list)
+    for row in (archive.executions | view.executions()).values():
+        ran[payloads.get(row.job, "")].append(row.scheduled_for_ms)
+    if len(ran["once"]) > 1:
+        raise Violation(f"a one-off ran at {ran['once']}")
+    begun, ended = (sorted(at_ms for at_ms in ran[key] if at_ms < until_ms) for key in ("steady.root", "steady.last"))
+    if begun != ended:
+        raise Violation(f"runs of a replaced workflow began for {begun} and ended for {ended}")
+    for number, first_ms, skip in (*archive.skips, *view.skips()):
+        ran[payloads.get(number, "")] += range(first_ms, skip.last_scheduled_for_ms + 1, EVERY_MS)
+    for key in ("steady.root", "series", "foreign"):
+        if (ticks := sorted(ran[key])) and ticks != list(range(ticks[0], max(until_ms, ticks[-1] + 1), EVERY_MS)):
+            raise Violation(f"{key} has lost, repeated or moved a tick: {ticks}")
+    live = Counter(payloads[number] for number, row in jobs.items() if row.state in _LIVE)
+    if max(live.values(), default=1) > 1:
+        raise Violation(f"a name has two jobs: {live}")
+    for number, row in jobs.items():
+        if row.state == rows.JOB_COMPLETED and row.scheduled_for_ms < until_ms:
+            raise Violation(f"job {number} was replaced or pruned, and is never cancelled")
+        if "held" in ledger.calls and payloads[number] == "held.root" and row.state == rows.JOB_WAITING:
+            raise Violation(f"job {number} has lost the operator's pause")
+    return f"{len(begun)} runs through {view.machine.counters.jobs} deployed jobs"

@@ -1,0 +1,231 @@
+"""What simulated clients ask of jobs that are there: pause, resume, trigger, cancel one execution."""
+
+import asyncio
+import random
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+from google.protobuf.message import Message
+
+from raftsched.model.errors import (
+    BackfillNotFound,
+    ExecutionFinished,
+    ExecutionNotFound,
+    JobNotFound,
+    JobStateForbids,
+    OverlapRefused,
+    RaftschedError,
+)
+from raftsched.v1 import execution_pb2, job_pb2
+from tests.sim.checks.ledger import JobRecord, Ledger, Trigger
+from tests.sim.world.timeline import Violation
+
+_OVER = (
+    execution_pb2.EXECUTION_STATE_SUCCEEDED,
+    execution_pb2.EXECUTION_STATE_DEAD_LETTER,
+    execution_pb2.EXECUTION_STATE_CANCELLED,
+)
+
+# A copy of a request comes at most so much later, which is sooner than request ids are forgotten.
+LATE_WITHIN_MS = 30_000
+
+
+@dataclass(frozen=True, slots=True)
+class Answered:
+    """A request that was confirmed, and what it was answered with that a copy must be answered with too."""
+
+    method: str
+    request: Any
+    # By the cluster's clock, and by the client's.
+    asked_ms: int
+    asked_s: float
+    # The job that it is about, if it is about one.
+    record: JobRecord | None
+    # The execution or backfill that it started.
+    started: int = 0
+
+    @property
+    def is_told(self) -> bool:
+        """Whether a copy is told the same, or as much as can be told."""
+        return self.method == "delete" or self.record is None or not self.record.is_delete_asked
+
+
+class LifecycleCalls:
+    """The part of SimClient that this file is about."""
+
+    number: int
+    _rng: random.Random
+    _ledger: Ledger
+    _loop: asyncio.AbstractEventLoop
+    _cluster_ms: Callable[[], int]
+    _requests: int
+    # How often the last call was tried.
+    _tries: int
+    # What a copy of may still be on its way, newest last.
+    _answers: list[Answered]
+
+    async def _call(self, method: str, request: Message) -> Any:
+        raise NotImplementedError
+
+    def _answered(self, index: int, what: str) -> None:
+        """A change was confirmed at that index."""
+        self._ledger.count(what)
+        self._ledger.answered_index = max(self._ledger.answered_index, index)
+
+    def _named(self, request: Any) -> Any:
+        """The request, most often with an id, so that copies of it may come late."""
+        if self._rng.random() < 0.7:
+            self._requests += 1
+            request.request_id = f"{self.number}-o{self._requests}"
+        return request
+
+    def _may_come_again(self, method: str, request: Any, record: JobRecord | None = None, started: int = 0) -> None:
+        """It was confirmed."""
+        if request.request_id:
+            self._answers.append(Answered(method, request, self._cluster_ms(), self._loop.time(), record, started))
+            del self._answers[:-20]
+
+    async def _send_late_copy(self) -> None:
+        """Of something that was carried out, whatever has happened since: it changes nothing, which History sees."""
+        answers = [one for one in self._answers if self._age_ms(one) < LATE_WITHIN_MS and one.is_told]
+        if not answers:
+            return
+        one = self._rng.choice(answers)
+        try:
+            response = await self._call(one.method, one.request)
+        except RaftschedError as error:
+            self._check_refused_copy(one, error)
+            return
+        self._ledger.count("late copies" if one.record is not None else "late copies beside jobs")
+        started = {"trigger": "execution_id", "backfill": "backfill"}.get(one.method)
+        told = getattr(response, started) if started is not None else 0
+        if one.started != (told.id if one.method == "backfill" else told):
+            raise Violation(f"a late copy of {one.method} {one.started} was answered with {told}")
+
+    def _age_ms(self, one: Answered | JobRecord) -> int:
+        """The cluster's clock stands still while there is no leader, and is set right by the next one."""
+        return max(self._cluster_ms() - one.asked_ms, round((self._loop.time() - one.asked_s) * 1_000))
+
+    def _check_refused_copy(self, one: Answered, error: RaftschedError) -> None:
+        """It was carried out and may not be refused, unless what it was about is gone."""
+        if isinstance(error, JobNotFound | BackfillNotFound) and one.record is not None and one.method != "delete":
+            self._check_deleted(one.record)
+        elif isinstance(error, ExecutionNotFound) and one.method == "cancel_execution":
+            self._check_removed_execution(one.request.id)
+        elif self._age_ms(one) < 2 * LATE_WITHIN_MS:
+            raise Violation(f"a late copy of {one.method} {one.request.request_id} was refused: {error}") from error
+        # Otherwise the clock has jumped, and the id may be forgotten.
+
+    def _known(self) -> JobRecord | None:
+        """One of the jobs that were confirmed lately; a recurring one more often than not."""
+        records = [one for one in self._ledger.jobs.values() if one.job_id and not one.is_delete_asked]
+        recurring = [record for record in records if record.is_recurring and record.cancel_asked_ms is None]
+        if recurring and self._rng.random() < 0.7:
+            return self._rng.choice(recurring)
+        return self._rng.choice(records[-40:]) if records else None
+
+    def _check_deleted(self, record: JobRecord) -> None:
+        """It was not found."""
+        if not record.is_delete_asked and record.job_id not in self._ledger.archive.jobs:
+            raise Violation(f"job {record.job_id} was confirmed and is not there")
+
+    async def _pause(self) -> None:
+        record = self._known()
+        if record is None:
+            return
+        record.is_pause_asked = True
+        request = self._named(job_pb2.PauseJobRequest(id=record.job_id, note="for a while"))
+        try:
+            response = await self._call("pause", request)
+        except JobStateForbids:
+            self._ledger.count("pauses refused")
+            return
+        except JobNotFound:
+            self._check_deleted(record)
+            return
+        self._answered(response.index, "pauses")
+        self._may_come_again("pause", request, record)
+
+    async def _resume(self) -> None:
+        records = [record for record in self._ledger.jobs.values() if record.job_id and record.is_pause_asked]
+        if not records:
+            return
+        record = self._rng.choice(records)
+        request = self._named(job_pb2.ResumeJobRequest(id=record.job_id))
+        try:
+            response = await self._call("resume", request)
+        except JobStateForbids:
+            self._ledger.count("resumes refused")
+        except JobNotFound:
+            self._check_deleted(record)
+        else:
+            self._answered(response.index, "resumes")
+            self._may_come_again("resume", request, record)
+
+    async def _trigger(self) -> None:
+        """A run now; some of them with a payload of their own, some asked for twice."""
+        record = self._known()
+        if record is None:
+            return
+        self._requests += 1
+        request_id = f"{self.number}-t{self._requests}"
+        request = job_pb2.TriggerJobRequest(id=record.job_id, request_id=request_id)
+        if self._rng.random() < 0.4:
+            request.payload = f"{record.key}/{request_id}".encode()
+        policy = self._rng.random()
+        request.ignore_overlap, request.refuse_overlap = policy < 0.2, policy > 0.8
+        trigger = record.triggers[request_id] = Trigger(payload=request.payload.decode())
+        try:
+            response = await self._call("trigger", request)
+        except (JobStateForbids, OverlapRefused):
+            self._ledger.count("triggers refused")
+            if self._tries == 1:
+                # Otherwise an earlier try may be on its way.
+                del record.triggers[request_id]
+            return
+        except JobNotFound:
+            self._check_deleted(record)
+            return
+        self._answered(response.index, "triggers")
+        trigger.is_confirmed = True
+        trigger.execution, trigger.skipped = response.execution_id, response.skipped
+        trigger.scheduled_for_ms = response.scheduled_for.ToMilliseconds()
+        self._may_come_again("trigger", request, record, response.execution_id)
+        if self._rng.random() < 0.2 and not record.is_delete_asked:
+            try:
+                again = await self._call("trigger", request)
+            except JobNotFound:
+                self._check_deleted(record)
+                return
+            if (again.execution_id, again.scheduled_for) != (response.execution_id, response.scheduled_for):
+                raise Violation(f"trigger {request_id} repeated: {again.execution_id}, not {response.execution_id}")
+
+    async def _cancel_execution(self) -> None:
+        """One that has begun lately, so that some of them are under way."""
+        begun = self._ledger.begun[-12:]
+        if not begun:
+            return
+        execution = self._rng.choice(begun)
+        self._ledger.cancels_asked.add(execution)
+        request = self._named(execution_pb2.CancelExecutionRequest(id=execution))
+        try:
+            response = await self._call("cancel_execution", request)
+        except ExecutionFinished:
+            self._ledger.count("execution cancels refused")
+            return
+        except ExecutionNotFound:
+            self._check_removed_execution(execution)
+            return
+        self._answered(response.index, "execution cancels")
+        self._may_come_again("cancel_execution", request)
+        state = response.execution.state
+        if state not in _OVER and not response.execution.cancel_requested:
+            raise Violation(f"execution {execution} is {state} after its cancel was confirmed")
+        self._ledger.cancels_confirmed[execution] = state == execution_pb2.EXECUTION_STATE_CANCELLED
+
+    def _check_removed_execution(self, execution: int) -> None:
+        """It was not found."""
+        is_removed = execution in self._ledger.archive.executions
+        if not is_removed and not any(record.is_delete_asked for record in self._ledger.jobs.values()):
+            raise Violation(f"execution {execution} was leased and is not there")

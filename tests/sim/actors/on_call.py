@@ -1,0 +1,92 @@
+"""An operator who pauses the queue now and then and asks why, and the checks of the backlog and of explanations."""
+
+import random
+from collections.abc import Sequence
+
+from google.protobuf.message import Message
+
+from raftsched.api.explain.jobs import explain_job
+from raftsched.api.explain.periods import explain_period, minute_period
+from raftsched.api.explain.queues import explain_queue
+from raftsched.api.explain.scene import Scene, reason_of
+from raftsched.api.forecast.load import count_load
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.machine import Machine
+from raftsched.state.queries.executions import get_execution
+from raftsched.state.queries.jobs import get_job
+from raftsched.state.rules.firing import due
+from raftsched.store import keys
+from raftsched.v1 import explain_pb2, job_pb2, queue_pb2
+from tests.sim.world.calls import Answer
+from tests.sim.world.node import SimNode
+from tests.sim.world.timeline import SECOND_US, Timeline, Violation
+
+QUEUE = "default"
+_JOBS_PER_LOOK = 4
+_REASON_OF_JOB = {
+    job_pb2.JOB_STATE_PAUSED: "JOB_PAUSED",
+    job_pb2.JOB_STATE_COMPLETED: "COMPLETED",
+    job_pb2.JOB_STATE_BLOCKED: "UPSTREAM_UNFINISHED",
+    job_pb2.JOB_STATE_UPSTREAM_FAILED: "UPSTREAM_FAILED",
+}
+
+
+class OnCall:
+    """Pauses while `is_open`, and resumes whenever a node shows a pause. Raises Violation."""
+
+    def __init__(self, nodes: Sequence[SimNode], timeline: Timeline, rng: random.Random) -> None:
+        self.is_open = True
+        self._nodes = nodes
+        self._timeline = timeline
+        self._rng = rng
+
+    def start(self) -> None:
+        self._timeline.after(self._rng.randint(SECOND_US, 4 * SECOND_US), self._act)
+
+    def _act(self) -> None:
+        self.start()
+        node, request_id = self._rng.choice(self._nodes), str(self._timeline.now_us)
+        if not node.is_answering or node.damaged:
+            return
+        self._call(node, "Explain", explain_pb2.ExplainRequest(queue=QUEUE))
+        if node.live.engine.machine.queues.pauses:
+            self._call(node, "ResumeQueue", queue_pb2.ResumeQueueRequest(name=QUEUE, request_id=request_id))
+        elif self.is_open and self._rng.random() < 0.15:
+            self._call(node, "PauseQueue", queue_pb2.PauseQueueRequest(name=QUEUE, request_id=request_id))
+
+    def _call(self, node: SimNode, method: str, request: Message) -> None:
+        def answered(answer: Answer) -> None:
+            self._timeline.note(method, node.number, answer.error and answer.error.reason, show=method != "Explain")
+
+        node.serve(method, request, self._timeline.now_s + 3, answered)
+
+    def look(self, machine: Machine) -> None:
+        """Compares one node's backlog and explanations with its rows."""
+        view, now_ms = machine.view(), machine.now_ms
+        overdue = sum(
+            len(due.stands_for(row)) for row in view.cursor(view.tables.due) if keys.due_ms_of(row[0]) <= now_ms
+        )
+        if count_load(view, now_ms, 1).overdue != overdue:
+            raise Violation(f"the load does not show the {overdue} that are overdue")
+        scene = Scene(view, machine, now_ms, "UTC")
+        if (reason_of(explain_queue(scene, QUEUE)[0]) == "QUEUE_PAUSED") != bool(
+            view.entries(view.tables.queue_pauses)
+        ):
+            raise Violation("the explanation of the queue is wrong about its pause")
+        for _ in range(min(_JOBS_PER_LOOK, machine.counters.jobs)):
+            self._check_job(scene, self._rng.randint(1, machine.counters.jobs))
+
+    def _check_job(self, scene: Scene, job_id: int) -> None:
+        job = get_job(scene.view, job_id)
+        if job is None:
+            return
+        found = explain_job(scene, job)
+        past = explain_period(scene, job, minute_period(scene, scene.now_ms - self._rng.randrange(120_000)))
+        expected = _REASON_OF_JOB.get(job.state)
+        if not found or not past or (expected and expected not in map(reason_of, found)):
+            raise Violation(f"job {job_id} in state {job.state} is explained as {found}, and its past as {past}")
+        for one in (*found, *past):
+            if reason_of(one) in ("LIMIT_FULL", "CONCURRENCY_KEY_TAKEN"):
+                states = {get_execution(scene.view, holder).row.status for holder in one.blocking_execution_ids}
+                if not states or states - {ExecutionState.LEASED, ExecutionState.RUNNING}:
+                    raise Violation(f"an explanation names the wrong holders: {one}")

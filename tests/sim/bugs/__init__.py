@@ -1,0 +1,1 @@
+"""Faults that are planted on purpose, to prove that the checks notice them."""

@@ -1,0 +1,324 @@
+"""Known faults, put back on purpose: a simulator that does not notice them would notice nothing.
+
+Each names the hazard it stands for, by its number in the list of what stands between pysyncobj and a promise, and the
+kind of trouble in which it shows. `planted` puts it into every node that starts from then on.
+"""
+
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import dataclass, field
+from typing import Any
+from unittest import mock
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.retention import RetentionSettings
+from raftsched.model.transitions import ExecutionState
+from raftsched.raft import log_records
+from raftsched.raft.log import RaftLog
+from raftsched.state.commands import cancel, dedup, retention, settle, table, update
+from raftsched.state.context import ApplyContext
+from raftsched.state.memory import limits
+from raftsched.state.results import CancelNeedsWorker, JobCancelled
+from raftsched.state.rules.firing import due
+from raftsched.state.rules.graphs import work_list
+from raftsched.state.rules.requests import idempotency_keys
+from raftsched.store import keys
+from raftsched.store.jobs.graph_rows import Ended
+from tests.sim.faults.plan import FaultPlan
+from tests.sim.simulation import Settings
+from tests.sim.world.core import LOG_TYPES
+
+# --- the log --------------------------------------------------------------------------------------------------------
+
+
+class NeverWaits(RaftLog):
+    """Calls everything durable at once; the disk gets it some time later."""
+
+    def flush(self) -> int:
+        super().flush()
+        self._durable = self._last_index
+        self._durable_term = self._state.term
+        self._flushed = self._submitted + 1
+        return self._flushed
+
+
+class CountsItselfEarly(RaftLog):
+    """A leader counts itself for entries that its own disk does not have yet."""
+
+    @property
+    def durable_index(self) -> int:
+        return self._last_index
+
+
+class ForgetsTheRest(RaftLog):
+    """Drops at the start what it does not know to be committed."""
+
+    def _load(self, verify_bytes: int) -> None:
+        super()._load(verify_bytes)
+        if self._last_index > self._state.commit_index:
+            self.truncate_from(self._state.commit_index + 1)
+
+
+class AlwaysJoined(RaftLog):
+    """An empty disk counts like any other."""
+
+    @property
+    def joined(self) -> bool:
+        return True
+
+
+def _unchecked_entry(index: int, record: log_records.Buffer) -> log_records.LogEntry:
+    """An entry as it is on the disk, damaged or not."""
+    term, command = log_records.term_of(index, record), bytes(record[log_records.HEAD_BYTES :])
+    return log_records.LogEntry(term, command, log_records.checksum(index, term, command))
+
+
+# --- the state machine ----------------------------------------------------------------------------------------------
+
+
+def _settle_unfenced(
+    context: ApplyContext,
+    token: int,  # noqa: ARG001  that is the fault
+    places: Any,
+    settle_group: Callable[[int, Any], bool],
+    stale: list[int],
+) -> None:
+    """As settle._settle, for whoever claims to hold the executions."""
+    for one in context.executions.find(places.runs):
+        if not settle_group(one.status, [one]):
+            stale += range(one.first, one.end)
+
+
+def _cancel_at_once(context: ApplyContext, command: command_pb2.CancelJob) -> JobCancelled | CancelNeedsWorker:
+    """As apply_cancel_job, without asking the worker that holds an execution."""
+    at_once = command_pb2.CancelJob(job=command.job)
+    while isinstance(answer := cancel.apply_cancel_job(context, at_once), CancelNeedsWorker):
+        at_once.dropped.add(token=answer.token, executions=keys.pack_id(answer.execution))
+    return answer
+
+
+_take = due.take
+
+
+def _take_early(context: ApplyContext, shards: Any, limit: int) -> Any:
+    """As due.take, a second too early."""
+    now_ms = context.now_ms
+    context.now_ms += 1_000
+    try:
+        return _take(context, shards, limit)
+    finally:
+        context.now_ms = now_ms
+
+
+@contextmanager
+def _overlaps() -> Iterator[None]:
+    """Starts each occurrence whatever else of its job is under way."""
+    with (
+        mock.patch("raftsched.state.commands.fire._busy_executions", return_value=frozenset()),
+        mock.patch("raftsched.state.rules.occurrences.overlap._is_unfinished", return_value=False),
+    ):
+        yield
+
+
+# --- planting -------------------------------------------------------------------------------------------------------
+
+
+@contextmanager
+def _instead(types: list[Any], faulty: type) -> Iterator[None]:
+    types.append(faulty)
+    try:
+        yield
+    finally:
+        types.remove(faulty)
+
+
+@dataclass(frozen=True, slots=True)
+class Bug:
+    """`shown_by` is in what the simulator says of it: any other violation would prove nothing. `groups` of faults in
+    which it shows, and how much else there is. Seeds from `first_seed` on are tried: one that shows it soon."""
+
+    name: str
+    hazard: str
+    planted: Callable[[], AbstractContextManager[Any]]
+    shown_by: str | tuple[str, ...]
+    groups: tuple[str, ...]
+    nodes: int = 3
+    fault_s: float = 60.0
+    every_s: tuple[float, float] = (0.5, 3.0)
+    log_keep_entries: int = 300
+    workers: int = 2
+    retention: RetentionSettings = field(default_factory=RetentionSettings)
+    client_pause_s: tuple[float, float] = (0.1, 2.5)
+    favoured: tuple[str, ...] = ()
+    first_seed: int = 1
+    has_bursts: bool = False
+    sweeps_always: bool = False
+    in_bursts: bool = False
+    read_pause_s: tuple[float, float] | None = None
+
+    def is_shown_by(self, violation: str) -> bool:
+        texts = (self.shown_by,) if isinstance(self.shown_by, str) else self.shown_by
+        return any(text in violation for text in texts)
+
+    @property
+    def settings(self) -> Settings:
+        return Settings(
+            nodes=self.nodes,
+            workers=self.workers,
+            clients=2,
+            fault_s=self.fault_s,
+            plan=FaultPlan(self.groups, self.every_s, self.in_bursts),
+            log_keep_entries=self.log_keep_entries,
+            session_ttl_ms=5_000,
+            client_pause_s=self.client_pause_s,
+            favoured=self.favoured,
+            retention=self.retention,
+            has_bursts=self.has_bursts,
+            sweeps_always=self.sweeps_always,
+            read_pause_s=self.read_pause_s,
+        )
+
+
+def _log(faulty: type[RaftLog]) -> Callable[[], AbstractContextManager[Any]]:
+    return lambda: _instead(LOG_TYPES, faulty)
+
+
+BUGS = (
+    Bug("never waits for the disk", "#5", _log(NeverWaits), "for committed: on the disks of", ("power", "slowness")),
+    Bug(
+        "no checksums",
+        "#5",
+        lambda: mock.patch.object(log_records, "unpack_entry", _unchecked_entry),
+        "differ in entry",
+        ("disks", "crashes", "partitions"),
+        every_s=(0.5, 2.0),
+        log_keep_entries=10_000,
+        first_seed=3,
+    ),
+    Bug("counts itself early", "#6", _log(CountsItselfEarly), "for committed: on the disks of", ("power", "slowness")),
+    Bug("forgets what is not committed", "#14", _log(ForgetsTheRest), "than was committed", ("power", "crashes")),
+    Bug(
+        "an empty disk votes",
+        "#14",
+        _log(AlwaysJoined),
+        "both lead term",
+        ("disks", "crashes", "partitions"),
+        every_s=(0.3, 1.5),
+        first_seed=2,
+    ),
+    Bug(
+        "no fencing",
+        "a fencing check removed",
+        lambda: mock.patch.object(settle, "_settle", _settle_unfenced),
+        "under the made-up token",
+        ("workers",),
+    ),
+    Bug(
+        "cancels without asking",
+        "the compare-and-set of a cancel removed",
+        lambda: mock.patch.dict(table._APPLY, {"cancel_job": _cancel_at_once}),
+        "a run that started after a confirmed cancel",
+        (),
+        workers=1,
+        client_pause_s=(0.02, 0.2),
+        fault_s=12.0,
+        first_seed=32,
+    ),
+    Bug(
+        "forgets request ids",
+        "the idempotency key removed",
+        lambda: mock.patch.object(idempotency_keys, "find", return_value=None),
+        ("created twice", " repeated: ", "NameTaken", "taken with another content"),
+        ("crashes",),
+        first_seed=6,
+    ),
+    Bug(
+        "overlaps anyway",
+        "the look at what is unfinished removed",
+        _overlaps,
+        "are under way at once",
+        ("workers",),
+        client_pause_s=(0.1, 0.3),
+        fault_s=20.0,
+        favoured=("_create_batch",),
+        first_seed=30,
+    ),
+    Bug(
+        "takes failures for successes",
+        "the rule of a dependency removed",
+        lambda: mock.patch.dict(work_list._OUTCOMES, {ExecutionState.DEAD_LETTER: Ended.SUCCEEDED}),
+        "was not met by",
+        (),
+        client_pause_s=(0.1, 0.6),
+        fault_s=25.0,
+    ),
+    Bug(
+        "removes what is under way",
+        "retention's look at the state removed",
+        lambda: mock.patch.object(retention, "_is_finished", return_value=True),
+        "and was removed",
+        (),
+        retention=RetentionSettings(age_ms=1_000),
+    ),
+    Bug(
+        "removes what is young",
+        "retention's look at the age removed",
+        lambda: mock.patch.object(retention, "_end_ms", return_value=0),
+        "and it was removed",
+        (),
+        retention=RetentionSettings(age_ms=30_000),
+    ),
+    Bug(
+        "runs with the new payload",
+        "an update that does not keep the payload of what is under way",
+        lambda: mock.patch.object(update, "_with_its_payload", return_value=[]),
+        ("ran with the payload", "and with another before"),
+        ("workers",),
+        client_pause_s=(0.05, 0.3),
+        fault_s=20.0,
+        first_seed=13,
+    ),
+    Bug(
+        "gives a key away",
+        "the look at whose a key is removed",
+        lambda: mock.patch.object(dedup, "_is_anothers", return_value=False),
+        "under a lease that is valid, went to",
+        (),
+        client_pause_s=(0.05, 0.4),
+        fault_s=15.0,
+        first_seed=11,
+    ),
+    Bug(
+        "forgets results",
+        "what handlers return is not kept",
+        lambda: mock.patch.object(settle, "_keep_results"),
+        ("has the result",),
+        (),
+        fault_s=20.0,
+    ),
+    Bug(
+        "leases beyond limits",
+        "the look at what is leased under a limit removed",
+        lambda: mock.patch.object(limits.Limits, "room", return_value=None),
+        "are leased under a limit of",
+        (),
+        client_pause_s=(0.02, 0.1),
+        fault_s=30.0,
+    ),
+    Bug(
+        "leases too fast",
+        "the look at a limit's bucket removed",
+        lambda: mock.patch.object(limits, "level_at", lambda row, _now_ms: row.burst * limits.EXECUTION),
+        "at once, is exceeded",
+        (),
+        client_pause_s=(0.02, 0.1),
+        fault_s=30.0,
+    ),
+    Bug(
+        "fires early",
+        "the due time's check removed",
+        lambda: mock.patch.object(due, "take", _take_early),
+        "ms early",
+        (),
+    ),
+)

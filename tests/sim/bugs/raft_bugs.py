@@ -1,0 +1,113 @@
+"""Each guard around pysyncobj, taken out: the stand-in does what the library would do by itself."""
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from typing import Any
+from unittest import mock
+
+from raftsched.raft import guards
+from raftsched.raft.config import RaftConfig
+from raftsched.raft.elections import Elections
+from raftsched.raft.membership_changes import MembershipChanges
+from raftsched.raft.snapshot_receiver import Incoming
+from raftsched.raft.snapshots import Snapshots
+from tests.sim.bugs.planted import Bug
+
+# These faults need Raft's traffic, and little other work.
+_LIGHT = {"workers": 1, "client_pause_s": (1.0, 6.0)}
+
+
+def _without(guard: str, stock: Callable[..., Any], shown_by: str | tuple[str, ...], *groups: str, **more: Any) -> Bug:
+    return Bug(guard, "no guard", lambda: mock.patch.object(guards, guard, stock), shown_by, groups, **(_LIGHT | more))
+
+
+_install = Snapshots._install
+
+
+def _install_or_pretend(snapshots: Snapshots, leader: int, transfer: int, snapshot: Incoming) -> None:
+    try:
+        _install(snapshots, leader, transfer, snapshot)
+    except Exception:  # noqa: BLE001  that is the fault
+        snapshots.is_needed = False
+        snapshots._log.reset(snapshot.index, snapshot.term)
+        snapshots._consensus.read_journal()
+
+
+@contextmanager
+def _changing_at_once() -> Iterator[None]:
+    """Changes the membership while the change before is not committed, whoever is left."""
+    with (
+        mock.patch.object(MembershipChanges, "_check_may_change"),
+        mock.patch.object(MembershipChanges, "_check_quorum_without"),
+    ):
+        yield
+
+
+@contextmanager
+def _going_back_by_one() -> Iterator[None]:
+    """With many entries in flight, so that a leader that is cut off gathers a long tail."""
+    with (
+        mock.patch.object(guards, "conflict_hint", lambda hint, _: hint),
+        mock.patch("raftsched.node.engine.RaftConfig", partial(RaftConfig, entries_in_flight=50)),
+    ):
+        yield
+
+
+_TRUNCATED = ("of the term of the present leader", "differs from the one committed")
+_NOT_ON_DISKS = "for committed: on the disks of"
+_LOST = ("deposed leader", "applied another entry", "a stale read")
+_STALE_ROUND = ("that has not begun", "a stale read")
+_READING = {"read_pause_s": (0.0, 1.0), "in_bursts": True, "client_pause_s": (0.5, 3.0)}
+
+GUARD_BUGS = (
+    _without("tells_later_term", lambda *_: False, "stays in term", "partitions", "leaders", "slowness"),
+    _without("disturbs_leader", lambda *_, **__: False, "is deposed by", "connections"),
+    _without("uncounted_votes", lambda voters, _: voters, ("with the votes of", "a new disk"), "crashes", nodes=5),
+    _without("trusted_votes", lambda votes, _: votes.keys(), "with the help of a new disk", "disks", "crashes"),
+    _without("is_flushed", lambda *_: True, _NOT_ON_DISKS, "power", "slowness"),
+    _without("flushed_end", lambda log, *_: log.last_index, _NOT_ON_DISKS, "power", "slowness"),
+    _without("known_entries", lambda *_: 0, _TRUNCATED, "connections", "slowness"),
+    _without("proves_conflict", lambda _: True, _TRUNCATED, "connections", "slowness"),
+    _without("verified_commit", lambda append: append.commit_index, "the logs were compared to", "slowness", "leaders"),
+    Bug("conflict_hint", "no guard", _going_back_by_one, "entry by entry", ("partitions",), every_s=(2.0, 8.0)),
+    _without("is_current_answer", lambda *_: True, "'s answer of term", "leaders", "connections", every_s=(0.1, 0.6)),
+    _without("next_after_success", lambda _, after: after, "nothing being lost", "slowness", "connections"),
+    _without("is_stale_refusal", lambda *_: False, "repeats its probe", "crashes", "slowness", nodes=5),
+    _without("has_lost_entries", lambda *_: False, "for lost entries", "disks"),
+    _without("missing_answers", lambda *_, **__: frozenset(), _LOST, "losses", first_seed=3, **_READING),
+    _without("contact_time", lambda _, now_s, __: now_s, "which does not know the term", "losses"),
+    _without("counted_round", lambda _, number: number, _STALE_ROUND, "delays", first_seed=19, **_READING),
+    _without("first_question", lambda _: 1, "a stale read", "restarts", **_READING),
+)
+
+RAFT_BUGS = (
+    *GUARD_BUGS,
+    Bug(
+        "no pre-vote",
+        "#4",
+        lambda: mock.patch.object(Elections, "_begin_pre_vote", Elections._stand),
+        "wanted by [] alone",
+        ("partitions",),
+    ),
+    Bug(
+        "changes members at once",
+        "#11",
+        _changing_at_once,
+        "changes the members twice at once",
+        ("members",),
+        nodes=5,
+        every_s=(0.3, 2.0),
+        client_pause_s=(1.0, 6.0),
+    ),
+    Bug(
+        "swallows snapshot errors",
+        "#12",
+        lambda: mock.patch.object(Snapshots, "_install", _install_or_pretend),
+        "was compacted away",
+        ("disks", "crashes"),
+        every_s=(0.5, 4.0),
+        log_keep_entries=16,
+        client_pause_s=(0.05, 0.5),
+    ),
+)

@@ -1,0 +1,234 @@
+"""Known faults of dependencies, calendars and retention, put back on purpose as those of `planted.py` are."""
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any
+from unittest import mock
+
+from raftsched.api.schedules import calendar_service
+from raftsched.dispatch.fire_ahead import FireAhead
+from raftsched.model.instants import TickSearch
+from raftsched.model.retention import RetentionSettings
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.commands import fire, restamp, retention, update
+from raftsched.state.context import ApplyContext
+from raftsched.state.memory import catalog, tick_rules
+from raftsched.state.rules.executions.transitions import IS_TERMINAL
+from raftsched.state.rules.firing import due
+from raftsched.state.rules.firing.due import Taken
+from raftsched.state.rules.graphs import instances
+from raftsched.state.rules.requests import request_ids
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs.graph_rows import Work
+from tests.sim.bugs.planted import Bug
+
+_tell = instances.tell
+_look = FireAhead.look
+
+
+def _outcome_key(downstream: bytes, work: Work) -> bytes:
+    return downstream + keys.pack_id(work.instance) + keys.pack_id(work.job)
+
+
+def _tell_twice(context: ApplyContext, downstream: bytes, work: Work) -> int:
+    """As instances.tell, for a second time as if it had not been told."""
+    steps = _tell(context, downstream, work)
+    known = context.writer.get(context.tables.waits, _outcome_key(downstream, work))
+    if known is not None:
+        context.writer.delete(context.tables.waits, _outcome_key(downstream, work))
+        steps += _tell(context, downstream, work)
+    return steps
+
+
+def _tell_once(context: ApplyContext, downstream: bytes, work: Work) -> int:
+    """As instances.tell, unless another end of the same job was told before."""
+    if context.writer.get(context.tables.waits, _outcome_key(downstream, work)) is not None:
+        return 1
+    return _tell(context, downstream, work)
+
+
+def _is_terminal(row: bytes) -> bool:
+    return ExecutionState(row[rows.EXECUTION_STATUS]) in IS_TERMINAL
+
+
+def _looks_back_never(_search: TickSearch, after_s: int) -> int:
+    return after_s
+
+
+def _begin_of_window(_job_id: int, _window_ms: int, early_ms: int = 0) -> int:
+    return -early_ms
+
+
+def _settled_now(context: ApplyContext, _job: bytes, _row: bytes) -> int:
+    return context.now_ms
+
+
+def _take_ahead(context: ApplyContext, column: bytes) -> Taken:
+    return Taken.of(due.remove_named(context, id_columns.split(column, keys.DUE_BYTES)).items())
+
+
+def _look_early(ahead: FireAhead, shards: Sequence[int], now_ms: int, *, fire_runs: bool) -> list[bytes]:
+    return _look(ahead, shards, now_ms + 300, fire_runs=fire_runs)
+
+
+@contextmanager
+def _ahead_too_early() -> Iterator[None]:
+    """By nodes whose clocks are ahead."""
+    with (
+        mock.patch.object(FireAhead, "look", _look_early),
+        mock.patch.object(fire, "_take_ahead", _take_ahead),
+    ):
+        yield
+
+
+@contextmanager
+def _forgetting_requests() -> Iterator[None]:
+    with (
+        mock.patch.object(request_ids, "was_carried_out", return_value=False),
+        mock.patch.object(calendar_service, "was_carried_out", return_value=False),
+    ):
+        yield
+
+
+def _patched(target: Any, name: str, *faulty: Any) -> Any:
+    return lambda: mock.patch.object(target, name, *faulty)
+
+
+SCHEDULE_BUGS = (
+    Bug(
+        "counts an upstream twice",
+        "the look at what was counted removed",
+        _patched(instances, "tell", _tell_twice),
+        ("was not met by", "though each upstream counts once", "still waits, and all of"),
+        (),
+        client_pause_s=(0.05, 0.4),
+        fault_s=12.0,
+        favoured=("_create_dependent",),
+    ),
+    Bug(
+        "never revives",
+        "a replay that is not told downstream",
+        _patched(instances, "tell", _tell_once),
+        ("is or can be met by", "no completed run and no expected skip"),
+        (),
+        client_pause_s=(0.05, 0.4),
+        fault_s=12.0,
+        favoured=("_create_batch", "_create_dependent", "_replay"),
+        first_seed=36,
+    ),
+    Bug(
+        "waits for ticks that are gone",
+        "a calendar changes, and jobs wait for their ticks of before",
+        _patched(restamp, "_restamp"),
+        "which is no tick of its schedule",
+        (),
+        client_pause_s=(0.05, 0.3),
+        fault_s=15.0,
+        favoured=("_create", "_change_calendar"),
+        first_seed=6,
+    ),
+    Bug(
+        "deletes calendars in use",
+        "the look at who uses a calendar removed",
+        lambda: mock.patch.object(tick_rules.TableRules, "is_calendar_used", return_value=False),
+        ("which is not there", "there is no calendar"),
+        (),
+        client_pause_s=(0.02, 0.1),
+        fault_s=30.0,
+    ),
+    Bug(
+        "keeps ticks that are gone",
+        "a calendar changes, and ticks are not evaluated anew",
+        _patched(tick_rules.TableRules, "calendar_changed"),
+        "ticks by its calendars of",
+        (),
+        client_pause_s=(0.05, 0.3),
+        fault_s=10.0,
+        favoured=("_create", "_change_calendar"),
+    ),
+    Bug(
+        "moves nothing to today",
+        "the look at days before, from which ticks may have moved, removed",
+        _patched(TickSearch, "look_back_s", _looks_back_never),
+        ("than its calendars allow", "no completed run and no expected skip"),
+        (),
+        client_pause_s=(0.02, 0.1),
+        fault_s=8.0,
+        favoured=("_create_batch", "_change_calendar"),
+        first_seed=18,
+    ),
+    Bug(
+        "carries out late copies",
+        "the request id of a change forgotten",
+        _forgetting_requests,
+        "was carried out twice",
+        (),
+        client_pause_s=(0.05, 0.3),
+        fault_s=12.0,
+        favoured=("_pause", "_resume", "_send_late_copy"),
+    ),
+    Bug(
+        "carries out late copies beside jobs",
+        "the request id of a change of calendars and limits forgotten",
+        _forgetting_requests,
+        ("about calendar/", "about limit/"),
+        (),
+        client_pause_s=(0.05, 0.3),
+        fault_s=12.0,
+        favoured=("_create", "_change_calendar", "_delete_calendar", "_put_limit", "_send_late_copy"),
+    ),
+    Bug(
+        "removes dead letters",
+        "retention's look at whether a dead letter was replayed removed",
+        _patched(retention, "_is_finished", _is_terminal),
+        "waits for its replay, and was removed",
+        (),
+        fault_s=30.0,
+        retention=RetentionSettings(age_ms=1_000),
+    ),
+    Bug(
+        "begins with its window",
+        "a job with a jitter around its times fires before it is due",
+        _patched(catalog, "job_jitter_ms", _begin_of_window),
+        "on by its jitter",
+        (),
+        client_pause_s=(0.05, 0.4),
+        fault_s=12.0,
+        favoured=("_create_batch",),
+    ),
+    Bug(
+        "runs again when changed",
+        "a job that has run early for a scheduled time is changed before that time",
+        _patched(update, "settled_until_ms", _settled_now),
+        ("has several executions for", "a run of an occurrence that was recorded as skipped"),
+        (),
+        client_pause_s=(0.02, 0.1),
+        fault_s=15.0,
+        favoured=("_create", "_update", "_update"),
+    ),
+    Bug(
+        "goes ahead too early",
+        "the due time's check of what is fired ahead of a backlog removed",
+        _ahead_too_early,
+        # What is tried again later is due, too.
+        ("ms early", "was to rest until"),
+        (),
+        client_pause_s=(0.1, 1.0),
+        fault_s=12.0,
+        favoured=("_create_burst",),
+        has_bursts=True,
+        first_seed=2,
+    ),
+    Bug(
+        "sweeps a profile in use",
+        "interning does not tell the sweep under way",
+        _patched(catalog.Catalog, "keep_profile", lambda _catalog, _key: None),
+        ("unknown profile", "there is no profile", "profiles in use were removed", "is missing"),
+        (),
+        client_pause_s=(0.05, 0.3),
+        fault_s=25.0,
+        retention=RetentionSettings(age_ms=3_000),
+        favoured=("_create", "_create_batch"),
+        sweeps_always=True,
+    ),
+)

@@ -1,0 +1,46 @@
+"""Judges the audit trail: each call that changes a job is found by that job with its caller, and none comes twice."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
+from raftsched.state.context import ApplyContext
+from raftsched.state.queries.audit import Wanted, list_records
+from raftsched.store import keys
+from tests.sim.world.timeline import Violation
+
+CALLER = "simulated client"
+
+
+class AuditWatch:
+    """Sees each command once."""
+
+    def __init__(self) -> None:
+        self._recorded: set[tuple[int, int]] = set()
+
+    @contextmanager
+    def applying(self, context: ApplyContext, command: command_pb2.Command) -> Iterator[None]:
+        name = command.WhichOneof("op") or ""
+        job = getattr(command, name).job if name.endswith("_job") else 0
+        job_row = context.writer.get(context.tables.jobs, keys.pack_id(job))
+        newest, records = context.state.jobs, _count(context)
+        yield
+        added, proposal = _count(context) - records, (command.origin, command.request)
+        if context.level < levels.LEVEL_2 or proposal in self._recorded:
+            if added:
+                raise Violation(f"{name} is audited twice, or at level 1")
+            return
+        if added:
+            self._recorded.add(proposal)
+        changed = [newest + 1, context.state.jobs] if context.state.jobs > newest else []
+        if context.writer.get(context.tables.jobs, keys.pack_id(job)) != job_row:
+            changed.append(job)
+        for one in changed:
+            found = list_records(context.writer.view(), Wanted(job=one), limit=1).records
+            if [(record.time.ToMilliseconds(), record.caller.name) for record in found] != [(context.now_ms, CALLER)]:
+                raise Violation(f"{name} has changed job {one}, whose newest audit record is {found}")
+
+
+def _count(context: ApplyContext) -> int:
+    return context.writer.entries(context.tables.audit) + context.writer.entries(context.tables.audit_creates)

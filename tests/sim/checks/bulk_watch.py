@@ -1,0 +1,106 @@
+"""Judges bulk actions by a plain scan of the store: they take every item that matches throughout, and no other."""
+
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager
+from unittest import mock
+
+from raftsched.dispatch import bulk_pump
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.bulk_kinds import ON_EXECUTIONS
+from raftsched.model.transitions import TERMINAL, ExecutionState
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules.jobs import bulk_actions
+from raftsched.store import keys, rows
+from raftsched.v1 import bulk_pb2
+from tests.sim.world.timeline import Violation
+
+_WAITING = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_BLOCKED)
+
+
+def small_steps() -> AbstractContextManager[object]:
+    """Lets faults and other commands come between the steps of an action."""
+    return mock.patch.multiple(bulk_pump, STEP_ITEMS=2, PAUSE_S=0.2)
+
+
+class BulkWatch:
+    """Sees each command once."""
+
+    def __init__(self) -> None:
+        # By action: the items that matched at its start.
+        self._owed: dict[int, set[int]] = {}
+
+    def is_idle(self) -> bool:
+        return not self._owed
+
+    @contextmanager
+    def applying(self, context: ApplyContext, command: command_pb2.Command) -> Iterator[None]:
+        step = command.bulk_step
+        before = _action(context, step.action) if step.action else None
+        dead_letters = context.state.dead_letters
+        yield
+        if before is not None:
+            self._stepped(context, step, before, dead_letters - context.state.dead_letters)
+        elif command.HasField("create_bulk_action"):
+            for number in set(bulk_actions.running(context.writer.view())) - self._owed.keys():
+                action = _action(context, number)
+                self._owed[number] = {item for item in range(action.newest_id + 1) if _is_owed(context, action, item)}
+        self._owed.pop(command.cancel_bulk_action.action, None)
+        if job := command.pause_job.job or command.resume_job.job or command.update_job.job:
+            self._forgive({job})
+
+    def _forgive(self, items: set[int]) -> None:
+        """A job that others change may not match when its turn comes, and match again later."""
+        for owed in self._owed.values():
+            owed -= items
+
+    def _stepped(
+        self, context: ApplyContext, step: command_pb2.BulkStep, before: bulk_pb2.BulkAction, settled: int
+    ) -> None:
+        action = _action(context, step.action)
+        if before.state != bulk_pb2.BULK_STATE_RUNNING:
+            if action != before or settled:
+                raise Violation(f"bulk action {action.id} goes on after its end")
+            return
+        if strangers := [item for item in step.items if item > action.newest_id or _is_other(context, action, item)]:
+            raise Violation(f"bulk action {action.id} takes {strangers}, which do not match")
+        on_dead_letters = bulk_pb2.BulkKind.Name(action.kind).endswith("DEAD_LETTERS")
+        if on_dead_letters and settled != action.changed - before.changed:
+            raise Violation(f"bulk action {action.id} has settled {settled} dead letters, and counts otherwise")
+        if action.kind in (bulk_pb2.BULK_KIND_PAUSE_JOBS, bulk_pb2.BULK_KIND_RESUME_JOBS):
+            self._forgive(set(step.items))
+        if action.state == bulk_pb2.BULK_STATE_DONE:
+            left = [item for item in self._owed.pop(action.id) if _is_owed(context, action, item)]
+            if len(left) > action.refused:
+                raise Violation(f"bulk action {action.id} is done, and has left out some of {left}")
+
+
+def _action(context: ApplyContext, number: int) -> bulk_pb2.BulkAction:
+    return bulk_actions.whole(bulk_actions.get_action(context.writer, number))
+
+
+def _row(context: ApplyContext, action: bulk_pb2.BulkAction, item: int) -> bytes | None:
+    if action.kind in ON_EXECUTIONS:
+        return context.executions.get(keys.pack_id(item))
+    return context.writer.get(context.tables.jobs, keys.pack_id(item))
+
+
+def _is_other(context: ApplyContext, action: bulk_pb2.BulkAction, item: int) -> bool:
+    """Whether the item exists, and contradicts a filter of bulk_calls.py."""
+    if (row := _row(context, action, item)) is None:
+        return False
+    if action.kind in ON_EXECUTIONS:
+        return context.catalog.profile(row[rows.EXECUTION_PROFILE]).message.handler != action.executions.handler
+    return action.jobs.name_contains not in rows.JobRow.unpack(row).name
+
+
+def _is_owed(context: ApplyContext, action: bulk_pb2.BulkAction, item: int) -> bool:
+    if (row := _row(context, action, item)) is None or _is_other(context, action, item):
+        return False
+    if action.kind in ON_EXECUTIONS:
+        execution = rows.ExecutionRow.unpack(row)
+        if action.kind == bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS:
+            return execution.status not in TERMINAL and not execution.cancel_requested
+        return execution.status == ExecutionState.DEAD_LETTER and not execution.replayed_as
+    if action.kind == bulk_pb2.BULK_KIND_RESUME_JOBS:
+        return row[rows.JOB_STATE] in rows.PAUSED_STATES
+    return action.kind == bulk_pb2.BULK_KIND_DELETE_JOBS or row[rows.JOB_STATE] in _WAITING

@@ -1,0 +1,56 @@
+"""Checks that workers get only their own handlers, and that a job which kills them dies alone and soon."""
+
+from collections import Counter, defaultdict
+
+from raftsched.model import levels
+from raftsched.model.limits import MAX_LOST_LEASES
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.context import ApplyContext
+from raftsched.store import rows
+from tests.sim.world.timeline import Violation
+
+_HELD = (ExecutionState.LEASED, ExecutionState.RUNNING)
+MOST_CRASHES = 6
+
+
+class CrewWatch:
+    """Follows every lease with books of its own. Raises Violation."""
+
+    def __init__(self) -> None:
+        # Executions that were given up for killing workers.
+        self.culprits = 0
+        self._held: defaultdict[int, set[int]] = defaultdict(set)
+        # Executions that have had company under their present lease.
+        self._accompanied: set[int] = set()
+        # Sessions that expired under each execution since a worker last answered for it.
+        self._crashes: Counter[int] = Counter()
+
+    def changed(self, context: ApplyContext, execution: int, old: bytes, new: bytes) -> None:
+        """The execution's row is about to change."""
+        before, after = rows.ExecutionRow.unpack(old), rows.ExecutionRow.unpack(new)
+        if (before.status in _HELD) == (after.status in _HELD):
+            return
+        held = self._held[after.session]
+        if after.status in _HELD:
+            handler = context.catalog.profile(new[rows.EXECUTION_PROFILE]).message.handler
+            if handler not in context.crews.handlers_of(after.session):
+                raise Violation(f"execution {execution} was leased to a worker without the handler {handler}")
+            if self._crashes[execution] >= MOST_CRASHES:
+                raise Violation(f"execution {execution} runs again after {MOST_CRASHES} crashes")
+            held.add(execution)
+            if len(held) > 1:
+                self._accompanied |= held
+            return
+        if after.lost_leases > before.lost_leases and context.level >= levels.LEVEL_2:
+            self._lost(context, execution, after)
+        elif after.status != ExecutionState.PENDING:
+            del self._crashes[execution]
+        held.discard(execution)
+        self._accompanied.discard(execution)
+
+    def _lost(self, context: ApplyContext, execution: int, row: rows.ExecutionRow) -> None:
+        self._crashes[execution] += context.sessions[row.session].expiry_ms <= context.now_ms
+        if row.status == ExecutionState.DEAD_LETTER and row.lost_leases < MAX_LOST_LEASES:
+            if execution in self._accompanied:
+                raise Violation(f"execution {execution} was given up for a crash that another may have caused")
+            self.culprits += 1

@@ -1,0 +1,79 @@
+"""Follows the change feed as a reader would, and checks it against the state and the promises of alerts."""
+
+from collections import Counter
+
+from raftsched.model import alerts, levels
+from raftsched.model.alerts import Subject
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.machine import Machine
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.records import alert_rows, feed_rows
+from raftsched.v1 import alert_pb2, event_pb2
+from tests.sim.world.timeline import Violation
+
+_STATES = frozenset(map(int, ExecutionState))
+
+
+class FeedWatch:
+    """Raises Violation."""
+
+    def __init__(self) -> None:
+        self.raised: Counter[str] = Counter()
+        # The present entry's changes of state, as (execution, job, state).
+        self._expected: list[tuple[int, int, int]] = []
+        self._jobs: int | None = None
+        self._open: dict[Subject, int] = {}
+        self._breaches: set[tuple[Subject, int, int]] = set()
+        self._messages = 0
+
+    def execution_written(self, level: int, execution: int, old: bytes | None, new: bytes) -> None:
+        if level >= levels.LEVEL_2 and (old is None or old[rows.EXECUTION_STATUS] != new[rows.EXECUTION_STATUS]):
+            self._expected.append((execution, keys.unpack_id(new[rows.EXECUTION_JOB]), new[rows.EXECUTION_STATUS]))
+
+    def entry_applied(self, machine: Machine) -> None:
+        if machine.level < levels.LEVEL_2:
+            return
+        view = machine.view()
+        told: list[tuple[int, int, int]] = []
+        added = 0
+        for block in feed_rows.blocks_of(view.get(view.tables.feed, keys.pack_id(machine.applied_index)) or b""):
+            if block.type in _STATES:
+                for first, jobs in block.pieces():
+                    told += [(number, job, block.type) for number, job in enumerate(id_columns.unpack_ids(jobs), first)]
+            elif block.type == event_pb2.EVENT_TYPE_JOB_CREATED:
+                added += len(block.jobs) // keys.ID_BYTES
+            elif block.type == event_pb2.EVENT_TYPE_JOB_DELETED:
+                added -= len(block.jobs) // keys.ID_BYTES
+            elif block.alert:
+                self._follow_alert(machine, block.type, alert_pb2.Alert.FromString(block.alert))
+        # The sort is stable, so each execution's changes keep their order.
+        if sorted(told, key=lambda one: one[0]) != sorted(self._expected, key=lambda one: one[0]):
+            raise Violation(f"the feed tells {told} of an entry that did {self._expected}")
+        self._expected.clear()
+        before, self._jobs = self._jobs, machine.count_jobs()
+        if before is not None and before + added != self._jobs:
+            raise Violation(f"the feed counts {before + added} jobs, and the state {self._jobs}")
+        if len(self._open) != len(machine.alerts.open):
+            raise Violation(f"the feed leaves {self._open} open, and the state {list(machine.alerts.open)}")
+        if self._messages and alert_rows.next_number(view, alert_rows.deliveries_of("ops")) != self._messages + 1:
+            raise Violation("an event of an alert did not become exactly one message")
+
+    def _follow_alert(self, machine: Machine, event_type: int, alert: alert_pb2.Alert) -> None:
+        subject = alerts.subject_of(alert)
+        self._messages += bool(alert.rule)
+        if event_type == event_pb2.EVENT_TYPE_ALERT_RESOLVED:
+            if self._open.pop(subject, None) != alert.id:
+                raise Violation(f"alert {alert.id} was resolved but not open")
+            if machine.alerts.rule_of(alert) is None:
+                self._breaches = {breach for breach in self._breaches if breach[0].rule != alert.rule}
+            return
+        if subject in self._open:
+            raise Violation(f"alert {alert.id} repeats the open alert {self._open[subject]}")
+        self._open[subject] = alert.id
+        self.raised[alerts.kind_name(alert.kind)] += 1
+        # An attempt or a dead letter is one breach for good. Other kinds can come back, as when a lease is returned.
+        if alert.job_id and alert.kind in (alert_pb2.ALERT_KIND_RUNS_TOO_LONG, alert_pb2.ALERT_KIND_DEAD_LETTER):
+            breach = (subject, alert.execution_id, alerts.ms_of(alert.since_time))
+            if breach in self._breaches and not machine.rewind.epoch:
+                raise Violation(f"alert {alert.id} reports a breach again after its end: {breach}")
+            self._breaches.add(breach)

@@ -1,0 +1,60 @@
+"""Keys that handlers claim: who has them, what is known of them."""
+
+from dataclasses import dataclass, field
+
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.context import ApplyContext
+from raftsched.store import keys, rows
+from raftsched.store.executions.dedup_rows import DedupRow
+from tests.sim.world.timeline import Violation
+
+_HELD = (ExecutionState.LEASED, ExecutionState.RUNNING)
+
+
+@dataclass(frozen=True, slots=True)
+class Done:
+    """A key whose completion was confirmed, by the replicated clock. Until `until_ms` nobody else may do it."""
+
+    token: int
+    result: bytes
+    told_ms: int
+    until_ms: int
+
+
+@dataclass(slots=True)
+class KeyBook:
+    """What is known of keys."""
+
+    done: dict[str, Done] = field(default_factory=dict)
+
+    def confirm(self, key: str, new: Done) -> None:
+        """Raises Violation when another had certainly done it, and its time was not over."""
+        old = self.done.get(key)
+        if old is not None and old.token != new.token and old.until_ms > new.told_ms:
+            if new.until_ms > old.told_ms:
+                raise Violation(f"key {key} was done by {old.token}, and done again by {new.token}")
+            # The answer was long on its way: another has done it since.
+            return
+        self.done[key] = new
+
+
+def check_row(context: ApplyContext, key: bytes, value: bytes) -> None:
+    """A key's row is about to be written. Raises Violation when it takes the key from who has it."""
+    new = DedupRow.unpack(value)
+    before = context.writer.get(context.tables.dedup, key)
+    old = DedupRow.unpack(before) if before is not None else None
+    if old is not None and old.completed and old.expiry_ms <= context.now_ms:
+        old = None
+    if old is not None and old.completed and (new.token, new.completed, new.result) != (old.token, True, old.result):
+        raise Violation(f"a key that {old.token} completed went to {new.token}")
+    is_same = old is not None and old.token == new.token
+    if old is not None and not is_same and _is_held(context, old):
+        raise Violation(f"a key that {old.token} has, under a lease that is valid, went to {new.token}")
+    if not new.completed and not _is_held(context, new):
+        raise Violation(f"a key went to {new.token}, whose lease is over")
+
+
+def _is_held(context: ApplyContext, claim: DedupRow) -> bool:
+    value = context.executions.get(keys.pack_id(claim.execution))
+    row = rows.ExecutionRow.unpack(value) if value is not None else None
+    return row is not None and row.token == claim.token and row.status in _HELD

@@ -1,0 +1,125 @@
+"""Checks lists: searches against a plain reading of every row, and pages that come from different nodes."""
+
+import random
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from google.protobuf.message import Message
+
+from raftsched.api.jobs.messages import timestamp
+from raftsched.state.queries.failures import failure_of
+from raftsched.state.queries.jobs import get_profile
+from raftsched.state.queries.search import executions, jobs
+from raftsched.state.rules.firing import due
+from raftsched.store import keys, rows
+from raftsched.store.environment import View
+from raftsched.store.executions.table import ExecutionReader
+from raftsched.v1 import execution_pb2, job_pb2
+from tests.sim.world.timeline import Violation
+from tests.unit.state.support.searches import all_pages, change_ms, check_index
+
+_STATES: Any = execution_pb2.ExecutionState.values()[1:]
+
+
+async def page_through(call: Callable[[str, Message], Awaitable[Any]], rng: random.Random) -> None:
+    """Executions that are listed before and after a search in small pages are in that search, once and in order."""
+
+    async def listed(page_size: int, pages: int) -> list[int]:
+        request = execution_pb2.ListExecutionsRequest(filter={}, page_size=page_size, read={"linearizable": True})
+        ids: list[int] = []
+        for _ in range(pages):
+            page = await call("executions", request)
+            ids += [one.id for one in page.executions]
+            if not page.next_page_token:
+                return [*ids, 0]
+            request.page_token = page.next_page_token
+        return ids
+
+    before, paged, after = await listed(15, 1), await listed(rng.randint(1, 5), 3), await listed(15, 1)
+    missed = {one for one in set(before) & set(after) if one >= paged[-1]} - set(paged)
+    if missed or paged != sorted(set(paged), reverse=True):
+        raise Violation(f"pages of executions hold {paged} and miss {missed}")
+
+
+def check_searches(view: View, rng: random.Random, filters: int = 1) -> None:
+    """Raises Violation."""
+    try:
+        check_index(view)
+    except AssertionError as error:
+        raise Violation(str(error)) from error
+    stored = {keys.unpack_id(key): (rows.ExecutionRow.unpack(row), row) for key, row in ExecutionReader(view).walk()}
+    for _ in range(filters if stored else 0):
+        _check_executions(view, stored, rng)
+    _check_jobs(view, rng)
+
+
+def _check_executions(view: View, stored: dict[int, tuple[rows.ExecutionRow, bytes]], rng: random.Random) -> None:
+    def settings(one: int) -> Any:
+        return get_profile(view, stored[one][1][rows.EXECUTION_PROFILE])
+
+    def group(one: int) -> str:
+        failure = failure_of(view, one, stored[one][1])
+        return failure.id if failure else ""
+
+    model = rng.choice(
+        [one for one, (row, _) in stored.items() if row.error and rng.random() < 0.5][-50:]
+        + rng.choices(list(stored), k=50)
+    )
+    like = stored[model][0]
+    states = {like.status, *rng.sample(_STATES, rng.randint(0, 2))}
+    since_ms, until_ms = change_ms(like) - rng.choice((0, 5_000)), change_ms(like) + rng.choice((0, 1, 5_000))
+    conditions: dict[str, tuple[Any, Callable[[int, rows.ExecutionRow], bool]]] = {
+        "states": (sorted(states), lambda _, row: row.status in states),
+        "since": (timestamp(since_ms), lambda _, row: change_ms(row) >= since_ms),
+        "until": (timestamp(until_ms), lambda _, row: change_ms(row) < until_ms),
+        "unresolved": (True, lambda _, row: not row.replayed_as),
+        "handler": (settings(model).handler, lambda one, _: settings(one).handler == settings(model).handler),
+        "failure_group": (group(model), lambda one, _: not group(model) or group(one) == group(model)),
+    }
+    if view.get(view.tables.jobs, keys.pack_id(like.job)):
+        conditions["job_id"] = (like.job, lambda _, row: row.job == like.job)
+    chosen = dict(rng.sample(list(conditions.items()), rng.randint(1, 3)))
+    wanted = execution_pb2.ExecutionFilter(**{name: value for name, (value, _) in chosen.items()})
+    right = [one for one, (row, _) in stored.items() if all(holds(one, row) for _, holds in chosen.values())]
+    bounds = rng.randint(1 + len(right) // 10, 1 + len(right)), rng.choice((200, 5_000))
+    newest = rng.choice((keys.MAX_ID, model + 1))
+    found = all_pages(lambda at: executions.newest_first(view, wanted, at), newest, *bounds)
+    _compare(wanted, found, [one for one in reversed(right) if one <= newest])
+
+    wanted.namespace, backwards = settings(model).namespace, rng.random() < 0.5
+    dead = [
+        (row.changed_ms, one)
+        for one in right
+        if (row := stored[one][0]).status == execution_pb2.EXECUTION_STATE_DEAD_LETTER
+        and not row.replayed_as
+        and settings(one).namespace == wanted.namespace
+    ]
+    start = (keys.MAX_MS if backwards else 0, 0)
+    found = all_pages(lambda at: executions.dead_letters(view, wanted, at, backwards=backwards), start, *bounds)
+    _compare(wanted, found, [one for _, one in sorted(dead, reverse=backwards)])
+
+
+def _check_jobs(view: View, rng: random.Random) -> None:
+    due_ms = {
+        keys.unpack_id(key[keys.DUE_JOB]): keys.due_ms_of(key)
+        for row in view.cursor(view.tables.due)
+        if not row[1].startswith(rows.DUE_RETRY)
+        for key in due.stands_for(row)
+    }
+    wanted = job_pb2.JobFilter(name_contains=rng.choice(("", "E-")))
+    right = [
+        keys.unpack_id(key)
+        for key, row in view.cursor(view.tables.jobs)
+        if wanted.name_contains in rows.JobRow.unpack(row).name.upper()
+    ]
+    limit = rng.randint(1 + len(right) // 10, 1 + len(right))
+    _compare(
+        wanted, all_pages(lambda at: jobs.by_id(view, wanted, at, newest_first=True), keys.MAX_ID, limit), right[::-1]
+    )
+    right.sort(key=lambda job: due_ms.get(job, keys.MAX_MS))
+    _compare(wanted, all_pages(lambda at: jobs.by_next_run(view, wanted, at), (0, 0), limit, 200), right)
+
+
+def _compare(wanted: Message, found: list[int], right: list[int]) -> None:
+    if found != right:
+        raise Violation(f"a search for {wanted} finds {found[:50]}, not {right[:50]}")

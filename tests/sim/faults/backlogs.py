@@ -1,0 +1,41 @@
+"""Backlogs of one tenant, as large for a simulated cluster as a million executions are for a real one: all that says
+what is large is smaller."""
+
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from unittest import mock
+
+from raftsched.dispatch import fire_ahead, fire_pump
+from raftsched.state.memory import lanes, mixed_lanes, ready
+from raftsched.state.rules.firing import fire_order
+
+# Whose jobs come in bursts, under a limit of one at a time.
+TENANT = "c"
+# So much has to be done in time once nothing is wrong any more.
+MOST_BURSTS = 8
+BURST_EVERY_S = 3.0
+BURST = (20, 30)
+# Of others, due with a burst or soon after.
+OTHERS = (4, 10)
+
+_SMALL = (
+    (lanes, "FULL", 4),
+    (fire_order, "FEW_LANES", 1),
+    (ready, "MIXED_FROM", 1),
+    (mixed_lanes, "MOST_MIXED", 12),
+    (fire_ahead, "FULL", 4),
+    (fire_ahead, "CHUNK_ROWS", 6),
+    (fire_ahead, "STEP_ROWS", 60),
+    (fire_pump, "FIRE_LIMIT", 3),
+    (fire_pump, "READY_ENOUGH", 8),
+    (fire_pump, "BEHIND_MS", 20),
+)
+
+
+@contextmanager
+def small_backlogs() -> Iterator[None]:
+    """A few rows are as many as otherwise thousands."""
+    with ExitStack() as stack:
+        for module, name, value in _SMALL:
+            stack.enter_context(mock.patch.object(module, name, value))
+        yield

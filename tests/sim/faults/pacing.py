@@ -1,0 +1,76 @@
+"""Decides when faults begin and end: one after the other, or in bursts with a rest between them.
+
+Faults that only pile up leave a cluster without a leader for most of the time, and such a cluster does little wrong. A
+burst meets a cluster at work, and often strikes again just as a new leader has taken over.
+"""
+
+import random
+from collections.abc import Callable
+
+from tests.sim.world.timeline import SECOND_US, Timeline
+
+BURST_FAULTS = (2, 4)
+# Seconds: between the faults of a burst, from its last fault to its end, for the ends, and for the rest after them.
+APART_S, LASTS_S, ENDS_S, RESTS_S = (0.0, 2.5), (0.3, 2.0), (0.0, 3.0), (2.5, 4.0)
+LOOK_S = (0.0, 0.1)
+
+
+class Pacing:
+    def __init__(
+        self, timeline: Timeline, rng: random.Random, *, begin: Callable[[], None], led_term: Callable[[], int]
+    ) -> None:
+        """`begin` begins some fault. `led_term` is the newest leader's term, or 0."""
+        self._timeline, self._rng, self._begin, self._led_term = timeline, rng, begin, led_term
+        self.is_over = False
+        # The calls that `later` has planned and not made yet.
+        self._planned: dict[Callable[[], None], None] = {}
+
+    def later(self, seconds: tuple[float, float], call: Callable[[], None]) -> None:
+        """Plans a fault's end, which comes sooner if a burst ends. Nothing is called once the faults are over."""
+
+        def due() -> None:
+            if due in self._planned:
+                del self._planned[due]
+                call()
+
+        self._planned[due] = None
+        self._after(seconds, due)
+
+    def one_by_one(self, every_s: tuple[float, float]) -> None:
+        def strike() -> None:
+            self._begin()
+            self.one_by_one(every_s)
+
+        self._after(every_s, strike)
+
+    def in_bursts(self, before_each: Callable[[], None]) -> None:
+        self._before_burst = before_each
+        self._rest()
+
+    def _rest(self) -> None:
+        self._before_burst()
+        self._after(RESTS_S, lambda: self._strike(self._rng.randint(*BURST_FAULTS)))
+
+    def _strike(self, left: int) -> None:
+        term = self._led_term()
+        self._begin()
+        if left == 1:
+            self._after(LASTS_S, self._end_burst)
+        else:
+            self._wait(left - 1, term, self._timeline.now_s + self._rng.uniform(*APART_S))
+
+    def _wait(self, left: int, term: int, until_s: float) -> None:
+        """A new leader ends the wait early, and an election that is under way makes it a little longer."""
+        led_term = self._led_term()
+        if led_term > term or self._timeline.now_s >= until_s + (0.0 if led_term else APART_S[1]):
+            self._strike(left)
+        else:
+            self._after(LOOK_S, lambda: self._wait(left, term, until_s))
+
+    def _end_burst(self) -> None:
+        for due in self._planned:
+            self._after(ENDS_S, due)
+        self._rest()
+
+    def _after(self, seconds: tuple[float, float], call: Callable[[], None]) -> None:
+        self._timeline.after(int(self._rng.uniform(*seconds) * SECOND_US), lambda: None if self.is_over else call())

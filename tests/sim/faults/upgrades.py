@@ -1,0 +1,113 @@
+"""Clusters with mixed levels: an operator moves nodes between an earlier release and today's, amid the other faults.
+
+A simulated old node is today's code that names only that release's levels. That alone could not show a missing gate,
+so the real release applies the entries of its levels afterwards, and must come to the same digests.
+"""
+
+import random
+from dataclasses import replace
+
+from raftsched.model.levels import Release
+from raftsched.raft.membership import Membership
+from raftsched.state.machine import Machine
+from tests.released.golden import Log
+from tests.released.releases import PREVIOUS
+from tests.sim.checks.witness import Witness
+from tests.sim.faults import backlogs
+from tests.sim.world.node import SimNode
+from tests.sim.world.timeline import SECOND_US, Timeline, Violation
+
+# The release with which all nodes begin. Tests of level 1 put the first release here.
+ORIGIN = PREVIOUS
+NEW = Release("today")
+HOLDING = replace(NEW, holds=True)
+
+STEP_S = (1.0, 8.0)
+
+# The state machine's sizes that some seeds shrink, with their real values. They decide which rows are shared.
+_SIZES = {
+    (module, name): getattr(module, name)
+    for module, name, _ in backlogs._SMALL
+    if module.__name__.startswith(("raftsched.state.", "raftsched.store."))
+}
+# The releases' names of those modules that have another name today.
+_RELEASED_AS = {backlogs.fire_order: "raftsched.state.rules.fire_order"}
+
+
+class Upgrades:
+    """All nodes begin old. Until `ready_s` nodes go forth and back, and one of them holds; then all become new."""
+
+    def __init__(
+        self, nodes: list[SimNode], timeline: Timeline, witness: Witness, rng: random.Random, *, ready_s: float
+    ) -> None:
+        self._nodes = nodes
+        self._timeline = timeline
+        self._witness = witness
+        self._rng = rng
+        self._ready_s = ready_s
+        self._old = Release(str(ORIGIN), highest=ORIGIN.level)
+        self._holder = rng.choice(nodes)
+        # The nodes that have been given today's release without a hold.
+        self._were_ready: set[int] = set()
+        self._old_log = Log("simulation", [])
+        self._has_risen = False
+        for node in nodes:
+            node.release = self._old
+        witness.on_new_entry = self._applied
+
+    def start(self) -> None:
+        self._later()
+
+    def finish(self) -> None:
+        """Upgrades the nodes that are left."""
+        self._ready_s = 0.0
+        for node in self._nodes:
+            self._install(node, NEW)
+
+    def compare_with_previous_release(self) -> None:
+        """Raises Violation where the real release makes another state of the entries of its levels."""
+        shrunk = [
+            f"{_RELEASED_AS.get(module, module.__name__)}.{name}={getattr(module, name)}"
+            for (module, name), real in _SIZES.items()
+            if getattr(module, name) != real
+        ]
+        replay = ORIGIN.run("-m", "tests.released.golden", *shrunk, given=self._old_log.line())
+        for index, digest in Log.of_line(replay).digests:
+            if not self._witness.has_state_at(index, bytes.fromhex(digest)):
+                raise Violation(f"release {ORIGIN} has another state at {index}: a change is not behind its level")
+
+    def _later(self) -> None:
+        self._timeline.after(int(self._rng.uniform(*STEP_S) * SECOND_US), self._step)
+
+    def _step(self) -> None:
+        if self._timeline.now_s < self._ready_s and not self._has_risen:
+            node = self._rng.choice(self._nodes)
+            forward = HOLDING if node is self._holder else NEW
+            self._install(node, self._rng.choice((self._old, forward, forward)))
+        elif left := [node for node in self._nodes if node.release != NEW]:
+            self._install(self._rng.choice(left), NEW)
+        else:
+            return
+        self._later()
+
+    def _install(self, node: SimNode, release: Release) -> None:
+        """Faults starts the node again."""
+        if node.release == release:
+            return
+        self._timeline.note("gets release", node.number, f"{release}, holds: {release.holds}")
+        node.release = release
+        if release == NEW:
+            self._were_ready.add(node.number)
+        if node.is_up:
+            node.stop() if node.is_answering and self._rng.random() < 0.5 else node.crash()
+
+    def _applied(self, machine: Machine, entry: bytes) -> None:
+        if machine.level <= self._old.highest:
+            self._old_log.entries.append(entry)
+            self._old_log.terms.append(machine.applied_term)
+            if machine.counters.unintelligible:
+                raise Violation(f"entry {machine.applied_index} has a command that is not behind its level")
+        elif not self._has_risen:
+            self._has_risen = True
+            if unready := Membership.unpack(machine.membership[1]).members.keys() - self._were_ready:
+                raise Violation(f"the level rose although the nodes {sorted(unready)} were not ready")

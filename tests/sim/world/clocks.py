@@ -1,0 +1,29 @@
+"""A machine's clocks: the wall clock may be wrong and jump, and the monotonic clock may miss a pause."""
+
+from tests.sim.world.timeline import Timeline
+
+
+class SimClock:
+    """See raft.ports.Clock. `offset_ms` is how far the wall clock is from the truth."""
+
+    def __init__(self, timeline: Timeline) -> None:
+        self._timeline = timeline
+        self.offset_ms = 0
+        # The monotonic clock has stood still for so long, and stands at this time now.
+        self._missed_s = 0.0
+        self._frozen_at_s: float | None = None
+
+    def wall_ms(self) -> int:
+        return self._timeline.true_ms + self.offset_ms
+
+    def monotonic(self) -> float:
+        now_s = self._timeline.now_s if self._frozen_at_s is None else self._frozen_at_s
+        return now_s - self._missed_s + 1_000.0
+
+    def freeze(self) -> None:
+        self._frozen_at_s = self._timeline.now_s
+
+    def thaw(self) -> None:
+        if self._frozen_at_s is not None:
+            self._missed_s += self._timeline.now_s - self._frozen_at_s
+            self._frozen_at_s = None

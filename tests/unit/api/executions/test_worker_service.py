@@ -1,0 +1,80 @@
+"""How a worker's stream begins and is refused, over a real channel."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Any
+
+import grpc
+import pytest
+
+from raftsched.api.calls.interceptor import CallInterceptor
+from raftsched.api.executions import worker_service
+from raftsched.api.executions.worker_service import WorkerService
+from raftsched.client.errors import InvalidField, from_rpc
+from raftsched.dispatch.worker_hub import WorkerHub
+from raftsched.v1 import worker_pb2_grpc
+from raftsched.v1.worker_pb2 import WorkerMessage
+from tests.unit.dispatch.stream_support import SETTINGS, LoopOnlyCore, hello
+
+# A hang, on any machine.
+HANG_S = 20
+
+
+@asynccontextmanager
+async def worker_stub(open_files: int = 1_024) -> AsyncIterator[Any]:
+    """Connected to a new service."""
+    server = grpc.aio.server(interceptors=[CallInterceptor()])
+    service = WorkerService(LoopOnlyCore(), WorkerHub(), SETTINGS, open_files)
+    worker_pb2_grpc.add_WorkerServiceServicer_to_server(service, server)
+    port = server.add_insecure_port("127.0.0.1:0")
+    await server.start()
+    try:
+        async with grpc.aio.insecure_channel(f"127.0.0.1:{port}") as channel:
+            yield worker_pb2_grpc.WorkerServiceStub(channel)
+    finally:
+        await server.stop(0)
+
+
+async def read_to_end(call: Any) -> None:
+    while await call.read() is not grpc.aio.EOF:
+        pass
+
+
+async def test_a_worker_that_is_late_to_say_hello_may_come_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    """While commits are slow, its stream waits until it has opened its session at another node."""
+    monkeypatch.setattr(worker_service, "HELLO_TIMEOUT_S", 0.05)
+    async with worker_stub() as stub:
+        with pytest.raises(grpc.aio.AioRpcError) as refused:
+            await stub.Connect().read()
+    error = from_rpc(refused.value)
+    assert error.reason == "HELLO_TIMEOUT"
+    # That is what a worker ends for.
+    assert not isinstance(error, InvalidField)
+
+
+async def test_a_worker_that_is_refused_while_it_is_welcomed_hears_so() -> None:
+    async with worker_stub() as stub:
+        # One in fifteen met the moment.
+        for _ in range(100):
+            call = stub.Connect()
+            await call.write(hello())
+            await call.write(WorkerMessage())
+            with pytest.raises(grpc.aio.AioRpcError, match="the message is empty"):
+                await asyncio.wait_for(read_to_end(call), HANG_S)
+
+
+async def test_a_worker_beyond_the_limit_is_refused_until_another_leaves() -> None:
+    async with worker_stub(open_files=4) as stub, asyncio.timeout(HANG_S):
+        calls = [stub.Connect() for _ in range(3)]
+        for call in calls:
+            await call.write(hello())
+            assert (await call.read()).HasField("welcome")
+        with pytest.raises(grpc.aio.AioRpcError, match="at most 3 workers; raise its hard limit") as refused:
+            await stub.Connect().read()
+        assert from_rpc(refused.value).reason == "OVERLOADED"
+        await calls[0].done_writing()
+        await read_to_end(calls[0])
+        late = stub.Connect()
+        await late.write(hello())
+        assert (await late.read()).HasField("welcome")

@@ -1,0 +1,109 @@
+"""Creates that arrive while another is under way share a command, and each is answered as if it had gone alone."""
+
+import asyncio
+from dataclasses import dataclass
+from typing import Any
+
+import pytest
+
+from raftsched.api.calls.callers import CALLER_KEY
+from raftsched.api.core_gate import CoreGate
+from raftsched.api.jobs import joined_creates
+from raftsched.api.jobs.service import JobService
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import DisksNearlyFull, IdempotencyConflict, NoQuorum
+from raftsched.v1 import job_pb2
+from tests.unit.api.support import START_MS, Api
+
+TRACE = f"00-{'1' * 32}-{'2' * 16}-01"
+
+
+@dataclass
+class Call:
+    """The context of a call."""
+
+    caller: str = "ann"
+    trace: str = ""
+    remaining_s: float = 10
+
+    def time_remaining(self) -> float:
+        return self.remaining_s
+
+    def peer(self) -> str:
+        return "test"
+
+    def invocation_metadata(self) -> list[tuple[str, str]]:
+        return [(CALLER_KEY, self.caller), ("traceparent", self.trace)]
+
+    def auth_context(self) -> dict[str, list[bytes]]:
+        return {}
+
+
+class Held:
+    """A service whose first create stays under way until `finish`. `commands` has the later commands."""
+
+    def __init__(self, api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.commands: list[command_pb2.Command] = []
+        self._service = JobService(CoreGate(api.core), lambda: START_MS)
+        self._go, self._submit = asyncio.Event(), api.core.submit
+        monkeypatch.setattr(api.core, "submit", self._hold)
+        monkeypatch.setattr(joined_creates, "PATIENCE_S", 1_000)
+        self._first = self.create("first")
+
+    def create(self, key: str, call: Call | None = None, **fields: object) -> asyncio.Task[Any]:
+        request = job_pb2.CreateJobRequest(job=job_pb2.Job(handler="h", run_at={}, **fields), request_id=key)
+        return asyncio.create_task(self._service.CreateJob(request, call or Call()))
+
+    async def finish(self, *calls: asyncio.Task[Any]) -> list[Any]:
+        asyncio.get_running_loop().call_soon(self._go.set)
+        return (await asyncio.gather(self._first, *calls, return_exceptions=True))[1:]
+
+    async def _hold(self, command: command_pb2.Command, *more: Any) -> Any:
+        if command.create_jobs.key == "first":
+            await self._go.wait()
+        else:
+            self.commands.append(command)
+        return await self._submit(command, *more)
+
+
+@pytest.fixture
+async def held(api: Api, monkeypatch: pytest.MonkeyPatch) -> Held:
+    return Held(api, monkeypatch)
+
+
+async def test_a_hundred_creates_share_a_command(held: Held) -> None:
+    answers = await held.finish(*(held.create(str(n), payload=b"%d" % n, priority=n % 3) for n in range(150)))
+    assert [(int(one.job.payload), one.job.priority) for one in answers] == [(n, n % 3) for n in range(150)]
+    assert [len(command.create_each.create.jobs) for command in held.commands] == [100, 50]
+
+
+async def test_repeats_and_conflicts_within_a_command_are_told(held: Held) -> None:
+    new, repeat, other = await held.finish(held.create("a"), held.create("a"), held.create("a", priority=1))
+    assert (new.existed, repeat.existed, repeat.job, len(held.commands)) == (False, True, new.job, 1)
+    assert isinstance(other, IdempotencyConflict)
+
+
+async def test_callers_traces_and_deadlines_are_not_mixed(held: Held) -> None:
+    calls = [Call(), Call(caller="bob"), Call(trace=TRACE), Call(remaining_s=3)] * 2
+    await held.finish(*(held.create(str(number), call) for number, call in enumerate(calls)))
+    signed = [(command.audit.caller.name, command.trace) for command in held.commands]
+    assert signed == [("ann", ""), ("bob", ""), ("ann", TRACE), ("ann", "")]
+
+
+async def test_a_caller_who_gives_up_leaves_the_others_alone(held: Held) -> None:
+    gone, *others = map(held.create, "abc")
+    asyncio.get_running_loop().call_soon(gone.cancel)
+    assert [answer.job.id for answer in await held.finish(*others)] == [2, 3]
+
+
+async def test_a_create_that_hangs_holds_nobody_up(held: Held, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(joined_creates, "PATIENCE_S", 0.001)
+    assert [answer.job.id for answer in await asyncio.gather(*map(held.create, "ab"))] == [1, 2]
+    await held.finish()
+
+
+@pytest.mark.parametrize(("lost", "error"), [("has_quorum", NoQuorum), ("takes_work", DisksNearlyFull)])
+async def test_each_caller_hears_of_a_refusal(api: Api, held: Held, lost: str, error: type[Exception]) -> None:
+    calls = [*map(held.create, "ab")]
+    asyncio.get_running_loop().call_soon(setattr, api.core, lost, False)
+    assert [type(answer) for answer in await held.finish(*calls)] == [error, error]

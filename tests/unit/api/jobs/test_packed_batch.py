@@ -1,0 +1,128 @@
+"""A batch that is converted by columns has the same effect, fingerprint and errors as one converted job by job."""
+
+import cProfile
+import random
+from collections.abc import Callable
+from contextlib import closing
+from datetime import timedelta
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from raftsched.api.jobs.creation import converted
+from raftsched.api.schedules.recurrence import no_calendar
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import limits
+from raftsched.model.errors import InvalidField
+from raftsched.state.results import JobsCreated, Rejected
+from raftsched.store.records.census_rows import WATCH_LABEL, WATCH_VALUE
+from raftsched.v1 import job_pb2
+from tests.unit.state.support.machines import START_MS, Node, profile
+
+LABELS = [("a", ""), ("a", "ü\u00a0"), ("ab", "c"), ("z", "1"), ("z", "2"), (WATCH_LABEL, WATCH_VALUE)]
+
+
+def command(jobs: list[Any], level: int, key: str = "key") -> command_pb2.CreateJobs:
+    request = job_pb2.BatchCreateJobsRequest(jobs=jobs, request_id=key)
+    create = converted(request, START_MS, no_calendar, level=level).create_jobs
+    assert request == job_pb2.BatchCreateJobsRequest(jobs=jobs, request_id=key)
+    return create
+
+
+def job(**fields: Any) -> job_pb2.Job:
+    return job_pb2.Job(**{"handler": "h", "run_at": {}, **fields})
+
+
+def any_job(rng: random.Random) -> job_pb2.Job:
+    span = timedelta(seconds=rng.randint(1, 3))
+    schedules = [
+        {},
+        {"run_at": {"seconds": START_MS // 1000 + rng.randint(-2, 2), "nanos": rng.randrange(2)}},
+        {"delay": span * rng.randrange(2)},
+        {"cron": {"expression": f"{rng.randrange(2)} 0 1 * *"}},
+        {"interval": {"every": span}, "start_delay": rng.choice([None, span])},
+    ]
+    return job(
+        name=rng.choice([None, f"näme {rng.random()}"]),
+        namespace=rng.choice(["", "default", "other"]),
+        payload=rng.randbytes(rng.randrange(3)),
+        labels=dict(rng.sample(LABELS, rng.randrange(4))),
+        jitter=rng.choice([None, span]),
+        **rng.choice(schedules),
+    )
+
+
+def test_both_forms_write_the_same_rows(tmp_path: Path) -> None:
+    rng = random.Random(1)
+    one, other = Node(tmp_path / "one"), Node(tmp_path / "other")
+    with closing(one.machine), closing(other.machine):
+        for number in range(30):
+            jobs = [any_job(rng) for _ in range(rng.randint(2, 100))]
+            singly, packed = (command(jobs, level, str(number)) for level in (1, 2))
+            assert len(singly.jobs) == len(packed.packed.names) == len(jobs)
+            assert singly.fingerprint == packed.fingerprint
+            assert one.want(JobsCreated, singly) == other.want(JobsCreated, packed)
+            assert one.machine.digest == other.machine.digest
+
+
+@pytest.mark.parametrize(
+    ("bad", "field"),
+    [
+        (job(name=""), ".name"),
+        (job(name="a\n"), ".name"),
+        (job(name="n" * (limits.NAME_MAX_LENGTH + 1)), ".name"),
+        (job(payload=bytes(limits.PAYLOAD_MAX_BYTES + 1)), ".payload"),
+        (job(labels={"A": ""}), ".labels"),
+        (job(labels={"a": "\u2028"}), ".labels[a]"),
+        (job(labels={"a": "v" * (limits.LABEL_VALUE_MAX_LENGTH + 1)}), ".labels[a]"),
+        (job(labels={str(number): "" for number in range(limits.LABELS_MAX_COUNT + 1)}), ".labels"),
+        (job(run_at={"nanos": -1}), ".run_at"),
+        (job(run_at=None), ".schedule"),
+        (job(delay={"seconds": -1}), ".delay"),
+        (job(start_delay={}), ".start_delay"),
+        (job(id=1), ".id"),
+        (job(priority=10), ".priority"),
+        (job_pb2.Job.FromString(job().SerializeToString() + b"\xf8\x7f\x01"), ""),
+    ],
+)
+def test_a_mistake_after_good_jobs_is_named(bad: job_pb2.Job, field: str) -> None:
+    with pytest.raises(InvalidField) as refused:
+        command([job(), job(name="good"), bad], 2)
+    assert refused.value.field == f"jobs[2]{field}"
+
+
+@pytest.mark.parametrize(
+    ("level", "damage"),
+    [
+        (1, lambda _create: None),
+        (2, lambda create: create.packed.names.pop()),
+        (2, lambda create: create.packed.labels[0].values.pop()),
+        (2, lambda create: create.packed.labels.add(key="a", jobs=[0], values=[""])),
+        (2, lambda create: create.packed.labels.add(key="b")),
+        (2, lambda create: create.packed.labels.add(key="b", jobs=[2], values=[""])),
+        (2, lambda create: create.packed.labels.add(key="b", jobs=[0, 0], values=["", ""])),
+        (2, lambda create: create.packed.labels.add(key="b" * 256, jobs=[0], values=[""])),
+        (2, lambda create: create.profiles.append(profile(dependency_rule=1).SerializeToString())),
+    ],
+)
+def test_columns_are_refused_at_level_1_or_if_they_do_not_fit(
+    tmp_path: Path, level: int, damage: Callable[[command_pb2.CreateJobs], object]
+) -> None:
+    create = command([job(labels={"a": "1"})] * 2, 2)
+    damage(create)
+    node = Node(tmp_path, level=level)
+    with closing(node.machine):
+        assert isinstance(node.want(Rejected, create).error, InvalidField)
+        assert node.table("jobs") == []
+
+
+def test_a_job_with_name_labels_and_payload_costs_few_rows_bytes_and_calls(tmp_path: Path) -> None:
+    count = 2_000
+    jobs = [job(name=f"job-{n}", labels={"team": "a", "customer": str(n)}, payload=bytes(50)) for n in range(count)]
+    node = Node(tmp_path)
+    with closing(node.machine), cProfile.Profile(builtins=False) as profiler:
+        node.want(JobsCreated, command(jobs, 2))
+    assert node.machine.dirty_ops / count < 3.05
+    assert len(node.entries[-1]) / count < 85
+    assert sum(entry.callcount for entry in profiler.getstats()) / count < 4

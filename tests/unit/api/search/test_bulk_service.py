@@ -1,0 +1,244 @@
+"""Bulk actions from the SDK to the store, with the leader's pump stepped by hand."""
+
+from collections.abc import AsyncIterator
+from datetime import timedelta
+from typing import Any
+
+import pytest
+
+from raftsched.api.search import bulk_service
+from raftsched.client import (
+    BulkAction,
+    BulkActionNotFound,
+    BulkKind,
+    BulkState,
+    Client,
+    ExecutionState,
+    IdempotencyConflict,
+    JobSpec,
+    JobState,
+    RaftschedError,
+)
+from raftsched.client.errors import DisksNearlyFull
+from raftsched.dispatch import bulk_pump
+from raftsched.dispatch.pending import OnResult
+from raftsched.internal.v1 import command_pb2
+from raftsched.state.commands import bulk
+from tests.unit.api.support import Api
+
+REPLAY = BulkKind.REPLAY_DEAD_LETTERS
+HOUR = timedelta(hours=1)
+
+
+class Leader:
+    """A pump whose steps are all applied twice, as if their first answers were late."""
+
+    def __init__(self, api: Api) -> None:
+        self.core = core = api.core
+        self.now_s = 0.0
+        self.proposed: list[tuple[command_pb2.Command, OnResult]] = []
+        self.pump = bulk_pump.BulkPump(
+            machine=core.machine, submit=self.submit, clock=self, refusal_of_work=core.refusal_of_work
+        )
+
+    def monotonic(self) -> float:
+        return self.now_s
+
+    def wall_ms(self) -> int:
+        return self.core.now_ms
+
+    def submit(self, command: command_pb2.Command, ops: int, on_result: OnResult, *, timeout_s: float = 5.0) -> None:
+        assert min(ops, timeout_s) > 0
+        self.proposed.append((command, on_result))
+
+    def search(self) -> None:
+        self.now_s += 0.01
+        self.pump.step(self.now_s)
+
+    def step(self) -> bool:
+        self.search()
+        if not self.proposed:
+            return False
+        command, on_result = self.proposed.pop()
+        on_result(self.core.apply(command))
+        self.core.apply(command)
+        return True
+
+
+@pytest.fixture
+async def client(api: Api) -> AsyncIterator[Client]:
+    async with Client([api.address], caller="ann") as client:
+        yield client
+
+
+async def make_dead(api: Api, client: Client, handlers: list[str]) -> int:
+    """Returns the session of the worker that failed them."""
+    await client.create_many(JobSpec(handler=handler) for handler in handlers)
+    api.core.fire()
+    session = api.core.open_session()
+    while (leased := api.core.lease(session)).executions:
+        api.core.fail(leased)
+    return session
+
+
+async def finish(api: Api, client: Client, action: BulkAction) -> BulkAction:
+    """Each step has another leader."""
+    while Leader(api).step():
+        pass
+    return await client.get_bulk_action(action.id, linearizable=True)
+
+
+@pytest.mark.parametrize("every", [1, 3, 400])
+async def test_a_replay_takes_each_match_once_and_oldest_first_though_all_die_again(
+    api: Api, client: Client, every: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(bulk_service, "PREVIEW_TURNS", 2)
+    monkeypatch.setattr(bulk_service, "TURN_COST", 100)
+    session = await make_dead(api, client, ["other" if number % every else "mail" for number in range(900)])
+    letters = [one async for one in client.dead_letters(linearizable=True)]
+    wanted = sorted((one.execution.id, one.execution.job_id) for one in letters if one.handler == "mail")
+    preview = await client.preview_bulk_action(REPLAY, handler="mail")
+    action = await client.create_bulk_action(REPLAY, handler="mail", preview=preview)
+    ran: list[int] = []
+    while Leader(api).step():
+        leased = api.core.lease(session)
+        assert len(leased.jobs) <= bulk.STEP_ITEMS
+        ran += leased.jobs
+        api.core.fail(leased)
+    action = await client.wait_bulk_action(action.id)
+    assert ran == [job for _, job in wanted]
+    assert (action.state, action.progress, action.changed, preview.count) == (BulkState.DONE, 1, len(ran), len(ran))
+
+
+async def test_dead_letters_of_cancelled_jobs_are_refused_and_can_be_discarded(api: Api, client: Client) -> None:
+    job = await client.create("mail", every=HOUR)
+    stuck = (await client.trigger(job.id)).execution_id
+    await make_dead(api, client, ["mail"] * 2)
+    await client.cancel(job.id)
+    action = await finish(api, client, await client.create_bulk_action(REPLAY, all=True))
+    assert (action.changed, [(one.id, one.reason) for one in action.refusals]) == (2, [(stuck, "ILLEGAL_TRANSITION")])
+    action = await finish(api, client, await client.create_bulk_action(BulkKind.DISCARD_DEAD_LETTERS, job=job.id))
+    assert (action.changed, api.core.machine.counters.dead_letters) == (1, 0)
+
+
+async def test_jobs_are_paused_resumed_cancelled_and_deleted_and_each_is_audited(api: Api, client: Client) -> None:
+    specs = [JobSpec(handler="h", every=HOUR, labels={"team": "ab"[number % 2]}) for number in range(300)]
+    first, *_ = await client.create_many(specs)
+    for kind, states in (
+        (BulkKind.PAUSE_JOBS, {JobState.PAUSED}),
+        (BulkKind.RESUME_JOBS, {JobState.SCHEDULED}),
+        (BulkKind.CANCEL_JOBS, {JobState.CANCELLED}),
+        (BulkKind.DELETE_JOBS, set()),
+    ):
+        action = await finish(api, client, await client.create_bulk_action(kind, labels={"team": "a"}))
+        assert (action.changed, action.refused) == (150, 0)
+        assert {job.state async for job in client.list(labels={"team": "a"})} == states
+        assert (await client.preview_bulk_action(kind, labels={"team": "a"})).count == 0
+        record = await anext(client.audit(first))
+        assert (record.action, record.name, record.caller.name) == (f"bulk.{kind.lower()}", str(action.id), "ann")
+    assert [job.state async for job in client.list()] == [JobState.SCHEDULED] * 150
+    assert [one.action async for one in client.audit(first + 1)] == ["job.create"]
+
+
+async def test_jobs_that_came_after_the_count_are_spared(api: Api, client: Client) -> None:
+    for count in (0, 1):
+        preview = await client.preview_bulk_action(BulkKind.DELETE_JOBS, all=True)
+        later = await client.create("h")
+        action = await client.create_bulk_action(BulkKind.DELETE_JOBS, all=True, preview=preview)
+        assert (await finish(api, client, action)).changed == count
+        assert [job.id async for job in client.list()] == [later.id]
+
+
+async def test_a_held_execution_is_spared_or_asked_to_stop_and_its_job_is_refused(api: Api, client: Client) -> None:
+    await client.create_many([JobSpec(handler="h")] * 3)
+    api.core.fire()
+    action = await client.create_bulk_action(BulkKind.CANCEL_EXECUTIONS, state=ExecutionState.PENDING)
+    leader = Leader(api)
+    leader.search()
+    (held,) = api.core.lease(api.core.open_session(), limit=1).executions
+    leader.step()
+    assert (await finish(api, client, action)).changed == 2
+    assert not (await client.get_execution(held)).cancel_requested
+    action = await finish(api, client, await client.create_bulk_action(BulkKind.CANCEL_JOBS, all=True))
+    assert (action.changed, [one.reason for one in action.refusals]) == (0, ["JOB_RUNNING"])
+    await finish(api, client, await client.create_bulk_action(BulkKind.CANCEL_EXECUTIONS, all=True))
+    assert (await client.get_execution(held)).cancel_requested
+
+
+async def test_actions_take_turns_and_a_cancel_voids_the_step_under_way(api: Api, client: Client) -> None:
+    await make_dead(api, client, ["a", "b"] * 250)
+    first, second = [await client.create_bulk_action(REPLAY, handler=handler) for handler in "ab"]
+    leader = Leader(api)
+    leader.step()
+    leader.step()
+    leader.search()
+    cancelled = await client.cancel_bulk_action(first.id)
+    assert [0 < one.progress < 1 async for one in client.bulk_actions()] == [True, True]
+    leader.step()
+    done = await finish(api, client, second)
+    assert await client.cancel_bulk_action(second.id) == done
+    assert [one async for one in client.bulk_actions(page_size=1)] == [done, cancelled]
+    assert api.core.machine.counters.dead_letters == 250 - cancelled.changed
+
+
+async def test_a_replay_waits_for_workers_and_for_room(
+    api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(bulk_pump, "BACKLOG", 10)
+    session = await make_dead(api, client, ["a"] * 600)
+    await client.create_bulk_action(REPLAY, all=True)
+    leader = Leader(api)
+    assert [leader.step(), leader.step()] == [True, False]
+    leader.now_s += bulk_pump.LONGEST_HOLD_S
+    assert [leader.step(), leader.step()] == [True, False]
+    api.core.succeed(api.core.lease(session))
+    api.core.takes_work = False
+    assert not leader.step()
+    with pytest.raises(DisksNearlyFull):
+        await client.create_bulk_action(REPLAY, all=True)
+    api.core.takes_work = True
+    assert leader.step()
+
+
+async def test_a_request_id_starts_one_action_even_when_its_job_is_gone(client: Client) -> None:
+    job = await client.create("h", name="nightly")
+    action = await client.create_bulk_action(REPLAY, job="nightly", request_id="r")
+    await client.delete(job.id)
+    assert await client.create_bulk_action(REPLAY, job="nightly", request_id="r") == action
+    with pytest.raises(IdempotencyConflict):
+        await client.create_bulk_action(REPLAY, all=True, request_id="r")
+
+
+async def test_running_and_kept_actions_are_bounded(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(bulk, "MOST_RUNNING", 2)
+    monkeypatch.setattr(bulk, "MOST_KEPT", 2)
+    await client.create_bulk_action(REPLAY, all=True)
+    for _ in range(3):
+        await client.cancel_bulk_action((await client.create_bulk_action(REPLAY, all=True)).id)
+    await client.create_bulk_action(REPLAY, all=True)
+    with pytest.raises(RaftschedError, match="Too many bulk actions"):
+        await client.create_bulk_action(REPLAY, all=True)
+    assert [one.id async for one in client.bulk_actions()] == [5, 4, 1]
+    with pytest.raises(BulkActionNotFound):
+        await client.cancel_bulk_action(2)
+
+
+@pytest.mark.parametrize(
+    ("kind", "given", "field"),
+    [
+        (BulkKind.DELETE_JOBS, {}, "action.all"),
+        (BulkKind.DELETE_JOBS, {"namespace": "default", "handler": "", "labels": {}}, "action.all"),
+        (BulkKind.DELETE_JOBS, {"handler": "typo"}, "action.jobs.handler"),
+        (BulkKind.DELETE_JOBS, {"error_class": "Timeout"}, "error_class"),
+        (BulkKind.RESUME_JOBS, {"state": JobState.ACTIVE}, "action.jobs.state"),
+        (REPLAY, {"state": ExecutionState.SUCCEEDED}, "action.executions.states"),
+        (REPLAY, {"all": True, "note": "why"}, "action.note"),
+        (BulkKind.UNSPECIFIED, {"all": True}, "action.kind"),
+    ],
+)
+async def test_a_mistake_is_refused_with_its_field(
+    client: Client, kind: BulkKind, given: dict[str, Any], field: str
+) -> None:
+    with pytest.raises(RaftschedError) as caught:
+        await client.create_bulk_action(kind, **given)
+    assert caught.value.field == field

@@ -1,0 +1,20 @@
+"""A backup file for tests of the commands that read one."""
+
+from pathlib import Path
+
+from raftsched.store.environment import Store
+from raftsched.store.files.backup_file import backup_chunks, describe
+from raftsched.store.meta import meta_keys
+from raftsched.store.meta.meta_rows import StateRow
+
+
+def backup_of(state: StateRow, folder: Path, name: str) -> Path:
+    """A backup file whose header tells of `state`; it holds an empty one."""
+    store = Store(folder / "old")
+    store.write.put(meta_keys.META_STATE, StateRow().pack(), db=store.tables.meta)
+    store.commit()
+    store.copy_to(copy := folder / f"copy-{name}")
+    store.close()
+    header = describe(state, size=copy.stat().st_size, cluster_id="old", node=1, version="0")
+    (folder / name).write_bytes(b"".join(backup_chunks(header, copy)))
+    return folder / name

@@ -1,0 +1,90 @@
+"""Commands that ask one node after the other: whom they reach, and what they tell when none can answer."""
+
+import contextlib
+import socket
+import threading
+import time
+
+import grpc
+import pytest
+
+from raftsched.cli.cluster.node_stubs import cluster_stub, first_answer
+from raftsched.client.errors import DeadlineExceeded, NoQuorum, RaftschedError, Unavailable
+from raftsched.v1 import cluster_pb2
+from tests.unit.cli.answering_node import AnsweringNode
+
+# One way: half around the world.
+FAR_S = 0.15
+
+
+class Node(AnsweringNode):
+    def GetStatus(
+        self, _request: cluster_pb2.GetStatusRequest, _context: grpc.ServicerContext
+    ) -> cluster_pb2.GetStatusResponse:
+        return cluster_pb2.GetStatusResponse(node=7)
+
+
+def carry(source: socket.socket, target: socket.socket) -> None:
+    """What goes one way of a long line, until either end hangs up."""
+    with contextlib.suppress(OSError):
+        while data := source.recv(65_536):
+            time.sleep(FAR_S)
+            target.sendall(data)
+        target.shutdown(socket.SHUT_WR)
+
+
+def asked_of(answers: dict[str, str | RaftschedError], tried: list[str]) -> str:
+    def ask(address: str) -> str:
+        tried.append(address)
+        answer = answers[address]
+        if isinstance(answer, RaftschedError):
+            raise answer
+        return answer
+
+    return first_answer(list(answers), ask)
+
+
+def test_the_first_node_that_answers_is_the_last_that_is_asked() -> None:
+    tried: list[str] = []
+    assert asked_of({"a": Unavailable("down"), "b": "here", "c": "not asked"}, tried) == "here"
+    assert tried == ["a", "b"]
+
+
+@pytest.mark.parametrize("order", [("a", "b", "c"), ("c", "a", "b"), ("b", "c", "a")])
+def test_a_node_without_a_quorum_tells_more_than_those_that_are_down(order: tuple[str, ...]) -> None:
+    answers = {"a": NoQuorum("no majority"), "b": Unavailable("down"), "c": DeadlineExceeded("silent")}
+    with pytest.raises(NoQuorum, match="no majority"):
+        asked_of({address: answers[address] for address in order}, [])
+
+
+@pytest.mark.parametrize("order", [("a", "b", "c"), ("c", "a", "b"), ("b", "c", "a")])
+def test_what_a_node_cannot_do_tells_more_than_who_is_not_there(order: tuple[str, ...]) -> None:
+    answers = {"a": RaftschedError("no room"), "b": Unavailable("down"), "c": NoQuorum("no majority")}
+    tried: list[str] = []
+    with pytest.raises(RaftschedError, match="no room"):
+        asked_of({address: answers[address] for address in order}, tried)
+    assert tried == list(order)
+
+
+def test_a_node_that_cannot_do_it_is_no_reason_not_to_ask_the_next() -> None:
+    assert asked_of({"a": RaftschedError("no room"), "b": "here"}, []) == "here"
+
+
+def test_a_node_that_is_far_away_is_reached() -> None:
+    node = Node()
+    with socket.create_server(("127.0.0.1", 0)) as line:
+
+        def connect() -> None:
+            near, _ = line.accept()
+            with near, socket.create_connection(("127.0.0.1", node.port)) as far:
+                back = threading.Thread(target=carry, args=(far, near))
+                back.start()
+                carry(near, far)
+                back.join()
+
+        connecting = threading.Thread(target=connect)
+        connecting.start()
+        with cluster_stub(f"127.0.0.1:{line.getsockname()[1]}", None) as stub:
+            assert stub.GetStatus(cluster_pb2.GetStatusRequest(), timeout=10.0).node == 7
+        connecting.join()
+    node.stop()

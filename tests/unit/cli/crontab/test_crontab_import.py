@@ -1,0 +1,367 @@
+"""Importing crontabs into a real cluster: once, again, changed; and the commands of the samples, really run."""
+
+import getpass
+import json
+import os
+import re
+from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+from cronsim import CronSim
+
+from raftsched.cli.crontab.commands import _register
+from raftsched.cli.crontab.file import parse_crontab
+from raftsched.cli.crontab.jobs import ImportOptions, plan
+from raftsched.cli.main import main
+from raftsched.client import OverlapPolicy, SyncClient
+from raftsched.model.zones import zone
+from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine, until
+from tests.unit.cli.crontab.crontab_support import FOLDER, LINES, REFUSED
+
+CRONTAB = """\
+# nightly
+CRON_TZ=Europe/Berlin
+A="b c"
+30 2 * * * echo %in
+@hourly echo one
+@hourly echo one
+@reboot echo boot
+*/5 * * * echo too few fields
+61 * * * * echo impossible
+CRON_TZ=Mars/Olympus
+0 0 * * * echo where
+"""
+
+
+def written(folder: Path, text: str = CRONTAB) -> str:
+    file = folder / "tab"
+    file.write_text(text)
+    return str(file)
+
+
+def outcomes(document: dict[str, Any]) -> dict[int, str]:
+    return {line["line"]: line["outcome"] for line in document["lines"]}
+
+
+def imported(cli: CommandLine, *arguments: str, code: int = 0) -> Any:
+    result = cli.run("--json", "crontab", "import", *arguments)
+    assert result.exit_code == code, result.output
+    return json.loads(result.stdout)
+
+
+@pytest.mark.cluster
+def test_good_lines_go_in_and_bad_ones_are_named_with_number_and_reason(cli: CommandLine, tmp_path: Path) -> None:
+    document = imported(cli, written(tmp_path), "--tz", "UTC", code=1)
+    lines = {line["line"]: line for line in document["lines"]}
+    assert outcomes(document) == {
+        4: "registered",
+        5: "registered",
+        6: "registered",
+        7: "refused",
+        8: "refused",
+        9: "refused",
+        11: "refused",
+    }
+    assert "@reboot" in lines[7]["reason"]
+    assert "five fields" in lines[8]["reason"] or "day of week" in lines[8]["reason"]
+    assert "61" in lines[9]["reason"]
+    assert "CRON_TZ Mars/Olympus" in lines[11]["reason"]
+    job = cli.document("job", "get", str(lines[4]["job_id"]))
+    assert (job["handler"], job["cron"], job["time_zone"]) == ("shell.run", "30 2 * * *", "Europe/Berlin")
+    assert json.loads(job["payload"]) == {
+        "command": "echo ",
+        "stdin": "in\n",
+        "env": {"A": "b c", "CRON_TZ": "Europe/Berlin"},
+        "user": None,
+    }
+    assert (job["name"], job["overlap"], job["retry"]["max_attempts"]) == (lines[4]["name"], "SKIP", 1)
+    assert lines[4]["next_run_times"][0] == job["next_run_time"]
+    assert lines[5]["name"] != lines[6]["name"]
+
+
+@pytest.mark.cluster
+def test_importing_again_registers_nothing(cli: CommandLine, tmp_path: Path) -> None:
+    file = written(tmp_path, "0 1 * * * a\n0 2 * * * b\n")
+    first = imported(cli, file)
+    (tmp_path / "tab").write_text("# a comment moves the lines\n\n0 2 * * * b\n0 1 * * * a\n")
+    second = imported(cli, file)
+    assert outcomes(second) == {3: "unchanged", 4: "unchanged"}
+    assert {line["job_id"] for line in first["lines"]} == {line["job_id"] for line in second["lines"]}
+
+
+@pytest.mark.cluster
+def test_a_changed_file_leaves_the_old_jobs_until_sync_cancels_them(cli: CommandLine, tmp_path: Path) -> None:
+    file = written(tmp_path, "0 1 * * * a\n0 2 * * * b\n")
+    kept, changed = imported(cli, file)["lines"]
+    written(tmp_path, "0 1 * * * a\n0 3 * * * b\n")
+    told = imported(cli, file)
+    assert outcomes(told) == {1: "unchanged", 2: "registered", 0: "left"}
+    synced = imported(cli, file, "--sync")
+    assert outcomes(synced) == {1: "unchanged", 2: "unchanged", 0: "cancelled"}
+    assert cli.document("job", "get", str(changed["job_id"]))["state"] == "CANCELLED"
+    assert cli.document("job", "get", str(kept["job_id"]))["state"] == "SCHEDULED"
+    assert outcomes(imported(cli, file, "--sync")) == {1: "unchanged", 2: "unchanged"}
+
+
+@pytest.mark.cluster
+def test_a_line_that_comes_back_is_registered_again(cli: CommandLine, tmp_path: Path) -> None:
+    file = written(tmp_path, "0 1 * * * a\n")
+    (first,) = imported(cli, file)["lines"]
+    cli.text("job", "cancel", str(first["job_id"]))
+    (second,) = imported(cli, file)["lines"]
+    assert second["outcome"] == "registered"
+    assert second["job_id"] != first["job_id"]
+    assert second["name"] == first["name"]
+
+
+@pytest.mark.cluster
+def test_a_line_is_registered_again_after_its_job_was_deleted(cli: CommandLine, tmp_path: Path) -> None:
+    file = written(tmp_path, "0 1 * * * a\n")
+    (first,) = imported(cli, file)["lines"]
+    written(tmp_path, "# nothing\n")
+    imported(cli, file, "--sync")
+    written(tmp_path, "0 1 * * * a\n")
+    (second,) = imported(cli, file)["lines"]
+    cli.text("job", "delete", str(second["job_id"]))
+    (third,) = imported(cli, file)["lines"]
+    assert third["outcome"] == "registered"
+    assert third["job_id"] not in (first["job_id"], second["job_id"])
+    assert cli.document("job", "get", str(third["job_id"]))["state"] == "SCHEDULED"
+    cli.text("job", "delete", str(third["job_id"]))
+    written(tmp_path, "0 1 * * * a\n0 2 * * * b\n")
+    assert outcomes(imported(cli, file)) == {1: "registered", 2: "registered"}
+
+
+@pytest.mark.cluster
+def test_imports_at_the_same_time_register_a_line_once(cli: CommandLine) -> None:
+    options = ImportOptions("same time", "", "idle", "UTC", None, OverlapPolicy.SKIP, 1, None, None)
+    planned, _ = plan(parse_crontab(b"0 1 * * * a\n0 2 * * * b\n0 3 * * * c\n", system=False), options)
+    with SyncClient([cli.nodes]) as client, ThreadPoolExecutor(4) as pool:
+        for job in planned:
+            lines = pool.map(lambda one: _register(client, one, sync=False), [job] * 4)
+            assert sorted(line.outcome for line in lines) == ["registered", *["unchanged"] * 3]
+
+
+@pytest.mark.cluster
+def test_a_paused_job_stands_for_its_line(cli: CommandLine, tmp_path: Path) -> None:
+    file = written(tmp_path, "0 1 * * * a\n")
+    (paused,) = imported(cli, file)["lines"]
+    cli.text("job", "pause", str(paused["job_id"]))
+    written(tmp_path, "0 1 * * * a\n0 2 * * * b\n")
+    assert outcomes(imported(cli, file)) == {1: "unchanged", 2: "registered"}
+    changed, _ = imported(cli, file, "--run-timeout", "1h", "--sync")["lines"]
+    assert (changed["outcome"], changed["job_id"]) == ("replaced", paused["job_id"])
+    assert cli.document("job", "get", str(paused["job_id"]))["state"] == "PAUSED"
+    written(tmp_path, "0 2 * * * b\n")
+    assert outcomes(imported(cli, file, "--run-timeout", "1h", "--sync")) == {1: "unchanged", 0: "cancelled"}
+    assert cli.document("job", "get", str(paused["job_id"]))["state"] == "CANCELLED"
+
+
+@pytest.mark.cluster
+def test_sync_fails_when_a_job_that_runs_is_left(cli: CommandLine, tmp_path: Path) -> None:
+    file = written(tmp_path, f"0 1 * * * touch {tmp_path}/runs; sleep 60\n")
+    (running,) = imported(cli, file, "--queue", SHELL_QUEUE)["lines"]
+    triggered = cli.document("job", "trigger", str(running["job_id"]))
+    until((tmp_path / "runs").exists, "the command runs")
+    written(tmp_path, "# nothing\n")
+    assert outcomes(imported(cli, file, code=1)) == {0: "left"}
+    (left,) = imported(cli, file, "--sync", code=1)["lines"]
+    assert (left["outcome"], left["job_id"]) == ("left", running["job_id"])
+    cli.text("execution", "cancel", str(triggered["execution_id"]))
+
+
+@pytest.mark.cluster
+def test_only_a_file_that_holds_something_cancels_all(cli: CommandLine) -> None:
+    arguments = ("crontab", "import", "-", "--source", "eve@host")
+    (job,) = cli.document(*arguments, given=b"0 1 * * * a\n")["lines"]
+    code, error = cli.failure(*arguments, "--sync", given=b"\n")
+    assert (code, error["advice"]) == (2, "to cancel them all, import a file that holds only a comment")
+    assert cli.document("job", "get", str(job["job_id"]))["state"] == "SCHEDULED"
+    (gone,) = cli.document(*arguments, "--sync", given=b"# none\n")["lines"]
+    assert (gone["outcome"], gone["job_id"]) == ("cancelled", job["job_id"])
+
+
+@pytest.mark.cluster
+def test_refused_lines_are_named_though_the_namespace_is_new(cli: CommandLine, tmp_path: Path) -> None:
+    document = imported(cli, written(tmp_path, "@reboot a\n"), "--namespace", "never-used", code=1)
+    assert outcomes(document) == {1: "refused"}
+
+
+@pytest.mark.cluster
+def test_other_options_differ_until_sync_replaces_the_job(cli: CommandLine, tmp_path: Path) -> None:
+    file = written(tmp_path, "0 1 * * * a\n")
+    (first,) = imported(cli, file)["lines"]
+    (differing,) = imported(cli, file, "--queue", "other", "--run-timeout", "1h", code=1)["lines"]
+    assert (differing["outcome"], differing["job_id"]) == ("differs", first["job_id"])
+    assert "queue, run-timeout" in differing["reason"]
+    (replaced,) = imported(cli, file, "--queue", "other", "--run-timeout", "1h", "--sync")["lines"]
+    assert replaced["outcome"] == "replaced"
+    job = cli.document("job", "get", str(replaced["job_id"]))
+    assert (job["queue"], job["run_timeout_ms"]) == ("other", 3_600_000)
+    assert outcomes(imported(cli, file, "--queue", "other", "--run-timeout", "1h")) == {1: "unchanged"}
+    assert outcomes(imported(cli, file, "--sync")) == {1: "replaced"}
+    assert outcomes(imported(cli, file)) == {1: "unchanged"}
+
+
+@pytest.mark.cluster
+def test_a_job_outlives_options_that_the_cluster_refuses(cli: CommandLine, tmp_path: Path) -> None:
+    file = written(tmp_path, "0 1 * * * a\n")
+    (job,) = imported(cli, file)["lines"]
+    code, error = cli.failure("crontab", "import", file, "--jitter", "2h", "--sync")
+    assert (code, error["reason"]) == (2, "INVALID_FIELD")
+    assert cli.document("job", "get", str(job["job_id"]))["state"] == "SCHEDULED"
+
+
+@pytest.mark.cluster
+def test_standard_input_needs_a_source(cli: CommandLine) -> None:
+    code, error = cli.failure("crontab", "import", "-", given=b"0 1 * * * a\n")
+    assert (code, error["message"]) == (2, "standard input has no name: give --source")
+    document = cli.document("crontab", "import", "-", "--source", "ada@host", "--user", "ada", given=b"0 1 * * * a\n")
+    (line,) = document["lines"]
+    assert line["name"].startswith("crontab:ada@host:")
+    assert line["user"] == "ada"
+
+
+def test_a_user_column_is_not_guessed_away(tmp_path: Path) -> None:
+    file = written(tmp_path, f"0 1 * * * {getpass.getuser()} a\n")
+    result = CliRunner().invoke(main, ["crontab", "import", "--dry-run", file])
+    assert result.exit_code == 2
+    assert "is that a user column" in result.stderr
+    for flag in ("--system", "--user-format"):
+        assert CliRunner().invoke(main, ["crontab", "import", "--dry-run", flag, file]).exit_code == 0
+
+
+@pytest.mark.parametrize(
+    ("arguments", "reason"),
+    [
+        (("/no/such/file",), "No such file"),
+        (("--system", "--user", "x", "FILE"), "--user is for files without a user column"),
+        (("--tz", "Mars/Olympus", "FILE"), "is not a time zone"),
+    ],
+)
+def test_wrong_usage_ends_with_2(tmp_path: Path, arguments: tuple[str, ...], reason: str) -> None:
+    file = written(tmp_path, "0 1 * * * a\n")
+    given = [file if argument == "FILE" else argument for argument in arguments]
+    result = CliRunner().invoke(main, ["crontab", "import", "--dry-run", *given])
+    assert result.exit_code == 2
+    assert reason in result.output
+
+
+def test_people_see_a_table_notes_and_refused_lines(tmp_path: Path) -> None:
+    file = written(tmp_path, "MAILTO=root\n0 1 * * * a\n@reboot b\n")
+    result = CliRunner().invoke(main, ["crontab", "import", "--dry-run", "--tz", "UTC", file])
+    assert result.exit_code == 1
+    assert "would register" in result.stdout
+    assert "line 1: note: MAILTO" in result.stdout
+    assert result.stderr.startswith("line 3 refused: @reboot")
+
+
+@pytest.mark.cluster
+@pytest.mark.parametrize("name", sorted(LINES))
+def test_the_samples_list_with_the_right_next_times(cli: CommandLine, name: str) -> None:
+    arguments = ("--system", "--tz", "America/New_York", "--queue", "idle", str(FOLDER / name))
+    before = datetime.now(zone("America/New_York"))
+    document = imported(cli, *arguments, code=1 if name in REFUSED or not LINES[name] else 0)
+    jobs = cli.document("job", "list", "--label", f"crontab.source={FOLDER / name}")["jobs"] if LINES[name] else []
+    taken = [line for line in document["lines"] if line["outcome"] != "refused"]
+    assert [job["name"] for job in jobs] == [line["name"] for line in taken]
+    after = datetime.now(zone("America/New_York"))
+    for job, (_, expression, user, command) in zip(jobs, LINES[name], strict=True):
+        payload = json.loads(job["payload"])
+        assert (payload["user"], job["cron"]) == (user, expression)
+        assert payload["command"].startswith(command)
+        wanted = {next(CronSim(expression, moment)).timestamp() for moment in (before, after)}
+        assert datetime.fromisoformat(job["next_run_time"]).timestamp() in wanted
+
+
+# File -> what its commands must have called, in the order of its lines. Programs are recorded by their names.
+CALLS = {
+    # night-shift is installed in the sandbox, so the second line does nothing.
+    "bakery": ["oven --check {root}/etc/bakery/ovens", "knead -s -w", "flour order 25"],
+    "ferry": ["timetable north", "timetable next boat"],
+    "museum": ["humidity -q", "date +%d", "humidity --calibrate"],
+}
+PROGRAMS = (
+    "/sbin/knead",
+    "/usr/bin/date",
+    "/usr/bin/humidity",
+    "/usr/bin/oven",
+    "/usr/lib/bakery/flour",
+    "/usr/sbin/night-shift",
+    "/usr/sbin/timetable",
+)
+SYSTEM_FOLDERS = re.compile(r"(?<![\w/])/(?=(?:usr|etc|sbin|bin|run|var)/)")
+
+
+@pytest.fixture
+def sandbox(tmp_path: Path) -> Path:
+    """A small root folder with programs that only write down how they were called; `date` says it is the 5th."""
+    root = tmp_path / "root"
+    for program in PROGRAMS:
+        path = root / program.lstrip("/")
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(
+            f'#!/bin/sh\necho "${{0##*/}}${{1:+ }}$*" >> {root}/calls\n[ "${{0##*/}}" != date ] || echo 05\n'
+        )
+        path.chmod(0o755)
+    (root / "etc/default").mkdir(parents=True)
+    (root / "etc/default/ferry").write_text("PIER=north\n")
+    return root
+
+
+@pytest.mark.cluster
+@pytest.mark.parametrize("name", sorted(name for name, lines in LINES.items() if lines))
+def test_the_commands_of_the_samples_run(cli: CommandLine, sandbox: Path, name: str) -> None:
+    old_page = sandbox / "var/cache/museum/old.html"
+    old_page.parent.mkdir(parents=True)
+    old_page.touch()
+    os.utime(old_page, (0, 0))
+    options = ImportOptions(name, "", SHELL_QUEUE, "UTC", None, OverlapPolicy.SKIP, 1, None, None)
+    planned, _ = plan(parse_crontab((FOLDER / name).read_bytes(), system=True), options)
+    for job in planned:
+        payload = inside(sandbox, job.spec.payload)
+        created = cli.document("job", "create", "shell.run", "--queue", SHELL_QUEUE, "--payload", json.dumps(payload))
+        cli.wait_for_state(created["id"], "SUCCEEDED")
+    calls = (sandbox / "calls").read_text().splitlines()
+    assert calls == [call.format(root=sandbox) for call in CALLS[name]]
+    assert old_page.exists() == (name != "museum")
+
+
+def inside(root: Path, payload: dict[str, Any]) -> dict[str, Any]:
+    """The same job with the system's folders in the sandbox, run as the worker's user."""
+    environment = {key: SYSTEM_FOLDERS.sub(f"{root}/", value) for key, value in payload["env"].items()}
+    environment["SHELL"] = payload["env"].get("SHELL", "/bin/sh")
+    # The programs of the sandbox come before real ones of the same name.
+    own = environment.get("PATH", f"{root}/usr/bin").replace(":/sbin:/bin", "")
+    environment["PATH"] = f"{own}:{root}/usr/bin:/usr/bin:/bin"
+    command = SYSTEM_FOLDERS.sub(f"{root}/", payload["command"])
+    return payload | {"command": command, "env": environment, "user": None}
+
+
+@pytest.mark.cluster
+def test_sync_cancels_nothing_when_a_setting_spoils_the_file(cli: CommandLine, tmp_path: Path) -> None:
+    (job,) = imported(cli, written(tmp_path, 'A="b"\n0 1 * * * a\n'))["lines"]
+    document = imported(cli, written(tmp_path, 'A="b\n0 1 * * * a\n'), "--sync", code=1)
+    assert outcomes(document) == {1: "refused", 2: "refused", 0: "left"}
+    assert cli.document("job", "get", str(job["job_id"]))["state"] == "SCHEDULED"
+
+
+@pytest.mark.cluster
+def test_a_line_keeps_its_job_when_its_backslashes_are_read_differently(cli: CommandLine, tmp_path: Path) -> None:
+    file = written(tmp_path, "0 1 * * * echo 'a\\\\b'\n")
+    (job,) = imported(cli, file, "--dialect", "cronie")["lines"]
+    assert outcomes(imported(cli, file, code=1)) == {1: "differs"}
+    assert outcomes(imported(cli, file, "--sync")) == {1: "replaced"}
+    assert json.loads(cli.document("job", "get", str(job["job_id"]))["payload"])["command"] == "echo 'a\\b'"
+
+
+@pytest.mark.cluster
+def test_the_output_of_a_command_is_its_result(cli: CommandLine) -> None:
+    payload = '{"command": "echo copied 0 files"}'.encode("utf-8-sig")
+    created = cli.document("job", "create", "shell.run", "--queue", SHELL_QUEUE, "--payload-file", "-", given=payload)
+    job = cli.wait_for_state(created["id"], "SUCCEEDED")
+    assert cli.text("execution", "result", str(job["last_execution_id"])) == "copied 0 files\n"

@@ -1,0 +1,43 @@
+"""When operators are told to repair a node, and when `raftsched repair` does not."""
+
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from raftsched.cli.main import main
+from raftsched.cli.node import command as node_command
+from raftsched.cli.node.data_folder import claimed
+from raftsched.model import levels
+from raftsched.node import damage_note
+from raftsched.store.environment import Store
+
+
+@pytest.fixture
+def data_dir(tmp_path: Path) -> Path:
+    """Of node 1, which is stopped."""
+    with claimed(tmp_path, 1, "raftsched"):
+        Store(tmp_path / "state").close()
+    return tmp_path
+
+
+def test_nobody_is_told_to_give_up_what_another_release_wrote(data_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(levels, "HIGHEST", 0)
+    monkeypatch.setattr(node_command, "_run", lambda config: Store(config.data_dir / "state"))
+    monkeypatch.setattr(node_command, "configure_logging", lambda *_, **__: None)
+    for command in (("repair",), ("node", "--id", "1", "--listen", "127.0.0.1:7101")):
+        result = CliRunner().invoke(main, [*command, "--data", str(data_dir)])
+        assert result.exit_code == 1
+        assert "run a release that reads these files" in result.stderr
+        assert "raftsched repair" not in result.stderr
+    assert (data_dir / "state" / "data.mdb").exists()
+
+
+def test_a_check_finds_what_only_the_other_nodes_could_tell(data_dir: Path) -> None:
+    """The node has noted it, and does not start."""
+    command = ["repair", "--check", "--data", str(data_dir)]
+    assert CliRunner().invoke(main, command).exit_code == 0
+    damage_note.write(data_dir, "it differs from the others")
+    result = CliRunner().invoke(main, command)
+    assert result.exit_code == 1
+    assert "says: it differs from the others" in result.stdout

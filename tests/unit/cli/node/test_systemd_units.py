@@ -1,0 +1,26 @@
+"""The units that operators install let nodes and workers end as they mean to, and log what the manual searches."""
+
+import tomllib
+from collections.abc import Mapping
+from configparser import ConfigParser
+from pathlib import Path
+
+UNITS = Path(__file__).parents[4] / "cluster" / "systemd"
+
+
+def service(name: str) -> Mapping[str, str]:
+    unit = ConfigParser(interpolation=None)
+    unit.read(UNITS / name)
+    return unit["Service"]
+
+
+def test_what_handlers_have_begun_is_not_told_to_end_with_the_worker() -> None:
+    # systemd's default sends SIGTERM to every process of the service.
+    assert service("raftsched-worker@.service").get("KillMode") == "mixed"
+
+
+def test_an_execution_is_followed_through_the_logs_of_nodes_and_workers_alike() -> None:
+    # The manual's search reads JSON, and passes over all else.
+    assert "--log-format json" in service("raftsched-worker@.service")["ExecStart"]
+    for config in (UNITS.parent / "three-nodes").glob("*.toml"):
+        assert tomllib.loads(config.read_text())["log_format"] == "json"

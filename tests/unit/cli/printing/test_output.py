@@ -1,0 +1,43 @@
+"""Tables fit a narrow terminal and stay whole in a pipe, and no text from elsewhere steers the terminal."""
+
+import json
+from datetime import UTC, datetime
+
+import click
+import pytest
+
+from raftsched.cli.printing.output import print_facts, print_json, print_table, shortened
+
+STEERING = "a\x1b[2K\x9b1A\r\u202eb"
+
+
+def test_control_characters_are_shown_as_escapes(capsys: pytest.CaptureFixture[str]) -> None:
+    print_table(["error", "labels"], [[STEERING, {"key": STEERING}]], empty="")
+    print_facts([("payload", STEERING.encode())])
+    assert capsys.readouterr().out.count(r"a\x1b[2K\x9b1A\r\u202eb") == 3
+    print_json(STEERING)
+    printed = capsys.readouterr().out
+    assert printed.strip().isprintable()
+    assert json.loads(printed) == STEERING
+
+
+def test_a_pipe_gets_whole_rows_without_trailing_blanks(capsys: pytest.CaptureFixture[str]) -> None:
+    error = " ".join(["word"] * 100)
+    print_table(["id", "error"], [[1, shortened(error)], [2, ""]], empty="")
+    assert capsys.readouterr().out == f"id  error\n1   {error}\n2\n"
+
+
+def test_a_narrow_terminal_breaks_no_value(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in (("TTY_COMPATIBLE", "1"), ("TERM", "xterm"), ("COLUMNS", "80")):
+        monkeypatch.setenv(name, value)
+    moment = datetime(2020, 1, 31, 9, 0, 0, 250_000, UTC)
+    error = "ConnectionError: the mail server restarts"
+    print_table(
+        ["address", "leased", "started", "ended", "error"],
+        [["127.0.0.1:21100", moment, moment, moment, error]],
+        empty="",
+    )
+    header, row, below = click.unstyle(capsys.readouterr().out).splitlines()
+    assert header.split() == ["address", "leased", "started", "ended"]
+    assert row == "127.0.0.1:21100" + f"  {moment.astimezone():%Y-%m-%d %H:%M:%S}" * 3
+    assert below == f"    error: {error}"

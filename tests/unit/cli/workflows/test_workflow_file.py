@@ -1,0 +1,158 @@
+import dataclasses
+import json
+import re
+from datetime import timedelta
+from typing import Any
+
+import pytest
+
+from raftsched.cli.workflows.file import parse_workflow
+from raftsched.client import (
+    Backoff,
+    CalendarRule,
+    CalendarUse,
+    DependencyRule,
+    FoldPolicy,
+    GapPolicy,
+    JobSpec,
+    OverlapPolicy,
+    Retention,
+)
+
+
+def parse(*nodes: Any) -> Any:
+    return parse_workflow(json.dumps({"nodes": nodes}))
+
+
+def test_a_file_holds_what_a_job_can_have() -> None:
+    first, second = parse(
+        {
+            "name": "extract",
+            "job": {
+                "handler": "etl.extract",
+                "cron": "0 2 * * *",
+                "time_zone": "Europe/Berlin",
+                "payload": {"table": "orders"},
+                "labels": {"team": "data"},
+                "priority": 3,
+                "jitter": "10s",
+                "overlap": "allow",
+                "retry": {"max_attempts": 5, "initial_backoff": "250ms", "backoff": "fixed", "multiplier": 1.5},
+            },
+        },
+        {"name": "load", "depends_on": ["extract"], "rule": "ALL_DONE", "job": {"handler": "l", "run_timeout": "30m"}},
+    )
+    assert (first.name, first.job.cron, first.job.time_zone) == ("extract", "0 2 * * *", "Europe/Berlin")
+    assert first.job.payload == {"table": "orders"}
+    assert (first.job.labels, first.job.priority) == ({"team": "data"}, 3)
+    assert first.job.jitter == timedelta(seconds=10)
+    assert first.job.overlap is OverlapPolicy.ALLOW
+    assert first.job.retry is not None
+    assert (first.job.retry.max_attempts, first.job.retry.backoff) == (5, Backoff.FIXED)
+    assert first.job.retry.initial_backoff == timedelta(milliseconds=250)
+    assert first.rule is DependencyRule.UNSPECIFIED
+    assert (second.depends_on, second.rule) == (["extract"], DependencyRule.ALL_DONE)
+    assert second.job.run_timeout == timedelta(minutes=30)
+
+
+def test_a_schedule_has_all_that_the_command_line_gives_it() -> None:
+    (root,) = parse(
+        {
+            "name": "a",
+            "job": {
+                "handler": "h",
+                "cron": "0 2 * * *",
+                "more_crons": ["0 14 * * *"],
+                "exclude": ["* * * * sun"],
+                "gap": "skip",
+                "fold": "last",
+                "calendars": ["holidays", "freeze:next-open-day"],
+                "retention": {"max_age": "2d", "max_executions": 5},
+            },
+        }
+    )
+    assert root.job == JobSpec(
+        "h",
+        cron="0 2 * * *",
+        more_crons=("0 14 * * *",),
+        exclude=("* * * * sun",),
+        gap=GapPolicy.SKIP,
+        fold=FoldPolicy.LAST,
+        calendars=[CalendarUse("holidays"), CalendarUse("freeze", CalendarRule.NEXT_OPEN_DAY)],
+        retention=Retention(timedelta(days=2), 5),
+    )
+
+
+def test_every_field_of_a_job_is_checked_for_its_kind() -> None:
+    for field in dataclasses.fields(JobSpec):
+        # These two are for the cluster to judge.
+        if field.name not in ("_", "payload", "labels"):
+            with pytest.raises(ValueError, match=re.escape(f"nodes[0].job.{field.name}")):
+                parse({"name": "a", "job": {"handler": "h", field.name: [{"x": 1}]}})
+
+
+def test_a_root_may_run_now() -> None:
+    (root,) = parse({"name": "a", "job": {"handler": "h", "run_at": "now"}})
+    (again,) = parse({"name": "a", "job": {"handler": "h", "run_at": "now"}})
+    # The same at each repetition: a request id stands for one request.
+    assert root == again
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("{", "not JSON"),
+        ("[]", 'must be an object with "nodes"'),
+        ('{"nodes": {}}', 'must be an object with "nodes"'),
+        ('{"nodes": [], "more": 1}', "and nothing else"),
+        ('{"nodes": [1]}', "nodes[0]: must be an object"),
+        ('{"nodes": [{"name": "a"}]}', "nodes[0].job: must be an object"),
+        ('{"nodes": [{"job": {"handler": "h"}}]}', "nodes[0].name: must be a string"),
+        ('{"nodes": [{"name": "a", "job": {}}]}', "nodes[0].job.handler: must be a string"),
+        ('{"nodes": [{"name": "a", "jbo": {}}]}', "nodes[0].jbo: is not known; there are: depends_on, job, name, rule"),
+        ('{"nodes": [{"name": "a", "job": {"handler": "h", "depends_on": [1]}}]}', "nodes[0].job.depends_on: is not"),
+        ('{"nodes": [{"name": "a", "job": {"handler": "h", "queue": 5}}]}', "nodes[0].job.queue: must be a string"),
+        ('{"nodes": [{"name": "a", "job": {"handler": "h", "priority": "5"}}]}', "priority: must be a whole number"),
+        ('{"nodes": [{"name": "a", "job": {"handler": "h", "jitter": "5 parsecs"}}]}', "nodes[0].job.jitter: "),
+        ('{"nodes": [{"name": "a", "job": {"handler": "h", "run_at": "soon"}}]}', "nodes[0].job.run_at: "),
+        ('{"nodes": [{"name": "a", "job": {"handler": "h", "overlap": "x"}}]}', "nodes[0].job.overlap: must be one of"),
+        ('{"nodes": [{"name": "a", "job": {"handler": "h", "retry": {"x": 1}}}]}', "nodes[0].job.retry.x: is not"),
+        ('{"nodes": [{"name": "a", "job": {"handler": "h", "exclude": "* * * * 0"}}]}', "exclude: must be a list of"),
+        ('{"nodes": [{"name": "a", "job": {"handler": "h", "retention": "2d"}}]}', "retention: must be an object"),
+        (
+            '{"nodes": [{"name": "a", "job": {"handler": "h", "calendars": ["x:sideways"]}}]}',
+            "nodes[0].job.calendars: 'sideways' is not exclude or next-open-day",
+        ),
+        (
+            '{"nodes": [{"name": "a", "rule": "some", "job": {"handler": "h"}}]}',
+            "nodes[0].rule: must be one of all_succ",
+        ),
+        (
+            '{"nodes": [{"name": "a", "depends_on": "b", "job": {"handler": "h"}}]}',
+            "depends_on: must be a list of names",
+        ),
+    ],
+)
+def test_what_is_wrong_is_said_with_its_place(text: str, message: str) -> None:
+    with pytest.raises(ValueError, match=re.escape(message)):
+        parse_workflow(text)
+
+
+def test_a_local_time_is_read_in_the_jobs_zone() -> None:
+    job = {"handler": "h", "run_at": "2030-01-31T09:00:00"}
+    (root,) = parse({"name": "a", "job": job | {"time_zone": "Europe/Berlin"}})
+    assert (root.job.run_at.isoformat(), root.job.time_zone) == ("2030-01-31T08:00:00+00:00", "")
+    with pytest.raises(ValueError, match='a time zone with "time_zone"'):
+        parse({"name": "a", "job": job})
+
+
+def test_a_file_is_refused_at_the_first_node_beyond_the_limit() -> None:
+    with pytest.raises(ValueError, match="at most 10,000 nodes"):
+        parse_workflow('{"nodes": [' + '{"name": "a", "job": {"handler": "h"}},' * 10_001 + "never read")
+
+
+def test_deep_brackets_and_repeated_keys_are_refused() -> None:
+    with pytest.raises(ValueError, match="not JSON that can be a workflow"):
+        parse_workflow("[" * 200_000)
+    with pytest.raises(ValueError, match="'depends_on' has two values"):
+        parse_workflow('{"nodes": [{"depends_on": ["a"], "depends_on": ["b"]}]}')

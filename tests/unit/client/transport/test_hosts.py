@@ -1,0 +1,150 @@
+"""A call works or raises, but never hangs: under gevent, after a fork in C, in finalizers and at interpreter exit."""
+
+import asyncio
+import threading
+from pathlib import Path
+
+import pytest
+
+from raftsched.client import CannotCallHere, Client, DeadlineExceeded, NodeTooOld, SyncClient
+from raftsched.client.transport.delays import create_on_any_release
+from raftsched.v1 import job_pb2
+from tests.unit.client.programs import program
+from tests.unit.client.scripted_jobs import JobsNode, hang
+
+
+async def output_of(folder: Path, node: JobsNode, source: str) -> list[str]:
+    async with program(folder, [node.address], source) as script:
+        assert await script.exit_code() == 0
+        assert "Traceback" not in script.err
+        return script.out.splitlines()
+
+
+@pytest.mark.parametrize(
+    ("before_import", "after_import"),
+    [("monkey.patch_all()", ""), ("", "monkey.patch_all()"), ("monkey.patch_all(thread=False)", "")],
+)
+async def test_greenlets_share_a_client_and_run_while_it_waits(
+    tmp_path: Path, before_import: str, after_import: str
+) -> None:
+    source = f"""
+        import gevent
+        from gevent import monkey
+        {before_import}
+        import asyncio
+        from raftsched.client import ClientClosed, SyncClient
+        from raftsched.client import channels
+        channels._FIRST_ATTEMPT_S = 30
+        client = SyncClient()
+        {after_import}
+
+        def ask():
+            try:
+                return client.status().leader
+            except ClientClosed:
+                return "closed"
+
+        calls = [gevent.spawn(ask) for _ in range(20)]
+        gevent.wait(calls, count=19)
+        client.close()
+        answers = [call.get() for call in calls]
+        with SyncClient() as other:
+            print(answers.count(3), answers.count("closed"), other.status().leader, asyncio._get_running_loop())
+    """
+    async with JobsNode() as node:
+        node.script.append(hang)
+        assert await output_of(tmp_path, node, source) == ["19 1 3 None"]
+
+
+async def test_calls_work_in_exit_handlers_and_raise_in_the_last_finalizers(tmp_path: Path) -> None:
+    source = """
+        import asyncio, atexit, sys
+        from raftsched.client import CannotCallHere, Client, SyncClient
+        client = SyncClient()
+        client.status()
+        atexit.register(lambda: print(client.status().leader))
+
+        class Buffer:
+            def __del__(self):
+                for call in (client.status, SyncClient().status, lambda: asyncio.run(Client().status())):
+                    try:
+                        call()
+                    except CannotCallHere:
+                        print("refused")
+                client.close()
+                print("closed")
+
+        asyncio.run(asyncio.sleep(0))
+        sys.modules["buffer"] = Buffer()
+    """
+    async with JobsNode() as node:
+        assert await output_of(tmp_path, node, source) == ["3", "refused", "refused", "refused", "closed"]
+
+
+async def test_a_fork_without_pythons_hooks_is_noticed(tmp_path: Path) -> None:
+    """uWSGI forks in this way."""
+    source = """
+        import ctypes, os, sys
+        from raftsched.client import ForkedWhileOpen, SyncClient
+        client = SyncClient()
+        # The child must not be asked to hand the GIL to a thread that it lacks.
+        sys.setswitchinterval(60)
+        for _ in range(2):
+            if ctypes.PyDLL(None).fork() == 0:
+                try:
+                    os.write(1, b"%d\\n" % client.status().leader)
+                except ForkedWhileOpen:
+                    os.write(1, b"refused\\n")
+                client.close()
+                os._exit(0)
+            os.wait()
+            client.status()
+    """
+    async with JobsNode() as node:
+        assert await output_of(tmp_path, node, source) == ["3", "refused"]
+
+
+async def test_a_client_whose_thread_is_held_up_raises_and_recovers() -> None:
+    refused, release = threading.Event(), threading.Event()
+
+    def finalizer() -> None:
+        with pytest.raises(CannotCallHere, match="own thread"):
+            client.status()
+        refused.set()
+        release.wait()
+
+    async with JobsNode() as node:
+        with SyncClient([node.address]) as client:
+            client._own_thread()._loop.call_soon_threadsafe(finalizer)
+            patience_s, client._timeout_s = client._timeout_s, 0.0
+            with pytest.raises(DeadlineExceeded, match="does not run"):
+                await asyncio.to_thread(client.cancel, 1)
+            client._timeout_s = patience_s
+            release.set()
+            assert (await asyncio.to_thread(client.status)).leader == 3
+        assert refused.is_set()
+        assert len(node.requests) == 1
+
+
+async def test_a_call_ends_with_its_own_timeout_however_patient_the_client_is_with_its_thread() -> None:
+    release = threading.Event()
+    async with JobsNode() as node:
+        with SyncClient([node.address], timeout_s=3_600) as client:
+            client._own_thread()._loop.call_soon_threadsafe(release.wait, 30)
+            with pytest.raises(DeadlineExceeded, match="does not run"):
+                await asyncio.to_thread(client.wait_result, 1, timeout=0.1)
+            release.set()
+
+
+async def test_a_second_request_for_an_older_node_gets_no_second_timeout() -> None:
+    async def send(request: job_pb2.CreateJobRequest) -> None:
+        if request.job.HasField("delay"):
+            raise NodeTooOld(field="job.delay")
+        await asyncio.sleep(30)
+
+    request = job_pb2.CreateJobRequest(request_id="r")
+    request.job.delay.FromSeconds(5)
+    async with JobsNode() as node, Client([node.address], timeout_s=0.01) as client:
+        with pytest.raises(DeadlineExceeded) as raised:
+            await create_on_any_release(client, send, request)
+    assert raised.value.request_id == "r"

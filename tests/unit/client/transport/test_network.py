@@ -1,0 +1,146 @@
+"""Calls get through firewalls, proxies and slow lines, or say why they do not."""
+
+import asyncio
+import socket
+from collections.abc import Callable
+
+import grpc
+import pytest
+
+from raftsched.api.server import MIN_PING_INTERVAL_MS
+from raftsched.cli.cluster.node_stubs import cluster_stub
+from raftsched.client import Client, RaftschedError, Unavailable
+from raftsched.client.transport import channels
+from raftsched.client.transport.network import CHANNEL_OPTIONS
+from raftsched.v1 import cluster_pb2
+from tests.unit.client.faulty_proxy import FaultyProxy
+from tests.unit.client.scripted_cluster import TIMEOUT_S
+from tests.unit.client.scripted_jobs import JobsNode, hang
+
+
+@pytest.fixture
+def _hasty(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(channels, "_FIRST_ATTEMPT_S", 0.3)
+    monkeypatch.setattr(channels, "_SUSPECT_AFTER_S", 0.1)
+
+
+async def until(condition: Callable[[], object], timeout_s: float = TIMEOUT_S) -> None:
+    async with asyncio.timeout(timeout_s):
+        while not condition():  # noqa: ASYNC110 - gRPC's threads set no event
+            await asyncio.sleep(0.01)
+
+
+@pytest.mark.parametrize("variable", ["http_proxy", "https_proxy", "grpc_proxy"])
+async def test_proxies_in_the_environment_are_ignored(monkeypatch: pytest.MonkeyPatch, variable: str) -> None:
+    async with JobsNode() as node, FaultyProxy(node.address) as proxy:
+        for name in ("no_proxy", "no_grpc_proxy", "https_proxy", "grpc_proxy"):
+            monkeypatch.delenv(name, raising=False)
+        monkeypatch.setenv(variable, f"http://{proxy.address}")
+        async with Client([node.address]) as client:
+            await client.status()
+        with cluster_stub(node.address, None) as stub:
+            await asyncio.to_thread(stub.GetStatus, cluster_pb2.GetStatusRequest())
+        assert proxy.connections == 0
+
+
+@pytest.mark.usefixtures("_hasty")
+async def test_one_silent_attempt_replaces_all_forgotten_connections() -> None:
+    async with (
+        JobsNode() as node,
+        FaultyProxy(node.address) as first,
+        FaultyProxy(node.address) as second,
+        Client([first.address, second.address]) as client,
+    ):
+        for proxy in (first, second):
+            await client.status(proxy.address)
+            proxy.forget()
+        await client.status(first.address)
+        await until(lambda: (first.open_connections, second.open_connections) == (1, 0))
+
+
+@pytest.mark.usefixtures("_hasty")
+async def test_a_call_under_way_outlives_the_replacement_of_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+    gate = asyncio.Event()
+    async with JobsNode() as node, FaultyProxy(node.address) as proxy, Client([proxy.address]) as client:
+        node.script.extend([lambda _context: gate.wait(), hang])
+        with monkeypatch.context() as patch:
+            patch.setattr(channels, "_FIRST_ATTEMPT_S", TIMEOUT_S)
+            slow = asyncio.create_task(client.cancel(7))
+            await until(lambda: node.requests)
+        await client.status()
+        assert proxy.open_connections >= 2
+        gate.set()
+        assert (await slow).id == 7
+        assert node.requests.count(node.requests[0]) == 1
+        await until(lambda: proxy.open_connections == 1)
+
+
+@pytest.mark.usefixtures("_hasty")
+async def test_a_slow_handshake_is_not_begun_again() -> None:
+    async with JobsNode() as node, FaultyProxy(node.address, connect_s=0.5) as proxy:
+        pool = channels.ChannelPool([proxy.address])
+        request = cluster_pb2.GetStatusRequest()
+        with pytest.raises(Unavailable):
+            await pool.call(lambda stubs: stubs.cluster.GetStatus, request, timeout_s=0.2)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(channels, "_FIRST_ATTEMPT_S", TIMEOUT_S)
+            await pool.call(lambda stubs: stubs.cluster.GetStatus, request, timeout_s=TIMEOUT_S)
+        await pool.close()
+        assert proxy.connections == 1
+
+
+@pytest.mark.usefixtures("_hasty")
+async def test_attempts_get_more_time_after_a_slow_answer() -> None:
+    given_s = []
+
+    async def slow(_request: object, **options: float) -> None:
+        given_s.append(options["timeout"])
+        await asyncio.sleep(0.25)
+
+    pool = channels.ChannelPool(["127.0.0.1:1"])
+    for _ in range(2):
+        await pool.call(lambda _stubs: slow, None, timeout_s=TIMEOUT_S)
+    await pool.close()
+    assert given_s[1] > 1.5 * given_s[0]
+
+
+async def test_a_refused_connection_is_reported_once_while_calls_go_on(caplog: pytest.LogCaptureFixture) -> None:
+    with socket.socket() as refusing:
+        refusing.bind(("127.0.0.1", 0))
+        address = f"127.0.0.1:{refusing.getsockname()[1]}"
+        async with Client([address]) as client:
+            calls = asyncio.gather(client.status(), client.status())
+            await until(lambda: f"no node answers at {address}; trying" in caplog.text)
+            refusing.close()
+            async with JobsNode(address):
+                await calls
+    assert caplog.text.count("no node answers") == 1
+
+
+async def test_the_error_without_any_node_says_what_to_check() -> None:
+    with socket.socket() as refusing:
+        refusing.bind(("127.0.0.1", 0))
+        address = f"127.0.0.1:{refusing.getsockname()[1]}"
+        async with Client([address], timeout_s=0.5) as client:
+            with pytest.raises(Unavailable, match=f"no node answers at {address}: check the addresses"):
+                await client.status()
+
+
+async def test_a_call_that_a_proxy_resets_is_repeated_and_one_that_is_too_large_is_not() -> None:
+    async with JobsNode() as node, Client([node.address]) as client:
+        node.script.append(lambda call: call.abort(grpc.StatusCode.INTERNAL, "Received RST_STREAM with error code 2"))
+        node.script.append(lambda call: call.abort(grpc.StatusCode.UNKNOWN, "Received http2 header with status: 413"))
+        with pytest.raises(RaftschedError, match="client_max_body_size"):
+            await client.cancel(1)
+
+
+def test_clients_ping_half_as_often_as_nodes_allow() -> None:
+    assert dict(CHANNEL_OPTIONS)["grpc.keepalive_time_ms"] >= 2 * MIN_PING_INTERVAL_MS
+
+
+@pytest.mark.soak
+async def test_an_idle_client_gives_up_a_forgotten_connection_by_itself() -> None:
+    async with JobsNode() as node, FaultyProxy(node.address) as proxy, Client([proxy.address]) as client:
+        await client.status()
+        proxy.forget()
+        await until(lambda: not proxy.open_connections, timeout_s=55)

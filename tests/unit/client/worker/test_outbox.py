@@ -1,0 +1,85 @@
+"""Results gather into few messages: during an outage, and while the worker has work in stock."""
+
+import asyncio
+
+import pytest
+
+from raftsched.client.messages.failure_reports import Report
+from raftsched.client.worker.leases import HeldBlock
+from raftsched.client.worker.outbox import Outbox, OutboxCounts, Route
+from raftsched.v1 import worker_pb2
+
+
+class Stream:
+    def __init__(self) -> None:
+        self.messages: list[worker_pb2.WorkerMessage] = []
+
+    def send(self, message: worker_pb2.WorkerMessage) -> None:
+        copy = worker_pb2.WorkerMessage()
+        copy.CopyFrom(message)
+        self.messages.append(copy)
+
+
+async def test_results_of_an_outage_are_told_in_few_messages_when_it_is_over() -> None:
+    route: Stream | None = None
+    settled: dict[int, int] = {}
+
+    def choose(_avoid: Route | None) -> Route | None:
+        return route
+
+    def settle(block: HeldBlock, count: int) -> None:
+        settled[block.token] = settled.get(block.token, 0) + count
+
+    counts = OutboxCounts()
+    outbox = Outbox(choose_route=choose, settled=settle, on_flush=lambda: None, counts=counts)
+    blocks = [
+        HeldBlock(worker_pb2.LeaseBatch(token=token), handlers=(), outbox=outbox, received_ms=0, received_s=0.0)
+        for token in (1, 2)
+    ]
+    for execution in range(1, 6_001):
+        # As handlers do that end one after the other, for longer than results gather.
+        block = blocks[execution % 2]
+        if execution % 3:
+            outbox.succeeded(block, execution, 1_000, 2_000, b"%d" % execution)
+        else:
+            outbox.failed(block, execution, 1_000, 2_000, Report("no", classes=("E",)))
+        outbox.flush()
+    assert outbox.unconfirmed == 6_000
+
+    route = Stream()
+    outbox.route_gained()
+    assert len(route.messages) < 10
+    told = {}
+    for message in route.messages:
+        for lease in message.ack.leases:
+            assert len(lease.execution_ids) == len(lease.started_ms) == len(lease.ended_ms) == len(lease.results)
+            told.update(dict.fromkeys(lease.execution_ids, lease.token))
+        told.update({failure.execution_id: failure.token for failure in message.fail.failures})
+        part = message.ack if message.HasField("ack") else message.fail
+        outbox.confirm(route, worker_pb2.Confirm(sequence=part.sequence))
+    assert told == {execution: blocks[execution % 2].token for execution in range(1, 6_001)}
+    assert (counts.succeeded, counts.failed, counts.confirmed, outbox.unconfirmed) == (4_000, 2_000, 6_000, 0)
+    assert settled == {1: 3_000, 2: 3_000}
+
+
+@pytest.mark.parametrize(("stock", "together"), [(0, 1), (3, 3), (1_000, 6)])
+async def test_results_gather_for_a_bounded_time_while_work_is_in_stock(stock: int, together: int) -> None:
+    route, flushed = Stream(), asyncio.Event()
+
+    def has_stock(count: int) -> bool:
+        if count < stock:
+            # Another handler ends before the next look.
+            asyncio.get_running_loop().call_soon(outbox.succeeded, block, count + 1, 1_000, 2_000)
+        return count < stock
+
+    outbox = Outbox(
+        choose_route=lambda _avoid: route,
+        settled=lambda _block, _count: None,
+        on_flush=flushed.set,
+        counts=OutboxCounts(),
+        has_stock=has_stock,
+    )
+    block = HeldBlock(worker_pb2.LeaseBatch(token=1), handlers=(), outbox=outbox, received_ms=0, received_s=0.0)
+    outbox.succeeded(block, 1, 1_000, 2_000)
+    await asyncio.wait_for(flushed.wait(), 30)
+    assert [len(message.ack.leases[0].execution_ids) for message in route.messages] == [together]

@@ -1,0 +1,57 @@
+"""A flood of failures keeps each error's text, and takes only a few lines of the worker's log."""
+
+import json
+import logging
+import traceback
+
+import pytest
+
+from raftsched.client import Context, Worker
+from raftsched.client.messages.failure_reports import describe
+from raftsched.client.worker import log_repeats, runners
+from raftsched.client.worker.log_repeats import IN_FULL, MAX_KINDS, OTHERS, Repeats
+from tests.unit.client.scripted_cluster import ScriptedCluster, serving
+
+
+@pytest.mark.parametrize(("level", "in_full"), [(logging.INFO, IN_FULL), (logging.DEBUG, 50)])
+async def test_the_log_sums_up_repeats_and_still_shows_another_error(
+    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, level: int, in_full: int
+) -> None:
+    monkeypatch.setattr(log_repeats, "PERIOD_S", 3_600)
+    caplog.set_level(level, runners.logger.name)
+    async with ScriptedCluster() as cluster:
+        worker = Worker(cluster.addresses, concurrency=1)
+
+        @worker.handler("send")
+        async def send(_context: Context, payload: bytes) -> None:
+            if int(payload) < 50:
+                raise ConnectionError(f"no answer for {int(payload)}")
+            raise KeyError(0)
+
+        entries = [cluster.add("send", payload=b"%d" % number)[0] for number in range(51)]
+        async with serving(worker):
+            await cluster.until(lambda: cluster.states(entries) == {"FAILED"})
+    assert caplog.text.count("handler failed: ConnectionError") == in_full
+    assert caplog.text.count("handler failed: KeyError") == 1
+    summary = "30 more failures of send with ConnectionError; the last: ConnectionError: no answer for "
+    assert (summary in caplog.text) == (level == logging.INFO)
+    errors = {failure.error for message in cluster.all_messages("fail") for failure in message.failures}
+    assert len(errors) == 51
+    assert all(f"raise {error.partition(':')[0]}(" in error for error in errors)
+
+
+async def test_countless_kinds_are_summed_up_together_and_each_period_begins_anew() -> None:
+    told: list[tuple[object, ...]] = []
+    repeats = Repeats(lambda *summary: told.append(summary))
+    for _ in range(2):
+        assert sum(repeats.admits(str(kind), f"{kind}\nframes") for kind in range(500)) == MAX_KINDS + IN_FULL
+        repeats.end_period()
+    assert told == [(OTHERS, 500 - MAX_KINDS - IN_FULL, "499")] * 2
+
+
+def test_an_error_is_named_as_python_names_it() -> None:
+    noted = ValueError("noted")
+    noted.add_note("a note")
+    syntax = SyntaxError("bad", ("file.py", 1, 1, "x ="))
+    for error in (noted, syntax, OSError(), KeyError("k"), ValueError("two\nlines"), json.JSONDecodeError("no", "", 0)):
+        assert describe(error) == "".join(traceback.format_exception_only(error)).rstrip()

@@ -1,0 +1,83 @@
+"""Handlers that block the worker's event loop, or never end: what others suffer from that, and what is said of it."""
+
+import asyncio
+import logging
+import threading
+
+import pytest
+
+from raftsched.client import Context, HandlersStuck, StopReason, Worker
+from raftsched.client.worker import runners
+from tests.unit.client.scripted_cluster import TIMEOUT_S, ScriptedCluster, serving
+
+
+@pytest.mark.parametrize("survives", [False, True])
+async def test_handlers_elsewhere_are_stopped_in_time_and_the_one_that_blocks_fails_instead_of_doing_it_for_ever(
+    survives: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with ScriptedCluster(ttl_ms=1_000) as cluster:
+        worker = Worker(cluster.addresses)
+        threads: list[Context] = []
+        told: list[bool] = []
+
+        @worker.handler("in-thread")
+        def in_thread(context: Context, _payload: bytes) -> None:
+            threads.append(context)
+            context.cancelled.wait(TIMEOUT_S)
+
+        @worker.handler("blocks")
+        async def blocks(_context: Context, _payload: bytes) -> None:
+            told.append(threads[0].cancelled.wait(TIMEOUT_S))
+            if not survives:
+                cluster.expire()
+
+        async with serving(worker):
+            (other,) = cluster.add("in-thread")
+            await cluster.until(lambda: threads)
+            (blocker,) = cluster.add("blocks")
+            await cluster.until(lambda: blocker.state in ("SUCCEEDED", "FAILED"))
+            assert told == [True]
+            assert threads[0].stop_reason is StopReason.LEASE_LOST
+            # What it held is not held any more, whether the session has survived or not.
+            await cluster.until(lambda: len(threads) == 2)
+            assert threads[1].execution_id == other.id
+            worker.stop()
+            worker.stop()
+        if survives:
+            assert blocker.state == "SUCCEEDED"
+        else:
+            (error,) = blocker.errors
+            assert "blocked its worker's event loop" in error
+            assert "told.append(threads[0].cancelled.wait(TIMEOUT_S))" in error
+        (line,) = (
+            record.getMessage()
+            for record in caplog.records
+            if record.levelno == logging.ERROR and "blocked" in record.msg
+        )
+        assert "in blocks" in line
+
+
+async def test_a_worker_whose_slots_are_all_lost_to_handlers_that_do_not_end_says_so_and_ends(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(runners, "_STUCK_AFTER_S", 0.1)
+    monkeypatch.setattr(runners, "_HOPELESS_AFTER_S", 0.2)
+    may_end = threading.Event()
+    async with ScriptedCluster() as cluster:
+        worker = Worker(cluster.addresses, concurrency=2)
+
+        @worker.handler("no-timeout")
+        def no_timeout(_context: Context, _payload: bytes) -> None:
+            may_end.wait(2 * TIMEOUT_S)
+
+        task = asyncio.create_task(worker.serve())
+        try:
+            cluster.add("no-timeout", run_timeout_ms=50)
+            await cluster.until(lambda: "1 of 2 handler slots are held" in caplog.text)
+            assert not task.done()
+            cluster.add("no-timeout", run_timeout_ms=50)
+            with pytest.raises(HandlersStuck, match="no-timeout"):
+                await asyncio.wait_for(task, TIMEOUT_S)
+        finally:
+            may_end.set()
+            task.cancel()

@@ -1,0 +1,88 @@
+"""A worker asks only for work that it can run, and can begin soon."""
+
+import asyncio
+from collections.abc import AsyncIterator
+
+import pytest
+
+from raftsched.client import Context, Worker
+from raftsched.client.worker import stalls
+from tests.unit.client.conftest import WorkerClock
+from tests.unit.client.scripted_cluster import ScriptedCluster, serving
+
+
+class Scene:
+    """A worker with one slot. Its handler "long" ends when a test lets it."""
+
+    def __init__(self, cluster: ScriptedCluster) -> None:
+        self.cluster = cluster
+        self.worker = Worker(cluster.addresses, concurrency=1)
+        self.may_end = asyncio.Semaphore(0)
+        self.worker.handler("short")(self.short)
+        self.worker.handler("long")(self.long)
+
+    async def short(self, _context: Context, _payload: bytes) -> None: ...
+
+    async def long(self, _context: Context, _payload: bytes) -> None:
+        await self.may_end.acquire()
+
+    @property
+    def unused_credit(self) -> int:
+        return sum(max(0, connection.credit - connection.sent) for connection in self.cluster.connections)
+
+    async def burst(self) -> None:
+        entries = self.cluster.add("short", 200)
+        await self.cluster.until(lambda: self.cluster.states(entries) == {"SUCCEEDED"})
+
+
+@pytest.fixture
+async def scene(monkeypatch: pytest.MonkeyPatch, clock: WorkerClock) -> AsyncIterator[Scene]:  # noqa: ARG001
+    monkeypatch.setattr(stalls, "_LOOK_EVERY_S", 0.005)
+    async with ScriptedCluster() as cluster:
+        scene = Scene(cluster)
+        async with serving(scene.worker):
+            await cluster.until(lambda: scene.unused_credit)
+            yield scene
+            scene.worker.stop()
+
+
+async def test_a_full_worker_returns_its_credit_and_the_work_that_waits(scene: Scene) -> None:
+    cluster = scene.cluster
+    await scene.burst()
+    cluster.nodes[0].idle = True
+    long, short = *cluster.add("long"), *cluster.add("short")
+    cluster.lease_to(cluster.connections[0], [long, short])
+    cluster.nodes[0].idle = False
+    await cluster.until(lambda: cluster.released)
+    assert (cluster.released, short.state, scene.unused_credit) == ([short.id], "PENDING", 0)
+    scene.may_end.release()
+    await cluster.until(lambda: short.state == "SUCCEEDED")
+
+
+async def test_the_credit_of_a_burst_does_not_outlast_it(scene: Scene) -> None:
+    await scene.burst()
+    await scene.cluster.until(lambda: any(credit.withdraw for credit in scene.cluster.all_messages("credit")))
+    await scene.cluster.until(lambda: 1 <= scene.unused_credit <= 2)
+
+
+async def test_prefetched_work_is_kept_through_a_stall_of_the_usual_length(scene: Scene, clock: WorkerClock) -> None:
+    cluster = scene.cluster
+    cluster.nodes[0].idle = True
+    first, second, third = cluster.add("long", 3)
+    cluster.lease_to(cluster.connections[0], [first, second])
+    await cluster.until(lambda: cluster.released)
+    clock.now_s += 0.1
+    scene.may_end.release()
+    await cluster.until(lambda: first.state == "SUCCEEDED")
+    cluster.lease_to(cluster.connections[0], [second, third])
+    # Nothing is to happen in many looks.
+    await asyncio.sleep(0.1)
+    assert cluster.released == [second.id]
+    await cluster.until(lambda: clock.goes_on() and cluster.released == [second.id, third.id])
+
+
+async def test_hello_names_the_handlers_also_those_registered_later(scene: Scene) -> None:
+    scene.worker.handler("late")(scene.short)
+    await scene.cluster.until(lambda: len(scene.cluster.all_messages("hello")) == 2)
+    named = [(hello.session, list(hello.handlers)) for hello in scene.cluster.all_messages("hello")]
+    assert named == [(0, ["long", "short"]), (1, ["late", "long", "short"])]

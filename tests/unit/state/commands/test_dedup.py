@@ -1,0 +1,257 @@
+"""Keys that handlers claim: one owner at a time, results for those who come later, an end to all of it."""
+
+import random
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import limits
+from raftsched.model.errors import InvalidField, KeyNotOwned, LeaseOver
+from raftsched.state.commands import dedup
+from raftsched.state.results import Done, KeyClaimed, KeysChanged, Rejected, Result
+from raftsched.store import keys
+from tests.unit.state.support.costs import PAGE_BYTES, count_calls, written_bytes
+from tests.unit.state.support.machines import START_MS, Node, replayed
+
+DAY_MS = limits.DAY_MS
+
+
+def claim(node: Node, token: int, execution: int = 1, key: str = "k", **settings: Any) -> KeyClaimed:
+    values: dict[str, Any] = {"namespace": "default", "keep_ms": DAY_MS, **settings}
+    return node.want(KeyClaimed, command_pb2.ClaimKey(key=key, execution=execution, token=token, **values))
+
+
+def complete(node: Node, token: int, key: str = "k", result: bytes = b"") -> None:
+    node.want(Done, command_pb2.CompleteKey(namespace="default", key=key, token=token, result=result))
+
+
+def leased_again(node: Node, session: int) -> int:
+    """The token of the next lease, after the session that held the execution has ended."""
+    node.do(command_pb2.CloseSession(session=session))
+    return node.lease(node.open_session()).token
+
+
+def test_the_first_to_claim_owns_the_key_and_may_claim_it_again(node: Node) -> None:
+    leased = node.run(node.open_session(), 2)
+    first = claim(node, leased.token, 1)
+    assert (first.claimed, first.token, first.expiry_ms) == (True, leased.token, START_MS + DAY_MS)
+    assert claim(node, leased.token, 1).claimed
+    # The other execution of the same lease is another run.
+    other = claim(node, leased.token, 2)
+    assert other == KeyClaimed(False, False, b"", leased.token, START_MS + DAY_MS)
+    assert claim(node, leased.token, 2, key="another").claimed
+    assert claim(node, leased.token, 2, namespace="elsewhere").claimed
+
+
+def test_whoever_comes_after_completion_is_given_the_result(node: Node) -> None:
+    session = node.open_session()
+    leased = node.run(session)
+    claim(node, leased.token)
+    complete(node, leased.token, result=b"receipt 7")
+    token = leased_again(node, session)
+    assert claim(node, token) == KeyClaimed(False, True, b"receipt 7", leased.token, START_MS + DAY_MS)
+
+
+def test_a_run_that_lost_its_lease_before_it_completed_is_taken_over_and_cannot_complete(node: Node) -> None:
+    session = node.open_session()
+    leased = node.run(session)
+    claim(node, leased.token)
+    token = leased_again(node, session)
+    assert claim(node, token).claimed
+    late = command_pb2.CompleteKey(namespace="default", key="k", token=leased.token)
+    node.refused(KeyNotOwned, late)
+    complete(node, token, result=b"once")
+    node.refused(KeyNotOwned, late)
+
+
+def test_a_run_whose_lease_is_over_claims_nothing_but_completes_what_nobody_took(node: Node) -> None:
+    session = node.open_session()
+    leased = node.run(session)
+    claim(node, leased.token)
+    node.do(command_pb2.CloseSession(session=session))
+    keep: dict[str, Any] = {"namespace": "default", "keep_ms": DAY_MS}
+    node.refused(LeaseOver, command_pb2.ClaimKey(key="k", execution=1, token=leased.token, **keep))
+    node.refused(LeaseOver, command_pb2.ClaimKey(key="new", execution=99, token=leased.token, **keep))
+    complete(node, leased.token)
+
+
+def test_a_key_that_was_completed_stays_so_whatever_is_repeated(node: Node) -> None:
+    leased = node.run(node.open_session())
+    claim(node, leased.token)
+    complete(node, leased.token, result=b"first")
+    before = node.dump()
+    complete(node, leased.token, result=b"second")
+    assert claim(node, leased.token).result == b"first"
+    assert node.dump() == before
+
+
+def test_a_key_is_kept_for_its_time_after_its_last_change(node: Node) -> None:
+    session = node.open_session(ttl_ms=80_000_000)
+    leased = node.run(session)
+    claim(node, leased.token, keep_ms=10_000)
+    node.advance(9_999)
+    complete(node, leased.token)
+    node.advance(9_999)
+    assert claim(node, leased.token, keep_ms=10_000).completed
+    node.advance(1)
+    node.refused(KeyNotOwned, command_pb2.CompleteKey(namespace="default", key="k", token=leased.token))
+    assert claim(node, leased.token, keep_ms=10_000).claimed
+    assert len(node.table("dedup")) == 2
+
+
+def test_a_key_stays_its_owners_while_that_is_at_work_however_short_it_is_to_be_kept(node: Node) -> None:
+    session = node.open_session(ttl_ms=80_000_000)
+    leased = node.run(session, 2)
+    assert claim(node, leased.token, 1, keep_ms=60_000).claimed
+    for _ in range(3):
+        node.advance(60_001)
+        assert not claim(node, leased.token, 2, keep_ms=60_000).claimed
+        node.reclaim_all()
+        assert not claim(node, leased.token, 2, keep_ms=60_000).claimed
+    node.advance(60_001)
+    complete(node, leased.token, result=b"done")
+    assert claim(node, leased.token, 2, keep_ms=60_000).result == b"done"
+    node.advance(60_000)
+    assert node.reclaim_all() == 0
+    assert claim(node, leased.token, 2, keep_ms=60_000).claimed
+
+
+def test_keys_whose_time_is_over_are_removed_in_bounded_steps(node: Node) -> None:
+    leased = node.run(node.open_session())
+    for number in range(30):
+        claim(node, leased.token, key=f"k-{number}", keep_ms=1_000 if number < 25 else DAY_MS)
+    node.ack(leased.token, leased.executions)
+    node.advance(1_001)
+    node.do(command_pb2.Tick(limit=1))
+    context = node.machine._context
+    assert dedup.next_expiry_ms(context) == START_MS + 1_000
+    assert [dedup.forget_expired(context, 10) for _ in range(4)] == [10, 10, 5, 0]
+    assert len(node.table("dedup")) == 10
+    assert dedup.next_expiry_ms(context) == START_MS + DAY_MS
+
+
+@pytest.mark.parametrize(
+    ("settings", "field"),
+    [
+        ({"key": ""}, "key"),
+        ({"key": "x" * 201}, "key"),
+        ({"key": "k", "keep_ms": 999}, "keep"),
+        ({"key": "k", "keep_ms": limits.YEAR_MS + 1}, "keep"),
+    ],
+)
+def test_a_claim_that_cannot_be_is_refused(node: Node, settings: dict[str, Any], field: str) -> None:
+    leased = node.run(node.open_session())
+    values: dict[str, Any] = {
+        "namespace": "default",
+        "keep_ms": DAY_MS,
+        "execution": 1,
+        "token": leased.token,
+        **settings,
+    }
+    assert node.refused(InvalidField, command_pb2.ClaimKey(**values)).field == field
+
+
+def test_a_result_that_is_too_large_is_refused(node: Node) -> None:
+    leased = node.run(node.open_session())
+    claim(node, leased.token)
+    large = command_pb2.CompleteKey(namespace="default", key="k", token=leased.token, result=bytes(64 * 1024 + 1))
+    assert node.refused(InvalidField, large).field == "result"
+
+
+def test_claims_are_the_same_on_every_replica(node: Node, tmp_path_factory: pytest.TempPathFactory) -> None:
+    session = node.open_session()
+    leased = node.run(session)
+    claim(node, leased.token)
+    token = leased_again(node, session)
+    claim(node, token)
+    complete(node, token, result=b"r")
+    other = replayed(node, tmp_path_factory.mktemp("other"), commit_after=(3,))
+    assert other.dump() == node.dump()
+    assert other.machine.digest == node.machine.digest
+    other.machine.close()
+
+
+def comparable(result: Result) -> object:
+    return (result.error.reason, result.error.field) if isinstance(result, Rejected) else result
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_keys_changed_together_end_as_if_changed_one_by_one(node: Node, tmp_path: Path, seed: int) -> None:
+    rng = random.Random(seed)
+    session = node.open_session()
+    runs = [
+        (one, leased.token) for leased in (node.run(session, 40), node.run(session, 3)) for one in leased.executions
+    ]
+    asking = [*runs, (1, runs[-1][1]), (0, 0), (keys.MAX_ID, 1)]
+    singly = replayed(node, tmp_path / "singly")
+    seen = set()
+    for ending, ending_token in rng.sample(runs, 30):
+        command = command_pb2.ChangeKeys()
+        for execution, token in rng.choices(asking, k=20):
+            named = {"namespace": rng.choice("ab"), "key": "k" * rng.randrange(8), "token": token}
+            if rng.random() < 0.3:
+                command.completions.add(**named, result=b"%d" % execution)
+            else:
+                command.claims.add(**named, execution=execution, keep_ms=1_000)
+        results = node.want(KeysChanged, command).results
+        assert [*map(comparable, results)] == [*map(comparable, singly.batch(*command.completions, *command.claims))]
+        assert node.table("dedup") == singly.table("dedup")
+        seen |= {result[:2] if isinstance(result, KeyClaimed) else comparable(result) for result in results}
+        for one in (node, singly):
+            one.ack(ending_token, [ending])
+            one.advance(300)
+    singly.machine.close()
+    assert len(seen) == 7, "three answers to claims, a completion and three refusals"
+
+
+def test_a_key_in_a_block_costs_five_rows_and_no_look_at_its_execution(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    leased = node.run(node.open_session(), 100)
+    claims, completions = command_pb2.ChangeKeys(), command_pb2.ChangeKeys()
+    for execution in leased.executions:
+        named = {"namespace": "default", "key": f"{execution}@{START_MS}", "token": leased.token}
+        claims.claims.add(**named, execution=execution, keep_ms=DAY_MS)
+        completions.completions.add(**named)
+    node.machine.commit()
+    calls = count_calls(monkeypatch)
+    node.batch(claims, completions)
+    assert node.machine.dirty_ops == 500
+    assert calls.total() <= 15
+    assert len(node.entries[-1]) <= 8_000
+
+
+def test_the_keys_of_neighbouring_jobs_share_their_pages(node: Node) -> None:
+    run = {"namespace": "default", "execution": 1, "token": node.run(node.open_session()).token, "keep_ms": DAY_MS}
+    for first in range(10_000, 20_000, 250):
+        before = written_bytes()
+        node.do(command_pb2.ChangeKeys(claims=[{**run, "key": f"{first + at}@{START_MS}"} for at in range(250)]))
+        node.machine.commit()
+    assert (written_bytes() - before) / PAGE_BYTES < 30
+
+
+def test_long_keys_with_the_same_beginning_are_different_keys(node: Node) -> None:
+    token = node.run(node.open_session(), 2).token
+    assert claim(node, token, 1, key="k" * 50 + "1").claimed
+    assert claim(node, token, 2, key="k" * 50 + "2").claimed
+
+
+def test_keys_of_level_1_hold_until_they_expire(tmp_path: Path) -> None:
+    node = Node(tmp_path / "old", level=1)
+    with closing(node.machine):
+        token = node.run(node.open_session(ttl_ms=3_600_000), 2).token
+        for key in ("open", "done"):
+            claim(node, token, key=key, keep_ms=1_000)
+        complete(node, token, "done", b"paid")
+        node.want(Done, command_pb2.SetLevel(level=2, release="0.2.0"))
+        assert claim(node, token, 2, key="done").result == b"paid"
+        assert not claim(node, token, 2, key="open").claimed
+        complete(node, token, "open")
+        assert len(node.table("dedup")) == 4
+        node.advance(2_000)
+        node.batch()
+        assert dedup.forget_expired(node.machine._context, 10) == 2
+        assert claim(node, token, 2, key="done").claimed

@@ -1,0 +1,59 @@
+import pytest
+
+from raftsched.model.errors import ImpossibleState
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules.executions import lease_blocks
+from raftsched.store import id_columns, keys
+from tests.unit.state.support.machines import Node, profile
+
+SESSION = 7
+
+
+def block(node: Node, *executions: int) -> tuple[ApplyContext, bytes]:
+    """A context with one lease block in an otherwise empty store, and the block's key."""
+    context = ApplyContext(node.store, node_id=1)
+    context.token = 9
+    settings = profile()
+    interned = context.catalog.intern_profile(settings.SerializeToString(deterministic=True), settings)
+    lease_blocks.add(context, SESSION, id_columns.pack_ids(executions), {interned.id: len(executions)})
+    return context, keys.lease(SESSION, 9)
+
+
+def left(context: ApplyContext, key: bytes, *gone: int) -> tuple[int, ...]:
+    """What the block holds without these."""
+    lease_blocks.remove(context, key, id_columns.pack_ids(gone))
+    found = lease_blocks.find(context, key)
+    return id_columns.unpack_ids(found.executions) if found is not None else ()
+
+
+@pytest.fixture
+def node(tmp_path_factory: pytest.TempPathFactory) -> Node:
+    return Node(tmp_path_factory.mktemp("leases") / "state")
+
+
+@pytest.mark.parametrize(
+    ("gone", "expected"),
+    [
+        ((1, 2, 3, 4), ()),
+        ((1, 2), (3, 4)),
+        ((3, 4), (1, 2)),
+        ((2, 3), (1, 4)),
+        ((4, 1), (2, 3)),
+        ((3, 2, 1, 4), ()),
+    ],
+)
+def test_any_part_can_leave_a_block(node: Node, gone: tuple[int, ...], expected: tuple[int, ...]) -> None:
+    assert left(*block(node, 1, 2, 3, 4), *gone) == expected
+
+
+def test_bytes_that_look_like_an_id_across_two_others_are_not_it(node: Node) -> None:
+    assert id_columns.pack_ids([256, 1]).find(keys.pack_id(65_536)) == 1
+    assert left(*block(node, 256, 1, 65_536), 65_536) == (256, 1)
+
+
+def test_what_is_not_in_the_block_cannot_leave_it(node: Node) -> None:
+    context, key = block(node, 1, 2)
+    with pytest.raises(ImpossibleState):
+        lease_blocks.remove(context, key, id_columns.pack_ids([3]))
+    with pytest.raises(ImpossibleState):
+        lease_blocks.remove(context, keys.lease(SESSION, 8), id_columns.pack_ids([1]))

@@ -1,0 +1,99 @@
+"""Fire for rows that are named, though older ones are due; and what tells which to name."""
+
+import pytest
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import InvalidField
+from raftsched.state.memory import lanes
+from raftsched.state.results import Fired
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.queues import lane_keys
+from tests.unit.state.support.machines import MINUTE_MS, START_MS, Node
+
+
+def fire_ahead(node: Node, *due_keys: bytes) -> Fired:
+    return node.want(Fired, command_pb2.Fire(ahead=b"".join(due_keys)))
+
+
+def test_what_is_named_fires_although_older_rows_are_due(node: Node) -> None:
+    older = node.create(3, due_ms=START_MS)
+    newer = node.create(3, due_ms=START_MS + 1_000)
+    node.advance(1_000)
+    named = [keys.due(job, START_MS + 1_000) for job in newer[:2]]
+    assert fire_ahead(node, *named) == Fired(2, more=False)
+    assert [node.job(job).state for job in older + newer] == [rows.JOB_WAITING] * 3 + [rows.JOB_FIRED] * 2 + [
+        rows.JOB_WAITING
+    ]
+
+
+def test_what_is_not_there_or_not_due_is_passed_over(node: Node) -> None:
+    (due,) = node.create(due_ms=START_MS)
+    (later,) = node.create(due_ms=START_MS + 1)
+    named = [keys.due(due, START_MS), keys.due(later, START_MS + 1), keys.due(later + 1, START_MS)]
+    assert fire_ahead(node, *named, *named).count == 1
+    assert node.job(later).state == rows.JOB_WAITING
+    before = node.dump()
+    assert fire_ahead(node, *named).count == 0
+    assert node.dump() == before
+
+
+def test_a_recurring_job_and_a_retry_may_be_named_too(node: Node) -> None:
+    (job,) = node.create(every_ms=MINUTE_MS, due_ms=START_MS)
+    node.fire()
+    held = node.lease(node.open_session(ttl_ms=3_600_000))
+    node.fail(held.token, held.executions)
+    node.advance(MINUTE_MS)
+    due_keys = [key for key, _ in node.table("due")]
+    assert sorted(key[keys.DUE_EXECUTION] for key in due_keys) == [
+        keys.NO_EXECUTION,
+        id_columns.pack_ids(held.executions),
+    ]
+    assert fire_ahead(node, *due_keys).count == 2
+    assert node.machine.ready_by_queue["default"] == 1, "the other occurrence is skipped"
+    assert node.job(job).scheduled_for_ms == START_MS + 2 * MINUTE_MS
+
+
+@pytest.mark.parametrize("column", [bytes(25), bytes(27), bytes(26 * 10_001)])
+def test_a_column_that_is_none_is_refused(node: Node, column: bytes) -> None:
+    assert node.refused(InvalidField, command_pb2.Fire(ahead=column)).field == "ahead"
+
+
+def test_a_look_tells_the_lanes_of_one_shard_in_order(node: Node) -> None:
+    first = node.create(3, due_ms=START_MS, tenant="a")
+    second = node.create(2, due_ms=START_MS + 10, tenant="b")
+    node.create(1, due_ms=START_MS + 20, tenant="b")
+    shard = keys.shard_of(first[0])
+    look = node.machine.look_at_due(keys.due_from(shard, 0), START_MS + 10, 10)
+    assert look.keys == [keys.due(job, START_MS) for job in first] + [keys.due(job, START_MS + 10) for job in second]
+    tenants = [
+        keys.unpack_small_id(lane[lane_keys.PRIORITY_PREFIX_BYTES : lane_keys.SHARE_BYTES]) for lane in look.lanes
+    ]
+    assert tenants[:3] == [tenants[0]] * 3
+    assert tenants[3:] == [tenants[3]] * 2
+    assert tenants[0] != tenants[3]
+    assert look.following is not None
+    assert keys.due_ms_of(look.following) == START_MS + 20
+    cut = node.machine.look_at_due(keys.due_from(shard, 0), START_MS + 10, 4)
+    assert (cut.keys, cut.following) == (look.keys[:4], look.keys[4])
+    rest = node.machine.look_at_due(look.following, START_MS + 60_000, 10)
+    assert (len(rest.keys), rest.following) == (1, None)
+    node.fire()
+
+
+def test_a_lane_is_full_while_very_many_of_it_are_ready(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(lanes, "FULL", 20)
+    node.create(19, due_ms=START_MS, tenant="a")
+    node.create(5, due_ms=START_MS, tenant="b")
+    node.fire()
+    assert not node.machine.has_full_lane
+    node.create(2, due_ms=START_MS, tenant="a")
+    node.fire()
+    assert node.machine.has_full_lane
+    (full,) = {key[: lane_keys.LANE_BYTES] for key, _ in node.table("ready") if node.machine.ready_in(key[:21]) == 21}
+    session = node.open_session()
+    node.machine.commit()
+    node.reopen()
+    assert node.machine.has_full_lane
+    node.lease(session, 4)
+    assert node.machine.ready_in(full) < 20
+    assert not node.machine.has_full_lane

@@ -1,0 +1,29 @@
+"""The newest executions by number: found again as others come, and when the number changes."""
+
+from raftsched.state.results import JobChanged
+from tests.unit.state.support.machines import Node
+from tests.unit.state.support.retention import LONG_MS, TICKS, kept, run_minutes
+from tests.unit.state.support.updates import update
+
+
+def test_the_newest_by_number_are_found_in_time_of_very_many_jobs(node: Node) -> None:
+    """Their executions have ids far apart, and each removal looks at hundreds of jobs."""
+    session, jobs, number = node.open_session(ttl_ms=LONG_MS), 100, 40
+    node.create(jobs, ticks_ms=TICKS, retention_executions=number)
+    for _ in range(3 * number):
+        run_minutes(node, session, 1)
+        for _ in range(3):
+            node.reclaim(limit=2 * jobs)
+    # A fourth more may stay, and what a pass has yet to come to.
+    assert len(kept(node)) < 2 * jobs * number
+
+
+def test_a_lower_number_counts_at_once(node: Node) -> None:
+    session = node.open_session(ttl_ms=LONG_MS)
+    (job,) = node.create(ticks_ms=TICKS, retention_executions=40)
+    run_minutes(node, session, 50)
+    node.reclaim_all()
+    assert len(kept(node)) == 40
+    node.want(JobChanged, update(node, job, retention_executions=8))
+    node.reclaim_all()
+    assert len(kept(node)) == 8

@@ -1,0 +1,1 @@
+"""Machines, commands and models that the tests of the state machine share."""

@@ -1,0 +1,32 @@
+"""Commands about alerts, and the alerts' events as a reader of the feed gets them."""
+
+from datetime import timedelta
+from typing import Any
+
+from raftsched.api.alerts.checks import checked_rule
+from raftsched.internal.v1 import alerting_pb2
+from raftsched.model import alerts
+from raftsched.state.queries.feed import FeedFilter, read_batch
+from raftsched.v1 import alert_pb2, event_pb2
+from tests.unit.state.support.machines import Node
+
+THRESHOLD_MS = 5_000
+_SIGNS = {event_pb2.EVENT_TYPE_ALERT_RAISED: "+", event_pb2.EVENT_TYPE_ALERT_RESOLVED: "-"}
+
+
+def put_rule(kind: int, threshold_ms: int = THRESHOLD_MS, **settings: Any) -> alerting_pb2.PutAlertRule:
+    if kind in (alert_pb2.ALERT_KIND_STARTS_LATE, *alerts.TIMED_KINDS):
+        settings["threshold"] = timedelta(milliseconds=threshold_ms)
+    rule = checked_rule(alert_pb2.AlertRule(**{"name": "r", "kind": kind, **settings}))
+    return alerting_pb2.PutAlertRule(rule=rule.SerializeToString(deterministic=True))
+
+
+def put_channel() -> alerting_pb2.PutAlertChannel:
+    return alerting_pb2.PutAlertChannel(channel=alert_pb2.AlertChannel(name="ops", email="ops@example.com"))
+
+
+def story(node: Node) -> list[str]:
+    """All events of alerts so far: "+7" raises an alert of job 7, and "-7" resolves it."""
+    events = read_batch(node.machine.view(), 0, FeedFilter(frozenset(_SIGNS))).events
+    assert all(event.alert.message and event.alert.next_step for event in events)
+    return [f"{_SIGNS[event.type]}{event.alert.job_id}" for event in events]

@@ -1,0 +1,341 @@
+"""Random days with crews, crashes, rewinds, sweeps and the rise of the level among all other commands.
+
+A twin applies the same entries, but restarts often and is never asked anything, so it has none of the leader's caches.
+"""
+
+import random
+from collections import Counter
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
+from raftsched.model.handler_sets import HANDLER_MISSING_CLASS
+from raftsched.model.limits import DAY_MS
+from raftsched.model.transitions import TERMINAL
+from raftsched.state.results import Leased
+from raftsched.store import id_columns, keys, rows
+from raftsched.v1 import execution_pb2, job_pb2, limit_pb2
+from tests.unit.state.support.any_command import RULES, as_profile
+from tests.unit.state.support.machines import MINUTE_MS, Node, create_command, profile
+from tests.unit.state.support.updates import update
+
+QUEUES = ("a", "b")
+HANDLERS = ("h", "i", "j")
+POLICIES: dict[str, list[Any]] = {
+    "queue": ["a", "a", "b"],
+    "priority": [0, 0, 1],
+    "tenant": ["", "t", "u"],
+    "handler": list(HANDLERS),
+    "max_attempts": [1, 3],
+    "max_elapsed_ms": [0, 0, 0, 100_000],
+    "run_timeout_ms": [0, 0, 2_000, 20_000],
+    "jitter_ms": [0, 0, 5_000],
+    "jitter_around": [False, True],
+    "overlap": job_pb2.OverlapPolicy.values()[1:],
+    "overlap_limit": [0, 2],
+    "catch_up": job_pb2.CatchUpPolicy.values()[1:],
+    "catch_up_window_ms": [0, 0, 100_000],
+    "catch_up_limit": [0, 2],
+    "catch_up_interval_ms": [0, 1_500],
+    "start_deadline_ms": [0, 0, 0, 20_000],
+    "pause_after_failures": [0, 0, 1],
+    "max_runs": [0, 0, 0, 3],
+    "concurrency_key": ["", "", "k"],
+}
+ONCE_A_TICK = (0, execution_pb2.EXECUTION_CAUSE_DEPENDENCY)
+LIMITED = (
+    (limit_pb2.LIMIT_SCOPE_QUEUE, "a"),
+    (limit_pb2.LIMIT_SCOPE_TENANT, "t"),
+    (limit_pb2.LIMIT_SCOPE_HANDLER, "h"),
+)
+
+
+class MixedDay:
+    """One run, which its seed determines."""
+
+    def __init__(self, directory: Path, seed: int) -> None:
+        self.random = random.Random(seed)
+        level = self.pick(levels.LEVEL_1, levels.LEVEL_2, levels.HIGHEST)
+        self.node = Node(directory / "node", level=level)
+        self.twin = Node(directory / "twin", node_id=9, level=level)
+        self.blocks: list[Leased] = []
+        # The job and the tick of every execution that a schedule ever started.
+        self.fired: dict[bytes, tuple[int, int]] = {}
+
+    def pick(self, *choices: Any) -> Any:
+        return self.random.choice(choices)
+
+    def run(self, steps: int) -> None:
+        rare = (self.create, self.create_workflow, self.limit, self.backfill, self.replay, self.reclaim, self.rewind)
+        usual = (self.create, self.change, self.update, self.open, self.crash, self.renew, self.sweep, self.extend)
+        frequent = (self.wait, self.fire, self.tick, self.lease, self.report)
+        actions: list[Callable[[], None]] = [self.rise, self.jump, self.replace_ticks, *rare, *usual * 2, *frequent * 5]
+        # Each day has its own mix.
+        weights = [self.pick(0, 1, 1, 3) for _ in actions]
+        self.create()
+        if self.pick(False, False, True):
+            # A backlog under limits, where leases depend most on caches.
+            for _ in range(10):
+                self.node.create(12, **self.settings())
+            self.node.fire()
+            actions += [self.lease, self.report, self.limit, self.open, self.rewind, self.wait]
+            weights += [100, 40, 10, 10, 10, 20]
+        for number, action in enumerate(self.random.choices(actions, weights, k=steps)):
+            action()
+            self.follow()
+            if number % 10 == 0:
+                self.check()
+        self.finish()
+
+    def close(self) -> None:
+        self.node.machine.close()
+        self.twin.machine.close()
+
+    # --- callers ---
+
+    def settings(self) -> dict[str, Any]:
+        return as_profile({name: self.pick(*choices) for name, choices in POLICIES.items()})
+
+    def timing(self) -> dict[str, Any]:
+        now_ms = self.node.now_ms
+        return dict(
+            self.pick(
+                {"due_ms": now_ms + self.pick(0, 30_000)},
+                {"due_ms": now_ms + 500, "every_ms": self.pick(20_000, MINUTE_MS)},
+                {"ticks_ms": _minutes_after(now_ms, 3), "expression": self.pick("* * * * *", "*/1 * * * *")},
+            )
+        )
+
+    def some_job(self) -> int:
+        return keys.unpack_id(self.pick(*jobs)[0]) if (jobs := self.node.table("jobs")) else 0
+
+    def create(self) -> None:
+        timing = self.timing()
+        self.node.do(create_command(self.pick(1, 12) if len(timing) == 1 else 1, **timing, **self.settings()))
+
+    def create_workflow(self) -> None:
+        command = create_command(2, **self.timing(), queue="a")
+        dependent = profile(dependency_rule=self.pick(*RULES), queue="b", handler=self.pick(*HANDLERS))
+        command.profiles.append(dependent.SerializeToString(deterministic=True))
+        for upstreams in ((0, 1), (0, 2)):
+            command.jobs.add(profile=1, upstream_positions=upstreams)
+        command.nodes.extend(f"n{number}" for number in range(len(command.jobs)))
+        self.node.do(command)
+
+    def change(self) -> None:
+        job = self.some_job()
+        self.node.do(
+            self.pick(
+                command_pb2.PauseJob(job=job),
+                command_pb2.ResumeJob(job=job),
+                command_pb2.TriggerJob(job=job, ignore_overlap=self.pick(False, True)),
+                command_pb2.RescheduleJob(job=job, due_ms=self.node.now_ms + 700),
+                command_pb2.CancelJob(job=job),
+                command_pb2.DeleteJob(job=job),
+                command_pb2.CancelExecution(execution=self.random.randint(0, self.node.machine.counters.executions)),
+            )
+        )
+
+    def update(self) -> None:
+        if job := self.some_job():
+            rule = self.node.machine.profile(self.node.job(job).profile).dependency_rule
+            timing = self.pick({}, self.timing())
+            self.node.do(
+                update(self.node, job, reschedule=bool(timing), dependency_rule=rule, **timing, **self.settings())
+            )
+
+    def backfill(self) -> None:
+        if job := self.some_job():
+            job_row, ticks_ms = self.node.job(job), _minutes_after(self.node.now_ms - 4 * MINUTE_MS, 3)
+            settings = command_pb2.Profile()
+            settings.CopyFrom(self.node.machine.profile(job_row.profile))
+            settings.priority = 3
+            command = command_pb2.CreateBackfill(
+                job=job,
+                start_ms=ticks_ms[0],
+                end_ms=ticks_ms[-1] + 1,
+                interval_ms=1_000,
+                profile=settings.SerializeToString(deterministic=True),
+                job_profile=job_row.profile,
+                job_schedule=job_row.schedule,
+                ticks_ms=id_columns.pack_ids(ticks_ms),
+            )
+            self.node.do(command)
+
+    def replay(self) -> None:
+        for key, _ in self.node.table("dead_letters")[:3]:
+            self.node.do(command_pb2.ReplayDeadLetters(executions=keys.pack_id(keys.unpack_dead_letter(key)[2])))
+
+    def limit(self) -> None:
+        scope, name = self.pick(*LIMITED)
+        concurrency, rate = self.pick((0, 50), (0, 2_000), (1, 0), (3, 500))
+        put = command_pb2.PutLimit(scope=scope, name=name, concurrency=concurrency, rate=rate, weight=1)
+        put.burst = 5 if rate else 0
+        self.node.do(self.pick(put, put, command_pb2.DeleteLimit(scope=scope, name=name)))
+
+    # --- workers ---
+
+    def open(self) -> None:
+        if len(self.node.machine.sessions) > 3:
+            self.node.do(command_pb2.CloseSession(session=self.some_session()))
+        session = self.node.open_session(*QUEUES, ttl_ms=self.pick(5_000, 600_000))
+        if handlers := self.random.sample(HANDLERS, self.pick(0, 1, 2)):
+            self.node.do(command_pb2.NameHandlers(session=session, handlers=handlers))
+
+    def some_session(self) -> int:
+        if not self.node.machine.sessions:
+            self.open()
+        return self.random.choice(sorted(self.node.machine.sessions))
+
+    def lease(self) -> None:
+        session = self.some_session()
+        for queue in QUEUES:
+            self.node.machine.leasable_from_ms(self.some_session(), queue)
+        leased = self.node.lease(session, self.pick(1, 3, 40), *QUEUES)
+        handlers = self.node.machine.handlers_of(session)
+        assert all(self.node.machine.profile(number).handler in handlers for number in leased.profiles)
+        if leased.executions:
+            self.blocks = [*self.blocks[-3:], leased]
+
+    def report(self) -> None:
+        if self.blocks:
+            node, block = self.node, self.pick(*self.blocks)
+            report = self.pick(node.ack, node.ack, node.start, node.release, node.fail, self.lack_handler)
+            report(block.token, block.executions[self.pick(0, 0, -1) :])
+
+    def lack_handler(self, token: int, executions: list[int]) -> None:
+        command = command_pb2.Fail()
+        command.failures.add(token=token, execution=executions[0], error_classes=[HANDLER_MISSING_CLASS])
+        self.node.do(command)
+
+    def renew(self) -> None:
+        self.node.renew(self.some_session(), *(block.token for block in self.blocks))
+
+    def crash(self) -> None:
+        for _ in range(self.pick(1, 2, 3)):
+            self.node.lease(self.node.open_session(*QUEUES, ttl_ms=100), 10, *QUEUES)
+            self.node.advance(100)
+            self.node.tick(2)
+
+    # --- the leader and time ---
+
+    def wait(self) -> None:
+        self.node.advance(self.pick(1, 400, 3_000, 3_000, 20_000, 61_000, 200_000))
+
+    def fire(self) -> None:
+        self.node.fire(self.pick(2, 200))
+
+    def tick(self) -> None:
+        self.node.tick(self.pick(1, 2, 200))
+
+    def extend(self) -> None:
+        for need in self.node.machine.schedules_to_extend(self.node.now_ms):
+            after_ms = need.last_tick_ms or self.node.machine.rewind.to_ms
+            omitted = max(0, (self.node.now_ms - after_ms) // MINUTE_MS - 15)
+            command = command_pb2.ExtendTicks(
+                schedule=need.schedule_id,
+                after_ms=need.last_tick_ms,
+                ticks_ms=_minutes_after(after_ms + omitted * MINUTE_MS, self.pick(3, 20)),
+                omitted=omitted,
+                final=self.random.random() < 0.1,
+            )
+            self.node.do(command)
+
+    def replace_ticks(self) -> None:
+        for need in self.node.machine.schedules_to_extend(keys.MAX_MS):
+            after_ms = min(need.last_tick_ms or self.node.machine.rewind.to_ms, self.node.now_ms)
+            ticks_ms = _minutes_after(after_ms, 5)
+            self.node.do(command_pb2.ReplaceTicks(schedule=need.schedule_id, after_ms=after_ms, ticks_ms=ticks_ms))
+
+    def sweep(self) -> None:
+        self.node.do(command_pb2.Sweep(limit=self.pick(5, 30, 100, 5_000)))
+
+    def reclaim(self) -> None:
+        self.node.reclaim(self.pick(3, 1_000), age_ms=self.pick(30_000, 900_000), executions=self.pick(0, 1))
+
+    def rise(self) -> None:
+        self.node.do(command_pb2.SetLevel(level=levels.LEVEL_2, release="0.2.0"))
+
+    def rewind(self, by_ms: int = 0) -> None:
+        if self.node.machine.level >= levels.LEVEL_2:
+            # A tick may run again if its execution was removed before the rewind.
+            self.fired.clear()
+            self.note_ticks()
+            self.node.rewind(by_ms or self.pick(10_000, 100_000, 600_000))
+
+    def jump(self) -> None:
+        """The clocks are days ahead for a moment, so tick tables get gaps and lose their old ticks."""
+        if self.node.machine.level >= levels.LEVEL_2:
+            self.node.advance(3 * DAY_MS)
+            for action in self.random.choices((self.extend, self.fire, self.tick, self.change, self.create), k=6):
+                action()
+            self.rewind(3 * DAY_MS)
+
+    # --- checks ---
+
+    def follow(self) -> None:
+        if self.random.random() < 0.15:
+            self.twin.machine.commit()
+            self.twin.reopen()
+        for entry in self.node.entries[len(self.twin.entries) :]:
+            self.twin.apply(entry)
+        assert self.twin.machine.digest == self.node.machine.digest, "the twin has diverged"
+
+    def note_ticks(self) -> None:
+        for execution_key, execution_row in self.node.table("executions"):
+            if execution_key not in self.fired and rows.cause_of(execution_row) in ONCE_A_TICK:
+                execution = rows.ExecutionRow.unpack(execution_row)
+                self.fired[execution_key] = (execution.job, execution.scheduled_for_ms)
+
+    def check(self) -> None:
+        self.node.check()
+        self.note_ticks()
+        doubled = [tick for tick, count in Counter(self.fired.values()).items() if count > 1]
+        assert not doubled, f"ticks ran twice: {doubled}"
+        if not self.node.machine.rewind.phase:
+            # An interval may rightly wait for its first tick.
+            crons = {keys.unpack_tick(key)[0] for key, _ in self.node.table("ticks")}
+            for job_key, job_row in self.node.table("jobs"):
+                job = rows.JobRow.unpack(job_row)
+                if job.schedule in crons and job.state in (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_PAUSED):
+                    is_near = job.scheduled_for_ms < self.node.now_ms + 2 * MINUTE_MS
+                    assert is_near, f"job {keys.unpack_id(job_key)} still follows the wrong clock"
+
+    def finish(self) -> None:
+        """Every execution ends once a sound worker is there, and nothing is left once all jobs are deleted."""
+        node = self.node
+        self.rise()
+        for scope, name in LIMITED:
+            node.do(command_pb2.DeleteLimit(scope=scope, name=name))
+        for session in sorted(node.machine.sessions):
+            node.do(command_pb2.CloseSession(session=session))
+        jobs = [keys.unpack_id(job_key) for job_key, _ in node.table("jobs")]
+        for job in jobs:
+            node.do(command_pb2.PauseJob(job=job))
+        # A backoff may be late by the small rewinds, but not by a jump.
+        node.advance(DAY_MS)
+        for _ in range(20):
+            node.advance(MINUTE_MS)
+            node.tick()
+            node.fire()
+            session = node.open_session(*QUEUES)
+            while (leased := node.lease(session, 1_000, *QUEUES)).executions:
+                node.ack(leased.token, leased.executions)
+        self.check()
+        assert all(row[rows.EXECUTION_STATUS] in TERMINAL for _, row in node.table("executions")), "one is stuck"
+        for job in reversed(jobs):
+            node.do(command_pb2.DeleteJob(job=job))
+        for _ in range(5):
+            node.tick()
+        while node.machine.sweep_is_due():
+            node.do(command_pb2.Sweep(limit=5_000))
+        self.follow()
+        tables = ("jobs", "executions", "extras", "waits", "profiles", "schedules", "interned", "crew_turns")
+        left = [name for name in tables if node.table(name)]
+        assert not left, f"rows are left in {left}"
+
+
+def _minutes_after(time_ms: int, count: int) -> list[int]:
+    return [(time_ms // MINUTE_MS + number) * MINUTE_MS for number in range(1, count + 1)]

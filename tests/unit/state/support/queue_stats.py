@@ -1,0 +1,39 @@
+"""Checks the statistics of queues against a count of the stored rows."""
+
+from collections import Counter, defaultdict
+
+from raftsched.state.machine import Machine
+from raftsched.state.queries.jobs import get_profile
+from raftsched.store import keys, rows
+from raftsched.store.queues import lane_keys
+from raftsched.store.queues.ready_rows import RUN_COUNT, RUN_READY_MS, mixed_runs
+
+
+def check_queue_stats(machine: Machine) -> None:
+    view, queues = machine.view(), machine.queues
+    ready: Counter[str] = Counter()
+    running: Counter[str] = Counter()
+    times_ms = defaultdict(list)
+    suspects = [(key[1:], value) for key, value in view.cursor(view.tables.suspects)]
+    mixed = [
+        (run.level, keys.pack_small_id(len(run.ready)) + keys.pack_id(run.ready_ms))
+        for run in mixed_runs(view.cursor(view.tables.mixed_runs))
+    ]
+    for key, value in [*view.cursor(view.tables.ready), *suspects, *mixed]:
+        name = (
+            view.get(view.tables.interned, keys.interned_text(keys.QUEUE, lane_keys.lane_queue(key))) or b""
+        ).decode()
+        ready[name] += int.from_bytes(value[RUN_COUNT])
+        times_ms[name].append(int.from_bytes(value[RUN_READY_MS]))
+    for _, value in view.cursor(view.tables.leases):
+        for profile, count in rows.LeaseRow.unpack(value).profiles:
+            running[get_profile(view, keys.pack_small_id(profile)).queue] += count
+    workers = Counter(name for session in machine.sessions.values() for name in set(session.queues))
+    assert (set(queues.ready_since_ms), queues.total_ready) == (set(ready), ready.total()), "the statistics of queues"
+    assert set(queues.pauses) == {key.decode() for key, _ in view.cursor(view.tables.queue_pauses)}
+    for name in {*ready, *running, *workers}:
+        stats = queues.stats(name, machine.now_ms)
+        assert (stats.ready, stats.running, stats.workers) == (ready[name], running[name], workers[name]), name
+        # Runs of level 1 have no time, and after a rewind they need not be the oldest.
+        if (oldest_ms := min(times_ms[name], default=0)) and not machine.rewind.epoch:
+            assert queues.ready_since_ms[name] == oldest_ms // 1000 * 1000, name
