@@ -141,7 +141,7 @@ def run(jobs: int, batch: int, commit_every: int, settings: dict[str, object]) -
         bench.now_ms += 60_000 + 1_000
         drain(bench, session, jobs, batch)
         bench.commit()
-        bench.support.machine.close()
+        bench.machine.close()
         result = {stage: round(cpu_s * 1e6 / jobs, 2) for stage, cpu_s in bench.cpu_s.items() if stage != "other"}
         result["fire_lease_ack_commit"] = round(sum(value for key, value in result.items() if key != "create"), 2)
         return result

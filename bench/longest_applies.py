@@ -39,7 +39,7 @@ def case(function: Callable[[Bench], int]) -> Callable[[Bench], int]:
 
 @case
 def create_jobs(bench: Bench) -> int:
-    bench.support.measure()
+    bench.measure()
     bench.create(limits.BATCH_MAX_JOBS)
     return limits.BATCH_MAX_JOBS
 
@@ -68,14 +68,14 @@ def layers() -> list[list[int]]:
 
 @case
 def create_workflow(bench: Bench) -> int:
-    bench.support.measure()
+    bench.measure()
     workflow(bench, tree())
     return limits.WORKFLOW_MAX_NODES
 
 
 @case
 def create_dense_workflow(bench: Bench) -> int:
-    bench.support.measure()
+    bench.measure()
     workflow(bench, layers())
     return sum(map(len, layers()))
 
@@ -83,7 +83,7 @@ def create_dense_workflow(bench: Bench) -> int:
 @case
 def cancel_root_of_workflow(bench: Bench) -> int:
     root = workflow(bench, tree())
-    bench.support.measure()
+    bench.measure()
     bench.do(command_pb2.CancelJob(job=root))
     bench.pass_all()
     return limits.WORKFLOW_MAX_NODES
@@ -95,7 +95,7 @@ def root_of_workflow_fails(bench: Bench) -> int:
     session = bench.open_session()
     bench.fire(1)
     leased = bench.lease(session)
-    bench.support.measure()
+    bench.measure()
     bench.do(fail(leased))
     bench.pass_all()
     return limits.WORKFLOW_MAX_NODES
@@ -107,7 +107,7 @@ def first_layer_of_dense_workflow_fails(bench: Bench) -> int:
     session = bench.open_session()
     bench.fire(22)
     leased = bench.lease(session)
-    bench.support.measure()
+    bench.measure()
     bench.do(fail(leased))
     bench.pass_all()
     return sum(map(len, layers()))
@@ -118,7 +118,7 @@ def workflow_of_500_ways_succeeds(bench: Bench) -> int:
     """One, 500 that wait for it, 20 that wait for all of these: the longest entry on the way."""
     workflow(bench, [[], *[[0]] * 500, *[list(range(1, 501))] * 99])
     session = bench.open_session()
-    bench.support.measure()
+    bench.measure()
     bench.fire(1)
     for _ in range(3):
         bench.do(ack([bench.lease(session)]))
@@ -129,7 +129,7 @@ def workflow_of_500_ways_succeeds(bench: Bench) -> int:
 def _fired(bench: Bench, count: int = FIRE_LIMIT, *, late_ms: int = 0, **settings: Any) -> int:
     bench.create(count, bench.now_ms, **settings)
     bench.now_ms += late_ms
-    bench.support.measure()
+    bench.measure()
     bench.fire_until_quiet()
     return count
 
@@ -159,7 +159,7 @@ def fire_into_overlap_queues(bench: Bench) -> int:
     bench.create(FIRE_LIMIT, bench.now_ms, every_ms=MINUTE_MS, overlap=job_pb2.OVERLAP_POLICY_QUEUE, overlap_limit=10)
     bench.fire(FIRE_LIMIT)
     bench.now_ms += MINUTE_MS
-    bench.support.measure()
+    bench.measure()
     bench.fire_until_quiet()
     return FIRE_LIMIT
 
@@ -176,7 +176,7 @@ def fire_replacing_leased(bench: Bench) -> int:
     bench.fire_until_quiet()
     bench.lease_all(session, FIRE_LIMIT)
     bench.now_ms += MINUTE_MS
-    bench.support.measure()
+    bench.measure()
     bench.fire_until_quiet()
     return FIRE_LIMIT
 
@@ -186,13 +186,13 @@ def fire_replacing_leased_of_one_block(bench: Bench) -> int:
     session = bench.open_session()
     bench.create(FIRE_LIMIT, bench.now_ms, every_ms=MINUTE_MS, overlap=job_pb2.OVERLAP_POLICY_REPLACE)
     bench.create(8_000, bench.now_ms)
-    while (due_ms := bench.support.machine.next_due_ms(range(32))) is not None and due_ms <= bench.now_ms:
+    while (due_ms := bench.machine.next_due_ms(range(32))) is not None and due_ms <= bench.now_ms:
         bench.fire(1)
     held = 0
     while held < 10_000:
         held += len(bench.lease(session, 10_000).executions)
     bench.now_ms += MINUTE_MS
-    bench.support.measure()
+    bench.measure()
     bench.fire_until_quiet()
     return FIRE_LIMIT
 
@@ -205,7 +205,7 @@ def fire_replacing_many_each(bench: Bench) -> int:
         for _ in range(100):
             bench.do(command_pb2.TriggerJob(job=job, ignore_overlap=True))
     bench.now_ms += MINUTE_MS
-    bench.support.measure()
+    bench.measure()
     bench.fire_until_quiet()
     return 200 * 100
 
@@ -215,8 +215,8 @@ def lease_as_much_as_fits(bench: Bench) -> int:
     session = bench.open_session()
     bench.create(10_000, bench.now_ms)
     bench.fire(10_000)
-    bench.support.measure()
-    while bench.support.machine.ready_by_queue[QUEUE]:
+    bench.measure()
+    while bench.machine.ready_by_queue[QUEUE]:
         bench.lease(session, 10_000)
     return 10_000
 
@@ -227,8 +227,8 @@ def lease_as_much_as_fits_that_is_too_late(bench: Bench) -> int:
     bench.create(10_000, bench.now_ms, start_deadline_ms=1_000)
     bench.fire_until_quiet()
     bench.now_ms += MINUTE_MS
-    bench.support.measure()
-    while bench.support.machine.ready_by_queue[QUEUE]:
+    bench.measure()
+    while bench.machine.ready_by_queue[QUEUE]:
         bench.lease(session, 10_000)
     return 10_000
 
@@ -244,7 +244,7 @@ def lease_10000_lanes(bench: Bench) -> int:
             create.jobs.add(profile=number, due_ms=bench.now_ms)
         bench.do(create)
     bench.fire(10_000)
-    bench.support.measure()
+    bench.measure()
     bench.lease_all(session, 10_000)
     return 10_000
 
@@ -252,7 +252,7 @@ def lease_10000_lanes(bench: Bench) -> int:
 @case
 def ack_10000(bench: Bench) -> int:
     _, blocks = bench.hold(10_000)
-    bench.support.measure()
+    bench.measure()
     bench.do(ack(blocks))
     return 10_000
 
@@ -260,7 +260,7 @@ def ack_10000(bench: Bench) -> int:
 @case
 def ack_of_jobs_that_pause_after_failures(bench: Bench) -> int:
     _, blocks = bench.hold(10_000, pause_after_failures=3)
-    bench.support.measure()
+    bench.measure()
     bench.do(ack(blocks))
     return 10_000
 
@@ -273,7 +273,7 @@ def ack_starts_what_waits_in_overlap_queues(bench: Bench) -> int:
     blocks = bench.lease_all(session, LEASE_LIMIT)
     bench.now_ms += MINUTE_MS
     bench.fire_until_quiet()
-    bench.support.measure()
+    bench.measure()
     bench.do(ack(blocks))
     return LEASE_LIMIT
 
@@ -281,7 +281,7 @@ def ack_starts_what_waits_in_overlap_queues(bench: Bench) -> int:
 @case
 def fail_1000(bench: Bench) -> int:
     _, blocks = bench.hold(1_000)
-    bench.support.measure()
+    bench.measure()
     bench.do(fail(blocks[0]))
     return 1_000
 
@@ -289,7 +289,7 @@ def fail_1000(bench: Bench) -> int:
 @case
 def fail_1000_for_good(bench: Bench) -> int:
     _, blocks = bench.hold(1_000, max_attempts=1)
-    bench.support.measure()
+    bench.measure()
     bench.do(fail(blocks[0]))
     return 1_000
 
@@ -297,7 +297,7 @@ def fail_1000_for_good(bench: Bench) -> int:
 @case
 def release_10000(bench: Bench) -> int:
     _, blocks = bench.hold(10_000)
-    bench.support.measure()
+    bench.measure()
     release = command_pb2.Release()
     for block in blocks:
         release.blocks.add(token=block.token, executions=struct.pack(f">{len(block.executions)}Q", *block.executions))
@@ -309,7 +309,7 @@ def release_10000(bench: Bench) -> int:
 def run_timeout_of_10000(bench: Bench) -> int:
     bench.hold(10_000, run_timeout_ms=1_000)
     bench.now_ms += MINUTE_MS
-    bench.support.measure()
+    bench.measure()
     bench.tick_until_quiet()
     return 10_000
 
@@ -318,7 +318,7 @@ def run_timeout_of_10000(bench: Bench) -> int:
 def session_with_10000_expires(bench: Bench) -> int:
     bench.hold(MAX_FREE_CREDIT, ttl_ms=1_000)
     bench.now_ms += MINUTE_MS
-    bench.support.measure()
+    bench.measure()
     bench.tick_until_quiet()
     return MAX_FREE_CREDIT
 
@@ -328,7 +328,7 @@ def ten_sessions_with_10000_each_expire(bench: Bench) -> int:
     for _ in range(10):
         bench.hold(MAX_FREE_CREDIT, ttl_ms=1_000)
     bench.now_ms += MINUTE_MS
-    bench.support.measure()
+    bench.measure()
     bench.tick_until_quiet()
     return 10 * MAX_FREE_CREDIT
 
@@ -336,7 +336,7 @@ def ten_sessions_with_10000_each_expire(bench: Bench) -> int:
 @case
 def session_with_10000_is_closed(bench: Bench) -> int:
     session, _ = bench.hold(MAX_FREE_CREDIT)
-    bench.support.measure()
+    bench.measure()
     bench.do(command_pb2.CloseSession(session=session))
     bench.tick_until_quiet()
     return MAX_FREE_CREDIT
@@ -346,7 +346,7 @@ def session_with_10000_is_closed(bench: Bench) -> int:
 def grants_of_10000_never_arrived(bench: Bench) -> int:
     session, _ = bench.hold(MAX_FREE_CREDIT)
     bench.now_ms += MINUTE_MS
-    bench.support.measure()
+    bench.measure()
     renew = command_pb2.Renew(grant_timeout_ms=5_000)
     renew.sessions.add(session=session, sequence=1)
     bench.do(renew)
@@ -365,7 +365,7 @@ def start_deadlines(bench: Bench) -> int:
     )
     bench.fire_until_quiet()
     bench.now_ms += MINUTE_MS
-    bench.support.measure()
+    bench.measure()
     bench.tick_until_quiet()
     return 10_000
 
@@ -373,7 +373,7 @@ def start_deadlines(bench: Bench) -> int:
 @case
 def replay_dead_letters(bench: Bench) -> int:
     buried = bench.bury(limits.REPLAY_MAX_EXECUTIONS)
-    bench.support.measure()
+    bench.measure()
     bench.do(command_pb2.ReplayDeadLetters(executions=struct.pack(f">{len(buried)}Q", *buried)))
     return len(buried)
 
@@ -383,7 +383,7 @@ def cancel_job_with_1000_unfinished(bench: Bench) -> int:
     (job,) = bench.create(1, bench.now_ms, every_ms=MINUTE_MS, overlap=job_pb2.OVERLAP_POLICY_ALLOW)
     for _ in range(1_000):
         bench.do(command_pb2.TriggerJob(job=job))
-    bench.support.measure()
+    bench.measure()
     bench.do(command_pb2.CancelJob(job=job))
     return 1_000
 
@@ -395,7 +395,7 @@ def cancel_job_with_1000_waiting(bench: Bench) -> int:
     )
     for _ in range(1_000):
         bench.do(command_pb2.TriggerJob(job=job))
-    bench.support.measure()
+    bench.measure()
     bench.do(command_pb2.CancelJob(job=job))
     return 1_000
 
@@ -408,7 +408,7 @@ def delete_job_with_a_long_history(bench: Bench) -> int:
         bench.do(command_pb2.TriggerJob(job=job))
     for block in bench.lease_all(session, 5_000):
         bench.do(ack([block]))
-    bench.support.measure()
+    bench.measure()
     bench.do(command_pb2.DeleteJob(job=job))
     bench.tick_until_quiet()
     return 5_000
@@ -419,7 +419,7 @@ def reclaim(bench: Bench) -> int:
     _, blocks = bench.hold(10_000)
     bench.do(ack(blocks))
     bench.now_ms += DAY_MS
-    bench.support.measure()
+    bench.measure()
     done = False
     while not done:
         done = bench.do(command_pb2.Reclaim(limit=1_000, age_ms=MINUTE_MS)).done  # type: ignore[union-attr]
@@ -443,7 +443,7 @@ def stamp_starved(bench: Bench) -> int:
     for _ in range(3):
         bench.now_ms += MINUTE_MS
         bench.fire_until_quiet()
-    bench.support.measure()
+    bench.measure()
     following = [ticks_ms[-1] + MINUTE_MS * number for number in range(1, 65)]
     bench.do(command_pb2.ExtendTicks(schedule=1, after_ms=ticks_ms[-1], ticks_ms=following))
     bench.tick_until_quiet()
@@ -454,7 +454,7 @@ def stamp_starved(bench: Bench) -> int:
 def restamp(bench: Bench) -> int:
     ticks_ms = [START_MS + MINUTE_MS * number for number in range(1, 65)]
     cron(bench, 10_000, ticks_ms)
-    bench.support.measure()
+    bench.measure()
     other = [tick_ms + 1_000 for tick_ms in ticks_ms]
     rules = command_pb2.TickRules(time_zone_database="2027a")
     bench.do(
@@ -471,7 +471,7 @@ def run(function: Callable[[Bench], int]) -> dict[str, Any]:
         bench = Bench(Path(directory))
         items = function(bench)
         spent = bench.spent()
-        bench.support.machine.close()
+        bench.machine.close()
         return {"items": items, **spent}
 
 

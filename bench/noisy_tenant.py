@@ -47,7 +47,7 @@ class Clock:
         self._bench = bench
         self._began_s = time.process_time()
         self._skipped_s = 0.0
-        bench.support.measure()
+        bench.measure()
 
     def monotonic(self) -> float:
         cpu_s, commands_s = time.process_time() - self._began_s, self._bench.total_s
@@ -70,12 +70,12 @@ class Run:
         session = bench.open_session()
         self._fire = FirePump(
             node_id=NODE,
-            machine=bench.support.machine,
+            machine=bench.machine,
             submit=self._submit,
             clock=clock,
             served_queues=lambda: (QUEUE,),
         )
-        self._lease = LeasePump(machine=bench.support.machine, submit=self._submit, clock=clock)
+        self._lease = LeasePump(machine=bench.machine, submit=self._submit, clock=clock)
         self._lease.open(1, session, [QUEUE], self._on_leased)
         self._credit = CREDIT
         # (when the handler ends, what it holds)
@@ -129,12 +129,12 @@ def prepare(bench: Bench, jobs: int, limit: int) -> None:
     done = 0
     while done < jobs:
         done += len(bench.create(min(10_000, jobs - done), T_MS, tenant="a"))
-        bench.support.machine.commit()
+        bench.machine.commit()
     create = command_pb2.CreateJobs(profiles=[profile(tenant="b")])
     for number in range(PER_S * SECONDS):
         create.jobs.add(due_ms=T_MS + number * 1_000 // PER_S)
     bench.do(create)
-    bench.support.machine.commit()
+    bench.machine.commit()
 
 
 def run(jobs: int, limit: int) -> dict[str, Any]:
@@ -145,7 +145,7 @@ def run(jobs: int, limit: int) -> dict[str, Any]:
         running = Run(bench, clock)
         while len(running.late_ms) < PER_S * SECONDS:
             running.step()
-        bench.support.machine.close()
+        bench.machine.close()
         return {
             "jobs_of_a": jobs,
             "limit_of_a": limit,

@@ -36,7 +36,7 @@ _CREATED_AT_ONCE = 5_000
 
 
 def register(bench: Bench, load: Load) -> None:
-    due_time, level = datetime.fromtimestamp(DUE_MS / 1_000, UTC), bench.support.machine.level
+    due_time, level = datetime.fromtimestamp(DUE_MS / 1_000, UTC), bench.machine.level
 
     def apply(command: command_pb2.Command) -> None:
         result = bench.apply("create", command, len(command.create_jobs.jobs))
@@ -64,7 +64,7 @@ def drain(bench: Bench, load: Load, lease_size: int) -> None:
     while done < load.due:
         bench.now_ms += max(1, 1_000 * lease_size // PACE_PER_S)
         assert bench.now_ms < DUE_MS + 1_200_000, f"only {done} of {load.due} executions ran"
-        if (bench.support.machine.next_due_ms(shards) or keys.MAX_MS) <= bench.now_ms:
+        if (bench.machine.next_due_ms(shards) or keys.MAX_MS) <= bench.now_ms:
             fired = bench.apply("fire", command_pb2.Command(fire={"shards": shards, "limit": FIRE_LIMIT}), 0)
             assert isinstance(fired, Fired)
         queues.rotate()
@@ -96,7 +96,7 @@ def _report(bench: Bench, leased: Leased, places: Sequence[int]) -> int:
             completed.results.append(payload[:16])
     for command, count in ack_commands(worker_pb2.Ack(leases=[completed])) if completed.execution_ids else ():
         bench.apply("ack", command, count)
-    for command, count in fail_commands(failed, bench.support.machine.level) if failed.failures else ():
+    for command, count in fail_commands(failed, bench.machine.level) if failed.failures else ():
         bench.apply("fail", command, count)
     return len(completed.execution_ids)
 
@@ -116,7 +116,7 @@ def measure(load: Load, arguments: argparse.Namespace, scratch: Path) -> dict[st
         print_profile(profile)
     else:
         drain(bench, load, arguments.lease_size)
-    bench.support.machine.close()
+    bench.machine.close()
     spent_us = {stage: bench.cpu_s.get(stage, 0.0) * 1e6 / load.due for stage in STAGES}
     return {stage: round(us, 1) for stage, us in (spent_us | {"total": sum(spent_us.values())}).items()}
 

@@ -44,20 +44,20 @@ def history(folder: Path, size: int) -> Iterator[str]:
             bench.now_ms += 1_000
             bench.repeat(command_pb2.Command(trigger_job={"job": job}), count)
             _drain(bench, count)
-        bench.support.machine.commit()
+        bench.machine.commit()
         yield "run"
         bench.do(command_pb2.DeleteJob(job=job))
-        while (deadline_ms := bench.support.machine.next_deadline_ms()) is not None:
+        while (deadline_ms := bench.machine.next_deadline_ms()) is not None:
             bench.now_ms = max(bench.now_ms, deadline_ms)
             bench.tick_until_quiet()
-        bench.support.machine.commit()
+        bench.machine.commit()
         yield "delete"
 
 
 @contextmanager
 def _opened(folder: Path) -> Iterator[Bench]:
     bench = Bench(folder)
-    with closing(bench.support.machine):
+    with closing(bench.machine):
         yield bench
 
 
@@ -66,10 +66,10 @@ def _create_and_drain(bench: Bench, size: int, batch: int, payload: bytes) -> It
     for done in range(0, size, batch):
         del create.jobs[size - done :]
         bench.do(create)
-        bench.support.machine.commit()
+        bench.machine.commit()
     yield "create"
     _drain(bench, size)
-    bench.support.machine.commit()
+    bench.machine.commit()
     yield "run"
 
 
@@ -80,13 +80,13 @@ def _drain(bench: Bench, count: int) -> None:
         session=session, queues=[QUEUE], limit=LEASE_LIMIT, payload_bytes_limit=PAYLOAD_BYTES_LIMIT
     )
     while count:
-        if bench.support.machine.leasable(QUEUE) < min(count, READY_ENOUGH):
+        if bench.machine.leasable(QUEUE) < min(count, READY_ENOUGH):
             bench.fire(FIRE_LIMIT)
         leased = bench.do(lease)
         assert isinstance(leased, Leased)
         assert leased.executions, f"{count} executions are missing"
         bench.do(ack([leased]))
         count -= len(leased.executions)
-        if bench.support.machine.dirty_ops >= COMMIT_EVERY_ROWS:
-            bench.support.machine.commit()
+        if bench.machine.dirty_ops >= COMMIT_EVERY_ROWS:
+            bench.machine.commit()
     bench.do(command_pb2.CloseSession(session=session))

@@ -85,9 +85,9 @@ def test_removal_keeps_up_with_ten_thousand_one_offs_a_second() -> None:
 
 def test_nothing_is_proposed_while_a_look_finds_nothing() -> None:
     bench = Bench()
-    bench.support.machine.reclaim_due = False
+    bench.machine.reclaim_due = False
     assert bench.step() == IDLE_WAIT_S
-    bench.support.machine.reclaim_due = True
+    bench.machine.reclaim_due = True
     assert bench.step() == IDLE_WAIT_S
     assert bench.submitted.commands == []
     bench.clock.now_s += IDLE_WAIT_S
@@ -110,7 +110,7 @@ def test_too_many_dead_letters_are_told_once_until_there_are_fewer(caplog: pytes
     told = []
     with caplog.at_level(logging.WARNING):
         for dead_letters in (10, 11, 12, 10, 11):
-            bench.support.machine.counters.dead_letters = dead_letters
+            bench.machine.counters.dead_letters = dead_letters
             bench.step()
             told.append(len(caplog.records))
     assert told == [0, 1, 1, 1, 2]
