@@ -23,6 +23,9 @@ _PART = re.compile(rf"({_NUMBER}) ?([a-z]+)(?:\.(?![0-9]))?,? ?(?:and )?")
 _ISO = re.compile(r"p((?:[0-9.,]+[wd])*)(?:t((?:[0-9.,]+[hms])+))?")
 _STOPWATCH = re.compile(r"([0-9]+):([0-5][0-9]):([0-5][0-9](?:\.[0-9]+)?)$")
 _MONTHS_OR_YEARS = re.compile(r"[0-9] ?(?:mo|mon|months?|y|yrs?|years?)\b|^p[0-9]+[ym]")
+# A capital M is a month in systemd and in ISO 8601. Hours before it or seconds after it show that it means minutes.
+_CAPITAL_M = re.compile(r"(?<![\w.,])([0-9][0-9.,]{0,20}) ?M(?![a-zA-Z])")
+_CLOCK_UNIT = re.compile(r"[0-9] ?(?:[hs]|ms)", re.IGNORECASE)
 _MAX_LENGTH = 1_000
 # This bound lies beyond every limit of the cluster, and within the range of Python's timedelta.
 _LONGEST_MS = 3_650_000 * DAY_MS
@@ -43,6 +46,16 @@ def parse_duration_ms(text: str) -> int:
     if total_ms != int(total_ms):
         raise ValueError(f"{shown} is finer than a millisecond")
     return int(total_ms)
+
+
+def month_warning(text: str) -> str | None:
+    """Returns a warning if a text holds a duration such as "6M", which is read as minutes but may mean months."""
+    found = _CAPITAL_M.search(text[:_MAX_LENGTH])
+    if found is None or _CLOCK_UNIT.search(text):
+        return None
+    return (
+        f"{found[0]!r} is read as minutes, not months; write {found[1]}m for minutes, or days such as 30d for a month"
+    )
 
 
 def format_duration(duration_ms: int) -> str:

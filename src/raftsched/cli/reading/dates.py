@@ -50,6 +50,12 @@ STAMP = re.compile(
 )
 _TIME_PARTS = re.compile(r"(\d\d?)(?:[:.hH]?(\d\d)(?:[:.]?(\d\d)(?:[.,](\d+))?)?)?")
 _OFFSET_PARTS = re.compile(r"([+-])(\d\d?):?(\d\d)?")
+_SHORT_YEAR = re.compile(
+    rf"(?<![\d:./-])(?:\d\d?([-./])\d\d?\1|\d\d?[-/ ]{MONTH}[-/ ]|{MONTH}\.? \d\d?, )\d\d(?![\d:]|[-./]\d)",
+    re.IGNORECASE,
+)
+_OTHER_ERA = re.compile(r"(?<![\d./-])1\d\d([-./])\d\d?\1\d\d?(?!\d)|民國|民国|令和|平成")
+_SERIAL_NUMBER = re.compile(r"\W*[3-7]\d{4}(?:\.0+)?(?!\d)")
 _DASHES = str.maketrans(dict.fromkeys("‐‑‒–—−", "-") | dict.fromkeys("\u200b\u200e\u200f\ufeff", ""))
 
 
@@ -89,6 +95,17 @@ class Stamp:
 def plain(text: str) -> str:
     """Replaces a word processor's blanks and dashes by the single spaces and hyphens that STAMP expects."""
     return " ".join(text.translate(_DASHES).split())
+
+
+def why_no_date(text: str) -> str | None:
+    """Names the cause and the way out, for text that STAMP does not match but that has a known form."""
+    if _SHORT_YEAR.search(text):
+        return "the year has two digits and needs four, as in YYYY-MM-DD"
+    if _OTHER_ERA.search(text):
+        return "the year is counted in another era; write the Gregorian year, as in YYYY-MM-DD"
+    if _SERIAL_NUMBER.match(text):
+        return "the number may be a spreadsheet's count of days; format the cells as YYYY-MM-DD before saving"
+    return None
 
 
 def evident_order(stamps: Iterable[re.Match[str]]) -> str | None:

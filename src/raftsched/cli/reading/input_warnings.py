@@ -3,22 +3,29 @@
 Warnings go to standard error once the command has succeeded, so a failure with --json still prints one document there.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 import click
 
 from raftsched.cli.printing.output import harmless
 from raftsched.client.messages import quartz
 from raftsched.model.cron_dialects import weekday_warning
+from raftsched.model.durations import month_warning
+
+Warn = Callable[[str], None]
 
 
 def warn(message: str) -> None:
-    """Keeps a warning for the end of the running command."""
-    click.get_current_context().meta.setdefault(__name__, []).append(message)
+    """Keeps a warning for the end of the running command. Outside a command, nobody is there to read it."""
+    if context := click.get_current_context(silent=True):
+        context.meta.setdefault(__name__, {})[message] = None
 
 
 def warn_about_weekdays(expressions: Iterable[str]) -> None:
-    """Warns about each cron expression whose weekday numbers may be Quartz's."""
+    """Warns about each cron expression whose weekday numbers may be Quartz's, and about `@every 6M`."""
+    expressions = list(expressions)
+    for message in filter(None, map(month_warning, expressions)):
+        warn(message)
     for message in filter(None, map(weekday_warning, expressions)):
         warn(message)
         # The SDK would repeat the warning in the log.
@@ -28,5 +35,5 @@ def warn_about_weekdays(expressions: Iterable[str]) -> None:
 
 def print_warnings(*_result: object, **_options: object) -> None:
     """Prints each kept warning once. The main group calls this function after a command has succeeded."""
-    for message in dict.fromkeys(click.get_current_context().meta.get(__name__, ())):
+    for message in click.get_current_context().meta.get(__name__, ()):
         click.echo(f"warning: {harmless(message)}", err=True)

@@ -5,8 +5,9 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
 
-from raftsched.cli.reading.dates import MONTH, STAMP, Stamp, evident_order, plain, read_stamp
-from raftsched.model.durations import parse_duration_ms
+from raftsched.cli.reading.dates import MONTH, STAMP, Stamp, evident_order, plain, read_stamp, why_no_date
+from raftsched.cli.reading.input_warnings import Warn, warn
+from raftsched.model.durations import month_warning, parse_duration_ms
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _DAYS_AHEAD = {"yesterday": -1, "today": 0, "tomorrow": 1}
@@ -14,6 +15,7 @@ _DAY_WORD = re.compile(r"\b(?:yesterday|today|tomorrow)\b", re.IGNORECASE)
 _TIME_OF_DAY = re.compile(r"\d\d?(?::\d\d){1,2}|\d\d?(?::\d\d)? ?[ap]m")
 _LATER = re.compile(r"(?:in |(?:now ?)?\+ ?)(.+)|(.+) from now")
 _EARLIER = re.compile(r"(?:now ?)?- ?(.+)|(.+) ago")
+_FORMS = "write YYYY-MM-DD HH:MM, ISO 8601 such as 2030-01-31T09:00:00Z, 'tomorrow 9am', 'in 5m' or 'now'"
 # Rewrites forms that are clear in a single time, though not within a calendar's line, into forms that STAMP reads.
 _RESPELLINGS = (
     (r"\bnoon\b", "12:00"),
@@ -28,7 +30,7 @@ _RESPELLINGS = (
 )
 
 
-def parse_moment_ms(text: str, zone: ZoneInfo | None, now_ms: int, zone_option: str = "--tz") -> int:
+def parse_moment_ms(text: str, zone: ZoneInfo | None, now_ms: int, zone_option: str = "--tz", warn: Warn = warn) -> int:
     """Reads "now", "in 5m", "2h ago", "tomorrow 9am" and the dates of dates.py. Raises ValueError.
 
     A time without an offset is read in `zone`. If `zone` is None, the error asks for `zone_option`.
@@ -38,6 +40,8 @@ def parse_moment_ms(text: str, zone: ZoneInfo | None, now_ms: int, zone_option: 
     if ahead_ms is None:
         moment = _stamp(text, zone, now).instant(zone, zone_option)
     else:
+        if warning := month_warning(text):
+            warn(warning)
         try:
             moment = now + timedelta(milliseconds=ahead_ms)
         except OverflowError:
@@ -54,7 +58,7 @@ def parse_past_ms(text: str, zone: ZoneInfo | None, now_ms: int) -> int:
     if words in _DAYS_AHEAD:
         text = f"{words} 00:00"
     elif (_ahead_ms(text) or 0) > 0 and not _LATER.fullmatch(words):
-        text = f"{words} ago"
+        text = f"{text} ago"
     return parse_moment_ms(text, zone, now_ms)
 
 
@@ -82,23 +86,32 @@ def _ahead_ms(text: str) -> int | None:
         return None
 
 
+def read_fixed_time(text: str, order: str | None = None) -> Stamp:
+    """Reads a date with or without a time of day. `order` applies unless the date proves its own. Raises ValueError."""
+    return _read(text, _respelled(text), order)
+
+
 def _stamp(text: str, zone: ZoneInfo | None, now: datetime) -> Stamp:
-    words = plain(text)
-    for pattern, replacement in _RESPELLINGS:
-        words = re.sub(pattern, replacement, words, flags=re.IGNORECASE)
+    words = _respelled(text)
     day_word = _DAY_WORD.search(words)
-    if day_word:
-        # The date stands in until the zone is known, which the text itself may name.
-        words = plain(f"2000-01-01 {_DAY_WORD.sub('', words, count=1)}")
-    found = STAMP.fullmatch(words)
-    if found is None:
-        raise ValueError(
-            f"{text[:60]!r} is not a time: write YYYY-MM-DD HH:MM, ISO 8601 such as 2030-01-31T09:00:00Z, "
-            "'tomorrow 9am', 'in 5m' or 'now'"
-        )
-    stamp = replace(read_stamp(found, evident_order([found])), text=text)
     if not day_word:
-        return stamp
+        return _read(text, words)
+    # The date stands in until the zone is known, which the text itself may name.
+    stamp = _read(text, plain(f"2000-01-01 {_DAY_WORD.sub('', words, count=1)}"))
     today = now.astimezone(stamp.moment.tzinfo or zone or UTC).date()
     days = (today - datetime(2000, 1, 1).date()).days + _DAYS_AHEAD[day_word[0].lower()]
     return replace(stamp, moment=stamp.moment + timedelta(days=days))
+
+
+def _respelled(text: str) -> str:
+    words = plain(text)
+    for pattern, replacement in _RESPELLINGS:
+        words = re.sub(pattern, replacement, words, flags=re.IGNORECASE)
+    return words
+
+
+def _read(text: str, words: str, order: str | None = None) -> Stamp:
+    found = STAMP.fullmatch(words)
+    if found is None:
+        raise ValueError(f"{text[:60]!r} is not a time: {(not words.isdigit() and why_no_date(words)) or _FORMS}")
+    return replace(read_stamp(found, evident_order([found]) or order), text=text)

@@ -12,9 +12,9 @@ from zoneinfo import ZoneInfo
 
 import click
 
+from raftsched.cli.reading.amounts import read_count, read_duration_ms
 from raftsched.client.transport.addresses import split_addresses
 from raftsched.model import zones
-from raftsched.model.durations import parse_duration_ms
 from raftsched.model.errors import InvalidField
 
 T = TypeVar("T")
@@ -114,6 +114,12 @@ class WholeNumber(click.IntRange):
 
     name = "number"
 
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        try:
+            return read_count(value, int(self.min or 0), None if self.max is None else int(self.max))
+        except ValueError as error:
+            self.fail(str(error), param, ctx)
+
 
 class Word(click.Choice):  # type: ignore[type-arg]  # Choice is not generic in click 8.1.
     """A choice of words that may be written in any case, and with hyphens or underscores."""
@@ -151,7 +157,7 @@ def _click_type(parse: Callable[[str], T], name: str) -> Callable[[Any], T]:
 
 
 GIVEN = _click_type(parse_given, "text")
-DURATION = _click_type(parse_duration_ms, "duration")
+DURATION = _click_type(read_duration_ms, "duration")
 ADDRESS = _click_type(parse_address, "host:port")
 PEER = _click_type(parse_peer, "id=host:port")
 PAIR = _click_type(parse_pair, "key=value")

@@ -1,0 +1,73 @@
+"""Reads the days and windows of calendars, for calendar files and application files alike."""
+
+import re
+from collections.abc import Iterable
+from datetime import date, datetime, time, timedelta, tzinfo
+
+from raftsched.cli.reading.dates import STAMP, Stamp, evident_order, plain, read_stamp, why_no_date
+from raftsched.cli.reading.input_warnings import Warn, warn
+from raftsched.cli.reading.moments import is_relative, read_fixed_time
+from raftsched.model.limits import CALENDAR_DATES_MAX
+
+THROUGH = r"(?:/|--?|\.\.\.?|…|~|to|until|through|bis|au|al)"
+RANGE_SIGN = re.compile(rf" ?{THROUGH} ?", re.IGNORECASE)
+_DAY_FORMS = "write a day as YYYY-MM-DD, or a range of days as FIRST/LAST"
+_MAX_LENGTH = 200
+
+
+def order_of(texts: Iterable[str]) -> str | None:
+    """Returns the order of day and month that a list of dates proves, for `read_days`."""
+    return evident_order(found for text in texts for found in STAMP.finditer(plain(text)))
+
+
+def read_days(text: str, order: str | None = None) -> list[date]:
+    """Reads a day, or a range that includes its first and its last day. Raises ValueError."""
+    words = plain(text)
+    found = list(STAMP.finditer(words)) if len(words) <= _MAX_LENGTH else []
+    is_whole = found and found[0].start() == 0 and found[-1].end() == len(words)
+    if not is_whole or (len(found) > 1 and not RANGE_SIGN.fullmatch(words[found[0].end() : found[-1].start()])):
+        raise ValueError(f"{text[:60]!r} is not a day: {why_no_date(words[:_MAX_LENGTH]) or _DAY_FORMS}")
+    stamps = [read_stamp(one, order or evident_order(found)) for one in found]
+    if not all(map(is_day, stamps)) or (len(stamps) > 1 and any(stamp.has_time for stamp in stamps)):
+        raise ValueError(f"{text[:60]!r} has a time of day: {_DAY_FORMS}, or make it a window")
+    return days_between(stamps[0].moment.date(), stamps[-1].moment.date())
+
+
+def is_day(stamp: Stamp) -> bool:
+    """Tells whether a single stamp stands for a whole day. Spreadsheets and databases add midnight to a day."""
+    # "00:00-06:00" is rather a window than midnight with an offset.
+    return stamp.moment.time() == time() and not re.search(r" 0?0[:.]00 ?-|[ T]24[:.]00", stamp.text)
+
+
+def days_between(first: date, last: date) -> list[date]:
+    """Returns both days and all days between them. Raises ValueError."""
+    if last < first:
+        raise ValueError(f"the range ends on {last}, before it begins on {first}")
+    if (last - first).days >= CALENDAR_DATES_MAX:
+        raise ValueError(f"a calendar holds at most {CALENDAR_DATES_MAX:,} days; shorten the range {first}/{last}")
+    return [first + timedelta(days=number) for number in range((last - first).days + 1)]
+
+
+def read_window(
+    start: str, end: str, zone: tzinfo | None, zone_option: str = "--tz", warn: Warn = warn
+) -> tuple[datetime, datetime]:
+    """Reads a window whose ends are given apart; see `window_between`. Raises ValueError."""
+    for text in (start, end):
+        if is_relative(text):
+            raise ValueError(f"{text[:60]!r} would mean another time whenever the file is read; write the date")
+    order = order_of((start, end))
+    return window_between(read_fixed_time(start, order), read_fixed_time(end, order), zone, zone_option, warn)
+
+
+def window_between(
+    start: Stamp, end: Stamp, zone: tzinfo | None, zone_option: str, warn: Warn
+) -> tuple[datetime, datetime]:
+    """Returns a window in UTC. The end lies outside it, so an end without a time gets a warning. Raises ValueError."""
+    window = start.instant(zone, zone_option), end.instant(zone, zone_option)
+    advice = "" if end.has_time else "; add 24:00 to include that day"
+    if window[1] <= window[0]:
+        is_one_day = start.moment.date() == end.moment.date()
+        raise ValueError(f"the window must end after it starts{advice if is_one_day else ''}")
+    if advice:
+        warn(f"the window from {start.text} ends when {end.text} begins{advice}")
+    return window
