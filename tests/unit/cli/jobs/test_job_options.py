@@ -1,6 +1,7 @@
 """The options of `job create` and `job update`, as far as they are judged without a cluster."""
 
 import dataclasses
+import re
 
 import click
 import pytest
@@ -75,14 +76,14 @@ def test_help_of_update_tells_no_default_of_what_stays_as_it_is() -> None:
     ],
 )
 def test_numbers_that_mean_nothing_are_refused(arguments: tuple[str, ...]) -> None:
-    assert "is not in the range" in refusal(*arguments)
+    assert ("is not in the range" if arguments[-2] == "--rate" else "must be a whole number") in refusal(*arguments)
 
 
 @pytest.mark.parametrize(
     "arguments", [("job", "create", "x", "--priority", "foo"), ("execution", "get", "foo"), ("backfill", "get", "foo")]
 )
 def test_what_is_no_number_is_called_that(arguments: tuple[str, ...]) -> None:
-    assert "'foo' is not a valid number" in refusal(*arguments)
+    assert re.search("must be a whole number, .*, not 'foo'", refusal(*arguments))
 
 
 @pytest.mark.parametrize("flags", [(), ("--every", "1h"), ("--depends-on", "1")])
