@@ -27,7 +27,8 @@ from tests.checker import Kind, Report, Run
 from tests.cluster.harness import Cluster
 from tests.cluster.ledger import Ledger
 from tests.cluster.load import ALLOWANCE_MS
-from tests.cluster.processes import let_last, now_ms, until
+from tests.cluster.processes import now_ms
+from tests.waiting import let_last, until
 
 DISPATCH_P50_AIM_MS = 1_500.0
 DISPATCH_P99_AIM_MS = 3_000.0

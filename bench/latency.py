@@ -18,7 +18,8 @@ from raftsched.v1 import job_pb2
 from tests.cluster.api import Node
 from tests.cluster.harness import Cluster
 from tests.cluster.ledger import timestamp
-from tests.cluster.processes import now_ms, until
+from tests.cluster.processes import now_ms
+from tests.waiting import until
 
 CREATE_P50_AIM_MS = 5.0
 START_P99_AIM_MS = 250.0

@@ -24,7 +24,7 @@ from bench.support.drain import measure_drain
 from bench.support.machine import describe_machine
 from bench.support.stages import Cpu, cost_us, flush_wait_us, parse_samples, table
 from tests.cluster.harness import Cluster
-from tests.cluster.processes import until
+from tests.waiting import until
 
 PY_SPY = "py-spy==0.4.3"
 # A prime number, so as not to keep step with anything.

@@ -28,7 +28,7 @@ from bench.support.memory import memory_of
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased
 from tests.cluster.harness import Cluster, Machine
-from tests.cluster.processes import until
+from tests.waiting import until
 
 RESULTS = Path(__file__).parent / "results"
 

@@ -33,7 +33,8 @@ from bench.support.worker_log import start_columns
 from raftsched.v1 import job_pb2
 from tests.cluster.harness import Cluster
 from tests.cluster.ledger import timestamp
-from tests.cluster.processes import let_last, now_ms, until
+from tests.cluster.processes import now_ms
+from tests.waiting import let_last, until
 
 RESULTS = Path(__file__).parent / "results"
 

@@ -14,7 +14,8 @@ from pathlib import Path
 from typing import Any, ClassVar
 
 from bench.support.measure import read_process, spread_ms
-from tests.cluster.processes import now_ms, until
+from tests.cluster.processes import now_ms
+from tests.waiting import until
 
 SCRIPTS = Path(__file__).parent / "scripts"
 

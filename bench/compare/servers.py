@@ -10,7 +10,8 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from bench.compare.packages import Programs, postgresql, redis
-from tests.cluster.processes import free_ports, until
+from tests.cluster.processes import free_ports
+from tests.waiting import until
 
 # What PostgreSQL's own manual advises for a server of its own ("Resource Consumption", "WAL Configuration"): a quarter
 # of the memory, here bounded since others need it too, and checkpoints that are rare enough. fsync, full_page_writes

@@ -25,7 +25,8 @@ from bench.support.memory import PeakWatch
 from bench.support.worker_log import read_confirmations, start_columns
 from raftsched.client import LimitScope, SyncClient
 from tests.cluster.harness import Cluster
-from tests.cluster.processes import now_ms, until
+from tests.cluster.processes import now_ms
+from tests.waiting import until
 
 PLAIN_JOBS = 200_000
 # The jobs that are not due come due after 25 minutes.

@@ -27,7 +27,8 @@ from bench.support.worker_log import WAIT_VARIABLE, read_confirmations, start_co
 from raftsched.model import levels
 from raftsched.v1 import cluster_pb2, execution_pb2
 from tests.cluster.harness import Cluster
-from tests.cluster.processes import now_ms, until
+from tests.cluster.processes import now_ms
+from tests.waiting import until
 
 # How long creation takes at worst, when nothing better is said: decides how far ahead the jobs are due.
 SLOWEST_CREATE_PER_S = 15_000

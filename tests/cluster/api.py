@@ -23,7 +23,7 @@ from raftsched.v1 import (
     job_pb2_grpc,
     workflow_pb2_grpc,
 )
-from tests.cluster.processes import PATIENCE
+from tests.waiting import PATIENCE
 
 T = TypeVar("T")
 

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.processes import until
+from tests.waiting import until
 
 # linux/fs/ext4: _IOR('X', 125, __u32), and its argument for "do not flush the journal".
 EXT4_IOC_SHUTDOWN = 2 << 30 | 4 << 16 | ord("X") << 8 | 125

@@ -13,8 +13,9 @@ from tests.checker import Run
 from tests.cluster.api import Api, Node
 from tests.cluster.links import Links
 from tests.cluster.namespaces import Namespaces
-from tests.cluster.processes import Process, free_ports, now_ms, until
+from tests.cluster.processes import Process, free_ports, now_ms
 from tests.cluster.run_log import FOLDER_VARIABLE, read_runs
+from tests.waiting import until
 
 WORKER_APP = "tests.cluster.handlers:app"
 

@@ -11,7 +11,8 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from raftsched.v1 import execution_pb2, job_pb2
 from tests.checker import Accepted, Completion, Report, Skip, check
 from tests.cluster.harness import Cluster
-from tests.cluster.processes import now_ms, until
+from tests.cluster.processes import now_ms
+from tests.waiting import until
 
 HANDLER = "record"
 

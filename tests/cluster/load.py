@@ -4,7 +4,8 @@ from raftsched.v1 import job_pb2
 from tests.checker import Report
 from tests.cluster.harness import Cluster
 from tests.cluster.ledger import Ledger
-from tests.cluster.processes import now_ms, until
+from tests.cluster.processes import now_ms
+from tests.waiting import until
 
 # From due to started, while nodes and workers fail: an election, a session that must end, a backoff, two busy cores.
 ALLOWANCE_MS = 20_000

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Sequence
 
 import pytest
 
-from tests.cluster.processes import until
+from tests.waiting import until
 
 PORT = 7_100
 # Locally administered; no interface of these tests has it.

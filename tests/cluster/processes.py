@@ -1,4 +1,4 @@
-"""Child processes that tests start, stop, freeze and kill, and the one way tests wait."""
+"""Child processes that tests start, stop, freeze and kill."""
 
 import contextlib
 import functools
@@ -9,16 +9,11 @@ import signal
 import socket
 import subprocess
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TypeVar
 
 from raftsched.raft.peer_connection import PEER_PORT_DISTANCE
-
-T = TypeVar("T")
-
-# Slow machines may need more: multiplies every deadline of these tests.
-PATIENCE = float(os.environ.get("RAFTSCHED_TEST_PATIENCE", "1"))
+from tests.waiting import PATIENCE, DeadlinePassed
 
 # When this machine's monotonic clock was zero, in ns since the epoch: for processes whose time of day is not right.
 BOOT_VARIABLE = "RAFTSCHED_TEST_BOOT_NS"
@@ -31,28 +26,6 @@ HTTP_PORT_DISTANCE = 1_000
 FIRST_EPHEMERAL_PORT = 32_768
 
 ROOT = Path(__file__).resolve().parents[2]
-
-
-class DeadlinePassed(AssertionError):
-    """What a test waited for did not happen in time."""
-
-
-def until(condition: Callable[[], T | None], what: str, deadline_s: float = 30.0, every_s: float = 0.05) -> T:
-    """Asks until the answer is true, and returns it. Raises DeadlinePassed naming `what` and the last answer."""
-    deadline = time.monotonic() + deadline_s * PATIENCE
-    while True:
-        answer = condition()
-        if answer:
-            return answer
-        if time.monotonic() > deadline:
-            raise DeadlinePassed(f"not within {deadline_s * PATIENCE:.0f} s: {what}; last answer: {answer!r}")
-        time.sleep(every_s)
-
-
-def let_last(fault: str, seconds: float) -> None:
-    """Returns when the fault has lasted so long: how long it does is part of the fault."""
-    end_s = time.monotonic() + seconds
-    until(lambda: time.monotonic() >= end_s, f"it has lasted: {fault}", seconds + 10)
 
 
 def now_ms() -> int:

@@ -9,7 +9,7 @@ import grpc
 
 from raftsched.v1 import worker_pb2, worker_pb2_grpc
 from tests.cluster.api import Node
-from tests.cluster.processes import PATIENCE
+from tests.waiting import PATIENCE
 
 Message = worker_pb2.WorkerMessage
 

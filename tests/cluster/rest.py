@@ -6,13 +6,13 @@ from contextlib import closing, contextmanager
 from http.client import HTTPConnection, HTTPResponse
 from typing import Any
 
-from tests.cluster.processes import until
+from tests.waiting import DEADLINE_S, until
 
 
 @contextmanager
 def opened(url: str, line: str, body: Any = None, **headers: str) -> Iterator[HTTPResponse]:
     verb, path = line.split()
-    with closing(HTTPConnection(url.removeprefix("http://"), timeout=60)) as connection:
+    with closing(HTTPConnection(url.removeprefix("http://"), timeout=DEADLINE_S)) as connection:
         named = {name.replace("_", "-"): text for name, text in headers.items()}
         connection.request(verb, path, body and json.dumps(body), named)
         with connection.getresponse() as response:

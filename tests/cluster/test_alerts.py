@@ -15,9 +15,9 @@ import pytest
 from raftsched.client import DisksNearlyFull, EventType, SyncClient
 from tests.cluster.disks import Disk, require_disks
 from tests.cluster.harness import Cluster, Machine
-from tests.cluster.processes import until
 from tests.unit.cli.conftest import CommandLine
 from tests.unit.raft.callers import make_certificate
+from tests.waiting import until
 from tests.webhook_receiver import Receiver, receiving
 
 RAISED = ["alert.raised"]

@@ -8,7 +8,7 @@ from tests.cluster.commands import command
 from tests.cluster.harness import Cluster
 from tests.cluster.ledger import Ledger
 from tests.cluster.load import start_load, wait_progress
-from tests.cluster.processes import until
+from tests.waiting import until
 
 NEW = "restored"
 

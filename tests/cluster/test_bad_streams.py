@@ -11,8 +11,8 @@ import pytest
 from raftsched.v1 import worker_pb2
 from tests.cluster.api import error_of
 from tests.cluster.harness import Cluster
-from tests.cluster.processes import until
 from tests.cluster.raw_worker import Message, RawWorker
+from tests.waiting import until
 
 INVALID = grpc.StatusCode.INVALID_ARGUMENT
 EXHAUSTED = grpc.StatusCode.RESOURCE_EXHAUSTED

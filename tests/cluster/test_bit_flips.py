@@ -12,7 +12,8 @@ from tests.cluster.commands import command
 from tests.cluster.harness import Cluster
 from tests.cluster.ledger import Ledger
 from tests.cluster.load import finish
-from tests.cluster.processes import now_ms, until
+from tests.cluster.processes import now_ms
+from tests.waiting import until
 
 PAGE = 4_096
 VICTIM = 2

@@ -13,7 +13,7 @@ from tests.cluster.commands import command
 from tests.cluster.harness import Cluster, Machine
 from tests.cluster.ledger import Ledger
 from tests.cluster.load import finish, start_load, wait_progress
-from tests.cluster.processes import PATIENCE, let_last, until
+from tests.waiting import PATIENCE, let_last, until
 
 HOUR_S = 3_600
 # Longer than the session's ttl: were leases judged by the clock that jumped, they would end meanwhile.

@@ -9,8 +9,9 @@ from raftsched.v1 import execution_pb2, job_pb2
 from tests.cluster.api import error_of
 from tests.cluster.harness import Cluster
 from tests.cluster.ledger import timestamp
-from tests.cluster.processes import now_ms, until
+from tests.cluster.processes import now_ms
 from tests.cluster.raw_worker import RawWorker
+from tests.waiting import until
 
 
 def failing_job(max_attempts: int) -> job_pb2.Job:

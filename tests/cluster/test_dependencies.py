@@ -7,7 +7,8 @@ import uuid
 from raftsched.v1 import execution_pb2, job_pb2, workflow_pb2
 from tests.cluster.harness import Cluster
 from tests.cluster.ledger import timestamp
-from tests.cluster.processes import now_ms, until
+from tests.cluster.processes import now_ms
+from tests.waiting import until
 
 UPSTREAMS = 500
 FAILING = 10

@@ -13,9 +13,10 @@ from raftsched.client import JobSpec, RetryPolicy, SyncClient
 from raftsched.model.levels import HIGHEST
 from raftsched.v1 import execution_pb2
 from tests.cluster.harness import Cluster
-from tests.cluster.processes import Process, until
+from tests.cluster.processes import Process
 from tests.cluster.services import HANDLERS_VARIABLE
 from tests.released.releases import FIRST
+from tests.waiting import until
 
 # The handlers of each service's old and new release: one is added, one is renamed.
 RELEASES = {"mail": ("mail.send", "mail.send mail.digest"), "shop": ("shop.bill shop.ship", "shop.bill shop.deliver")}

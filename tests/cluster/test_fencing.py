@@ -11,8 +11,9 @@ from raftsched.v1 import execution_pb2, job_pb2, worker_pb2
 from tests.cluster.api import error_of
 from tests.cluster.harness import Cluster
 from tests.cluster.job_steps import only_execution, queued_jobs, state_of
-from tests.cluster.processes import now_ms, until
+from tests.cluster.processes import now_ms
 from tests.cluster.raw_worker import Message, RawWorker
+from tests.waiting import until
 
 
 @pytest.fixture

@@ -15,8 +15,9 @@ from tests.cluster.api import error_of
 from tests.cluster.disks import Disk, require_disks
 from tests.cluster.harness import Cluster, Machine
 from tests.cluster.ledger import timestamp
-from tests.cluster.processes import PATIENCE, now_ms, until
+from tests.cluster.processes import now_ms
 from tests.cluster.raw_worker import RawWorker
+from tests.waiting import PATIENCE, until
 
 DISK_MEBIBYTES = 112
 QUEUE = "registered"

@@ -10,8 +10,8 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from tests.cluster.commands import command
 from tests.cluster.harness import Cluster, Machine
 from tests.cluster.preloaded import compiled
-from tests.cluster.processes import until
 from tests.cluster.rest import call, opened
+from tests.waiting import until
 
 JOB = {"handler": "report", "delay": "1d"}
 

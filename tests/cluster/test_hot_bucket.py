@@ -11,7 +11,8 @@ from tests.cluster.harness import Cluster, Machine
 from tests.cluster.ledger import Ledger
 from tests.cluster.links import Routes
 from tests.cluster.load import finish, wait_progress
-from tests.cluster.processes import let_last, now_ms, until
+from tests.cluster.processes import now_ms
+from tests.waiting import let_last, until
 
 BUCKET = 3_000
 # Sixteen slots then need eleven seconds, so the bucket outlasts the three in which a cluster notices a fault.

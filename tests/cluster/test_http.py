@@ -3,8 +3,8 @@
 import json
 
 from tests.cluster.harness import Cluster
-from tests.cluster.processes import until
 from tests.cluster.rest import call, opened
+from tests.waiting import until
 
 
 def known_urls(url: str) -> dict[int, str]:

@@ -1,12 +1,14 @@
 """A tenant with far more to do than its limit lets through, beside one that has a single job now and then."""
 
+import statistics
 import uuid
 
 from raftsched.v1 import limit_pb2, limit_pb2_grpc
 from tests.checker import Run
 from tests.cluster.harness import Cluster
 from tests.cluster.ledger import recorded_job, timestamp
-from tests.cluster.processes import PATIENCE, now_ms, until
+from tests.cluster.processes import now_ms
+from tests.waiting import PATIENCE, until
 
 # More than pumps let become ready while workers could use it.
 BACKLOG = 20_000
@@ -61,8 +63,8 @@ def test_a_tenants_job_starts_within_a_second_beside_thousands_of_another(cluste
     for probe in range(PROBES):
         asked_ms = create(cluster, "quiet", [f"quiet-{probe}"], sleep_ms=0)
         delays_ms.append(started_ms(cluster, f"quiet-{probe}") - asked_ms)
-    # The machine may be busy with other things once, but not every time.
-    assert min(delays_ms) <= STARTS_WITHIN_MS * PATIENCE, delays_ms
+    # The machine may be busy with other things now and then, but not for most probes.
+    assert statistics.median(delays_ms) <= STARTS_WITHIN_MS * PATIENCE, delays_ms
 
     runs = cluster.runs()
     noisy = [run for run in runs if run.key.startswith("noisy")]

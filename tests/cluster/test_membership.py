@@ -5,7 +5,7 @@ from raftsched.v1 import cluster_pb2
 from tests.cluster.commands import command
 from tests.cluster.harness import Cluster
 from tests.cluster.load import finish, start_load, wait_progress
-from tests.cluster.processes import until
+from tests.waiting import until
 
 VOTER, NOT_A_MEMBER = cluster_pb2.NODE_ROLE_VOTER, cluster_pb2.NODE_HEALTH_NOT_A_MEMBER
 

@@ -12,7 +12,7 @@ from tests.cluster.api import RETRYABLE, Node, error_of
 from tests.cluster.harness import Cluster
 from tests.cluster.load import finish, start_load, wait_progress
 from tests.cluster.namespaces import require_namespaces
-from tests.cluster.processes import until
+from tests.waiting import until
 
 VOTER = cluster_pb2.NODE_ROLE_VOTER
 # An operator would wait for these to pass as well.

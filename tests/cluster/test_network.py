@@ -11,8 +11,9 @@ from tests.cluster.harness import SESSION_TTL_MS, Cluster
 from tests.cluster.ledger import timestamp
 from tests.cluster.load import finish, start_load, wait_progress
 from tests.cluster.namespaces import require_namespaces
-from tests.cluster.processes import let_last, now_ms, until
+from tests.cluster.processes import now_ms
 from tests.cluster.raw_worker import RawWorker
+from tests.waiting import let_last, until
 
 BEYOND_THE_LEASE_S = 2 * SESSION_TTL_MS / 1_000
 # A partition lasts so long, then another one comes.

@@ -12,7 +12,8 @@ from tests.cluster.api import RETRYABLE
 from tests.cluster.harness import Cluster
 from tests.cluster.ledger import Ledger, recorded_job, timestamp
 from tests.cluster.load import finish, start_load, wait_progress
-from tests.cluster.processes import now_ms, until
+from tests.cluster.processes import now_ms
+from tests.waiting import until
 
 
 def others(cluster: Cluster, number: int) -> list[int]:

@@ -8,7 +8,8 @@ import pytest
 from tests.cluster.harness import Cluster
 from tests.cluster.ledger import Ledger
 from tests.cluster.load import finish, start_load, wait_progress
-from tests.cluster.processes import now_ms, until
+from tests.cluster.processes import now_ms
+from tests.waiting import until
 
 
 @pytest.fixture

@@ -16,9 +16,10 @@ import pytest
 
 from raftsched.client import LimitScope, SyncClient
 from tests.cluster.harness import Cluster
-from tests.cluster.processes import ROOT, Process, free_ports, until
+from tests.cluster.processes import ROOT, Process, free_ports
 from tests.programs import require_program
 from tests.unit.raft.callers import make_certificate
+from tests.waiting import until
 
 MONITORING = ROOT / "cluster" / "monitoring"
 # The rules' minutes and hours become seconds. alerts_test.yml tests their real lengths.

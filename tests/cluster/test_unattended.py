@@ -7,7 +7,7 @@ from raftsched.v1 import cluster_pb2
 from tests.cluster.commands import command
 from tests.cluster.harness import Cluster
 from tests.cluster.namespaces import require_namespaces
-from tests.cluster.processes import PATIENCE, until
+from tests.waiting import PATIENCE, until
 
 
 def test_nodes_on_a_network_warn_of_missing_tls_and_verify_again_and_again(tmp_path: Path) -> None:

@@ -2,7 +2,7 @@
 
 from tests.cluster.commands import command
 from tests.cluster.harness import Cluster
-from tests.cluster.processes import until
+from tests.waiting import until
 
 
 def test_why_answers_without_a_quorum(cluster: Cluster) -> None:

@@ -8,7 +8,8 @@ from raftsched.v1 import execution_pb2, job_pb2
 from tests.cluster.harness import SESSION_TTL_MS, Cluster
 from tests.cluster.ledger import Ledger, timestamp
 from tests.cluster.load import ALLOWANCE_MS, finish, start_load, wait_progress
-from tests.cluster.processes import now_ms, until
+from tests.cluster.processes import now_ms
+from tests.waiting import until
 
 COUNT = 20
 

@@ -7,10 +7,11 @@ import tempfile
 from datetime import UTC, datetime
 from pathlib import Path
 
-from tests.cluster.processes import ROOT, let_last
+from tests.cluster.processes import ROOT
 from tests.dashboard.browser import chromium
 from tests.dashboard.shop import Shop, add_daily_business, empty_shop
 from tests.dashboard.visitor import Visitor
+from tests.waiting import let_last
 
 
 def add_load(shop: Shop) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.cluster.harness import Cluster
-from tests.cluster.processes import until
+from tests.waiting import DEADLINE_S, until
 
 QUEUES = ("default", "billing", "mail", "images", "search")
 # The upstreams of each node.
@@ -43,7 +43,7 @@ class Shop:
         self.url = cluster.http_url(1)
 
     def call(self, verb: str, path: str, /, **body: Any) -> Any:
-        with closing(HTTPConnection(self.url.removeprefix("http://"), timeout=60)) as connection:
+        with closing(HTTPConnection(self.url.removeprefix("http://"), timeout=DEADLINE_S)) as connection:
             headers = {"Content-Type": "application/json", "Raftsched-Caller": "deploy"}
             connection.request(verb, f"/api/{path}", json.dumps(body) if body else None, headers)
             answer = connection.getresponse()

@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 
-from tests.cluster.processes import until
 from tests.dashboard.shop import Shop, empty_shop, from_now, quiet_hour
 from tests.dashboard.visitor import Visitor
+from tests.waiting import until
 
 pytestmark = pytest.mark.cluster
 

@@ -9,9 +9,9 @@ from playwright.sync_api import expect
 
 from raftsched.v1 import job_pb2
 from tests.cluster.harness import Cluster
-from tests.cluster.processes import until
 from tests.dashboard.shop import Shop
 from tests.dashboard.visitor import Visitor
+from tests.waiting import until
 
 pytestmark = pytest.mark.cluster
 

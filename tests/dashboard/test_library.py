@@ -10,6 +10,7 @@ import pytest
 from playwright.sync_api import Browser, Page
 
 from tests.dashboard.shop import Shop
+from tests.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.cluster
 
@@ -19,7 +20,7 @@ Call = Callable[..., Any]
 @pytest.fixture(scope="module")
 def page(browser: Browser, shop: Shop) -> Iterator[Page]:
     with closing(browser.new_page()) as page:
-        page.goto(f"{shop.url}/#/nodes", timeout=120_000)
+        page.goto(f"{shop.url}/#/nodes", timeout=2_000 * DEADLINE_S)
         yield page
 
 

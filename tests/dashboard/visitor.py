@@ -4,10 +4,10 @@ import re
 
 from playwright.sync_api import ConsoleMessage, Locator, Page, Response, expect
 
-from tests.cluster.processes import PATIENCE
 from tests.dashboard.tools import node_modules
+from tests.waiting import DEADLINE_S
 
-DEADLINE_MS = 60_000 * PATIENCE
+DEADLINE_MS = 1_000 * DEADLINE_S
 _VIOLATIONS = """async () => {
     const scope = document.querySelector("dialog[open]") ?? document;
     // A redraw in the middle of the check would show axe a mix of two pages.

@@ -10,9 +10,9 @@ import random
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import ExitStack
 
-from tests.cluster.processes import let_last, until
 from tests.linearizability.history import Stopwatch
 from tests.linearizability.injector import Injector, between
+from tests.waiting import let_last, until
 
 Steps = Iterator[float]
 Fault = Callable[[Injector, random.Random], Steps]

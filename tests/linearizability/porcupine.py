@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.cluster.processes import PATIENCE
 from tests.linearizability.history import Call, write_history
+from tests.waiting import PATIENCE
 
 SOURCE = Path(__file__).with_name("judge")
 PART_LIMIT_S = 10 * PATIENCE

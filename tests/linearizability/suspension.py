@@ -10,7 +10,8 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.cluster.processes import Process, until
+from tests.cluster.processes import Process
+from tests.waiting import until
 
 STARTUP = Path(__file__).with_name("startup")
 

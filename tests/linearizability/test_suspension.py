@@ -4,8 +4,9 @@ import sys
 import time
 from pathlib import Path
 
-from tests.cluster.processes import Process, let_last, until
+from tests.cluster.processes import Process
 from tests.linearizability.suspension import MonotonicClock
+from tests.waiting import let_last, until
 
 PRINT_TIMES = """
 import time

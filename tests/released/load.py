@@ -5,8 +5,9 @@ from collections import Counter
 from raftsched.v1 import job_pb2
 from tests.checker import Accepted, Run, check
 from tests.cluster.ledger import recorded_job
-from tests.cluster.processes import PATIENCE, Process, now_ms, until
+from tests.cluster.processes import Process, now_ms
 from tests.released.mixed import NEW, MixedCluster
+from tests.waiting import PATIENCE, until
 
 # From due to started: an election, a lease that was lost with its node, and cores that other tests share.
 ALLOWANCE_MS = int(60_000 * PATIENCE)

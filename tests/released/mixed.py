@@ -6,7 +6,7 @@ from typing import Any
 
 from tests.cluster.commands import command
 from tests.cluster.harness import Cluster
-from tests.cluster.processes import until
+from tests.waiting import until
 
 # The interpreter with today's code.
 NEW = sys.executable

@@ -10,9 +10,9 @@ import tomllib
 from contextlib import closing
 from pathlib import Path
 
-from tests.cluster.processes import until
 from tests.released.mixed import MixedCluster
 from tests.released.releases import HERE, ROOT, install, output_of
+from tests.waiting import until
 from tests.webhook_receiver import receiving
 
 # The release's tests whose entries become golden logs. Only services make some commands, and the audit's fields.

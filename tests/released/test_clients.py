@@ -26,13 +26,13 @@ from raftsched.client.transport.channels import ChannelPool
 from raftsched.model.levels import HIGHEST
 from raftsched.v1 import job_pb2
 from tests.cluster.commands import command
-from tests.cluster.processes import until
 from tests.released.caller import order
 from tests.released.mixed import NEW, MixedCluster
 from tests.released.releases import FIRST, PREVIOUS, RELEASES, Released
 from tests.unit.api.jobs.create_forms import FORMS
 from tests.unit.api.jobs.partial_updates import HOUR, check_partial_updates
 from tests.unit.client.scripted_cluster import serving
+from tests.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.cluster
 
@@ -47,7 +47,6 @@ NEW_CRON_FORMS = [
     "rate(5 minutes)",
     "@every 2 weeks",
 ]
-WAIT_S = 60
 
 only_old = pytest.mark.parametrize("client", ["old"], indirect=True)
 one_node = pytest.mark.parametrize("cluster", [{"nodes": 1}], indirect=True)
@@ -136,9 +135,9 @@ async def test_a_new_worker_runs_jobs_whose_results_are_awaited(client: Client) 
         foreign = await client.create("of.another.service", **once)
         payloads = [bytes([number]) * 40_000 for number in range(12)]
         jobs = await asyncio.gather(*(client.create("echo", payload=one, delay=0.1, **once) for one in payloads))
-        assert [await client.wait_result(job, WAIT_S) for job in jobs] == payloads
+        assert [await client.wait_result(job, DEADLINE_S) for job in jobs] == payloads
         with pytest.raises(JobFailed):
-            await client.wait_result(await client.create("echo", payload=bytes(70_000), **once), WAIT_S)
+            await client.wait_result(await client.create("echo", payload=bytes(70_000), **once), DEADLINE_S)
         with pytest.raises(WaitTimeout):
             await client.wait_result(foreign, 0)
 
@@ -168,7 +167,7 @@ async def test_a_field_that_the_old_node_lacks_is_dropped_or_names_its_release(m
 
     async def create(**fields: object) -> job_pb2.Job:
         request = job_pb2.CreateJobRequest(job={"handler": "h", **fields})
-        return (await pool.call(lambda stubs: stubs.jobs.CreateJob, request, timeout_s=WAIT_S)).job
+        return (await pool.call(lambda stubs: stubs.jobs.CreateJob, request, timeout_s=DEADLINE_S)).job
 
     try:
         assert (await create(run_at={}, wait_reason="copied from an answer")).id

@@ -5,8 +5,9 @@ import pytest
 from tests.cluster.api import Node
 from tests.cluster.commands import command
 from tests.cluster.ledger import recorded_job, timestamp
-from tests.cluster.processes import now_ms, until
+from tests.cluster.processes import now_ms
 from tests.released.mixed import NEW, MixedCluster
+from tests.waiting import until
 
 pytestmark = pytest.mark.cluster
 

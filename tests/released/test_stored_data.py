@@ -13,6 +13,7 @@ from tests.cluster.commands import command
 from tests.released import stored
 from tests.released.mixed import NEW, MixedCluster
 from tests.released.releases import RELEASES, Released
+from tests.waiting import DEADLINE_S, eventually
 
 pytestmark = [pytest.mark.cluster, pytest.mark.parametrize("release", RELEASES, ids=str)]
 
@@ -53,7 +54,7 @@ def require_whole(facts: dict, cluster: MixedCluster) -> None:
 
 
 async def _read_and_go_on(facts: dict, addresses: list[str]) -> None:
-    async with Client(addresses) as client, asyncio.timeout(120):
+    async with Client(addresses) as client, asyncio.timeout(2 * DEADLINE_S):
         assert stored.differences(facts["found"], await stored.read(client, facts["ids"]), "") == []
         await _ask_as_on_call(client, facts["ids"]["jobs"], facts["ids"]["workflows"])
         # The stored workflow waits for a worker of this queue.
@@ -62,8 +63,11 @@ async def _read_and_go_on(facts: dict, addresses: list[str]) -> None:
         app.handler("traced")(stored.traced)
         serving = asyncio.create_task(app.serve())
         workflow = facts["ids"]["workflows"]["once"]
-        while {node.job.state async for node in client.workflow(workflow)} != {JobState.SUCCEEDED}:  # noqa: ASYNC110
-            await asyncio.sleep(0.05)
+
+        async def has_succeeded() -> bool:
+            return {node.job.state async for node in client.workflow(workflow)} == {JobState.SUCCEEDED}
+
+        await eventually(has_succeeded, "the stored workflow has succeeded", every_s=0.05)
         if traced := facts["ids"]["jobs"].get("traced"):
             assert stored.TRACE_ID in json.loads(await client.wait_result(traced))["traceparent"]
         app.stop()

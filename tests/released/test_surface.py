@@ -1,7 +1,5 @@
 """Programs that were written against a release still find its messages, functions, commands and options."""
 
-import os
-import shutil
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -10,6 +8,7 @@ import pytest
 
 from raftsched.client.transport.compatibility import NEW_FIELDS
 from raftsched.model import levels
+from tests.programs import require_program
 from tests.released.releases import RELEASES, ROOT, Released, output_of
 from tests.released.surface import breaks, surface
 
@@ -62,8 +61,7 @@ def test_the_client_knows_the_release_of_every_new_request_field() -> None:
 
 
 def test_buf_finds_no_lint_and_no_breaking_change(tmp_path: Path) -> None:
-    if shutil.which("npm") is None and not os.environ.get("CI"):
-        pytest.skip("buf is installed with npm (Debian: apt-get install npm)")
+    require_program("npm")
     home = Path(sys.prefix) / BUF.rpartition("/")[2]
     buf = home / "node_modules" / ".bin" / "buf"
     if not buf.exists():

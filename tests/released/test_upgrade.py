@@ -16,10 +16,11 @@ from raftsched.store.formats import format_of_level
 from raftsched.store.meta import meta_keys
 from raftsched.version import VERSION
 from tests.cluster.ledger import recorded_job, timestamp
-from tests.cluster.processes import now_ms, until
+from tests.cluster.processes import now_ms
 from tests.released.load import Load
 from tests.released.mixed import NEW, MixedCluster
 from tests.released.releases import FIRST, PREVIOUS, RELEASES, Released
+from tests.waiting import DEADLINE_S, until
 
 pytestmark = pytest.mark.cluster
 
@@ -154,7 +155,7 @@ def test_an_old_node_stops_before_a_rise_that_only_its_log_holds(
     shutil.copytree(tmp_path / "before", state, dirs_exist_ok=True)
 
     cluster.install(2, old)
-    ended = subprocess.run(node.command, capture_output=True, text=True, timeout=60, check=False)
+    ended = subprocess.run(node.command, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
     assert ended.returncode != 0
     needed = RELEASE_OF_LEVEL[release.level + 1]
     told = "is of a kind that this version does not know: 03" if release == FIRST else f"install raftsched {needed}"
@@ -200,7 +201,9 @@ def test_status_shows_releases_and_a_node_that_stays_behind(cluster: MixedCluste
 def refusal_to_start(cluster: MixedCluster, number: int) -> str:
     """The message of a node that must end at once and leave its files as they are."""
     before = contents(cluster.data_dir(number))
-    ended = subprocess.run(cluster.nodes[number].command, capture_output=True, text=True, timeout=60, check=False)
+    ended = subprocess.run(
+        cluster.nodes[number].command, capture_output=True, text=True, timeout=DEADLINE_S, check=False
+    )
     assert ended.returncode == 1
     assert contents(cluster.data_dir(number)) == before
     return ended.stderr

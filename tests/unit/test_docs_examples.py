@@ -23,8 +23,8 @@ from raftsched.cli.main import main
 from raftsched.client import Calendar, Client, SyncClient, Worker
 from raftsched.model import levels
 from tests.unit.pages import PAGES, ROOT, code_blocks, relative
+from tests.waiting import DEADLINE_S
 
-DEADLINE_S = 90.0
 PROGRAMS = sorted((ROOT / "examples").glob("*.py"))
 README = ROOT / "README.md"
 QUICK_START = ROOT / "docs" / "quickstart.md"
@@ -50,7 +50,7 @@ def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCl
         cluster.start_nodes()
         cluster.wait_for(
             lambda: (status := cluster.status(1)) and status.level == levels.HIGHEST,
-            DEADLINE_S,
+            2 * DEADLINE_S,
             "the start of the node",
         )
         yield cluster
@@ -66,7 +66,7 @@ def cluster(shared_cluster: LocalCluster, tmp_path: Path, monkeypatch: pytest.Mo
 
 def output_of(*arguments: str) -> list[str]:
     command = [sys.executable, *arguments]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=2 * DEADLINE_S, check=False)
     assert done.returncode == 0, done.stderr
     return done.stdout.splitlines()
 
@@ -154,7 +154,7 @@ async def test_the_python_blocks_of_a_page_run(page: Path) -> None:
         names = {**vars(raftsched.client), **vars(datetime), "__name__": "example", "json": json, "app": Worker()}
         if "await client." in block:
             async with Client(namespace=page.stem) as client:
-                await asyncio.wait_for(eval(code, {**names, "client": client}), DEADLINE_S)
+                await asyncio.wait_for(eval(code, {**names, "client": client}), 2 * DEADLINE_S)
         else:
             with SyncClient(namespace=page.stem) as blocking:
-                await asyncio.wait_for(asyncio.to_thread(exec, code, {**names, "client": blocking}), DEADLINE_S)
+                await asyncio.wait_for(asyncio.to_thread(exec, code, {**names, "client": blocking}), 2 * DEADLINE_S)

@@ -6,7 +6,8 @@ import threading
 import pytest
 
 from tests.cluster.links import Links, Routes
-from tests.cluster.processes import free_ports, until
+from tests.cluster.processes import free_ports
+from tests.waiting import DEADLINE_S, until
 
 
 def test_a_cut_link_delivers_nothing_until_it_is_mended() -> None:
@@ -36,7 +37,10 @@ def test_one_direction_is_held_and_its_broken_connections_lose_their_messages() 
     with socket.create_server(("127.0.0.1", 0)) as server:
         links = Links({1: f"127.0.0.1:{free_ports(1)[0]}", 2: f"127.0.0.1:{server.getsockname()[1]}"})
         host, port = links.address(1, 2).split(":")
-        with socket.create_connection((host, int(port)), timeout=5) as connection, server.accept()[0] as accepted:
+        with (
+            socket.create_connection((host, int(port)), timeout=DEADLINE_S) as connection,
+            server.accept()[0] as accepted,
+        ):
             accepted.settimeout(5)
             connection.sendall(b"a")
             assert accepted.recv(10) == b"a"
@@ -55,7 +59,7 @@ def test_lost_answers_never_arrive_though_what_was_asked_did_and_new_connections
     with socket.create_server(("127.0.0.1", 0)) as server:
         routes = Routes({1: f"127.0.0.1:{server.getsockname()[1]}"})
         host, port = routes.addresses[0].split(":")
-        with socket.create_connection((host, int(port)), timeout=5) as connection:
+        with socket.create_connection((host, int(port)), timeout=DEADLINE_S) as connection:
             accepted, _ = server.accept()
             with accepted:
                 routes.hold_answers()
@@ -70,7 +74,7 @@ def test_lost_answers_never_arrive_though_what_was_asked_did_and_new_connections
                 assert connection.recv(10) == b""
         echo = threading.Thread(target=_echo, args=(server,))
         echo.start()
-        with socket.create_connection((host, int(port)), timeout=5) as connection:
+        with socket.create_connection((host, int(port)), timeout=DEADLINE_S) as connection:
             connection.sendall(b"again")
             assert connection.recv(10) == b"again"
         echo.join()

@@ -28,6 +28,7 @@ from raftsched.store import id_columns, keys
 from raftsched.store.environment import Store, View
 from raftsched.v1 import cluster_pb2, cluster_pb2_grpc, execution_pb2_grpc, job_pb2_grpc, workflow_pb2_grpc
 from tests.unit.levels import raise_level
+from tests.waiting import DEADLINE_S
 
 START_MS = 1_800_000_000_000
 SESSION_TTL_MS = 10_000
@@ -160,7 +161,7 @@ class LocalCore:
 
     async def until_waiting(self, reads: int) -> None:
         """Returns once so many reads have begun to wait for their index."""
-        async with asyncio.timeout(30), self._changed:
+        async with asyncio.timeout(DEADLINE_S), self._changed:
             await self._changed.wait_for(lambda: self.waiting >= reads)
 
     async def apply_nothing(self) -> None:

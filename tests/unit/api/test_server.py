@@ -17,6 +17,7 @@ from raftsched.api import server as server_module
 from raftsched.api.server import ApiServer, Service
 from raftsched.v1 import cluster_pb2, cluster_pb2_grpc, job_pb2, worker_pb2, worker_pb2_grpc
 from tests.unit.api.support import Api, LocalCore, running_api
+from tests.waiting import DEADLINE_S
 
 SERVING = health_pb2.HealthCheckResponse.SERVING
 NOT_SERVING = health_pb2.HealthCheckResponse.NOT_SERVING
@@ -97,7 +98,7 @@ async def test_calls_under_way_end_within_the_grace(tmp_path: Path) -> None:
 
 
 async def _until_refusing(api: Api) -> None:
-    async with asyncio.timeout(30):
+    async with asyncio.timeout(DEADLINE_S):
         while (code := await api.cluster.GetStatus(cluster_pb2.GetStatusRequest()).code()) is grpc.StatusCode.OK:
             pass
     # CANCELLED: it arrived just before the server stopped taking calls. Clients take both as "try another node".

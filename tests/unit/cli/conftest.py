@@ -2,8 +2,7 @@
 
 import json
 import logging
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -14,8 +13,8 @@ from click.testing import CliRunner, Result
 from raftsched.cli.local.cluster import LocalCluster
 from raftsched.cli.local.processes import free_ports
 from raftsched.cli.main import main
+from tests.waiting import DEADLINE_S, until
 
-DEADLINE_S = 60.0
 SHELL_QUEUE = "shell"
 
 
@@ -51,15 +50,6 @@ class CommandLine:
         return until(
             lambda: (job := self.document("job", "get", str(job_id)))["state"] == state and job, f"job {job_id} {state}"
         )
-
-
-def until(question: Callable[[], Any], what: str) -> Any:
-    """Asks until the answer is true."""
-    end_s = time.monotonic() + DEADLINE_S
-    while not (answer := question()):
-        assert time.monotonic() < end_s, f"not in time: {what}"
-        time.sleep(0.05)
-    return answer
 
 
 @pytest.fixture(scope="session")

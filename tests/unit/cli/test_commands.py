@@ -10,7 +10,8 @@ from click.testing import CliRunner
 
 from raftsched.cli.main import main
 from raftsched.client.transport import channels
-from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine, until
+from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine
+from tests.waiting import until
 
 pytestmark = pytest.mark.cluster
 
@@ -162,7 +163,7 @@ def test_a_running_job_is_not_cancelled(cli: CommandLine, tmp_path: Path) -> Non
 
 
 def test_a_run_timeout_kills_the_command(cli: CommandLine, tmp_path: Path) -> None:
-    payload = json.dumps({"command": f"sleep 60 & echo $! > {tmp_path}/pid; wait"})
+    payload = json.dumps({"command": f"sleep 600 & echo $! > {tmp_path}/pid; wait"})
     job = cli.document(
         *("job", "create", "shell.run", "--queue", SHELL_QUEUE, "--payload", payload),
         *("--run-timeout", "1s", "--max-attempts", "1"),

@@ -6,7 +6,8 @@ from datetime import timedelta
 import pytest
 
 from raftsched.client import Context, JobFailed, JobNotFound, RetryPolicy, SyncClient, WaitTimeout, Worker
-from tests.unit.cli.conftest import DEADLINE_S, CommandLine
+from tests.unit.cli.conftest import CommandLine
+from tests.waiting import DEADLINE_S
 
 
 @pytest.mark.parametrize(

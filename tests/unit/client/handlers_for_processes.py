@@ -17,27 +17,27 @@ def write_pid(context: Context, payload: bytes) -> None:
 
 def write_pid_and_hang(context: Context, payload: bytes) -> None:
     write_pid(context, payload)
-    time.sleep(60)
+    time.sleep(600)
 
 
 def run_a_command(context: Context, payload: bytes) -> None:
     """Writes the command's pid."""
-    with subprocess.Popen(["sleep", "60"]) as command:
+    with subprocess.Popen(["sleep", "600"]) as command:
         Path(payload.decode(), f"{context.execution_id}-{context.attempt}").write_text(str(command.pid))
 
 
 def run_a_command_and_die(_context: Context, payload: bytes) -> None:
-    command = subprocess.Popen(["sleep", "60"])
+    command = subprocess.Popen(["sleep", "600"])
     Path(payload.decode(), "command").write_text(str(command.pid))
     os.kill(os.getpid(), signal.SIGKILL)
 
 
 def terminate_what_it_started(_context: Context, _payload: bytes) -> list[int]:
     """How a command and a fork ended."""
-    command = subprocess.Popen(["sleep", "60"])
+    command = subprocess.Popen(["sleep", "600"])
     fork = os.fork()
     if fork == 0:
-        time.sleep(60)
+        time.sleep(600)
         os._exit(0)
     command.terminate()
     os.kill(fork, signal.SIGTERM)
@@ -60,7 +60,7 @@ def die(_context: Context, _payload: bytes) -> None:
 def fork_and_die(_context: Context, _payload: bytes) -> None:
     """Its child holds the pipe to the worker open for a while."""
     if os.fork() == 0:
-        signal.alarm(60)
+        signal.alarm(600)
         signal.pause()
     os._exit(4)
 

@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.unit.client.scripted_cluster import TIMEOUT_S
+from tests.waiting import DEADLINE_S
 
 SCRIPT = (sys.executable, "shop.py")
 WORKER_COMMAND = (sys.executable, "-m", "raftsched.cli.main", "worker", "shop:app")
@@ -30,7 +30,7 @@ class Program:
         return (self.folder / "err").read_text()
 
     async def exit_code(self) -> int:
-        return await asyncio.wait_for(self.process.wait(), TIMEOUT_S)
+        return await asyncio.wait_for(self.process.wait(), DEADLINE_S)
 
 
 @contextlib.asynccontextmanager

@@ -20,7 +20,7 @@ async def waits_for_thread(_context: Context, _payload: bytes) -> None:
 async def ignores_cancel(_context: Context, _payload: bytes) -> None:
     while True:
         with contextlib.suppress(BaseException):
-            await asyncio.sleep(60)
+            await asyncio.sleep(600)
 
 
 if __name__ == "__main__":

@@ -15,10 +15,9 @@ from grpc_status import rpc_status
 from raftsched.api.calls.errors import status_of
 from raftsched.model.errors import WrongCluster
 from raftsched.v1 import worker_pb2, worker_pb2_grpc
+from tests.waiting import DEADLINE_S
 
 END_OF_STREAM = vars(grpc.aio)["EOF"]
-# For what must come: bounds a hang, also on a slow machine. What handlers sleep for is longer.
-TIMEOUT_S = 30.0
 # A lease that so many heartbeats in a row do not list did not arrive, or is not held any more. The first of them may
 # have been sent before it came.
 UNLISTED_HEARTBEATS = 4
@@ -300,9 +299,9 @@ class ScriptedCluster:
     def changed(self) -> None:
         self._change.set()
 
-    async def until(self, condition: Callable[[], object], timeout_s: float = TIMEOUT_S) -> None:
-        """Until the condition holds; looked at whenever something arrived, and now and then."""
-        async with asyncio.timeout(timeout_s):
+    async def until(self, condition: Callable[[], object]) -> None:
+        """Waits for the condition, and asks it as soon as a message arrives."""
+        async with asyncio.timeout(DEADLINE_S):
             while not condition():
                 self._change.clear()
                 with contextlib.suppress(TimeoutError):
@@ -372,5 +371,5 @@ async def serving(worker: Any) -> AsyncIterator[asyncio.Task[None]]:
         yield task
     finally:
         worker.stop()
-        async with asyncio.timeout(TIMEOUT_S):
+        async with asyncio.timeout(DEADLINE_S):
             await task

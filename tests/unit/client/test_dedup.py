@@ -33,9 +33,9 @@ from raftsched.client import (
 from raftsched.client.dedup import Dedup, HandlerCalls
 from tests.unit.client import handlers_for_processes
 from tests.unit.client.scripted_cluster import serving
+from tests.waiting import DEADLINE_S, eventually
 
 PAGE = Path(__file__).resolve().parents[3] / "docs" / "handlers.md"
-DEADLINE_S = 30.0
 AT_ONCE = RetryPolicy(max_attempts=5, initial_backoff=timedelta(milliseconds=1))
 
 
@@ -61,12 +61,11 @@ async def running(node: str, queue: str, **handlers: Callable[..., Any]) -> Asyn
 async def finished(client: Client, job_id: int, *states: ExecutionState) -> Execution:
     """The job's execution, once it is in one of these states, or has ended."""
     states = states or (ExecutionState.SUCCEEDED, ExecutionState.DEAD_LETTER)
-    async with asyncio.timeout(DEADLINE_S):
-        while True:
-            async for execution in client.executions(job_id):
-                if execution.state in states:
-                    return await client.get_execution(execution.id)
-            await asyncio.sleep(0.02)
+
+    async def found() -> list[Execution]:
+        return [execution async for execution in client.executions(job_id) if execution.state in states]
+
+    return await client.get_execution((await eventually(found, f"job {job_id} has an execution in {states}"))[0].id)
 
 
 async def start(client: Client, handler: str, queue: str, payload: Any = None) -> int:

@@ -17,8 +17,9 @@ import pytest
 from raftsched.client import Context, InvalidField, Snooze, SyncClient, Worker
 from tests.unit.client import handlers_for_processes
 from tests.unit.client.programs import WORKER_COMMAND, program
-from tests.unit.client.scripted_cluster import TIMEOUT_S, Entry, ScriptedCluster, serving
+from tests.unit.client.scripted_cluster import Entry, ScriptedCluster, serving
 from tests.unit.client.scripted_jobs import JobsNode
+from tests.waiting import DEADLINE_S
 
 NOW = datetime(2026, 7, 12, tzinfo=UTC)
 
@@ -292,7 +293,7 @@ async def test_a_snooze_of_zero_is_no_failure(cluster, worker):
 async def test_a_handler_that_ignores_the_stop_is_given_back(cluster, worker, monkeypatch):
     monkeypatch.setattr("raftsched.client.worker.link._CLEANUP_TIMEOUT_S", 0.0)
     release = threading.Event()
-    worker.handler("deaf")(lambda _context: release.wait(2 * TIMEOUT_S))
+    worker.handler("deaf")(lambda _context: release.wait(2 * DEADLINE_S))
     worker.grace = timedelta(0)
     async with serving(worker):
         (entry,) = cluster.add("deaf")
@@ -312,7 +313,7 @@ async def test_a_worker_that_never_connected_stops_and_can_serve_again(cluster, 
 
 async def test_a_node_that_restarts_during_the_stop_still_gets_the_result(cluster, worker):
     release = threading.Event()
-    worker.handler("slow")(lambda _context: release.wait(TIMEOUT_S))
+    worker.handler("slow")(lambda _context: release.wait(DEADLINE_S))
     task = asyncio.create_task(worker.serve())
     (entry,) = cluster.add("slow")
     await cluster.until(lambda: entry.started)
@@ -320,7 +321,7 @@ async def test_a_node_that_restarts_during_the_stop_still_gets_the_result(cluste
     await cluster.nodes[0].stop()
     release.set()
     await cluster.nodes[0].start()
-    await asyncio.wait_for(task, TIMEOUT_S)
+    await asyncio.wait_for(task, DEADLINE_S)
     assert entry.state == "SUCCEEDED"
 
 

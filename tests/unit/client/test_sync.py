@@ -19,6 +19,7 @@ import pytest
 from raftsched.client import Client, ClientClosed, InvalidField, JobRunning, JobSpec, SyncClient
 from raftsched.client.transport import channels
 from tests.unit.client.scripted_jobs import JobsNode, hang, refusal
+from tests.waiting import DEADLINE_S, until
 
 T = TypeVar("T")
 NOW = datetime(2026, 7, 12, 2, tzinfo=UTC)
@@ -115,14 +116,13 @@ async def test_closing_ends_the_thread_and_calls_that_wait_and_refuses_new_ones(
                 outcomes.append(error)
 
         def script() -> None:
-            client = SyncClient([node.address])
+            client = SyncClient([node.address], timeout_s=10 * DEADLINE_S)
             waiting = threading.Thread(target=wait, args=(client,))
             waiting.start()
-            while not node.requests:
-                waiting.join(0.01)
+            until(lambda: node.requests)
             client.close()
             client.close()
-            waiting.join(5)
+            waiting.join(DEADLINE_S)
             assert len(outcomes) == 1
             with pytest.raises(ClientClosed):
                 client.get(1)
@@ -132,16 +132,16 @@ async def test_closing_ends_the_thread_and_calls_that_wait_and_refuses_new_ones(
 
 
 def test_closing_ends_a_call_that_waits_to_ask_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(channels, "_FIRST_BACKOFF_S", 10.0)
-    monkeypatch.setattr(channels, "_LONGEST_BACKOFF_S", 10.0)
-    client = SyncClient(["127.0.0.1:1"])
+    monkeypatch.setattr(channels, "_FIRST_BACKOFF_S", 10 * DEADLINE_S)
+    monkeypatch.setattr(channels, "_LONGEST_BACKOFF_S", 10 * DEADLINE_S)
+    client = SyncClient(["127.0.0.1:1"], timeout_s=100 * DEADLINE_S)
     with ThreadPoolExecutor(1) as pool:
         waiting = pool.submit(client.get, 1)
-        while not client._client._pool._nodes[0].sits_out_until_s:
-            assert not waiting.done()
+        until(lambda: client._client._pool._nodes[0].sits_out_until_s)
+        assert not waiting.done()
         client.close()
         with pytest.raises(ClientClosed):
-            waiting.result(5)
+            waiting.result(DEADLINE_S)
 
 
 @pytest.mark.parametrize(
@@ -160,7 +160,7 @@ async def test_after_a_fork_it_works_or_says_why_it_cannot(when: list[str], told
             sys.executable, str(script), node.address, *when, stdout=asyncio.subprocess.PIPE, start_new_session=True
         )
         try:
-            output, _ = await asyncio.wait_for(process.communicate(), 60)
+            output, _ = await asyncio.wait_for(process.communicate(), DEADLINE_S)
         except TimeoutError:
             os.killpg(process.pid, signal.SIGKILL)
             raise

@@ -7,12 +7,13 @@ import lmdb
 import pytest
 
 from tests.unit.node.core_support import started
+from tests.waiting import DEADLINE_S
 
 
 async def test_a_core_that_is_stopped_says_so(tmp_path: Path) -> None:
     core, side = await started(tmp_path)
     await core.stop()
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(DEADLINE_S):
         assert await side.stopped is None
 
 
@@ -30,5 +31,5 @@ async def test_a_state_that_cannot_be_committed_at_the_end_is_told(
 
     monkeypatch.setattr(core._engine, "close", close)
     await core.stop()
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(DEADLINE_S):
         assert isinstance(await side.stopped, lmdb.DiskError)

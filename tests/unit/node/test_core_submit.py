@@ -14,6 +14,7 @@ from raftsched.store.environment import View
 from tests.unit.api.job_requests import NOW_MS, job
 from tests.unit.node.core_support import started
 from tests.unit.state.support.machines import create_command, profile
+from tests.waiting import DEADLINE_S
 
 
 def name_of(view: View, result: Result) -> str:
@@ -84,7 +85,7 @@ async def test_a_reader_who_is_ahead_of_this_node_waits_for_the_entry_and_no_lon
         read = asyncio.create_task(core.committed(index))
         await asyncio.sleep(0)
         await core.submit(creation("b", 2))
-        await asyncio.wait_for(read, 10)
+        await asyncio.wait_for(read, DEADLINE_S)
         with core.store.read() as view:
             assert view.state().applied_index >= index
     finally:

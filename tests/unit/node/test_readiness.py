@@ -17,6 +17,7 @@ from tests.sim.simulation import Settings, Simulation
 from tests.sim.world.node import SimNode
 from tests.sim.world.timeline import SECOND_US
 from tests.unit.node.core_support import started
+from tests.waiting import DEADLINE_S
 
 
 class Nodes:
@@ -142,7 +143,7 @@ async def test_a_core_thread_that_hangs_is_stalled_also_in_its_status(
         core.post(goes_on.wait)
         with monkeypatch.context() as impatient:
             impatient.setattr(core_module, "HANGS_AFTER_S", 0.0)
-            status = await asyncio.wait_for(core.status(), 30)
+            status = await asyncio.wait_for(core.status(), DEADLINE_S)
             with pytest.raises(NodeNotReady):
                 await core.vitals()
             assert (status.node_id, status.health, status.has_quorum, core.health) == (1, STALLED, False, STALLED)

@@ -17,6 +17,7 @@ from raftsched.state.machine import Machine
 from raftsched.store.environment import Store
 from raftsched.v1 import cluster_pb2
 from tests.unit.state.support.machines import create_command
+from tests.waiting import DEADLINE_S
 
 JOBS = 3_000
 RUNNING = cluster_pb2.VERIFICATION_STATE_RUNNING
@@ -302,7 +303,7 @@ def test_a_state_that_is_to_be_replaced_is_not_held_up(node: Node, tmp_path: Pat
         def submit(self, work: Callable[[], Any], done: Callable[[Any, Exception | None], None]) -> None:
             def slowly() -> Any:
                 reading.set()
-                assert going_on.wait(10)
+                assert going_on.wait(DEADLINE_S)
                 return work()
 
             super().submit(slowly, done)
@@ -312,11 +313,11 @@ def test_a_state_that_is_to_be_replaced_is_not_held_up(node: Node, tmp_path: Pat
     node.background = Slow(ended.set, name="verify")
     node.verifications = node.make(share=1.0)
     node.verifications.start()
-    assert reading.wait(10)
+    assert reading.wait(DEADLINE_S)
     # The store waits for its reader, which sees that it is in the way.
     threading.Timer(0.05, going_on.set).start()
     node.machine.install_snapshot(copy)
-    assert ended.wait(10)
+    assert ended.wait(DEADLINE_S)
     node.verifications.poll()
     assert node.state == CANCELLED
 
@@ -344,6 +345,6 @@ def test_resting_does_not_change_what_is_found(node: Node) -> None:
     node.background = ThreadBackground(ended.set, name="verify")
     node.verifications = node.make(share=0.5)
     node.verifications.start()
-    assert ended.wait(10)
+    assert ended.wait(DEADLINE_S)
     node.verifications.poll()
     assert node.hash == expected

@@ -12,7 +12,8 @@ from raftsched.model import levels
 from raftsched.node.config import TlsFiles
 from raftsched.raft.peer_connection import PeerConnection, PeerTls, peer_address
 from tests.cluster.processes import free_ports
-from tests.unit.raft.live import ENOUGH_S, LiveNode
+from tests.unit.raft.live import LiveNode
+from tests.waiting import DEADLINE_S
 
 
 def free_addresses(count: int) -> dict[int, str]:
@@ -63,14 +64,14 @@ def make_tls(folder: Path) -> PeerTls:
 
 
 async def result(future: "Future[object]") -> object:
-    return await asyncio.wait_for(asyncio.wrap_future(future), ENOUGH_S)
+    return await asyncio.wait_for(asyncio.wrap_future(future), DEADLINE_S)
 
 
 async def propose(node: LiveNode, payload: str = "") -> None:
     """Proposes once a second until any copy is applied, since a change of leader may lose a command."""
     copies: list[asyncio.Future[None]] = []
     try:
-        async with asyncio.timeout(ENOUGH_S):
+        async with asyncio.timeout(DEADLINE_S):
             while not any(copy.done() for copy in copies):
                 copies.append(asyncio.wrap_future(node.propose(payload)))
                 await asyncio.wait(copies, timeout=1, return_when=asyncio.FIRST_COMPLETED)

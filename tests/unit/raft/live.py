@@ -22,9 +22,6 @@ from tests.unit.raft.support import ChainMachine
 
 T = TypeVar("T")
 
-# Bounds a hang, also on a slow machine that elects a leader several times.
-ENOUGH_S = 60.0
-
 
 class WallClock:
     def wall_ms(self) -> int:
@@ -168,10 +165,3 @@ class LiveNode:
         future: Future[int | None] = Future()
         self._deliver(lambda: self.replica.read_barrier(future.set_result))
         return future
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    """Waits for what happens in other threads. Raises TimeoutError."""
-    async with asyncio.timeout(ENOUGH_S):
-        while not condition():  # noqa: ASYNC110  nothing there could set an event of this loop
-            await asyncio.sleep(0.005)

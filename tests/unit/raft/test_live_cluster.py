@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from tests.unit.raft.callers import free_addresses, propose, result
-from tests.unit.raft.live import ENOUGH_S, LiveNode, until
+from tests.unit.raft.live import LiveNode
+from tests.waiting import DEADLINE_S, eventually
 
 
 class LiveCluster:
@@ -36,7 +37,7 @@ class LiveCluster:
             leaders = {node.replica.leader_id for node in self.nodes.values()}
             return len(leaders) == 1 and leaders <= self.nodes.keys()
 
-        await until(agree)
+        await eventually(agree)
         return next(node for node in self.nodes.values() if node.replica.is_leader)
 
     def other_than(self, node: LiveNode) -> int:
@@ -44,7 +45,7 @@ class LiveCluster:
 
     async def agreed(self) -> None:
         """Once all nodes have the same state."""
-        await until(lambda: len({node.machine.chain for node in self.nodes.values()}) == 1)
+        await eventually(lambda: len({node.machine.chain for node in self.nodes.values()}) == 1)
 
 
 @asynccontextmanager
@@ -92,10 +93,10 @@ async def test_reports_reach_the_other_nodes_core_threads(tmp_path: Path) -> Non
 
         # With what Raft sends, in order.
         await result(leader.call(lambda: tell(b"one", b"two")))
-        await until(lambda: follower.reports == [(leader.number, b"one"), (leader.number, b"two")])
+        await eventually(lambda: follower.reports == [(leader.number, b"one"), (leader.number, b"two")])
         await result(leader.call(lambda: tell(b"three")))
         assert await result(leader.call(lambda: leader.peers.send_report(follower.number)))
-        await until(lambda: follower.reports[2:] == [(leader.number, b"three")])
+        await eventually(lambda: follower.reports[2:] == [(leader.number, b"three")])
 
 
 async def test_a_node_that_was_away_catches_up_from_the_log(tmp_path: Path) -> None:
@@ -115,7 +116,7 @@ async def test_a_node_that_comes_back_with_an_empty_disk_gets_the_state(tmp_path
         await cluster.stop(away)
         shutil.rmtree(cluster.folder / f"n{away}")
         leader = await cluster.leader()
-        async with asyncio.timeout(ENOUGH_S):
+        async with asyncio.timeout(DEADLINE_S):
             while leader.replica.first_log_index <= 10:
                 await propose(leader)
         again = await cluster.start(away)
@@ -130,7 +131,7 @@ async def test_leadership_is_handed_over_without_an_election_timeout(tmp_path: P
         await propose(leader)
         target = cluster.other_than(leader)
         assert await result(leader.call(lambda: leader.replica.transfer_leadership(target)))
-        await until(lambda: cluster.nodes[target].replica.is_leader)
+        await eventually(lambda: cluster.nodes[target].replica.is_leader)
         await propose(leader)
 
 
@@ -158,8 +159,8 @@ async def test_a_node_of_another_cluster_is_refused_and_both_say_why(
     await ours.start()
     await theirs.start()
     try:
-        await until(lambda: "node 2 is of cluster 'other', this one of 'test'" in caplog.text)
-        await until(lambda: any("is of cluster" in str(getattr(record, "error", "")) for record in caplog.records))
+        await eventually(lambda: "node 2 is of cluster 'other', this one of 'test'" in caplog.text)
+        await eventually(lambda: any("is of cluster" in str(getattr(record, "error", "")) for record in caplog.records))
         assert not ours.replica.connected_ids
     finally:
         await ours.stop()

@@ -11,7 +11,8 @@ import pytest
 from raftsched.internal.v1 import peer_pb2
 from raftsched.model.errors import LeaderNotReady, MembershipChangeInProgress, QuorumAtRisk, RaftschedError
 from tests.unit.raft.callers import call, free_addresses, propose
-from tests.unit.raft.live import ENOUGH_S, LiveNode, until
+from tests.unit.raft.live import LiveNode
+from tests.waiting import DEADLINE_S, eventually
 
 # An operator would wait for these to pass as well: after an election a leader has yet to hear of the others.
 NOT_NOW = (MembershipChangeInProgress, LeaderNotReady, QuorumAtRisk)
@@ -45,32 +46,32 @@ class Nodes:
             found[:] = [node for node in self.nodes.values() if node.replica.is_leader and node.replica.has_quorum]
             return bool(found)
 
-        await until(look)
+        await eventually(look)
         return found[0]
 
     async def change(self, ask: Callable[[LiveNode, Callable[[RaftschedError | None], None]], None]) -> None:
         """Asks the leader until nothing is in the way: the change before may still wait for a slow disk."""
-        async with asyncio.timeout(2 * ENOUGH_S):
-            while True:
-                future: Future[RaftschedError | None] = Future()
-                node = await self.leader()
-                node.call(lambda node=node, future=future: ask(node, future.set_result))
-                error = await asyncio.wrap_future(future)
-                if error is None:
-                    return
-                assert isinstance(error, NOT_NOW), error
-                await asyncio.sleep(0.02)
+
+        async def is_accepted() -> bool:
+            future: Future[RaftschedError | None] = Future()
+            node = await self.leader()
+            node.call(lambda: ask(node, future.set_result))
+            error = await asyncio.wrap_future(future)
+            assert error is None or isinstance(error, NOT_NOW), error
+            return error is None
+
+        await eventually(is_accepted, "the leader accepts the change", 120)
 
     async def add(self, number: int) -> None:
         address = self.addresses[number]
-        await self.change(lambda node, done: node.replica.add_node(number, address, done, timeout_s=ENOUGH_S))
-        await until(lambda: number in self.nodes[number].replica.membership.voters)
+        await self.change(lambda node, done: node.replica.add_node(number, address, done, timeout_s=DEADLINE_S))
+        await eventually(lambda: number in self.nodes[number].replica.membership.voters)
 
     async def remove(self, number: int) -> None:
-        await self.change(lambda node, done: node.replica.remove_node(number, done, timeout_s=ENOUGH_S))
+        await self.change(lambda node, done: node.replica.remove_node(number, done, timeout_s=DEADLINE_S))
 
     async def agreed(self) -> None:
-        await until(lambda: len({node.machine.chain for node in self.nodes.values()}) == 1)
+        await eventually(lambda: len({node.machine.chain for node in self.nodes.values()}) == 1)
 
 
 @pytest.fixture
@@ -88,15 +89,15 @@ async def nodes(tmp_path: Path) -> AsyncIterator[Nodes]:
 async def test_a_node_is_let_in_once_it_is_added_and_told_once_it_is_removed(nodes: Nodes) -> None:
     await propose(await nodes.leader())
     joining = await nodes.start(4)
-    await until(lambda: not joining.replica.is_member)
+    await eventually(lambda: not joining.replica.is_member)
     await nodes.add(4)
-    await until(lambda: joining.replica.is_member)
+    await eventually(lambda: joining.replica.is_member)
     await propose(joining)
     await nodes.agreed()
     leader = await nodes.leader()
     await nodes.remove(leader.number)
-    await until(lambda: not leader.replica.is_member)
-    await until(lambda: not leader.replica.connected_ids)
+    await eventually(lambda: not leader.replica.is_member)
+    await eventually(lambda: not leader.replica.connected_ids)
     assert (await nodes.leader()) is not leader
     await propose(await nodes.leader())
     assert leader.error is None
@@ -115,7 +116,7 @@ async def test_a_node_that_knows_only_former_members_is_found_by_the_present_one
     await nodes.stop(3)
     shutil.rmtree(nodes.folder / "n3")
     back = await nodes.start(3)
-    await until(lambda: back.replica.membership.voters == {3, 4, 5})
+    await eventually(lambda: back.replica.membership.voters == {3, 4, 5})
     await propose(back)
     await nodes.agreed()
 

@@ -13,6 +13,7 @@ from raftsched.raft.progress import Mode, Progress
 from raftsched.raft.reads import ReadBarriers
 from raftsched.raft.state_commits import StateCommits
 from tests.unit.raft.support import ChainMachine
+from tests.waiting import DEADLINE_S
 
 
 def test_the_queue_is_bounded_by_operations_and_by_bytes() -> None:
@@ -166,7 +167,7 @@ def test_a_thread_works_in_order_and_its_results_are_taken_by_poll() -> None:
         background.submit(lambda number=number: (number, threading.current_thread().name), done)
     background.submit(lambda: 1 // 0, done)
     for _ in range(4):
-        assert woken.acquire(timeout=10)
+        assert woken.acquire(timeout=DEADLINE_S)
     assert ended == []
     background.poll()
     assert ended[:3] == [(0, "test"), (1, "test"), (2, "test")]
@@ -181,17 +182,17 @@ def test_a_closed_thread_drops_what_has_not_begun() -> None:
 
     def first() -> None:
         begun.set()
-        go_on.wait(10)
+        go_on.wait(DEADLINE_S)
         worked.append(1)
 
     background.submit(first, lambda *_: None)
     background.submit(lambda: worked.append(2), lambda *_: None)
-    assert begun.wait(10)
+    assert begun.wait(DEADLINE_S)
     closing = threading.Thread(target=background.close)
     closing.start()
     while not background._closing:
         pass
     go_on.set()
-    closing.join(10)
+    closing.join(DEADLINE_S)
     background.poll()
     assert worked == [1]

@@ -5,7 +5,6 @@ import pickle
 import queue
 import socket
 import threading
-import time
 from pathlib import Path
 
 import pytest
@@ -28,7 +27,8 @@ from tests.unit.raft.callers import (
     result,
     tls_of,
 )
-from tests.unit.raft.live import ENOUGH_S, LiveNode, until
+from tests.unit.raft.live import LiveNode
+from tests.waiting import DEADLINE_S, eventually, until
 
 
 @pytest.fixture(params=["plain", "encrypted"])
@@ -107,7 +107,7 @@ async def test_a_newer_connection_of_a_node_replaces_the_older_one(tmp_path: Pat
         with pytest.raises(ConnectionError):
             old.hear()
         new.tell(peer_pb2.PeerMessage(report=b"from now"))
-        await until(lambda: node.reports == [(2, b"from now")])
+        await eventually(lambda: node.reports == [(2, b"from now")])
         for connection in (old, new):
             connection.close()
     finally:
@@ -136,7 +136,7 @@ async def test_of_two_processes_that_run_as_the_same_node_the_first_stays_and_th
         for connection in calls:
             connection.close()
         # Nobody else runs as that node any more.
-        await until(lambda: not call_as(7))
+        await eventually(lambda: not call_as(7))
     finally:
         for connection in calls:
             connection.close()
@@ -173,12 +173,12 @@ async def test_messages_of_any_size_arrive_whole_and_in_order(tmp_path: Path, si
         await node.start()
     try:
         one, other = nodes
-        await until(lambda: 2 in one.replica.connected_ids)
+        await eventually(lambda: 2 in one.replica.connected_ids)
         waiting = list(reports)
         one.peers.report_for = lambda _peer: waiting.pop(0) if waiting else b""
         for _ in reports:
             await result(one.call(lambda: one.peers.send_report(2)))
-        await until(lambda: len(other.reports) >= 3)
+        await eventually(lambda: len(other.reports) >= 3)
         assert other.reports[:3] == [(1, report) for report in reports]
     finally:
         for node in nodes:
@@ -209,18 +209,18 @@ async def test_a_peer_that_does_not_keep_up_is_connected_anew_and_raft_told(
         node.peers.setOnNodeConnectedCallback(lambda peer: events.append(f"up {peer}"))
         node.peers.setOnNodeDisconnectedCallback(lambda peer: events.append(f"down {peer}"))
         try:
-            await until(lambda: events == ["up 2"])
+            await eventually(lambda: events == ["up 2"])
             node.peers.report_for = lambda _peer: b"x" * 500_000
 
             def tell() -> None:
                 node.peers.send_report(2)
                 node.peers.flush()
 
-            async with asyncio.timeout(ENOUGH_S):
+            async with asyncio.timeout(DEADLINE_S):
                 while "down 2" not in events:
                     await result(node.call(tell))
             node.peers.report_for = lambda _peer: b""
-            await until(lambda: events == ["up 2", "down 2", "up 2"])
+            await eventually(lambda: events == ["up 2", "down 2", "up 2"])
             await listening
         finally:
             await node.stop()
@@ -238,7 +238,7 @@ async def test_callers_that_say_nothing_make_way_for_those_that_do(
     silent = [socket.create_connection(peer_address(addresses[1]), 5) for _ in range(5)]
     try:
         await second.start()
-        await until(lambda: 1 in second.replica.connected_ids)
+        await eventually(lambda: 1 in second.replica.connected_ids)
         for one in silent[:3]:
             assert has_hung_up(one)
     finally:
@@ -271,7 +271,7 @@ async def test_nodes_find_each_other_once_there_are_threads_again(
         with pytest.raises(ConnectionError):
             connection.hear()
         connection.close()
-        await until(lambda: "cannot take a connection" in caplog.text and "cannot reach peer" in caplog.text)
+        await eventually(lambda: "cannot take a connection" in caplog.text and "cannot reach peer" in caplog.text)
         has_threads = True
         await propose(nodes[0])
         assert [node.error for node in nodes] == [None, None]
@@ -314,9 +314,8 @@ async def test_a_member_that_knows_more_is_answered_where_it_says_that_it_is_now
 
     def be_busy() -> None:
         """Until the new connection is there to be taken over."""
-        assert answered.wait(10)
-        while not node.peers._arriving:
-            time.sleep(0.001)
+        assert answered.wait(DEADLINE_S)
+        until(lambda: node.peers._arriving, every_s=0.001)
 
     with (
         socket.create_server(peer_address(addresses[2])) as old,
@@ -325,7 +324,7 @@ async def test_a_member_that_knows_more_is_answered_where_it_says_that_it_is_now
         await node.start()
         try:
             await asyncio.to_thread(answer, old)
-            await until(lambda: node.replica.connected_ids == {2})
+            await eventually(lambda: node.replica.connected_ids == {2})
             hello = peer_pb2.Hello(node=2, cluster="test", to=1, address=addresses[3], membership_index=1_000)
             # Both are done in the same round of the core thread.
             connections.append(call(addresses[1], peer_pb2.PeerMessage(hello=hello)))
@@ -333,7 +332,7 @@ async def test_a_member_that_knows_more_is_answered_where_it_says_that_it_is_now
             node.call(be_busy)
             await asyncio.to_thread(answer, new)
             answered.set()
-            await until(lambda: node.replica.connected_ids == {2})
+            await eventually(lambda: node.replica.connected_ids == {2})
             await result(node.call(lambda: node.peers.send_report(2)))
             assert node.replica.connected_ids == {2}
         finally:
@@ -372,7 +371,7 @@ async def test_with_certificates_only_nodes_of_the_same_authority_are_heard(tmp_
     try:
         await propose(nodes[1])
         await nodes.pop(3).stop()
-        await until(lambda: not any(3 in node.replica.connected_ids for node in nodes.values()))
+        await eventually(lambda: not any(3 in node.replica.connected_ids for node in nodes.values()))
         await propose(nodes[1])
         stranger = nodes[3] = LiveNode(3, tmp_path / "stranger", addresses, tls=theirs)
         await stranger.start()
@@ -431,7 +430,7 @@ async def test_who_has_to_make_way_while_it_is_judged_harms_nobody(
         socket.create_connection(peer_address(address), 5), server_hostname="127.0.0.1", suppress_ragged_eofs=True
     )
     PeerConnection(caller).tell(peer_pb2.PeerMessage(hello=peer_pb2.Hello(node=2)))
-    assert await asyncio.to_thread(judged.get, timeout=10)
+    assert await asyncio.to_thread(judged.get, timeout=DEADLINE_S)
     caller.close()
     door.close()
 

@@ -11,6 +11,7 @@ from raftsched.model.errors import NodeDraining, OtherFormat, StoreCorrupt
 from raftsched.store import keys
 from raftsched.store.environment import LEAST_MAP_BYTES, MOST_MAP_BYTES, Store, unusable
 from raftsched.store.meta import meta_keys, meta_rows
+from tests.waiting import DEADLINE_S
 
 MAP_SIZE = 1 << 28
 
@@ -72,7 +73,7 @@ def test_another_thread_may_read(store: Store) -> None:
     put(store, b"a")
     store.commit()
     found: list[list[bytes]] = []
-    in_thread(lambda: found.append(jobs(store))).join(10)
+    in_thread(lambda: found.append(jobs(store))).join(DEADLINE_S)
     assert found == [[b"a"]]
 
 
@@ -133,11 +134,11 @@ def test_installing_waits_for_readers_and_new_readers_wait_for_it(store: Store, 
     def read_slowly() -> None:
         with store.read() as view:
             reading.set()
-            assert may_end.wait(10)
+            assert may_end.wait(DEADLINE_S)
             seen.append([key for key, _ in view.cursor(view.tables.jobs)])
 
     slow = in_thread(read_slowly)
-    assert reading.wait(10)
+    assert reading.wait(DEADLINE_S)
     installing = in_thread(lambda: store.install(tmp_path / "copy"))
     while (tmp_path / "copy").exists():
         installing.join(0.001)
@@ -146,7 +147,7 @@ def test_installing_waits_for_readers_and_new_readers_wait_for_it(store: Store, 
     assert installing.is_alive()
     may_end.set()
     for thread in (slow, installing, late):
-        thread.join(10)
+        thread.join(DEADLINE_S)
         assert not thread.is_alive()
     assert seen[0] == [b"a", b"b"]
     assert jobs(store) == [b"a"]

@@ -24,6 +24,7 @@ from raftsched.v1 import alert_pb2
 from tests.unit.api.support import LocalCore
 from tests.unit.raft.callers import make_certificate
 from tests.unit.state.support.machines import create_command, wrapped
+from tests.waiting import eventually
 from tests.webhook_receiver import Receiver, receiving
 
 
@@ -69,13 +70,15 @@ async def deliver(core: LocalCore, client: Client, attempts: int, *allowed: str)
     task = asyncio.create_task(
         courier.Courier(core, sender, node_id=1, leads=lambda: True, wall_ms=lambda: core.now_ms).run()
     )
+    found: list[AlertDelivery] = []
+
+    async def are_on_record() -> bool:
+        found[:] = [one async for one in client.alert_deliveries("ops", linearizable=True)]
+        return sum(one.attempt_count for one in found) >= attempts
+
     try:
-        async with asyncio.timeout(60):
-            while True:
-                found = [one async for one in client.alert_deliveries("ops", linearizable=True)]
-                if sum(one.attempt_count for one in found) >= attempts:
-                    return found[::-1]
-                await asyncio.sleep(0.02)
+        await eventually(are_on_record, f"{attempts} attempts are on record")
+        return found[::-1]
     finally:
         task.cancel()
         await asyncio.wait([task])

@@ -14,6 +14,7 @@ from grpc_status import rpc_status
 from raftsched.api.calls.interceptor import CallInterceptor
 from raftsched.model.errors import Code, JobNotFound, NameTaken, NoQuorum, RaftschedError
 from raftsched.v1 import job_pb2, job_pb2_grpc, worker_pb2, worker_pb2_grpc
+from tests.waiting import DEADLINE_S
 
 GetJob = Callable[[job_pb2.GetJobRequest, Any], Awaitable[job_pb2.GetJobResponse]]
 Connect = Callable[[AsyncIterator[worker_pb2.WorkerMessage], Any], Any]
@@ -42,7 +43,7 @@ async def serving(
         await server.stop(0)
         # `stop` does not wait for the tasks of calls, whose last events would then reach a closed loop.
         if left := asyncio.all_tasks() - others:
-            _, stuck = await asyncio.wait(left, timeout=60)
+            _, stuck = await asyncio.wait(left, timeout=DEADLINE_S)
             assert not stuck
 
 
@@ -193,9 +194,9 @@ async def test_a_call_that_its_caller_gave_up_is_cancelled_quietly(caplog: pytes
     caplog.set_level(logging.INFO)
     async with serving(get_job) as channel:
         call = job_pb2_grpc.JobServiceStub(channel).GetJob(job_pb2.GetJobRequest(id=1))
-        await asyncio.wait_for(begun.wait(), 5)
+        await asyncio.wait_for(begun.wait(), DEADLINE_S)
         call.cancel()
-        await asyncio.wait_for(ended.wait(), 5)
+        await asyncio.wait_for(ended.wait(), DEADLINE_S)
     assert own_records(caplog) == []
 
 
@@ -215,7 +216,7 @@ async def test_calls_beyond_the_limit_are_refused_and_those_under_way_answered()
     async with serving(get_job, max_calls=2) as channel:
         stub = job_pb2_grpc.JobServiceStub(channel)
         calls = [stub.GetJob(job_pb2.GetJobRequest(id=1)) for _ in range(2)]
-        await asyncio.wait_for(full.wait(), 5)
+        await asyncio.wait_for(full.wait(), DEADLINE_S)
         failure = await failure_of(channel)
         assert failure.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
         assert details_of(failure)[0].reason == "OVERLOADED"
@@ -267,5 +268,5 @@ async def test_writing_to_a_stream_whose_other_end_is_gone_is_no_incident(caplog
         call = worker_pb2_grpc.WorkerServiceStub(channel).Connect()
         await call.read()
         call.cancel()
-        await asyncio.wait_for(ended.wait(), 5)
+        await asyncio.wait_for(ended.wait(), DEADLINE_S)
     assert own_records(caplog) == []

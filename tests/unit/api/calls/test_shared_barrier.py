@@ -1,6 +1,7 @@
 """Reads share a question to the quorum, but never one that was asked before they came."""
 
 import asyncio
+import gc
 
 import pytest
 
@@ -77,10 +78,20 @@ async def test_a_failure_reaches_all_who_share_it_and_the_next_read_asks_again(q
     assert await later == 9
 
 
-async def test_a_failure_that_nobody_waits_for_any_more_is_no_noise(quorum: Quorum) -> None:
+async def test_a_failure_that_nobody_waits_for_any_more_is_no_noise(
+    quorum: Quorum, caplog: pytest.LogCaptureFixture
+) -> None:
     read = quorum.read()
     await quorum.asked(1)
     read.cancel()
     await quorum.asked(1)
     quorum.questions[0].set_exception(NoQuorum())
-    await quorum.asked(1)
+    # asyncio logs an unread failure when its task is freed. The barrier keeps the task until the next question.
+    later = quorum.read()
+    await quorum.asked(2)
+    quorum.questions[1].set_result(9)
+    assert await later == 9
+    del read
+    quorum.questions.clear()
+    gc.collect()
+    assert "NoQuorum" not in caplog.text

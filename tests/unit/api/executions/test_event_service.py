@@ -22,6 +22,7 @@ from raftsched.state.memory import feed
 from raftsched.v1 import cluster_pb2
 from tests.unit.api.support import Api
 from tests.unit.state.support.machines import create_command, wrapped
+from tests.waiting import DEADLINE_S
 
 
 @pytest.fixture
@@ -36,7 +37,7 @@ def create(api: Api, count: int = 1, **settings: Any) -> None:
 
 
 async def next_jobs(batches: AsyncIterator[EventBatch]) -> list[int | None]:
-    async with asyncio.timeout(60):
+    async with asyncio.timeout(DEADLINE_S):
         return await anext([event.job_id for event in batch] async for batch in batches if batch)
 
 

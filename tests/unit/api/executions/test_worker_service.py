@@ -16,9 +16,7 @@ from raftsched.dispatch.worker_hub import WorkerHub
 from raftsched.v1 import worker_pb2_grpc
 from raftsched.v1.worker_pb2 import WorkerMessage
 from tests.unit.dispatch.stream_support import SETTINGS, LoopOnlyCore, hello
-
-# A hang, on any machine.
-HANG_S = 20
+from tests.waiting import DEADLINE_S
 
 
 @asynccontextmanager
@@ -61,11 +59,11 @@ async def test_a_worker_that_is_refused_while_it_is_welcomed_hears_so() -> None:
             await call.write(hello())
             await call.write(WorkerMessage())
             with pytest.raises(grpc.aio.AioRpcError, match="the message is empty"):
-                await asyncio.wait_for(read_to_end(call), HANG_S)
+                await asyncio.wait_for(read_to_end(call), DEADLINE_S)
 
 
 async def test_a_worker_beyond_the_limit_is_refused_until_another_leaves() -> None:
-    async with worker_stub(open_files=4) as stub, asyncio.timeout(HANG_S):
+    async with worker_stub(open_files=4) as stub, asyncio.timeout(DEADLINE_S):
         calls = [stub.Connect() for _ in range(3)]
         for call in calls:
             await call.write(hello())

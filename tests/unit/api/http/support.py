@@ -17,6 +17,7 @@ from raftsched.api.http.server import HttpServer
 from raftsched.node.config import NodeConfig, TlsFiles
 from raftsched.node.http_settings import HttpSettings
 from tests.unit.api.support import Api
+from tests.waiting import DEADLINE_S
 
 NIGHTLY = {"handler": "reports.nightly", "cron_expr": "0 2 * * *"}
 AT_ONCE = {"handler": "mail.send", "delay": "0s"}
@@ -66,7 +67,7 @@ class Http:
         reader, writer = await asyncio.open_connection("127.0.0.1", URL(self.url).port)
         try:
             writer.write(data)
-            async with asyncio.timeout(60):
+            async with asyncio.timeout(DEADLINE_S):
                 yield reader, writer
         finally:
             writer.transport.abort()

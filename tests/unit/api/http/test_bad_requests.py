@@ -10,6 +10,7 @@ import pytest
 
 from raftsched.api.http import bodies, connection
 from tests.unit.api.http.support import NIGHTLY, Http, read_answer
+from tests.waiting import DEADLINE_S
 
 POST = b"POST /api/jobs HTTP/1.1\r\nHost: localhost\r\n"
 CHUNKED = POST + b"Transfer-Encoding: chunked\r\n\r\n"
@@ -96,7 +97,7 @@ async def test_a_slow_request_is_given_up(http: Http) -> None:
 
 async def test_large_bodies_share_a_bound_that_spares_small_ones(http: Http, monkeypatch: pytest.MonkeyPatch) -> None:
     async def until_large_body_gets(status: int) -> None:
-        async with asyncio.timeout(60):
+        async with asyncio.timeout(DEADLINE_S):
             while (await http.send("POST /api/schedules:preview", preview + b" " * 20_000)).status != status:
                 pass
 

@@ -11,6 +11,7 @@ from raftsched.model.errors import Code
 from raftsched.v1 import cluster_pb2, job_pb2
 from tests.unit.api.http.support import AT_ONCE, NIGHTLY, Http
 from tests.unit.api.support import Api
+from tests.waiting import DEADLINE_S
 
 
 @pytest.mark.parametrize(
@@ -154,7 +155,7 @@ async def test_a_copy_of_a_request_under_way_gets_409(http: Http, monkeypatch: p
 
     monkeypatch.setattr(http.core, "submit", slow_quorum)
     first = asyncio.create_task(http.ok("POST /api/jobs", NIGHTLY, idempotency_key="k"))
-    await asyncio.wait_for(arrived.wait(), 60)
+    await asyncio.wait_for(arrived.wait(), DEADLINE_S)
     assert (await http.send("POST /api/jobs", NIGHTLY, idempotency_key="k")).refusal == (409, "REQUEST_UNDER_WAY")
     may_go_on.set()
     assert (await first)["job_id"] == (await http.ok("POST /api/jobs", NIGHTLY, idempotency_key="k"))["job_id"]

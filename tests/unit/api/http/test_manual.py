@@ -14,6 +14,7 @@ from raftsched.store.files.backup_file import read_backup
 from tests.programs import require_program
 from tests.unit.api.http.support import Http
 from tests.unit.pages import ROOT, code_blocks
+from tests.waiting import DEADLINE_S
 
 PAGE = ROOT / "docs" / "http.md"
 TEXT = PAGE.read_text(encoding="utf-8")
@@ -35,7 +36,7 @@ async def test_the_examples_answer_as_their_comments_say(http: Http, tmp_path: P
     assert len(EXAMPLES) > 25
     for arguments, comment in EXAMPLES:
         command = ["sh", "-c", f"API={http.url}/api; {curl} {arguments}"]
-        done = await asyncio.to_thread(subprocess.run, command, cwd=tmp_path, capture_output=True, timeout=60)
+        done = await asyncio.to_thread(subprocess.run, command, cwd=tmp_path, capture_output=True, timeout=DEADLINE_S)
         assert done.stderr.startswith(b"4" if '"reason"' in comment else b"2"), (arguments, done.stdout)
         if comment:
             assert excerpt(json.loads(done.stdout), json.loads(comment)) == json.loads(comment), arguments

@@ -18,29 +18,29 @@ from raftsched.model.errors import DiskFull
 from raftsched.store.files.backup_file import read_backup
 from raftsched.v1 import cluster_pb2, event_pb2
 from tests.unit.api.http.support import NIGHTLY, Http
+from tests.waiting import DEADLINE_S, eventually
 
 
 async def next_event(response: aiohttp.ClientResponse) -> dict[str, Any]:
-    text = await asyncio.wait_for(response.content.readuntil(b"\n\n"), 60)
+    text = await asyncio.wait_for(response.content.readuntil(b"\n\n"), DEADLINE_S)
     event = dict(line.split(": ", 1) for line in text.decode().strip().split("\n"))
     return event | {"data": json.loads(event["data"])}
 
 
 async def next_news(response: aiohttp.ClientResponse) -> dict[str, Any]:
     """Passes over heartbeats."""
-    async with asyncio.timeout(60):
+    async with asyncio.timeout(DEADLINE_S):
         while (event := await next_event(response))["data"].get("events") == []:
             pass
     return event
 
 
 async def until_status(http: Http, path: str, status: int) -> None:
-    async with asyncio.timeout(60):
-        while True:
-            async with http.session.get(http.url + path) as response:
-                if response.status == status:
-                    return
-            await asyncio.sleep(0.02)
+    async def has_status() -> bool:
+        async with http.session.get(http.url + path) as response:
+            return response.status == status
+
+    await eventually(has_status, f"{path} answers {status}")
 
 
 async def test_a_downloaded_backup_is_whole(http: Http, tmp_path: Path) -> None:

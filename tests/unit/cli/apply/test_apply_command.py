@@ -2,7 +2,8 @@
 
 from pathlib import Path
 
-from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine, until
+from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine
+from tests.waiting import until
 
 TOML = Path(__file__).resolve().parents[4] / "examples" / "shop.toml"
 YAML = TOML.with_suffix(".yaml")

@@ -5,7 +5,8 @@ from pathlib import Path
 import pytest
 
 from raftsched.client import SyncClient
-from tests.unit.cli.conftest import CommandLine, until
+from tests.unit.cli.conftest import CommandLine
+from tests.waiting import until
 
 pytestmark = pytest.mark.cluster
 

@@ -20,6 +20,7 @@ from raftsched.store.files.backup_file import backup_chunks, describe
 from raftsched.store.meta.meta_rows import StateRow
 from raftsched.v1 import cluster_pb2
 from tests.unit.cli.answering_node import AnsweringNode
+from tests.waiting import DEADLINE_S
 
 LEADER = 1
 
@@ -48,7 +49,7 @@ class Node(AnsweringNode):
         if self.is_full:
             context.abort_with_status(rpc_status.to_status(status_of(DiskFull())))
         self.is_asked.set()
-        assert self.may_answer.wait(60)
+        assert self.may_answer.wait(DEADLINE_S)
         header = describe(StateRow(), size=self._backup.stat().st_size, cluster_id="c", node=1, version="0")
         for piece in backup_chunks(header, self._backup):
             yield cluster_pb2.BackupResponse(data=piece)
@@ -106,11 +107,11 @@ def test_a_backup_that_is_complete_stays_as_it_is_though_another_to_the_same_fil
     slow.may_answer.clear()
     command = [sys.executable, "-m", "raftsched.cli.main", "cluster", "backup", str(file), "--node", slow.address]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as late:
-        assert slow.is_asked.wait(60)
+        assert slow.is_asked.wait(DEADLINE_S)
         backup(file, nodes[2:])
         complete = file.stat()
         slow.may_answer.set()
-        _, told = late.communicate(timeout=60)
+        _, told = late.communicate(timeout=DEADLINE_S)
     assert (file.stat().st_ino, file.stat().st_mtime_ns) == (complete.st_ino, complete.st_mtime_ns)
     assert late.returncode == 1
     assert "is left unchanged" in " ".join(told.split())

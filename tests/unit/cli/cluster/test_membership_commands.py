@@ -2,7 +2,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.unit.cli.conftest import CommandLine, until
+from tests.unit.cli.conftest import CommandLine
+from tests.waiting import until
 
 pytestmark = pytest.mark.cluster
 NOWHERE = "127.0.0.1:9"

@@ -19,8 +19,9 @@ from raftsched.cli.crontab.jobs import ImportOptions, plan
 from raftsched.cli.main import main
 from raftsched.client import OverlapPolicy, SyncClient
 from raftsched.model.zones import zone
-from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine, until
+from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine
 from tests.unit.cli.crontab.crontab_support import FOLDER, LINES, REFUSED
+from tests.waiting import until
 
 CRONTAB = """\
 # nightly

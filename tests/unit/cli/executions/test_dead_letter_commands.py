@@ -4,7 +4,8 @@ import json
 
 import pytest
 
-from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine, until
+from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine
+from tests.waiting import until
 
 pytestmark = pytest.mark.cluster
 

@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine, until
+from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine
+from tests.waiting import until
 
 pytestmark = pytest.mark.cluster
 
@@ -97,7 +98,7 @@ def test_the_past_of_a_job_is_filled(cli: CommandLine) -> None:
 
 def test_an_execution_that_runs_is_cancelled_with_what_it_started(cli: CommandLine, tmp_path: Path) -> None:
     file = tmp_path / "pid"
-    payload = json.dumps({"command": f"echo $$ > {file}.new; mv {file}.new {file}; sleep 60"})
+    payload = json.dumps({"command": f"echo $$ > {file}.new; mv {file}.new {file}; sleep 600"})
     job = cli.document("job", "create", "shell.run", "--queue", SHELL_QUEUE, "--payload", payload)
     number = until(lambda: cli.document("job", "get", str(job["id"]))["last_execution_id"], "it has fired")
     shown = ("execution", "get", str(number))

@@ -1,6 +1,7 @@
 """Overlap, catch-up and the occurrence record from the command line."""
 
-from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine, until
+from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine
+from tests.waiting import until
 
 
 def test_what_decides_which_occurrences_run_is_given_and_shown(cli: CommandLine) -> None:

@@ -1,6 +1,7 @@
 """What is kept of a job from the command line, and what is kept in all."""
 
-from tests.unit.cli.conftest import CommandLine, until
+from tests.unit.cli.conftest import CommandLine
+from tests.waiting import until
 
 
 def test_a_job_says_what_is_kept_of_it(cli: CommandLine) -> None:

@@ -1,6 +1,7 @@
 """Retry policies and attempts from the command line."""
 
-from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine, until
+from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine
+from tests.waiting import until
 
 
 def test_a_retry_policy_is_given_and_shown(cli: CommandLine) -> None:

@@ -1,7 +1,6 @@
 """--wait turns the outcome of work into an exit code, and --watch shows changes."""
 
 import json
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -13,6 +12,7 @@ from raftsched.cli.local.processes import free_ports
 from raftsched.cli.printing import watching
 from raftsched.client import SyncClient
 from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine
+from tests.waiting import until
 
 HERE = ("--namespace", "waits")
 both_ends = pytest.mark.parametrize("code", [0, 1])
@@ -67,9 +67,7 @@ def test_a_trigger_waits_through_the_overlap_queue(
 def test_a_cancel_waits_until_the_handler_has_stopped(cli: CommandLine) -> None:
     cli.text(*shell_job("sleep 600"), "--name", "endless", "--cron", "0 0 29 2 *")
     execution = str(cli.document("job", "trigger", "endless", *HERE)["execution_id"])
-    while (state := cli.document("execution", "get", execution)["state"]) in ("PENDING", "LEASED"):
-        time.sleep(0.1)
-    assert state == "RUNNING"
+    until(lambda: cli.document("execution", "get", execution)["state"] == "RUNNING", "the handler runs")
     assert cli.text("execution", "cancel", execution, "--wait") == f"execution {execution} is cancelled\n"
 
 

@@ -15,10 +15,8 @@ from click.testing import CliRunner
 
 from raftsched.cli.local.processes import free_ports
 from raftsched.cli.main import main
-from tests.unit.cli.conftest import CommandLine, until
-
-STOP_WITHIN_S = 60.0
-DEMO_WITHIN_S = 150.0
+from tests.unit.cli.conftest import CommandLine
+from tests.waiting import DEADLINE_S, until
 
 
 @pytest.mark.cluster
@@ -26,7 +24,7 @@ def test_the_demo_kills_the_leader_and_loses_nothing(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "raftsched.cli.main", "demo", "--data", str(tmp_path / "demo")]
     # What the user has set for other clusters must not reach this one.
     environment = {**os.environ, "RAFTSCHED_NODES": "127.0.0.1:1", "RAFTSCHED_LISTEN": "127.0.0.1:1"}
-    done = subprocess.run(command, capture_output=True, text=True, timeout=DEMO_WITHIN_S, env=environment, check=False)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=3 * DEADLINE_S, env=environment, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     story = (
         "three nodes are up",
@@ -71,7 +69,7 @@ class Dev:
         return [int(pid) for pid in re.findall(r"process (\d+)", self.text)]
 
     def end(self) -> int:
-        return self.process.wait(STOP_WITHIN_S)
+        return self.process.wait(DEADLINE_S)
 
 
 def free_base_port() -> int:
@@ -151,7 +149,7 @@ def test_dev_names_a_port_that_is_taken_before_it_starts_anything(tmp_path: Path
         port = taken.getsockname()[1]
         command = [sys.executable, "-m", "raftsched.cli.main", "dev", "--data", str(tmp_path), "--nodes", "1"]
         command += ["--base-port", str(port)]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=STOP_WITHIN_S, check=False)
+        done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
     assert done.returncode == 1
     assert f"node 1 cannot listen on 127.0.0.1:{port}" in done.stderr
     assert "--base-port" in done.stderr

@@ -9,6 +9,7 @@ import pytest
 from raftsched.cli.node.data_folder import claimed
 from raftsched.cli.printing.exit_codes import Failure
 from raftsched.node import identity
+from tests.waiting import DEADLINE_S
 
 
 def test_a_folder_is_made_for_its_owner_only(tmp_path: Path) -> None:
@@ -26,7 +27,7 @@ def test_the_same_node_may_have_its_folder_again(tmp_path: Path) -> None:
 def hold(folder: Path, held: Event, let_go: Event) -> None:
     with claimed(folder, 1, "c"):
         held.set()
-        let_go.wait(60)
+        let_go.wait(DEADLINE_S)
 
 
 def test_a_folder_in_use_is_refused_until_the_other_process_ends(tmp_path: Path) -> None:
@@ -34,7 +35,7 @@ def test_a_folder_in_use_is_refused_until_the_other_process_ends(tmp_path: Path)
     held, let_go = spawn.Event(), spawn.Event()
     holder = spawn.Process(target=hold, args=(tmp_path, held, let_go))
     holder.start()
-    assert held.wait(60)
+    assert held.wait(DEADLINE_S)
     with pytest.raises(Failure, match="another process uses the data folder"), claimed(tmp_path, 1, "c"):
         pass
     holder.kill()

@@ -3,7 +3,8 @@
 import threading
 
 from raftsched.client import SyncClient, Worker
-from tests.unit.cli.conftest import DEADLINE_S, CommandLine, until
+from tests.unit.cli.conftest import CommandLine
+from tests.waiting import DEADLINE_S, until
 
 
 def test_cluster_status_shows_a_draining_worker(cli: CommandLine) -> None:

@@ -15,7 +15,8 @@ from raftsched.cli.worker.http_handler import retry_after_ms
 from raftsched.cli.worker.http_worker import HttpWorker
 from raftsched.client import Execution, ExecutionState, RetryPolicy, SyncClient
 from tests.cluster.processes import Process
-from tests.unit.cli.conftest import DEADLINE_S, CommandLine, until
+from tests.unit.cli.conftest import CommandLine
+from tests.waiting import DEADLINE_S, until
 
 QUEUE = "posted"
 TWICE = RetryPolicy(max_attempts=2, initial_backoff=timedelta(milliseconds=10))

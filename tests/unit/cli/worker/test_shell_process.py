@@ -5,7 +5,6 @@ import contextlib
 import ctypes
 import os
 import pwd
-import time
 from pathlib import Path
 
 import pytest
@@ -20,8 +19,7 @@ from raftsched.cli.worker.shell_process import (
     run_command,
 )
 from raftsched.client.messages.results import MAX_RESULT_BYTES
-
-DEADLINE_S = 20.0
+from tests.waiting import DEADLINE_S, eventually
 
 
 @pytest.fixture
@@ -29,13 +27,6 @@ def account(tmp_path: Path) -> Account:
     """The user of this process, at home in an empty folder."""
     own = own_account()
     return Account(own.name, own.uid, own.gid, str(tmp_path))
-
-
-async def eventually(condition: object) -> None:
-    end_s = time.monotonic() + DEADLINE_S
-    while not condition():  # type: ignore[operator]
-        assert time.monotonic() < end_s, "it did not come about in time"
-        await asyncio.sleep(0.02)
 
 
 def alive(pid: int) -> bool:
@@ -92,7 +83,7 @@ async def test_death_by_a_signal_is_told(account: Account) -> None:
 
 
 async def test_a_daemon_left_behind_neither_holds_the_run_nor_is_killed(account: Account, tmp_path: Path) -> None:
-    end = await asyncio.wait_for(run_command("sleep 60 & echo $! > pid", account=account), DEADLINE_S)
+    end = await asyncio.wait_for(run_command("sleep 600 & echo $! > pid", account=account), DEADLINE_S)
     pid = int((tmp_path / "pid").read_text())
     assert end.status == 0
     assert alive(pid)
@@ -108,7 +99,7 @@ async def test_a_daemon_left_behind_may_go_on_writing(account: Account, tmp_path
 
 
 async def test_cancelling_ends_the_command_and_everything_it_started(account: Account, tmp_path: Path) -> None:
-    running = asyncio.create_task(run_command("sleep 60 & echo $! > pid.new; mv pid.new pid; wait", account=account))
+    running = asyncio.create_task(run_command("sleep 600 & echo $! > pid.new; mv pid.new pid; wait", account=account))
     pid_file = tmp_path / "pid"
     await eventually(pid_file.exists)
     pid = int(pid_file.read_text())
@@ -151,7 +142,7 @@ async def test_the_first_process_of_a_container_does_not_wait_for_the_dead(
     # What is orphaned becomes this process's, as if it were the first.
     assert prctl(set_child_subreaper, 1, 0, 0, 0) == 0
     try:
-        running = asyncio.create_task(run_command("sleep 60 & touch begun; wait", account=account))
+        running = asyncio.create_task(run_command("sleep 600 & touch begun; wait", account=account))
         await eventually((tmp_path / "begun").exists)
         running.cancel()
         _, late = await asyncio.wait([running], timeout=DEADLINE_S)

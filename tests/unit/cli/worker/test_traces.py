@@ -15,8 +15,9 @@ from opentelemetry.proto.trace.v1.trace_pb2 import Span, Status
 from raftsched.client import SyncClient
 from raftsched.v1 import job_pb2, job_pb2_grpc
 from tests.cluster.processes import ROOT, Process
-from tests.unit.cli.conftest import DEADLINE_S, SHELL_QUEUE, CommandLine, until
+from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine
 from tests.unit.cli.worker import traced_app
+from tests.waiting import DEADLINE_S, until
 
 IDS = f"{'1a' * 16}-{'2b' * 8}-01"
 

@@ -21,8 +21,8 @@ from raftsched.client import (
 )
 from raftsched.client.calls.execution_calls import BATCH_REPLAYS
 from tests.unit.client.scripted_cluster import serving
+from tests.waiting import DEADLINE_S, eventually
 
-DEADLINE_S = 60.0
 MANY = 2 * BATCH_REPLAYS + 500
 
 
@@ -35,14 +35,13 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         yield cluster.addresses[1]
 
 
-async def until(client: Client, question: Callable[[ClusterStatus], bool]) -> ClusterStatus:
+async def status_when(client: Client, question: Callable[[ClusterStatus], bool]) -> ClusterStatus:
     """The cluster's status, once the answer is yes."""
-    async with asyncio.timeout(DEADLINE_S):
-        while True:
-            status = await client.status()
-            if question(status):
-                return status
-            await asyncio.sleep(0.05)
+
+    async def wanted() -> ClusterStatus | None:
+        return status if question(status := await client.status()) else None
+
+    return await eventually(wanted, every_s=0.05)
 
 
 async def test_the_leader_removes_what_is_past_its_age(node: str) -> None:
@@ -54,7 +53,7 @@ async def test_the_leader_removes_what_is_past_its_age(node: str) -> None:
     async with Client([node]) as client, serving(worker):
         retention = Retention(timedelta(seconds=1))
         job = await client.create("soon.over", run_at=datetime.now(UTC), retention=retention)
-        await until(client, lambda status: not status.jobs and not status.executions)
+        await status_when(client, lambda status: not status.jobs and not status.executions)
         with pytest.raises(JobNotFound):
             await client.get(job.id, linearizable=True)
 
@@ -72,7 +71,7 @@ async def test_all_dead_letters_are_replayed_in_batches_and_repeating_it_starts_
     spec = JobSpec("mail.send", run_at=datetime.now(UTC), retry=RetryPolicy(max_attempts=1))
     async with Client([node]) as client, serving(worker):
         await client.create_many([spec] * MANY)
-        status = await until(client, lambda status: status.dead_letters == MANY)
+        status = await status_when(client, lambda status: status.dead_letters == MANY)
         assert status.kept.attempts == MANY
         assert AlarmKind.DEAD_LETTERS not in {alarm.kind for alarm in status.alarms}
         letters = [letter.execution.id async for letter in client.dead_letters(linearizable=True)]
@@ -81,5 +80,5 @@ async def test_all_dead_letters_are_replayed_in_batches_and_repeating_it_starts_
         new = await client.replay(letters)
         assert list(await client.replay(letters)) == list(new)
         assert len(set(new)) == MANY
-        await until(client, lambda _status: done.issuperset(new))
+        await eventually(lambda: done.issuperset(new), every_s=0.05)
         assert [letter async for letter in client.dead_letters(linearizable=True)] == []

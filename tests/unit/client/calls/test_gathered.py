@@ -22,17 +22,16 @@ from raftsched.client.calls import gathered
 from raftsched.client.transport import channels
 from raftsched.v1 import job_pb2
 from tests.unit.client.scripted_jobs import JobsNode, create_error, hang, last, refusal
+from tests.waiting import DEADLINE_S
 
 NOW = datetime(2026, 7, 12, 2, tzinfo=UTC)
 UNAVAILABLE = grpc.StatusCode.UNAVAILABLE
 FULL = grpc.StatusCode.RESOURCE_EXHAUSTED
-# For answers that must come; no test waits so long.
-ENOUGH_S = 30
 
 
 async def create(client: Client, *names: str) -> list[Job | BaseException]:
     """All at once; errors are returned."""
-    async with asyncio.timeout(ENOUGH_S):
+    async with asyncio.timeout(DEADLINE_S):
         calls = (client.create("h", run_at=NOW, name=name, request_id=f"key-{name}") for name in names)
         return await asyncio.gather(*calls, return_exceptions=True)
 

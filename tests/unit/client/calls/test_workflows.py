@@ -1,6 +1,5 @@
 """Workflows, dependencies and results, through the client and a worker, against a real node."""
 
-import asyncio
 import json
 import os
 import re
@@ -36,9 +35,9 @@ from raftsched.client import (
 from raftsched.client.messages.results import MAX_RESULT_BYTES
 from tests.unit.client import handlers_for_processes
 from tests.unit.client.scripted_cluster import ScriptedCluster, serving
+from tests.waiting import DEADLINE_S, eventually
 
 PAGE = Path(__file__).resolve().parents[4] / "docs" / "workflows.md"
-DEADLINE_S = 30.0
 ONCE = RetryPolicy(max_attempts=1)
 ENDED = (JobState.SUCCEEDED, JobState.DEAD_LETTER, JobState.UPSTREAM_FAILED, JobState.CANCELLED)
 
@@ -59,12 +58,10 @@ async def running(address: str, worker: Worker) -> AsyncIterator[Client]:
 
 
 async def ended(client: Client, job_id: int) -> Job:
-    async with asyncio.timeout(DEADLINE_S):
-        while True:
-            job = await client.get(job_id)
-            if job.state in ENDED:
-                return job
-            await asyncio.sleep(0.02)
+    async def at_its_end() -> Job | None:
+        return job if (job := await client.get(job_id)).state in ENDED else None
+
+    return await eventually(at_its_end, f"job {job_id} has ended")
 
 
 async def result_of(client: Client, job_id: int) -> bytes:

@@ -15,6 +15,7 @@ from raftsched.client.messages import batches
 from raftsched.client.messages.batches import Batcher
 from raftsched.client.messages.convert import job_message
 from tests.unit.client.scripted_jobs import JobsNode, refusal
+from tests.waiting import DEADLINE_S, let_last
 
 TWICE = datetime(2030, 10, 27, 2, 30, tzinfo=ZoneInfo("Europe/Berlin"))
 TIMES = [TWICE, TWICE.replace(fold=1), datetime(1969, 1, 1, 0, 0, 0, 7, UTC), datetime.max.replace(tzinfo=UTC)]
@@ -68,7 +69,10 @@ async def test_a_source_that_blocks_beyond_the_timeout_fails_no_batch(monkeypatc
 
     def slow() -> Iterator[JobSpec]:
         yield from [JobSpec("h")] * 11
-        time.sleep(3.1)
+        let_last("the source blocks the event loop", 0.2)
+        # The second try gets all the time that a slow machine needs. The block must still look longer than that.
+        client._timeout_s = DEADLINE_S
+        monkeypatch.setattr(create_calls, "monotonic", lambda: time.monotonic() + DEADLINE_S)
 
-    async with JobsNode() as node, Client([node.address], timeout_s=3) as client:
+    async with JobsNode() as node, Client([node.address], timeout_s=0.1) as client:
         assert len(await client.create_many(slow())) == 11

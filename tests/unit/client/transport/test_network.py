@@ -2,7 +2,6 @@
 
 import asyncio
 import socket
-from collections.abc import Callable
 
 import grpc
 import pytest
@@ -14,20 +13,14 @@ from raftsched.client.transport import channels
 from raftsched.client.transport.network import CHANNEL_OPTIONS
 from raftsched.v1 import cluster_pb2
 from tests.unit.client.faulty_proxy import FaultyProxy
-from tests.unit.client.scripted_cluster import TIMEOUT_S
 from tests.unit.client.scripted_jobs import JobsNode, hang
+from tests.waiting import DEADLINE_S, eventually
 
 
 @pytest.fixture
 def _hasty(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(channels, "_FIRST_ATTEMPT_S", 0.3)
     monkeypatch.setattr(channels, "_SUSPECT_AFTER_S", 0.1)
-
-
-async def until(condition: Callable[[], object], timeout_s: float = TIMEOUT_S) -> None:
-    async with asyncio.timeout(timeout_s):
-        while not condition():  # noqa: ASYNC110 - gRPC's threads set no event
-            await asyncio.sleep(0.01)
 
 
 @pytest.mark.parametrize("variable", ["http_proxy", "https_proxy", "grpc_proxy"])
@@ -55,7 +48,7 @@ async def test_one_silent_attempt_replaces_all_forgotten_connections() -> None:
             await client.status(proxy.address)
             proxy.forget()
         await client.status(first.address)
-        await until(lambda: (first.open_connections, second.open_connections) == (1, 0))
+        await eventually(lambda: (first.open_connections, second.open_connections) == (1, 0))
 
 
 @pytest.mark.usefixtures("_hasty")
@@ -64,15 +57,15 @@ async def test_a_call_under_way_outlives_the_replacement_of_its_connection(monke
     async with JobsNode() as node, FaultyProxy(node.address) as proxy, Client([proxy.address]) as client:
         node.script.extend([lambda _context: gate.wait(), hang])
         with monkeypatch.context() as patch:
-            patch.setattr(channels, "_FIRST_ATTEMPT_S", TIMEOUT_S)
+            patch.setattr(channels, "_FIRST_ATTEMPT_S", DEADLINE_S)
             slow = asyncio.create_task(client.cancel(7))
-            await until(lambda: node.requests)
+            await eventually(lambda: node.requests)
         await client.status()
         assert proxy.open_connections >= 2
         gate.set()
         assert (await slow).id == 7
         assert node.requests.count(node.requests[0]) == 1
-        await until(lambda: proxy.open_connections == 1)
+        await eventually(lambda: proxy.open_connections == 1)
 
 
 @pytest.mark.usefixtures("_hasty")
@@ -83,8 +76,8 @@ async def test_a_slow_handshake_is_not_begun_again() -> None:
         with pytest.raises(Unavailable):
             await pool.call(lambda stubs: stubs.cluster.GetStatus, request, timeout_s=0.2)
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(channels, "_FIRST_ATTEMPT_S", TIMEOUT_S)
-            await pool.call(lambda stubs: stubs.cluster.GetStatus, request, timeout_s=TIMEOUT_S)
+            patch.setattr(channels, "_FIRST_ATTEMPT_S", DEADLINE_S)
+            await pool.call(lambda stubs: stubs.cluster.GetStatus, request, timeout_s=DEADLINE_S)
         await pool.close()
         assert proxy.connections == 1
 
@@ -99,7 +92,7 @@ async def test_attempts_get_more_time_after_a_slow_answer() -> None:
 
     pool = channels.ChannelPool(["127.0.0.1:1"])
     for _ in range(2):
-        await pool.call(lambda _stubs: slow, None, timeout_s=TIMEOUT_S)
+        await pool.call(lambda _stubs: slow, None, timeout_s=DEADLINE_S)
     await pool.close()
     assert given_s[1] > 1.5 * given_s[0]
 
@@ -110,7 +103,7 @@ async def test_a_refused_connection_is_reported_once_while_calls_go_on(caplog: p
         address = f"127.0.0.1:{refusing.getsockname()[1]}"
         async with Client([address]) as client:
             calls = asyncio.gather(client.status(), client.status())
-            await until(lambda: f"no node answers at {address}; trying" in caplog.text)
+            await eventually(lambda: f"no node answers at {address}; trying" in caplog.text)
             refusing.close()
             async with JobsNode(address):
                 await calls
@@ -143,4 +136,4 @@ async def test_an_idle_client_gives_up_a_forgotten_connection_by_itself() -> Non
     async with JobsNode() as node, FaultyProxy(node.address) as proxy, Client([proxy.address]) as client:
         await client.status()
         proxy.forget()
-        await until(lambda: not proxy.open_connections, timeout_s=55)
+        await eventually(lambda: not proxy.open_connections, deadline_s=55)

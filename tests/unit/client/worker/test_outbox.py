@@ -8,6 +8,7 @@ from raftsched.client.messages.failure_reports import Report
 from raftsched.client.worker.leases import HeldBlock
 from raftsched.client.worker.outbox import Outbox, OutboxCounts, Route
 from raftsched.v1 import worker_pb2
+from tests.waiting import DEADLINE_S
 
 
 class Stream:
@@ -81,5 +82,5 @@ async def test_results_gather_for_a_bounded_time_while_work_is_in_stock(stock: i
     )
     block = HeldBlock(worker_pb2.LeaseBatch(token=1), handlers=(), outbox=outbox, received_ms=0, received_s=0.0)
     outbox.succeeded(block, 1, 1_000, 2_000)
-    await asyncio.wait_for(flushed.wait(), 30)
+    await asyncio.wait_for(flushed.wait(), DEADLINE_S)
     assert [len(message.ack.leases[0].execution_ids) for message in route.messages] == [together]

@@ -11,7 +11,8 @@ import pytest
 from raftsched.client import Context, InvalidField, PermanentError, StopReason, Worker
 from raftsched.client.worker import link
 from raftsched.v1 import worker_pb2
-from tests.unit.client.scripted_cluster import TIMEOUT_S, ScriptedCluster, serving
+from tests.unit.client.scripted_cluster import ScriptedCluster, serving
+from tests.waiting import DEADLINE_S
 
 
 async def test_a_batch_is_acknowledged_in_columns_with_few_messages() -> None:
@@ -142,7 +143,7 @@ async def test_no_more_handlers_run_at_once_than_allowed(mode: str) -> None:
             @worker.handler("slow")
             def slow_in_thread(_context: Context, _payload: bytes) -> None:
                 enter()
-                thread_gate.wait(10)
+                thread_gate.wait(DEADLINE_S)
                 leave()
 
         async with serving(worker):
@@ -258,7 +259,7 @@ async def test_context_variables_do_not_leak_from_one_execution_to_the_next() ->
 async def test_threads_run_in_parallel_and_only_on_plain_functions() -> None:
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses, concurrency=8)
-        barrier = threading.Barrier(8, timeout=TIMEOUT_S)
+        barrier = threading.Barrier(8, timeout=DEADLINE_S)
         loop_thread = threading.get_ident()
 
         @worker.handler("meet")
@@ -282,9 +283,9 @@ async def test_a_thread_is_told_that_its_execution_was_stopped_and_keeps_its_slo
         def in_thread(context: Context, _payload: bytes) -> None:
             contexts.append(context)
             if len(contexts) == 1:
-                context.cancelled.wait(10)
+                context.cancelled.wait(DEADLINE_S)
                 told.set()
-                may_end.wait(10)
+                may_end.wait(DEADLINE_S)
                 context.raise_if_cancelled()
 
         async with serving(worker):
@@ -337,7 +338,7 @@ async def test_a_run_timeout_ends_the_handler_and_fails_the_attempt() -> None:
         async with serving(worker):
             (entry,) = cluster.add("endless", run_timeout_ms=150)
             await cluster.until(lambda: entry.state == "FAILED")
-            await asyncio.wait_for(ended.wait(), TIMEOUT_S)
+            await asyncio.wait_for(ended.wait(), DEADLINE_S)
         assert entry.errors == ["run timeout of 150 ms exceeded"]
 
 
@@ -424,7 +425,7 @@ async def test_a_worker_that_the_cluster_refuses_says_why() -> None:
         cluster.refuse_hello = "hello.queues[0]: bad name"
         worker = Worker(cluster.addresses, queues=["?"])
         with pytest.raises(Exception, match="bad name"):
-            await asyncio.wait_for(worker.serve(), TIMEOUT_S)
+            await asyncio.wait_for(worker.serve(), DEADLINE_S)
 
 
 class Panic(BaseException):

@@ -8,7 +8,8 @@ import pytest
 
 from raftsched.client import Context, HandlersStuck, StopReason, Worker
 from raftsched.client.worker import runners
-from tests.unit.client.scripted_cluster import TIMEOUT_S, ScriptedCluster, serving
+from tests.unit.client.scripted_cluster import ScriptedCluster, serving
+from tests.waiting import DEADLINE_S
 
 
 @pytest.mark.parametrize("survives", [False, True])
@@ -23,11 +24,11 @@ async def test_handlers_elsewhere_are_stopped_in_time_and_the_one_that_blocks_fa
         @worker.handler("in-thread")
         def in_thread(context: Context, _payload: bytes) -> None:
             threads.append(context)
-            context.cancelled.wait(TIMEOUT_S)
+            context.cancelled.wait(DEADLINE_S)
 
         @worker.handler("blocks")
         async def blocks(_context: Context, _payload: bytes) -> None:
-            told.append(threads[0].cancelled.wait(TIMEOUT_S))
+            told.append(threads[0].cancelled.wait(DEADLINE_S))
             if not survives:
                 cluster.expire()
 
@@ -48,7 +49,7 @@ async def test_handlers_elsewhere_are_stopped_in_time_and_the_one_that_blocks_fa
         else:
             (error,) = blocker.errors
             assert "blocked its worker's event loop" in error
-            assert "told.append(threads[0].cancelled.wait(TIMEOUT_S))" in error
+            assert "told.append(threads[0].cancelled.wait(DEADLINE_S))" in error
         (line,) = (
             record.getMessage()
             for record in caplog.records
@@ -68,7 +69,7 @@ async def test_a_worker_whose_slots_are_all_lost_to_handlers_that_do_not_end_say
 
         @worker.handler("no-timeout")
         def no_timeout(_context: Context, _payload: bytes) -> None:
-            may_end.wait(2 * TIMEOUT_S)
+            may_end.wait(2 * DEADLINE_S)
 
         task = asyncio.create_task(worker.serve())
         try:
@@ -77,7 +78,7 @@ async def test_a_worker_whose_slots_are_all_lost_to_handlers_that_do_not_end_say
             assert not task.done()
             cluster.add("no-timeout", run_timeout_ms=50)
             with pytest.raises(HandlersStuck, match="no-timeout"):
-                await asyncio.wait_for(task, TIMEOUT_S)
+                await asyncio.wait_for(task, DEADLINE_S)
         finally:
             may_end.set()
             task.cancel()

@@ -8,6 +8,7 @@ import pytest
 from raftsched.client import Context, StopReason, Worker
 from raftsched.v1 import worker_pb2
 from tests.unit.client.scripted_cluster import Entry, ScriptedCluster, serving
+from tests.waiting import DEADLINE_S
 
 REQUESTED = worker_pb2.CANCEL_REASON_REQUESTED
 
@@ -76,7 +77,7 @@ async def test_a_thread_looks_whether_it_was_cancelled(returns: bool) -> None:
         @worker.handler("thread")
         def in_thread(context: Context, _payload: bytes) -> None:
             began.set()
-            context.cancelled.wait(10)
+            context.cancelled.wait(DEADLINE_S)
             if not returns:
                 context.raise_if_cancelled()
 

@@ -30,6 +30,11 @@ class Scene:
     def unused_credit(self) -> int:
         return sum(max(0, connection.credit - connection.sent) for connection in self.cluster.connections)
 
+    @property
+    def stall_looks(self) -> int:
+        """The looks in a row that found the worker stalled."""
+        return self.worker._link._stalls._looks
+
     async def burst(self) -> None:
         entries = self.cluster.add("short", 200)
         await self.cluster.until(lambda: self.cluster.states(entries) == {"SUCCEEDED"})
@@ -75,8 +80,7 @@ async def test_prefetched_work_is_kept_through_a_stall_of_the_usual_length(scene
     scene.may_end.release()
     await cluster.until(lambda: first.state == "SUCCEEDED")
     cluster.lease_to(cluster.connections[0], [second, third])
-    # Nothing is to happen in many looks.
-    await asyncio.sleep(0.1)
+    await cluster.until(lambda: scene.stall_looks >= 20 or len(cluster.released) > 1)
     assert cluster.released == [second.id]
     await cluster.until(lambda: clock.goes_on() and cluster.released == [second.id, third.id])
 

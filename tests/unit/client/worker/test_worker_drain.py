@@ -12,7 +12,8 @@ import pytest
 from raftsched.client import Context, StopReason, Worker
 from raftsched.client.worker import link
 from raftsched.dispatch.worker_messages import release_command
-from tests.unit.client.scripted_cluster import TIMEOUT_S, ScriptedCluster, serving
+from tests.unit.client.scripted_cluster import ScriptedCluster, serving
+from tests.waiting import DEADLINE_S
 
 
 async def test_it_waits_for_running_handlers_gives_back_the_rest_and_says_goodbye() -> None:
@@ -41,7 +42,7 @@ async def test_it_waits_for_running_handlers_gives_back_the_rest_and_says_goodby
             await cluster.until(lambda: len(cluster.released) == 6)
             assert not task.done()
             gate.set()
-            await asyncio.wait_for(task, TIMEOUT_S)
+            await asyncio.wait_for(task, DEADLINE_S)
         assert cluster.states(entries[:2]) == {"SUCCEEDED"}
         assert cluster.states([*entries[2:], *late]) == {"PENDING"}
         assert len(cluster.all_messages("goodbye")) == 1
@@ -91,7 +92,7 @@ async def test_handlers_that_take_longer_than_the_grace_are_stopped_and_run_agai
 async def test_a_handler_that_is_stopped_may_clean_up_before_its_execution_runs_elsewhere(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(link, "_CLEANUP_TIMEOUT_S", TIMEOUT_S)
+    monkeypatch.setattr(link, "_CLEANUP_TIMEOUT_S", DEADLINE_S)
     async with ScriptedCluster() as cluster:
         worker = Worker(cluster.addresses, grace=timedelta(0))
         began = asyncio.Event()
@@ -127,7 +128,7 @@ async def test_a_second_request_to_stop_does_not_wait_for_handlers() -> None:
             await cluster.until(lambda: contexts)
             worker.stop()
             worker.stop()
-            await asyncio.wait_for(task, TIMEOUT_S)
+            await asyncio.wait_for(task, DEADLINE_S)
 
 
 async def test_sigterm_lets_handlers_end() -> None:
@@ -143,11 +144,11 @@ async def test_sigterm_lets_handlers_end() -> None:
 
         task = asyncio.create_task(worker.serve(signals=True))
         (entry,) = cluster.add("wait")
-        await asyncio.wait_for(begun.wait(), TIMEOUT_S)
+        await asyncio.wait_for(begun.wait(), DEADLINE_S)
         os.kill(os.getpid(), signal.SIGTERM)
         await cluster.until(lambda: worker.stopping)
         gate.set()
-        await asyncio.wait_for(task, TIMEOUT_S)
+        await asyncio.wait_for(task, DEADLINE_S)
         assert entry.state == "SUCCEEDED"
         assert len(cluster.all_messages("goodbye")) == 1
 
@@ -161,7 +162,7 @@ async def test_a_handler_that_does_not_end_does_not_keep_the_process_from_ending
             (entry,) = cluster.add(handler)
             await cluster.until(lambda: entry.started)
             process.terminate()
-            assert await asyncio.wait_for(process.wait(), TIMEOUT_S) == 0
+            assert await asyncio.wait_for(process.wait(), DEADLINE_S) == 0
         finally:
             if process.returncode is None:
                 process.kill()
@@ -185,7 +186,7 @@ async def test_results_are_confirmed_before_it_leaves() -> None:
             assert not task.done()
             assert not node.messages("goodbye")
             node.without_quorum = False
-            await asyncio.wait_for(task, TIMEOUT_S)
+            await asyncio.wait_for(task, DEADLINE_S)
         assert cluster.states(entries) == {"SUCCEEDED"}
 
 

@@ -18,6 +18,7 @@ from raftsched.client.worker.threads import DaemonThreads
 from raftsched.v1 import worker_pb2
 from tests.unit.client import handlers_for_processes as handlers
 from tests.unit.client.scripted_cluster import Connection, Entry, ScriptedCluster, serving
+from tests.waiting import DEADLINE_S
 
 
 def exists(pid: int) -> bool:
@@ -245,7 +246,7 @@ async def test_a_process_that_is_killed_just_after_it_answered_is_not_used_again
     marker = asyncio.create_task(threads.run(thread_is_free.set))
     await asyncio.sleep(0)
     # The answer is here, and the loop has yet to see it.
-    assert thread_is_free.wait(10)
+    assert thread_is_free.wait(DEADLINE_S)
     processes.kill(stopped)
     pid = await first
     await marker

@@ -1,0 +1,60 @@
+"""The suite's own rules: waits have deadlines, tests have time limits, and CI skips nothing."""
+
+import asyncio
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.waiting import DEADLINE_S, DeadlinePassed, eventually, until
+
+ROOT = Path(__file__).resolve().parents[2]
+
+SKIPS = """
+import pytest
+
+def test_by_call():
+    pytest.skip("no compiler")
+
+@pytest.mark.skipif(True, reason="no root")
+def test_by_mark(): ...
+"""
+
+
+def outcome_of(folder: Path, files: dict[str, str], *options: str, **environment: str) -> str:
+    """The output of pytest for these files, under the suite's settings."""
+    for name, text in files.items():
+        (folder / name).write_text(text)
+    command = [sys.executable, "-m", "pytest", "-q", "-ppytest_timeout", "-ptests.conftest", *options, str(folder)]
+    environment = {**os.environ, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", **environment}
+    return subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=DEADLINE_S).stdout
+
+
+def test_until_returns_the_first_true_answer_or_names_the_last() -> None:
+    assert until(iter([None, 0, "ready"]).__next__, every_s=0) == "ready"
+    with pytest.raises(DeadlinePassed, match=r"a leader; last answer: \[\]"):
+        until(list, "a leader", 0)
+
+
+async def test_eventually_takes_both_kinds_of_condition_and_ends_one_that_hangs() -> None:
+    answers = iter([None, "first", None, "second"])
+    assert await eventually(answers.__next__) == "first"
+    assert await eventually(lambda: asyncio.sleep(0, next(answers))) == "second"
+    with pytest.raises(DeadlinePassed, match="an answer"):
+        await eventually(asyncio.Event().wait, "an answer", 0)
+    with pytest.raises(TimeoutError):
+        await eventually(lambda: asyncio.wait_for(asyncio.Event().wait(), 0))
+
+
+@pytest.mark.parametrize(("ci", "summary"), [("", "3 skipped in"), ("true", "1 failed, 2 errors in")])
+def test_every_kind_of_skip_fails_in_ci(tmp_path: Path, ci: str, summary: str) -> None:
+    files = {"test_some.py": SKIPS, "test_all.py": "import pytest; pytest.importorskip('no_such_module')"}
+    output = outcome_of(tmp_path, files, "--continue-on-collection-errors", CI=ci)
+    assert output.splitlines()[-1].startswith(summary), output
+
+
+def test_a_test_that_hangs_ends_at_a_limit_that_follows_the_patience(tmp_path: Path) -> None:
+    files = {"test_hangs.py": "import signal\ndef test_hangs(): signal.pause()"}
+    assert "Timeout (>0.6s)" in outcome_of(tmp_path, files, RAFTSCHED_TEST_PATIENCE="0.001")

@@ -1,0 +1,68 @@
+"""The one way in which tests wait: for a condition, with a deadline that a slow machine can stretch.
+
+Workers of earlier releases load this module too, so it imports only the standard library.
+"""
+
+import asyncio
+import inspect
+import os
+import time
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
+T = TypeVar("T")
+
+# Multiplies every deadline.
+PATIENCE = float(os.environ.get("RAFTSCHED_TEST_PATIENCE", "1"))
+
+_UNNAMED = "the condition holds"
+_USUAL_S = 60.0
+# The deadline for waits that need no polling: an event, a future, a process or a call.
+DEADLINE_S = _USUAL_S * PATIENCE
+
+
+class DeadlinePassed(AssertionError):
+    """A condition did not come true in time."""
+
+
+def until(
+    condition: Callable[[], T | None], what: str = _UNNAMED, deadline_s: float = _USUAL_S, every_s: float = 0.05
+) -> T:
+    """Asks until the answer is true, and returns it. Raises DeadlinePassed after `deadline_s` times the patience."""
+    end_s = time.monotonic() + deadline_s * PATIENCE
+    while not (answer := condition()):
+        if time.monotonic() > end_s:
+            raise _too_late(what, deadline_s, answer)
+        time.sleep(every_s)
+    return answer
+
+
+async def eventually(
+    condition: Callable[[], Awaitable[T | None] | T | None],
+    what: str = _UNNAMED,
+    deadline_s: float = _USUAL_S,
+    every_s: float = 0.01,
+) -> T:
+    """Like `until`, on an event loop. The condition may be a coroutine function, and is cancelled at the deadline."""
+    answer = None
+    try:
+        async with asyncio.timeout(deadline_s * PATIENCE) as deadline:
+            while True:
+                asked = condition()
+                if answer := await asked if inspect.isawaitable(asked) else asked:
+                    return answer
+                await asyncio.sleep(every_s)
+    except TimeoutError:
+        if deadline.expired():
+            raise _too_late(what, deadline_s, answer) from None
+        raise
+
+
+def let_last(fault: str, seconds: float) -> None:
+    """Returns when the fault has lasted so long. Its length is part of the fault, so the patience leaves it alone."""
+    end_s = time.monotonic() + seconds
+    until(lambda: time.monotonic() >= end_s, f"it has lasted: {fault}", seconds + 10)
+
+
+def _too_late(what: str, deadline_s: float, answer: object) -> DeadlinePassed:
+    return DeadlinePassed(f"not within {deadline_s * PATIENCE:g} s: {what}; last answer: {answer!r}")
