@@ -1,6 +1,7 @@
 """Regenerates the gRPC stubs in src/ from the .proto files here: `python proto/generate.py [TARGET_DIR]`."""
 
 import sys
+import sysconfig
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,15 +12,20 @@ from grpc_tools import protoc
 
 PROTO_DIR = Path(__file__).resolve().parent
 SRC_DIR = PROTO_DIR.parent / "src"
+# The plugin of mypy-protobuf that types the services. protoc types only the messages.
+TYPES_PLUGIN = Path(sysconfig.get_path("scripts")) / "protoc-gen-mypy_grpc"
 
 
 def generate(target_dir: Path) -> None:
-    """Writes *_pb2.py, *_pb2.pyi, *_pb2_grpc.py and *_pb2_comments.py below target_dir, in the packages' folders."""
+    """Writes *_pb2.py and *_pb2_grpc.py, each with its .pyi, and *_pb2_comments.py, in packages below target_dir."""
+    if not TYPES_PLUGIN.exists():
+        raise SystemExit("mypy-protobuf is not installed; `tests/run --version` brings .venv up to date")
     target_dir.mkdir(parents=True, exist_ok=True)
     sources = sorted(str(path.relative_to(PROTO_DIR)) for path in PROTO_DIR.rglob("*.proto"))
     includes = Path(grpc_tools.__file__).parent / "_proto"
     arguments = ["protoc", f"-I{PROTO_DIR}", f"-I{includes}"]
     arguments += [f"--{kind}={target_dir}" for kind in ("python_out", "pyi_out", "grpc_python_out")]
+    arguments += [f"--plugin={TYPES_PLUGIN}", f"--mypy_grpc_out=quiet:{target_dir}"]
     with tempfile.NamedTemporaryFile() as described:
         if protoc.main([*arguments, "--include_source_info", f"--descriptor_set_out={described.name}", *sources]) != 0:
             raise SystemExit("protoc failed; its message is above")
@@ -30,6 +36,7 @@ def generate(target_dir: Path) -> None:
     for path in target_dir.rglob("*_pb2_grpc.py"):
         if "def add_" not in path.read_text():
             path.unlink()
+            path.with_suffix(".pyi").unlink()
 
 
 def _write_comments(file: descriptor_pb2.FileDescriptorProto, target_dir: Path) -> None:

@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import cast
+from typing import TypeVar, cast
 
 import grpc
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
@@ -32,41 +32,26 @@ from raftsched.api.search.bulk_service import BulkService
 from raftsched.api.workflows.service import WorkflowService
 from raftsched.node.alerts.settings import AlertSettings
 from raftsched.v1 import (
-    alert_pb2,
     alert_pb2_grpc,
-    apply_pb2,
     apply_pb2_grpc,
-    audit_pb2,
     audit_pb2_grpc,
-    backfill_pb2,
     backfill_pb2_grpc,
-    bulk_pb2,
     bulk_pb2_grpc,
-    calendar_pb2,
     calendar_pb2_grpc,
-    cluster_pb2,
     cluster_pb2_grpc,
-    dedup_pb2,
     dedup_pb2_grpc,
-    event_pb2,
     event_pb2_grpc,
-    execution_pb2,
     execution_pb2_grpc,
-    explain_pb2,
     explain_pb2_grpc,
-    forecast_pb2,
     forecast_pb2_grpc,
-    job_pb2,
     job_pb2_grpc,
-    limit_pb2,
     limit_pb2_grpc,
-    queue_pb2,
     queue_pb2_grpc,
-    workflow_pb2,
     workflow_pb2_grpc,
 )
 
 log = logging.getLogger(__name__)
+S = TypeVar("S")
 
 # Peers send snapshots and log entries in pieces below this; public requests have smaller limits of their own.
 MAX_MESSAGE_BYTES = 64 * 1024 * 1024
@@ -198,26 +183,26 @@ class ApiServer:
 
 def _public_services(core: Core, wall_ms: Callable[[], int], alerts: AlertSettings) -> tuple[Service, ...]:
     gate = CoreGate(core)
-    table = (
-        (job_pb2, job_pb2_grpc.add_JobServiceServicer_to_server, JobService(gate, wall_ms)),
-        (execution_pb2, execution_pb2_grpc.add_ExecutionServiceServicer_to_server, ExecutionService(gate)),
-        (apply_pb2, apply_pb2_grpc.add_ApplyServiceServicer_to_server, ApplyService(gate, wall_ms)),
-        (workflow_pb2, workflow_pb2_grpc.add_WorkflowServiceServicer_to_server, WorkflowService(gate, wall_ms)),
-        (calendar_pb2, calendar_pb2_grpc.add_CalendarServiceServicer_to_server, CalendarService(gate)),
-        (cluster_pb2, cluster_pb2_grpc.add_ClusterServiceServicer_to_server, ClusterService(gate)),
-        (audit_pb2, audit_pb2_grpc.add_AuditServiceServicer_to_server, AuditService(gate)),
-        (explain_pb2, explain_pb2_grpc.add_ExplainServiceServicer_to_server, ExplainService(gate, wall_ms)),
-        (forecast_pb2, forecast_pb2_grpc.add_ForecastServiceServicer_to_server, ForecastService(gate, wall_ms)),
-        (queue_pb2, queue_pb2_grpc.add_QueueServiceServicer_to_server, QueueService(gate, wall_ms)),
-        (bulk_pb2, bulk_pb2_grpc.add_BulkServiceServicer_to_server, BulkService(gate)),
-        (alert_pb2, alert_pb2_grpc.add_AlertServiceServicer_to_server, AlertService(gate, alerts)),
-        (event_pb2, event_pb2_grpc.add_EventServiceServicer_to_server, EventService(gate)),
-        (dedup_pb2, dedup_pb2_grpc.add_DedupServiceServicer_to_server, DedupService(gate)),
-        (backfill_pb2, backfill_pb2_grpc.add_BackfillServiceServicer_to_server, BackfillService(gate, wall_ms)),
-        (limit_pb2, limit_pb2_grpc.add_LimitServiceServicer_to_server, LimitService(gate)),
+    return (
+        _service(job_pb2_grpc.add_JobServiceServicer_to_server, JobService(gate, wall_ms)),
+        _service(execution_pb2_grpc.add_ExecutionServiceServicer_to_server, ExecutionService(gate)),
+        _service(apply_pb2_grpc.add_ApplyServiceServicer_to_server, ApplyService(gate, wall_ms)),
+        _service(workflow_pb2_grpc.add_WorkflowServiceServicer_to_server, WorkflowService(gate, wall_ms)),
+        _service(calendar_pb2_grpc.add_CalendarServiceServicer_to_server, CalendarService(gate)),
+        _service(cluster_pb2_grpc.add_ClusterServiceServicer_to_server, ClusterService(gate)),
+        _service(audit_pb2_grpc.add_AuditServiceServicer_to_server, AuditService(gate)),
+        _service(explain_pb2_grpc.add_ExplainServiceServicer_to_server, ExplainService(gate, wall_ms)),
+        _service(forecast_pb2_grpc.add_ForecastServiceServicer_to_server, ForecastService(gate, wall_ms)),
+        _service(queue_pb2_grpc.add_QueueServiceServicer_to_server, QueueService(gate, wall_ms)),
+        _service(bulk_pb2_grpc.add_BulkServiceServicer_to_server, BulkService(gate)),
+        _service(alert_pb2_grpc.add_AlertServiceServicer_to_server, AlertService(gate, alerts)),
+        _service(event_pb2_grpc.add_EventServiceServicer_to_server, EventService(gate)),
+        _service(dedup_pb2_grpc.add_DedupServiceServicer_to_server, DedupService(gate)),
+        _service(backfill_pb2_grpc.add_BackfillServiceServicer_to_server, BackfillService(gate, wall_ms)),
+        _service(limit_pb2_grpc.add_LimitServiceServicer_to_server, LimitService(gate)),
     )
-    # Each servicer class has the name of its service.
-    return tuple(
-        Service(file.DESCRIPTOR.services_by_name[type(servicer).__name__].full_name, partial(register, servicer))
-        for file, register, servicer in table
-    )
+
+
+def _service(register: Callable[[S, grpc.aio.Server], None], servicer: S) -> Service:
+    """Each servicer class has the name of its service."""
+    return Service(f"raftsched.v1.{type(servicer).__name__}", partial(register, servicer))

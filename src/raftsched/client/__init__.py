@@ -11,6 +11,9 @@
     async def nightly(context, payload): ...
 
     app.run()
+
+The modules at the top of this folder define the public classes, and keep their import paths from release to release.
+The methods of Client live in `calls/`. Conversions are in `messages/`, and connections in `transport/`.
 """
 
 from importlib import import_module
@@ -30,7 +33,6 @@ from raftsched.client.async_client import Client
 from raftsched.client.audit import AuditChange, AuditRecord, Caller, CallerProof
 from raftsched.client.backfills import Backfill, BackfillPreview, BackfillState
 from raftsched.client.bulk_actions import BulkAction, BulkKind, BulkPreview, BulkRefusal, BulkState
-from raftsched.client.calls.search_calls import FailureGroup, Failures, JobOrder
 from raftsched.client.cluster_values import (
     Alarm,
     AlarmKind,
@@ -115,6 +117,7 @@ from raftsched.client.outcomes import PermanentError, RetryAfter, Snooze
 from raftsched.client.queues import Queue, QueueRates
 from raftsched.client.runs import Run, RunOutcome
 from raftsched.client.schedules import Calendar, CalendarRule, CalendarUse, FoldPolicy, GapPolicy
+from raftsched.client.searches import FailureGroup, Failures, JobOrder
 from raftsched.client.sync import SyncClient
 from raftsched.client.tracing import enable_tracing
 from raftsched.client.values import (

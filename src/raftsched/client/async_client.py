@@ -1,15 +1,13 @@
-"""The asyncio client: its connections and the index that its reads wait for. The `*_calls.py` files add its calls."""
+"""The asyncio client: its settings and connections. Its methods come from the parts in `calls/`."""
 
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
-from contextlib import nullcontext
+from collections.abc import Sequence
 from types import TracebackType
-from typing import Any, Self, TypeVar
+from typing import Self
 
 import grpc
 
-from raftsched.client import tracing
-from raftsched.client.audit import AuditCalls
 from raftsched.client.calls.alert_calls import AlertCalls
+from raftsched.client.calls.audit_calls import AuditCalls
 from raftsched.client.calls.backfill_calls import BackfillCalls
 from raftsched.client.calls.bulk_calls import BulkCalls
 from raftsched.client.calls.calendar_calls import CalendarCalls
@@ -18,22 +16,18 @@ from raftsched.client.calls.create_calls import CreateCalls
 from raftsched.client.calls.ensure_calls import EnsureCalls
 from raftsched.client.calls.event_calls import EventCalls
 from raftsched.client.calls.execution_calls import ExecutionCalls
+from raftsched.client.calls.explain_calls import ExplainCalls
 from raftsched.client.calls.forecast_calls import ForecastCalls
 from raftsched.client.calls.gathered import GatheredCreates, GatheredKeys
 from raftsched.client.calls.job_calls import JobCalls
 from raftsched.client.calls.key_calls import KeyCalls
 from raftsched.client.calls.limit_calls import LimitCalls
+from raftsched.client.calls.queue_calls import QueueCalls
 from raftsched.client.calls.search_calls import SearchCalls
 from raftsched.client.calls.waiting import WaitCalls
-from raftsched.client.errors import RaftschedError
-from raftsched.client.explanations import ExplainCalls
-from raftsched.client.queues import QueueCalls
+from raftsched.client.calls.workflow_calls import WorkflowCalls
 from raftsched.client.transport.addresses import chosen_addresses
-from raftsched.client.transport.channels import ChannelPool, Stubs, checked_timeout
-from raftsched.v1 import job_pb2
-
-T = TypeVar("T")
-M = TypeVar("M")
+from raftsched.client.transport.channels import ChannelPool, checked_timeout
 
 
 class Client(
@@ -55,6 +49,7 @@ class Client(
     KeyCalls,
     LimitCalls,
     WaitCalls,
+    WorkflowCalls,
 ):
     """The asyncio client of a cluster. Use it as an async context manager, or close it.
 
@@ -114,54 +109,3 @@ class Client(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         await self.close()
-
-    def _read(self, linearizable: bool) -> job_pb2.ReadOptions:
-        return job_pb2.ReadOptions(linearizable=linearizable, min_index=self._index)
-
-    async def _call(self, method: Callable[[Stubs], Any], request: Any, work_s: float = 0.0) -> Any:
-        answer = await self._pool.call(method, request, timeout_s=self._timeout_s + work_s, work_s=work_s)
-        self._index = max(self._index, getattr(answer, "index", 0))
-        return answer
-
-    async def _mutate(self, method: Callable[[Stubs], Any], request: Any, work_s: float = 0.0) -> Any:
-        try:
-            with tracing.spans.call(request) if tracing.spans else nullcontext():
-                return await self._call(method, request, work_s)
-        except RaftschedError as error:
-            self._refused(error, request.request_id)
-            raise
-
-    async def _create(self, request: job_pb2.CreateJobRequest) -> job_pb2.CreateJobResponse:
-        if tracing.spans is not None:
-            # A call carries one trace context, so traced creates are not gathered.
-            single: job_pb2.CreateJobResponse = await self._mutate(lambda stubs: stubs.jobs.CreateJob, request)
-            return single
-        try:
-            answer: job_pb2.CreateJobResponse = await self._creates.call(request)
-        except RaftschedError as error:
-            self._refused(error, request.request_id)
-            raise
-        self._index = max(self._index, answer.index)
-        return answer
-
-    def _refused(self, error: RaftschedError, request_id: str) -> None:
-        """Reads that follow see what it was refused for, such as the job that has the name."""
-        error.request_id = request_id
-        self._index = max(self._index, int(error.metadata.get("index", 0)))
-
-    async def _pages(
-        self,
-        method: Callable[[Stubs], Any],
-        request: Any,
-        linearizable: bool,
-        items: Callable[[Any], Iterable[M]],
-        value: Callable[[M], T],
-    ) -> AsyncIterator[T]:
-        while True:
-            request.read.CopyFrom(self._read(linearizable))
-            page = await self._call(method, request)
-            for item in items(page):
-                yield value(item)
-            if not page.next_page_token:
-                return
-            request.page_token = page.next_page_token

@@ -16,6 +16,7 @@ import grpc
 
 from raftsched.client.async_client import Client
 from raftsched.client.calls.create_calls import ManyCreated
+from raftsched.client.calls.part import Page
 from raftsched.client.calls.waiting import timeout_seconds
 from raftsched.client.errors import ClientClosed, RaftschedError
 from raftsched.client.messages.batches import Batcher
@@ -33,10 +34,8 @@ class _PageByPage(Client):
     No page is fetched in advance: the next match may be millions of jobs away, or fail to come.
     """
 
-    def _pages(self, method: Any, request: Any, linearizable: bool, items: Any, value: Any) -> AsyncIterator[Any]:
-        return super()._pages(
-            method, request, linearizable, lambda page: [items(page)], lambda found: [value(item) for item in found]
-        )
+    def _items(self, pages: AsyncIterator[Page], values: Callable[[Page], Iterable[T]]) -> AsyncIterator[Any]:
+        return super()._items(pages, lambda page: [[*values(page)]])
 
 
 def _blocking(

@@ -143,7 +143,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
             other=newest.other,
         )
 
-    async def Backup(self, request: cluster_pb2.BackupRequest, context: RpcContext) -> None:
+    async def Backup(self, request: cluster_pb2.BackupRequest, context: RpcContext) -> None:  # type: ignore[override]
         refuse_unknown_fields(request)
         if request.without_quorum:
             # Also of a node that was never filled to the end: there may be none that knows more.

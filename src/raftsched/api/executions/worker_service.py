@@ -41,7 +41,7 @@ class WorkerService(worker_pb2_grpc.WorkerServiceServicer):
         self._draining = True
         self._hub.drain()
 
-    async def Connect(self, request_iterator: Any, context: RpcContext) -> None:  # noqa: ARG002 - gRPC's signature
+    async def Connect(self, request_iterator: Any, context: RpcContext) -> None:  # type: ignore[override]  # noqa: ARG002
         # Otherwise the first message takes the headers along, and gRPC cannot refuse a stream while that is being sent:
         # the worker would never hear that it is over.
         await context.send_initial_metadata(())

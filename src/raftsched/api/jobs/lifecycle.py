@@ -12,6 +12,7 @@ from raftsched.api.jobs.convert import future_or_now_ms
 from raftsched.api.jobs.messages import job_message, timestamp
 from raftsched.api.jobs.names import resolve_job
 from raftsched.api.jobs.update import update_command
+from raftsched.api.ports import Core
 from raftsched.api.schedules.recurrence import calendars_for, leaves_out
 from raftsched.api.schedules.tick_wait import wait_for_ticks
 from raftsched.internal.v1 import command_pb2
@@ -20,19 +21,18 @@ from raftsched.model.errors import EtagMismatch, InvalidField, JobNotFound, Raft
 from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.state.results import Triggered
 from raftsched.state.rules.requests.request_ids import was_carried_out
-from raftsched.v1 import job_pb2, job_pb2_grpc
+from raftsched.v1 import job_pb2
 
 # Updates without an etag are made of the job as it is; so often it may change meanwhile.
 UPDATE_ROUNDS = 20
 
 
-class JobLifecycle(job_pb2_grpc.JobServiceServicer):
-    """The part of JobService that this file is about."""
+class JobLifecycle:
+    """A part of JobService, which sets the attributes."""
 
-    def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:
-        self._wall_ms = wall_ms
-        self._gate = gate
-        self._core = gate.core
+    _gate: CoreGate
+    _core: Core
+    _wall_ms: Callable[[], int]
 
     async def PauseJob(self, request: job_pb2.PauseJobRequest, context: RpcContext) -> job_pb2.PauseJobResponse:
         naming = await resolve_job(self._gate, request, "id", context)

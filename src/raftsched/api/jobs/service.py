@@ -39,7 +39,7 @@ from raftsched.state.queries.waiting import job_wait_reason
 from raftsched.state.results import CancelNeedsWorker, JobsCreated, KeyConflict, Rejected
 from raftsched.store import keys
 from raftsched.store.environment import View
-from raftsched.v1 import job_pb2
+from raftsched.v1 import job_pb2, job_pb2_grpc
 
 _BULK_METHOD = "/raftsched.v1.JobService/BulkCreateJobs"
 # Requests of a bulk that are handled before the event loop has its turn: a millisecond or two.
@@ -48,11 +48,13 @@ _BULK_TURN = 50
 CANCEL_ROUNDS = 4
 
 
-class JobService(JobLifecycle):
+class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
     """One per server. `wall_ms` tells what "now" means in a request."""
 
     def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:
-        super().__init__(gate, wall_ms)
+        self._gate = gate
+        self._core = gate.core
+        self._wall_ms = wall_ms
         self._cancelling = Unstoppable()
         self._joined = JoinedCreates(gate)
 

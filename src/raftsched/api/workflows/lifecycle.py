@@ -21,13 +21,13 @@ from raftsched.state.queries.workflow_runs import Graph
 from raftsched.state.results import WorkflowChanged
 from raftsched.store.environment import View
 from raftsched.store.jobs.declarations import find_workflow, is_changing
-from raftsched.v1 import job_pb2, workflow_pb2, workflow_pb2_grpc
+from raftsched.v1 import job_pb2, workflow_pb2
 
 T = TypeVar("T")
 
 
-class WorkflowLifecycle(workflow_pb2_grpc.WorkflowServiceServicer):
-    """A part of WorkflowService."""
+class WorkflowLifecycle:
+    """A part of WorkflowService, which sets the gate."""
 
     _gate: CoreGate
 

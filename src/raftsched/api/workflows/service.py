@@ -24,10 +24,10 @@ from raftsched.state.rules.occurrences.calendars import FindCalendar
 from raftsched.store import keys
 from raftsched.store.environment import View
 from raftsched.store.jobs.declarations import find_workflow, workflow_size
-from raftsched.v1 import job_pb2, workflow_pb2
+from raftsched.v1 import job_pb2, workflow_pb2, workflow_pb2_grpc
 
 
-class WorkflowService(WorkflowLifecycle):
+class WorkflowService(WorkflowLifecycle, workflow_pb2_grpc.WorkflowServiceServicer):
     """One per server. `wall_ms` tells what "now" means in a request."""
 
     def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:

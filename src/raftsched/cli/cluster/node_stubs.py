@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import Any, TypeVar, cast
+from typing import TypeVar, cast
 
 import grpc
 
@@ -35,8 +35,8 @@ def first_answer(addresses: Sequence[str], ask: Callable[[str], T]) -> T:
 
 
 @contextmanager
-def cluster_stub(address: str, credentials: grpc.ChannelCredentials | None) -> Iterator[Any]:
-    """A ClusterServiceStub. Failed calls inside raise the client's errors."""
+def cluster_stub(address: str, credentials: grpc.ChannelCredentials | None) -> Iterator[ClusterServiceStub]:
+    """Failed calls inside the block raise the client's errors."""
     if credentials is None:
         channel = grpc.insecure_channel(address, options=CHANNEL_OPTIONS)
     else:

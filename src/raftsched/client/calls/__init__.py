@@ -1,1 +1,4 @@
-"""The methods of Client, in one part for each noun. `async_client.py` joins the parts."""
+"""All methods of Client, in one part for each noun. The values that they return are defined in the folder above.
+
+Each part derives from ClientPart (`part.py`) alone, and `async_client.py` joins the parts.
+"""

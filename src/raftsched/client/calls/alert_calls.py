@@ -49,9 +49,8 @@ class AlertCalls(ClientPart):
         namespace = self.namespace if namespace is None else namespace
         request = build(alert_pb2.ListAlertsRequest, resolved=resolved, namespace=namespace, page_size=page_size)
         _set_job(request, job)
-        return self._pages(
-            lambda stubs: stubs.alerts.ListAlerts, request, linearizable, lambda page: page.alerts, alert_value
-        )
+        pages = self._pages(lambda stubs: stubs.alerts.ListAlerts, request, linearizable)
+        return self._items(pages, lambda page: map(alert_value, page.alerts))
 
     async def put_alert_rule(
         self,
@@ -103,9 +102,8 @@ class AlertCalls(ClientPart):
         """The rules in order of name. `namespace` defaults to the client's, and "" means all."""
         namespace = self.namespace if namespace is None else namespace
         request = build(alert_pb2.ListAlertRulesRequest, namespace=namespace, page_size=page_size)
-        return self._pages(
-            lambda stubs: stubs.alerts.ListAlertRules, request, linearizable, lambda page: page.rules, rule_value
-        )
+        pages = self._pages(lambda stubs: stubs.alerts.ListAlertRules, request, linearizable)
+        return self._items(pages, lambda page: map(rule_value, page.rules))
 
     async def delete_alert_rule(self, name: str, *, namespace: str = "", request_id: str | None = None) -> None:
         """Deletes a rule and resolves its open alerts; harmless when there is none."""
@@ -143,13 +141,8 @@ class AlertCalls(ClientPart):
     def alert_channels(self, *, page_size: int = 0, linearizable: bool = False) -> AsyncIterator[AlertChannel]:
         """The channels in order of name, without their secrets."""
         request = build(alert_pb2.ListAlertChannelsRequest, page_size=page_size)
-        return self._pages(
-            lambda stubs: stubs.alerts.ListAlertChannels,
-            request,
-            linearizable,
-            lambda page: page.channels,
-            channel_value,
-        )
+        pages = self._pages(lambda stubs: stubs.alerts.ListAlertChannels, request, linearizable)
+        return self._items(pages, lambda page: map(channel_value, page.channels))
 
     async def delete_alert_channel(self, name: str, *, request_id: str | None = None) -> None:
         """Deletes a channel with its deliveries; harmless when there is none. Raises ChannelInUse."""
@@ -177,13 +170,8 @@ class AlertCalls(ClientPart):
     ) -> AsyncIterator[AlertDelivery]:
         """A channel's messages with their attempts, newest first. Raises ChannelNotFound."""
         request = build(alert_pb2.ListAlertDeliveriesRequest, channel=channel, page_size=page_size)
-        return self._pages(
-            lambda stubs: stubs.alerts.ListAlertDeliveries,
-            request,
-            linearizable,
-            lambda page: page.deliveries,
-            delivery_value,
-        )
+        pages = self._pages(lambda stubs: stubs.alerts.ListAlertDeliveries, request, linearizable)
+        return self._items(pages, lambda page: map(delivery_value, page.deliveries))
 
 
 def _set_job(message: Message, job: int | str | None) -> None:

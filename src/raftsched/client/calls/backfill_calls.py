@@ -27,9 +27,7 @@ class BackfillCalls(ClientPart):
         request = build(backfill_pb2.PreviewBackfillRequest, job_id=job_id, read=self._read(linearizable))
         set_time(request.start, start, "start")
         set_time(request.end, end, "end")
-        answer: backfill_pb2.PreviewBackfillResponse = await self._call(
-            lambda stubs: stubs.backfills.PreviewBackfill, request
-        )
+        answer = await self._call(lambda stubs: stubs.backfills.PreviewBackfill, request)
         return BackfillPreview(total=answer.total, passed_over=answer.passed_over)
 
     async def create_backfill(
@@ -66,7 +64,7 @@ class BackfillCalls(ClientPart):
     async def get_backfill(self, backfill_id: int, *, linearizable: bool = False) -> Backfill:
         """The backfill with that id. Raises BackfillNotFound."""
         request = build(backfill_pb2.GetBackfillRequest, id=backfill_id, read=self._read(linearizable))
-        answer: backfill_pb2.GetBackfillResponse = await self._call(lambda stubs: stubs.backfills.GetBackfill, request)
+        answer = await self._call(lambda stubs: stubs.backfills.GetBackfill, request)
         return backfill_value(answer.backfill)
 
     def backfills(
@@ -74,20 +72,11 @@ class BackfillCalls(ClientPart):
     ) -> AsyncIterator[Backfill]:
         """The backfills of a job, newest first, page by page as they are consumed."""
         request = build(backfill_pb2.ListBackfillsRequest, page_size=page_size)
-        return pages_of_job(
-            self,
-            job_id,
-            lambda stubs: stubs.backfills.ListBackfills,
-            request,
-            linearizable,
-            lambda page: page.backfills,
-            backfill_value,
-        )
+        pages = pages_of_job(self, job_id, lambda stubs: stubs.backfills.ListBackfills, request, linearizable)
+        return self._items(pages, lambda page: map(backfill_value, page.backfills))
 
     async def cancel_backfill(self, backfill_id: int, *, request_id: str | None = None) -> Backfill:
         """Stops a backfill. Executions that have fired go on. Safe to repeat. Raises BackfillNotFound."""
         request = build(backfill_pb2.CancelBackfillRequest, id=backfill_id, request_id=convert.request_id(request_id))
-        answer: backfill_pb2.CancelBackfillResponse = await self._mutate(
-            lambda stubs: stubs.backfills.CancelBackfill, request
-        )
+        answer = await self._mutate(lambda stubs: stubs.backfills.CancelBackfill, request)
         return backfill_value(answer.backfill)

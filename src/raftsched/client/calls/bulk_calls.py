@@ -29,9 +29,7 @@ class BulkCalls(ClientPart):
         examples: tuple[int, ...] = ()
         while True:
             request.read.CopyFrom(self._read(not request.page_token))
-            page: bulk_pb2.PreviewBulkActionResponse = await self._call(
-                lambda stubs: stubs.bulk.PreviewBulkAction, request
-            )
+            page = await self._call(lambda stubs: stubs.bulk.PreviewBulkAction, request)
             count, examples = count + page.count, (*examples, *page.example_ids)[:_EXAMPLES]
             if not page.next_page_token:
                 return BulkPreview(count=count, newest_id=page.newest_id, example_ids=examples)
@@ -83,13 +81,8 @@ class BulkCalls(ClientPart):
     def bulk_actions(self, *, page_size: int = 0, linearizable: bool = False) -> AsyncIterator[BulkAction]:
         """The last 1,000 actions, newest first, page by page as they are consumed."""
         request = build(bulk_pb2.ListBulkActionsRequest, page_size=page_size)
-        return self._pages(
-            lambda stubs: stubs.bulk.ListBulkActions,
-            request,
-            linearizable,
-            lambda page: page.actions,
-            bulk_action_value,
-        )
+        pages = self._pages(lambda stubs: stubs.bulk.ListBulkActions, request, linearizable)
+        return self._items(pages, lambda page: map(bulk_action_value, page.actions))
 
     async def cancel_bulk_action(self, action_id: int, *, request_id: str | None = None) -> BulkAction:
         """Stops an action. Its work so far stays done. Safe to repeat. Raises BulkActionNotFound."""

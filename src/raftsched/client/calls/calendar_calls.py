@@ -20,9 +20,7 @@ class CalendarCalls(ClientPart):
             calendar=calendar_message(calendar, self.namespace),
             request_id=convert.request_id(request_id),
         )
-        answer: calendar_pb2.PutCalendarResponse = await self._mutate(
-            lambda stubs: stubs.calendars.PutCalendar, request
-        )
+        answer = await self._mutate(lambda stubs: stubs.calendars.PutCalendar, request)
         return calendar_value(answer.calendar)
 
     async def get_calendar(self, name: str, *, namespace: str = "", linearizable: bool = False) -> Calendar:
@@ -33,7 +31,7 @@ class CalendarCalls(ClientPart):
             name=name,
             read=self._read(linearizable),
         )
-        answer: calendar_pb2.GetCalendarResponse = await self._call(lambda stubs: stubs.calendars.GetCalendar, request)
+        answer = await self._call(lambda stubs: stubs.calendars.GetCalendar, request)
         return calendar_value(answer.calendar)
 
     def calendars(
@@ -41,13 +39,8 @@ class CalendarCalls(ClientPart):
     ) -> AsyncIterator[Calendar]:
         """The calendars of a namespace, in order of name, page by page as they are consumed."""
         request = build(calendar_pb2.ListCalendarsRequest, namespace=namespace or self.namespace, page_size=page_size)
-        return self._pages(
-            lambda stubs: stubs.calendars.ListCalendars,
-            request,
-            linearizable,
-            lambda page: page.calendars,
-            calendar_value,
-        )
+        pages = self._pages(lambda stubs: stubs.calendars.ListCalendars, request, linearizable)
+        return self._items(pages, lambda page: map(calendar_value, page.calendars))
 
     async def delete_calendar(self, name: str, *, namespace: str = "", request_id: str | None = None) -> None:
         """Deletes a calendar. Raises CalendarInUse while a job's schedule uses it, and CalendarNotFound."""

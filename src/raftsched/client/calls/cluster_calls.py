@@ -3,10 +3,7 @@
 from collections.abc import Sequence
 
 from raftsched.client.calls.part import ClientPart
-from raftsched.client.cluster_values import (
-    ClusterStatus,
-    NodeStatus,
-)
+from raftsched.client.cluster_values import ClusterStatus, NodeStatus
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import build
 from raftsched.v1 import cluster_pb2, job_pb2
@@ -19,7 +16,7 @@ class ClusterCalls(ClientPart):
         """One node's view of the cluster. `address` picks one of `addresses`; by default any node answers."""
         # No min_index: a node that lags behind should say so rather than keep its operator waiting.
         request = build(cluster_pb2.GetStatusRequest, read=job_pb2.ReadOptions(linearizable=linearizable))
-        answer: cluster_pb2.GetStatusResponse = await self._pool.call(
+        answer = await self._pool.call(
             lambda stubs: stubs.cluster.GetStatus, request, timeout_s=self._timeout_s, address=address
         )
         return convert.status_value(answer)
@@ -33,7 +30,7 @@ class ClusterCalls(ClientPart):
         request = build(
             cluster_pb2.AddNodeRequest, id=node_id, address=address, request_id=convert.request_id(request_id)
         )
-        answer: cluster_pb2.AddNodeResponse = await self._mutate(lambda stubs: stubs.cluster.AddNode, request)
+        answer = await self._mutate(lambda stubs: stubs.cluster.AddNode, request)
         return convert.node_values(answer.nodes)
 
     async def remove_node(self, node_id: int, *, request_id: str | None = None) -> Sequence[NodeStatus]:
@@ -41,7 +38,7 @@ class ClusterCalls(ClientPart):
 
         Errors have the reasons of `add_node`, QUORUM_AT_RISK, or CANNOT_LEAD if the node leads and no other node can.
         """
-        answer: cluster_pb2.RemoveNodeResponse = await self._mutate(
+        answer = await self._mutate(
             lambda stubs: stubs.cluster.RemoveNode,
             build(cluster_pb2.RemoveNodeRequest, id=node_id, request_id=convert.request_id(request_id)),
         )
@@ -52,7 +49,7 @@ class ClusterCalls(ClientPart):
 
         Errors have the reasons NODE_NOT_FOUND and CANNOT_LEAD.
         """
-        answer: cluster_pb2.TransferLeadershipResponse = await self._mutate(
+        answer = await self._mutate(
             lambda stubs: stubs.cluster.TransferLeadership,
             build(cluster_pb2.TransferLeadershipRequest, to=to or 0, request_id=convert.request_id(request_id)),
         )

@@ -99,7 +99,7 @@ class CreateCalls(ClientPart):
         with within("job"):
             job = convert.job_message(spec, self.namespace)
         request = job_pb2.CreateJobRequest(job=job, request_id=convert.request_id(request_id))
-        answer: job_pb2.CreateJobResponse = await create_on_any_release(self, self._create, request)
+        answer = await create_on_any_release(self, self._create, request)
         return convert.job_value(answer.job, existed=answer.existed)
 
     async def create_many(self, specs: Iterable[JobSpec], *, request_id: str | None = None) -> Sequence[int]:

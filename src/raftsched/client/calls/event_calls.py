@@ -3,23 +3,28 @@
 import asyncio
 from collections.abc import AsyncIterator, Iterable
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING
 
 import grpc.aio
 
-from raftsched.client.calls.job_calls import JobCalls
+from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import DeadlineExceeded, Unavailable
 from raftsched.client.events import EventBatch, EventType
 from raftsched.client.messages.fields import assign, build, extend, member_name
-from raftsched.client.transport.channels import Stubs, error_of
+from raftsched.client.messages.names import id_of
+from raftsched.client.transport.channels import error_of
+from raftsched.client.transport.stubs import Metadata, Stubs
 from raftsched.v1 import event_pb2
+
+if TYPE_CHECKING:
+    _Stream = grpc.aio.UnaryStreamCall[event_pb2.WatchEventsRequest, event_pb2.WatchEventsResponse]
 
 # Nodes send a batch every 5 seconds, so a stream that is silent for this long is dead.
 _SILENCE_S = 12.0
 _REOPEN_AFTER_S = 0.05
 
 
-class EventCalls(JobCalls):
+class EventCalls(ClientPart):
     """A part of Client."""
 
     async def watch(
@@ -57,10 +62,11 @@ class EventCalls(JobCalls):
         for job in [jobs] if isinstance(jobs, int | str) else jobs:
             # A name is looked up once, because it may belong to another job by the time the stream is opened again.
             if isinstance(job, str):
-                wanted.job_ids.append((await self.get_by_name(job, namespace=namespace or "", linearizable=True)).id)
+                wanted.job_ids.append(await id_of(self, job, linearizable=True, namespace=namespace or ""))
             else:
                 extend(wanted, "job_ids", [job], "jobs")
         while True:
+            batch: event_pb2.WatchEventsResponse | None
             stream, batch = await self._pool.call(
                 lambda stubs: partial(_open, stubs), request, timeout_s=self._timeout_s
             )
@@ -75,12 +81,17 @@ class EventCalls(JobCalls):
             await asyncio.sleep(_REOPEN_AFTER_S)
 
 
-async def _open(stubs: Stubs, request: event_pb2.WatchEventsRequest, **options: Any) -> tuple[Any, Any]:
+async def _open(
+    stubs: Stubs,
+    request: event_pb2.WatchEventsRequest,
+    *,
+    timeout: float,  # noqa: ASYNC109
+    metadata: Metadata,
+) -> tuple["_Stream", event_pb2.WatchEventsResponse]:
     """A stream and its first batch. The pool retries this like a unary call."""
-    timeout_s = options.pop("timeout")
-    stream = stubs.events.WatchEvents(request, **options)
+    stream = stubs.events.WatchEvents(request, metadata=metadata)
     try:
-        async with asyncio.timeout(timeout_s):
+        async with asyncio.timeout(timeout):
             first = await stream.read()
     except TimeoutError:
         raise DeadlineExceeded(code=grpc.StatusCode.DEADLINE_EXCEEDED) from None
@@ -89,7 +100,7 @@ async def _open(stubs: Stubs, request: event_pb2.WatchEventsRequest, **options: 
     return stream, first
 
 
-async def _next_batch(stream: Any) -> event_pb2.WatchEventsResponse | None:
+async def _next_batch(stream: "_Stream") -> event_pb2.WatchEventsResponse | None:
     """None when the stream has broken and another may work."""
     try:
         async with asyncio.timeout(_SILENCE_S):

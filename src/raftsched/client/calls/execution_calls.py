@@ -25,9 +25,7 @@ class ExecutionCalls(ClientPart):
     async def get_execution(self, execution_id: int, *, linearizable: bool = False) -> Execution:
         """The execution with that id. Raises ExecutionNotFound."""
         request = build(execution_pb2.GetExecutionRequest, id=execution_id, read=self._read(linearizable))
-        answer: execution_pb2.GetExecutionResponse = await self._call(
-            lambda stubs: stubs.executions.GetExecution, request
-        )
+        answer = await self._call(lambda stubs: stubs.executions.GetExecution, request)
         payload = answer.payload if answer.HasField("payload") else None
         return replace(convert.execution_value(answer.execution), payload=payload)
 
@@ -40,9 +38,7 @@ class ExecutionCalls(ClientPart):
         request = build(
             execution_pb2.CancelExecutionRequest, id=execution_id, request_id=convert.request_id(request_id)
         )
-        answer: execution_pb2.CancelExecutionResponse = await self._mutate(
-            lambda stubs: stubs.executions.CancelExecution, request
-        )
+        answer = await self._mutate(lambda stubs: stubs.executions.CancelExecution, request)
         return convert.execution_value(answer.execution)
 
     def executions(
@@ -50,30 +46,16 @@ class ExecutionCalls(ClientPart):
     ) -> AsyncIterator[Execution]:
         """The executions of a job, newest first, page by page as they are consumed."""
         request = build(execution_pb2.ListExecutionsRequest, page_size=page_size)
-        return pages_of_job(
-            self,
-            job_id,
-            lambda stubs: stubs.executions.ListExecutions,
-            request,
-            linearizable,
-            lambda page: page.executions,
-            convert.execution_value,
-        )
+        pages = pages_of_job(self, job_id, lambda stubs: stubs.executions.ListExecutions, request, linearizable)
+        return self._items(pages, lambda page: map(convert.execution_value, page.executions))
 
     def skipped(
         self, job_id: int | str, *, page_size: int = 0, linearizable: bool = False
     ) -> AsyncIterator[SkippedOccurrence]:
         """The occurrences of a job that did not run, with the reason, oldest first."""
         request = build(execution_pb2.ListSkippedOccurrencesRequest, page_size=page_size)
-        return pages_of_job(
-            self,
-            job_id,
-            lambda stubs: stubs.executions.ListSkippedOccurrences,
-            request,
-            linearizable,
-            lambda page: page.occurrences,
-            convert.skipped_value,
-        )
+        pages = pages_of_job(self, job_id, lambda stubs: stubs.executions.ListSkippedOccurrences, request, linearizable)
+        return self._items(pages, lambda page: map(convert.skipped_value, page.occurrences))
 
     def occurrences(
         self,
@@ -90,15 +72,8 @@ class ExecutionCalls(ClientPart):
             set_time(request.start, start, "start")
         if end is not None:
             set_time(request.end, end, "end")
-        return pages_of_job(
-            self,
-            job_id,
-            lambda stubs: stubs.executions.ListOccurrences,
-            request,
-            linearizable,
-            lambda page: page.occurrences,
-            convert.occurrence_value,
-        )
+        pages = pages_of_job(self, job_id, lambda stubs: stubs.executions.ListOccurrences, request, linearizable)
+        return self._items(pages, lambda page: map(convert.occurrence_value, page.occurrences))
 
     async def replay(self, execution_ids: Iterable[int], *, request_id: str | None = None) -> Sequence[int]:
         """Starts a new execution for each of these dead letters; returns their ids in the same order.
@@ -112,9 +87,7 @@ class ExecutionCalls(ClientPart):
             request = build(execution_pb2.ReplayDeadLettersRequest, request_id=f"{key}/{first // BATCH_REPLAYS}")
             with counted_from(first):
                 extend(request, "execution_ids", old[first : first + BATCH_REPLAYS])
-                answer: execution_pb2.ReplayDeadLettersResponse = await self._mutate(
-                    lambda stubs: stubs.executions.ReplayDeadLetters, request
-                )
+                answer = await self._mutate(lambda stubs: stubs.executions.ReplayDeadLetters, request)
             new.extend(answer.new_execution_ids)
         return new
 

@@ -67,7 +67,7 @@ class ForecastCalls(ClientPart):
     async def load(self, *, minutes: int = 60, linearizable: bool = False) -> forecasts.Load:
         """The present backlog, and the runs that come due in each of up to 1,440 minutes."""
         request = build(forecast_pb2.GetLoadRequest, minutes=minutes, read=self._read(linearizable))
-        answer: forecast_pb2.GetLoadResponse = await self._call(lambda stubs: stubs.forecast.GetLoad, request)
+        answer = await self._call(lambda stubs: stubs.forecast.GetLoad, request)
         return forecasts.Load(
             count_time=time_value(answer.count_time),
             minutes=tuple(

@@ -8,13 +8,15 @@ from collections import deque
 from collections.abc import Iterable, Sequence
 from functools import partial
 from itertools import chain
-from typing import Any
+from typing import Any, TypeVar
 
 import grpc
+from google.protobuf.message import Message
 
 from raftsched.client.errors import ClientClosed, RaftschedError, from_refusal
-from raftsched.client.transport.channels import ChannelPool, Stubs, error_of, final, more_telling
+from raftsched.client.transport.channels import ChannelPool, error_of, final, more_telling
 from raftsched.client.transport.compatibility import is_unknown_field
+from raftsched.client.transport.stubs import Answer, Method, Stubs
 from raftsched.v1 import dedup_pb2, job_pb2
 
 # The limits of job.proto and dedup.proto. The bytes leave room for the requests' tags and lengths.
@@ -28,6 +30,8 @@ MOST_CALLS = 2
 PATIENCE_S = 0.25
 # Requests go singly for so long after a node did not know the bulk call. The node may be upgraded meanwhile.
 SINGLY_S = 60.0
+
+Sent = TypeVar("Sent", bound=Message)
 
 
 class _Asked:
@@ -43,6 +47,9 @@ class _Asked:
         self.error: RaftschedError | None = None
         # None: it is to go by itself.
         self.answer: asyncio.Future[Any] = loop.create_future()
+
+
+_Outcomes = Iterable[tuple[_Asked, job_pb2.CreateOutcome | dedup_pb2.KeyOutcome]]
 
 
 class _Gathered(ABC):
@@ -63,14 +70,10 @@ class _Gathered(ABC):
         """The most requests for a call that begins now; 0 if they should wait for a call under way."""
 
     @abstractmethod
-    def _single(self, request: Any, stubs: Stubs) -> Any:
-        """The method that takes this request alone."""
-
-    @abstractmethod
-    async def _bulk(self, stubs: Stubs, together: Sequence[_Asked], **options: object) -> Iterable[tuple[_Asked, Any]]:
+    async def _bulk(self, stubs: Stubs, together: Sequence[_Asked], **options: Any) -> _Outcomes:
         """Makes the bulk call, and pairs each request with its outcome."""
 
-    async def call(self, request: Any) -> Any:
+    async def call(self, method: Method[Sent, Answer], request: Sent) -> Answer:
         """Gives the same answer and the same errors as ChannelPool.call of the request alone."""
         loop = asyncio.get_running_loop()
         if loop is not self._loop or not self._waiting:
@@ -87,15 +90,13 @@ class _Gathered(ABC):
             self._waiting.append(asked)
             if len(self._waiting) == 1:
                 self._send_soon()
-            answer = await asked.answer
+            answer: Answer | None = await asked.answer
             if answer is not None:
                 return answer
             before = asked.error
         call = self._begin()
         try:
-            return await self._pool.call(
-                partial(self._single, request), request, timeout_s=deadline_s - loop.time(), before=before
-            )
+            return await self._pool.call(method, request, timeout_s=deadline_s - loop.time(), before=before)
         finally:
             self._end(call)
 
@@ -180,7 +181,7 @@ class _Gathered(ABC):
                     asked.answer.set_result(None)
             self._end(call)
 
-    async def _ask(self, stubs: Stubs, together: list[_Asked], **options: object) -> None:
+    async def _ask(self, stubs: Stubs, together: list[_Asked], **options: Any) -> None:
         """Asks one node for what has no answer yet. Raises a retryable error if some of it has none afterwards."""
         left = [asked for asked in together if not asked.answer.done()]
         if not left:
@@ -218,10 +219,7 @@ class GatheredCreates(_Gathered):
     def _room(self) -> int:
         return BULK_REQUESTS if len(self._under_way) < MOST_CALLS else 0
 
-    def _single(self, _request: Any, stubs: Stubs) -> Any:
-        return stubs.jobs.CreateJob
-
-    async def _bulk(self, stubs: Stubs, together: Sequence[_Asked], **options: object) -> Iterable[tuple[_Asked, Any]]:
+    async def _bulk(self, stubs: Stubs, together: Sequence[_Asked], **options: Any) -> _Outcomes:
         request = job_pb2.BulkCreateJobsRequest(requests=[asked.request for asked in together])
         return zip(together, (await stubs.jobs.BulkCreateJobs(request, **options)).outcomes, strict=True)
 
@@ -233,10 +231,7 @@ class GatheredKeys(_Gathered):
         # A worker has one request for each handler slot at most, so a second call would halve the size of both.
         return BULK_KEYS if not self._under_way or len(self._waiting) >= BULK_KEYS else 0
 
-    def _single(self, request: Any, stubs: Stubs) -> Any:
-        return stubs.dedup.Claim if type(request) is dedup_pb2.ClaimRequest else stubs.dedup.Complete
-
-    async def _bulk(self, stubs: Stubs, together: Sequence[_Asked], **options: object) -> Iterable[tuple[_Asked, Any]]:
+    async def _bulk(self, stubs: Stubs, together: Sequence[_Asked], **options: Any) -> _Outcomes:
         completions = [asked for asked in together if type(asked.request) is dedup_pb2.CompleteRequest]
         claims = [asked for asked in together if type(asked.request) is dedup_pb2.ClaimRequest]
         request = dedup_pb2.BulkChangeKeysRequest(

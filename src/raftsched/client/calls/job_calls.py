@@ -4,15 +4,13 @@ from datetime import datetime
 from functools import partial
 from typing import Any
 
-from raftsched.client.calls.part import ClientPart
+from raftsched.client.calls.part import Change, ClientPart
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import build, set_time, within
 from raftsched.client.messages.names import change_job, key_fields
 from raftsched.client.messages.updates import job_changes, update_on_any_release
-from raftsched.client.values import (
-    Job,
-    Triggered,
-)
+from raftsched.client.transport.stubs import Answer, Method
+from raftsched.client.values import Job, Triggered
 from raftsched.v1 import job_pb2
 
 
@@ -22,7 +20,7 @@ class JobCalls(ClientPart):
     async def get(self, job_id: int | str, *, linearizable: bool = False) -> Job:
         """The job with that id or name. Raises JobNotFound."""
         request = build(job_pb2.GetJobRequest, **key_fields(job_id, self.namespace), read=self._read(linearizable))
-        answer: job_pb2.GetJobResponse = await self._call(lambda stubs: stubs.jobs.GetJob, request)
+        answer = await self._call(lambda stubs: stubs.jobs.GetJob, request)
         return convert.job_value(answer.job)
 
     async def get_by_name(self, name: str, *, namespace: str = "", linearizable: bool = False) -> Job:
@@ -32,7 +30,7 @@ class JobCalls(ClientPart):
             name=build(job_pb2.JobName, namespace=namespace or self.namespace, name=name),
             read=self._read(linearizable),
         )
-        answer: job_pb2.GetJobResponse = await self._call(lambda stubs: stubs.jobs.GetJob, request)
+        answer = await self._call(lambda stubs: stubs.jobs.GetJob, request)
         return convert.job_value(answer.job)
 
     async def cancel(self, job_id: int | str, *, request_id: str | None = None) -> Job:
@@ -41,7 +39,7 @@ class JobCalls(ClientPart):
         Raises JobRunning while an execution of it runs, JobFinished when nothing is left to cancel, JobNotFound.
         """
         request = build(job_pb2.CancelJobRequest, request_id=convert.request_id(request_id))
-        answer: job_pb2.CancelJobResponse = await self._change_job(job_id, lambda stubs: stubs.jobs.CancelJob, request)
+        answer = await self._change_job(job_id, lambda stubs: stubs.jobs.CancelJob, request)
         return convert.job_value(answer.job)
 
     async def pause(self, job_id: int | str, note: str = "", *, request_id: str | None = None) -> Job:
@@ -51,7 +49,7 @@ class JobCalls(ClientPart):
         JobNotFound.
         """
         request = build(job_pb2.PauseJobRequest, note=note, request_id=convert.request_id(request_id))
-        answer: job_pb2.PauseJobResponse = await self._change_job(job_id, lambda stubs: stubs.jobs.PauseJob, request)
+        answer = await self._change_job(job_id, lambda stubs: stubs.jobs.PauseJob, request)
         return convert.job_value(answer.job)
 
     async def resume(self, job_id: int | str, *, request_id: str | None = None) -> Job:
@@ -60,7 +58,7 @@ class JobCalls(ClientPart):
         A job that is not paused stays as it is. Raises JobStateForbids if the job will not run again, and JobNotFound.
         """
         request = build(job_pb2.ResumeJobRequest, request_id=convert.request_id(request_id))
-        answer: job_pb2.ResumeJobResponse = await self._change_job(job_id, lambda stubs: stubs.jobs.ResumeJob, request)
+        answer = await self._change_job(job_id, lambda stubs: stubs.jobs.ResumeJob, request)
         return convert.job_value(answer.job)
 
     async def delete(self, job_id: int | str, *, request_id: str | None = None) -> None:
@@ -95,9 +93,7 @@ class JobCalls(ClientPart):
         """Moves a one-off that has not fired to another time. Raises JobStateForbids and JobNotFound."""
         request = build(job_pb2.RescheduleJobRequest, request_id=convert.request_id(request_id))
         set_time(request.run_at, run_at, "run_at")
-        answer: job_pb2.RescheduleJobResponse = await self._change_job(
-            job_id, lambda stubs: stubs.jobs.RescheduleJob, request
-        )
+        answer = await self._change_job(job_id, lambda stubs: stubs.jobs.RescheduleJob, request)
         return convert.job_value(answer.job)
 
     async def trigger(
@@ -123,10 +119,8 @@ class JobCalls(ClientPart):
         )
         if payload is not None:
             request.payload = convert.payload_bytes(payload)
-        answer: job_pb2.TriggerJobResponse = await self._change_job(
-            job_id, lambda stubs: stubs.jobs.TriggerJob, request
-        )
+        answer = await self._change_job(job_id, lambda stubs: stubs.jobs.TriggerJob, request)
         return convert.triggered_value(answer)
 
-    async def _change_job(self, job: int | str, method: Any, request: Any) -> Any:
+    async def _change_job(self, job: int | str, method: Method[Change, Answer], request: Change) -> Answer:
         return await change_job(self, job, partial(self._mutate, method), request)

@@ -3,7 +3,6 @@
 from datetime import timedelta
 from functools import lru_cache
 
-from raftsched.client.calls.gathered import GatheredKeys
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import build, set_duration
@@ -13,8 +12,6 @@ from raftsched.v1 import dedup_pb2
 
 class KeyCalls(ClientPart):
     """A part of Client. Concurrent calls share their requests to the cluster."""
-
-    _keys: GatheredKeys
 
     async def claim_key(
         self, key: str, *, execution_id: int, token: int, namespace: str = "", keep: timedelta | None = None
@@ -34,7 +31,7 @@ class KeyCalls(ClientPart):
         )
         if keep is not None:
             set_duration(request.keep, keep, "keep")
-        answer: dedup_pb2.ClaimResponse = await self._keys.call(request)
+        answer = await self._keys.call(lambda stubs: stubs.dedup.Claim, request)
         self._index = max(self._index, answer.index)
         return _claim_value(answer.SerializeToString())
 
@@ -46,7 +43,7 @@ class KeyCalls(ClientPart):
         request = build(
             dedup_pb2.CompleteRequest, namespace=namespace or self.namespace, key=key, token=token, result=result
         )
-        answer: dedup_pb2.CompleteResponse = await self._keys.call(request)
+        answer = await self._keys.call(lambda stubs: stubs.dedup.Complete, request)
         self._index = max(self._index, answer.index)
 
 

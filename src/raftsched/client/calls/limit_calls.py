@@ -39,19 +39,14 @@ class LimitCalls(ClientPart):
             scope,
             {"name": name, "concurrency": concurrency, "rate_per_s": rate_per_s, "burst": burst, "weight": weight},
         )
-        answer: limit_pb2.PutLimitResponse = await self._mutate(lambda stubs: stubs.limits.PutLimit, request)
+        answer = await self._mutate(lambda stubs: stubs.limits.PutLimit, request)
         return convert.limit_value(answer.limit)
 
     def limits(self, *, page_size: int = 0, linearizable: bool = False) -> AsyncIterator[Limit]:
         """All limits in order of scope and name, with what is leased under each, page by page as they are consumed."""
         request = build(limit_pb2.ListLimitsRequest, page_size=page_size)
-        return self._pages(
-            lambda stubs: stubs.limits.ListLimits,
-            request,
-            linearizable,
-            lambda page: page.limits,
-            convert.limit_value,
-        )
+        pages = self._pages(lambda stubs: stubs.limits.ListLimits, request, linearizable)
+        return self._items(pages, lambda page: map(convert.limit_value, page.limits))
 
     async def delete_limit(self, scope: LimitScope, name: str, *, request_id: str | None = None) -> None:
         """Deletes a limit; harmless when there is none."""

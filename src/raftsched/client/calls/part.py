@@ -1,30 +1,93 @@
-"""The base class of the parts of Client: the attributes and methods that each part needs from the whole."""
+"""The base class of the parts of Client: it sends their requests, and keeps the index that reads wait for."""
 
-from collections.abc import AsyncIterator
-from typing import Any
+from collections.abc import AsyncIterator, Callable, Iterable
+from contextlib import nullcontext
+from typing import Protocol, TypeVar
 
+from raftsched.client import tracing
+from raftsched.client.calls.gathered import GatheredCreates, GatheredKeys
+from raftsched.client.errors import RaftschedError
 from raftsched.client.transport.channels import ChannelPool
+from raftsched.client.transport.stubs import Answer, Method, Request
+from raftsched.v1 import job_pb2
+
+
+class _Change(Protocol):
+    request_id: str
+
+    def ClearField(self, field_name: str, /) -> None: ...
+
+
+class _Listing(Protocol):
+    read: job_pb2.ReadOptions
+    page_token: str
+
+
+class _Page(Protocol):
+    next_page_token: str
+
+
+Change = TypeVar("Change", bound=_Change)
+Listing = TypeVar("Listing", bound=_Listing)
+Page = TypeVar("Page", bound=_Page)
+T = TypeVar("T")
 
 
 class ClientPart:
-    """Client itself makes the calls."""
+    """Client sets the attributes."""
 
     namespace: str
     _pool: ChannelPool
     _timeout_s: float
+    _creates: GatheredCreates
+    _keys: GatheredKeys
     _index: int
 
-    def _read(self, linearizable: bool) -> Any:
-        raise NotImplementedError
+    def _read(self, linearizable: bool) -> job_pb2.ReadOptions:
+        return job_pb2.ReadOptions(linearizable=linearizable, min_index=self._index)
 
-    async def _call(self, method: Any, request: Any) -> Any:
-        raise NotImplementedError
+    async def _call(self, method: Method[Request, Answer], request: Request, work_s: float = 0.0) -> Answer:
+        answer = await self._pool.call(method, request, timeout_s=self._timeout_s + work_s, work_s=work_s)
+        self._index = max(self._index, getattr(answer, "index", 0))
+        return answer
 
-    async def _mutate(self, method: Any, request: Any, work_s: float = 0.0) -> Any:
-        raise NotImplementedError
+    async def _mutate(self, method: Method[Change, Answer], request: Change, work_s: float = 0.0) -> Answer:
+        try:
+            with tracing.spans.call(request) if tracing.spans else nullcontext():
+                return await self._call(method, request, work_s)
+        except RaftschedError as error:
+            self._refused(error, request.request_id)
+            raise
 
-    async def _create(self, request: Any) -> Any:
-        raise NotImplementedError
+    async def _create(self, request: job_pb2.CreateJobRequest) -> job_pb2.CreateJobResponse:
+        if tracing.spans is not None:
+            # A call carries one trace context, so traced creates are not gathered.
+            return await self._mutate(lambda stubs: stubs.jobs.CreateJob, request)
+        try:
+            answer = await self._creates.call(lambda stubs: stubs.jobs.CreateJob, request)
+        except RaftschedError as error:
+            self._refused(error, request.request_id)
+            raise
+        self._index = max(self._index, answer.index)
+        return answer
 
-    def _pages(self, method: Any, request: Any, linearizable: bool, items: Any, value: Any) -> AsyncIterator[Any]:
-        raise NotImplementedError
+    def _refused(self, error: RaftschedError, request_id: str) -> None:
+        """Reads that follow see what it was refused for, such as the job that has the name."""
+        error.request_id = request_id
+        self._index = max(self._index, int(error.metadata.get("index", 0)))
+
+    async def _pages(self, method: Method[Listing, Page], request: Listing, linearizable: bool) -> AsyncIterator[Page]:
+        """Fetches each page of a listing when it is asked for."""
+        while True:
+            request.read.CopyFrom(self._read(linearizable))
+            page = await self._call(method, request)
+            yield page
+            if not page.next_page_token:
+                return
+            request.page_token = page.next_page_token
+
+    async def _items(self, pages: AsyncIterator[Page], values: Callable[[Page], Iterable[T]]) -> AsyncIterator[T]:
+        """The values of the pages, one by one."""
+        async for page in pages:
+            for value in values(page):
+                yield value

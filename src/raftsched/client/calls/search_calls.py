@@ -3,16 +3,14 @@
 A long search takes many pages. `on_progress` hears the share that is done after each; it must not call the client.
 """
 
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
-from datetime import datetime
-from enum import StrEnum
-from typing import Any, Unpack
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from dataclasses import replace
+from typing import TypeVar, Unpack
 
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import InvalidField
 from raftsched.client.messages import convert
-from raftsched.client.messages.fields import assign, build, member_name, time_value
+from raftsched.client.messages.fields import assign, build, member_name
 from raftsched.client.messages.filters import (
     ExecutionFilter,
     FailureConditions,
@@ -21,48 +19,19 @@ from raftsched.client.messages.filters import (
     execution_filter,
     job_filter,
 )
+from raftsched.client.searches import FailureGroup, Failures, JobOrder, group_value
 from raftsched.client.values import DeadLetter, Execution, Job, JobState
 from raftsched.v1 import execution_pb2, job_pb2
 
 OnProgress = Callable[[float], None]
+Searched = TypeVar(
+    "Searched",
+    job_pb2.ListJobsResponse,
+    execution_pb2.ListExecutionsResponse,
+    execution_pb2.ListDeadLettersResponse,
+    execution_pb2.ListFailureGroupsResponse,
+)
 _MAX_HANDLERS = 10
-
-
-class JobOrder(StrEnum):
-    """The order of a list of jobs."""
-
-    UNSPECIFIED = "UNSPECIFIED"  # the same as OLDEST
-    OLDEST = "OLDEST"
-    NEWEST = "NEWEST"
-    NEXT_RUN = "NEXT_RUN"  # jobs without a next run come last
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class FailureGroup:
-    """Failures of one error class whose messages differ only in numbers, ids and the like."""
-
-    # The value for the filter `failure_group`.
-    id: str
-    error_class: str
-    # The shared message, with * for the parts that vary.
-    pattern: str
-    count: int
-    # The part of `count` that can be replayed or discarded.
-    dead_letters: int
-    first_time: datetime
-    last_time: datetime
-    # The newest execution of the group.
-    example: Execution
-    # Up to 10.
-    handlers: tuple[str, ...]
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Failures:
-    """Groups of failures, the largest first. Unless `complete`, older failures were not counted."""
-
-    groups: tuple[FailureGroup, ...]
-    complete: bool
 
 
 class SearchCalls(ClientPart):
@@ -107,14 +76,14 @@ class SearchCalls(ClientPart):
             assign(request, "order", f"JOB_ORDER_{member_name(JobOrder, order, 'order')}")
         seen: set[int] = set()
 
-        def new_jobs(page: job_pb2.ListJobsResponse) -> Sequence[job_pb2.Job]:
+        def new_jobs(page: job_pb2.ListJobsResponse) -> Iterable[Job]:
             jobs = [job for job in _reported(page, on_progress).jobs if job.id not in seen]
             # A job that fires between two pages comes again at its next run.
             if order == JobOrder.NEXT_RUN:
                 seen.update(job.id for job in jobs)
-            return jobs
+            return map(convert.job_value, jobs)
 
-        return self._pages(lambda stubs: stubs.jobs.ListJobs, request, linearizable, new_jobs, convert.job_value)
+        return self._items(self._pages(lambda stubs: stubs.jobs.ListJobs, request, linearizable), new_jobs)
 
     def find_executions(
         self,
@@ -128,13 +97,8 @@ class SearchCalls(ClientPart):
         request = build(
             execution_pb2.ListExecutionsRequest, filter=execution_filter(where, self.namespace), page_size=page_size
         )
-        return self._pages(
-            lambda stubs: stubs.executions.ListExecutions,
-            request,
-            linearizable,
-            lambda page: _reported(page, on_progress).executions,
-            convert.execution_value,
-        )
+        pages = self._pages(lambda stubs: stubs.executions.ListExecutions, request, linearizable)
+        return self._items(pages, lambda page: map(convert.execution_value, _reported(page, on_progress).executions))
 
     def dead_letters(
         self,
@@ -153,13 +117,9 @@ class SearchCalls(ClientPart):
         wanted = execution_filter({"namespace": namespace or self.namespace, **where})
         if not wanted.namespace:
             wanted.states[:], wanted.unresolved = [execution_pb2.EXECUTION_STATE_DEAD_LETTER], True
-            return self._pages(
-                lambda stubs: stubs.executions.ListExecutions,
-                build(execution_pb2.ListExecutionsRequest, filter=wanted, page_size=page_size),
-                linearizable,
-                lambda page: _reported(page, on_progress).executions,
-                _dead_letter,
-            )
+            search = build(execution_pb2.ListExecutionsRequest, filter=wanted, page_size=page_size)
+            found = self._pages(lambda stubs: stubs.executions.ListExecutions, search, linearizable)
+            return self._items(found, lambda page: map(_dead_letter, _reported(page, on_progress).executions))
         request = build(
             execution_pb2.ListDeadLettersRequest,
             namespace=wanted.namespace,
@@ -170,12 +130,9 @@ class SearchCalls(ClientPart):
         wanted.ClearField("namespace")
         if wanted.ListFields():
             request.filter.CopyFrom(wanted)
-        return self._pages(
-            lambda stubs: stubs.executions.ListDeadLetters,
-            request,
-            linearizable,
-            lambda page: _reported(page, on_progress).dead_letters,
-            convert.dead_letter_value,
+        pages = self._pages(lambda stubs: stubs.executions.ListDeadLetters, request, linearizable)
+        return self._items(
+            pages, lambda page: map(convert.dead_letter_value, _reported(page, on_progress).dead_letters)
         )
 
     async def failures(
@@ -197,7 +154,7 @@ class SearchCalls(ClientPart):
         while count_up_to > 0:
             request.read.CopyFrom(self._read(linearizable))
             page = await self._call(lambda stubs: stubs.executions.ListFailureGroups, request)
-            for group in map(_group_value, _reported(page, on_progress).groups):
+            for group in map(group_value, _reported(page, on_progress).groups):
                 groups[group.id] = _sum(groups[group.id], group) if group.id in groups else group
                 count_up_to -= group.count
             request.page_token = page.next_page_token
@@ -207,7 +164,7 @@ class SearchCalls(ClientPart):
         return Failures(groups=tuple(largest_first), complete=not request.page_token)
 
 
-def _reported(page: Any, on_progress: OnProgress | None) -> Any:
+def _reported(page: Searched, on_progress: OnProgress | None) -> Searched:
     if on_progress is not None and page.HasField("progress"):
         on_progress(page.progress.fraction)
     return page
@@ -217,20 +174,6 @@ def _dead_letter(message: execution_pb2.Execution) -> DeadLetter:
     one = convert.execution_value(message)
     return DeadLetter(
         execution=one, namespace=one.namespace, handler=one.handler, job_name=one.job_name, dead_time=one.change_time
-    )
-
-
-def _group_value(group: execution_pb2.FailureGroup) -> FailureGroup:
-    return FailureGroup(
-        id=group.id,
-        error_class=group.error_class,
-        pattern=group.pattern,
-        count=group.count,
-        dead_letters=group.dead_letters,
-        first_time=time_value(group.first_time),
-        last_time=time_value(group.last_time),
-        example=convert.execution_value(group.example),
-        handlers=tuple(group.handlers),
     )
 
 

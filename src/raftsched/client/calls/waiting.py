@@ -3,8 +3,9 @@
 import asyncio
 import math
 from datetime import timedelta
+from typing import Protocol
 
-from raftsched.client.calls.workflow_calls import WorkflowCalls
+from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import InvalidField, JobFailed, WaitTimeout
 from raftsched.client.messages.fields import as_span
 from raftsched.client.values import Execution, ExecutionState, Job, JobState, Triggered
@@ -19,16 +20,22 @@ LAST_LOOK_S = 1.0
 NEVER_RUNS = (JobState.CANCELLED, JobState.COMPLETED, JobState.UPSTREAM_FAILED)
 
 
-class WaitCalls(WorkflowCalls):
+class _Reads(Protocol):
+    """The methods of other parts that a wait uses."""
+
+    async def get(self, job_id: int | str, *, linearizable: bool = False) -> Job: ...
+    async def get_execution(self, execution_id: int, *, linearizable: bool = False) -> Execution: ...
+    async def get_result(self, execution_id: int) -> bytes: ...
+
+
+class WaitCalls(ClientPart):
     """A part of Client."""
 
-    async def get(self, job_id: int | str, *, linearizable: bool = False) -> Job:
-        raise NotImplementedError
-
-    async def get_execution(self, execution_id: int, *, linearizable: bool = False) -> Execution:
-        raise NotImplementedError
-
-    async def wait_result(self, job: Job | Triggered | int | str, timeout: float | timedelta | None = None) -> bytes:  # noqa: ASYNC109
+    async def wait_result(
+        self: _Reads,
+        job: Job | Triggered | int | str,
+        timeout: float | timedelta | None = None,  # noqa: ASYNC109
+    ) -> bytes:
         """Waits until the job has succeeded, through all its retries, and returns its handler's result.
 
         `job` is a job, its id or name, or the answer of `trigger`. A recurring job gives the result of its newest
@@ -68,7 +75,7 @@ class _Watch:
     Reads are linearizable: a node that is cut off would show an old state for ever.
     """
 
-    def __init__(self, client: WaitCalls, job: Job | Triggered | int | str) -> None:
+    def __init__(self, client: _Reads, job: Job | Triggered | int | str) -> None:
         self._client = client
         self._execution_id: int | None = None
         self.seen = "no node has answered"

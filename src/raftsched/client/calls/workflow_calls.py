@@ -41,7 +41,7 @@ class WorkflowCalls(ClientPart):
             nodes=[_node(number, node, self.namespace) for number, node in enumerate(nodes)],
             request_id=convert.request_id(request_id),
         )
-        answer: workflow_pb2.CreateWorkflowResponse = await create_on_any_release(
+        answer = await create_on_any_release(
             self, partial(self._mutate, lambda stubs: stubs.workflows.CreateWorkflow), request
         )
         jobs = dict(zip((node.name for node in request.nodes), answer.job_ids, strict=True))
@@ -52,13 +52,8 @@ class WorkflowCalls(ClientPart):
     ) -> AsyncIterator[NodeState]:
         """The nodes of a workflow, by id or name, with their jobs, in order of creation. Raises WorkflowNotFound."""
         request = build(workflow_pb2.GetWorkflowRequest, **key_fields(workflow_id, self.namespace), page_size=page_size)
-        return self._pages(
-            lambda stubs: stubs.workflows.GetWorkflow,
-            request,
-            linearizable,
-            lambda page: page.nodes,
-            convert.node_value,
-        )
+        pages = self._pages(lambda stubs: stubs.workflows.GetWorkflow, request, linearizable)
+        return self._items(pages, lambda page: map(convert.node_value, page.nodes))
 
     def workflows(
         self,
@@ -77,13 +72,8 @@ class WorkflowCalls(ClientPart):
             search=search,
             page_size=page_size,
         )
-        return self._pages(
-            lambda stubs: stubs.workflows.ListWorkflows,
-            request,
-            linearizable,
-            lambda page: page.workflows,
-            workflow_value,
-        )
+        pages = self._pages(lambda stubs: stubs.workflows.ListWorkflows, request, linearizable)
+        return self._items(pages, lambda page: map(workflow_value, page.workflows))
 
     async def get_workflow(self, workflow: int | str, *, linearizable: bool = False) -> WorkflowInfo:
         """The workflow with this id or name. Raises WorkflowNotFound."""
@@ -117,9 +107,8 @@ class WorkflowCalls(ClientPart):
         request = build(
             workflow_pb2.ListWorkflowRunsRequest, **key_fields(workflow, self.namespace), page_size=page_size
         )
-        return self._pages(
-            lambda stubs: stubs.workflows.ListWorkflowRuns, request, linearizable, lambda page: page.runs, run_value
-        )
+        pages = self._pages(lambda stubs: stubs.workflows.ListWorkflowRuns, request, linearizable)
+        return self._items(pages, lambda page: map(run_value, page.runs))
 
     async def pause_workflow(
         self, workflow: int | str, *, note: str = "", request_id: str | None = None
@@ -174,5 +163,5 @@ class WorkflowCalls(ClientPart):
         Raises ExecutionNotFound, and NoResult unless the execution has succeeded.
         """
         request = build(execution_pb2.GetResultRequest, execution_id=execution_id, read=self._read(linearizable))
-        answer: execution_pb2.GetResultResponse = await self._call(lambda stubs: stubs.executions.GetResult, request)
+        answer = await self._call(lambda stubs: stubs.executions.GetResult, request)
         return answer.result

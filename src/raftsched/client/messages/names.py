@@ -4,13 +4,20 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any, TypeVar
 
-from raftsched.client.calls.part import ClientPart
+from raftsched.client.calls.part import Change, ClientPart, Page
 from raftsched.client.errors import NodeTooOld
 from raftsched.client.messages.fields import assign, build
 from raftsched.client.transport.delays import rest_of_timeout
-from raftsched.v1 import job_pb2
+from raftsched.client.transport.stubs import Answer, Method
+from raftsched.v1 import backfill_pb2, execution_pb2, job_pb2
 
-T = TypeVar("T")
+OfJob = TypeVar(
+    "OfJob",
+    backfill_pb2.ListBackfillsRequest,
+    execution_pb2.ListExecutionsRequest,
+    execution_pb2.ListOccurrencesRequest,
+    execution_pb2.ListSkippedOccurrencesRequest,
+)
 
 
 def key_fields(key: int | str, namespace: str, prefix: str = "") -> dict[str, Any]:
@@ -20,21 +27,26 @@ def key_fields(key: int | str, namespace: str, prefix: str = "") -> dict[str, An
     return {f"{prefix}id": key}
 
 
-async def id_of(client: ClientPart, job: int | str, *, linearizable: bool) -> int:
+async def id_of(client: ClientPart, job: int | str, *, linearizable: bool, namespace: str = "") -> int:
     """Raises JobNotFound for an unknown name."""
     if not isinstance(job, str):
         return job
-    request = build(job_pb2.GetJobRequest, **key_fields(job, client.namespace), read=client._read(linearizable))
-    answer: job_pb2.GetJobResponse = await client._call(lambda stubs: stubs.jobs.GetJob, request)
+    key = key_fields(job, namespace or client.namespace)
+    request = build(job_pb2.GetJobRequest, **key, read=client._read(linearizable))
+    answer = await client._call(lambda stubs: stubs.jobs.GetJob, request)
     return answer.job.id
 
 
 async def change_job(
-    client: ClientPart, job: int | str, send: Callable[[Any], Awaitable[T]], request: Any, id_path: str = "id"
-) -> T:
+    client: ClientPart,
+    job: int | str,
+    send: Callable[[Change], Awaitable[Answer]],
+    request: Change,
+    id_path: str = "id",
+) -> Answer:
     """Puts the job into the request and sends it. Below level 2, the client looks a name up itself."""
     parent, _, id_field = id_path.rpartition(".")
-    holder = getattr(request, parent) if parent else request
+    holder: Any = getattr(request, parent) if parent else request
     if not isinstance(job, str):
         assign(holder, id_field, job, id_path)
         return await send(request)
@@ -50,16 +62,16 @@ async def change_job(
 
 
 def pages_of_job(
-    client: ClientPart, job: int | str, method: Any, request: Any, linearizable: bool, items: Any, value: Any
-) -> AsyncIterator[Any]:
+    client: ClientPart, job: int | str, method: Method[OfJob, Page], request: OfJob, linearizable: bool
+) -> AsyncIterator[Page]:
     """A name is looked up once, so that all pages are about one job."""
 
-    async def by_name() -> AsyncIterator[Any]:
+    async def by_name() -> AsyncIterator[Page]:
         request.job_id = await id_of(client, job, linearizable=linearizable)
-        async for item in client._pages(method, request, linearizable, items, value):
-            yield item
+        async for page in client._pages(method, request, linearizable):
+            yield page
 
     if isinstance(job, str):
         return by_name()
     assign(request, "job_id", job)
-    return client._pages(method, request, linearizable, items, value)
+    return client._pages(method, request, linearizable)

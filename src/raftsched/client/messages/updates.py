@@ -127,7 +127,7 @@ async def _if_done(client: ClientPart, request: job_pb2.UpdateJobRequest) -> job
 
 
 async def _send(client: ClientPart, request: job_pb2.UpdateJobRequest) -> job_pb2.Job:
-    answer: job_pb2.UpdateJobResponse = await client._mutate(lambda stubs: stubs.jobs.UpdateJob, request)
+    answer = await client._mutate(lambda stubs: stubs.jobs.UpdateJob, request)
     return answer.job
 
 

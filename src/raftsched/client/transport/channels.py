@@ -9,9 +9,8 @@ import contextlib
 import logging
 import random
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
-from typing import Any
 
 import grpc
 import grpc.aio
@@ -32,22 +31,7 @@ from raftsched.client.transport.caller import caller_metadata
 from raftsched.client.transport.compatibility import ask_any_release
 from raftsched.client.transport.host import check_host, note_channel
 from raftsched.client.transport.network import CHANNEL_OPTIONS, explained, no_node_answers, was_never_sent
-from raftsched.v1.alert_pb2_grpc import AlertServiceStub
-from raftsched.v1.apply_pb2_grpc import ApplyServiceStub
-from raftsched.v1.audit_pb2_grpc import AuditServiceStub
-from raftsched.v1.backfill_pb2_grpc import BackfillServiceStub
-from raftsched.v1.bulk_pb2_grpc import BulkServiceStub
-from raftsched.v1.calendar_pb2_grpc import CalendarServiceStub
-from raftsched.v1.cluster_pb2_grpc import ClusterServiceStub
-from raftsched.v1.dedup_pb2_grpc import DedupServiceStub
-from raftsched.v1.event_pb2_grpc import EventServiceStub
-from raftsched.v1.execution_pb2_grpc import ExecutionServiceStub
-from raftsched.v1.explain_pb2_grpc import ExplainServiceStub
-from raftsched.v1.forecast_pb2_grpc import ForecastServiceStub
-from raftsched.v1.job_pb2_grpc import JobServiceStub
-from raftsched.v1.limit_pb2_grpc import LimitServiceStub
-from raftsched.v1.queue_pb2_grpc import QueueServiceStub
-from raftsched.v1.workflow_pb2_grpc import WorkflowServiceStub
+from raftsched.client.transport.stubs import Answer, Method, Request, Stubs
 
 logger = logging.getLogger(__name__)
 
@@ -119,49 +103,6 @@ def open_channel(address: str, credentials: grpc.ChannelCredentials | None) -> g
         channel = grpc.aio.secure_channel(address, credentials, options=CHANNEL_OPTIONS)
     note_channel(channel)
     return channel
-
-
-class Stubs:
-    """The unary services of one node."""
-
-    __slots__ = (
-        "alerts",
-        "apply",
-        "audit",
-        "backfills",
-        "bulk",
-        "calendars",
-        "channel",
-        "cluster",
-        "dedup",
-        "events",
-        "executions",
-        "explain",
-        "forecast",
-        "jobs",
-        "limits",
-        "queues",
-        "workflows",
-    )
-
-    def __init__(self, channel: grpc.aio.Channel) -> None:
-        self.channel = channel
-        self.jobs: Any = JobServiceStub(channel)
-        self.executions: Any = ExecutionServiceStub(channel)
-        self.cluster: Any = ClusterServiceStub(channel)
-        self.calendars: Any = CalendarServiceStub(channel)
-        self.apply: Any = ApplyServiceStub(channel)
-        self.workflows: Any = WorkflowServiceStub(channel)
-        self.audit: Any = AuditServiceStub(channel)
-        self.bulk: Any = BulkServiceStub(channel)
-        self.events: Any = EventServiceStub(channel)
-        self.alerts: Any = AlertServiceStub(channel)
-        self.queues: Any = QueueServiceStub(channel)
-        self.explain: Any = ExplainServiceStub(channel)
-        self.forecast: Any = ForecastServiceStub(channel)
-        self.dedup: Any = DedupServiceStub(channel)
-        self.limits: Any = LimitServiceStub(channel)
-        self.backfills: Any = BackfillServiceStub(channel)
 
 
 class _Connection:
@@ -248,15 +189,15 @@ class ChannelPool:
 
     async def call(
         self,
-        method: Callable[[Stubs], Any],
-        request: Any,
+        method: Method[Request, Answer],
+        request: Request,
         *,
         timeout_s: float,
         address: str | None = None,
         mutates: bool = False,
         before: RaftschedError | None = None,
         work_s: float = 0.0,
-    ) -> Any:
+    ) -> Answer:
         """The answer of `method` to `request`, from any node that gives one within `timeout_s`.
 
         A mutation must carry a request_id, since it is repeated whenever its outcome is unknown. With an `address`,
@@ -330,7 +271,9 @@ class ChannelPool:
         self._has_warned = True
         logger.warning("no node answers at %s; trying for another %.0f s", ", ".join(self.addresses), left_s)
 
-    async def _attempt(self, node: _Node, method: Callable[[Stubs], Any], request: Any, timeout_s: float) -> Any:
+    async def _attempt(
+        self, node: _Node, method: Method[Request, Answer], request: Request, timeout_s: float
+    ) -> Answer:
         if self._closed:
             raise ClientClosed
         connection = node.open(self._credentials)

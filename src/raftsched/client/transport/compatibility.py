@@ -8,12 +8,12 @@ import copy
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass
-from typing import Any
 
 import grpc.aio
 from google.protobuf.message import Message
 
 from raftsched.client.errors import InvalidField, NodeTooOld, RaftschedError, from_rpc
+from raftsched.client.transport.stubs import Answer
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,8 +24,6 @@ class NewField:
     release: str
     # Whether the call makes sense without the field.
     is_droppable: bool = False
-    # Says the same in older fields of the message, before the field is dropped.
-    translate: Callable[[Any], None] | None = None
 
 
 # By the field's full name, such as "raftsched.v1.Job.name". A test keeps the table complete.
@@ -64,7 +62,7 @@ NEW_FIELDS: dict[str, NewField] = {
 }
 
 
-async def ask_any_release(method: Callable[..., Awaitable[Any]], request: Any, timeout_s: float) -> Any:
+async def ask_any_release(method: Callable[..., Awaitable[Answer]], request: object, timeout_s: float) -> Answer:
     """Calls a stub's method, and again without each field that the node does not know. Raises NodeTooOld too."""
     deadline_s = time.monotonic() + timeout_s
     while True:
@@ -100,8 +98,6 @@ def for_older_node(request: Message, refusal: RaftschedError) -> Message:
                 metadata={"release": field.release},
                 code=refusal.code,
             )
-        if field.translate is not None:
-            field.translate(holder)
         holder.ClearField(path.rpartition(".")[2])
     return older
 

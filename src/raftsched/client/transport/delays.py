@@ -10,20 +10,28 @@ import copy
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from datetime import UTC, datetime, timedelta
-from typing import Any
+from typing import TypeVar, cast
 
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import DeadlineExceeded, IdempotencyConflict, JobNotFound, NodeTooOld
 from raftsched.client.messages.convert_schedules import recurrence
 from raftsched.client.messages.fields import set_time, span_value, time_value
+from raftsched.client.transport.stubs import Answer
 from raftsched.v1 import job_pb2, workflow_pb2
 
 _DELAYS = ("delay", "start_delay", "end_delay")
 # The longest time between a client's look at its clock and the job's creation, the clocks' difference included.
 _LONGEST_WAY = timedelta(minutes=1)
 
+_Create = job_pb2.CreateJobRequest | job_pb2.BatchCreateJobsRequest | workflow_pb2.CreateWorkflowRequest
+_WithJobs = _Create | job_pb2.UpdateJobRequest | job_pb2.PreviewScheduleRequest
+Create = TypeVar("Create", bound=_Create)
+WithJobs = TypeVar("WithJobs", bound=_WithJobs)
 
-async def create_on_any_release(client: ClientPart, send: Callable[[Any], Awaitable[Any]], request: Any) -> Any:
+
+async def create_on_any_release(
+    client: ClientPart, send: Callable[[Create], Awaitable[Answer]], request: Create
+) -> Answer:
     """The answer to a request that creates a job, a batch or a workflow."""
     began_s = time.monotonic()
     try:
@@ -47,7 +55,9 @@ async def rest_of_timeout(client: ClientPart, began_s: float, request_id: str) -
         raise error from None
 
 
-async def _create_with_times(client: ClientPart, send: Callable[[Any], Awaitable[Any]], request: Any) -> Any:
+async def _create_with_times(
+    client: ClientPart, send: Callable[[Create], Awaitable[Answer]], request: Create
+) -> Answer:
     try:
         return await send(with_times(request, datetime.now(UTC)))
     except IdempotencyConflict as conflict:
@@ -63,18 +73,19 @@ async def _create_with_times(client: ClientPart, send: Callable[[Any], Awaitable
             raise
         first = int(conflict.metadata["first_job_id"])
     if isinstance(request, job_pb2.BatchCreateJobsRequest):
-        return job_pb2.BatchCreateJobsResponse(job_ids=range(first, first + len(request.jobs)), existed=True)
-    return job_pb2.CreateJobResponse(job=await stored_job(client, first), existed=True)
+        ids = range(first, first + len(request.jobs))
+        return cast("Answer", job_pb2.BatchCreateJobsResponse(job_ids=ids, existed=True))
+    return cast("Answer", job_pb2.CreateJobResponse(job=await stored_job(client, first), existed=True))
 
 
 async def stored_job(client: ClientPart, job_id: int) -> job_pb2.Job:
     """The job as it is now. Raises JobNotFound."""
     request = job_pb2.GetJobRequest(id=job_id, read=client._read(True))
-    answer: job_pb2.GetJobResponse = await client._call(lambda stubs: stubs.jobs.GetJob, request)
+    answer = await client._call(lambda stubs: stubs.jobs.GetJob, request)
     return answer.job
 
 
-def with_times(request: Any, now: datetime) -> Any:
+def with_times(request: WithJobs, now: datetime) -> WithJobs:
     """A copy of the request with each delay turned into its time."""
     timed = copy.deepcopy(request)
     for job in _jobs(timed):
@@ -90,7 +101,7 @@ def with_times(request: Any, now: datetime) -> Any:
     return timed
 
 
-def _jobs(request: Any) -> Sequence[job_pb2.Job]:
+def _jobs(request: _WithJobs) -> Sequence[job_pb2.Job]:
     if isinstance(request, workflow_pb2.CreateWorkflowRequest):
         return [node.job for node in request.nodes]
     return request.jobs if isinstance(request, job_pb2.BatchCreateJobsRequest) else [request.job]
@@ -102,7 +113,7 @@ def _counts_from_client(job: job_pb2.Job) -> bool:
     return has_start or job.HasField("delay") or job.HasField("end_delay")
 
 
-async def _first_asked(client: ClientPart, request: Any, first_job_id: int) -> datetime | None:
+async def _first_asked(client: ClientPart, request: _WithJobs, first_job_id: int) -> datetime | None:
     """The time that the first request counted from; None if its jobs do not fit this request."""
     counting = (pair for pair in enumerate(_jobs(request), first_job_id) if _counts_from_client(pair[1]))
     job_id, job = next(counting, (0, None))

@@ -6,7 +6,7 @@ import logging
 import random
 import time
 from collections import deque
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Protocol
 
 import grpc
 import grpc.aio
@@ -18,11 +18,12 @@ from raftsched.client.worker.credit import CreditLine
 from raftsched.client.worker.session import Session
 from raftsched.v1 import worker_pb2
 
+if TYPE_CHECKING:
+    _Call = grpc.aio.StreamStreamCall[bytes, worker_pb2.ServerMessage]
+
 logger = logging.getLogger(__name__)
 
 _METHOD = "/raftsched.v1.WorkerService/Connect"
-# Missing in the type stubs, hence by name.
-_END_OF_STREAM = vars(grpc.aio)["EOF"]
 _WELCOME_TIMEOUT_S = 5.0
 # A node has 10 s for its last answers on a stream that the worker has left.
 _LEAVE_TIMEOUT_S = 12.0
@@ -80,7 +81,7 @@ class NodeStream:
         self._excused = False
         self._owner = owner
         self._credentials = credentials
-        self._call: Any = None
+        self._call: _Call | None = None
         # Each message with its kind.
         self._queue: deque[tuple[str, bytes]] = deque()
         self._wake = asyncio.Event()
@@ -194,10 +195,10 @@ class NodeStream:
 
     async def _serve(self, channel: grpc.aio.Channel) -> None:
         self._was_welcomed = False
-        connect: Any = channel.stream_stream(
+        connect = channel.stream_stream(
             _METHOD, request_serializer=None, response_deserializer=worker_pb2.ServerMessage.FromString
         )
-        call = connect()
+        call: _Call = connect(None)
         writer: asyncio.Task[None] | None = None
         try:
             # A stream that still connects must not keep the others from opening the session.
@@ -206,7 +207,7 @@ class NodeStream:
             self._call = call
             await self._shake_hands(call)
             writer = asyncio.create_task(self._write(call))
-            while (message := await call.read()) is not _END_OF_STREAM:
+            while isinstance(message := await call.read(), worker_pb2.ServerMessage):
                 if message.lease_batch.wants_receipt:
                     self.send(worker_pb2.WorkerMessage(receipt=worker_pb2.Receipt(token=message.lease_batch.token)))
                 self._owner.received(self, message)
@@ -217,7 +218,7 @@ class NodeStream:
                 await asyncio.wait((writer,))
             self._close()
 
-    async def _shake_hands(self, call: Any) -> None:
+    async def _shake_hands(self, call: "_Call") -> None:
         if self._owner.session is not None:
             await self._hello(call)
             return
@@ -225,7 +226,7 @@ class NodeStream:
             # Another stream may have opened it while this one waited.
             await self._hello(call)
 
-    async def _hello(self, call: Any) -> None:
+    async def _hello(self, call: "_Call") -> None:
         hello_s = time.monotonic()
         self.session = self._owner.session
         async with asyncio.timeout(_WELCOME_TIMEOUT_S):
@@ -233,7 +234,7 @@ class NodeStream:
             with contextlib.suppress(asyncio.InvalidStateError):
                 await call.write(worker_pb2.WorkerMessage(hello=self._owner.hello()).SerializeToString())
             answer = await call.read()
-        if answer is _END_OF_STREAM:
+        if not isinstance(answer, worker_pb2.ServerMessage):
             raise SessionOver("the node ended the stream")
         if answer.WhichOneof("message") == "session_lost":
             self._owner.received(self, answer)
@@ -249,7 +250,7 @@ class NodeStream:
         self.heard()
         self._owner.welcomed(self, answer.welcome, hello_s)
 
-    async def _write(self, call: Any) -> None:
+    async def _write(self, call: "_Call") -> None:
         # A failed write is told by the read as well, with the reason.
         with contextlib.suppress(grpc.aio.AioRpcError, asyncio.InvalidStateError):
             while True:

@@ -1,0 +1,53 @@
+"""The client's calls that say why something does not run."""
+
+from datetime import date, datetime
+
+from raftsched.client.calls.part import ClientPart
+from raftsched.client.explanations import Explanation, explanation_value
+from raftsched.client.messages.fields import assign, build, set_time
+from raftsched.client.messages.names import key_fields
+from raftsched.v1 import explain_pb2
+
+
+class ExplainCalls(ClientPart):
+    """A part of Client."""
+
+    async def explain(
+        self,
+        job: int | str,
+        *,
+        when: datetime | date | str | None = None,
+        time_zone: str = "",
+        namespace: str = "",
+        linearizable: bool = False,
+    ) -> Explanation:
+        """Says why a job does not run, or why its last run failed. Works without a quorum. Raises JobNotFound.
+
+        Args:
+            job: The job's id, or its name in `namespace`.
+            when: Asks about the minute from a datetime on, or about a day: a date, "yesterday" or "sunday".
+            time_zone: The zone of that day and of the times in sentences. Default: the job's own, or else UTC.
+        """
+        request = build(explain_pb2.ExplainRequest, **key_fields(job, namespace or self.namespace, "job_"))
+        if isinstance(when, datetime):
+            set_time(request.time, when, "when")
+        elif when is not None:
+            assign(request, "day", when.isoformat() if isinstance(when, date) else when)
+        return await self._explain(request, time_zone, linearizable)
+
+    async def explain_execution(
+        self, execution_id: int, *, time_zone: str = "", linearizable: bool = False
+    ) -> Explanation:
+        """Says why an execution waits, or how it ended. Raises ExecutionNotFound."""
+        request = build(explain_pb2.ExplainRequest, execution_id=execution_id)
+        return await self._explain(request, time_zone, linearizable)
+
+    async def explain_queue(self, name: str, *, time_zone: str = "", linearizable: bool = False) -> Explanation:
+        """Says why the executions of a queue wait. Raises QueueNotFound."""
+        return await self._explain(build(explain_pb2.ExplainRequest, queue=name), time_zone, linearizable)
+
+    async def _explain(self, request: explain_pb2.ExplainRequest, time_zone: str, linearizable: bool) -> Explanation:
+        assign(request, "time_zone", time_zone)
+        request.read.CopyFrom(self._read(linearizable))
+        answer = await self._call(lambda stubs: stubs.explain.Explain, request)
+        return explanation_value(answer.explanation, tuple(map(explanation_value, answer.also)))

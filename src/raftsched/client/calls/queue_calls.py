@@ -1,0 +1,45 @@
+"""The client's calls about queues and their workers."""
+
+from collections.abc import AsyncIterator
+
+from raftsched.client.calls.part import ClientPart
+from raftsched.client.cluster_values import WorkerStatus
+from raftsched.client.messages import convert
+from raftsched.client.messages.fields import build
+from raftsched.client.queues import Queue, queue_value
+from raftsched.v1 import queue_pb2
+
+
+class QueueCalls(ClientPart):
+    """A part of Client."""
+
+    def queues(
+        self, *, prefix: str = "", busy: bool = False, page_size: int = 0, linearizable: bool = False
+    ) -> AsyncIterator[Queue]:
+        """The queues whose names begin with `prefix`, by name. `busy` leaves out idle queues that are not paused."""
+        request = build(queue_pb2.ListQueuesRequest, prefix=prefix, busy=busy, page_size=page_size)
+        pages = self._pages(lambda stubs: stubs.queues.ListQueues, request, linearizable)
+        return self._items(pages, lambda page: map(queue_value, page.queues))
+
+    async def get_queue(self, name: str, *, linearizable: bool = False) -> Queue:
+        """The queue with that name. Raises QueueNotFound."""
+        request = build(queue_pb2.GetQueueRequest, name=name, read=self._read(linearizable))
+        return queue_value((await self._call(lambda stubs: stubs.queues.GetQueue, request)).queue)
+
+    async def pause_queue(self, name: str, *, note: str = "", request_id: str | None = None) -> Queue:
+        """Stops leasing from a queue. Its jobs still fire, and leased executions go on. Raises QueueNotFound."""
+        request = build(queue_pb2.PauseQueueRequest, name=name, note=note, request_id=convert.request_id(request_id))
+        return queue_value((await self._mutate(lambda stubs: stubs.queues.PauseQueue, request)).queue)
+
+    async def resume_queue(self, name: str, *, request_id: str | None = None) -> Queue:
+        """Lets workers lease from a queue again; harmless if it is not paused. Raises QueueNotFound."""
+        request = build(queue_pb2.ResumeQueueRequest, name=name, request_id=convert.request_id(request_id))
+        return queue_value((await self._mutate(lambda stubs: stubs.queues.ResumeQueue, request)).queue)
+
+    def workers(
+        self, *, queue: str = "", page_size: int = 0, linearizable: bool = False
+    ) -> AsyncIterator[WorkerStatus]:
+        """The connected workers, or only those of one queue, in order of session."""
+        request = build(queue_pb2.ListWorkersRequest, queue=queue, page_size=page_size)
+        pages = self._pages(lambda stubs: stubs.queues.ListWorkers, request, linearizable)
+        return self._items(pages, lambda page: map(convert.worker_value, page.workers))
