@@ -8,12 +8,20 @@ from collections.abc import Callable
 from typing import Any
 
 from raftsched.api.alerts.checks import without_secrets
-from raftsched.api.audit.changes import arguments, differences, fields_of, job_differences
+from raftsched.api.audit.changes import (
+    PAYLOAD_FIELD,
+    arguments,
+    differences,
+    fields_of,
+    job_differences,
+    size_text,
+    without_payloads,
+)
 from raftsched.api.jobs.messages import timestamp
 from raftsched.internal.v1 import alerting_pb2, command_pb2
 from raftsched.state.queries.jobs import get_job
-from raftsched.store import id_columns, keys
-from raftsched.store.environment import Store
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.environment import Store, View
 from raftsched.store.jobs.calendar_rows import unpack_calendar
 from raftsched.v1 import alert_pb2, apply_pb2, bulk_pb2, calendar_pb2, limit_pb2
 from raftsched.v1.audit_pb2 import AuditChange, AuditRecord, Caller
@@ -104,7 +112,7 @@ def _workflow(change: command_pb2.ChangeWorkflow | command_pb2.TriggerWorkflow, 
     return record
 
 
-def ensured_record(result: apply_pb2.Ensured, namespace: str) -> AuditRecord:
+def ensured_record(result: apply_pb2.Ensured, change: command_pb2.Ensure, view: View) -> AuditRecord:
     """Describes an Ensure command from its plan. A command that only keeps the books has no action."""
     kind = apply_pb2.ResourceKind.Name(result.kind).removeprefix("RESOURCE_KIND_").lower()
     if result.outcome == apply_pb2.ENSURE_OUTCOME_PRUNED:
@@ -118,7 +126,28 @@ def ensured_record(result: apply_pb2.Ensured, namespace: str) -> AuditRecord:
     else:
         return AuditRecord()
     changes = [AuditChange(field=one.field, before=one.before, after=one.after) for one in result.differences]
-    return AuditRecord(action=f"{kind}.{deed}", namespace=namespace, name=result.name, changes=changes)
+    if payloads := [(one, found["step"] or "") for one in changes if (found := PAYLOAD_FIELD.fullmatch(one.field))]:
+        sizes = _payload_sizes(change, view)
+        for one, step in payloads:
+            if step in sizes:
+                one.before, one.after = map(size_text, sizes[step])
+    record = AuditRecord(namespace=change.declaration.namespace, name=result.name, changes=changes)
+    record.action = f"{kind}.{deed}"
+    return without_payloads(record)
+
+
+def _payload_sizes(change: command_pb2.Ensure, view: View) -> dict[str, tuple[int, int]]:
+    """The sizes before and after a change, by the name of the workflow's step. A job has the empty name."""
+    first = change.declaration.id
+    updated = {one.job: one.settings.jobs[0] for one in change.updates if one.changes_payload}
+    created = dict(zip(change.create.nodes or [""], change.create.jobs, strict=False))
+    sizes = {}
+    for job_key, job_row in view.get_many(view.tables.jobs, id_columns.pack_id_range(first, change.declaration.count)):
+        job = keys.unpack_id(job_key)
+        step = (view.get(view.tables.workflows, keys.workflow_node(first, job - first)) or b"").decode()
+        if (new := updated.get(job, created.get(step))) is not None:
+            sizes[step] = rows.number_at(job_row, rows.JOB_PAYLOAD_BYTES), len(new.payload)
+    return sizes
 
 
 def _alert_rule(put: alerting_pb2.PutAlertRule, _store: Store) -> AuditRecord:

@@ -1,5 +1,6 @@
 """Puts the arguments of a call, and the settings that it changes, into words."""
 
+import re
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Any
@@ -13,10 +14,13 @@ from raftsched.api.jobs.messages import job_message
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.durations import format_duration
 from raftsched.state.queries.jobs import JobRecord
-from raftsched.v1.audit_pb2 import AuditChange
+from raftsched.v1.audit_pb2 import AuditChange, AuditRecord
 
 TEXT_MAX_LENGTH = 500
 _LISTED_ITEMS = 100
+# The path of a job's payload, or of the payload of a workflow's step.
+PAYLOAD_FIELD = re.compile(r"(?:nodes\.(?P<step>.+)\.)?payload")
+_SIZE = re.compile(r"([0-9,]+ bytes)?")
 
 
 def arguments(**given: object) -> list[AuditChange]:
@@ -55,6 +59,19 @@ def job_differences(stored: JobRecord, update: command_pb2.UpdateJob) -> list[Au
     return differences(job_message(stored), job_message(updated), "next_run_time")
 
 
+def size_text(size_bytes: int) -> str:
+    """A payload as records show it; empty for no payload."""
+    return f"{size_bytes:,} bytes" if size_bytes else ""
+
+
+def without_payloads(record: AuditRecord) -> AuditRecord:
+    """Hides the payloads that release 0.2.0 has put into the records of deployments."""
+    for change in record.changes:
+        if PAYLOAD_FIELD.fullmatch(change.field) and not all(map(_SIZE.fullmatch, (change.before, change.after))):
+            change.before, change.after = change.before and "(hidden)", change.after and "(hidden)"
+    return record
+
+
 def _leaves(message: Message, prefix: str = "") -> Iterator[tuple[str, Any]]:
     for field, value in message.ListFields():
         path = prefix + field.name
@@ -79,7 +96,7 @@ def _named(field: FieldDescriptor, value: Any) -> Any:
 def _text(value: object) -> str:
     match value:
         case bytes():
-            text = f"{len(value):,} bytes"
+            text = size_text(len(value))
         case bool():
             text = str(value).lower()
         case Timestamp():

@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 from raftsched.api.audit.actions import ACTION_NAMES
+from raftsched.api.audit.changes import without_payloads
 from raftsched.api.calls.callers import NAME_MAX_BYTES
 from raftsched.api.calls.canonical import canonical_bytes
 from raftsched.api.calls.grpc_types import RpcContext
@@ -48,7 +49,7 @@ class AuditService(audit_pb2_grpc.AuditServiceServicer):
                 wanted = replace(wanted, job=job, namespace="", name="") if job else wanted
                 page = list_records(view, wanted, below=below, limit=paging.limit)
             return audit_pb2.ListAuditRecordsResponse(
-                records=page.records,
+                records=map(without_payloads, page.records),
                 next_page_token=paging.token((page.last.id, job) if page.last else None),
                 searched_to=page.last.time if page.last else None,
                 index=view.state().applied_index,
@@ -68,7 +69,7 @@ def _wanted(given: audit_pb2.AuditFilter) -> Wanted:
     end_ms = timestamp_ms(given.end, "filter.end") if given.HasField("end") else keys.MAX_MS
     if end_ms < start_ms:
         raise InvalidField("lies before the start", field="filter.end")
-    namespace = "" if given.job_id else given.namespace or (DEFAULT_NAME if given.job_name else "")
+    namespace = given.namespace or (DEFAULT_NAME if given.job_name else "")
     return Wanted(given.job_id, namespace, given.job_name, given.caller, given.action, start_ms, end_ms)
 
 

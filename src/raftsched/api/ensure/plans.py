@@ -97,7 +97,7 @@ class Plan:
         self.writes |= bool(result.differences or self.change.WhichOneof("op") or self.change.prunes)
         if self.writes:
             self.change.guard = guard(ground.view, declared)
-            self.command.audit.CopyFrom(ensured_record(result, declared.namespace))
+            self.command.audit.CopyFrom(ensured_record(result, self.change, ground.view))
         return self
 
     @property

@@ -82,19 +82,24 @@ def apply_bulk_step(context: ApplyContext, command: command_pb2.BulkStep) -> Don
     action = bulk_actions.whole(stored)
     budget = Budget(context.writer, STEP_ROWS)
     changed: list[int] = []
+    namespaces: set[str] = set()
     for count, item in enumerate(command.items):
         if budget.is_spent or count == STEP_ITEMS:
             break
         if stored.passed < (rank := bulk_actions.rank(action, item)) <= action.newest_id:
             stored.passed = rank
+            # A deleted job does not tell its namespace afterwards.
+            reached = set() if action.kind in ON_EXECUTIONS else audit.namespaces_of(context, [item])
             if _change(context, action, status, item):
                 changed.append(item)
+                namespaces |= reached
     else:
         stored.passed = max(stored.passed, command.passed_after)
     status.changed += len(changed)
     if action.kind in ON_EXECUTIONS:
         changed = audit.jobs_of_executions(context, [*map(keys.pack_id, changed)])
-    audit.link_jobs(context, stored.record, changed)
+        namespaces = audit.namespaces_of(context, changed)
+    audit.link_jobs(context, stored.record, changed, namespaces)
     if stored.passed >= action.newest_id:
         _end(context, stored, bulk_pb2.BULK_STATE_DONE)
     else:

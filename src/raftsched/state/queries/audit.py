@@ -33,9 +33,9 @@ class Wanted:
     end_ms: int = keys.MAX_MS
 
     def matches(self, record: audit_pb2.AuditRecord) -> bool:
+        """Checks all conditions but the job, the namespace and the time."""
         return (
-            self.namespace in ("", record.namespace)
-            and (not self.name or (self.name == record.name and record.job_count == 1))
+            (not self.name or (self.name == record.name and record.job_count == 1))
             and self.action in ("", record.action, record.action.partition(".")[0])
             and (not self.caller or self._is_caller(record.caller.name) or self._is_caller(record.caller.stated_name))
         )
@@ -61,14 +61,17 @@ def list_records(view: View, wanted: Wanted, *, below: int = keys.MAX_ID, limit:
         walks = [_in_time(view, table, wanted, below) for table in tables]
     # A row without these bytes need not be decoded.
     needle = (wanted.name or wanted.caller or wanted.action or wanted.namespace).encode()
+    shared = audit_rows.namespace_subject(wanted.namespace)
     records: list[audit_pb2.AuditRecord] = []
     cost = size_bytes = 0
     walk = heapq.merge(*walks, reverse=True)
     for key, row in walk:
         cost += 1
-        if needle in row and wanted.start_ms <= audit_rows.head_of(row).time_ms < wanted.end_ms:
+        is_shared = bool(wanted.namespace) and view.get(view.tables.audit_links, shared + key) is not None
+        if (is_shared or needle in row) and wanted.start_ms <= audit_rows.head_of(row).time_ms < wanted.end_ms:
             cost += _DECODING_COST
-            if wanted.matches(record := audit_rows.unpack(key, row)):
+            record = audit_rows.unpack(key, row)
+            if (is_shared or wanted.namespace in ("", record.namespace)) and wanted.matches(record):
                 records.append(record)
                 size_bytes += len(row)
         if len(records) == limit or cost >= MAX_COST or size_bytes >= PAGE_MAX_BYTES:

@@ -3,8 +3,8 @@
 `audit` and `audit_creates`: record id u64 -> Head, then a serialized raftsched.v1.AuditRecord. The second table holds
 the creates of one-offs, so that a flood of them pushes no other record out.
 
-`audit_links`: subject, record id -> empty. A subject is a job or a proposal. For removal, the subjects of each record
-stand there again in blocks: b"r", record id, the block's first subject -> subjects, joined.
+`audit_links`: subject, record id -> empty. A subject is a job, a namespace or a proposal. For removal, the subjects of
+each record stand there again in blocks: b"r", record id, the block's first subject -> subjects, joined.
 """
 
 import struct
@@ -16,6 +16,7 @@ from raftsched.v1 import audit_pb2
 # Followed by a digest of node and address -> a serialized AnnounceMember.
 META_ANNOUNCED = b"announced_member"
 SUBJECT_BYTES = 1 + keys.ID_BYTES
+NAMESPACE_SUBJECTS = b"n"
 
 _HEAD = struct.Struct(">IQQI")
 
@@ -48,6 +49,11 @@ def unpack(key: bytes, row: bytes) -> audit_pb2.AuditRecord:
 
 def job_subject(job: int) -> bytes:
     return b"j" + keys.pack_id(job)
+
+
+def namespace_subject(namespace: str) -> bytes:
+    """For a record about several namespaces, from level 3 on. Other records name their namespace."""
+    return NAMESPACE_SUBJECTS + keys.digest_key([namespace.encode()])[: keys.ID_BYTES]
 
 
 def proposal_subject(request: int) -> bytes:

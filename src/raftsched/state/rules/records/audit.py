@@ -4,21 +4,25 @@ The proposer describes a call in Command.audit. A described command is recorded 
 repetitions leave no record. The creation of jobs costs one row, however many they are.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence, Set
 from typing import Any
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import WorkflowNotFound
 from raftsched.state.context import ApplyContext, check_column
 from raftsched.state.results import BulkActionCreated, Result
+from raftsched.state.rules.jobs import bulk_actions
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import Table
+from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs.backfill_rows import BackfillRow, backfill_key
-from raftsched.store.jobs.declarations import find_workflow, workflow_size
+from raftsched.store.jobs.declarations import find_workflow, get_declaration, with_prefix, workflow_size
 from raftsched.store.records import audit_rows
 from raftsched.v1 import audit_pb2
 
 _BLOCK_SUBJECTS = 200
+_ON_WORKFLOWS = (command_pb2.ChangeWorkflow, command_pb2.TriggerWorkflow)
 
 
 def apply_recorded(
@@ -28,8 +32,8 @@ def apply_recorded(
     record = command.audit
     is_create = isinstance(operation, command_pb2.CreateJobs | command_pb2.CreateEach)
     jobs = () if is_create else _jobs_of(context, operation)
-    if len(jobs) == 1 and not record.name:
-        _name_job(context, record, jobs[0])
+    namespaces = namespaces_of(context, jobs)
+    _name_subject(context, record, operation, jobs)
     written, newest_job = context.writer.written_rows, context.state.jobs
     result = apply(context, operation)
     if context.writer.written_rows == written:
@@ -39,8 +43,12 @@ def apply_recorded(
     created = context.state.jobs - newest_job
     if jobs or created:
         record.job_id, record.job_count = jobs[0] if jobs else newest_job + 1, len(jobs) + created
+    if not (is_create and record.namespace):
+        namespaces |= namespaces_of(context, range(newest_job + 1, context.state.jobs + 1))
+    shared = _place(context, record, operation, namespaces)
     if is_create and not command.create_jobs.schedules:
         _put(context, context.tables.audit_creates, context.token, record, created)
+        _link(context, keys.pack_id(context.token), shared)
         return result
     subjects = [audit_rows.job_subject(job) for job in jobs]
     if command.request and not created and not command.HasField("once"):
@@ -50,6 +58,7 @@ def apply_recorded(
             return result
     _put(context, context.tables.audit, context.token, record, created)
     _link(context, keys.pack_id(context.token), subjects)
+    _link(context, keys.pack_id(context.token), shared)
     return result
 
 
@@ -58,13 +67,23 @@ def add(context: ApplyContext, record_id: int, record: audit_pb2.AuditRecord) ->
     _put(context, context.tables.audit, record_id, record, 0)
 
 
-def link_jobs(context: ApplyContext, record_id: int, jobs: Iterable[int]) -> None:
-    """Lists an earlier record for more jobs, unless retention has removed it."""
-    record_key = keys.pack_id(record_id)
-    if context.writer.get(context.tables.audit, record_key) is not None:
-        subjects = map(audit_rows.job_subject, sorted(set(jobs)))
-        table = context.tables.audit_links
+def link_jobs(context: ApplyContext, record_id: int, jobs: Iterable[int], namespaces: Set[str]) -> None:
+    """Lists an earlier record for more jobs and their namespaces, unless retention has removed it."""
+    record_key, table = keys.pack_id(record_id), context.tables.audit_links
+    if (row := context.writer.get(context.tables.audit, record_key)) is None:
+        return
+    others = sorted(namespaces - {audit_rows.unpack(record_key, row).namespace})
+    for subjects in (map(audit_rows.job_subject, sorted(set(jobs))), map(audit_rows.namespace_subject, others)):
         _link(context, record_key, [one for one in subjects if context.writer.get(table, one + record_key) is None])
+
+
+def namespaces_of(context: ApplyContext, jobs: Iterable[int]) -> set[str]:
+    """The namespaces of the jobs that exist. Records follow them from level 3 on, so the set is empty before."""
+    if context.level < levels.LEVEL_3:
+        return set()
+    found = context.writer.get_many(context.tables.jobs, [keys.pack_id(job) for job in jobs])
+    profiles = {job_row[rows.JOB_PROFILE] for _, job_row in found}
+    return {context.catalog.profile(profile).message.namespace for profile in profiles}
 
 
 def jobs_of_executions(context: ApplyContext, execution_keys: Sequence[bytes]) -> list[int]:
@@ -98,11 +117,30 @@ def _jobs_of(context: ApplyContext, operation: Any) -> Sequence[int]:
     return [job] if job and isinstance(job, int) else []
 
 
-def _name_job(context: ApplyContext, record: audit_pb2.AuditRecord, job: int) -> None:
-    job_row = context.writer.get(context.tables.jobs, keys.pack_id(job))
-    if job_row is not None:
+def _name_subject(context: ApplyContext, record: audit_pb2.AuditRecord, operation: Any, jobs: Sequence[int]) -> None:
+    """Adds the name of a job or a workflow that the call gave by its id."""
+    if record.name or not jobs:
+        return
+    is_workflow = context.level >= levels.LEVEL_3 and isinstance(operation, _ON_WORKFLOWS)
+    if is_workflow and (named := get_declaration(context.writer, declared_keys.workflow_name(jobs[0]))):
+        record.name, record.namespace = named.name, named.namespace
+    elif len(jobs) == 1 and (job_row := context.writer.get(context.tables.jobs, keys.pack_id(jobs[0]))):
         record.name = rows.JobRow.unpack(job_row).name
         record.namespace = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace
+
+
+def _place(context: ApplyContext, record: audit_pb2.AuditRecord, operation: Any, namespaces: Set[str]) -> list[bytes]:
+    """Gives the record its namespace, if it has just one. Returns the subjects of its other namespaces."""
+    if context.level >= levels.LEVEL_3 and isinstance(operation, command_pb2.CancelBulkAction):
+        stored = bulk_actions.get_action(context.writer, operation.action)
+        action = bulk_actions.whole(stored)
+        record.namespace = action.jobs.namespace or action.executions.namespace
+        prefix = audit_rows.blocks_of(keys.pack_id(stored.record)) + audit_rows.NAMESPACE_SUBJECTS
+        blocks = b"".join(block for _, block in with_prefix(context.writer, context.tables.audit_links, prefix))
+        return list(id_columns.split(blocks, audit_rows.SUBJECT_BYTES))
+    if len(namespaces) == 1 and not record.namespace:
+        (record.namespace,) = namespaces
+    return [audit_rows.namespace_subject(one) for one in sorted(namespaces - {record.namespace})]
 
 
 def _put(context: ApplyContext, table: Table, record_id: int, record: audit_pb2.AuditRecord, created: int) -> None:
