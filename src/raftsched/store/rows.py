@@ -67,7 +67,7 @@ DUE_COUNT = 1
 # execution_columns: (execution >> 6) -> those of the chunk that are kept as columns, see executions/columns.py
 # executions: execution -> row, of those that are not
 #   0 job u64 | 8 previous execution of the job u64 | 16 scheduled_for_ms u64
-#   24 cause u8 (raftsched.v1.ExecutionCause, 0: its schedule; with OWN_PAYLOAD, CANCEL_REQUESTED)
+#   24 cause u8 (raftsched.v1.ExecutionCause, 0: its schedule; with the three flags below)
 #   25 payload_bytes u24 | 28 profile u32
 #   32 fired_ms u64 | 40 failures u16 | 42 suspicion u8 (model/suspicion.py; 0 at level 1) | 43 lost_leases u8
 #   44 attempt u16 (the newest begun, 0: none) | 46 session u64 | 54 token u64 | 62 leased_ms u64 | 70 status u8
@@ -84,9 +84,11 @@ EXECUTION_SCHEDULED_FOR = slice(16, 24)
 EXECUTION_CAUSE = 24
 # Its payload stands in execution_payloads, and is not its job's.
 OWN_PAYLOAD = 0x40
+# That payload was its job's until an update changed the job's. From level 3 on.
+OLD_PAYLOAD = 0x20
 # A caller wants it cancelled and its worker was told: it ends CANCELLED unless it succeeds.
 CANCEL_REQUESTED = 0x80
-CAUSE_BITS = 0x3F
+CAUSE_BITS = 0x1F
 EXECUTION_PAYLOAD_BYTES = slice(25, 28)
 EXECUTION_PROFILE = slice(28, 32)
 EXECUTION_FIRED_MS = slice(32, 40)

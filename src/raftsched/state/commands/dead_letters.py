@@ -3,6 +3,7 @@ DiscardDeadLetters: it stays a dead letter, which nobody waits for any more.
 """
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import ExecutionNotFound, IllegalTransition, InvalidField, NotDeadLetter
 from raftsched.model.limits import REPLAY_MAX_EXECUTIONS
 from raftsched.model.transitions import ExecutionState
@@ -13,6 +14,8 @@ from raftsched.state.rules.occurrences import overlap
 from raftsched.state.rules.records import census
 from raftsched.store import id_columns, keys, rows
 from raftsched.v1 import event_pb2, execution_pb2
+
+_MAY_BE_TRIGGERED = (execution_pb2.EXECUTION_CAUSE_TRIGGER, execution_pb2.EXECUTION_CAUSE_REPLAY)
 
 
 def apply_replay_dead_letters(context: ApplyContext, command: command_pb2.ReplayDeadLetters) -> Replayed:
@@ -94,16 +97,16 @@ def _start(
     """The new execution, the newest of its job."""
     writer, tables = context.writer, context.tables
     job_key = execution_row[rows.EXECUTION_JOB]
-    profile = keys.pack_small_id(present_handler.profile_for(context, job_rows[job_key], execution_row).id)
+    has_own = _keeps_payload(context, execution_row)
+    present = present_handler.profile_for(context, job_rows[job_key], execution_row, takes_payload=not has_own)
     cause = execution_pb2.EXECUTION_CAUSE_REPLAY
-    has_own = execution_row[rows.EXECUTION_CAUSE] & rows.OWN_PAYLOAD
     started = overlap.start(
         context,
         job_key,
         job_rows[job_key],
         old.scheduled_for_ms,
         cause,
-        profile=profile,
+        profile=keys.pack_small_id(present.id),
         payload=writer.get(tables.execution_payloads, execution_key) if has_own else None,
         ignore_overlap=True,
     )
@@ -111,6 +114,16 @@ def _start(
     assert new_key is not None, "what ignores the overlap policy starts"
     _settle(context, execution_key, execution_row, old, keys.unpack_id(new_key))
     return keys.unpack_id(new_key)
+
+
+def _keeps_payload(context: ApplyContext, execution_row: bytes) -> bool:
+    """Whether a replay gets the dead letter's payload instead of the job's. Only a trigger's payload is kept."""
+    flags = execution_row[rows.EXECUTION_CAUSE]
+    if context.level < levels.LEVEL_3:
+        return bool(flags & rows.OWN_PAYLOAD)
+    # Earlier levels did not mark an old payload, but the cause rules a trigger out for most of their rows.
+    may_be_triggered = rows.cause_of(execution_row) in _MAY_BE_TRIGGERED
+    return may_be_triggered and flags & (rows.OWN_PAYLOAD | rows.OLD_PAYLOAD) == rows.OWN_PAYLOAD
 
 
 def _settle(

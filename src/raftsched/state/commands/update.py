@@ -50,7 +50,7 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
         _leave_schedule(context, job_key, job_row)
     # What has just fired came due before the change.
     for execution_key in _with_its_payload(context, job_key, job_row) if command.changes_payload else ():
-        overlap.give_payload(context, execution_key, _payload(context, job_key, job_row))
+        overlap.give_payload(context, execution_key, _payload(context, job_key, job_row), is_old=True)
     if command.changes_payload:
         job_row = _change_payload(context, job_key, job_row, new.payload)
     job_row = _change_profile(context, job_key, job_row, profile, is_rescheduled=changes_schedule)

@@ -11,17 +11,24 @@ from raftsched.store import keys, rows
 _WAITING = (ExecutionState.PENDING, ExecutionState.FAILED, ExecutionState.SNOOZED)
 
 
-def profile_for(context: ApplyContext, job_row: bytes, execution_row: bytes) -> Profile:
-    """The execution's profile with the job's handler and queue; its other settings stay."""
+def profile_for(context: ApplyContext, job_row: bytes, execution_row: bytes, *, takes_payload: bool = False) -> Profile:
+    """The execution's profile with the job's handler and queue; its other settings stay.
+
+    An execution that takes the job's present payload takes its content type too, from level 3 on.
+    """
     profile_key = execution_row[rows.EXECUTION_PROFILE]
     own, present = context.catalog.profile(profile_key), context.catalog.profile(job_row[rows.JOB_PROFILE])
-    if context.level < levels.LEVEL_2 or (own.handler, own.queue) == (present.handler, present.queue):
+    content_type = present.message.content_type
+    is_retyped = takes_payload and context.level >= levels.LEVEL_3 and content_type != own.message.content_type
+    is_moved = context.level >= levels.LEVEL_2 and (own.handler, own.queue) != (present.handler, present.queue)
+    if not is_moved and not is_retyped:
         return own
     # Appended fields replace earlier ones. A single field has one encoding, whatever library a replica runs.
     serialized = (
         context.writer.get_all(context.tables.profiles, [profile_key])[0][rows.PROFILE.size :]
         + command_pb2.Profile(handler=present.message.handler).SerializeToString()
         + command_pb2.Profile(queue=present.message.queue).SerializeToString()
+        + command_pb2.Profile(content_type=content_type if is_retyped else "").SerializeToString()
     )
     # The old profile may lose its last user, and the new one gets none if the caller refuses after all.
     context.catalog.marks.user_left()

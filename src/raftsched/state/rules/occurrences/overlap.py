@@ -5,6 +5,7 @@ A replay starts in any case, since a person asked for it; like everything else i
 
 from dataclasses import dataclass
 
+from raftsched.model import levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
@@ -233,9 +234,10 @@ def _spawn(
     return execution_key, job_row
 
 
-def give_payload(context: ApplyContext, execution_key: bytes, payload: bytes) -> None:
-    """For an execution that has its job's: from now on it has this one, whatever becomes of the job's."""
+def give_payload(context: ApplyContext, execution_key: bytes, payload: bytes, *, is_old: bool = False) -> None:
+    """Gives an execution a payload of its own. `is_old` marks the job's payload from before an update."""
+    flags = rows.OWN_PAYLOAD | (rows.OLD_PAYLOAD if is_old and context.level >= levels.LEVEL_3 else 0)
     execution_row = context.executions.get_all([execution_key])[0]
-    value = rows.changed_execution(execution_row, add_flags=rows.OWN_PAYLOAD, payload_bytes=len(payload))
+    value = rows.changed_execution(execution_row, add_flags=flags, payload_bytes=len(payload))
     context.executions.put(execution_key, value, same_state=True)
     context.writer.put(context.tables.execution_payloads, execution_key, payload)
