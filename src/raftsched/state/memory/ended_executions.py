@@ -11,13 +11,15 @@ from raftsched.store.executions.groups import Group, tally
 class EndedExecutions:
     """Executions that ended together. Most followers need only `profiles`, so `items` is built on demand."""
 
-    def __init__(self, groups: Sequence[Group]) -> None:
+    def __init__(self, groups: Sequence[Group], *, are_skipped: bool = False) -> None:
         self.groups = groups
+        # Their occurrences are recorded as skipped.
+        self.are_skipped = are_skipped
 
     @classmethod
-    def one(cls, execution_key: bytes, execution_row: bytes) -> "EndedExecutions":
+    def one(cls, execution_key: bytes, execution_row: bytes, *, is_skipped: bool = False) -> "EndedExecutions":
         """By its key and row."""
-        return cls([of_row(keys.unpack_id(execution_key), execution_row)])
+        return cls([of_row(keys.unpack_id(execution_key), execution_row)], are_skipped=is_skipped)
 
     @cached_property
     def tally(self) -> Mapping[int, int]:

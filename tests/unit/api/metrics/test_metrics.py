@@ -164,3 +164,14 @@ def test_the_manual_lists_exactly_the_metrics_and_the_rules_use_no_others(node: 
     assert set(re.findall(r"\w+", " ".join(cells))) == names
     used = re.findall(r"raftsched_(\w+)", (ROOT / "cluster/monitoring/alerts.yml").read_text())
     assert {name.removesuffix("_bucket") for name in used} <= names
+
+
+@pytest.mark.parametrize("by_lease", [False, True])
+def test_a_missed_start_deadline_counts_once(node: Node, by_lease: bool) -> None:
+    node.create(3, start_deadline_ms=1_000)
+    node.fire()
+    node.advance(1_000)
+    if by_lease:
+        assert not node.lease(node.open_session()).executions
+    node.tick()
+    assert values(node, "occurrences_total") == {"default skipped start_deadline": 3}

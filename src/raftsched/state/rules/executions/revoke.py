@@ -3,6 +3,7 @@
 from raftsched.model.errors import ImpossibleState
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
+from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.results import LeaseEnded
 from raftsched.state.rules.executions import endings, lease_blocks
 from raftsched.state.rules.executions.transitions import RETRY, REVOKE
@@ -22,8 +23,7 @@ def revoke(context: ApplyContext, execution_key: bytes, execution_row: bytes, re
     execution = keys.unpack_id(execution_key)
     ended_ms = None
     if status == ExecutionState.PENDING:
-        ready = context.ready_for(execution_row[rows.EXECUTION_SUSPICION])
-        ready.remove(context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).lane, execution)
+        leave_ready(context, execution_key, execution_row)
     elif status in RETRY:
         decoded = rows.ExecutionRow.unpack(execution_row)
         if not due.remove(context, keys.due(decoded.job, decoded.changed_ms, execution)):
@@ -36,14 +36,27 @@ def revoke(context: ApplyContext, execution_key: bytes, execution_row: bytes, re
     end_as_revoked(context, execution_key, execution_row, ended_ms)
 
 
+def leave_ready(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
+    """Takes a PENDING execution out of its ready queue."""
+    ready = context.ready_for(execution_row[rows.EXECUTION_SUSPICION])
+    ready.remove(context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).lane, keys.unpack_id(execution_key))
+
+
 def end_as_revoked(
-    context: ApplyContext, execution_key: bytes, execution_row: bytes, ended_ms: int | None = None, *, error: str = ""
+    context: ApplyContext,
+    execution_key: bytes,
+    execution_row: bytes,
+    ended_ms: int | None = None,
+    *,
+    error: str = "",
+    is_skipped: bool = False,
 ) -> None:
     """Writes an execution that waits nowhere any more as CANCELLED.
 
-    `ended_ms` and `error`, if given, replace those of an earlier attempt.
+    `ended_ms` and `error`, if given, replace those of an earlier attempt. `is_skipped` says that the caller records the
+    occurrence as skipped.
     """
     status = REVOKE[execution_row[_STATUS]]
     value = rows.changed_execution(execution_row, status=status, ended_ms=ended_ms, changed_ms=0, error=error or None)
     context.executions.put(execution_key, value)
-    endings.one_ended(context, execution_key, value, ExecutionState.CANCELLED)
+    endings.ended(context, EndedExecutions.one(execution_key, value, is_skipped=is_skipped), ExecutionState.CANCELLED)

@@ -9,12 +9,12 @@ from collections.abc import Sequence
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
-from raftsched.state.rules.executions.revoke import end_as_revoked, revoke
+from raftsched.state.rules.executions.revoke import end_as_revoked, leave_ready
 from raftsched.state.rules.occurrences import overlap_queue, skipped
 from raftsched.store import keys, rows
 from raftsched.store.executions.columns import Segment
 from raftsched.store.executions.groups import tally
-from raftsched.v1 import execution_pb2, worker_pb2
+from raftsched.v1 import execution_pb2
 
 _CAUSES = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE, execution_pb2.EXECUTION_CAUSE_TRIGGER)
 
@@ -70,8 +70,7 @@ def without_expired(
     kept = []
     for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
         if _has_expired(context, execution_row):
-            end_as_revoked(context, execution_key, execution_row)
-            _record_execution(context, execution_row)
+            _skip(context, execution_key, execution_row)
         else:
             kept.append((execution_key, execution_row))
     return [execution_key for execution_key, _ in kept], [execution_row for _, execution_row in kept]
@@ -91,8 +90,8 @@ def end_one(context: ApplyContext, deadline: bytes) -> None:
         and execution_row[rows.EXECUTION_STATUS] == ExecutionState.PENDING
         and _has_expired(context, execution_row)
     ):
-        revoke(context, key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)
-        _record_execution(context, execution_row)
+        leave_ready(context, key, execution_row)
+        _skip(context, key, execution_row)
 
 
 def _end_waiting(context: ApplyContext, job_key: bytes, place: int) -> None:
@@ -114,7 +113,9 @@ def _has_expired(context: ApplyContext, execution_row: bytes) -> bool:
     return not has_begun and is_over(context, settings, scheduled_for_ms, rows.cause_of(execution_row))
 
 
-def _record_execution(context: ApplyContext, execution_row: bytes) -> None:
+def _skip(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
+    """Ends an execution that has left the ready queue, and records its occurrence as skipped."""
+    end_as_revoked(context, execution_key, execution_row, is_skipped=True)
     job_key = execution_row[rows.EXECUTION_JOB]
     job_row = context.writer.get(context.tables.jobs, job_key)
     if job_row is not None:

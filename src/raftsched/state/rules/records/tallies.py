@@ -100,7 +100,7 @@ def attempt_ended(context: ApplyContext, execution_row: bytes, outcome: int, sta
 
 
 def follow_ends(context: ApplyContext, ended: EndedExecutions, status: ExecutionState) -> None:
-    if context.is_own:
+    if context.is_own and not ended.are_skipped:
         outcome = status.name.lower()
         for traits, count in context.catalog.traits(ended.tally).items():
             context.tally.occurrences.of((traits.source.namespace, outcome, ""), context.now_ms).add(count)
