@@ -137,7 +137,7 @@ class JobSpec:
         priority: 0 (the default) to 9. Higher priorities go first, but one lease in ten goes to a lower priority.
         tenant: Tenants of equal priority take turns, and can have limits. Default: none.
         concurrency_key, concurrency_limit: At most this many executions with this key are leased or running at once in
-            the namespace. Give both or neither. Default: no limit.
+            the namespace. A key alone has a limit of 1. Default: no key.
 
     Names and history:
         name: A name that is unique among the namespace's unfinished jobs. Default: none.

@@ -36,7 +36,7 @@ COMMENTS = {
     'raftsched.v1.Job.catch_up_window': 'Occurrences missed by more than this are recorded as skipped. 1 s to 10 years; no bound when unset.',
     'raftsched.v1.Job.catch_up_limit': 'At most so many missed occurrences run, the latest ones. With CATCH_UP_POLICY_ALL; 1–10,000, 10,000 when 0.',
     'raftsched.v1.Job.catch_up_interval': "Missed occurrences fire at least this far apart, 1 s to a day; at once when unset. The value must be less than an interval's `every`, or the job would never catch up. Only with CATCH_UP_POLICY_ALL.",
-    'raftsched.v1.Job.concurrency_key': 'At most concurrency_limit executions with this key are leased or running at once, over all jobs of the namespace. Set both or neither: a key of up to 100 characters, and a limit of 1–1,000,000. If jobs give one key different limits, each job goes by its own.',
+    'raftsched.v1.Job.concurrency_key': 'At most concurrency_limit executions with this key are leased or running at once, over all jobs of the namespace. The key has up to 100 characters. The limit needs a key, and is 1–1,000,000; unset means 1. If jobs give one key different limits, each job goes by its own.',
     'raftsched.v1.Job.pause_after_failures': 'Pauses the job once so many executions in a row became dead letters. 0: never.',
     'raftsched.v1.Job.state': 'Output only, from here on.',
     'raftsched.v1.Job.next_run_time': "The next occurrence's scheduled time; unset when there is none.",

@@ -101,13 +101,10 @@ def _set_concurrency(profile: command_pb2.Profile, job: job_pb2.Job) -> None:
     if not job.concurrency_key:
         raise InvalidField("needs a concurrency_key", field="concurrency_limit")
     validate.check_text(job.concurrency_key, limits.CONCURRENCY_KEY_MAX_LENGTH, "concurrency_key")
-    if not 1 <= job.concurrency_limit <= limits.CONCURRENCY_MAX:
-        raise InvalidField(
-            f"{job.concurrency_limit} is not 1–{limits.CONCURRENCY_MAX:,}, as a concurrency_key requires",
-            field="concurrency_limit",
-        )
+    if job.concurrency_limit > limits.CONCURRENCY_MAX:
+        raise InvalidField(f"{job.concurrency_limit} is not 1–{limits.CONCURRENCY_MAX:,}", field="concurrency_limit")
     profile.concurrency_key = job.concurrency_key
-    profile.concurrency_limit = job.concurrency_limit
+    profile.concurrency_limit = job.concurrency_limit or 1
 
 
 def _set_retention(profile: command_pb2.Profile, retention: job_pb2.Retention) -> None:

@@ -59,6 +59,8 @@ def update_command(
     if "overlap_limit" not in names and overlap_policy(wanted) != overlap_policy(stored):
         # Under each policy it counts something else, and a queue has one without being given any.
         wanted.ClearField("overlap_limit")
+    if "concurrency_limit" not in names and not wanted.concurrency_key:
+        wanted.ClearField("concurrency_limit")
     try:
         resolve_hashed(wanted)
     except InvalidField as error:

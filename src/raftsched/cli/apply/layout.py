@@ -82,7 +82,7 @@ JOB_FIELDS = {
     "priority": WHOLE.about("0 to 9. Higher priorities go first."),
     "tenant": TEXT.about("Tenants of equal priority take turns."),
     "concurrency_key": TEXT.about("Jobs with this key share a concurrency_limit."),
-    "concurrency_limit": WHOLE.about("The most runs at once with the concurrency_key."),
+    "concurrency_limit": WHOLE.about("The most runs at once with the concurrency_key. Default: 1."),
     "labels": by_name(TEXT).about("Pairs to filter lists by."),
     "retention": table(RETENTION_FIELDS).then(lambda given: Retention(**given)).about("Bounds on the history."),
 }

@@ -186,7 +186,7 @@ def job() -> None:
     "--concurrency-limit",
     type=WholeNumber(1),
     metavar="N",
-    help="Maximum of simultaneous executions for --concurrency-key.",
+    help="Maximum of simultaneous executions for --concurrency-key.  [default: 1]",
 )
 @click.option("--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: repeated commands register one job.")
 @wait_option

@@ -9,7 +9,7 @@ import pytest
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.api.queues import limit_service
-from raftsched.client import InvalidField, Limit, LimitScope
+from raftsched.client import InvalidField, JobSpec, Limit, LimitScope
 from raftsched.client.async_client import Client
 from raftsched.v1 import job_pb2, limit_pb2, limit_pb2_grpc
 from tests.unit.api.support import START_MS, Api, refused
@@ -152,7 +152,6 @@ async def test_a_job_with_a_concurrency_key_tells_it_and_is_held_to_it(api: Api)
     ("fields", "field"),
     [
         ({"concurrency_limit": 2}, "concurrency_limit"),
-        ({"concurrency_key": "db"}, "concurrency_limit"),
         ({"concurrency_key": "db", "concurrency_limit": 1_000_001}, "concurrency_limit"),
         ({"concurrency_key": "d" * 101, "concurrency_limit": 1}, "concurrency_key"),
         ({"concurrency_key": "d\n", "concurrency_limit": 1}, "concurrency_key"),
@@ -207,3 +206,13 @@ async def test_workers_are_heard_while_all_that_is_leased_is_counted(
     assert [limit.name for limit in await listed(stub)] == ["mail"]
     assert len(threads) == 2
     assert threading.current_thread() not in threads
+
+
+async def test_a_key_without_a_limit_has_a_limit_of_one(api: Api, sdk: Client) -> None:
+    spec = JobSpec("h", name="vacuum", every=EVERY, concurrency_key="db")
+    assert [(await sdk.ensure_job(spec)).outcome for _ in range(2)] == ["CREATED", "UNCHANGED"]
+    first, _ = await sdk.create_many([JobSpec("h", concurrency_key="db")] * 2)
+    api.core.fire()
+    assert list(api.core.lease(api.core.open_session()).jobs) == [first]
+    assert (await sdk.update("vacuum", concurrency_key="")).concurrency_limit == 0
+    assert (await sdk.update("vacuum", concurrency_key="disk")).concurrency_limit == 1
