@@ -16,6 +16,7 @@ import click
 import grpc
 
 from raftsched.cli.printing.exit_codes import USAGE, Failure, reported
+from raftsched.cli.reading import scope
 from raftsched.cli.reading.values import ADDRESS, DURATION, GIVEN, ListOption
 from raftsched.client import SyncClient
 from raftsched.client.transport import channels
@@ -144,6 +145,20 @@ def typed_connection(context: click.Context) -> Connection:
 
 
 def connects(function: Callable[..., None]) -> Callable[..., None]:
+    """Works like `connects_to_read`, and keeps the command's changes to the namespace that --namespace names."""
+
+    @functools.wraps(function)
+    def within_namespace(connection: Connection, **options: Any) -> None:
+        context = click.get_current_context()
+        if (namespace := scope.given_namespace(context)) and (ids := list(scope.given_ids(context))):
+            with connection.client() as client:
+                scope.require_within(client, namespace, ids)
+        function(connection, **options)
+
+    return connects_to_read(within_namespace)
+
+
+def connects_to_read(function: Callable[..., None]) -> Callable[..., None]:
     """For a command: adds the options and hands them over as its first argument, a Connection."""
 
     @functools.wraps(function)

@@ -8,6 +8,7 @@ from typing import Any
 from aiohttp import web
 from google.protobuf.message_factory import GetMessageClass
 
+from raftsched.api.http import scope
 from raftsched.api.http.bodies import parse_body
 from raftsched.api.http.mapping.query import query_document
 from raftsched.api.http.mapping.reading import read_into, set_path
@@ -26,7 +27,10 @@ def request_message(route: Route, request: web.Request, variables: Mapping[str, 
     if document and not route.has_body:
         raise Problem("MALFORMED_REQUEST", f"{route.verb} takes its input in the URL, not in a body.")
     read_into(message, document)
+    scope.refuse_empty_conditions(message, document)
     with _written_as("parameter"):
+        if route.verb != "GET":
+            scope.refuse_empty_namespace(request.query)
         _read_query(message, route, request)
         for name, text in variables.items():
             if name != route.id_or_name or is_id(text):

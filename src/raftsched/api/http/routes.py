@@ -8,6 +8,7 @@ from raftsched.api.http.route import Route
 GET_JOB = Route("GET", "/api/jobs/{job_id=id}", "Job.GetJob")
 LIST_EXECUTIONS = Route("GET", "/api/jobs/{job_id}/executions", "Execution.ListExecutions")
 ALL_EXECUTIONS = Route("GET", "/api/executions", "Execution.ListExecutions", name="ListAllExecutions")
+GET_WORKFLOW_RUN = Route("GET", "/api/workflows/{workflow_id=id}/run", "Workflow.GetWorkflowRun")
 BACKUP = Route("GET", "/api/backup", "Cluster.Backup", role="write")
 EVENTS = Route("GET", "/api/events", "Event.WatchEvents")
 
@@ -55,7 +56,7 @@ ROUTES = (
     Route("GET", "/api/workflows", "Workflow.ListWorkflows"),
     Route("POST", "/api/workflows", "Workflow.CreateWorkflow", creates="/api/workflows/{workflow_id}"),
     Route("GET", "/api/workflows/{workflow_id=id}", "Workflow.GetWorkflow"),
-    Route("GET", "/api/workflows/{workflow_id=id}/run", "Workflow.GetWorkflowRun"),
+    GET_WORKFLOW_RUN,
     Route("GET", "/api/workflows/{workflow_id=id}/runs", "Workflow.ListWorkflowRuns"),
     Route("DELETE", "/api/workflows/{workflow_id=id}", "Workflow.CancelWorkflow"),
     Route("POST", "/api/workflows/{workflow_id=id}:pause", "Workflow.PauseWorkflow"),

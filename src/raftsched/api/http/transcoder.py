@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 from aiohttp import web
 
 from raftsched.api.calls.interceptor import MAX_REQUEST_BYTES
-from raftsched.api.http import bodies
+from raftsched.api.http import bodies, scope
 from raftsched.api.http.access import Access
 from raftsched.api.http.calls import LocalCalls, context_of, grpc_path
 from raftsched.api.http.jobs import JobCalls
@@ -67,6 +67,11 @@ class Transcoder:
         context = context_of(request, self._access.role_of(request) if self._access.has_tokens else "")
         jobs = JobCalls(self._calls, context)
         message = await _convert(self._reader, len(body), partial(request_message, route, request, variables, body))
+        subject, namespace = variables.get(route.id_or_name, ""), request.query.get("namespace")
+        if namespace and is_id(subject) and route.verb != "GET":
+            await scope.require_within(
+                self._calls, context, namespace, route.id_or_name, int(subject.removeprefix("job_"))
+            )
         if job := variables.get("job_id"):
             await _settle_job(jobs, job, route, request, message)
         if route is BACKUP:

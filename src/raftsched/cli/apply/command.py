@@ -12,6 +12,7 @@ from raftsched.cli.connection import Connection, connects
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, USAGE, Failure, failure_of, reported
 from raftsched.cli.printing.output import print_json
 from raftsched.cli.reading.input_warnings import warn_about_weekdays
+from raftsched.cli.reading.scope import OneValue
 from raftsched.cli.reading.values import GIVEN
 from raftsched.client import JobSpec, RaftschedError, WorkflowSpec
 from raftsched.client.calls.ensure_calls import SLICE
@@ -34,7 +35,9 @@ def _print_schema(context: click.Context, _option: click.Parameter, is_wanted: b
 @click.option("--dry-run", is_flag=True, help="Show the differences, and change nothing.")
 @click.option("--prune", is_flag=True, help="Remove the application's resources that these files lack.")
 @click.option("--take-over", is_flag=True, help="Take resources that belong to another application.")
-@click.option("--namespace", type=GIVEN, help="Namespace to work in, instead of the one that the files name.")
+@click.option(
+    "--namespace", cls=OneValue, type=GIVEN, help="Namespace to work in, instead of the one that the files name."
+)
 @click.option("--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: each change is made once.")
 @click.option(
     "--schema",

@@ -8,9 +8,10 @@ import click
 
 from raftsched.cli.calendars.file import DATE_COLUMN, DATE_ORDER, read_calendar
 from raftsched.cli.calendars.text import TextOptions
-from raftsched.cli.connection import Connection, connects
+from raftsched.cli.connection import Connection, connects, connects_to_read
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, failure_of
 from raftsched.cli.printing.output import print_facts, print_json, print_table
+from raftsched.cli.reading.names import namespace_option
 from raftsched.cli.reading.values import GIVEN, ZONE, WholeNumber
 from raftsched.client import Calendar, JobState, SyncClient
 from raftsched.client.errors import RaftschedError
@@ -29,7 +30,7 @@ def calendar() -> None:
 @click.argument("name", type=GIVEN)
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False, exists=True, allow_dash=True))
 @click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of windows without an offset.")
-@click.option("--namespace", default="", help="Namespace to work in.  [default: default]")
+@namespace_option
 @DATE_ORDER
 @DATE_COLUMN
 @connects
@@ -68,8 +69,8 @@ def put(
 
 @calendar.command("get", epilog=EXIT_CODES_HELP)
 @click.argument("name", type=GIVEN)
-@click.option("--namespace", default="", help="Namespace to work in.  [default: default]")
-@connects
+@namespace_option
+@connects_to_read
 def get(connection: Connection, name: str, namespace: str) -> None:
     """Show a calendar.
 
@@ -94,9 +95,9 @@ def get(connection: Connection, name: str, namespace: str) -> None:
 
 
 @calendar.command("list", epilog=EXIT_CODES_HELP)
-@click.option("--namespace", default="", help="Namespace to work in.  [default: default]")
+@namespace_option
 @click.option("--limit", type=WholeNumber(1), default=100, show_default=True, help="Maximum number of rows.")
-@connects
+@connects_to_read
 def list_calendars(connection: Connection, namespace: str, limit: int) -> None:
     """List the calendars of a namespace, in order of name.
 
@@ -122,7 +123,7 @@ def list_calendars(connection: Connection, namespace: str, limit: int) -> None:
 
 @calendar.command("delete", epilog=EXIT_CODES_HELP)
 @click.argument("name", type=GIVEN)
-@click.option("--namespace", default="", help="Namespace to work in.  [default: default]")
+@namespace_option
 @connects
 def delete(connection: Connection, name: str, namespace: str) -> None:
     """Delete a calendar that no job uses.

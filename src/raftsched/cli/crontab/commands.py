@@ -25,6 +25,7 @@ from raftsched.cli.crontab.users import is_user, suspected_users, user_notes
 from raftsched.cli.printing.exit_codes import ERROR, EXIT_CODES_HELP, USAGE, Failure, reported
 from raftsched.cli.printing.output import harmless, local_time, print_json, print_table, shortened
 from raftsched.cli.printing.progress import progress
+from raftsched.cli.reading.names import namespace_option
 from raftsched.cli.reading.text_files import decoded, read_file
 from raftsched.cli.reading.values import DURATION, ZONE, WholeNumber, Word, local_zone_name, wall_clock_ms
 from raftsched.cli.worker.shell_handler import read_payload
@@ -84,7 +85,7 @@ def crontab() -> None:
     "--source", metavar="TEXT", help="Name of the file in the jobs' names and labels.  [default: its full path]"
 )
 @click.option("--sync", is_flag=True, help="Also update changed jobs, and cancel jobs whose line is gone.")
-@click.option("--namespace", default="", help="Namespace to work in.  [default: default]")
+@namespace_option
 @click.option("--queue", default="", help="Queue of the jobs; a shell worker must serve it.  [default: default]")
 @click.option(
     "--overlap",

@@ -6,7 +6,7 @@ from zoneinfo import ZoneInfo
 
 import click
 
-from raftsched.cli.connection import Connection, connects
+from raftsched.cli.connection import Connection, connects, connects_to_read
 from raftsched.cli.jobs.waiting import conclude, wait_option
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import print_facts, print_json, print_table
@@ -31,7 +31,7 @@ def backfill() -> None:
     "--end", default="now", show_default=True, metavar="TIME", help="End of the range; this time is not included."
 )
 @click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of times without an offset.")
-@connects
+@connects_to_read
 def preview(
     connection: Connection,
     job_id: int | str | None,

@@ -16,6 +16,7 @@ from raftsched.cli.jobs.spec import chosen_retention, chosen_retry, job_spec, re
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import cell, local_time, print_json, shortened
 from raftsched.cli.reading.names import JOB, chosen_job
+from raftsched.cli.reading.scope import OneValue
 from raftsched.cli.reading.values import GIVEN, Word, parse_zone
 from raftsched.client import EtagMismatch, Job, JobSpec, Retention, RetryPolicy, SyncClient
 from raftsched.client.messages.updates import ROUNDS
@@ -64,7 +65,7 @@ UNSETTABLE = {
 
 @click.command("update", cls=JobCommand, epilog=EXIT_CODES_HELP)
 @click.argument("job_id", metavar="JOB", type=JOB, required=False)
-@click.option("--namespace", default="", help="Namespace of the job's name.")
+@click.option("--namespace", cls=OneValue, default="", help="Namespace of the job's name.")
 @click.option("--handler", type=GIVEN, help="The function that a worker runs.")
 @click.option("--etag", default="", help="Fail if the job has changed since `job get` showed this etag.")
 @click.option(

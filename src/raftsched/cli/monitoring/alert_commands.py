@@ -6,11 +6,12 @@ from typing import TypeVar
 
 import click
 
-from raftsched.cli.connection import Connection, connects
+from raftsched.cli.connection import Connection, connects, connects_to_read
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, Failure
 from raftsched.cli.printing.output import document, duration_ms, harmless, local_time, print_json, print_table
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.reading.names import JOB, any_namespace
+from raftsched.cli.reading.scope import OneValue, required_labels
 from raftsched.cli.reading.values import DURATION, GIVEN, PAIR, WholeNumber, Word, any_of
 from raftsched.client import (
     Alert,
@@ -32,7 +33,7 @@ _limit_option = click.option(
     "--limit", type=WholeNumber(1), default=100, show_default=True, help="Maximum number of rows."
 )
 _namespace_option = click.option(
-    "--namespace", type=GIVEN, default="default", show_default=True, help="Namespace of the rule."
+    "--namespace", cls=OneValue, type=GIVEN, default="default", show_default=True, help="Namespace of the rule."
 )
 _any_namespace_option = click.option(
     "--namespace", type=any_namespace, metavar="TEXT", help="Match this namespace.  [default: all]"
@@ -81,7 +82,7 @@ def list_alerts(
 @rule.command("put", epilog=EXIT_CODES_HELP)
 @click.argument("name", type=GIVEN)
 @click.argument("kind", type=_KIND, metavar="KIND")
-@click.option("--job", type=JOB, metavar="JOB", help="Watch only the job with this id or name.")
+@click.option("--job", cls=OneValue, type=JOB, metavar="JOB", help="Watch only the job with this id or name.")
 @click.option(
     "--label",
     "labels",
@@ -90,8 +91,8 @@ def list_alerts(
     metavar="KEY=VALUE",
     help="Watch only jobs with this label; repeat for several.",
 )
-@click.option("--queue", type=GIVEN, help="Watch only jobs of this queue.")
-@click.option("--handler", type=GIVEN, help="Watch only jobs of this handler.")
+@click.option("--queue", cls=OneValue, type=GIVEN, help="Watch only jobs of this queue.")
+@click.option("--handler", cls=OneValue, type=GIVEN, help="Watch only jobs of this handler.")
 @click.option("--threshold", "threshold_ms", type=DURATION, metavar="DURATION", help="Time allowed, such as 10m.")
 @click.option(
     "--failures", type=WholeNumber(1, alerts.FAILURES_MAX), metavar="N", help="Failed attempts in a row.  [default: 3]"
@@ -147,7 +148,7 @@ def put_rule(
             name,
             AlertKind(kind.upper()),
             job=job,
-            labels=dict(labels),
+            labels=required_labels(labels),
             queue=queue or "",
             handler=handler or "",
             threshold=None if threshold_ms is None else threshold_ms / 1000,
@@ -164,7 +165,7 @@ def put_rule(
 @rule.command("list", epilog=EXIT_CODES_HELP)
 @_any_namespace_option
 @_limit_option
-@connects
+@connects_to_read
 def list_rules(connection: Connection, namespace: str | None, limit: int) -> None:
     """List the rules.
 

@@ -4,7 +4,7 @@ import json
 
 import click
 
-from raftsched.cli.connection import Connection, connects
+from raftsched.cli.connection import Connection, connects_to_read
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import document, harmless
 from raftsched.cli.reading.names import JOB, QUEUE, any_namespace
@@ -35,7 +35,7 @@ from raftsched.client import Event, EventType
 @click.option("--after", type=WholeNumber(0), metavar="INDEX", help="Start after this index.  [default: now]")
 @click.option("--from-oldest", is_flag=True, help="Start with the oldest event that is kept.")
 @click.option("--no-follow", is_flag=True, help="Print the events that are kept, and end.")
-@connects
+@connects_to_read
 def events(
     connection: Connection,
     types: tuple[str, ...],

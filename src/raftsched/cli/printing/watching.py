@@ -15,7 +15,7 @@ from rich.console import Console
 from rich.live import Live
 from rich.text import Text
 
-from raftsched.cli.connection import Connection, connects
+from raftsched.cli.connection import Connection, connects_to_read
 from raftsched.cli.printing.exit_codes import ERROR, UNAVAILABLE
 
 EVERY_S = 2
@@ -29,7 +29,7 @@ class _Screen(io.StringIO):
 
 
 def connects_and_watches(function: Callable[..., None]) -> Callable[..., None]:
-    """Works like `connects`, and adds --watch."""
+    """Works like `connects_to_read`, and adds --watch."""
 
     @functools.wraps(function)
     def repeated(connection: Connection, watch: bool, **options: Any) -> None:
@@ -47,7 +47,7 @@ def connects_and_watches(function: Callable[..., None]) -> Callable[..., None]:
                 _print_changes(show, as_json=connection.as_json)
 
     option = click.option("--watch", "-w", is_flag=True, help=f"Refresh every {EVERY_S} seconds, until Ctrl-C.")
-    return option(connects(repeated))
+    return option(connects_to_read(repeated))
 
 
 def _redraw(show: Callable[[], None], terminal: Console) -> None:

@@ -12,6 +12,7 @@ from click.shell_completion import CompletionItem
 
 from raftsched.cli.connection import typed_connection, warnings_shown
 from raftsched.cli.printing.exit_codes import Failure
+from raftsched.cli.reading.scope import OneValue
 from raftsched.cli.reading.values import GIVEN, WholeNumber
 from raftsched.client import RaftschedError, SyncClient
 from raftsched.client.messages.filters import ALL_NAMESPACES
@@ -76,8 +77,12 @@ JOB = IdOrName("job", _job_names)
 WORKFLOW = IdOrName("workflow", _workflow_names)
 QUEUE = Name("queue", lambda client, text: (one.name for one in client.queues(prefix=text)))
 
-namespace_option = click.option("--namespace", default="", help="Namespace to work in.  [default: default]")
-name_option = click.option("--name", type=GIVEN, help="Name of the job, in place of JOB; needed if it is all digits.")
+namespace_option = click.option(
+    "--namespace", cls=OneValue, default="", help="Namespace to work in.  [default: default]"
+)
+name_option = click.option(
+    "--name", cls=OneValue, type=GIVEN, help="Name of the job, in place of JOB; needed if it is all digits."
+)
 
 
 def job_argument(function: Command) -> Command:

@@ -6,7 +6,7 @@ from zoneinfo import ZoneInfo
 
 import click
 
-from raftsched.cli.connection import Connection, connects
+from raftsched.cli.connection import Connection, connects, connects_to_read
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, USAGE, Failure, reported
 from raftsched.cli.printing.output import harmless, print_facts, print_json, print_table
 from raftsched.cli.printing.watching import connects_and_watches
@@ -36,7 +36,7 @@ _KEPT = ("exclude", "gap", "fold", "calendars", "start", "end")
 @click.option("--old-tz", type=ZONE, metavar="ZONE", help="Time zone of OLD, if it differs.")
 @click.option("--after", type=GIVEN, default="now", metavar="TIME", help="Compare the ticks after this time.")
 @click.option("-n", "count", type=WholeNumber(1, 1_000), default=20, show_default=True, help="Number of times to show.")
-@connects
+@connects_to_read
 def compare(
     connection: Connection,
     expressions: tuple[str, ...],

@@ -11,6 +11,7 @@ import click
 from raftsched.cli.connection import Connection, connects, request_id_option
 from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.cli.printing.output import print_json
+from raftsched.cli.reading.scope import OneValue
 from raftsched.cli.reading.values import WholeNumber
 from raftsched.cli.search.bulk_commands import WORDS, counted, follow, report
 from raftsched.cli.search.filter_options import (
@@ -31,7 +32,11 @@ _NAMED_BY = {
     "dead letter": "the executions' ids",
 }
 _LIKE = click.option(
-    "--like", type=WholeNumber(1), metavar="EXECUTION_ID", help="Match failures similar to this one, in its namespace."
+    "--like",
+    cls=OneValue,
+    type=WholeNumber(1),
+    metavar="EXECUTION_ID",
+    help="Match failures similar to this one, in its namespace.",
 )
 _OPTIONS = (
     click.option("--all", "takes_all", is_flag=True, help="Take everything in the namespace, without a filter."),

@@ -11,6 +11,7 @@ import click
 from raftsched.cli.printing.output import document
 from raftsched.cli.reading.moments import parse_past_ms
 from raftsched.cli.reading.names import JOB, QUEUE
+from raftsched.cli.reading.scope import OneValue, required_labels
 from raftsched.cli.reading.values import GIVEN, PAIR, ZONE, Word, any_of, local_zone_name, parse_zone, wall_clock_ms
 from raftsched.client import ExecutionState, JobState
 from raftsched.client.messages.fields import EPOCH
@@ -35,7 +36,13 @@ class _JobStateWord(Word):
 
 
 def _option(flag: str, metavar: str | None, text: str, **settings: Any) -> tuple[str, dict[str, Any]]:
-    return flag, {"metavar": metavar, "help": text, "type": GIVEN, **settings}
+    return flag, {
+        "cls": click.Option if settings.get("multiple") else OneValue,
+        "metavar": metavar,
+        "help": text,
+        "type": GIVEN,
+        **settings,
+    }
 
 
 _SHARED: Options = {
@@ -116,7 +123,7 @@ def _with_options(function: Command, options: Options) -> Command:
 def _value(name: str, value: Any, zone: ZoneInfo | None) -> Any:
     match name:
         case "labels":
-            return dict(value)
+            return required_labels(value)
         case "since" | "until":
             return past_time(value, zone, f"--{name}")
         case "state" if isinstance(value, str):

@@ -10,7 +10,7 @@ from raftsched.client.bulk_actions import BulkAction, BulkKind, BulkPreview, Bul
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import build, member_name, require
-from raftsched.client.messages.filters import execution_filter, job_filter
+from raftsched.client.messages.filters import execution_filter, job_filter, whole_filter
 from raftsched.client.transport.channels import checked_timeout
 from raftsched.v1 import bulk_pb2
 
@@ -53,7 +53,7 @@ class BulkCalls(ClientPart):
             all: Must be true if `where` names no more than a namespace.
             preview: Spares the items that came after this count, and lets the progress be told by it.
             note: The note of paused jobs.
-            where: The arguments of JobFilter or ExecutionFilter, by the kind.
+            where: The arguments of JobFilter or ExecutionFilter, by the kind. An empty value is refused.
         """
         action = self._bulk_action(kind, where, all=all, note=note)
         if preview is not None:
@@ -92,7 +92,7 @@ class BulkCalls(ClientPart):
     def _bulk_action(self, kind: BulkKind, where: Any, **fields: Any) -> bulk_pb2.BulkAction:
         name = member_name(BulkKind, kind, "kind")
         if name.endswith("_JOBS"):
-            fields["jobs"] = job_filter(where, self.namespace)
+            fields["jobs"] = whole_filter(job_filter, where, self.namespace, takes_all=fields["all"])
         else:
-            fields["executions"] = execution_filter(where, self.namespace)
+            fields["executions"] = whole_filter(execution_filter, where, self.namespace, takes_all=fields["all"])
         return build(bulk_pb2.BulkAction, kind=f"BULK_KIND_{name}", **fields)

@@ -1,13 +1,15 @@
 """The keyword arguments that choose jobs and executions, for lists and bulk actions."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import UTC, datetime, timedelta
-from typing import Any, TypedDict
+from typing import Any, TypedDict, TypeVar
 
 from raftsched.client.errors import InvalidField
 from raftsched.client.messages.fields import as_span, assign, extend, member_name, set_labels, set_time
 from raftsched.client.values import ExecutionState, JobState
 from raftsched.v1 import execution_pb2, job_pb2
+
+F = TypeVar("F", job_pb2.JobFilter, execution_pb2.ExecutionFilter)
 
 ALL_NAMESPACES = "*"
 States = ExecutionState | Iterable[ExecutionState]
@@ -95,6 +97,24 @@ def execution_filter(where: DeadLetterFilter, namespace: str = "default") -> exe
             set_labels(message, value)
         else:
             assign(message, name, value)
+    return message
+
+
+def whole_filter(build: Callable[[Any, str], F], where: Mapping[str, Any], namespace: str, *, takes_all: bool) -> F:
+    """Builds the filter of a change with `job_filter` or `execution_filter`. Raises InvalidField.
+
+    A message cannot tell an empty value from none, so an empty value would widen the change. None stands for no value.
+    """
+    if not (namespace if where.get("namespace") is None else where["namespace"]):
+        raise InvalidField(f"is empty; name one, or {ALL_NAMESPACES!r} for all", field="namespace")
+    # An iterator can be read only once.
+    where = {name: list(value) if isinstance(value, Iterator) else value for name, value in where.items()}
+    message = build(where, namespace)
+    given = [name for name, value in where.items() if name != "namespace" and value is not None and value is not False]
+    empty = [name for name in given if not build({name: where[name]}, ALL_NAMESPACES).ListFields()]
+    # The cluster refuses a filter without any condition, and asks for `all`.
+    if empty and (takes_all or empty != given):
+        raise InvalidField("is empty; give a value, or leave the argument out", field=empty[0])
     return message
 
 

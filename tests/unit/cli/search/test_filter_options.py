@@ -1,5 +1,6 @@
 """The options that choose jobs and executions: times lie in the past, and a wrong state gets advice."""
 
+import shlex
 from datetime import datetime
 from zoneinfo import ZoneInfo
 
@@ -8,6 +9,7 @@ from click.testing import CliRunner
 
 from raftsched.cli.main import main
 from raftsched.cli.reading.moments import parse_past_ms
+from tests.unit.cli.conftest import CommandLine
 
 
 def berlin_ms(text: str) -> int:
@@ -36,3 +38,38 @@ def test_a_state_of_runs_points_to_last(verb: str, state: str) -> None:
     result = CliRunner().invoke(main, ["job", verb, "--state", state])
     assert result.exit_code == 2
     assert f"use --last {state.lower()}" in result.output
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "job delete --yes --label env=test --label env=prod",
+        "job delete --yes --handler a --handler b",
+        "job cancel --yes --state paused --state scheduled",
+        "job pause --yes --all --namespace a --namespace b",
+        "job delete --yes --all --namespace ''",
+        "job delete nightly --namespace ''",
+        "job delete --name a --name b",
+        "job update nightly --priority 1 --namespace ''",
+        "execution cancel --yes --handler a --queue ''",
+        "dead-letter replay --all --namespace ''",
+        "dead-letter discard --yes --like 1 --like 2",
+        "workflow cancel etl --namespace ''",
+        "calendar delete holidays --namespace ''",
+        "alert rule put late silent --threshold 1h --label a=1 --label a=2",
+    ],
+)
+def test_a_change_refuses_an_empty_or_contradictory_value(line: str) -> None:
+    result = CliRunner().invoke(main, shlex.split(line))
+    assert result.exit_code == 2
+    assert f"Invalid value for {line.split()[-2]}" in result.output.replace("'", "")
+
+
+def test_a_change_by_id_keeps_to_the_namespace_that_is_named(cli: CommandLine) -> None:
+    job = str(cli.document("job", "create", "x", "--run-at", "in 1h", "--namespace", "scoped")["id"])
+    execution = str(cli.document("job", "trigger", job)["execution_id"])
+    for line in (["job", "delete", job], ["job", "trigger", job], ["execution", "cancel", execution]):
+        code, error = cli.failure(*line, "--namespace", "other")
+        assert (code, error["field"]) == (2, "namespace")
+    cli.text("job", "get", job, "--namespace", "")
+    cli.text("job", "delete", job, "--namespace", "scoped", "--namespace", "scoped")

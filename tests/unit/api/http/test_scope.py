@@ -1,0 +1,59 @@
+"""A change keeps to its namespace and to its whole filter."""
+
+from typing import Any
+
+import pytest
+
+from raftsched.client import BulkKind, Client, InvalidField, JobSpec, JobState, Node
+from tests.unit.api.http.support import NIGHTLY, Http
+from tests.unit.api.support import Api
+
+REFUSED = (400, "INVALID_FIELD")
+
+
+async def test_a_bulk_action_refuses_empty_conditions(http: Http) -> None:
+    await http.ok("POST /api/jobs", NIGHTLY)
+    empty: dict[str, Any] = {"namespace": "", "queue": "", "labels": {}, "last_outcomes": [], "name_contains": ""}
+    for key, value in empty.items():
+        for path in ("bulk-actions", "bulk-actions:preview"):
+            action = {"kind": "DELETE_JOBS", "jobs": {"handler": NIGHTLY["handler"], key: value}}
+            answer = await http.send(f"POST /api/{path}", action)
+            assert answer.refusal == REFUSED
+            assert f"/jobs/{key}" in answer.body.decode()
+    absent = {"handler": NIGHTLY["handler"], "queue": None, "unresolved": False}
+    await http.ok("POST /api/bulk-actions", {"kind": "CANCEL_EXECUTIONS", "executions": absent})
+
+
+async def test_the_client_refuses_empty_conditions(api: Api, sdk: Client) -> None:
+    await sdk.create("h", cron="0 * * * *")
+    empty: dict[str, Any] = {
+        "namespace": "",
+        "queue": "",
+        "labels": {},
+        "last_outcome": iter(()),
+        "state": JobState.UNSPECIFIED,
+    }
+    for name, value in empty.items():
+        with pytest.raises(InvalidField) as refusal:
+            await sdk.create_bulk_action(BulkKind.DELETE_JOBS, handler="h", **{name: value})
+        assert refusal.value.field == name
+    async with Client([api.address], "") as nowhere:
+        with pytest.raises(InvalidField, match="namespace"):
+            await nowhere.create_bulk_action(BulkKind.DELETE_JOBS, all=True)
+    assert (await sdk.preview_bulk_action(BulkKind.DELETE_JOBS, handler="h", state=None)).count == 1
+
+
+async def test_a_change_keeps_to_the_namespace_of_its_url(http: Http, sdk: Client) -> None:
+    job = await sdk.create("h", name="nightly", cron="0 * * * *")
+    workflow = await sdk.create_workflow([Node("a", JobSpec("h", cron="0 * * * *"))])
+    for line in (
+        "DELETE /api/jobs/nightly?namespace=",
+        "DELETE /api/calendars/holidays?namespace=",
+        f"DELETE /api/jobs/{job.id}?namespace=other",
+        f"POST /api/jobs/job_{job.id}:delete?namespace=other",
+        f"DELETE /api/workflows/{workflow.id}?namespace=other",
+    ):
+        assert (await http.send(line)).refusal == REFUSED
+    await http.ok(f"POST /api/workflows/{workflow.id}:pause?namespace=default")
+    for _ in range(2):
+        await http.ok(f"POST /api/jobs/{job.id}:delete?namespace=default", idempotency_key="once")
