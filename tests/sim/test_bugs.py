@@ -16,7 +16,7 @@ from tests.sim.world.timeline import Violation
 MOST_SEEDS = 12
 
 
-@pytest.mark.parametrize("bug", [*BUGS, *RAFT_BUGS, *SCHEDULE_BUGS], ids=lambda bug: f"{bug.hazard}: {bug.name}")
+@pytest.mark.parametrize("bug", [*BUGS, *RAFT_BUGS, *SCHEDULE_BUGS], ids=lambda bug: f"{bug.broken}: {bug.name}")
 def test_a_known_fault_is_noticed(bug: Bug) -> None:
     others = []
     with bug.planted():

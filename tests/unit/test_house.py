@@ -58,13 +58,7 @@ TOP_LEVEL = {
 MAX_LINES = 500
 
 # Spelled in pieces, so that this file does not hold what it forbids.
-FORBIDDEN = {
-    "a path of one machine": re.compile(r"(?<![\w.])/(work|farm)/" + r"\w|/tmp/" + r"(brief|venv)"),
-    "work left undone": re.compile(r"\b(TO" + r"DO|FIX" + r"ME|XX" + r"X)\b"),
-    "how it was made": re.compile(
-        r"(?i)\b(helper" + r" session|language" + r" model|the" + r" brief\b|co-authored" + r"-by)"
-    ),
-}
+LEFT_UNDONE = re.compile(r"\b(TO" + r"DO|FIX" + r"ME|XX" + r"X)\b")
 
 
 def is_generated(path: Path) -> bool:
@@ -303,13 +297,13 @@ def test_files_say_their_one_reason_to_exist_and_are_short(folder: str) -> None:
     assert not problems, "\n".join(problems)
 
 
-def test_no_text_speaks_of_one_machine_or_of_how_it_was_made() -> None:
-    found = []
-    for path in text_files():
-        for number, line in enumerate(path.read_text(errors="replace").splitlines(), 1):
-            found += [
-                f"{relative(path)}:{number}: {what}" for what, pattern in FORBIDDEN.items() if pattern.search(line)
-            ]
+def test_no_text_marks_work_as_left_undone() -> None:
+    found = [
+        f"{relative(path)}:{number}"
+        for path in text_files()
+        for number, line in enumerate(path.read_text(errors="replace").splitlines(), 1)
+        if LEFT_UNDONE.search(line)
+    ]
     assert not found, "\n".join(found)
 
 

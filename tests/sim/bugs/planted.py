@@ -138,7 +138,8 @@ class Bug:
     which it shows, and how much else there is. Seeds from `first_seed` on are tried: one that shows it soon."""
 
     name: str
-    hazard: str
+    # The rule that the bug breaks (see docs/consensus.md), or the check that it takes out.
+    broken: str
     planted: Callable[[], AbstractContextManager[Any]]
     shown_by: str | tuple[str, ...]
     groups: tuple[str, ...]
@@ -183,11 +184,14 @@ def _log(faulty: type[RaftLog]) -> Callable[[], AbstractContextManager[Any]]:
     return lambda: _instead(LOG_TYPES, faulty)
 
 
+_SURVIVE = "votes and entries survive a crash"
 BUGS = (
-    Bug("never waits for the disk", "#5", _log(NeverWaits), "for committed: on the disks of", ("power", "slowness")),
+    Bug(
+        "never waits for the disk", _SURVIVE, _log(NeverWaits), "for committed: on the disks of", ("power", "slowness")
+    ),
     Bug(
         "no checksums",
-        "#5",
+        _SURVIVE,
         lambda: mock.patch.object(log_records, "unpack_entry", _unchecked_entry),
         "differ in entry",
         ("disks", "crashes", "partitions"),
@@ -195,11 +199,17 @@ BUGS = (
         log_keep_entries=10_000,
         first_seed=3,
     ),
-    Bug("counts itself early", "#6", _log(CountsItselfEarly), "for committed: on the disks of", ("power", "slowness")),
-    Bug("forgets what is not committed", "#14", _log(ForgetsTheRest), "than was committed", ("power", "crashes")),
+    Bug(
+        "counts itself early",
+        "a majority commits an entry",
+        _log(CountsItselfEarly),
+        "for committed: on the disks of",
+        ("power", "slowness"),
+    ),
+    Bug("forgets what is not committed", _SURVIVE, _log(ForgetsTheRest), "than was committed", ("power", "crashes")),
     Bug(
         "an empty disk votes",
-        "#14",
+        "one vote a term",
         _log(AlwaysJoined),
         "both lead term",
         ("disks", "crashes", "partitions"),

@@ -85,14 +85,14 @@ RAFT_BUGS = (
     *GUARD_BUGS,
     Bug(
         "no pre-vote",
-        "#4",
+        "a timeout starts an election",
         lambda: mock.patch.object(Elections, "_begin_pre_vote", Elections._stand),
         "wanted by [] alone",
         ("partitions",),
     ),
     Bug(
         "changes members at once",
-        "#11",
+        "members change one at a time",
         _changing_at_once,
         "changes the members twice at once",
         ("members",),
@@ -102,7 +102,7 @@ RAFT_BUGS = (
     ),
     Bug(
         "swallows snapshot errors",
-        "#12",
+        "a follower behind the log gets a snapshot",
         lambda: mock.patch.object(Snapshots, "_install", _install_or_pretend),
         "was compacted away",
         ("disks", "crashes"),

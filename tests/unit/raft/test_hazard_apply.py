@@ -1,4 +1,4 @@
-"""Hazards 7 and 15: an entry that cannot be applied is applied for ever, callbacks that never come."""
+"""Hazards: an entry that cannot be applied is applied for ever, callbacks that never come."""
 
 from pathlib import Path
 from typing import Any

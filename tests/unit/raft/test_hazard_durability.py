@@ -1,4 +1,4 @@
-"""Hazards 5, 6 and 14: a journal that nothing syncs or checks, answers before the disk, commit beyond the log's end."""
+"""Hazards: a journal that nothing syncs or checks, answers before the disk, commit beyond the log's end."""
 
 import os
 import shutil

@@ -1,4 +1,4 @@
-"""Hazards 4 and 10: counted votes, no pre-vote, a leader that goes on when nobody hears it, no safe reads."""
+"""Hazards: counted votes, no pre-vote, a leader that goes on when nobody hears it, no safe reads."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Hazards 1 to 3: a follower that truncates what matches, a leader that resends, answers without a term."""
+"""Hazards: a follower that truncates what matches, a leader that resends, answers without a term."""
 
 from pathlib import Path
 

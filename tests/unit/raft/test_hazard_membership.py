@@ -1,4 +1,4 @@
-"""Hazard 11: changes of the membership that are made together, and nodes that disagree on it after a restart."""
+"""Hazards: changes of the membership that are made together, and nodes that disagree on it after a restart."""
 
 import pickle
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Hazards 12 and 13: snapshots that load unchecked or not at all, entries cut to pieces, forks."""
+"""Hazards: snapshots that load unchecked or not at all, entries cut to pieces, forks."""
 
 import os
 from pathlib import Path

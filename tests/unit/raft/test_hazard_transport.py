@@ -1,4 +1,4 @@
-"""Hazards 8 and 9: commands that wait for a timer, and bytes from the network that run as code."""
+"""Hazards: commands that wait for a timer, and bytes from the network that run as code."""
 
 import ast
 import pickle
