@@ -11,7 +11,15 @@ from raftsched.api.calls.shared_barrier import SharedBarrier
 from raftsched.api.calls.trace_context import trace_of
 from raftsched.api.ports import Core, Look
 from raftsched.internal.v1 import command_pb2
-from raftsched.model.errors import NodeDiverged, NodeNotReady, NotAMember, OutcomeUnknown, RaftschedError, ReadTimeout
+from raftsched.model.errors import (
+    NodeDiverged,
+    NodeDraining,
+    NodeNotReady,
+    NotAMember,
+    OutcomeUnknown,
+    RaftschedError,
+    ReadTimeout,
+)
 from raftsched.state.results import Rejected, Result
 from raftsched.state.rules.requests.added_work import adds_work, is_repeated
 from raftsched.store.environment import View
@@ -30,6 +38,11 @@ MAX_WAIT_FILLED_S = 1.0
 SERVES_NOTHING: dict[int, type[RaftschedError]] = {
     cluster_pb2.NODE_HEALTH_DIVERGED: NodeDiverged,
     cluster_pb2.NODE_HEALTH_STALLED: NodeNotReady,
+}
+# A node with such a health keeps no stream open.
+ENDS_STREAMS = SERVES_NOTHING | {
+    cluster_pb2.NODE_HEALTH_DRAINING: NodeDraining,
+    cluster_pb2.NODE_HEALTH_NOT_A_MEMBER: NotAMember,
 }
 
 

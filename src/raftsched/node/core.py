@@ -381,11 +381,11 @@ class Core:
         self._flush_to_loop()
 
     def _follow_health(self) -> None:
-        health, has_hung = self._engine.health, self._hangs
+        health = self._engine.health
         self._round_s = self._engine.clock.monotonic()
         if self._round_s >= self._view_s + VIEW_EVERY_S:
             self._view, self._view_s = self._engine.view(), self._round_s
-        if has_hung or health != self._health:
+        if health != self._health:
             self._health = health
             self.call_on_loop(self._loop_side.health_changed)
 

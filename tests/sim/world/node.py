@@ -10,6 +10,7 @@ from typing import Any
 import lmdb
 from google.protobuf.message import Message
 
+from raftsched.api.calls.unknown_fields import check_on_arrival
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.ensure.service import ApplyService
 from raftsched.api.executions.dedup_service import DedupService
@@ -479,6 +480,7 @@ class SimNode:
 
         async def run() -> None:
             try:
+                check_on_arrival(request)
                 found = Answer(response=await calls[method](request, context))
             except RaftschedError as error:
                 found = Answer(error=error)

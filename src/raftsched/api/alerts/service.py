@@ -8,14 +8,13 @@ from typing import Any, TypeVar
 from raftsched.api.alerts.checks import check_channel, checked_rule, without_secrets
 from raftsched.api.calls import validate
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.level_wait import require_level_2
+from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import once
-from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.search.paging import Listing, Paging, decode_text_token, encode_text_token, page_size
 from raftsched.internal.v1 import alerting_pb2
 from raftsched.internal.v1.command_pb2 import Command
-from raftsched.model import alerts
+from raftsched.model import alerts, levels
 from raftsched.model.alert_words import add_words
 from raftsched.model.errors import ChannelNotFound
 from raftsched.node.alerts.settings import AlertSettings
@@ -41,7 +40,6 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
     async def ListAlerts(
         self, request: alert_pb2.ListAlertsRequest, context: RpcContext
     ) -> alert_pb2.ListAlertsResponse:
-        refuse_unknown_fields(request)
         validate.check_namespace(request.namespace or DEFAULT_NAME)
         scope = repr((request.resolved, request.namespace, request.job_id, request.job_name)).encode()
         paging = Paging(request, Listing.ALERTS, scope)
@@ -70,7 +68,6 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
         self, request: alert_pb2.PutAlertRuleRequest, context: RpcContext
     ) -> alert_pb2.PutAlertRuleResponse:
         rule = checked_rule(request.rule)
-        refuse_unknown_fields(request)
         put = alerting_pb2.PutAlertRule(rule=rule.SerializeToString(deterministic=True))
         command = Command(put_alert_rule=put, once=once(request, "alert rule", rule.namespace, rule.name))
         return alert_pb2.PutAlertRuleResponse(rule=rule, index=await self._change(command, context))
@@ -78,7 +75,6 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
     async def ListAlertRules(
         self, request: alert_pb2.ListAlertRulesRequest, context: RpcContext
     ) -> alert_pb2.ListAlertRulesResponse:
-        refuse_unknown_fields(request)
         validate.check_namespace(request.namespace or DEFAULT_NAME)
         prefix = alert_rows.rule(request.namespace, "") if request.namespace else alert_rows.RULES
         found, token, index = await self._page_by_name(request, context, prefix, AlertRule.FromString)
@@ -87,7 +83,6 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
     async def DeleteAlertRule(
         self, request: alert_pb2.DeleteAlertRuleRequest, context: RpcContext
     ) -> alert_pb2.DeleteAlertRuleResponse:
-        refuse_unknown_fields(request)
         delete = alerting_pb2.DeleteAlertRule(namespace=request.namespace or DEFAULT_NAME, name=request.name)
         validate.check_namespace(delete.namespace)
         alerts.check_name(delete.name, "name")
@@ -97,7 +92,6 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
     async def PutAlertChannel(
         self, request: alert_pb2.PutAlertChannelRequest, context: RpcContext
     ) -> alert_pb2.PutAlertChannelResponse:
-        refuse_unknown_fields(request)
         check_channel(request.channel, self._settings)
         put = alerting_pb2.PutAlertChannel(channel=request.channel)
         command = Command(put_alert_channel=put, once=once(request, "alert channel", request.channel.name))
@@ -107,7 +101,6 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
     async def ListAlertChannels(
         self, request: alert_pb2.ListAlertChannelsRequest, context: RpcContext
     ) -> alert_pb2.ListAlertChannelsResponse:
-        refuse_unknown_fields(request)
         found, token, index = await self._page_by_name(
             request, context, alert_rows.CHANNELS, lambda value: without_secrets(AlertChannel.FromString(value))
         )
@@ -116,7 +109,6 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
     async def DeleteAlertChannel(
         self, request: alert_pb2.DeleteAlertChannelRequest, context: RpcContext
     ) -> alert_pb2.DeleteAlertChannelResponse:
-        refuse_unknown_fields(request)
         alerts.check_name(request.name, "name")
         delete = alerting_pb2.DeleteAlertChannel(name=request.name)
         command = Command(delete_alert_channel=delete, once=once(request, "alert channel", request.name))
@@ -125,7 +117,6 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
     async def TestAlertChannel(
         self, request: alert_pb2.TestAlertChannelRequest, context: RpcContext
     ) -> alert_pb2.TestAlertChannelResponse:
-        refuse_unknown_fields(request)
         alerts.check_name(request.name, "name")
         # A repeated request is answered with the same id.
         message_id = alert_rows.message_id(request.name, request.request_id.encode() or secrets.token_bytes())
@@ -136,7 +127,6 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
     async def ListAlertDeliveries(
         self, request: alert_pb2.ListAlertDeliveriesRequest, context: RpcContext
     ) -> alert_pb2.ListAlertDeliveriesResponse:
-        refuse_unknown_fields(request)
         alerts.check_name(request.channel, "channel")
         prefix = alert_rows.deliveries_of(request.channel)
         paging = Paging(request, Listing.ALERTS, prefix)
@@ -152,7 +142,7 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
 
     async def _change(self, command: Command, context: RpcContext) -> int:
         """Submits a command, and returns the index for its answer."""
-        await require_level_2(self._gate, context)
+        await require_level(levels.LEVEL_2, self._gate, context)
         await self._gate.submit(command, context)
         return self._gate.answered_index
 

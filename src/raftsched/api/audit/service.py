@@ -7,7 +7,6 @@ from raftsched.api.audit.changes import without_payloads
 from raftsched.api.calls.callers import NAME_MAX_BYTES
 from raftsched.api.calls.canonical import canonical_bytes
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.calls.validate import check_job_name, check_namespace, check_text, timestamp_ms
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.search.paging import Listing, Paging
@@ -27,7 +26,6 @@ class AuditService(audit_pb2_grpc.AuditServiceServicer):
     async def ListAuditRecords(
         self, request: audit_pb2.ListAuditRecordsRequest, context: RpcContext
     ) -> audit_pb2.ListAuditRecordsResponse:
-        refuse_unknown_fields(request)
         wanted = _wanted(request.filter)
         paging = Paging(request, Listing.AUDIT, canonical_bytes(request.filter))
         below, job = paging.pair or (keys.MAX_ID, 0)

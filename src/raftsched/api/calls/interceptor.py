@@ -1,4 +1,4 @@
-"""What happens around every call, once for all services: admission, errors into statuses, and the access log."""
+"""The steps around every call of every service: admission, unknown fields, errors into statuses, the access log."""
 
 import asyncio
 import inspect
@@ -15,6 +15,7 @@ from grpc_status import rpc_status
 
 from raftsched.api.calls.errors import status_of
 from raftsched.api.calls.grpc_types import Handler, Interceptor, RpcContext
+from raftsched.api.calls.unknown_fields import check_on_arrival
 from raftsched.api.metrics.calls import CallMeters
 from raftsched.model.errors import (
     Code,
@@ -70,7 +71,8 @@ class CallInterceptor(Interceptor):
 
     def _wrap(self, handler: Handler, method: str) -> Handler:
         make, behaviour = _parts(handler)
-        counted = not handler.request_streaming and not handler.response_streaming and method.startswith(PUBLIC_PREFIX)
+        checked = not handler.request_streaming and method.startswith(PUBLIC_PREFIX)
+        counted = checked and not handler.response_streaming
 
         if inspect.isasyncgenfunction(behaviour):
 
@@ -78,6 +80,8 @@ class CallInterceptor(Interceptor):
                 async with self._guard(context, method):
                     if isinstance(request, DecodeError | RaftschedError):
                         raise request
+                    if checked:
+                        check_on_arrival(request)
                     async with aclosing(behaviour(request, context)) as responses:
                         async for response in responses:
                             yield response
@@ -90,8 +94,11 @@ class CallInterceptor(Interceptor):
                     if isinstance(request, DecodeError | RaftschedError):
                         raise request
                     if not counted:
+                        if checked:
+                            check_on_arrival(request)
                         return await behaviour(request, context)
                     with self.meters.timed(method), _Admission(self):
+                        check_on_arrival(request)
                         return await behaviour(request, context)
 
             wrapped = call

@@ -1,4 +1,4 @@
-"""Admits calls that need level 2. A new cluster reaches it a moment after it has begun to serve."""
+"""Admits calls that need a level. A new cluster reaches its level a moment after it has begun to serve."""
 
 import asyncio
 
@@ -11,13 +11,13 @@ _PATIENCE_S = 2.0
 _LOOK_EVERY_S = 0.02
 
 
-async def require_level_2(gate: CoreGate, context: RpcContext) -> None:
+async def require_level(needed: int, gate: CoreGate, context: RpcContext, field: str = "") -> None:
     """Waits a little for the level, so that an application can start with its cluster. Raises NodeTooOld."""
-    if gate.core.machine.level >= levels.LEVEL_2:
+    if gate.core.machine.level >= needed:
         return
     await gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
     for _ in range(int(min(_PATIENCE_S, remaining_s(context) / 2) / _LOOK_EVERY_S)):
-        if gate.core.machine.level >= levels.LEVEL_2:
+        if gate.core.machine.level >= needed:
             return
         await asyncio.sleep(_LOOK_EVERY_S)
-    levels.require(levels.LEVEL_2, gate.core.machine.level, field="")
+    levels.require(needed, gate.core.machine.level, field=field)

@@ -8,7 +8,28 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
-from raftsched.v1 import bulk_pb2, workflow_pb2
+from raftsched.v1 import apply_pb2, bulk_pb2, job_pb2, workflow_pb2
+
+# Creates and deployments are checked by their services: on a thread when they are large, or part by part.
+_CHECKED_BY_SERVICES = frozenset(
+    {
+        job_pb2.CreateJobRequest,
+        job_pb2.BatchCreateJobsRequest,
+        job_pb2.BulkCreateJobsRequest,
+        workflow_pb2.CreateWorkflowRequest,
+        apply_pb2.ApplyRequest,
+        apply_pb2.EnsureJobRequest,
+        apply_pb2.EnsureWorkflowRequest,
+        apply_pb2.EnsureCalendarRequest,
+        apply_pb2.EnsureLimitRequest,
+    }
+)
+
+
+def check_on_arrival(request: Message) -> None:
+    """Every request of the public API passes this check before it reaches its service. Raises InvalidField."""
+    if type(request) not in _CHECKED_BY_SERVICES:
+        refuse_unknown_fields(request)
 
 
 def refuse_unknown_fields(request: Message) -> None:

@@ -9,7 +9,6 @@ from itertools import chain, islice
 from typing import cast
 
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.calls.validate import check_node_address, check_node_id
 from raftsched.api.cluster.backup import Backups
 from raftsched.api.cluster.membership import change_member, transfer
@@ -43,7 +42,6 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
     async def GetStatus(
         self, request: cluster_pb2.GetStatusRequest, context: RpcContext
     ) -> cluster_pb2.GetStatusResponse:
-        refuse_unknown_fields(request)
         # What serves nothing has nothing newer to wait for, and is what operators look for.
         if request.HasField("read") and self._core.health not in SERVES_NOTHING:
             wait = self._gate.wait_readable if request.read.linearizable else self._gate.wait_known
@@ -110,9 +108,8 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
         )
 
     async def StartVerification(
-        self, request: cluster_pb2.StartVerificationRequest, context: RpcContext
+        self, _request: cluster_pb2.StartVerificationRequest, context: RpcContext
     ) -> cluster_pb2.StartVerificationResponse:
-        refuse_unknown_fields(request)
         known = (await self._core.status()).verification
         if known is not None and known.state == cluster_pb2.VERIFICATION_STATE_RUNNING:
             return cluster_pb2.StartVerificationResponse(index=known.index)
@@ -121,11 +118,8 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
         return cluster_pb2.StartVerificationResponse(index=started.index)
 
     async def GetVerification(
-        self,
-        request: cluster_pb2.GetVerificationRequest,
-        context: RpcContext,  # noqa: ARG002
+        self, _request: cluster_pb2.GetVerificationRequest, _context: RpcContext
     ) -> cluster_pb2.GetVerificationResponse:
-        refuse_unknown_fields(request)
         known = await self._core.status()
         newest = known.verification
         if newest is None:
@@ -144,7 +138,6 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
         )
 
     async def Backup(self, request: cluster_pb2.BackupRequest, context: RpcContext) -> None:  # type: ignore[override]
-        refuse_unknown_fields(request)
         if request.without_quorum:
             # Also of a node that was never filled to the end: there may be none that knows more.
             await self._gate.wait_known(job_pb2.ReadOptions(min_index=self._core.machine.applied_index), context)
@@ -162,7 +155,6 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
                     raise BackupNotRead() from None
 
     async def AddNode(self, request: cluster_pb2.AddNodeRequest, context: RpcContext) -> cluster_pb2.AddNodeResponse:
-        refuse_unknown_fields(request)
         check_node_id(request.id)
         check_node_address(request.address)
         await change_member(self._gate, request, context)
@@ -171,7 +163,6 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
     async def RemoveNode(
         self, request: cluster_pb2.RemoveNodeRequest, context: RpcContext
     ) -> cluster_pb2.RemoveNodeResponse:
-        refuse_unknown_fields(request)
         check_node_id(request.id)
         is_removed = await change_member(self._gate, request, context)
         # If this node is the one, it may never hear of it in full.
@@ -181,7 +172,6 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
     async def TransferLeadership(
         self, request: cluster_pb2.TransferLeadershipRequest, context: RpcContext
     ) -> cluster_pb2.TransferLeadershipResponse:
-        refuse_unknown_fields(request)
         if request.to:
             check_node_id(request.to, "to")
         return cluster_pb2.TransferLeadershipResponse(leader=await transfer(self._gate, request, context))

@@ -6,12 +6,13 @@ from typing import Any
 
 from raftsched.api.calls import validate
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.level_wait import require_level_2
+from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.ensure.rollout import Rollout
 from raftsched.api.jobs.messages import job_message
 from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
+from raftsched.model import levels
 from raftsched.model.errors import InvalidField, RaftschedError
 from raftsched.state.queries.jobs import get_job
 from raftsched.v1 import apply_pb2, apply_pb2_grpc, job_pb2
@@ -37,7 +38,7 @@ class ApplyService(apply_pb2_grpc.ApplyServiceServicer):
             raise InvalidField("empty; only an application can prune or take over resources", field="application")
         if request.HasField("request_id"):
             validate.check_request_id(request.request_id)
-        await require_level_2(self._gate, context)
+        await require_level(levels.LEVEL_2, self._gate, context)
         results = await Rollout(self._gate, self._wall_ms, self._planners, request, context).run()
         return apply_pb2.ApplyResponse(results=results, index=self._gate.answered_index)
 

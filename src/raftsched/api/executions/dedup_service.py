@@ -7,7 +7,6 @@ from itertools import groupby
 from raftsched.api.calls import validate
 from raftsched.api.calls.errors import outcome_error
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.messages import timestamp
 from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
@@ -25,12 +24,10 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
         self._gate = gate
 
     async def Claim(self, request: dedup_pb2.ClaimRequest, context: RpcContext) -> dedup_pb2.ClaimResponse:
-        refuse_unknown_fields(request)
         result = await self._gate.submit(command_pb2.Command(claim_key=_claim_command(request)), context)
         return self._outcome(result).claim
 
     async def Complete(self, request: dedup_pb2.CompleteRequest, context: RpcContext) -> dedup_pb2.CompleteResponse:
-        refuse_unknown_fields(request)
         result = await self._gate.submit(command_pb2.Command(complete_key=_complete_command(request)), context)
         return self._outcome(result).completion
 
@@ -42,7 +39,6 @@ class DedupService(dedup_pb2_grpc.DedupServiceServicer):
             raise InvalidField(
                 f"{count:,} claims and completions; 1–{most} are allowed", field="claims", limit=str(most)
             )
-        refuse_unknown_fields(request)
         command = command_pb2.Command()
         completions, claims = command.change_keys.completions, command.change_keys.claims
         invalid: dict[int, Rejected] = {}

@@ -10,17 +10,15 @@ from collections.abc import AsyncIterator
 
 from raftsched.api.calls import validate
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.level_wait import require_level_2
-from raftsched.api.calls.unknown_fields import refuse_unknown_fields
-from raftsched.api.core_gate import SERVES_NOTHING, CoreGate
+from raftsched.api.calls.level_wait import require_level
+from raftsched.api.core_gate import ENDS_STREAMS, CoreGate
 from raftsched.api.jobs.names import id_of
 from raftsched.api.ports import Core
+from raftsched.model import levels
 from raftsched.model.errors import (
     FeedPositionLost,
     InvalidField,
-    NodeDraining,
     NoQuorum,
-    NotAMember,
     TooManyRequests,
 )
 from raftsched.state.queries.feed import FeedFilter, check_position, read_batch
@@ -38,10 +36,6 @@ PROGRESS_S = 1.0
 # A stream sits out an election, and then sends its reader to another node.
 LEADERLESS_S = 4.0
 _SHARED_BATCHES = 32
-_ENDS_STREAMS = SERVES_NOTHING | {
-    cluster_pb2.NODE_HEALTH_DRAINING: NodeDraining,
-    cluster_pb2.NODE_HEALTH_NOT_A_MEMBER: NotAMember,
-}
 
 Batch = event_pb2.WatchEventsResponse
 
@@ -56,7 +50,6 @@ class EventService(event_pb2_grpc.EventServiceServicer):
         self._streams = 0
 
     async def WatchEvents(self, request: event_pb2.WatchEventsRequest, context: RpcContext) -> AsyncIterator[Batch]:
-        refuse_unknown_fields(request)
         _check_filter(request.filter)
         if self._streams >= MAX_STREAMS:
             raise TooManyRequests(f"This node already serves {MAX_STREAMS:,} event streams.", limit=str(MAX_STREAMS))
@@ -87,15 +80,15 @@ class EventService(event_pb2_grpc.EventServiceServicer):
     def _has_leader(self) -> bool:
         """Raises the node's refusal if it will get no more entries."""
         health = self._core.health
-        if health in _ENDS_STREAMS:
-            raise _ENDS_STREAMS[health]()
+        if health in ENDS_STREAMS:
+            raise ENDS_STREAMS[health]()
         return health != cluster_pb2.NODE_HEALTH_NO_QUORUM
 
     async def _open(self, request: event_pb2.WatchEventsRequest, context: RpcContext) -> tuple[int, FeedFilter]:
         """The stream's first position and its filter."""
         if not self._has_leader():
             raise NoQuorum()
-        await require_level_2(self._gate, context)
+        await require_level(levels.LEVEL_2, self._gate, context)
         # Only the quorum can tell a node that is behind from a position that the cluster never reached.
         await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
         with self._core.store.read() as view:

@@ -5,7 +5,6 @@ from collections.abc import Sequence
 
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.request_ids import once
-from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.calls.validate import check_id, check_request_id, timestamp_ms
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.executions.listing import DeadLetterListing, ExecutionListing, FailureListing
@@ -51,7 +50,6 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
     async def GetExecution(
         self, request: execution_pb2.GetExecutionRequest, context: RpcContext
     ) -> execution_pb2.GetExecutionResponse:
-        refuse_unknown_fields(request)
         check_id(request.id)
         await self._gate.wait_readable(request.read, context)
         with self._core.store.read() as view:
@@ -67,7 +65,6 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
     async def ListExecutions(
         self, request: execution_pb2.ListExecutionsRequest, context: RpcContext
     ) -> execution_pb2.ListExecutionsResponse:
-        refuse_unknown_fields(request)
         listing = ExecutionListing(request)
         await self._gate.wait_readable(request.read, context)
         return await listing.answer(self._core.store, self._explained)
@@ -95,7 +92,6 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
     async def GetResult(
         self, request: execution_pb2.GetResultRequest, context: RpcContext
     ) -> execution_pb2.GetResultResponse:
-        refuse_unknown_fields(request)
         check_id(request.execution_id, "execution_id")
         await self._gate.wait_readable(request.read, context)
         with self._core.store.read() as view:
@@ -130,7 +126,6 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
     async def ListDeadLetters(
         self, request: execution_pb2.ListDeadLettersRequest, context: RpcContext
     ) -> execution_pb2.ListDeadLettersResponse:
-        refuse_unknown_fields(request)
         listing = DeadLetterListing(request)
         await self._gate.wait_readable(request.read, context)
         return await listing.answer(self._core.store)
@@ -138,7 +133,6 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
     async def ListFailureGroups(
         self, request: execution_pb2.ListFailureGroupsRequest, context: RpcContext
     ) -> execution_pb2.ListFailureGroupsResponse:
-        refuse_unknown_fields(request)
         listing = FailureListing(request)
         await self._gate.wait_readable(request.read, context)
         return await listing.answer(self._core.store)
@@ -146,7 +140,6 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
     async def CancelExecution(
         self, request: execution_pb2.CancelExecutionRequest, context: RpcContext
     ) -> execution_pb2.CancelExecutionResponse:
-        refuse_unknown_fields(request)
         check_id(request.id)
         cancel = command_pb2.Command(
             cancel_execution=command_pb2.CancelExecution(execution=request.id),
@@ -198,7 +191,6 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
 def _dead_letter_ids(
     request: execution_pb2.ReplayDeadLettersRequest | execution_pb2.DiscardDeadLettersRequest,
 ) -> Sequence[int]:
-    refuse_unknown_fields(request)
     ids = request.execution_ids
     if not ids:
         raise InvalidField("At least one execution is required.", field="execution_ids")

@@ -5,7 +5,6 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.calls.validate import check_id, check_queue, timestamp_ms
 from raftsched.api.core_gate import CoreGate, remaining_s
 from raftsched.api.explain.executions import explain_execution
@@ -99,7 +98,6 @@ class ExplainService(explain_pb2_grpc.ExplainServiceServicer):
 
 
 def _check(request: ExplainRequest) -> None:
-    refuse_unknown_fields(request)
     subject, when = request.WhichOneof("subject"), request.WhichOneof("when")
     if subject is None:
         raise InvalidField("One of job_id, job_name, execution_id and queue is required.", field="job_id")

@@ -5,7 +5,6 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.calls.validate import timestamp_ms
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.forecast.clock_changes import list_clock_changes
@@ -41,7 +40,6 @@ class ForecastService(forecast_pb2_grpc.ForecastServiceServicer):
         self._loads: dict[int, tuple[Load, int]] = {}
 
     async def GetLoad(self, request: forecast_pb2.GetLoadRequest, context: RpcContext) -> forecast_pb2.GetLoadResponse:
-        refuse_unknown_fields(request)
         minutes = _at_most(request.minutes, 1_440, "minutes") or 60
         await self._gate.wait_readable(request.read, context)
         async with self._counting:
@@ -77,7 +75,6 @@ class ForecastService(forecast_pb2_grpc.ForecastServiceServicer):
     async def ListClockChanges(
         self, request: forecast_pb2.ListClockChangesRequest, context: RpcContext
     ) -> forecast_pb2.ListClockChangesResponse:
-        refuse_unknown_fields(request)
         days, now_ms = _at_most(request.days, 400, "days") or 366, self._now_ms()
         paging = Paging(request, Listing.CLOCK_CHANGES, str(days).encode())
         await self._gate.wait_readable(request.read, context)
@@ -96,7 +93,6 @@ class ForecastService(forecast_pb2_grpc.ForecastServiceServicer):
     async def CompareSchedules(
         self, request: forecast_pb2.CompareSchedulesRequest, context: RpcContext
     ) -> forecast_pb2.CompareSchedulesResponse:
-        refuse_unknown_fields(request)
         if request.WhichOneof("old") is None:
             raise InvalidField("One of job_id, job_name and old_job is required.", field="job_id")
         if not request.HasField("new_job"):

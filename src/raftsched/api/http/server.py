@@ -4,12 +4,14 @@ import asyncio
 import logging
 import traceback
 import uuid
+from collections.abc import Callable
 from functools import partial
 
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from raftsched.api.calls.interceptor import access_log
+from raftsched.api.core_gate import ENDS_STREAMS
 from raftsched.api.http import sites
 from raftsched.api.http.access import Access
 from raftsched.api.http.calls import LocalCalls
@@ -23,7 +25,7 @@ from raftsched.api.http.transcoder import Transcoder
 from raftsched.api.metrics.scrape import CONTENT_TYPE, Metrics
 from raftsched.api.ports import Core
 from raftsched.api.server import ApiServer
-from raftsched.model.errors import NodeDiverged, NodeDraining, NodeNotReady, NoQuorum, NotAMember, RaftschedError
+from raftsched.model.errors import NodeDraining, NodeNotReady, NoQuorum, NotAMember, RaftschedError
 from raftsched.node.certificates import certificate_expiries
 from raftsched.node.config import NodeConfig
 from raftsched.v1 import cluster_pb2
@@ -39,13 +41,10 @@ TLS_HANDSHAKE_S = 5.0
 LAST_ANSWERS_S = 0.5
 
 _MEMBER_ORIGIN = web.RequestKey("member_origin", str)
-_NOT_READY: dict[int, RaftschedError] = {
-    cluster_pb2.NODE_HEALTH_DRAINING: NodeDraining(),
-    cluster_pb2.NODE_HEALTH_DIVERGED: NodeDiverged(),
-    cluster_pb2.NODE_HEALTH_NOT_A_MEMBER: NotAMember(),
-    cluster_pb2.NODE_HEALTH_JOINING: NotAMember("This node is still catching up with the others; use another."),
-    cluster_pb2.NODE_HEALTH_BEHIND: NodeNotReady("This node lags behind the leader; use another."),
-    cluster_pb2.NODE_HEALTH_STALLED: NodeNotReady(),
+_NOT_READY: dict[int, Callable[[], RaftschedError]] = {
+    **ENDS_STREAMS,
+    cluster_pb2.NODE_HEALTH_JOINING: lambda: NotAMember("This node is still catching up with the others; use another."),
+    cluster_pb2.NODE_HEALTH_BEHIND: lambda: NodeNotReady("This node lags behind the leader; use another."),
 }
 
 
@@ -141,7 +140,7 @@ class HttpServer:
     async def _ready(self, _request: web.Request) -> web.Response:
         if (health := self._core.health) == cluster_pb2.NODE_HEALTH_SERVING:
             return web.json_response({"status": "SERVING"})
-        return problem_of_error(_NOT_READY.get(health, NoQuorum())).response()
+        return problem_of_error(_NOT_READY.get(health, NoQuorum)()).response()
 
     async def _scrape(self, _request: web.Request) -> web.Response:
         return web.Response(body=await self._metrics.scrape(), headers={"Content-Type": CONTENT_TYPE})

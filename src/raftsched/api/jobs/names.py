@@ -5,12 +5,12 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.level_wait import require_level_2
-from raftsched.api.calls.unknown_fields import refuse_unknown_fields
+from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.validate import check_id, check_job_name, check_namespace
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.dependencies import check_count
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.state.queries.jobs import DEFAULT_NAME, JobRecord, get_job
 from raftsched.state.rules.requests.pinned_names import first_meant
@@ -53,9 +53,8 @@ def requested_job(view: View, request: explain_pb2.ExplainRequest | forecast_pb2
 async def resolve_job(gate: CoreGate, request: Any, id_path: str, context: RpcContext) -> command_pb2.Naming | None:
     """Replaces the request's name, if it has one, by the id at `id_path`. The result belongs in the request's command.
 
-    Raises InvalidField, also for unknown fields, and JobNotFound and NodeTooOld.
+    Raises InvalidField, JobNotFound and NodeTooOld.
     """
-    refuse_unknown_fields(request)
     parent, _, id_field = id_path.rpartition(".")
     holder = getattr(request, parent) if parent else request
     field = "name" if id_path == "id" else "job_name"
@@ -101,7 +100,7 @@ async def _look_up(
 ) -> tuple[dict[Name, int], command_pb2.Naming | None]:
     """`fields` has the field to blame for each name."""
     if request_id := getattr(request, "request_id", ""):
-        await require_level_2(gate, context)
+        await require_level(levels.LEVEL_2, gate, context)
     await gate.wait_readable(getattr(request, "read", job_pb2.ReadOptions(linearizable=True)), context)
 
     def look() -> tuple[dict[Name, int], command_pb2.Naming | None]:

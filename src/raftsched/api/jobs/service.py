@@ -11,7 +11,7 @@ from raftsched.api.calls.errors import outcome_error
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.interceptor import log_refusal
 from raftsched.api.calls.request_ids import once
-from raftsched.api.calls.unknown_fields import refuse_own_unknown_fields, refuse_unknown_fields
+from raftsched.api.calls.unknown_fields import refuse_own_unknown_fields
 from raftsched.api.calls.validate import check_id, timestamp_ms
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.convert import job_difference
@@ -101,7 +101,6 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
         )
 
     async def GetJob(self, request: job_pb2.GetJobRequest, context: RpcContext) -> job_pb2.GetJobResponse:
-        refuse_unknown_fields(request)
         key = request.WhichOneof("key")
         if key is None:
             raise InvalidField("An id or a name is required.", field="id")
@@ -117,7 +116,6 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
             return job_pb2.GetJobResponse(job=job, index=view.state().applied_index)
 
     async def ListJobs(self, request: job_pb2.ListJobsRequest, context: RpcContext) -> job_pb2.ListJobsResponse:
-        refuse_unknown_fields(request)
         listing = JobListing(request)
         await self._gate.wait_readable(request.read, context)
         return await listing.answer(self._core.store)
@@ -125,7 +123,6 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
     async def PreviewSchedule(
         self, request: job_pb2.PreviewScheduleRequest, context: RpcContext
     ) -> job_pb2.PreviewScheduleResponse:
-        refuse_unknown_fields(request)
         if not request.HasField("job"):
             raise InvalidField("A job is required.", field="job")
         if request.count > MAX_TICKS:

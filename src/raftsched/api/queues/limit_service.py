@@ -7,7 +7,6 @@ from typing import cast
 from raftsched.api.calls import validate
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.request_ids import once
-from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.search.paging import (
     Listing,
@@ -35,7 +34,6 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
         self._gate = gate
 
     async def PutLimit(self, request: limit_pb2.PutLimitRequest, context: RpcContext) -> limit_pb2.PutLimitResponse:
-        refuse_unknown_fields(request)
         command = put_command(request.limit)
         put = command_pb2.Command(put_limit=command, once=once(request, "limit", command.scope, command.name))
         stored = await self._gate.submit(put, context)
@@ -57,7 +55,6 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
     async def ListLimits(
         self, request: limit_pb2.ListLimitsRequest, context: RpcContext
     ) -> limit_pb2.ListLimitsResponse:
-        refuse_unknown_fields(request)
         limit = page_size(request.page_size)
         await self._gate.wait_readable(request.read, context)
 
@@ -78,7 +75,6 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
     async def DeleteLimit(
         self, request: limit_pb2.DeleteLimitRequest, context: RpcContext
     ) -> limit_pb2.DeleteLimitResponse:
-        refuse_unknown_fields(request)
         _check_name(request.scope, request.name, "")
         command = command_pb2.DeleteLimit(scope=request.scope, name=request.name)
         delete = command_pb2.Command(delete_limit=command, once=once(request, "limit", request.scope, request.name))

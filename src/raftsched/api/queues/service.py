@@ -5,8 +5,8 @@ from collections.abc import Callable, Sequence
 from heapq import nsmallest
 
 from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import once
-from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.calls.validate import check_queue, check_text
 from raftsched.api.cluster.service import worker_messages
 from raftsched.api.core_gate import CoreGate
@@ -34,7 +34,6 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
     async def ListQueues(
         self, request: queue_pb2.ListQueuesRequest, context: RpcContext
     ) -> queue_pb2.ListQueuesResponse:
-        refuse_unknown_fields(request)
         if request.prefix:
             check_queue(request.prefix, "prefix")
         limit, scope = page_size(request.page_size), f"{request.busy}/{request.prefix}".encode()
@@ -56,7 +55,6 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
         return await asyncio.to_thread(look)
 
     async def GetQueue(self, request: queue_pb2.GetQueueRequest, context: RpcContext) -> queue_pb2.GetQueueResponse:
-        refuse_unknown_fields(request)
         check_queue(request.name, "name")
         await self._gate.wait_readable(request.read, context)
         with self._core.store.read() as view:
@@ -67,7 +65,8 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
     async def PauseQueue(
         self, request: queue_pb2.PauseQueueRequest, context: RpcContext
     ) -> queue_pb2.PauseQueueResponse:
-        self._check_change(request)
+        check_queue(request.name, "name")
+        await require_level(levels.LEVEL_2, self._gate, context, "name")
         check_text(request.note, limits.PAUSE_NOTE_MAX_LENGTH, "note")
         pause = command_pb2.PauseQueue(queue=request.name, note=request.note)
         await self._gate.submit(
@@ -78,7 +77,8 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
     async def ResumeQueue(
         self, request: queue_pb2.ResumeQueueRequest, context: RpcContext
     ) -> queue_pb2.ResumeQueueResponse:
-        self._check_change(request)
+        check_queue(request.name, "name")
+        await require_level(levels.LEVEL_2, self._gate, context, "name")
         resume = command_pb2.ResumeQueue(queue=request.name)
         await self._gate.submit(
             command_pb2.Command(resume_queue=resume, once=once(request, "queue", request.name)), context
@@ -88,7 +88,6 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
     async def ListWorkers(
         self, request: queue_pb2.ListWorkersRequest, context: RpcContext
     ) -> queue_pb2.ListWorkersResponse:
-        refuse_unknown_fields(request)
         if request.queue:
             check_queue(request.queue)
         paging = Paging(request, Listing.WORKERS, request.queue.encode())
@@ -110,11 +109,6 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
                     response.workers.extend(worker_messages([worker], machine))
                     size_bytes += response.workers[-1].ByteSize()
         return response
-
-    def _check_change(self, request: queue_pb2.PauseQueueRequest | queue_pb2.ResumeQueueRequest) -> None:
-        refuse_unknown_fields(request)
-        check_queue(request.name, "name")
-        levels.require(levels.LEVEL_2, self._core.machine.level, field="name")
 
     def _now_ms(self) -> int:
         return max(self._wall_ms(), self._core.machine.now_ms)

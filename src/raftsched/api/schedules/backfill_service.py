@@ -9,7 +9,6 @@ from typing import cast
 from raftsched.api.calls.canonical import canonical_bytes
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.request_ids import once
-from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.calls.validate import check_id, check_request_id, duration_ms, timestamp_ms
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.lifecycle import found
@@ -114,7 +113,6 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
     async def GetBackfill(
         self, request: backfill_pb2.GetBackfillRequest, context: RpcContext
     ) -> backfill_pb2.GetBackfillResponse:
-        refuse_unknown_fields(request)
         check_id(request.id)
         await self._gate.wait_readable(request.read, context)
         with self._core.store.read() as view:
@@ -145,7 +143,6 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
     async def CancelBackfill(
         self, request: backfill_pb2.CancelBackfillRequest, context: RpcContext
     ) -> backfill_pb2.CancelBackfillResponse:
-        refuse_unknown_fields(request)
         check_id(request.id)
         cancel = command_pb2.Command(
             cancel_backfill=command_pb2.CancelBackfill(backfill=request.id), once=once(request, "backfill", request.id)

@@ -5,7 +5,6 @@ from collections.abc import Callable
 from raftsched.api.calls import validate
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.request_ids import once
-from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
 from raftsched.api.search.paging import Listing, decode_text_token, encode_text_token, page_size
@@ -33,7 +32,6 @@ class CalendarService(calendar_pb2_grpc.CalendarServiceServicer):
     async def PutCalendar(
         self, request: calendar_pb2.PutCalendarRequest, context: RpcContext
     ) -> calendar_pb2.PutCalendarResponse:
-        refuse_unknown_fields(request)
         calendar = checked_calendar(request.calendar)
         named = once(request, "calendar", calendar.namespace, calendar.name)
         serialized = calendar.SerializeToString(deterministic=True)
@@ -48,7 +46,6 @@ class CalendarService(calendar_pb2_grpc.CalendarServiceServicer):
     async def GetCalendar(
         self, request: calendar_pb2.GetCalendarRequest, context: RpcContext
     ) -> calendar_pb2.GetCalendarResponse:
-        refuse_unknown_fields(request)
         namespace = _checked_namespace(request.namespace)
         validate.check_namespace(request.name, "name")
         await self._gate.wait_readable(request.read, context)
@@ -61,7 +58,6 @@ class CalendarService(calendar_pb2_grpc.CalendarServiceServicer):
     async def ListCalendars(
         self, request: calendar_pb2.ListCalendarsRequest, context: RpcContext
     ) -> calendar_pb2.ListCalendarsResponse:
-        refuse_unknown_fields(request)
         namespace = _checked_namespace(request.namespace)
         limit, scope = page_size(request.page_size), namespace.encode()
         after = decode_text_token(request.page_token, Listing.CALENDARS, scope)
@@ -77,7 +73,6 @@ class CalendarService(calendar_pb2_grpc.CalendarServiceServicer):
     async def DeleteCalendar(
         self, request: calendar_pb2.DeleteCalendarRequest, context: RpcContext
     ) -> calendar_pb2.DeleteCalendarResponse:
-        refuse_unknown_fields(request)
         namespace = _checked_namespace(request.namespace)
         validate.check_namespace(request.name, "name")
         named = once(request, "calendar", namespace, request.name)

@@ -9,15 +9,14 @@ from itertools import islice
 
 from raftsched.api.calls.canonical import canonical_bytes
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.level_wait import require_level_2
+from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import once
-from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.calls.validate import check_id, check_request_id, check_text
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.search import filters
 from raftsched.api.search.paging import Listing, Paging, decode_token, encode_token
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.bulk_kinds import ON_EXECUTIONS
 from raftsched.model.errors import InvalidField, RaftschedError
 from raftsched.state.queries import bulk_search
@@ -58,7 +57,6 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
     async def PreviewBulkAction(
         self, request: bulk_pb2.PreviewBulkActionRequest, context: RpcContext
     ) -> bulk_pb2.PreviewBulkActionResponse:
-        refuse_unknown_fields(request)
         action = _checked(request.action)
         scope = canonical_bytes(action)
         place = decode_token(request.page_token, Listing.BULK_PREVIEW, scope)
@@ -87,13 +85,12 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
     async def CreateBulkAction(
         self, request: bulk_pb2.CreateBulkActionRequest, context: RpcContext
     ) -> bulk_pb2.CreateBulkActionResponse:
-        refuse_unknown_fields(request)
         action = _checked(request.action)
         key = request.request_id if request.HasField("request_id") else str(uuid.uuid4())
         check_request_id(key)
         create = command_pb2.CreateBulkAction(key=key, fingerprint=_fingerprint(action))
         await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
-        await require_level_2(self._gate, context)
+        await require_level(levels.LEVEL_2, self._gate, context)
         with self._core.store.read() as view:
             # The names in a repeated request may be gone by now.
             if known := bulk_actions.action_of_request(view, key, create.fingerprint):
@@ -108,7 +105,6 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
     async def GetBulkAction(
         self, request: bulk_pb2.GetBulkActionRequest, context: RpcContext
     ) -> bulk_pb2.GetBulkActionResponse:
-        refuse_unknown_fields(request)
         check_id(request.id)
         action, index = await self._read(request.id, request.read, context)
         return bulk_pb2.GetBulkActionResponse(action=action, index=index)
@@ -116,7 +112,6 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
     async def ListBulkActions(
         self, request: bulk_pb2.ListBulkActionsRequest, context: RpcContext
     ) -> bulk_pb2.ListBulkActionsResponse:
-        refuse_unknown_fields(request)
         paging = Paging(request, Listing.BULK_ACTIONS)
         await self._gate.wait_readable(request.read, context)
         with self._core.store.read() as view:
@@ -131,7 +126,6 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
     async def CancelBulkAction(
         self, request: bulk_pb2.CancelBulkActionRequest, context: RpcContext
     ) -> bulk_pb2.CancelBulkActionResponse:
-        refuse_unknown_fields(request)
         check_id(request.id)
         cancel = command_pb2.Command(
             cancel_bulk_action=command_pb2.CancelBulkAction(action=request.id), once=once(request, "bulk", request.id)

@@ -7,15 +7,14 @@ from typing import Any, TypeVar
 
 from raftsched.api.calls import validate
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.level_wait import require_level_2
+from raftsched.api.calls.level_wait import require_level
 from raftsched.api.calls.request_ids import once
-from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.messages import timestamp
 from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
 from raftsched.api.workflows import reads as workflow_reads
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.queries.workflow_runs import Graph
 from raftsched.state.results import WorkflowChanged
@@ -34,7 +33,6 @@ class WorkflowLifecycle:
     async def ListWorkflows(
         self, request: workflow_pb2.ListWorkflowsRequest, context: RpcContext
     ) -> workflow_pb2.ListWorkflowsResponse:
-        refuse_unknown_fields(request)
         return await self._read(lambda view: workflow_reads.list_workflows(view, request), request.read, context)
 
     async def GetWorkflowRun(
@@ -86,7 +84,7 @@ class WorkflowLifecycle:
         # A key of our own makes a command that is proposed twice start one run.
         request_id = request.request_id if request.HasField("request_id") else str(uuid.uuid4())
         validate.check_request_id(request_id)
-        await require_level_2(self._gate, context)
+        await require_level(levels.LEVEL_2, self._gate, context)
         trigger = command_pb2.TriggerWorkflow(workflow=key, key=request_id, ignore_overlap=request.ignore_overlap)
         started = await self._gate.submit(command_pb2.Command(trigger_workflow=trigger), context)
         assert isinstance(started, WorkflowChanged)
@@ -101,7 +99,7 @@ class WorkflowLifecycle:
             change_workflow=command_pb2.ChangeWorkflow(workflow=key, action=action, note=note),
             once=once(request, "workflow", key.id, key.namespace, key.name),
         )
-        await require_level_2(self._gate, context)
+        await require_level(levels.LEVEL_2, self._gate, context)
         result = await self._gate.submit(command, context)
         if isinstance(result, WorkflowChanged):
             await wait_for_walks(self._gate, result.workflow, context)
@@ -120,8 +118,7 @@ class WorkflowLifecycle:
 
 
 def workflow_key(request: Any) -> command_pb2.WorkflowKey:
-    """The workflow that a request names by `id` or `name`. Raises InvalidField, also for unknown fields."""
-    refuse_unknown_fields(request)
+    """The workflow that a request names by `id` or `name`. Raises InvalidField."""
     if not request.HasField("name"):
         validate.check_id(request.id)
         return command_pb2.WorkflowKey(id=request.id)

@@ -1,11 +1,16 @@
 """Fields that this version does not know are found wherever they are, and named."""
 
+from pathlib import Path
+
 import pytest
+from google.protobuf import descriptor_pool, message_factory
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.api.calls.unknown_fields import refuse_unknown_fields
+from raftsched.api.http.calls import grpc_path
 from raftsched.model.errors import InvalidField
 from raftsched.v1 import job_pb2
+from tests.unit.api.support import refused, running_api
 
 # Field 99, a varint.
 UNKNOWN = b"\x98\x06\x01"
@@ -50,3 +55,17 @@ def test_an_unknown_field_in_the_entry_of_a_map_is_found() -> None:
     entry = b"\x0a\x01a" + UNKNOWN
     broken = job_pb2.Job.FromString(b"\x52" + bytes([len(entry)]) + entry)
     assert field_refused(job_pb2.BatchCreateJobsRequest(jobs=[broken])) == "jobs[0]"
+
+
+async def test_every_call_refuses_an_unknown_field(tmp_path: Path) -> None:
+    # These requests are refused sooner when they are empty.
+    fields = {"CreateJob": {"job": job()}, "BatchCreateJobs": {"jobs": [job()]}}
+    async with running_api(tmp_path) as api:
+        services = [descriptor_pool.Default().FindServiceByName(service.full_name) for service in api.server.services]
+        methods = [method for service in services for method in service.methods]
+        assert len(methods) > 80
+        for method in methods:
+            request = message_factory.GetMessageClass(method.input_type)(**fields.get(method.name, {}))
+            async with refused() as told:
+                await api.channel.unary_stream(grpc_path(method))(request.SerializeToString() + UNKNOWN).read()
+            assert (method.name, told.field, told.metadata.get("number")) == (method.name, "request", "99")

@@ -56,3 +56,16 @@ async def test_typos_bad_names_and_level_1_are_refused(desk: Desk) -> None:
     desk.core.machine.level = 1
     with pytest.raises(NodeTooOld):
         await desk.client.pause_queue("default")
+
+
+async def test_a_pause_waits_for_the_level_of_a_new_cluster(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+    await desk.client.create("h")
+    machine = desk.core.machine
+    level, machine.level = machine.level, 1
+
+    async def catch_up() -> int:
+        machine.level = level
+        return machine.applied_index
+
+    monkeypatch.setattr(desk.core, "read_barrier", catch_up)
+    assert (await desk.client.pause_queue("default")).paused
