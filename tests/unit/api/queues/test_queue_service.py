@@ -63,9 +63,8 @@ async def test_a_pause_waits_for_the_level_of_a_new_cluster(desk: Desk, monkeypa
     machine = desk.core.machine
     level, machine.level = machine.level, 1
 
-    async def catch_up() -> int:
+    async def catch_up(*_: object) -> None:
         machine.level = level
-        return machine.applied_index
 
-    monkeypatch.setattr(desk.core, "read_barrier", catch_up)
+    monkeypatch.setattr("raftsched.api.core_gate.CoreGate.wait_readable", catch_up)
     assert (await desk.client.pause_queue("default")).paused
