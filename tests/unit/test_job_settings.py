@@ -6,13 +6,17 @@ from datetime import timedelta
 
 import pytest
 
-from raftsched.api.jobs.setting_table import SETTINGS, Setting, answer_from_table
+from raftsched.api.jobs import setting_table
+from raftsched.api.jobs.setting_table import answer_from_table
 from raftsched.api.jobs.settings import job_settings, profile_bytes
 from raftsched.cli.jobs.commands import create, job_spec
 from raftsched.client import Client, JobSpec
 from raftsched.client.messages import convert
 from raftsched.client.messages.plain_settings import DURATIONS, ENUMS, SCALARS
+from raftsched.client.transport.compatibility import NEW_FIELDS
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
+from raftsched.model.job_settings import SETTINGS, Setting
 from raftsched.v1 import job_pb2
 
 
@@ -38,6 +42,8 @@ def test_create_takes_the_fields_of_a_spec_with_their_defaults() -> None:
 def test_an_option_reaches_the_profile_and_comes_back(setting: Setting) -> None:
     assert setting.bounds
     highest, is_duration = setting.bounds[1], setting.name in DURATIONS
+    if isinstance(getattr(JobSpec(""), setting.name), str):
+        highest = "x" * highest
     option = f"--{setting.name.replace('_', '-')}={highest}{'ms' if is_duration else ''}"
     with create.make_context("create", ["h", "--every=1h", "--overlap=queue", "--catch-up=all", option]) as parsed:
         request = convert.job_message(job_spec("h", b"", parsed.params), "default")
@@ -48,3 +54,21 @@ def test_an_option_reaches_the_profile_and_comes_back(setting: Setting) -> None:
     answer_from_table(answer, profile)
     expected = timedelta(milliseconds=highest) if is_duration else highest
     assert getattr(convert.job_value(answer), setting.name) == expected
+
+
+def test_a_setting_names_the_release_of_its_level_in_the_proto() -> None:
+    for setting in SETTINGS:
+        new = NEW_FIELDS.get(f"raftsched.v1.Job.{setting.name}")
+        assert (new.release if new else "0.1.0") == levels.RELEASE_OF_LEVEL[setting.level], setting.name
+
+
+def test_a_setting_is_refused_below_its_level_in_any_command(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(setting_table, "SETTINGS", [Setting("max_runs", "max_runs", level=levels.LEVEL_3)])
+    monkeypatch.setattr(setting_table, "_NEWEST_LEVEL", levels.LEVEL_3)
+    plain, new = ({"profiles": [command_pb2.Profile(max_runs=runs).SerializeToString()]} for runs in (0, 5))
+    assert setting_table.refusal_of_level(command_pb2.Command(create_jobs=plain), levels.LEVEL_2) is None
+    for parts in ({"create_jobs": new}, {"update_job": {"settings": new}}, {"ensure": {"create": new}}):
+        command = command_pb2.Command(**parts)
+        assert setting_table.refusal_of_level(command, levels.LEVEL_3) is None
+        refusal = setting_table.refusal_of_level(command, levels.LEVEL_2)
+        assert (refusal.reason, refusal.field) == ("NODE_TOO_OLD", "max_runs")

@@ -9,6 +9,7 @@ from raftsched.api.calls.callers import caller_of
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.shared_barrier import SharedBarrier
 from raftsched.api.calls.trace_context import trace_of
+from raftsched.api.jobs.setting_table import refusal_of_level
 from raftsched.api.ports import Core, Look
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import (
@@ -122,10 +123,14 @@ class CoreGate:
     async def refusals(
         self, commands: Sequence[command_pb2.Command], context: RpcContext
     ) -> Sequence[RaftschedError | None]:
-        """For each why it cannot be carried out now, while the disks are nearly full; None: it can, as most always can.
+        """For each command, the reason why it cannot be carried out now; None if there is no such reason."""
+        level, of_disks = self._core.machine.level, await self._refusals_of_disks(commands, context)
+        return [refusal_of_level(command, level) or other for command, other in zip(commands, of_disks, strict=True)]
 
-        A request that was accepted before is answered as ever, and asks nothing more of the disks.
-        """
+    async def _refusals_of_disks(
+        self, commands: Sequence[command_pb2.Command], context: RpcContext
+    ) -> Sequence[RaftschedError | None]:
+        """A request that was accepted before is answered as ever, and asks nothing more of the disks."""
         refusal = self._core.refusal_of_work()
         adding = [refusal is not None and adds_work(command) for command in commands]
         if not any(adding):

@@ -6,33 +6,42 @@ from typing import Any, cast
 
 import click
 
-# An option belongs to the first section that lists the beginning of its flag.
-_SECTIONS = {
-    "Schedule": "run-at cron every start end exclude gap fold calendar tz depends-on rule jitter max-runs",
-    "Payload": "payload content-type",
-    "Queueing": "queue priority tenant concurrency",
-    "Failures": "max-attempts initial-backoff max-backoff backoff max-elapsed no-retry-on run-timeout pause-after",
-    "Overlapping and missed runs": "overlap catch-up",
-    "Retention": "keep",
+from raftsched.model.job_settings import Topic
+
+# An option without a topic of its own belongs to the first topic that lists the beginning of its flag.
+_FLAGS = {
+    Topic.SCHEDULE: "run-at cron every start end exclude gap fold calendar tz depends-on rule",
+    Topic.PAYLOAD: "payload content-type",
 }
 _GENERAL = "Options"
+
+
+class TopicOption(click.Option):
+    """An option that names its heading."""
+
+    def __init__(self, *arguments: Any, topic: Topic, **settings: Any) -> None:
+        super().__init__(*arguments, **settings)
+        self.topic = topic
 
 
 class JobCommand(click.Command):
     """A command that takes the settings of a job."""
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        sections: dict[str, list[tuple[str, str]]] = {title: [] for title in (_GENERAL, *_SECTIONS)}
+        sections: dict[str, list[tuple[str, str]]] = {title: [] for title in (_GENERAL, *Topic)}
         for option in self.get_params(ctx):
             if isinstance(option, click.Option) and (record := option.get_help_record(ctx)):
-                sections[_section_of(option.opts[0].lstrip("-"))].append(record)
+                sections[_section_of(option)].append(record)
         for title, records in sections.items():
             with formatter.section(title):
                 formatter.write_dl(records)
 
 
-def _section_of(flag: str) -> str:
-    return next((title for title, starts in _SECTIONS.items() if flag.startswith(tuple(starts.split()))), _GENERAL)
+def _section_of(option: click.Option) -> str:
+    if isinstance(option, TopicOption):
+        return option.topic
+    flag = option.opts[0].lstrip("-")
+    return next((topic for topic, starts in _FLAGS.items() if flag.startswith(tuple(starts.split()))), _GENERAL)
 
 
 class _Commands(MutableMapping[str, click.Command]):

@@ -11,13 +11,13 @@ from raftsched.api.ensure import differences
 from raftsched.api.jobs import delays
 from raftsched.api.jobs.convert import refuse_output_fields
 from raftsched.api.jobs.messages import job_message
-from raftsched.api.jobs.setting_table import SETTINGS
 from raftsched.api.jobs.settings import job_settings, profile_bytes
 from raftsched.api.jobs.update import update_command
 from raftsched.api.schedules.recurrence import schedule_of_cron
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
+from raftsched.model.job_settings import SETTINGS
 from raftsched.state.queries.jobs import JobRecord
 from raftsched.state.rules.occurrences.calendars import FindCalendar
 from raftsched.store import rows

@@ -11,6 +11,7 @@ from aiohttp import web
 from raftsched.api.http.joined_modules import join_modules
 from raftsched.api.http.sites import member_origins
 from raftsched.api.ports import Core
+from raftsched.model.job_settings import SETTINGS
 
 FOLDER = Path(__file__).parents[2] / "dashboard"
 
@@ -32,7 +33,11 @@ class Dashboard:
     def __init__(self, core: Core) -> None:
         self._core = core
         self._files = _files()
-        self._page = (FOLDER / "index.html").read_text(encoding="utf-8")
+        names = " ".join(
+            one.name + ":ms" * one.stored.endswith("_ms") for one in SETTINGS if one.topic and "." not in one.name
+        )
+        page = (FOLDER / "index.html").read_text(encoding="utf-8")
+        self._page = page.replace('name="job-settings" content=""', f'name="job-settings" content="{names}"')
 
     def add_routes(self, router: web.UrlDispatcher) -> None:
         router.add_get("/", self._send_page)

@@ -14,7 +14,6 @@ from raftsched.api.calls import validate
 from raftsched.api.calls.canonical import canonical_bytes
 from raftsched.api.jobs import delays
 from raftsched.api.jobs.dependencies import WaitsFor, checked_upstreams
-from raftsched.api.jobs.setting_table import SETTINGS
 from raftsched.api.jobs.settings import DEFAULT_NAMESPACE, JobSettings, job_settings, profile_bytes
 from raftsched.api.schedules.jitter import AROUND, check_window
 from raftsched.api.schedules.recurrence import (
@@ -30,6 +29,7 @@ from raftsched.api.schedules.recurrence import (
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import cron_input, limits
 from raftsched.model.errors import InvalidField, RaftschedError
+from raftsched.model.job_settings import SETTINGS
 from raftsched.model.schedule import first_interval_tick
 from raftsched.state.rules.occurrences.calendars import FindCalendar
 from raftsched.store import id_columns

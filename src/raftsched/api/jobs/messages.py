@@ -57,7 +57,6 @@ def _settings(serialized_profile: bytes) -> bytes:
         handler=profile.handler,
         content_type=profile.content_type,
         queue=profile.queue,
-        tenant=profile.tenant,
         jitter_mode=_jitter_mode(profile),
         retry=_retry_policy(profile),
         retention=_retention(profile),

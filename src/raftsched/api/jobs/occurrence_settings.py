@@ -1,9 +1,9 @@
 """The part of a job's settings that decides which of its occurrences run: overlap, catching up, deadlines, an end."""
 
-from raftsched.api.jobs.setting_table import JobKind
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
+from raftsched.model.job_settings import JobKind
 from raftsched.v1 import job_pb2
 
 _SKIP = job_pb2.OVERLAP_POLICY_SKIP

@@ -10,10 +10,11 @@ from google.protobuf.message import Message
 from raftsched.api.calls import validate
 from raftsched.api.calls.canonical import canonical_bytes
 from raftsched.api.jobs.occurrence_settings import set_occurrences
-from raftsched.api.jobs.setting_table import SETTINGS, JobKind, set_from_table
+from raftsched.api.jobs.setting_table import set_from_table
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
+from raftsched.model.job_settings import SETTINGS, JobKind
 from raftsched.v1 import job_pb2
 
 DEFAULT_NAMESPACE = "default"
@@ -69,13 +70,11 @@ def profile_bytes(settings: JobSettings) -> bytes:
     validate.check_handler(job.handler)
     validate.check_queue(queue)
     validate.check_content_type(content_type)
-    validate.check_text(job.tenant, limits.TENANT_MAX_LENGTH, "tenant")
     profile = command_pb2.Profile(
         namespace=namespace,
         handler=job.handler,
         queue=queue,
         content_type=content_type,
-        tenant=job.tenant,
         dependency_rule=settings.dependency_rule,
     )
     set_from_table(profile, {name: getattr(job, name) for name, _ in settings.given}, kind)

@@ -7,12 +7,12 @@ from raftsched.api.jobs.convert import create_jobs_command
 from raftsched.api.jobs.delays import with_times
 from raftsched.api.jobs.occurrence_settings import overlap_policy
 from raftsched.api.jobs.partial_updates import with_whole_fields
-from raftsched.api.jobs.setting_table import SETTINGS, JobKind
 from raftsched.api.schedules.jitter import AROUND, check_new_window
 from raftsched.api.schedules.recurrence import no_calendar, resolve_hashed
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
+from raftsched.model.job_settings import SETTINGS, JobKind
 from raftsched.state.rules.occurrences.calendars import FindCalendar
 from raftsched.v1 import job_pb2
 

@@ -4,6 +4,7 @@ YAML's own guesses at types are not used, since they turn `no` into false and `1
 text, and the field that it belongs to decides its type.
 """
 
+import json
 import re
 import tomllib
 from collections.abc import Callable, Iterator
@@ -57,6 +58,17 @@ class Document:
         lines = self.lines()
         line = next((lines[place[:end]] for end in range(len(place), 0, -1) if place[:end] in lines), 0)
         return f"{self.file}:{line}" if line else self.file
+
+
+def path_of(place: Place) -> str:
+    """A place as people read it, such as `jobs."a.b".exclude[2]`."""
+    return "".join(map(_step, place)).removeprefix(".")
+
+
+def _step(key: str | int) -> str:
+    if isinstance(key, int):
+        return f"[{key}]"
+    return "." + (key if re.fullmatch(r"[\w-]{1,200}", key) else json.dumps(key[:200], ensure_ascii=False))
 
 
 def read_documents(file: Path) -> list[Document]:

@@ -1,5 +1,6 @@
 """The layout of an application's file: its keys, their shapes, and the JSON Schema that follows from them."""
 
+import re
 from dataclasses import replace
 from datetime import date, datetime, timedelta
 from typing import Any
@@ -8,6 +9,7 @@ from zoneinfo import ZoneInfo
 from raftsched.cli.apply.documents import Place
 from raftsched.cli.apply.shapes import (
     ANY_JSON,
+    BOOLEAN,
     DURATION,
     NUMBER,
     TEXT,
@@ -19,36 +21,33 @@ from raftsched.cli.apply.shapes import (
     list_of,
     table,
 )
+from raftsched.cli.jobs.settings import FIELDS, GROUPS
 from raftsched.cli.reading.moments import is_relative
 from raftsched.cli.reading.values import parse_zone
 from raftsched.cli.schedules.options import parse_time_or_delay, parse_use
-from raftsched.client import (
-    Backoff,
-    CatchUpPolicy,
-    DependencyRule,
-    FoldPolicy,
-    GapPolicy,
-    JitterMode,
-    JobSpec,
-    Node,
-    OverlapPolicy,
-    Retention,
-    RetryPolicy,
-)
+from raftsched.client import DependencyRule, FoldPolicy, GapPolicy, JobSpec, Node
 
 _SCHEDULES = ("cron", "every", "run_at", "delay")
+TIMES = ("run_at", "start", "end")
 _ZONE = TEXT.then(parse_zone)
-RETRY_FIELDS = {
-    "max_attempts": WHOLE,
-    "backoff": choice(Backoff),
-    "initial_backoff": DURATION,
-    "max_backoff": DURATION,
-    "multiplier": NUMBER,
-    "jitter": NUMBER,
-    "max_elapsed": DURATION,
-    "non_retryable_errors": list_of(TEXT),
-}
-RETENTION_FIELDS = {"max_age": DURATION, "max_executions": WHOLE}
+_SHAPES = {int: WHOLE, float: NUMBER, bool: BOOLEAN, str: TEXT, timedelta: DURATION, tuple: list_of(TEXT)}
+
+
+def _settings(group: str) -> dict[str, Shape]:
+    """The shapes of the settings of JobSpec, or of one of its groups."""
+    return {
+        field.key: (_SHAPES.get(field.kind) or choice(field.kind)).about(
+            re.sub(r"--([a-z-]+)", lambda flag: flag[1].replace("-", "_"), field.setting.help)
+        )
+        for field in FIELDS
+        if field.group == group
+    }
+
+
+def _group(name: str) -> Shape:
+    return table(_settings(name)).then(lambda given: GROUPS[name](**given))
+
+
 JOB_FIELDS = {
     "handler": TEXT.about("The name under which workers register the function."),
     "payload": ANY_JSON.about("The handler's input. Text goes as it is, other values as JSON."),
@@ -60,51 +59,30 @@ JOB_FIELDS = {
     "time_zone": _ZONE.about("The IANA zone of cron, and of times without an offset."),
     "start": TEXT.about("No tick comes before this time."),
     "end": TEXT.about("No tick comes at or after this time."),
-    "max_runs": WHOLE.about("The job is completed after so many runs."),
     "more_crons": list_of(TEXT).about("Further cron expressions."),
     "exclude": list_of(TEXT).about("Cron expressions whose times are left out."),
-    "calendars": list_of(TEXT.then(parse_use)).about("Calendars to avoid: 'NAME' or 'NAME:next-open-day'."),
+    "calendars": list_of(TEXT.then(parse_use)).then(list).about("Calendars to avoid: 'NAME' or 'NAME:next-open-day'."),
     "gap": choice(GapPolicy).about("The policy for a time that the clocks skip."),
     "fold": choice(FoldPolicy).about("The policy for a time that comes twice."),
-    "jitter": DURATION.about("Every run moves by a fixed share of this duration."),
-    "jitter_mode": choice(JitterMode).about("The side to which the jitter moves a run."),
-    "overlap": choice(OverlapPolicy).about("The policy for a tick during an unfinished run."),
-    "overlap_limit": WHOLE.about("The most runs that wait or are unfinished."),
-    "catch_up": choice(CatchUpPolicy).about("The missed ticks that run."),
-    "catch_up_window": DURATION.about("Ticks missed by more than this are skipped."),
-    "catch_up_limit": WHOLE.about("The most missed ticks that run."),
-    "catch_up_interval": DURATION.about("The time between missed ticks that run."),
-    "start_deadline": DURATION.about("A run that is this late without a worker is skipped."),
-    "retry": table(RETRY_FIELDS).then(lambda given: RetryPolicy(**given)).about("Attempts and backoff."),
-    "run_timeout": DURATION.about("An attempt fails after this long."),
-    "pause_after_failures": WHOLE.about("The job pauses after so many dead letters in a row."),
-    "queue": TEXT.about("Only workers of this queue run the job."),
-    "priority": WHOLE.about("0 to 9. Higher priorities go first."),
-    "tenant": TEXT.about("Tenants of equal priority take turns."),
-    "concurrency_key": TEXT.about("Jobs with this key share a concurrency_limit."),
-    "concurrency_limit": WHOLE.about("The most runs at once with the concurrency_key. Default: 1."),
     "labels": by_name(TEXT).about("Pairs to filter lists by."),
-    "retention": table(RETENTION_FIELDS).then(lambda given: Retention(**given)).about("Bounds on the history."),
+    **_settings(""),
+    **{name: _group(name) for name in GROUPS},
 }
 # Jobs and nodes share the definitions of their fields.
 _SHARED = {key: replace(shape, schema={"$ref": f"#/definitions/{key}"}) for key, shape in JOB_FIELDS.items()}
 _JOB = table(_SHARED, required=["handler"])
-_EDGES = {
-    "depends_on": list_of(TEXT).about("The nodes that come before this node."),
+EDGES = {
+    "depends_on": list_of(TEXT).then(list).about("The nodes that come before this node."),
     "rule": choice(DependencyRule).about("The ends of depends_on that let this node run."),
 }
-_NODE = table(_SHARED | _EDGES, required=["handler"])
+_NODE = table(_SHARED | EDGES, required=["handler"])
 _WINDOW = table({"start": TEXT, "end": TEXT, "time_zone": _ZONE}, required=["start", "end"])
 
 
-def _job(given: dict[str, Any], place: Place, *, depends: bool = False) -> JobSpec:
-    # A job whose schedule was forgotten would otherwise run at once.
-    if not depends and given.keys().isdisjoint(_SCHEDULES):
-        raise ValueError('needs cron, every, run_at or delay, or depends_on in a workflow; run_at "now" runs it once')
+def job_spec(given: dict[str, Any], place: Place, *, is_read_once: bool = False) -> JobSpec:
+    """The job with these fields. Only a file that `is_read_once` may have times such as "tomorrow 9am"."""
     zone = given.pop("time_zone", None)
-    times: dict[str, Any] = {
-        key: _time(given[key], zone, (*place, key)) for key in ("run_at", "start", "end") if key in given
-    }
+    times = {key: _time(given[key], zone, (*place, key), is_read_once=is_read_once) for key in TIMES if key in given}
     given.update(times)
     if zone is not None and ("cron" in given or not times):
         given["time_zone"] = zone.key
@@ -113,26 +91,36 @@ def _job(given: dict[str, Any], place: Place, *, depends: bool = False) -> JobSp
     return JobSpec(**given)
 
 
+def _job(given: dict[str, Any], place: Place, *, depends: bool = False) -> JobSpec:
+    # A job whose schedule was forgotten would otherwise run at once.
+    if not depends and given.keys().isdisjoint(_SCHEDULES):
+        raise ValueError('needs cron, every, run_at or delay, or depends_on in a workflow; run_at "now" runs it once')
+    return job_spec(given, place)
+
+
 def _node(value: Any, place: Place) -> Node:
     given = _NODE.convert(value, place)
-    edges = {key: given.pop(key) for key in _EDGES if key in given}
+    edges = {key: given.pop(key) for key in EDGES if key in given}
     return Node(str(place[-1]), _job(given, place, depends=bool(edges.get("depends_on"))), **edges)
 
 
-def _time(text: str, zone: ZoneInfo | None, place: Place, *, may_be_delay: bool = True) -> datetime | timedelta:
+def _time(text: str, zone: ZoneInfo | None, place: Place, *, is_read_once: bool) -> datetime | timedelta:
     try:
-        time = parse_time_or_delay(text, zone, "time_zone")
+        time = parse_time_or_delay(text, zone, '"time_zone"', past_is_now=is_read_once and place[-1] == "run_at")
     except ValueError as error:
         raise Misfit(place, str(error)) from None
-    if is_relative(text) and not (may_be_delay and isinstance(time, timedelta)):
+    if is_relative(text) and not is_read_once and not isinstance(time, timedelta):
         raise Misfit(place, f"{text!r} would mean another time at each apply; write the date")
     return time
 
 
 def _window(value: Any, place: Place) -> tuple[Any, ...]:
     given = _WINDOW.convert(value, place)
+    for key in ("start", "end"):
+        if is_relative(given[key]):
+            raise Misfit((*place, key), f"{given[key]!r} would mean another time at each apply; write the date")
     return tuple(
-        _time(given[key], given.get("time_zone"), (*place, key), may_be_delay=False) for key in ("start", "end")
+        _time(given[key], given.get("time_zone"), (*place, key), is_read_once=False) for key in ("start", "end")
     )
 
 

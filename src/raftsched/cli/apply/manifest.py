@@ -1,6 +1,5 @@
 """Gathers the resources of an application's files, and traces the cluster's errors back to their lines."""
 
-import json
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
@@ -8,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from raftsched.cli.apply.documents import Document, Place, Unreadable, read_documents
+from raftsched.cli.apply.documents import Document, Place, Unreadable, path_of, read_documents
 from raftsched.cli.apply.layout import FILE
 from raftsched.cli.apply.shapes import Misfit
 from raftsched.cli.printing.exit_codes import USAGE, Failure
@@ -101,14 +100,8 @@ def _resources(content: dict[str, Any]) -> Iterator[tuple[Place, Resource]]:
 
 
 def _placed(failure: Failure, document: Document, place: Place) -> Failure:
-    path = "".join(map(_step, place)).removeprefix(".")
+    path = path_of(place)
     message = ": ".join(
         filter(None, (document.locate(place), path, failure.message.removeprefix(f"{failure.field}: ")))
     )
     return Failure(message, exit_code=failure.exit_code, reason=failure.reason, field=path, advice=failure.advice)
-
-
-def _step(key: str | int) -> str:
-    if isinstance(key, int):
-        return f"[{key}]"
-    return "." + (key if re.fullmatch(r"[\w-]{1,200}", key) else json.dumps(key[:200], ensure_ascii=False))

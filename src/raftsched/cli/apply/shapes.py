@@ -119,7 +119,7 @@ def _text(value: Any, _place: Place) -> str:
     if isinstance(value, date | time):
         return value.isoformat()
     if not isinstance(value, str):
-        raise ValueError("must be one text; put it in quotes")
+        raise ValueError("must be a string; put it in quotes")
     return str(value)
 
 
@@ -133,6 +133,12 @@ def _number(value: Any, _place: Place) -> float:
     if not re.fullmatch(r"\+?([0-9][0-9_]*(\.[0-9]*)?|\.[0-9]+)([eE][-+]?[0-9]+)?", str(value)):
         raise ValueError("must be a number such as 2 or 0.5")
     return float(value)
+
+
+def _boolean(value: Any, _place: Place) -> bool:
+    if str(value) not in _BOOLEANS:
+        raise ValueError("must be true or false")
+    return str(value).lower() == "true"
 
 
 def _json(value: Any) -> Any:
@@ -153,5 +159,6 @@ def _json(value: Any) -> Any:
 TEXT = Shape({"type": "string"}, _text)
 WHOLE = Shape({"type": "integer", "minimum": 0}, _whole)
 NUMBER = Shape({"type": "number", "minimum": 0}, _number)
+BOOLEAN = Shape({"type": "boolean"}, _boolean)
 DURATION = Shape({"type": "string"}, lambda value, _: timedelta(milliseconds=parse_duration_ms(str(value))))
 ANY_JSON = Shape({}, lambda value, _: _json(value))

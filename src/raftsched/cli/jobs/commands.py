@@ -9,6 +9,7 @@ import click
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.executions.commands import newest_skipped, print_executions
 from raftsched.cli.help_sections import JobCommand
+from raftsched.cli.jobs.settings import setting_facts, setting_options
 from raftsched.cli.jobs.several_jobs import change_each
 from raftsched.cli.jobs.spec import job_spec, read_payload
 from raftsched.cli.jobs.waiting import conclude, wait_option
@@ -16,26 +17,10 @@ from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, failure_of
 from raftsched.cli.printing.output import local_time, print_facts, print_json, print_table
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.reading.names import JOB, chosen_job, job_argument, jobs_argument, namespace_option
-from raftsched.cli.reading.values import DURATION, GIVEN, PAIR, WholeNumber, Word
-from raftsched.cli.schedules.options import (
-    schedule_facts,
-    schedule_options,
-    schedule_text,
-)
+from raftsched.cli.reading.values import GIVEN, PAIR, WholeNumber, any_of
+from raftsched.cli.schedules.options import schedule_facts, schedule_options, schedule_text
 from raftsched.cli.search.bulk_options import connects_in_bulk
-from raftsched.client import (
-    Backoff,
-    BulkKind,
-    Job,
-    SkippedOccurrence,
-    Unavailable,
-)
-
-# Policies that the cluster carries out.
-_OVERLAPS = ("skip", "allow", "queue", "replace")
-_CATCH_UPS = ("latest", "all", "none")
-_RULES = ("all_success", "all_done", "any_success", "none_failed")
-_BACKOFFS = ("exponential", "fixed", "linear")
+from raftsched.client import BulkKind, DependencyRule, Job, SkippedOccurrence, Unavailable
 
 
 @click.group("job", epilog=EXIT_CODES_HELP)
@@ -61,7 +46,9 @@ def job() -> None:
     metavar="JOB",
     help="Run after the job with this id or name has ended; repeat for several.",
 )
-@click.option("--rule", type=Word(_RULES), help="Required outcome of the jobs in --depends-on.  [default: all_success]")
+@click.option(
+    "--rule", type=any_of(DependencyRule), help="Required outcome of the jobs in --depends-on.  [default: all_success]"
+)
 @click.option("--payload", metavar="TEXT", help="Payload that the handler receives unchanged.")
 @click.option(
     "--payload-file",
@@ -72,15 +59,6 @@ def job() -> None:
 @click.option("--content-type", default="", metavar="TYPE", help="Media type of the payload.")
 @namespace_option
 @click.option("--name", type=GIVEN, help="Name of the job; unique among the unfinished jobs of its namespace.")
-@click.option("--queue", default="", help="Queue from which workers take the job.  [default: default]")
-@click.option(
-    "--priority",
-    type=WholeNumber(0, 9),
-    default=0,
-    show_default=True,
-    help="Higher priorities are leased first, except for every tenth execution.",
-)
-@click.option("--tenant", default="", help="Owner of the job; tenants take turns within a priority.")
 @click.option(
     "--label",
     "labels",
@@ -89,105 +67,7 @@ def job() -> None:
     metavar="KEY=VALUE",
     help="Label for filtering lists; repeat for several.",
 )
-@click.option("--jitter", type=DURATION, metavar="DURATION", help="Delay each run by a fixed share of this duration.")
-@click.option(
-    "--jitter-mode",
-    type=Word(("after", "around")),
-    help="Start runs only late (after), or early too (around).  [default: after]",
-)
-@click.option(
-    "--max-attempts", type=WholeNumber(1), help="Attempts before an execution becomes a dead letter.  [default: 3]"
-)
-@click.option(
-    "--initial-backoff", type=DURATION, metavar="DURATION", help="Delay before the second attempt.  [default: 1s]"
-)
-@click.option(
-    "--max-backoff",
-    type=DURATION,
-    metavar="DURATION",
-    help="Longest delay between attempts.  [default: 1h, or --initial-backoff if longer]",
-)
-@click.option("--backoff-multiplier", type=float, help="Growth factor of an exponential backoff.  [default: 2]")
-@click.option("--backoff-jitter", type=float, help="Share of the delay that is varied, 0 to 1.  [default: 0]")
-@click.option(
-    "--backoff",
-    type=Word(_BACKOFFS),
-    help="Growth of the delay between attempts.  [default: exponential]",
-)
-@click.option(
-    "--max-elapsed",
-    type=DURATION,
-    metavar="DURATION",
-    help="Stop retrying this long after the first attempt.  [default: no limit]",
-)
-@click.option(
-    "--no-retry-on", multiple=True, metavar="CLASS", help="Class of errors that are not retried; repeat for several."
-)
-@click.option(
-    "--run-timeout", type=DURATION, metavar="DURATION", help="Fail an attempt that runs longer.  [default: no limit]"
-)
-@click.option(
-    "--overlap", type=Word(_OVERLAPS), help="Policy for a tick while an earlier run is unfinished.  [default: skip]"
-)
-@click.option(
-    "--overlap-limit",
-    type=WholeNumber(0),
-    default=0,
-    help="Maximum of waiting ticks with --overlap queue (0: 100), or of unfinished runs with allow (0: no limit).",
-)
-@click.option("--catch-up", type=Word(_CATCH_UPS), help="Missed ticks to run.  [default: latest]")
-@click.option(
-    "--catch-up-window",
-    type=DURATION,
-    metavar="DURATION",
-    help="Skip missed ticks that are older than this.  [default: no limit]",
-)
-@click.option(
-    "--catch-up-limit",
-    type=WholeNumber(0),
-    default=0,
-    help="Number of latest missed ticks that --catch-up all runs (0: 10,000).",
-)
-@click.option(
-    "--catch-up-interval",
-    type=DURATION,
-    metavar="DURATION",
-    help="Time between the runs of --catch-up all; must be shorter than --every.",
-)
-@click.option(
-    "--max-runs", type=WholeNumber(0), default=0, help="Complete a recurring job after this many runs (0: never)."
-)
-@click.option(
-    "--keep-for", type=DURATION, metavar="DURATION", help="Time to keep finished executions.  [default: the cluster's]"
-)
-@click.option(
-    "--keep-last",
-    type=WholeNumber(0),
-    metavar="N",
-    help="Number of finished executions to keep (0: the cluster's default).",
-)
-@click.option(
-    "--start-deadline",
-    type=DURATION,
-    metavar="DURATION",
-    help="Skip a run that has not started this long after its scheduled time.",
-)
-@click.option(
-    "--pause-after-failures",
-    type=WholeNumber(0),
-    default=0,
-    metavar="N",
-    help="Pause the job after N dead letters in a row (0: never).",
-)
-@click.option(
-    "--concurrency-key", type=GIVEN, metavar="KEY", help="Jobs with the same key share one --concurrency-limit."
-)
-@click.option(
-    "--concurrency-limit",
-    type=WholeNumber(1),
-    metavar="N",
-    help="Maximum of simultaneous executions for --concurrency-key.  [default: 1]",
-)
+@setting_options
 @click.option("--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: repeated commands register one job.")
 @wait_option
 @connects
@@ -329,34 +209,8 @@ def job_facts(job: Job) -> list[tuple[str, Any]]:
         ("rule", job.rule if job.depends_on else None),
         ("workflow", job.workflow_id),
         ("next run", job.next_run_time),
-        ("queue", job.queue),
-        ("priority", job.priority),
-        ("tenant", job.tenant),
+        *setting_facts(job),
         ("labels", job.labels),
-        ("jitter", job.jitter or None),
-        ("jitter mode", job.jitter_mode if job.jitter else None),
-        ("run timeout", job.run_timeout),
-        ("max attempts", job.retry.max_attempts),
-        ("initial backoff", job.retry.initial_backoff),
-        ("max backoff", job.retry.max_backoff),
-        ("backoff multiplier", job.retry.multiplier if job.retry.backoff is Backoff.EXPONENTIAL else None),
-        ("backoff jitter", job.retry.jitter or None),
-        ("backoff", job.retry.backoff),
-        ("max elapsed", job.retry.max_elapsed),
-        ("not retried", ", ".join(job.retry.non_retryable_errors) or None),
-        ("overlap", job.overlap if job.cron or job.every or job.depends_on else None),
-        ("overlap limit", job.overlap_limit or None),
-        ("catch-up", job.catch_up if job.cron or job.every else None),
-        ("catch-up window", job.catch_up_window),
-        ("catch-up limit", job.catch_up_limit or None),
-        ("catch-up interval", job.catch_up_interval),
-        ("max runs", job.max_runs or None),
-        ("start deadline", job.start_deadline),
-        ("kept for", job.retention.max_age),
-        ("kept executions", job.retention.max_executions or None),
-        ("pause after failures", job.pause_after_failures or None),
-        ("concurrency key", job.concurrency_key),
-        ("concurrency limit", job.concurrency_limit or None),
         ("paused", job.pause_time),
         ("waits", job.wait_reason),
         ("pause note", job.pause_note),

@@ -8,18 +8,9 @@ from zoneinfo import ZoneInfo
 
 import click
 
-from raftsched.cli.schedules.options import (
-    schedule_fields,
-    time_or_delay,
-)
-from raftsched.client import (
-    Backoff,
-    DependencyRule,
-    JobSpec,
-    Retention,
-    RetryPolicy,
-)
-from raftsched.client.messages.plain_settings import DURATIONS, ENUMS, SCALARS
+from raftsched.cli.jobs.settings import GROUPS, chosen
+from raftsched.cli.schedules.options import schedule_fields, time_or_delay
+from raftsched.client import DependencyRule, JobSpec
 
 # One byte more than the API's limit is read from a file, so that the cluster refuses the payload by its own rule.
 _MAX_PAYLOAD_BYTES = 256 * 1024
@@ -45,54 +36,9 @@ def job_spec(handler: str, payload: bytes, options: dict[str, Any]) -> JobSpec:
         namespace=options.get("namespace", ""),
         name=options["name"] or None,
         labels=dict(options["labels"]),
-        retry=_retry(options),
-        retention=_retention(options),
-        **_plain_settings(options),
+        **chosen(options),
+        **{group: kind(**parts) for group, kind in GROUPS.items() if (parts := chosen(options, group))},
     )
-
-
-def _plain_settings(options: dict[str, Any]) -> dict[str, Any]:
-    """The fields of JobSpec that an option of the same name gives."""
-    return {
-        **{name: options[name] for name in SCALARS if options[name]},
-        **{name: _delta(options[name]) for name in DURATIONS},
-        **{name: enum(options[name].upper()) for name, enum in ENUMS.items() if options[name]},
-    }
-
-
-def _retention(options: dict[str, Any]) -> Retention | None:
-    chosen = chosen_retention(options)
-    return Retention(**chosen) if chosen else None
-
-
-def chosen_retention(options: dict[str, Any]) -> dict[str, Any]:
-    """The fields of Retention that the options of `job create` say something about."""
-    given = {"max_age": _delta(options["keep_for"]), "max_executions": options["keep_last"]}
-    return {name: value for name, value in given.items() if value is not None}
-
-
-def _retry(options: dict[str, Any]) -> RetryPolicy | None:
-    chosen = chosen_retry(options)
-    return RetryPolicy(**chosen) if chosen else None
-
-
-def chosen_retry(options: dict[str, Any]) -> dict[str, Any]:
-    """The fields of RetryPolicy that the options of `job create` say something about."""
-    given = {
-        "max_attempts": options["max_attempts"],
-        "initial_backoff": _delta(options["initial_backoff"]),
-        "max_backoff": _delta(options["max_backoff"]),
-        "multiplier": options["backoff_multiplier"],
-        "jitter": options["backoff_jitter"],
-        "backoff": Backoff(options["backoff"].upper()) if options["backoff"] else None,
-        "max_elapsed": _delta(options["max_elapsed"]),
-        "non_retryable_errors": options["no_retry_on"] or None,
-    }
-    return {name: value for name, value in given.items() if value is not None}
-
-
-def _delta(milliseconds: int | None) -> timedelta | None:
-    return None if milliseconds is None else timedelta(milliseconds=milliseconds)
 
 
 def read_payload(text: str | None, file: Path | None) -> bytes:

@@ -12,7 +12,8 @@ from click.core import ParameterSource
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.help_sections import JobCommand
 from raftsched.cli.jobs.commands import create, job_facts
-from raftsched.cli.jobs.spec import chosen_retention, chosen_retry, job_spec, read_payload
+from raftsched.cli.jobs.settings import FIELDS, GROUPS, chosen
+from raftsched.cli.jobs.spec import job_spec, read_payload
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import cell, local_time, print_json, shortened
 from raftsched.cli.reading.names import JOB, chosen_job
@@ -24,33 +25,11 @@ from raftsched.client.messages.updates import ROUNDS
 # These options of `job create` cannot be changed, or mean something else here.
 _NOT_SHARED = ("handler", "namespace", "request_id", "wait", "nodes", "timeout_ms", "as_json", "depends_on", "rule")
 # All others are fields of JobSpec by their own names.
-FIELD_OF_OPTION = {
-    "payload_file": "payload",
-    "tz": "time_zone",
-    "keep_for": "retention",
-    "keep_last": "retention",
-    "max_attempts": "retry",
-    "initial_backoff": "retry",
-    "max_backoff": "retry",
-    "backoff_multiplier": "retry",
-    "backoff_jitter": "retry",
-    "backoff": "retry",
-    "max_elapsed": "retry",
-    "no_retry_on": "retry",
+FIELD_OF_OPTION = {"payload_file": "payload", "tz": "time_zone"} | {
+    field.parameter: field.group or field.key for field in FIELDS
 }
 # These options stand for a part of their field.
-PART_OF_OPTION = {
-    "keep_for": "max_age",
-    "keep_last": "max_executions",
-    "max_attempts": "max_attempts",
-    "initial_backoff": "initial_backoff",
-    "max_backoff": "max_backoff",
-    "backoff_multiplier": "multiplier",
-    "backoff_jitter": "jitter",
-    "backoff": "backoff",
-    "max_elapsed": "max_elapsed",
-    "no_retry_on": "non_retryable_errors",
-}
+PART_OF_OPTION = {field.parameter: field.key for field in FIELDS if field.group}
 # A job always has a schedule, so these cannot be unset.
 _SCHEDULES = ("run_at", "cron", "every")
 # Facts of `job get` that are no settings.
@@ -144,10 +123,9 @@ def _changes(options: dict[str, Any], dropped: Sequence[str]) -> dict[str, Any]:
     for name in dropped:
         field = FIELD_OF_OPTION.get(name, name)
         changes[field] = _default_of(JobSpec, field)
-    if "retry" in changes:
-        changes["retry"] = _default_parts(RetryPolicy, "retry", dropped) | chosen_retry(options)
-    if "retention" in changes:
-        changes["retention"] = _default_parts(Retention, "retention", dropped) | chosen_retention(options)
+    for group in GROUPS.keys() & changes:
+        parts = [PART_OF_OPTION[name] for name in dropped if FIELD_OF_OPTION.get(name) == group]
+        changes[group] = {part: _default_of(GROUPS[group], part) for part in parts} | chosen(options, group)
     return changes
 
 
@@ -193,12 +171,6 @@ def _unset_options(flags: Sequence[str]) -> list[str]:
 def _default_of(kind: type[JobSpec | RetryPolicy | Retention], name: str) -> Any:
     field = kind.__dataclass_fields__[name]
     return field.default if field.default_factory is dataclasses.MISSING else field.default_factory()
-
-
-def _default_parts(kind: type[RetryPolicy | Retention], of: str, names: Sequence[str]) -> dict[str, Any]:
-    """Returns the unset parts of a field, with their defaults."""
-    parts = [PART_OF_OPTION[name] for name in names if FIELD_OF_OPTION.get(name) == of]
-    return {part: _default_of(kind, part) for part in parts}
 
 
 def _given_fields(options: dict[str, Any]) -> list[str]:

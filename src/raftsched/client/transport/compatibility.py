@@ -5,6 +5,7 @@ asks again without the field if the call still makes sense. Otherwise the error 
 """
 
 import copy
+import re
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass
@@ -14,6 +15,7 @@ from google.protobuf.message import Message
 
 from raftsched.client.errors import InvalidField, NodeTooOld, RaftschedError, from_rpc
 from raftsched.client.transport.stubs import Answer
+from raftsched.v1.job_pb2_comments import COMMENTS
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,6 +30,8 @@ class NewField:
 
 # By the field's full name, such as "raftsched.v1.Job.name". A test keeps the table complete.
 NEW_FIELDS: dict[str, NewField] = {
+    # A job setting names its release at the end of its comment in job.proto.
+    **{name: NewField(since[1]) for name, text in COMMENTS.items() if (since := re.search(r"Since ([\d.]+)\.$", text))},
     "raftsched.v1.Job.wait_reason": NewField("0.2.0", is_droppable=True),
     "raftsched.v1.Job.last_run": NewField("0.2.0", is_droppable=True),
     "raftsched.v1.Job.recent_runs": NewField("0.2.0", is_droppable=True),

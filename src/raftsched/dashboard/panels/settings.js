@@ -7,6 +7,10 @@ import { card, code, facts, link } from "../ui/layout.js";
 import { jobLink, queueLink } from "../ui/names.js";
 import { at } from "../ui/times.js";
 
+// The panel has words of its own for these settings.
+const WORDED =
+  /^(queue|max_runs|pause_after_failures|jitter(_mode)?|overlap(_limit)?|catch_up(_limit|_window|_interval)?|concurrency_(key|limit))$/;
+
 /** @param {string | null | undefined} length */
 const span = (length) => (durationMs(length) ? duration(durationMs(length), 4) : "");
 
@@ -27,8 +31,7 @@ export function settings(job) {
       Queue: queueLink(job.queue),
       Namespace: job.namespace,
       ...timing(job),
-      Priority: job.priority,
-      Tenant: job.tenant,
+      ...plain(job),
       Attempts:
         retry && joined(`Up to ${retry.max_attempts}`, retry.max_elapsed && `within ${span(retry.max_elapsed)}`),
       Backoff:
@@ -39,13 +42,24 @@ export function settings(job) {
           `${span(retry.initial_backoff) || "0 s"} to ${span(retry.max_backoff)}`,
         ),
       "Never retried": retry?.non_retryable_errors.join(", "),
-      "Run timeout": span(job.run_timeout),
       "Concurrency key": job.concurrency_key && `${job.concurrency_key}, ${job.concurrency_limit} at once`,
       "Pauses after": job.pause_after_failures && `${plural(job.pause_after_failures, "dead letter")} in a row`,
       Keeps: joined(span(retention?.max_age), retention?.max_executions && plural(retention.max_executions, "run")),
       Labels: each(Object.entries(job.labels).map((pair) => link(pair.join("="), "jobs", { label: pair.join("=") }))),
       Created: at(job.create_time),
     }),
+  );
+}
+
+/**
+ * The other settings that the node lists in the page, each under its name. A duration's name ends in ":ms".
+ * @param {Record<string, any>} job
+ */
+function plain(job) {
+  const names = document.querySelector("meta[name=job-settings]")?.getAttribute("content")?.split(" ") ?? [];
+  const shown = names.filter((name) => !WORDED.test(name)).map((name) => name.split(":"));
+  return Object.fromEntries(
+    shown.map(([name = "", unit]) => [words(name), unit ? span(job[name]) : job[name] && String(job[name])]),
   );
 }
 
@@ -71,7 +85,6 @@ function timing(job) {
     Ends: end && at(end),
     "Most runs": job.max_runs,
     Jitter: joined(span(job.jitter), job.jitter_mode === "AROUND" && "either way"),
-    "Start deadline": span(job.start_deadline),
     Overlap: job.overlap && joined(words(job.overlap), job.overlap_limit && `up to ${job.overlap_limit}`),
     "Catch-up":
       job.catch_up &&

@@ -82,8 +82,8 @@ def test_errors_name_file_line_and_key(tmp_path: Path, message: str) -> None:
 
 def test_files_know_every_setting() -> None:
     assert {one.name for one in fields(JobSpec)} == {*layout.JOB_FIELDS, "name", "namespace", "depends_on", "rule"}
-    assert {one.name for one in fields(RetryPolicy)} == set(layout.RETRY_FIELDS)
-    assert {one.name for one in fields(Retention)} == set(layout.RETENTION_FIELDS)
+    assert {one.name for one in fields(RetryPolicy)} == set(layout.JOB_FIELDS["retry"].schema["properties"])
+    assert {one.name for one in fields(Retention)} == set(layout.JOB_FIELDS["retention"].schema["properties"])
 
 
 def test_the_published_schema_is_current_and_judges_files() -> None:

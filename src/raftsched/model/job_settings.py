@@ -1,0 +1,147 @@
+"""The job settings, each described once.
+
+The nodes check, store, answer and compare a setting by its row. The row also gives the command line's option, the key
+in files and their schema, and a line in `job get` and in the dashboard. The type comes from the SDK's JobSpec.
+"""
+
+from collections.abc import Mapping
+from dataclasses import KW_ONLY, dataclass, field
+from enum import Enum, StrEnum, auto
+
+from raftsched.model import levels, limits
+
+
+class JobKind(Enum):
+    """The way in which a job comes due."""
+
+    ONE_OFF = auto()
+    RECURRING = auto()
+    DEPENDENT = auto()
+
+
+class Topic(StrEnum):
+    """A heading in the help of `job create`."""
+
+    SCHEDULE = "Schedule"
+    PAYLOAD = "Payload"
+    QUEUEING = "Queueing"
+    FAILURES = "Failures"
+    OCCURRENCES = "Overlapping and missed runs"
+    RETENTION = "Retention"
+
+
+@dataclass(frozen=True, slots=True)
+class Setting:
+    """One field of the profile, and the field of Job that it comes from."""
+
+    # The path in raftsched.v1.Job and in JobSpec.
+    name: str
+    # The field of internal.v1.Profile. A duration's field ends in _ms.
+    stored: str
+    # A setting without a topic has its option, key and line written by hand.
+    topic: Topic | None = None
+    help: str = ""
+    _: KW_ONLY
+    # The least and the greatest value, or length of a text. A setting with bounds needs no code in the nodes.
+    bounds: tuple[int, int] | None = None
+    # The kinds of jobs that must not have the setting, each with the words that the error uses for it.
+    not_for: Mapping[JobKind, str] = field(default_factory=dict)
+    # The cluster refuses the setting below this level.
+    level: int = levels.LEVEL_1
+    # The least and the greatest number that people may write. The command line checks both before it asks a node.
+    written: tuple[int, int | None] = (0, None)
+    # The option and its placeholder, and the words in `job get`, where they do not follow from the name.
+    option: str = ""
+    label: str = ""
+
+
+_ONE_OFFS = {JobKind.ONE_OFF: "a job with run_at, which has one occurrence"}
+_DEPENDENTS = {JobKind.DEPENDENT: "a job that waits for others"}
+_UNSCHEDULED = _ONE_OFFS | _DEPENDENTS
+
+# fmt: off
+SETTINGS = (
+    Setting("namespace", "namespace"),
+    Setting("handler", "handler"),
+    Setting("content_type", "content_type"),
+    Setting("queue", "queue", Topic.QUEUEING,
+            "Queue from which workers take the job.  [default: default]"),
+    Setting("priority", "priority", Topic.QUEUEING,
+            "Higher priorities are leased first, except for every tenth execution.  [default: 0]",
+            bounds=(0, limits.PRIORITY_MAX), written=(0, limits.PRIORITY_MAX)),
+    Setting("tenant", "tenant", Topic.QUEUEING,
+            "Owner of the job; tenants take turns within a priority.",
+            bounds=(0, limits.TENANT_MAX_LENGTH)),
+    Setting("jitter", "jitter_ms", Topic.SCHEDULE,
+            "Delay each run by a fixed share of this duration.",
+            bounds=(0, limits.JITTER_MAX_MS), not_for=_DEPENDENTS),
+    Setting("jitter_mode", "jitter_around", Topic.SCHEDULE,
+            "Start runs only late (after), or early too (around).  [default: after]",
+            not_for=_DEPENDENTS),
+    Setting("retry.max_attempts", "max_attempts", Topic.FAILURES,
+            "Attempts before an execution becomes a dead letter.  [default: 3]",
+            written=(1, None)),
+    Setting("retry.initial_backoff", "initial_backoff_ms", Topic.FAILURES,
+            "Delay before the second attempt.  [default: 1s]"),
+    Setting("retry.max_backoff", "max_backoff_ms", Topic.FAILURES,
+            "Longest delay between attempts.  [default: 1h, or --initial-backoff if longer]"),
+    Setting("retry.multiplier", "multiplier", Topic.FAILURES,
+            "Growth factor of an exponential backoff.  [default: 2]",
+            option="--backoff-multiplier"),
+    Setting("retry.jitter", "backoff_jitter", Topic.FAILURES,
+            "Share of the delay that is varied, 0 to 1.  [default: 0]",
+            option="--backoff-jitter"),
+    Setting("retry.backoff", "backoff", Topic.FAILURES,
+            "Growth of the delay between attempts.  [default: exponential]"),
+    Setting("retry.max_elapsed", "max_elapsed_ms", Topic.FAILURES,
+            "Stop retrying this long after the first attempt.  [default: no limit]"),
+    Setting("retry.non_retryable_errors", "non_retryable_errors", Topic.FAILURES,
+            "Classes of errors that are not retried.",
+            option="--no-retry-on CLASS", label="not retried"),
+    Setting("run_timeout", "run_timeout_ms", Topic.FAILURES,
+            "Fail an attempt that runs longer.  [default: no limit]",
+            bounds=(1, limits.RUN_TIMEOUT_MAX_MS)),
+    Setting("overlap", "overlap", Topic.OCCURRENCES,
+            "Policy for a tick while an earlier run is unfinished.  [default: skip]",
+            not_for=_ONE_OFFS),
+    Setting("overlap_limit", "overlap_limit", Topic.OCCURRENCES,
+            "Maximum of waiting ticks with --overlap queue (0: 100), or of unfinished runs with allow (0: no limit).",
+            bounds=(1, limits.OVERLAP_LIMIT_MAX), not_for=_ONE_OFFS),
+    Setting("catch_up", "catch_up", Topic.OCCURRENCES,
+            "Missed ticks to run.  [default: latest]",
+            not_for=_UNSCHEDULED, label="catch-up"),
+    Setting("catch_up_window", "catch_up_window_ms", Topic.OCCURRENCES,
+            "Skip missed ticks that are older than this.  [default: no limit]",
+            bounds=(limits.MISSED_AFTER_MS, limits.CATCH_UP_WINDOW_MAX_MS), not_for=_UNSCHEDULED,
+            label="catch-up window"),
+    Setting("catch_up_limit", "catch_up_limit", Topic.OCCURRENCES,
+            "Number of latest missed ticks that --catch-up all runs (0: 10,000).",
+            bounds=(1, limits.CATCH_UP_MAX), not_for=_UNSCHEDULED, label="catch-up limit"),
+    Setting("catch_up_interval", "catch_up_interval_ms", Topic.OCCURRENCES,
+            "Time between the runs of --catch-up all; must be shorter than --every.",
+            bounds=(limits.SECOND_MS, limits.CATCH_UP_INTERVAL_MAX_MS), not_for=_UNSCHEDULED,
+            label="catch-up interval"),
+    Setting("max_runs", "max_runs", Topic.SCHEDULE,
+            "Complete a recurring job after this many runs (0: never).",
+            bounds=(0, 2**32 - 1), not_for=_UNSCHEDULED),
+    Setting("start_deadline", "start_deadline_ms", Topic.SCHEDULE,
+            "Skip a run that has not started this long after its scheduled time.",
+            bounds=(limits.SECOND_MS, limits.START_DEADLINE_MAX_MS), not_for=_DEPENDENTS),
+    Setting("retention.max_age", "retention_age_ms", Topic.RETENTION,
+            "Time to keep finished executions.  [default: the cluster's]",
+            option="--keep-for", label="kept for"),
+    Setting("retention.max_executions", "retention_executions", Topic.RETENTION,
+            "Number of finished executions to keep (0: the cluster's default).",
+            option="--keep-last", label="kept executions"),
+    Setting("pause_after_failures", "pause_after_failures", Topic.FAILURES,
+            "Pause the job after this many dead letters in a row (0: never).",
+            bounds=(0, limits.PAUSE_AFTER_FAILURES_MAX), not_for={JobKind.ONE_OFF: "a job that runs once"}),
+    Setting("concurrency_key", "concurrency_key", Topic.QUEUEING,
+            "Jobs with the same key share one --concurrency-limit.",
+            option="--concurrency-key KEY", written=(1, None)),
+    Setting("concurrency_limit", "concurrency_limit", Topic.QUEUEING,
+            "Maximum of simultaneous executions for --concurrency-key.  [default: 1]",
+            written=(1, None)),
+    Setting("dependencies.rule", "dependency_rule"),
+)
+# fmt: on
