@@ -9,8 +9,9 @@ import click
 from raftsched.cli.calendars.file import DATE_COLUMN, DATE_ORDER, read_calendar
 from raftsched.cli.calendars.text import TextOptions
 from raftsched.cli.connection import Connection, connects, connects_to_read
+from raftsched.cli.printing.answers import print_answer, print_list, table
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, failure_of
-from raftsched.cli.printing.output import print_facts, print_json, print_table
+from raftsched.cli.printing.output import print_facts, print_json
 from raftsched.cli.reading.names import namespace_option
 from raftsched.cli.reading.values import GIVEN, ZONE, WholeNumber
 from raftsched.client import Calendar, JobState, SyncClient
@@ -107,18 +108,13 @@ def list_calendars(connection: Connection, namespace: str, limit: int) -> None:
       raftsched calendar list --namespace billing --json
     """
     with connection.client() as client:
-        found = list(islice(client.calendars(namespace=namespace, linearizable=True), limit + 1))
-    more = len(found) > limit
-    if connection.as_json:
-        print_json({"calendars": found[:limit], "more": more})
-        return
-    print_table(
-        ("name", "days", "windows"),
-        ((one.name, len(one.dates), len(one.windows)) for one in found[:limit]),
-        empty="there are no calendars",
-    )
-    if more:
-        click.echo(f"there are more than {limit}: see --limit")
+        found = client.calendars(namespace=namespace, linearizable=True)
+        show = table(("name", "days", "windows"), _row, empty="there are no calendars")
+        print_list(connection, "calendars", found, limit, show)
+
+
+def _row(one: Calendar) -> tuple[object, ...]:
+    return one.name, len(one.dates), len(one.windows)
 
 
 @calendar.command("delete", epilog=EXIT_CODES_HELP)
@@ -140,10 +136,7 @@ def delete(connection: Connection, name: str, namespace: str) -> None:
             if error.reason == "CALENDAR_IN_USE" and (users := _jobs_using(client, name, namespace)):
                 failure.advice = f"cancel or update the jobs that use the calendar, such as {', '.join(users)}"
             raise failure from error
-    if connection.as_json:
-        print_json({"name": name, "deleted": True})
-    else:
-        click.echo(f"calendar {name} is deleted")
+    print_answer(connection, {"name": name, "deleted": True}, f"calendar {name} is deleted")
 
 
 def _counted(number: int, what: str) -> str:

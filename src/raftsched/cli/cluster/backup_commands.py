@@ -14,6 +14,7 @@ from raftsched.cli.cluster.commands import ask_nodes
 from raftsched.cli.cluster.node_stubs import cluster_stub, first_answer
 from raftsched.cli.connection import Connection, chosen_connection, connects
 from raftsched.cli.node.data_folder import locked
+from raftsched.cli.printing.answers import print_answer
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, UNAVAILABLE, USAGE, Failure, reported
 from raftsched.cli.printing.output import print_facts, print_json
 from raftsched.cli.printing.progress import Show, progress
@@ -71,10 +72,11 @@ def backup(connection: Connection, file: Path, without_quorum: bool) -> None:
             raise Failure(str(error)) from error
         except RaftschedError as error:
             raise Failure(f"the backup arrived incomplete or damaged: {error.message}", reason=error.reason) from error
-    if connection.as_json:
-        print_json({"file": str(file), "from": address, **asdict(header)})
-    else:
-        _print(header, [("file", file), ("from", f"node {header.node}, {address}")])
+    print_answer(
+        connection,
+        {"file": str(file), "from": address, **asdict(header)},
+        lambda: _print(header, [("file", file), ("from", f"node {header.node}, {address}")]),
+    )
 
 
 @contextmanager

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 import click
 
 from raftsched.cli.connection import Connection, connects
+from raftsched.cli.printing.answers import print_answer
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import document, print_json, print_table
 from raftsched.cli.reading.values import GIVEN, PEER, WholeNumber
@@ -81,10 +82,7 @@ def transfer(connection: Connection, to: int | None, request_id: str | None) -> 
     """
     with connection.client() as client:
         leader = client.transfer_leadership(to, request_id=request_id)
-    if connection.as_json:
-        print_json({"leader": leader})
-    else:
-        click.echo(f"node {leader} leads")
+    print_answer(connection, {"leader": leader}, f"node {leader} leads")
 
 
 def _answer(connection: Connection, nodes: Sequence[NodeStatus], told: str, *more: str) -> None:

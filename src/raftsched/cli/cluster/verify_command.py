@@ -10,8 +10,9 @@ import grpc
 
 from raftsched.cli.cluster.node_stubs import cluster_stub, first_answer
 from raftsched.cli.connection import Connection, connects
+from raftsched.cli.printing.answers import print_answer
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
-from raftsched.cli.printing.output import print_json, print_table
+from raftsched.cli.printing.output import print_table
 from raftsched.cli.printing.progress import Show, progress
 from raftsched.cli.reading.values import DURATION
 from raftsched.client import NodeStatus
@@ -75,10 +76,7 @@ def verify(connection: Connection, wait_ms: int) -> None:
         credentials = connection.credentials()
         index = _start(connection.nodes or [node.address for node in nodes], credentials)
         verdicts = _follow(nodes, index, credentials, wait_s=wait_ms / 1000, show=show)
-    if connection.as_json:
-        print_json({"index": index, "nodes": [_document(one) for one in verdicts]})
-    else:
-        _print(verdicts)
+    print_answer(connection, {"index": index, "nodes": [_document(one) for one in verdicts]}, lambda: _print(verdicts))
     if not all(one.is_whole for one in verdicts):
         raise SystemExit(1)
 

@@ -22,8 +22,9 @@ from raftsched.cli.crontab.jobs import (
     plan,
 )
 from raftsched.cli.crontab.users import is_user, suspected_users, user_notes
+from raftsched.cli.printing.answers import print_answer
 from raftsched.cli.printing.exit_codes import ERROR, EXIT_CODES_HELP, USAGE, Failure, reported
-from raftsched.cli.printing.output import harmless, local_time, print_json, print_table, shortened
+from raftsched.cli.printing.output import harmless, local_time, print_table, shortened
 from raftsched.cli.printing.progress import progress
 from raftsched.cli.reading.names import namespace_option
 from raftsched.cli.reading.text_files import decoded, read_file
@@ -184,10 +185,11 @@ def import_crontab(
                 lines.append(_register(client, one, sync=sync))
             lines += _of_lines_that_went(client, {one.name for one in planned}, options, sync=sync and not is_spoiled)
     lines.sort(key=lambda line: line.line or 1_000_000)
-    if connection.as_json:
-        print_json({"source": name, "time_zone": options.time_zone, "lines": lines, "notes": notes})
-    else:
-        _print_lines(lines, notes, options)
+    print_answer(
+        connection,
+        {"source": name, "time_zone": options.time_zone, "lines": lines, "notes": notes},
+        lambda: _print_lines(lines, notes, options),
+    )
     undone = {"refused", "differs", "left"} if sync else {"refused", "differs"}
     if any(line.outcome in undone for line in lines) or not (planned or sync):
         raise SystemExit(ERROR)

@@ -7,8 +7,9 @@ import click
 
 from raftsched.cli.connection import Connection
 from raftsched.cli.jobs.waiting import conclude
+from raftsched.cli.printing.answers import print_answer
 from raftsched.cli.printing.exit_codes import ERROR, EXIT_CODES_HELP
-from raftsched.cli.printing.output import print_json, print_table
+from raftsched.cli.printing.output import print_table
 from raftsched.cli.reading.values import WholeNumber
 from raftsched.cli.search.bulk_options import connects_in_bulk
 from raftsched.client import BulkKind, Execution, JobNotFound, JobState, RaftschedError, SyncClient
@@ -122,7 +123,8 @@ def discard(connection: Connection, execution_ids: tuple[int, ...], request_id: 
     """
     with connection.client() as client:
         client.discard(execution_ids, request_id=request_id)
-    if connection.as_json:
-        print_json({"discarded": execution_ids})
-    else:
-        click.echo(f"discarded {len(execution_ids)} dead letter{'s' if len(execution_ids) > 1 else ''}")
+    print_answer(
+        connection,
+        {"discarded": execution_ids},
+        f"discarded {len(execution_ids)} dead letter{'s' if len(execution_ids) > 1 else ''}",
+    )

@@ -1,15 +1,15 @@
 """`raftsched backfill`: runs a recurring job for scheduled times that are past."""
 
 from datetime import datetime, timedelta
-from itertools import islice
 from zoneinfo import ZoneInfo
 
 import click
 
 from raftsched.cli.connection import Connection, connects, connects_to_read
 from raftsched.cli.jobs.waiting import conclude, wait_option
+from raftsched.cli.printing.answers import print_answer, print_list, table
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
-from raftsched.cli.printing.output import print_facts, print_json, print_table
+from raftsched.cli.printing.output import print_facts, print_json
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.reading.names import chosen_job, job_argument
 from raftsched.cli.reading.values import DURATION, GIVEN, ZONE, WholeNumber
@@ -161,18 +161,9 @@ def list_backfills(
       raftsched backfill list nightly
     """
     with connection.client(namespace) as client:
-        found = list(islice(client.backfills(chosen_job(job_id, name), linearizable=True), limit + 1))
-    more = len(found) > limit
-    if connection.as_json:
-        print_json({"backfills": found[:limit], "more": more})
-        return
-    print_table(
-        ("backfill", "state", "start", "end", "times", "fired", "passed over"),
-        (_row(one) for one in found[:limit]),
-        empty="it has none",
-    )
-    if more:
-        click.echo(f"there are more than {limit}: see --limit")
+        found = client.backfills(chosen_job(job_id, name), linearizable=True)
+        columns = ("backfill", "state", "start", "end", "times", "fired", "passed over")
+        print_list(connection, "backfills", found, limit, table(columns, _row, empty="it has none"))
 
 
 @backfill.command("cancel", epilog=EXIT_CODES_HELP)
@@ -189,10 +180,7 @@ def cancel(connection: Connection, backfill_id: int) -> None:
     """
     with connection.client() as client:
         found = client.cancel_backfill(backfill_id)
-    if connection.as_json:
-        print_json(found)
-    else:
-        click.echo(f"backfill {found.id} is {found.state}: {found.fired} of {found.total} have fired")
+    print_answer(connection, found, f"backfill {found.id} is {found.state}: {found.fired} of {found.total} have fired")
 
 
 def _range(start: str, end: str, tz: ZoneInfo | None) -> tuple[datetime, datetime]:

@@ -10,8 +10,9 @@ from raftsched.cli.connection import Connection, connects
 from raftsched.cli.jobs.several_jobs import change_each
 from raftsched.cli.jobs.spec import read_payload
 from raftsched.cli.jobs.waiting import conclude, wait_option
+from raftsched.cli.printing.answers import print_answer
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
-from raftsched.cli.printing.output import local_time, print_json
+from raftsched.cli.printing.output import local_time
 from raftsched.cli.reading.names import chosen_job, job_argument, jobs_argument, shown_job
 from raftsched.cli.reading.values import GIVEN, ZONE
 from raftsched.cli.schedules.options import moment
@@ -134,10 +135,7 @@ def reschedule(
     time = moment(run_at, tz, "--run-at")
     with connection.client(namespace) as client:
         rescheduled = client.reschedule(chosen_job(job_id, name), time)
-    if connection.as_json:
-        print_json(rescheduled)
-    else:
-        click.echo(_line(rescheduled, "is rescheduled"))
+    print_answer(connection, rescheduled, _line(rescheduled, "is rescheduled"))
 
 
 @click.command("trigger", epilog=EXIT_CODES_HELP)

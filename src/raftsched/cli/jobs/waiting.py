@@ -10,6 +10,7 @@ from typing import Any
 import click
 
 from raftsched.cli.connection import Connection
+from raftsched.cli.printing.answers import print_answer
 from raftsched.cli.printing.exit_codes import ERROR, INTERRUPTED, Failure, failure_of
 from raftsched.cli.printing.output import document, harmless, print_json
 from raftsched.cli.printing.progress import Show, progress
@@ -132,10 +133,11 @@ def conclude(
             failure.message = f"the work was started, but its outcome is unknown: {failure.message}"
             failure.advice = "look before you start it again: raftsched execution list"
             raise failure from error
-    if connection.as_json:
-        print_json({**document(answer), "waited": outcome})
-    else:
-        click.echo(harmless(outcome.summary) + (f"\n  {outcome.command}" if outcome.command else ""))
+    print_answer(
+        connection,
+        {**document(answer), "waited": outcome},
+        harmless(outcome.summary) + (f"\n  {outcome.command}" if outcome.command else ""),
+    )
     if not outcome.succeeded:
         raise SystemExit(ERROR)
 

@@ -1,12 +1,11 @@
 """`raftsched alert`: open alerts, the rules that raise them, and the channels that deliver them."""
 
-from collections.abc import Callable, Iterator, Sequence
-from itertools import islice
-from typing import TypeVar
+from collections.abc import Sequence
 
 import click
 
 from raftsched.cli.connection import Connection, connects, connects_to_read
+from raftsched.cli.printing.answers import print_answer, print_list
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, Failure
 from raftsched.cli.printing.output import document, duration_ms, harmless, local_time, print_json, print_table
 from raftsched.cli.printing.watching import connects_and_watches
@@ -25,8 +24,6 @@ from raftsched.client import (
 )
 from raftsched.model import alerts
 from raftsched.model.durations import format_duration
-
-T = TypeVar("T")
 
 _KIND = Word([alerts.kind_name(kind).lower() for kind in sorted((*alerts.IMMEDIATE_KINDS, *alerts.TIMED_KINDS))])
 _limit_option = click.option(
@@ -76,7 +73,7 @@ def list_alerts(
     """
     with connection.client() as client:
         found = client.alerts(resolved=resolved, job=job, namespace=namespace or "")
-        _list(connection, "alerts", found, limit, _print_alerts)
+        print_list(connection, "alerts", found, limit, _print_alerts)
 
 
 @rule.command("put", epilog=EXIT_CODES_HELP)
@@ -156,10 +153,7 @@ def put_rule(
             skip_reasons=[SkipReason(reason.upper()) for reason in reasons],
             channels=channels,
         )
-    if connection.as_json:
-        print_json(stored)
-    else:
-        _print_rules([stored])
+    print_answer(connection, stored, lambda: _print_rules([stored]))
 
 
 @rule.command("list", epilog=EXIT_CODES_HELP)
@@ -174,7 +168,7 @@ def list_rules(connection: Connection, namespace: str | None, limit: int) -> Non
       raftsched alert rule list
     """
     with connection.client() as client:
-        _list(
+        print_list(
             connection, "rules", client.alert_rules(namespace=namespace or "", linearizable=True), limit, _print_rules
         )
 
@@ -250,7 +244,7 @@ def list_channels(connection: Connection, limit: int) -> None:
       raftsched alert channel list
     """
     with connection.client() as client:
-        _list(connection, "channels", client.alert_channels(linearizable=True), limit, _print_channels)
+        print_list(connection, "channels", client.alert_channels(linearizable=True), limit, _print_channels)
 
 
 @channel.command("delete", epilog=EXIT_CODES_HELP)
@@ -283,10 +277,7 @@ def send_test(connection: Connection, name: str) -> None:
         attempt = delivery.attempts[-1]
         if delivery.state != DeliveryState.DELIVERED:
             raise Failure(f"node {attempt.node} could not deliver the message: {harmless(attempt.error)}")
-    if connection.as_json:
-        print_json(delivery)
-    else:
-        click.echo(f"node {attempt.node} delivered the message {delivery.message_id}")
+    print_answer(connection, delivery, f"node {attempt.node} delivered the message {delivery.message_id}")
 
 
 @channel.command("history", epilog=EXIT_CODES_HELP)
@@ -301,27 +292,11 @@ def history(connection: Connection, name: str, limit: int) -> None:
       raftsched alert channel history ops
     """
     with connection.client() as client:
-        _list(connection, "deliveries", client.alert_deliveries(name, linearizable=True), limit, _print_deliveries)
-
-
-def _list(
-    connection: Connection, noun: str, items: Iterator[T], limit: int, show: Callable[[Sequence[T]], None]
-) -> None:
-    found = list(islice(items, limit))
-    more = next(items, None) is not None
-    if connection.as_json:
-        print_json({noun: found, "more": more})
-        return
-    show(found)
-    if more:
-        click.echo(f"there are more than {limit}: see --limit")
+        print_list(connection, "deliveries", client.alert_deliveries(name, linearizable=True), limit, _print_deliveries)
 
 
 def _print_deleted(connection: Connection, noun: str, name: str) -> None:
-    if connection.as_json:
-        print_json({"name": name, "deleted": True})
-    else:
-        click.echo(f"there is no {noun} {name} any more")
+    print_answer(connection, {"name": name, "deleted": True}, f"there is no {noun} {name} any more")
 
 
 def _print_alerts(found: Sequence[Alert]) -> None:

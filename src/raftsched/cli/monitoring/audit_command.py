@@ -1,13 +1,12 @@
 """`raftsched audit`: shows who changed what, and when."""
 
-from itertools import islice
 from zoneinfo import ZoneInfo
 
 import click
 
 from raftsched.cli.connection import Connection
+from raftsched.cli.printing.answers import print_list, table
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
-from raftsched.cli.printing.output import print_json, print_table
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.reading.names import JOB, any_namespace
 from raftsched.cli.reading.values import GIVEN, ZONE, WholeNumber
@@ -68,20 +67,12 @@ def audit(
             until=past_time(until, tz, "--until") if until else None,
             linearizable=True,
         )
-        found = list(islice(records, limit + 1))
-    if connection.as_json:
-        print_json({"records": found[:limit], "more": len(found) > limit})
-        return
-    print_table(
-        ("time", "action", "subject", "caller", "changes"),
-        (
-            (one.time, one.action, _subject(one), one.caller, "\n".join(map(_change, one.changes)))
-            for one in found[:limit]
-        ),
-        empty="no recorded change matches",
-    )
-    if len(found) > limit:
-        click.echo(f"there are more than {limit}: see --limit")
+        columns = ("time", "action", "subject", "caller", "changes")
+        print_list(connection, "records", records, limit, table(columns, _row, empty="no recorded change matches"))
+
+
+def _row(one: AuditRecord) -> tuple[object, ...]:
+    return one.time, one.action, _subject(one), one.caller, "\n".join(map(_change, one.changes))
 
 
 def _subject(record: AuditRecord) -> str:

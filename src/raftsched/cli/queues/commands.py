@@ -1,21 +1,18 @@
 """`raftsched queue`: shows queues and their workers, and pauses and resumes queues."""
 
-from collections.abc import Callable, Iterator, Sequence
-from itertools import islice
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
 from raftsched.cli.connection import Connection, connects, request_id_option
+from raftsched.cli.printing.answers import print_list, table
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
-from raftsched.cli.printing.output import duration_ms, print_facts, print_json, print_table, shortened
+from raftsched.cli.printing.output import duration_ms, print_facts, print_json, shortened
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.reading.names import QUEUE
 from raftsched.cli.reading.values import WholeNumber
 from raftsched.client import Queue, WorkerStatus
 from raftsched.model.phrases import rough_span
-
-T = TypeVar("T")
 
 _NAME = click.argument("name", type=QUEUE)
 _LIMIT = click.option(
@@ -45,7 +42,7 @@ def list_queues(connection: Connection, prefix: str, busy: bool, limit: int) -> 
     columns = ("queue", "state", "ready", "oldest", "running", "workers", "done/s", "failed/s")
     with connection.client() as client:
         found = client.queues(prefix=prefix, busy=busy, linearizable=True)
-        _print_list(connection, "queues", found, limit, columns, _queue_row)
+        print_list(connection, "queues", found, limit, table(columns, _queue_row, empty="no queues found"))
 
 
 @queue.command("get", epilog=EXIT_CODES_HELP)
@@ -109,19 +106,7 @@ def workers(connection: Connection, name: str | None, limit: int) -> None:
     columns = ("session", "worker", "state", "holds", "queues", "handlers")
     with connection.client() as client:
         found = client.workers(queue=name or "", linearizable=True)
-        _print_list(connection, "workers", found, limit, columns, _worker_row)
-
-
-def _print_list(
-    connection: Connection, noun: str, items: Iterator[T], limit: int, columns: Sequence[str], row: Callable[[T], Any]
-) -> None:
-    shown, more = list(islice(items, limit)), next(items, None) is not None
-    if connection.as_json:
-        print_json({noun: shown, "more": more})
-        return
-    print_table(columns, map(row, shown), empty=f"no {noun} found")
-    if more:
-        click.echo(f"there are more than {limit}: see --limit")
+        print_list(connection, "workers", found, limit, table(columns, _worker_row, empty="no workers found"))
 
 
 def _print_queue(connection: Connection, found: Queue) -> None:

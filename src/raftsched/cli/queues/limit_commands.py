@@ -1,13 +1,13 @@
 """`raftsched limit`: how fast, and how many at once, executions of a queue, tenant or handler are leased."""
 
-from itertools import islice
 from typing import Any
 
 import click
 
 from raftsched.cli.connection import Connection, connects
+from raftsched.cli.printing.answers import print_answer, print_list, table
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
-from raftsched.cli.printing.output import print_json, print_table
+from raftsched.cli.printing.output import print_table
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.reading.values import GIVEN, WholeNumber, Word
 from raftsched.client import Limit, LimitScope
@@ -71,10 +71,7 @@ def put(
             burst=burst or 0,
             weight=weight or 0,
         )
-    if connection.as_json:
-        print_json(stored)
-    else:
-        print_table(_COLUMNS, [_row(stored)], empty="")
+    print_answer(connection, stored, lambda: print_table(_COLUMNS, [_row(stored)], empty=""))
 
 
 @limit.command("list", epilog=EXIT_CODES_HELP)
@@ -89,14 +86,8 @@ def list_limits(connection: Connection, count: int) -> None:
       raftsched limit list --limit 1000 --json
     """
     with connection.client() as client:
-        found = list(islice(client.limits(linearizable=True), count + 1))
-    more = len(found) > count
-    if connection.as_json:
-        print_json({"limits": found[:count], "more": more})
-        return
-    print_table(_COLUMNS, map(_row, found[:count]), empty="there are no limits")
-    if more:
-        click.echo(f"there are more than {count}: see --limit")
+        found = client.limits(linearizable=True)
+        print_list(connection, "limits", found, count, table(_COLUMNS, _row, empty="there are no limits"))
 
 
 @limit.command("delete", epilog=EXIT_CODES_HELP)
@@ -114,10 +105,7 @@ def delete(connection: Connection, scope: str, name: str) -> None:
     """
     with connection.client() as client:
         client.delete_limit(LimitScope(scope.upper()), name)
-    if connection.as_json:
-        print_json({"scope": scope.upper(), "name": name, "deleted": True})
-    else:
-        click.echo(f"{scope} {name} has no limit")
+    print_answer(connection, {"scope": scope.upper(), "name": name, "deleted": True}, f"{scope} {name} has no limit")
 
 
 def _row(found: Limit) -> tuple[Any, ...]:

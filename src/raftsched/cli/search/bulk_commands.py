@@ -1,13 +1,13 @@
 """`raftsched bulk`: shows, waits for and cancels the actions that commands with a filter have started."""
 
 import sys
-from itertools import islice
 
 import click
 from rich.console import Console
 from rich.progress import Progress
 
 from raftsched.cli.connection import Connection, connects
+from raftsched.cli.printing.answers import print_answer, print_list, table
 from raftsched.cli.printing.exit_codes import ERROR, EXIT_CODES_HELP
 from raftsched.cli.printing.output import print_facts, print_json, print_table
 from raftsched.cli.printing.watching import connects_and_watches
@@ -50,17 +50,14 @@ def list_actions(connection: Connection, limit: int) -> None:
       raftsched bulk list
     """
     with connection.client() as client:
-        found = list(islice(client.bulk_actions(linearizable=True), limit + 1))
-    if connection.as_json:
-        print_json({"actions": found[:limit], "more": len(found) > limit})
-        return
-    print_table(
-        ("id", "state", "progress", "refused", "started", "caller"),
-        ((one.id, one.state, _progress(one), one.refused, one.create_time, one.caller) for one in found[:limit]),
-        empty="there are no bulk actions",
-    )
-    if len(found) > limit:
-        click.echo(f"there are more than {limit}: see --limit")
+        show = table(
+            ("id", "state", "progress", "refused", "started", "caller"), _row, empty="there are no bulk actions"
+        )
+        print_list(connection, "actions", client.bulk_actions(linearizable=True), limit, show)
+
+
+def _row(one: BulkAction) -> tuple[object, ...]:
+    return one.id, one.state, _progress(one), one.refused, one.create_time, one.caller
 
 
 @bulk.command("get", epilog=EXIT_CODES_HELP)
@@ -112,10 +109,7 @@ def cancel(connection: Connection, action_id: int) -> None:
     """
     with connection.client() as client:
         action = client.cancel_bulk_action(action_id)
-    if connection.as_json:
-        print_json(action)
-    else:
-        click.echo(_summary(action))
+    print_answer(connection, action, _summary(action))
 
 
 def follow(connection: Connection, client: SyncClient, action: BulkAction) -> BulkAction:

@@ -11,8 +11,9 @@ from typing import Any
 import click
 
 from raftsched.cli.connection import Connection
+from raftsched.cli.printing.answers import Show, print_list
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
-from raftsched.cli.printing.output import print_json, print_table, shortened
+from raftsched.cli.printing.output import print_table, shortened
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.reading.values import WholeNumber, any_of
 from raftsched.cli.schedules.options import schedule_summary
@@ -61,7 +62,7 @@ def list_jobs(connection: Connection, where: JobFilter, sort: str, limit: int) -
             connection, limit, client.list, order=JobOrder(sort.upper()), recent_runs=_HISTORY_LENGTH, **where
         )
     advice = "--limit, --search and --sort"
-    _show(connection, "jobs", found, limit, _job_row, where, empty="no job matches", advice=advice)
+    print_list(connection, "jobs", found, limit, _table(_job_row, where, "no job matches"), advice)
 
 
 @click.command("list", epilog=EXIT_CODES_HELP)
@@ -79,7 +80,7 @@ def list_executions(connection: Connection, where: ExecutionFilter, limit: int) 
     """
     with connection.client() as client:
         found = _first(connection, limit, client.find_executions, **where)
-    _show(connection, "executions", found, limit, _execution_row, where, empty="no execution matches", advice="--limit")
+    print_list(connection, "executions", found, limit, _table(_execution_row, where, "no execution matches"))
 
 
 @click.command("list", epilog=EXIT_CODES_HELP)
@@ -101,7 +102,7 @@ def list_dead_letters(connection: Connection, where: DeadLetterFilter, newest: b
         found = _first(connection, limit, client.dead_letters, newest_first=newest, **where)
     empty = "no dead letter matches" if where.keys() - {"namespace"} else "there are no dead letters"
     advice = "--limit" if newest else "--limit and --newest"
-    _show(connection, "dead_letters", found, limit, _dead_letter_row, where, empty=empty, advice=advice)
+    print_list(connection, "dead_letters", found, limit, _table(_dead_letter_row, where, empty), advice)
 
 
 @contextmanager
@@ -129,25 +130,15 @@ def _first(connection: Connection, limit: int, search: Callable[..., Iterator[An
         return list(islice(found, min(limit + 1, sys.maxsize)))
 
 
-def _show(
-    connection: Connection,
-    key: str,
-    found: Sequence[Any],
-    limit: int,
-    row: Callable[[Any], dict[str, Any]],
-    where: JobFilter | DeadLetterFilter,
-    *,
-    empty: str,
-    advice: str,
-) -> None:
-    if connection.as_json:
-        print_json({key: found[:limit], "more": len(found) > limit})
-        return
-    is_mixed = where.get("namespace") == ALL_NAMESPACES
-    rows = [({"namespace": one.namespace} if is_mixed else {}) | row(one) for one in found[:limit]]
-    print_table(list(rows[0]) if rows else (), [list(one.values()) for one in rows], empty=empty)
-    if len(found) > limit:
-        click.echo(f"there are more than {limit}: see {advice}")
+def _table(row: Callable[[Any], dict[str, Any]], where: JobFilter | DeadLetterFilter, empty: str) -> Show[Any]:
+    """A list of all namespaces gets a column for the namespace."""
+
+    def show(found: Sequence[Any]) -> None:
+        is_mixed = where.get("namespace") == ALL_NAMESPACES
+        rows = [({"namespace": one.namespace} if is_mixed else {}) | row(one) for one in found]
+        print_table(list(rows[0]) if rows else (), [list(one.values()) for one in rows], empty=empty)
+
+    return show
 
 
 def _job_row(job: Job) -> dict[str, Any]:

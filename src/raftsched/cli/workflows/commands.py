@@ -7,8 +7,9 @@ import click
 from raftsched.cli.apply.report import print_result
 from raftsched.cli.connection import Connection, connects, request_id_option
 from raftsched.cli.jobs.waiting import conclude, wait_option
+from raftsched.cli.printing.answers import print_answer
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, USAGE, Failure, report
-from raftsched.cli.printing.output import local_time, print_json
+from raftsched.cli.printing.output import local_time
 from raftsched.cli.reading.input_warnings import warn_about_weekdays
 from raftsched.cli.reading.names import namespace_option, workflow_argument
 from raftsched.cli.reading.text_files import read_file
@@ -151,10 +152,7 @@ def delete(connection: Connection, workflow_id: int | str, namespace: str, reque
     """
     with connection.client(namespace) as client:
         client.delete_workflow(workflow_id, request_id=request_id)
-    if connection.as_json:
-        print_json({"workflow": workflow_id, "deleted": True})
-    else:
-        click.echo(f"workflow {workflow_id} is deleted")
+    print_answer(connection, {"workflow": workflow_id, "deleted": True}, f"workflow {workflow_id} is deleted")
 
 
 @workflow.command("trigger", epilog=EXIT_CODES_HELP)
@@ -188,7 +186,4 @@ def trigger(
 
 
 def _show(connection: Connection, info: WorkflowInfo) -> None:
-    if connection.as_json:
-        print_json(info)
-    else:
-        click.echo(f"workflow {info.id} is {info.state}")
+    print_answer(connection, info, f"workflow {info.id} is {info.state}")

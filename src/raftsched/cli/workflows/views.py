@@ -1,5 +1,6 @@
 """`raftsched workflow list`, `get` and `history`."""
 
+import sys
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
@@ -10,6 +11,7 @@ from zoneinfo import ZoneInfo
 import click
 
 from raftsched.cli.connection import Connection
+from raftsched.cli.printing.answers import print_list, table
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import cell, print_facts, print_json, print_table, shortened
 from raftsched.cli.printing.watching import connects_and_watches
@@ -41,29 +43,14 @@ def list_workflows(connection: Connection, namespace: str, state: str | None, se
     with connection.client() as client:
         wanted = WorkflowState((state or "unspecified").upper())
         listed = client.workflows(namespace=namespace, state=wanted, search=search, linearizable=True)
-        found = list(islice(listed, limit or None))
-        has_more = next(listed, None) is not None
-    if connection.as_json:
-        print_json({"workflows": found, "more": has_more})
-        return
-    print_table(
-        ("id", "name", "state", "nodes", "last run", "next run", "namespace"),
-        (
-            (
-                one.id,
-                one.name or f"({one.first_node})",
-                one.state,
-                one.node_count,
-                one.last_run and one.last_run.state,
-                one.next_run_time,
-                one.namespace,
-            )
-            for one in found
-        ),
-        empty="no workflow matches",
-    )
-    if has_more:
-        click.echo(f"there are more than {limit}: see --limit")
+        columns = ("id", "name", "state", "nodes", "last run", "next run", "namespace")
+        show = table(columns, _workflow_row, empty="no workflow matches")
+        print_list(connection, "workflows", listed, limit or sys.maxsize, show)
+
+
+def _workflow_row(one: WorkflowInfo) -> tuple[object, ...]:
+    name, last_state = one.name or f"({one.first_node})", one.last_run and one.last_run.state
+    return one.id, name, one.state, one.node_count, last_state, one.next_run_time, one.namespace
 
 
 @click.command("get", epilog=EXIT_CODES_HELP)
