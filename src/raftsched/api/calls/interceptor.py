@@ -29,7 +29,7 @@ from raftsched.model.errors import (
 
 # One line for each call, under its own name so that operators can turn it up, down or elsewhere.
 access_log = logging.getLogger("raftsched.access")
-log = logging.getLogger(__name__)
+log = logging.getLogger("raftsched.api.interceptor")
 
 # Unary calls of the public services that may be under way; each may hold a request of MAX_MESSAGE_BYTES at worst.
 MAX_CALLS = 2_000

@@ -7,7 +7,7 @@ import os
 import threading
 from collections.abc import Iterator
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("raftsched.cli.worker_exit")
 
 _LEAST_PATIENCE_S = 1.0
 

@@ -17,7 +17,7 @@ from raftsched.client.messages.results import MAX_RESULT_BYTES
 from raftsched.model.limits import BACKOFF_MAX_MS
 from raftsched.version import VERSION
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("raftsched.cli.http_handler")
 
 NO_ANSWER_CLASS = "http.NoAnswer"
 # Below the two seconds after which gunicorn closes an idle connection. A request that meets the close costs an attempt.

@@ -14,7 +14,7 @@ from raftsched.client import Context, PlainFailure
 
 SHELL_HANDLER = "shell.run"
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("raftsched.cli.shell_handler")
 
 
 @dataclass(frozen=True)

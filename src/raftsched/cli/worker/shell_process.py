@@ -16,7 +16,7 @@ from typing import IO, Self
 
 from raftsched.client.messages.results import MAX_RESULT_BYTES
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("raftsched.cli.shell_command")
 
 # Errors and logs keep the end of the output, which usually gives the reason for a failure. An error holds 4 KiB.
 OUTPUT_TAIL_BYTES = 3_500

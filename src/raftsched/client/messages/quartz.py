@@ -4,7 +4,7 @@ import logging
 import re
 from functools import lru_cache
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("raftsched.client.quartz")
 
 _COUNTED_FROM_ONE = re.compile(r"(?:^|[,-])[1-7]")
 

@@ -33,7 +33,7 @@ from raftsched.client.transport.host import check_host, note_channel
 from raftsched.client.transport.network import CHANNEL_OPTIONS, explained, no_node_answers, was_never_sent
 from raftsched.client.transport.stubs import Answer, Method, Request, Stubs
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("raftsched.client.channels")
 
 _FIRST_BACKOFF_S = 0.05
 _LONGEST_BACKOFF_S = 1.0
