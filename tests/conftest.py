@@ -1,5 +1,6 @@
 """Settings for all tests: seeded examples, a time limit for each test, and no skips in CI."""
 
+import gc
 import os
 from collections.abc import Generator
 from typing import TypeVar
@@ -17,6 +18,19 @@ SOAK_TIME_LIMIT_S = 3_600 * PATIENCE
 
 # Property tests are seeded and have no deadlines. `--hypothesis-profile default` tries new examples.
 settings.load_profile("ci")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Modules and collected tests live to the end. A full garbage collection would walk them all, for 0.2 s."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        # Nodes run with this threshold too.
+        gc.set_threshold(20_000)
+        gc.enable()
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

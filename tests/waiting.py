@@ -29,11 +29,13 @@ def until(
     condition: Callable[[], T | None], what: str = _UNNAMED, deadline_s: float = _USUAL_S, every_s: float = 0.05
 ) -> T:
     """Asks until the answer is true, and returns it. Raises DeadlinePassed after `deadline_s` times the patience."""
-    end_s = time.monotonic() + deadline_s * PATIENCE
+    began_s = time.monotonic()
     while not (answer := condition()):
-        if time.monotonic() > end_s:
+        waited_s = time.monotonic() - began_s
+        if waited_s > deadline_s * PATIENCE:
             raise _too_late(what, deadline_s, answer)
-        time.sleep(every_s)
+        # Questions take the nodes' time, so a long wait asks less often.
+        time.sleep(min(max(every_s, waited_s / 10), 4 * every_s))
     return answer
 
 
@@ -58,10 +60,9 @@ async def eventually(
         raise
 
 
-def let_last(fault: str, seconds: float) -> None:
-    """Returns when the fault has lasted so long. Its length is part of the fault, so the patience leaves it alone."""
-    end_s = time.monotonic() + seconds
-    until(lambda: time.monotonic() >= end_s, f"it has lasted: {fault}", seconds + 10)
+def let_last(_fault: str, seconds: float) -> None:
+    """Returns when the fault has lasted so long. Its length is part of the fault, so patience leaves it alone."""
+    time.sleep(seconds)
 
 
 def _too_late(what: str, deadline_s: float, answer: object) -> DeadlinePassed:

@@ -13,7 +13,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from raftsched.raft.peer_connection import PEER_PORT_DISTANCE
-from tests.waiting import PATIENCE, DeadlinePassed
+from tests.cluster.forks import Fork, can_fork
+from tests.waiting import DeadlinePassed, until
 
 # When this machine's monotonic clock was zero, in ns since the epoch: for processes whose time of day is not right.
 BOOT_VARIABLE = "RAFTSCHED_TEST_BOOT_NS"
@@ -73,7 +74,7 @@ class Process:
         self.command = list(command)
         self.log_path = log_path
         self._environment = dict(environment)
-        self._popen: subprocess.Popen[bytes] | None = None
+        self._popen: subprocess.Popen[bytes] | Fork | None = None
         self._frozen = False
 
     @property
@@ -93,17 +94,21 @@ class Process:
     def start(self) -> None:
         assert not self.alive, f"{self.name} runs already"
         self.log_path.parent.mkdir(parents=True, exist_ok=True)
+        self._frozen = False
+        environment = {**os.environ, **self._environment}
         with self.log_path.open("ab") as log:
+            if can_fork(self.command, self._environment):
+                self._popen = Fork(self.name, self.command, ROOT, environment, self.log_path)
+                return
             self._popen = subprocess.Popen(
                 self.command,
                 cwd=ROOT,
-                env={**os.environ, **self._environment},
+                env=environment,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=subprocess.STDOUT,
                 start_new_session=True,
             )
-        self._frozen = False
 
     def require_alive(self) -> None:
         if not self.alive:
@@ -114,7 +119,7 @@ class Process:
         """kill -9 of the process and all it started; returns when it is gone."""
         if self._popen is not None:
             self._signal(signal.SIGKILL)
-            self._popen.wait()
+            until(lambda: not self.alive, f"{self.name} is gone", every_s=0.002)
         self._frozen = False
 
     def freeze(self) -> None:
@@ -130,9 +135,11 @@ class Process:
         assert self._popen is not None
         self._signal(signal.SIGTERM)
         try:
-            return self._popen.wait(deadline_s * PATIENCE)
-        except subprocess.TimeoutExpired:
-            raise DeadlinePassed(f"{self.name} still runs {deadline_s:.0f} s after SIGTERM:\n{self.tail()}") from None
+            until(lambda: not self.alive, f"{self.name} ends after SIGTERM", deadline_s, every_s=0.01)
+        except DeadlinePassed as error:
+            error.add_note(self.tail())
+            raise
+        return self._popen.returncode
 
     def tail(self, lines: int = 40) -> str:
         if not self.log_path.exists():

@@ -1,0 +1,111 @@
+"""Starts `raftsched` by forking a process that has imported it already. Imports are most of the cost of a node's start.
+
+`python -m tests.cluster.forks` is such a parent. It reads one JSON request a line, and answers each with a line.
+"""
+
+import atexit
+import functools
+import gc
+import importlib
+import json
+import os
+import runpy
+import subprocess
+import sys
+import threading
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+MAIN = "raftsched.cli.main"
+COMMAND = [sys.executable, "-m", MAIN]
+_MODULES = {
+    "node": ("raftsched.cli.node.command", "raftsched.api.run"),
+    "worker": ("raftsched.cli.worker.command",),
+}
+# The loader and the interpreter read these variables when a program starts, so a fork would ignore them.
+_READ_AT_START = ("LD_", "PYTHON", "GRPC_")
+
+
+def can_fork(command: Sequence[str], environment: Mapping[str, str]) -> bool:
+    """Whether a fork can stand for this command. Benchmarks measure starts and memory, so only tests fork."""
+    return (
+        "pytest" in sys.modules
+        and any(list(command[: len(COMMAND) + 1]) == [*COMMAND, kind] for kind in _MODULES)
+        and not any(name.startswith(_READ_AT_START) for name in environment)
+    )
+
+
+class Fork:
+    """A node or worker in a session of its own, with the part of Popen's interface that Process uses."""
+
+    def __init__(
+        self, name: str, command: Sequence[str], cwd: Path, environment: Mapping[str, str], log_path: Path
+    ) -> None:
+        arguments = command[len(COMMAND) :]
+        # Forks share their parent's hashes of strings. Nodes must not, or they would agree on the order of a set.
+        self._parent = _parent(cwd, arguments[0], name if arguments[0] == "node" else "")
+        self.pid: int = self._parent.ask(arguments=arguments, environment=environment, log=str(log_path))
+        self.returncode: int | None = None
+
+    def poll(self) -> int | None:
+        with self._parent.lock:
+            if self.returncode is None:
+                self.returncode = self._parent.ask(poll=self.pid)
+        return self.returncode
+
+
+class _Parent:
+    """The test's end of a forking process, which ends when its input is closed."""
+
+    def __init__(self, cwd: Path, kind: str) -> None:
+        self.lock = threading.RLock()
+        command = [sys.executable, "-m", __name__, kind]
+        self._popen = subprocess.Popen(command, cwd=cwd, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        atexit.register(self._popen.communicate)
+
+    def ask(self, **request: object) -> Any:
+        with self.lock:
+            print(json.dumps(request), file=self._popen.stdin, flush=True)
+            answer = self._popen.stdout.readline()
+        assert answer, f"the forking process ended with status {self._popen.wait()}"
+        return json.loads(answer)
+
+
+@functools.cache
+def _parent(cwd: Path, kind: str, _name: str) -> _Parent:
+    return _Parent(cwd, kind)
+
+
+def _serve() -> dict[str, Any] | None:
+    """Returns its request in each fork, and None in the parent when the tests are over."""
+    for line in sys.stdin:
+        request = json.loads(line)
+        if "poll" in request:
+            pid, status = os.waitpid(request["poll"], os.WNOHANG)
+            print(json.dumps(os.waitstatus_to_exitcode(status) if pid else None), flush=True)
+        elif os.fork() == 0:
+            # The fork itself answers, so that its group exists before a test signals it.
+            os.setsid()
+            print(os.getpid(), flush=True)
+            return request
+    return None
+
+
+def _become(arguments: list[str], environment: dict[str, str], log: str) -> None:
+    with open(os.devnull) as nothing, open(log, "ab") as output:
+        for descriptor, file in enumerate((nothing, output, output)):
+            os.dup2(file.fileno(), descriptor)
+    os.environ.clear()
+    os.environ.update(environment)
+    sys.argv[1:] = arguments
+    runpy.run_module(MAIN, run_name="__main__", alter_sys=True)
+
+
+if __name__ == "__main__":
+    for module in _MODULES[sys.argv[1]]:
+        importlib.import_module(module)
+    # A collection in a fork would write to all of these objects, and so copy their pages.
+    gc.freeze()
+    if wanted := _serve():
+        _become(**wanted)
