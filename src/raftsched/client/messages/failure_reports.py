@@ -21,7 +21,7 @@ REPLACED_STOP_ITERATION = "coroutine raised StopIteration"
 # A handler's process imports the worker's script under this name.
 _SPAWNED_MAIN = "__mp_main__"
 _SPAWNED_PREFIX = f"{_SPAWNED_MAIN}."
-_OWN_FOLDER = __file__.rpartition("/")[0] + "/"
+_OWN_FOLDER = __file__.rsplit("/", 2)[0] + "/"
 # Python may add more than the message to these: a source line, or a suggestion.
 _EMBELLISHED = (SyntaxError, NameError, AttributeError, ImportError)
 _MAX_REMEMBERED = 1_000
