@@ -220,8 +220,9 @@ EXTRA_PASSED = 12
 EXTRA_SCHEDULED_SINCE = 13
 EXTRA_UNSEARCHED = 14
 EXTRA_DELAYED = 15
+EXTRA_READERS = 16
 # The highest of these.
-EXTRA_LAST = 15
+EXTRA_LAST = 16
 
 
 def extra(job_key: bytes, kind: int) -> bytes:

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import RETENTION_AGE_MAX_MS
 from raftsched.model.retention import RetentionSettings
@@ -24,6 +25,7 @@ from raftsched.state.rules.records import audit
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.state.rules.retention.gaps import Gaps
 from raftsched.state.rules.retention.kept_executions import OldestKept, oldest_kept
+from raftsched.state.rules.retention.readers import Readers, is_finished
 from raftsched.state.rules.retention.removal import remove_closed_jobs, remove_executions
 from raftsched.store import keys, rows
 from raftsched.store.meta import meta_keys
@@ -211,13 +213,13 @@ def _look_at_executions(context: ApplyContext, rules: _Rules, start: bytes, limi
     )
     oldest_kept = OldestKept(context, 2 * limit)
     gone: dict[bytes, bytes] = {}
-    gaps = Gaps(context)
+    gaps, readers = Gaps(context), Readers(context, 2 * limit)
     for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
         job_row = jobs.get(execution_row[rows.EXECUTION_JOB])
         if job_row is None:
             # Its deletion goes through its history, and removes this as well.
             continue
-        if not _is_finished(execution_row) or not _is_past(
+        if not is_finished(execution_row) or not _is_past(
             context, rules, oldest_kept, execution_key, execution_row, job_row
         ):
             if oldest_kept.is_spent:
@@ -225,7 +227,11 @@ def _look_at_executions(context: ApplyContext, rules: _Rules, start: bytes, limi
                 following = execution_key
                 break
             continue
-        if not _must_wait(context, execution_key, execution_row, job_row, gaps):
+        if readers.need(execution_key, execution_row):
+            if readers.is_spent:
+                following = execution_key
+                break
+        elif not _must_wait(context, execution_key, execution_row, job_row, gaps, readers):
             gone[execution_key] = execution_row
             gaps.remove(execution_key, execution_row)
     if gone:
@@ -239,14 +245,6 @@ def _look_at_executions(context: ApplyContext, rules: _Rules, start: bytes, limi
                 over[job_key] = job_row
         remove_closed_jobs(context, over)
     return _Step(max(1, len(execution_keys)), len(gone), following, execution_keys[-1] if execution_keys else b"")
-
-
-def _is_finished(execution_row: bytes) -> bool:
-    """Terminal, and no dead letter that waits to be replayed."""
-    status = execution_row[rows.EXECUTION_STATUS]
-    return status in IS_TERMINAL and (
-        status != _DEAD_LETTER or rows.number_at(execution_row, rows.EXECUTION_REPLAYED_AS) != 0
-    )
 
 
 def _is_past(
@@ -293,24 +291,30 @@ def _is_closed(job_row: bytes) -> bool:
     return job_row[rows.JOB_STATE] in (rows.JOB_FIRED, rows.JOB_CANCELLED)
 
 
-def _must_wait(context: ApplyContext, execution_key: bytes, execution_row: bytes, job_row: bytes, gaps: Gaps) -> bool:
+def _must_wait(
+    context: ApplyContext, execution_key: bytes, execution_row: bytes, job_row: bytes, gaps: Gaps, readers: Readers
+) -> bool:
     """Of a job the oldest execution goes first, so that behind a gap there is nothing under way.
 
-    Those of a job that goes on pass dead letters. A job that runs once, or is closed, goes with its newest one, and is
-    to be there as long as any other is, such as a dead letter.
+    Those of a job that goes on pass dead letters, and results that followers need. A job that runs once, or is closed,
+    goes with its newest one, and is to be there as long as any other is, such as a dead letter.
     """
     runs_again = job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE or job_row[rows.JOB_STATE] in _WAITS
     may_pass = runs_again and not _is_closed(job_row)
     passed = keys.extra(execution_row[rows.EXECUTION_JOB], keys.EXTRA_PASSED)
-    before = execution_row[rows.EXECUTION_PREVIOUS]
+    before, is_passing = execution_row[rows.EXECUTION_PREVIOUS], False
     for count in range(_PASS_AT_MOST):
         if before == keys.NO_EXECUTION or before in gaps:
             return False
         earlier_row = context.executions.get(before)
         if earlier_row is None:
             return not may_pass and gaps.is_any_left(execution_row[rows.EXECUTION_JOB], before)
-        if not may_pass or earlier_row[rows.EXECUTION_STATUS] != _DEAD_LETTER:
+        status = earlier_row[rows.EXECUTION_STATUS]
+        # Beyond the first execution that stays, the reason of the others does not matter.
+        stays = status == _DEAD_LETTER or (is_passing and status in IS_TERMINAL)
+        if not may_pass or not (stays or readers.need(before, earlier_row)):
             return True
+        is_passing = context.level >= levels.LEVEL_3
         before = earlier_row[rows.EXECUTION_PREVIOUS]
         if not count:
             # Only now, since hardly any execution comes after a dead letter.
