@@ -1,6 +1,7 @@
 """Explains one execution by its state."""
 
 from raftsched.api.explain.obstacles import missing_service, why_ready_waits
+from raftsched.api.explain.replays import dead_letter_advice
 from raftsched.api.explain.scene import Scene, say
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.durations import format_duration
@@ -65,13 +66,7 @@ def _put_off(scene: Scene, record: ExecutionRecord, settings: command_pb2.Profil
 
 def _dead(scene: Scene, record: ExecutionRecord, subject: str) -> Explanation:
     row = record.row
-    if row.replayed_as == rows.DISCARDED:
-        remedy, command = "the dead letter was discarded, so only a new run can make up for it", ""
-    elif row.replayed_as:
-        remedy, command = f"it was replayed as execution {row.replayed_as}", f"why --execution {row.replayed_as}"
-    else:
-        remedy = "fix the cause, then run this and all similar failures again"
-        command = f"dead-letter replay --like {record.id}"
+    remedy, command = dead_letter_advice(scene, record)
     attempts = counted(row.attempt, "attempt")
     summary = f"{subject} failed on {scene.at(row.changed_ms)} after {attempts}: {_error_line(row.error)}"
     return say("FAILED", summary, remedy, command, error=row.error, error_class=_error_class(scene, record))

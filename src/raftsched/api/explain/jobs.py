@@ -5,23 +5,27 @@ from itertools import islice
 from raftsched.api.explain.executions import explain_execution
 from raftsched.api.explain.obstacles import missing_service
 from raftsched.api.explain.occurrences import explain_marks, explain_occurrence
-from raftsched.api.explain.scene import Scene, pause_words, reason_of, say
+from raftsched.api.explain.scene import Scene, pause_words, reason_of, say, withdraw
 from raftsched.api.explain.upstreams import failed_upstreams, open_instance_ms, unfinished_upstreams
 from raftsched.api.schedules.preview import registered_plan, runs_left
 from raftsched.model.phrases import caller_name, counted, rough_span
 from raftsched.model.transitions import TERMINAL, ExecutionState
-from raftsched.state.queries.audit import last_pause
+from raftsched.state.queries.audit import last_pause, retirement
 from raftsched.state.queries.executions import execution_record
 from raftsched.state.queries.jobs import JobRecord
 from raftsched.state.queries.occurrences import OccurrencePosition, list_occurrences
 from raftsched.state.queries.search.executions import chain
 from raftsched.store import keys, rows
+from raftsched.v1 import job_pb2
+from raftsched.v1.audit_pb2 import AuditRecord
 from raftsched.v1.explain_pb2 import Explanation
 
 # The executions among which an unfinished or failed one is looked for.
 _RECENT = 200
 # A healthy job is in these states between its runs.
 _CALM = ("NOT_DUE", "JITTER", "COMPLETED", "UPSTREAM_UNFINISHED", "AWAITING_TICKS")
+# A replaced or pruned job passes through these states.
+_STOPPED = (*rows.PAUSED_STATES, rows.JOB_COMPLETED, rows.JOB_CANCELLED)
 
 
 def explain_job(scene: Scene, job: JobRecord) -> list[Explanation]:
@@ -42,6 +46,8 @@ def explain_job(scene: Scene, job: JobRecord) -> list[Explanation]:
 
     if unfinished := [record for record in recent if record.row.status not in TERMINAL]:
         under_way = explain_execution(scene, unfinished[0])
+        if job.profile.overlap != job_pb2.OVERLAP_POLICY_ALLOW or job.profile.overlap_limit:
+            withdraw(found, "job trigger")
         if last and reason_of(last[0]) == "OVERLAP":
             last[0].blocking_execution_ids.append(unfinished[0].id)
         # A run that goes well is no answer while something else holds the job up.
@@ -56,6 +62,8 @@ def explain_job(scene: Scene, job: JobRecord) -> list[Explanation]:
 def explain_state(scene: Scene, job: JobRecord) -> list[Explanation]:
     """Says what the job's next occurrence waits for; empty for a one-off that has fired."""
     name = scene.job(job.id)
+    if job.row.state in _STOPPED and (record := retirement(scene.view, job.id)):
+        return [_retired(scene, job, name, record)]
     match job.row.state:
         case rows.JOB_WAITING:
             return _waiting(scene, job, name)
@@ -67,11 +75,7 @@ def explain_state(scene: Scene, job: JobRecord) -> list[Explanation]:
             summary = f"{name} was cancelled on {scene.at(job.row.cancelled_ms)}"
             found = say("CANCELLED", summary, "register the job again", f"audit --job {job.id}")
         case rows.JOB_COMPLETED:
-            has_ended = runs_left(scene.view, job.id, job.profile.max_runs) > 0
-            cause = (
-                "its schedule has ended" if has_ended else f"it is limited to {counted(job.profile.max_runs, 'run')}"
-            )
-            found = say("COMPLETED", f"{name} is complete because {cause}", "register the job again")
+            found = _completed(scene, job, name)
         case rows.JOB_STARVED:
             summary = f"{name} waits for the leader to compute its next tick"
             found = say("AWAITING_TICKS", summary, "if this lasts, check that its calendars leave any day open")
@@ -82,6 +86,29 @@ def explain_state(scene: Scene, job: JobRecord) -> list[Explanation]:
         case _:
             return []
     return [found]
+
+
+def _retired(scene: Scene, job: JobRecord, name: str, record: AuditRecord) -> Explanation:
+    kind, _, deed = record.action.partition(".")
+    is_pruned, caller = deed == "prune", caller_name(record.caller)
+    subject = f"{name} starts no new run because {'it' if kind == 'job' else f'its workflow {record.name}'}"
+    change = f"was {'pruned' if is_pruned else 'replaced'}{f' by a deployment of {caller}' if caller else ''}"
+    remedy = "apply a list that holds it" if is_pruned else "ask about its successor, which has taken the name"
+    summary = f"{subject} {change} on {scene.at(record.time.ToMilliseconds())}"
+    return say("CANCELLED", summary, remedy, f"audit --job {job.id}")
+
+
+def _completed(scene: Scene, job: JobRecord, name: str) -> Explanation:
+    remedy, command = "update the job with a schedule, which then begins anew", f"job get {job.id}"
+    if not runs_left(scene.view, job.id, job.profile.max_runs):
+        cause = f"it is limited to {counted(job.profile.max_runs, 'run')}"
+    elif not registered_plan(scene.view, job).ticks(scene.now_ms, 1):
+        cause = "its schedule has ended"
+    elif runs := scene.extra(job.id, keys.EXTRA_RUNS):
+        cause = f"it reached an earlier max_runs with {counted(runs, 'run')}; a higher max_runs does not start it again"
+    else:
+        cause = "its schedule had no tick left at that time"
+    return say("COMPLETED", f"{name} is complete because {cause}", remedy, command)
 
 
 def _waiting(scene: Scene, job: JobRecord, name: str) -> list[Explanation]:

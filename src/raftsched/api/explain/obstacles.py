@@ -5,7 +5,7 @@ from functools import cache
 from itertools import islice
 from typing import Any
 
-from raftsched.api.explain.scene import MOST_BLOCKING, Scene, pause_words, say
+from raftsched.api.explain.scene import MOST_BLOCKING, Scene, named, pause_words, say
 from raftsched.model import suspicion
 from raftsched.model.phrases import counted
 from raftsched.model.transitions import ExecutionState
@@ -43,8 +43,10 @@ def missing_service(scene: Scene, queue: str, handler: str, subject: str) -> Ite
     queues, because = scene.machine.queues, f"{subject} because"
     if (pause := queues.pauses.get(queue)) is not None:
         paused = pause_words(scene, pause.paused_ms, pause.paused_by, pause.note)
-        yield say("QUEUE_PAUSED", f"{because} the queue {queue} {paused}", "resume the queue", f"queue resume {queue}")
-    sessions, show = queues.crews.sessions_of(queue, handler), f"queue workers {queue}"
+        yield say(
+            "QUEUE_PAUSED", f"{because} the queue {queue} {paused}", "resume the queue", named("queue resume", queue)
+        )
+    sessions, show = queues.crews.sessions_of(queue, handler), named("queue workers", queue)
     if not queues.crews.count(queue):
         remedy = "start a worker for this queue, or correct the job's queue"
         yield say("NO_WORKER", f"{because} no worker serves the queue {queue}", remedy, "queue list")
@@ -173,7 +175,7 @@ def _turn(scene: Scene, profile: Profile, subject: str) -> Explanation:
         if not any(obstacle_kinds(scene, other)) and any(other.message.handler in handlers for handlers in crews):
             ahead += scene.machine.ready_in(other.lane)
             heads.append(head.id)
-    show = f"queue get {settings.queue}"
+    show = named("queue get", settings.queue)
     if ahead:
         amount = ("at least " if len(heads) == _MOST_LANES else "") + counted(ahead, "execution")
         summary = f"{subject} behind {amount} of higher priority in the queue {settings.queue}"

@@ -1,15 +1,13 @@
 """Explains one scheduled time of a job: a recorded occurrence, or a tick that the schedule moved or left out."""
 
-import shlex
-
 from raftsched.api.explain.executions import explain_execution
-from raftsched.api.explain.scene import Scene, say
+from raftsched.api.explain.scene import Scene, named, say
 from raftsched.api.explain.upstreams import failed_upstreams
 from raftsched.model.plans import Plan
 from raftsched.model.schedule_marks import MarkKind
 from raftsched.state.queries.jobs import JobRecord
 from raftsched.state.queries.occurrences import OccurrenceRecord
-from raftsched.store import keys
+from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2
 from raftsched.v1.explain_pb2 import Explanation
 
@@ -52,6 +50,9 @@ def explain_occurrence(scene: Scene, job: JobRecord, item: OccurrenceRecord) -> 
     if item.execution is not None:
         return explain_execution(scene, item.execution)
     name, first, show = scene.job(job.id), scene.at(item.scheduled_for_ms), f"job occurrences {job.id}"
+    if item.queued and job.row.state in rows.PAUSED_STATES:
+        summary = f"{name} holds back its run of {first} until the job is resumed"
+        return [say("JOB_PAUSED", summary, "ask about the job for the pause", scene.ask_about(job.id))]
     if item.queued:
         summary = f"{name} holds back its run of {first} until the earlier runs have finished"
         return [say("OVERLAP", summary, "wait, or cancel the unfinished run", show)]
@@ -71,7 +72,7 @@ def explain_marks(scene: Scene, job: JobRecord, plan: Plan, after_ms: int, until
     for mark in plan.marks(after_ms, until_ms)[0]:
         if mark.kind in _MARKS and mark.kind not in found and mark.time_ms > after_ms:
             reason, remedy = _MARKS[mark.kind]
-            command = f"calendar get {shlex.quote(mark.cause)}{namespace}" if reason.startswith("CALENDAR") else ""
+            command = named(f"calendar get{namespace}", mark.cause) if reason.startswith("CALENDAR") else ""
             found[mark.kind] = say(reason, mark.note, remedy, command, until_ms=mark.tick_ms)
     return list(found.values())
 

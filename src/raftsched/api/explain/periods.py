@@ -162,7 +162,7 @@ def _without_record(scene: Scene, job: JobRecord, plan: Plan | None, period: Per
     upstreams = id_columns.unpack_ids(job.wait.upstreams)
     summary = f"{absent}, and runs only after {scene.jobs(upstreams)}"
     day = datetime.fromtimestamp(period.start_ms // 1000, zone(scene.time_zone)).date()
-    command = f"why {upstreams[0]} --on {day} --tz {scene.time_zone}"
+    command = scene.ask_about(upstreams[0], options=f"--on {day} --tz {scene.time_zone}")
     found = say("NO_RECORD", summary, "ask about its upstreams", command, blocking_job_ids=upstreams[:MOST_BLOCKING])
     return [found] if job.wait.recurring else [*explain_state(scene, job), found]
 

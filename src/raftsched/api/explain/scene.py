@@ -1,6 +1,7 @@
 """The state that one explanation is drawn from, and the wording that all explanations share."""
 
-from collections.abc import Sequence
+import shlex
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -8,6 +9,7 @@ from raftsched.api.jobs.messages import optional_timestamp
 from raftsched.model.phrases import counted, listed, moment, rough_span, sentence
 from raftsched.state.machine import Machine
 from raftsched.state.memory.catalog import Profile, decode_profile
+from raftsched.state.queries.executions import get_execution
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.v1.explain_pb2 import ExplainReason, Explanation
@@ -48,6 +50,17 @@ class Scene:
         name = rows.JobRow.unpack(job_row).name if job_row is not None else "removed"
         return f"job {job} ({name})" if name else f"job {job}"
 
+    def job_state(self, job: int) -> int | None:
+        """The stored state; None for a job that is gone."""
+        job_row = self.view.get(self.view.tables.jobs, keys.pack_id(job))
+        return job_row[rows.JOB_STATE] if job_row is not None else None
+
+    def ask_about(self, job: int, execution: int = 0, options: str = "") -> str:
+        """The command that explains the execution, or else its job. The audit trail answers for a job that is gone."""
+        if execution and get_execution(self.view, execution) is not None:
+            return f"why --execution {execution}"
+        return f"audit --job {job}" if self.job_state(job) is None else f"why {job} {options}".rstrip()
+
     def jobs(self, jobs: Sequence[int], *, are_all: bool = True) -> str:
         """Names the first few of one or more jobs."""
         names, more = [self.job(job) for job in jobs[:_MOST_NAMED]], len(jobs) - _MOST_NAMED
@@ -68,6 +81,18 @@ def say(
         until=optional_timestamp(until_ms),
         **fields,
     )
+
+
+def named(command: str, name: str) -> str:
+    """A command that ends with a name, which must not be taken for an option."""
+    return f"{command} {'-- ' if name.startswith('-') else ''}{shlex.quote(name)}"
+
+
+def withdraw(found: Iterable[Explanation], *commands: str) -> None:
+    """Takes back the advice to run these commands, since they would not work now."""
+    for explanation in found:
+        if explanation.command.removeprefix("raftsched ").startswith(commands):
+            explanation.remedy = explanation.command = ""
 
 
 def reason_of(explanation: Explanation) -> str:

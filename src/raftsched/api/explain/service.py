@@ -11,7 +11,7 @@ from raftsched.api.explain.executions import explain_execution
 from raftsched.api.explain.jobs import explain_job
 from raftsched.api.explain.periods import day_period, explain_period, minute_period
 from raftsched.api.explain.queues import explain_queue
-from raftsched.api.explain.scene import Scene, reason_of, say
+from raftsched.api.explain.scene import Scene, reason_of, say, withdraw
 from raftsched.api.jobs.names import requested_job
 from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.model.errors import ExecutionNotFound, InvalidField, JobNotFound, NoQuorum, QueueNotFound, ReadTimeout
@@ -51,6 +51,7 @@ class ExplainService(explain_pb2_grpc.ExplainServiceServicer):
         reason = reason_of(found[0]) if found else ""
         if self._core.refusal_of_work() is not None:
             # Registered work goes on, so full disks are the main answer only where nothing comes in.
+            withdraw(found, "job trigger", "dead-letter replay")
             found.insert(0 if reason == "IDLE" else 1, _disks_full())
         if known.clock.ahead_ms:
             found.append(_clock_ahead(known))

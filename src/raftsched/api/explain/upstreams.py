@@ -1,10 +1,11 @@
 """Explains a job that depends on others, by the upstreams that its rule still lacks."""
 
+from raftsched.api.explain.replays import may_succeed
 from raftsched.api.explain.scene import MOST_BLOCKING, Scene, say
 from raftsched.model.dag import Rule
 from raftsched.model.phrases import listed
 from raftsched.state.queries.jobs import JobRecord
-from raftsched.store import id_columns, keys
+from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs.graph_rows import Ended, Instance, InstanceState, Outcome
 from raftsched.v1.explain_pb2 import Explanation
 
@@ -29,7 +30,7 @@ def unfinished_upstreams(scene: Scene, job: JobRecord, instance_ms: int) -> Expl
         "UPSTREAM_UNFINISHED",
         f"{scene.job(job.id)} waits for {scene.jobs(waiting)} to finish{run}",
         f"it runs once its rule {_rule(job)} is met",
-        f"why {waiting[0]}",
+        scene.ask_about(waiting[0]),
         blocking_job_ids=waiting[:MOST_BLOCKING],
     )
 
@@ -42,11 +43,18 @@ def failed_upstreams(scene: Scene, job: JobRecord, instance_ms: int, subject: st
     causes = [f"{scene.jobs(jobs)} {verb}" for jobs, verb in ((failed, "failed"), (skipped, "did not run")) if jobs]
     blocking = (failed + skipped or list(outcomes))[:MOST_BLOCKING]
     executions = [outcomes[upstream].execution for upstream in failed if outcomes[upstream].execution]
+    cause = next((upstream for upstream in failed if outcomes[upstream].execution), blocking[0])
+    if not executions or (skipped and job.profile.dependency_rule == Rule.ALL_SUCCESS):
+        remedy = "find out why the upstream did not run"
+    elif scene.job_state(job.id) != rows.JOB_CANCELLED and all(may_succeed(scene, one) for one in executions):
+        remedy = "a successful replay of the failure lets it run"
+    else:
+        remedy = "a replay cannot bring it back, so only a new run can make up for it"
     return say(
         "UPSTREAM_FAILED",
         f"{subject} because {listed(causes or ['an upstream did not succeed'])}, and its rule is {_rule(job)}",
-        "a successful replay of the failure lets it run" if failed else "find out why the upstream did not run",
-        f"why --execution {executions[0]}" if executions else f"why {blocking[0]}",
+        remedy,
+        scene.ask_about(cause, outcomes[cause].execution if failed else 0),
         blocking_job_ids=blocking,
         blocking_execution_ids=executions[:MOST_BLOCKING],
     )

@@ -4,7 +4,7 @@ import heapq
 from bisect import bisect_left
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from itertools import takewhile
+from itertools import islice, takewhile
 
 from raftsched.state.queries.pages import PAGE_MAX_BYTES
 from raftsched.store import keys
@@ -16,6 +16,10 @@ from raftsched.v1 import audit_pb2
 # The work of one page, a few milliseconds. A glance at a row counts 1.
 MAX_COST = 3_000
 _DECODING_COST = 3
+# The records of a job among which its end is looked for.
+_RECENT_RECORDS = 100
+_RETIRING = ("job.replace", "job.prune", "workflow.replace", "workflow.prune")
+_CANCELLING = ("job.cancel", "workflow.cancel", "bulk.cancel_jobs")
 
 _Rows = Iterator[tuple[bytes, bytes]]
 
@@ -86,6 +90,13 @@ def last_pause(view: View, job: int, paused_ms: int) -> audit_pb2.AuditRecord | 
         if deed.startswith(("pause", "resume")):
             return record if deed.startswith("pause") else None
     return None
+
+
+def retirement(view: View, job: int) -> audit_pb2.AuditRecord | None:
+    """The record of the deployment that replaced or pruned a job. None if somebody had cancelled the job before."""
+    records = (audit_rows.unpack(*item) for item in islice(_linked(view, job, keys.MAX_ID), _RECENT_RECORDS))
+    ends = [record for record in records if record.action in _RETIRING or record.action in _CANCELLING]
+    return ends[-1] if ends and ends[-1].action in _RETIRING else None
 
 
 def _linked(view: View, job: int, below: int) -> _Rows:

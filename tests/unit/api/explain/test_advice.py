@@ -1,0 +1,76 @@
+"""The cause is true, and the advised command works, also after deployments, deletions and retention."""
+
+from datetime import timedelta
+
+from raftsched.client import JobSpec, Node, WorkflowSpec
+from tests.unit.api.desk import Desk
+from tests.unit.api.ensure.ensure_support import with_ticks
+from tests.unit.api.explain.support import checked, why
+from tests.unit.api.support import Api
+
+HOURLY = "0 * * * *"
+
+
+async def dead_letter(desk: Desk, job: int) -> int:
+    await desk.client.trigger(job)
+    desk.core.fail(leased := desk.lease_after(seconds=1))
+    return leased.executions[0]
+
+
+async def test_no_replay_is_advised_that_a_cancelled_job_would_refuse(desk: Desk) -> None:
+    old, new = [await desk.create(cron=HOURLY) for _ in range(2)]
+    lost, dead = await dead_letter(desk, old), await dead_letter(desk, new)
+    await desk.client.cancel(old)
+    answers = [checked(await desk.client.explain_execution(one), "FAILED") for one in (lost, dead)]
+    assert [answer.command for answer in answers] == [
+        f"raftsched dead-letter discard {lost}",
+        f"raftsched dead-letter replay --like {dead} --job {new}",
+    ]
+
+
+async def test_a_replaced_or_pruned_job_is_not_said_to_have_ended_or_to_be_paused(api: Api, desk: Desk) -> None:
+    steps = [Node("a", JobSpec("h", cron=HOURLY))]
+    flow = await desk.client.ensure_workflow(WorkflowSpec("etl", steps))
+    await desk.client.trigger_workflow("etl")
+    desk.lease_after(seconds=1)
+    await desk.client.ensure_workflow(WorkflowSpec("etl", [*steps, Node("b", JobSpec("h"), depends_on=["a"])]))
+    await why(desk, flow.id, "CANCELLED RUNNING", "its workflow etl was replaced")
+    (later,) = await desk.client.apply([JobSpec("h", name="later", delay=timedelta(1))], application="shop")
+    await with_ticks(api, desk.client.apply([], application="shop", prune=True))
+    await why(desk, later.id, "CANCELLED", "it was pruned")
+
+
+async def test_a_series_that_used_up_an_earlier_max_runs_says_so(desk: Desk) -> None:
+    job = await desk.create(cron=HOURLY, max_runs=1)
+    desk.core.succeed(desk.lease_after(hours=1))
+    await desk.client.update(job, max_runs=10)
+    await why(desk, job, "COMPLETED SUCCEEDED", "earlier max_runs with 1 run")
+    assert (await desk.client.update(job, cron=HOURLY)).state == "SCHEDULED"
+
+
+async def test_a_follower_is_not_promised_a_replay_that_cannot_come(desk: Desk) -> None:
+    upstream = await desk.create()
+    follower = await desk.create(depends_on=[upstream])
+    desk.core.fail(leased := desk.lease_after(seconds=0))
+    assert "successful replay" in (await why(desk, follower, "UPSTREAM_FAILED")).remedy
+    await desk.client.discard(list(leased.executions))
+    assert "cannot bring it back" in (await why(desk, follower, "UPSTREAM_FAILED")).remedy
+    await desk.client.delete(upstream)
+    await desk.core.apply_nothing()
+    assert (await why(desk, follower, "UPSTREAM_FAILED")).command == f"raftsched audit --job {upstream}"
+
+
+async def test_no_trigger_is_advised_that_would_be_skipped_or_refused(desk: Desk) -> None:
+    job = await desk.create(cron=HOURLY)
+    leased = desk.lease_after(hours=1)
+    assert not (await why(desk, job, "RUNNING NOT_DUE")).also[0].command
+    desk.core.succeed(leased)
+    assert (await why(desk, job, "NOT_DUE SUCCEEDED")).command == f"raftsched job trigger {job}"
+    desk.core.takes_work = False
+    assert not (await why(desk, job, "NOT_DUE DISKS_FULL SUCCEEDED")).command
+
+
+async def test_a_name_with_a_leading_hyphen_is_not_taken_for_an_option(desk: Desk) -> None:
+    job = await desk.ready(queue="-q")
+    await desk.client.pause_queue("-q")
+    assert (await why(desk, job, "QUEUE_PAUSED NO_WORKER")).command == "raftsched queue resume -- -q"
