@@ -6,6 +6,7 @@ from typing import Any, cast
 
 import click
 
+from raftsched.cli.printing.output import escape_missing_characters
 from raftsched.model.job_settings import Topic
 
 # An option without a topic of its own belongs to the first topic that lists the beginning of its flag.
@@ -87,6 +88,11 @@ class MainGroup(click.Group):
         super().__init__(*arguments, **settings)
         self.commands = self._commands = _Commands()
         self._sections: dict[str, list[str]] = {}
+
+    def main(self, *arguments: Any, **settings: Any) -> Any:
+        """Prepares the output before anything is printed, help pages included."""
+        escape_missing_characters()
+        return super().main(*arguments, **settings)
 
     def add_section(self, title: str, *commands: list[str]) -> None:
         """Each list holds a command's place, as "module:name", and the places of subcommands in other modules."""

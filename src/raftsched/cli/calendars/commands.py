@@ -2,11 +2,13 @@
 
 from itertools import islice
 from pathlib import Path
+from typing import Any
 from zoneinfo import ZoneInfo
 
 import click
 
-from raftsched.cli.calendars.file import DATE_COLUMN, DATE_ORDER, read_calendar
+from raftsched.cli.calendars.file import read_calendar, text_options
+from raftsched.cli.calendars.share import closed_share
 from raftsched.cli.calendars.text import TextOptions
 from raftsched.cli.connection import Connection, connects, connects_to_read
 from raftsched.cli.printing.answers import print_answer, print_list, table
@@ -32,18 +34,9 @@ def calendar() -> None:
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False, exists=True, allow_dash=True))
 @click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of windows without an offset.")
 @namespace_option
-@DATE_ORDER
-@DATE_COLUMN
+@text_options
 @connects
-def put(
-    connection: Connection,
-    name: str,
-    file: Path,
-    tz: ZoneInfo | None,
-    date_order: str | None,
-    date_column: str | None,
-    namespace: str,
-) -> None:
+def put(connection: Connection, name: str, file: Path, tz: ZoneInfo | None, namespace: str, **reading: Any) -> None:
     """Create or replace the calendar NAME from FILE.
 
     FILE is iCalendar (.ics), CSV or text; - reads standard input. A line of text holds a day (YYYY-MM-DD), a range of
@@ -57,8 +50,9 @@ def put(
     Examples:
       printf '2026-12-25\\n2026-12-26  # Boxing Day\\n' | raftsched calendar put bank-holidays -
       echo 2026-12-31T18:00/2027-01-01T06:00 | raftsched calendar put freeze - --tz Europe/Berlin
+      raftsched calendar put office office-days.csv --where status=closed
     """
-    content = read_calendar(file, TextOptions(tz, date_order, date_column))
+    content = read_calendar(file, TextOptions(tz, **reading))
     with connection.client() as client:
         stored = client.put_calendar(Calendar(name, sorted(content.days), sorted(content.windows), namespace=namespace))
     if connection.as_json:
@@ -66,6 +60,8 @@ def put(
     else:
         days, spans = _counted(len(stored.dates), "day"), _counted(len(stored.windows), "window")
         click.echo(f"calendar {stored.name} has {days} and {spans}")
+        if len(stored.dates) > 1:
+            click.echo(f"it closes {closed_share(stored.dates)}")
 
 
 @calendar.command("get", epilog=EXIT_CODES_HELP)

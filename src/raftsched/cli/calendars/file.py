@@ -1,17 +1,23 @@
 """Opens a calendar file for `calendar put` and `schedule next`, and picks the reader by the file's content."""
 
 import re
+from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import Any, TypeVar
 
 import click
 
 from raftsched.cli.calendars.content import CalendarContent
+from raftsched.cli.calendars.share import share_warning
+from raftsched.cli.calendars.table import parse_condition
 from raftsched.cli.calendars.text import TextOptions, read_text
 from raftsched.cli.reading.dates import DATE_ORDERS
 from raftsched.cli.reading.input_warnings import warn
 from raftsched.cli.reading.text_files import decoded, read_file, with_unix_line_ends, without_undecoded
-from raftsched.cli.reading.values import Word
+from raftsched.cli.reading.values import Word, click_type
+
+F = TypeVar("F", bound=Callable[..., Any])
 
 # An exported calendar takes one or two KiB for each event.
 _MAX_FILE_MIB = 16
@@ -23,14 +29,30 @@ _OTHER_FORMATS = (
     (re.compile(r"PK\x03\x04|%PDF|[^\0]*\0"), "not text", "save a spreadsheet as CSV first"),
 )
 
-DATE_ORDER = click.option(
-    "--date-order",
-    type=Word(DATE_ORDERS),
-    help="Read a calendar file's dates such as 01/02/2030 with the day first (dmy) or the month first (mdy).",
+_OPTIONS = (
+    click.option(
+        "--date-order",
+        type=Word(DATE_ORDERS),
+        help="Read a calendar file's dates such as 01/02/2030 with the day first (dmy) or the month first (mdy).",
+    ),
+    click.option("--date-column", metavar="COLUMN", help="Take the days from this column: a name, or a number from 1."),
+    click.option("--end-column", metavar="COLUMN", help="Take the last day of each range from this column."),
+    click.option(
+        "--where",
+        type=click_type(parse_condition, "condition"),
+        multiple=True,
+        metavar="COLUMN=VALUE",
+        help="Take only the rows with this value, or with != the other rows. Repeat for several values or columns.",
+    ),
+    click.option("--every-row", is_flag=True, help="Close the day of every row, though a column seems to mark some."),
 )
-DATE_COLUMN = click.option(
-    "--date-column", metavar="NAME", help="Take the days from this column of a CSV file with several date columns."
-)
+
+
+def text_options(command: F) -> F:
+    """Adds the options that TextOptions holds under the same names."""
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command
 
 
 def read_calendar(file: Path, options: TextOptions) -> CalendarContent:
@@ -42,19 +64,20 @@ def read_calendar(file: Path, options: TextOptions) -> CalendarContent:
     warnings = list(dict.fromkeys(content.warnings))
     if len(warnings) > _SHOWN_WARNINGS:
         warnings[_SHOWN_WARNINGS:] = [f"{len(warnings) - _SHOWN_WARNINGS} more warnings are not shown"]
-    for warning in warnings:
+    for warning in filter(None, (*warnings, share_warning(content.days, content.windows))):
         warn(f"{file}: {warning}")
     return content
 
 
 def parse_calendar(content: bytes, options: TextOptions) -> CalendarContent:
     """Reads the content of a calendar file. Raises ValueError, naming the line or the event."""
-    # Dates are ASCII but for dashes and blanks, so a wrong guess at a legacy encoding spoils only names.
-    text = with_unix_line_ends(without_undecoded(decoded(content)))
-    if not text.strip():
+    text = with_unix_line_ends(decoded(content))
+    if not text or text.isspace():
         # An empty file usually means that the program which should have written it failed.
         raise ValueError("the file is empty; to make a calendar without days, give a file that holds only a comment")
-    if re.search(r"^BEGIN:V(?:CALENDAR|EVENT)", text.lstrip(), re.IGNORECASE | re.MULTILINE):
+    if re.search(r"(?:^|\A\s+)BEGIN:V(?:CALENDAR|EVENT)", text, re.IGNORECASE | re.MULTILINE):
+        if options.where:
+            raise ValueError("--where picks rows of a table, but the file is iCalendar; remove the events instead")
         # Imported here, because the library would slow down the start of every command.
         from raftsched.cli.calendars.ics import read_ics
 
@@ -62,4 +85,6 @@ def parse_calendar(content: bytes, options: TextOptions) -> CalendarContent:
     for pattern, name, advice in _OTHER_FORMATS:
         if pattern.match(text):
             raise ValueError(f"the file is {name}, but {_KINDS}; {advice}")
+    # Dates are ASCII but for dashes and blanks, so a wrong guess at a legacy encoding spoils only names.
+    text = without_undecoded(text)
     return read_text(text, options)

@@ -1,28 +1,42 @@
 """Reads iCalendar files (RFC 5545): all-day events become days, and other events become windows."""
 
+import re
 from collections import defaultdict
 from collections.abc import Iterator
-from datetime import UTC, date, datetime, time, timedelta, tzinfo
-from typing import Any
+from datetime import MAXYEAR, UTC, date, datetime, time, timedelta, tzinfo
+from itertools import islice
+from typing import Any, NamedTuple
 
 import icalendar
-from dateutil.rrule import rrulestr
 
 from raftsched.cli.calendars.content import CalendarContent
+from raftsched.cli.calendars.ics_lines import WRITTEN_DURATION, needed_lines
+from raftsched.cli.calendars.ics_rules import CYCLE_YEARS, Expander
 from raftsched.model import zones
 
 # A calendar is a finite list, so an event that repeats for ever is listed for the years around today.
 YEARS_BACK = 5
 YEARS_AHEAD = 10
-_FREQUENCIES = ("YEARLY", "MONTHLY", "WEEKLY", "DAILY")
-_MAX_REPETITIONS = 200_000
 _DAY = timedelta(days=1)
+_CALENDAR_UNITS = re.compile(r"([0-9]+)([WD])", re.IGNORECASE)
+# Every date falls on every weekday within so many years.
+_PROBED_YEARS = 40
+# The library reports malformed and repeated properties in all these ways.
+_FAULTS = (ValueError, TypeError, OverflowError, AttributeError, LookupError)
+_STEPS_PER_ZONE_RULE = 1_000
+
+
+class _Length(NamedTuple):
+    """RFC 5545, 3.3.6: days follow the wall clock, and hours are exact. The two differ when the clocks change."""
+
+    by_wall_clock: timedelta = timedelta()
+    exact: timedelta = timedelta()
 
 
 def read_ics(text: str, zone: tzinfo | None, this_year: int) -> CalendarContent:
     """Reads all events that are not cancelled. `zone` applies to times without a zone. Raises ValueError."""
-    content = CalendarContent()
-    for calendar in _calendars(text):
+    content, expander = CalendarContent(), Expander()
+    for calendar in _calendars(text, expander):
         own_zone = str(calendar.get("X-WR-TIMEZONE", ""))
         default_zone = zone or (zones.zone(own_zone) if own_zone in zones.zone_names() else None)
         events = [part for part in calendar.walk() if isinstance(part, icalendar.Event)]
@@ -36,23 +50,38 @@ def read_ics(text: str, zone: tzinfo | None, this_year: int) -> CalendarContent:
             try:
                 _check(event)
                 replaced = [] if "RECURRENCE-ID" in event else [one.dt for one in replacements[event.uid]]
-                for start, end in _occurrences(event, replaced, this_year, content):
-                    _add(event, start, end, default_zone, content)
-            except (ValueError, TypeError, OverflowError) as error:
+                expander.spend(len(replaced))
+                for start, length in _occurrences(event, replaced, this_year, expander, content):
+                    _add(event, start, length, default_zone, content)
+            except _FAULTS as error:
                 raise ValueError(f"event {_title(event)}: {str(error)[:200]}") from None
     if not content.days and not content.windows:
         raise ValueError("the iCalendar file has no event that covers a day or a span of time")
     return content
 
 
-def _calendars(text: str) -> list[icalendar.Component]:
-    lines = [line.rstrip() for line in text.strip().split("\n")]
-    if lines[-1].upper() != "END:VCALENDAR":
-        raise ValueError("the iCalendar file does not end with END:VCALENDAR; it may have been cut off")
+def _calendars(text: str, expander: Expander) -> list[icalendar.Component]:
+    lines = needed_lines(text)
     try:
+        _check_zone_rules(lines, expander)
         return list(icalendar.Calendar.from_ical("\r\n".join(lines).encode(), multiple=True))
-    except ValueError as error:
+    except _FAULTS as error:
         raise ValueError(f"the iCalendar file cannot be read: {str(error)[:200]}") from None
+
+
+def _check_zone_rules(lines: list[str], expander: Expander) -> None:
+    """The library expands the rules of a time zone without a bound, so they must be those of a real zone."""
+    in_zone = False
+    for line in map(str.upper, lines):
+        if line.endswith("VTIMEZONE"):
+            in_zone = line.startswith("BEGIN")
+        elif in_zone and line.startswith(("RRULE", "EXRULE")):
+            expander.spend(_STEPS_PER_ZONE_RULE)
+            rule = icalendar.vRecur.from_ical(line.rpartition(":")[2])
+            probe = expander.starts(rule, datetime(2000, 1, 1), datetime(2000 + _PROBED_YEARS, 1, 1))
+            changes = len(list(islice(probe, 3 * _PROBED_YEARS)))
+            if not 0 < changes < 3 * _PROBED_YEARS:
+                raise ValueError(f"a time zone's rule must change the clocks about once a year, unlike {line[:80]}")
 
 
 def _title(event: icalendar.Event) -> str:
@@ -73,50 +102,74 @@ def _check(event: icalendar.Event) -> None:
 
 
 def _occurrences(
-    event: icalendar.Event, replaced: list[date], this_year: int, content: CalendarContent
-) -> Iterator[tuple[datetime, datetime]]:
-    """Yields start and end of each occurrence by the event's own wall clock."""
-    first = _wall(event.start, event)
-    length = _wall(event.end, event) - first
+    event: icalendar.Event, replaced: list[date], this_year: int, expander: Expander, content: CalendarContent
+) -> Iterator[tuple[datetime, _Length]]:
+    """Yields the start of each occurrence by the event's own wall clock, and its length."""
+    length = _length(event)
     left_out = {_wall(one, event) if isinstance(one, datetime) else one for one in (*event.exdates, *replaced)}
 
-    def listed() -> Iterator[tuple[datetime, date | None]]:
-        yield first, None
-        yield from ((_wall(start, event), end) for start, end in event.rdates)
+    def listed() -> Iterator[tuple[datetime, _Length]]:
+        yield _wall(event.start, event), length
+        extra = event.get("RDATE", [])
+        for value in (one.dt for line in (extra if isinstance(extra, list) else [extra]) for one in line.dts):
+            if not isinstance(value, tuple):
+                yield _wall(value, event), length
+            elif isinstance(value[1], timedelta):
+                yield _wall(value[0], event), _Length(timedelta(value[1].days), value[1] % _DAY)
+            else:
+                yield _wall(value[0], event), _between(value[0], value[1], event)
         for rule in event.rrules:
-            yield from ((start, None) for start in _repetitions(event, rule, this_year, content))
+            yield from ((start, length) for start in _repetitions(event, rule, this_year, expander, content))
 
-    for start, end in listed():
-        if start not in left_out and start.date() not in left_out:
-            yield start, _wall(end, event) if end else start + length
+    return (one for one in listed() if one[0] not in left_out and one[0].date() not in left_out)
+
+
+def _length(event: icalendar.Event) -> _Length:
+    if "DURATION" not in event:
+        return _between(event.start, event.end, event)
+    units = _CALENDAR_UNITS.findall(str(event[WRITTEN_DURATION]))
+    days = timedelta(sum(int(number) * (7 if unit in "Ww" else 1) for number, unit in units))
+    return _Length(days, (event.DURATION or timedelta()) - days)
+
+
+def _between(start: date, end: date, event: icalendar.Event) -> _Length:
+    """RFC 5545, 3.8.5.3: every repetition lasts exactly as long as the time from DTSTART to DTEND."""
+    if (
+        isinstance(start, datetime)
+        and isinstance(end, datetime)
+        and start.tzinfo
+        and end.tzinfo
+        and not _is_all_day(event)
+    ):
+        return _Length(exact=end.astimezone(UTC) - start.astimezone(UTC))
+    return _Length(by_wall_clock=_wall(end, event) - _wall(start, event))
 
 
 def _repetitions(
-    event: icalendar.Event, rule: icalendar.vRecur, this_year: int, content: CalendarContent
+    event: icalendar.Event, rule: icalendar.vRecur, this_year: int, expander: Expander, content: CalendarContent
 ) -> Iterator[datetime]:
-    if rule.get("FREQ", [""])[0] not in _FREQUENCIES or rule.get("INTERVAL", [1])[0] < 1:
-        raise ValueError(f"RRULE needs a positive INTERVAL and a FREQ of {', '.join(_FREQUENCIES)}")
-    earliest, latest = datetime.min, datetime.max
+    first = _wall(event.start, event)
+    earliest, latest = first, _end_of(min(max(first.year, this_year) + CYCLE_YEARS, MAXYEAR))
     if "UNTIL" in rule:
         until = rule["UNTIL"][0]
-        latest = _wall(until, event) if isinstance(until, datetime) else datetime.combine(until, time.max)
+        # The last hours of the year 9999 have no local time in the east.
+        if until.year < latest.year:
+            latest = _wall(until, event) if isinstance(until, datetime) else datetime.combine(until, time.max)
     # Some programs write "for ever" as a year far ahead.
     if "COUNT" not in rule and latest.year > this_year + 100:
-        earliest = datetime(this_year - YEARS_BACK, 1, 1)
-        latest = datetime.combine(date(this_year + YEARS_AHEAD, 12, 31), time.max)
+        earliest, latest = datetime(this_year - YEARS_BACK, 1, 1), _end_of(this_year + YEARS_AHEAD)
         content.warnings.append(
             f"events that repeat for ever are listed up to the end of {latest.year}; put the calendar again before then"
         )
-    # dateutil refuses an UNTIL that differs from DTSTART in having a zone, which is common in exported files.
-    without_until = icalendar.vRecur({name: value for name, value in rule.items() if name != "UNTIL"})
-    text = without_until.to_ical().decode()  # type: ignore[no-untyped-call]
-    for number, start in enumerate(rrulestr(text, dtstart=_wall(event.start, event))):
-        if start > latest:
-            return
-        if number > _MAX_REPETITIONS:
-            raise ValueError("RRULE repeats too often for a calendar; use --exclude with a cron expression")
-        if start >= earliest:
-            yield start
+    return (start for start in expander.starts(rule, first, latest) if start >= earliest)
+
+
+def _end_of(year: int) -> datetime:
+    return datetime.combine(date(year, 12, 31), time.max)
+
+
+def _is_all_day(event: icalendar.Event) -> bool:
+    return _zone_of(event) is None or str(event.get("X-MICROSOFT-CDO-ALLDAYEVENT", "")).upper() == "TRUE"
 
 
 def _zone_of(event: icalendar.Event) -> tzinfo | None:
@@ -133,16 +186,18 @@ def _wall(value: date, event: icalendar.Event) -> datetime:
 
 
 def _add(
-    event: icalendar.Event, start: datetime, end: datetime, default_zone: tzinfo | None, content: CalendarContent
+    event: icalendar.Event, start: datetime, length: _Length, default_zone: tzinfo | None, content: CalendarContent
 ) -> None:
-    own_zone = _zone_of(event)
-    is_all_day = own_zone is None or str(event.get("X-MICROSOFT-CDO-ALLDAYEVENT", "")).upper() == "TRUE"
-    if is_all_day and start.time() == end.time() == time():
+    end = start + length.by_wall_clock + length.exact
+    if _is_all_day(event) and start.time() == end.time() == time():
         # DTEND is the day after the event, but many files repeat DTSTART there for an event of one day.
         content.add_days(start.date(), (end if end == start else end - _DAY).date())
     elif start == end:
         content.warnings.append(f"event {_title(event)} has no duration and is left out")
-    elif zone := own_zone or default_zone:
-        content.add_window(start.replace(tzinfo=zone).astimezone(UTC), end.replace(tzinfo=zone).astimezone(UTC))
+    elif zone := _zone_of(event) or default_zone:
+        start = start.replace(tzinfo=zone)
+        # Python forgets which of two equal times is meant when it adds even a length of zero.
+        later = start + length.by_wall_clock if length.by_wall_clock else start
+        content.add_window(start.astimezone(UTC), later.astimezone(UTC) + length.exact)
     else:
         raise ValueError("its times have no time zone; give one with --tz")

@@ -156,7 +156,10 @@ def import_crontab(
         user_column = is_system_crontab(file) if system is None else system
         if user_column and user:
             raise Failure("--user is for files without a user column", exit_code=USAGE)
-        parsed = parse_crontab(content, system=user_column, dialect=dialect)
+        try:
+            parsed = parse_crontab(content, system=user_column, dialect=dialect)
+        except ValueError as error:
+            raise Failure(f"{file}: {error}", exit_code=USAGE) from error
         notes += parsed.notes
         if system is None and not user_column:
             _refuse_to_guess(parsed.entries, has_user=bool(user))

@@ -13,6 +13,11 @@ from raftsched.model.cron_dialects import weekday_warning
 
 DIALECTS = ("debian", "cronie", "busybox")
 
+_MAX_LINES = 20_000
+_MAX_SETTINGS_MIB = 32
+# A setting takes about this much memory besides its text.
+_SETTING_BYTES = 50
+
 # Names for expressions in crontab(5).
 _NICKNAMES = {
     "@yearly": "0 0 1 1 *",
@@ -97,14 +102,19 @@ class _Unreadable(Exception):
 
 
 def parse_crontab(content: bytes, *, system: bool, dialect: str | None = None) -> Crontab:
-    """Reads a whole file. With `system`, lines have a user column, as in /etc/crontab and /etc/cron.d."""
+    """Reads a whole file. With `system`, lines have a user column, as in /etc/crontab and /etc/cron.d.
+
+    Raises ValueError for a file that passes a limit.
+    """
     reader = _Reader(system, dialect)
     whole = decoded(content)
     lines = _LINE_END.split(whole) if "\n" in whole.rstrip() else re.split(r"\r\n?|\n", whole)
-    for number, line in enumerate(lines, start=1):
-        text = line.lstrip().rstrip(" \t\r")
-        if text and not text.startswith("#"):
-            reader.read(number, text, has_line_end=number < len(lines))
+    texts = ((number, line.lstrip().rstrip(" \t\r")) for number, line in enumerate(lines, start=1))
+    used = [(number, text) for number, text in texts if text and not text.startswith("#")]
+    if len(used) > _MAX_LINES:
+        raise ValueError(f"the file has more than {_MAX_LINES:,} lines besides comments, the limit; split it")
+    for number, text in used:
+        reader.read(number, text, has_line_end=number < len(lines))
     return reader.crontab
 
 
@@ -116,6 +126,7 @@ class _Reader:
         self._system = system
         self._dialect = dialect
         self._environment: dict[str, str] = {}
+        self._copied_bytes = 0
         # Maps a variable to the line that failed to set it. No job is taken until a later line sets it.
         self._unreadable: dict[str, int] = {}
 
@@ -172,6 +183,12 @@ class _Reader:
         for name, line in self._unreadable.items():
             raise _Unreadable(
                 f"the job would run without {name}, because line {line} cannot be read; correct that line"
+            )
+        self._copied_bytes += sum(len(name) + len(value) + _SETTING_BYTES for name, value in self._environment.items())
+        if self._copied_bytes > _MAX_SETTINGS_MIB << 20:
+            raise ValueError(
+                f"each job holds a copy of the settings above it, and these copies pass the limit of "
+                f"{_MAX_SETTINGS_MIB} MiB at line {number}; split the file, or move settings into a script"
             )
         zone = "" if self._dialect == "debian" else self._environment.get("CRON_TZ", "")
         entry = Entry(number, text, expression, zone, user, command, stdin, dict(self._environment), rest)

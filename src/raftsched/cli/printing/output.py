@@ -4,7 +4,9 @@ JSON keys are those of the API. Times are ISO 8601 in UTC; durations are whole m
 """
 
 import base64
+import codecs
 import dataclasses
+import io
 import json
 import re
 import sys
@@ -38,6 +40,24 @@ _STATE_STYLES = {
     "UPSTREAM_FAILED": "red",
     "CANCELLED": "dim",
 }
+
+
+def escape_missing_characters() -> None:
+    """Makes standard output and standard error write a character that their encoding lacks as \\u65e5.
+
+    This form of escape keeps a JSON document valid and its value the same.
+    """
+    codecs.register_error(__name__, _escaped)
+    for stream in (sys.stdout, sys.stderr):
+        # UTF-8 lacks only the surrogates that stand for a file name's other bytes, and a stream may pass those on.
+        if isinstance(stream, io.TextIOWrapper) and (stream.errors == "strict" or "utf" not in stream.encoding.lower()):
+            stream.reconfigure(errors=__name__)
+
+
+def _escaped(error: UnicodeError) -> tuple[str, int]:
+    if not isinstance(error, UnicodeEncodeError):
+        raise error
+    return json.dumps(error.object[error.start : error.end])[1:-1], error.end
 
 
 def document(value: Any) -> Any:

@@ -25,7 +25,7 @@ STAMP = re.compile(
     (?<![a-z0-9])
     (?:(?P<weekday>mon|tues?|wed(?:nes)?|thu(?:rs?)?|fri|sat(?:ur)?|sun)(?:day)?\.?,?[ ])?
     (?P<date>
-        (?P<year_first>\d{{4}}(?:-\d\d?-|/\d\d?/|\.[ ]?\d\d?\.[ ]?|年\d\d?月)\d\d?日?)
+        (?P<year_first>\d{{4}}(?:-\d\d?-|/\d\d?/|\.[ ]?\d\d?\.[ ]?|[年년][ ]?\d\d?[月월][ ]?)\d\d?[日일]?)
       | (?P<iso>[12]\d{{3}}[01]\d[0-3]\d|\d{{4}}-?W\d\d(?:-?\d)?)
       | (?P<year_last>\d\d?(?:-\d\d?-|/\d\d?/|\.[ ]?\d\d?\.[ ]?)\d{{4}})
       | (?:{_DAY}[-/ ]?(?:of[ ])?{MONTH}\.?|{MONTH}\.?[-/ ]{_DAY}),?[-/ ]\d{{4}}
@@ -50,12 +50,26 @@ STAMP = re.compile(
 )
 _TIME_PARTS = re.compile(r"(\d\d?)(?:[:.hH]?(\d\d)(?:[:.]?(\d\d)(?:[.,](\d+))?)?)?")
 _OFFSET_PARTS = re.compile(r"([+-])(\d\d?):?(\d\d)?")
-_SHORT_YEAR = re.compile(
-    rf"(?<![\d:./-])(?:\d\d?([-./])\d\d?\1|\d\d?[-/ ]{MONTH}[-/ ]|{MONTH}\.? \d\d?, )\d\d(?![\d:]|[-./]\d)",
-    re.IGNORECASE,
+# Forms of dates that are not read, and the way out of each.
+_UNREAD_FORMS = (
+    (
+        rf"(?<![\d:./-])(?:\d\d?([-./])\d\d?\1|\d\d?[-/ ]{MONTH}[-/ ]|{MONTH}\.? \d\d?, )\d\d(?![\d:]|[-./]\d)",
+        "the year has two digits and needs four",
+    ),
+    (
+        r"(?<![\d./-])1\d\d([-./])\d\d?\1\d\d?(?!\d)|民國|民国|令和|平成",
+        "the year is counted in another era and must be the Gregorian year",
+    ),
+    (
+        r"(?<![\d./-])(?:\d{4}(?:[,;| ]+\d\d?){2}|(?:\d\d?[,;| ]+){2}\d{4})(?![\d./-])",
+        "year, month and day stand apart, but the date must be in one column",
+    ),
+    (r"^\W?[3-7]\d{4}(?:\.0+)?(?!\d)", "the number may be a spreadsheet's count of days; format the cells as dates"),
+    (
+        rf"(?<!\d)\d\d?\.?[ -](?:de )?(?!{MONTH}\b)[^\W\d]{{3,12}}\.?,?[ -](?:de )?\d{{4}}",
+        "the month needs its number or its English name",
+    ),
 )
-_OTHER_ERA = re.compile(r"(?<![\d./-])1\d\d([-./])\d\d?\1\d\d?(?!\d)|民國|民国|令和|平成")
-_SERIAL_NUMBER = re.compile(r"\W*[3-7]\d{4}(?:\.0+)?(?!\d)")
 _DASHES = str.maketrans(dict.fromkeys("‐‑‒–—−", "-") | dict.fromkeys("\u200b\u200e\u200f\ufeff", ""))
 
 
@@ -99,13 +113,8 @@ def plain(text: str) -> str:
 
 def why_no_date(text: str) -> str | None:
     """Names the cause and the way out, for text that STAMP does not match but that has a known form."""
-    if _SHORT_YEAR.search(text):
-        return "the year has two digits and needs four, as in YYYY-MM-DD"
-    if _OTHER_ERA.search(text):
-        return "the year is counted in another era; write the Gregorian year, as in YYYY-MM-DD"
-    if _SERIAL_NUMBER.match(text):
-        return "the number may be a spreadsheet's count of days; format the cells as YYYY-MM-DD before saving"
-    return None
+    causes = (cause for pattern, cause in _UNREAD_FORMS if re.search(pattern, text[:1_000], re.IGNORECASE))
+    return next((f"{cause}, as in YYYY-MM-DD" for cause in causes), None)
 
 
 def evident_order(stamps: Iterable[re.Match[str]]) -> str | None:

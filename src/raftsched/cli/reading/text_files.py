@@ -14,6 +14,7 @@ _MARKS = (
     (codecs.BOM_UTF16_BE, "utf-16"),
 )
 _UNDECODED = re.compile("[\udc80-\udcff]")
+_WINDOWS_1252 = {0xDC00 + byte: bytes([byte]).decode("cp1252", "replace") for byte in range(0x80, 0x100)}
 # Joined files have a byte order mark at the start of each part. DOS ends a file with Ctrl-Z.
 _STRAY_MARKS = re.compile(r"^\ufeff+|\x1a\s*\Z", re.MULTILINE)
 
@@ -50,12 +51,12 @@ def has_undecoded(text: str) -> bool:
 
 def without_undecoded(text: str) -> str:
     """Reads the bytes that were not UTF-8 as Windows-1252, which includes the letters of Latin-1."""
-    return _UNDECODED.sub(lambda found: found[0].encode(errors="surrogateescape").decode("cp1252", "replace"), text)
+    return text.translate(_WINDOWS_1252) if has_undecoded(text) else text
 
 
 def with_unix_line_ends(text: str) -> str:
     """Replaces the line ends of Windows and of old Macs."""
-    return re.sub(r"\r\r?\n|\r", "\n", text)
+    return text.replace("\r\r\n", "\n").replace("\r\n", "\n").replace("\r", "\n")
 
 
 def _encoding(content: bytes) -> str:

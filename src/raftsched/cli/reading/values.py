@@ -141,7 +141,7 @@ def any_of(kind: type[StrEnum]) -> Word:
     return Word([member.lower() for member in kind if member != "UNSPECIFIED"])
 
 
-def _click_type(parse: Callable[[str], T], name: str) -> Callable[[Any], T]:
+def click_type(parse: Callable[[str], T], name: str) -> Callable[[Any], T]:
     """A click parameter type that shows what the parser has to say."""
 
     def convert(value: Any) -> T:
@@ -156,12 +156,12 @@ def _click_type(parse: Callable[[str], T], name: str) -> Callable[[Any], T]:
     return convert
 
 
-GIVEN = _click_type(parse_given, "text")
-DURATION = _click_type(read_duration_ms, "duration")
-ADDRESS = _click_type(parse_address, "host:port")
-PEER = _click_type(parse_peer, "id=host:port")
-PAIR = _click_type(parse_pair, "key=value")
-ZONE = _click_type(parse_zone, "zone")
+GIVEN = click_type(parse_given, "text")
+DURATION = click_type(read_duration_ms, "duration")
+ADDRESS = click_type(parse_address, "host:port")
+PEER = click_type(parse_peer, "id=host:port")
+PAIR = click_type(parse_pair, "key=value")
+ZONE = click_type(parse_zone, "zone")
 
 
 def wall_clock_ms() -> int:

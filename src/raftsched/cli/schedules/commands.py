@@ -3,11 +3,12 @@
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from typing import Any
 from zoneinfo import ZoneInfo
 
 import click
 
-from raftsched.cli.calendars.file import DATE_COLUMN, DATE_ORDER, read_calendar
+from raftsched.cli.calendars.file import read_calendar, text_options
 from raftsched.cli.calendars.text import TextOptions
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, USAGE, Failure, reported
 from raftsched.cli.printing.output import print_json, print_table
@@ -69,8 +70,7 @@ for command in (compare, load, clock_changes):
     metavar="FILE[:RULE]",
     help="Calendar file, as for `calendar put`. RULE is exclude (the default) or next-open-day. Repeat for several.",
 )
-@DATE_ORDER
-@DATE_COLUMN
+@text_options
 @click.option("--name", default="", help="Name of the job, from which the value of H is derived.")
 @click.option("--json", "as_json", is_flag=True, help="Print the answer as one JSON document.")
 def next_ticks(
@@ -84,10 +84,9 @@ def next_ticks(
     start: str | None,
     end: str | None,
     calendars: tuple[str, ...],
-    date_order: str | None,
-    date_column: str | None,
     name: str,
     as_json: bool,
+    **reading: Any,
 ) -> None:
     """Print the coming ticks of cron expressions.
 
@@ -118,7 +117,7 @@ def next_ticks(
                 fold=Fold[(fold or "first").upper()],
                 start_ms=start_ms,
                 end_ms=end_ms,
-                calendars=tuple(_use(text, TextOptions(time_zone, date_order, date_column)) for text in calendars),
+                calendars=tuple(_use(text, TextOptions(time_zone, **reading)) for text in calendars),
             )
             plan = local_plan(wanted, after_ms)
             ticks_ms = plan.ticks(after_ms, count)

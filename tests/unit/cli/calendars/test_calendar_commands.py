@@ -23,6 +23,10 @@ def test_a_calendar_is_put_shown_listed_and_deleted(cli: CommandLine, tmp_path: 
     assert "2040-12-25, 2040-12-26" in cli.text("calendar", "get", "holidays")
     said = cli.text("calendar", "put", "another", "-", given=b"2040-01-01\n")
     assert said == "calendar another has 1 day and 0 windows\n"
+    said = cli.text(
+        "calendar", "put", "another", "-", "--where", "2=x", given=b"2040-01-01,x\n2040-01-02,\n2040-01-05,x"
+    )
+    assert said.endswith("it closes 2 of the 5 days from 2040-01-01 to 2040-01-05\n")
     listed = cli.document("calendar", "list")
     assert [one["name"] for one in listed["calendars"]] == ["another", "holidays"]
     assert "another" in cli.text("calendar", "list")

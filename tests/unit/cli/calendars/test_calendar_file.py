@@ -1,6 +1,7 @@
 """Calendar files as text, CSV and iCalendar give the days that their authors meant, or a message with the cause."""
 
 from datetime import UTC, date, datetime
+from typing import Any
 
 import pytest
 
@@ -13,7 +14,7 @@ from raftsched.model.zones import zone
 CHRISTMAS = {date(2030, 12, day) for day in (24, 25, 26)}
 
 
-def read(text: str, encoding: str = "utf-8", **options: str) -> CalendarContent:
+def read(text: str, encoding: str = "utf-8", **options: Any) -> CalendarContent:
     return parse_calendar(text.encode(encoding), TextOptions(zone("Europe/Berlin"), **options))
 
 
@@ -145,3 +146,37 @@ def test_an_endless_event_is_listed_for_the_years_around_today() -> None:
 def test_a_repeated_window_keeps_its_local_time_when_the_clocks_change() -> None:
     content = read(ics("DTSTART;TZID=Europe/Berlin:20300325T090000 DURATION:PT1H RRULE:FREQ=WEEKLY;COUNT=2"))
     assert [start.hour for start, _ in sorted(content.windows)] == [8, 7]
+
+
+@pytest.mark.parametrize(
+    ("properties", "hours"),
+    [
+        ("DURATION:PT8H", [8]),
+        ("DURATION:PT24H", [24]),
+        ("DURATION:P1D", [23]),
+        ("DURATION:P1DT1H", [24]),
+        ("DTEND;TZID=Europe/Berlin:20300331T060000 RRULE:FREQ=DAILY;COUNT=2", [7, 7]),
+        ("DURATION:PT1H RDATE;VALUE=PERIOD;TZID=Europe/Berlin:20301026T220000/PT8H", [1, 8]),
+    ],
+)
+def test_hours_are_exact_and_days_follow_the_clocks(properties: str, hours: list[int]) -> None:
+    windows = sorted(read(ics(f"DTSTART;TZID=Europe/Berlin:20300330T220000 {properties}")).windows)
+    assert [(end - start).total_seconds() / 3600 for start, end in windows] == hours
+
+
+def test_a_line_may_be_folded_anywhere() -> None:
+    zone_lines = (
+        "BEGIN:VTIMEZONE\nTZID:Zürich und Umgebung\n"
+        "BEGIN:STANDARD\nDTSTART:16011028T030000\nRRULE:FREQ=YEARLY;BYDAY=-1SU;BYMONTH=10\n"
+        "TZOFFSETFROM:+0200\nTZOFFSETTO:+0100\nEND:STANDARD\n"
+        "BEGIN:DAYLIGHT\nDTSTART:16010325T020000\nRRULE:FREQ=YEARLY;BYDAY=-1SU;BYMONTH=3\n"
+        "TZOFFSETFROM:+0100\nTZOFFSETTO:+0200\nEND:DAYLIGHT\nEND:VTIMEZONE\n"
+    )
+    for name in ("W. Europe Standard Time", "Zürich und Umgebung"):
+        line = f"DTSTART;TZID={name}:20300701T220000".encode()
+        for at in range(1, len(line), 2):
+            event = b"BEGIN:VEVENT\n%s\r\n %s\nDURATION:PT1H\nEND:VEVENT\n" % (line[:at], line[at:])
+            content = parse_calendar(
+                b"BEGIN:VCALENDAR\n%s%sEND:VCALENDAR" % (zone_lines.encode(), event), TextOptions()
+            )
+            assert content.windows == {tuple(datetime(2030, 7, 1, hour, tzinfo=UTC) for hour in (20, 21))}

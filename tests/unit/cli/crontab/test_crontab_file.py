@@ -1,5 +1,7 @@
 """What the crontab reader takes, how it reads it, and what it refuses with which reason."""
 
+from dataclasses import replace
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -167,3 +169,38 @@ def test_no_input_breaks_the_reader(content: bytes, system: bool) -> None:
         assert len(entry.expression.split()) == 5
         assert entry.command.strip()
         assert bool(entry.user) == system
+
+
+_WORDS = (
+    "*",
+    "* * * * *",
+    "@daily",
+    "0",
+    "1-5/2",
+    "mon",
+    "~",
+    "A=",
+    "CRON_TZ=",
+    '"',
+    "%",
+    "\\",
+    "-n",
+    "root",
+    "#",
+    "\n",
+)
+
+
+@given(st.lists(st.sampled_from(_WORDS), max_size=12), st.booleans())
+def test_the_printed_text_of_an_entry_reads_back(words: list[str], system: bool) -> None:
+    content = " ".join(["5 4 * * *", *words]).encode()
+    for entry in parse_crontab(content, system=system).entries:
+        (again,) = parse_crontab(entry.text.encode(), system=system).entries
+        assert replace(again, line=entry.line, environment=entry.environment, time_zone=entry.time_zone) == entry
+
+
+def test_a_file_past_a_limit_is_refused_as_a_whole() -> None:
+    with pytest.raises(ValueError, match="20,000 lines"):
+        parse_crontab(b"@daily x\n" * 20_001, system=False)
+    with pytest.raises(ValueError, match="32 MiB at line 337"):
+        parse_crontab(b"A=%s\n" % (b"x" * 100_000) + b"@daily x\n" * 1_000, system=False)

@@ -5,7 +5,9 @@ from datetime import UTC, datetime
 
 import click
 import pytest
+from click.testing import CliRunner, Result
 
+from raftsched.cli.main import main
 from raftsched.cli.printing.output import print_facts, print_json, print_table, shortened
 
 STEERING = "a\x1b[2K\x9b1A\r\u202eb"
@@ -41,3 +43,15 @@ def test_a_narrow_terminal_breaks_no_value(capsys: pytest.CaptureFixture[str], m
     assert header.split() == ["address", "leased", "started", "ended"]
     assert row == "127.0.0.1:21100" + f"  {moment.astimezone():%Y-%m-%d %H:%M:%S}" * 3
     assert below == f"    error: {error}"
+
+
+@pytest.mark.parametrize("encoding", ["latin-1", "cp437", "utf-8"])
+def test_text_that_the_encoding_lacks_is_escaped_and_json_keeps_its_value(encoding: str) -> None:
+    def run(*arguments: str) -> Result:
+        command = (*arguments, "crontab", "import", "-", "--source", "日報", "--dry-run", "--tz", "UTC")
+        return CliRunner(charset=encoding).invoke(main, command, input="@daily echo é😀\n".encode())
+
+    people = run()
+    assert people.exit_code == 0, people.exception
+    assert ("日報" if encoding == "utf-8" else "\\u65e5\\u5831") in people.stdout
+    assert json.loads(run("--json").stdout)["lines"][0]["text"] == "@daily echo é😀"

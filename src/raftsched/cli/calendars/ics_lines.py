@@ -1,0 +1,58 @@
+"""Unfolds the lines of an iCalendar file, and keeps a bounded number of those that bear on the times of events."""
+
+import re
+from collections.abc import Iterator
+
+from raftsched.cli.reading.text_files import without_undecoded
+
+# The library reads PT24H and P1D as the same length, but only hours are exact. Each DURATION is repeated as text.
+WRITTEN_DURATION = "X-WRITTEN-DURATION"
+
+_MAX_COMPONENTS = 20_000
+_MAX_VALUES = 150_000
+_MAX_DEPTH = 10
+_MAX_LINES = 1_000_000
+_TIMES = "DTSTART|DTEND|DURATION|RRULE|RDATE|EXDATE|EXRULE|RECURRENCE-ID|TZOFFSETFROM|TZOFFSETTO"
+_OTHERS = "BEGIN|END|UID|SUMMARY|STATUS|TZID|TZNAME|X-WR-TIMEZONE|X-MICROSOFT-CDO-ALLDAYEVENT"
+_NEEDED = re.compile(rf"^(?:({_TIMES})|{_OTHERS})(?![\w-]).*", re.IGNORECASE | re.MULTILINE)
+_MAX_LINE_LENGTH = 500_000
+
+
+def needed_lines(text: str) -> list[str]:
+    """Takes the result of `decoded`, with Unix line ends. Raises ValueError."""
+    if text.count("\n") > _MAX_LINES:
+        raise ValueError(f"the iCalendar file has more than {_MAX_LINES:,} lines, the limit; export fewer years")
+    # RFC 5545, 3.1: a fold takes one blank with it, and may stand anywhere, even between the bytes of a character.
+    text = re.sub(r"(?<!\n)\n+[ \t]", "", text.strip())
+    if text.rpartition("\n")[2].upper() != "END:VCALENDAR":
+        raise ValueError("the iCalendar file does not end with END:VCALENDAR; it may have been cut off")
+    lines = []
+    components = values = depth = 0
+    for line in _lines(text):
+        lines.append(line)
+        begins, ends = line[:5].upper() == "BEGIN", line[:3].upper() == "END"
+        components += begins
+        depth = max(0, depth + begins - ends)
+        values += 1 + line.count(",") + line.count(";") // 2
+        for count, limit, name in (
+            (components, _MAX_COMPONENTS, "events and other components"),
+            (values, _MAX_VALUES, "values"),
+            (depth, _MAX_DEPTH, "components within each other"),
+        ):
+            if count > limit:
+                raise ValueError(f"the iCalendar file has more than {limit:,} {name}, the limit")
+    return lines
+
+
+def _lines(text: str) -> Iterator[str]:
+    for found in _NEEDED.finditer(text):
+        if found.end() - found.start() > _MAX_LINE_LENGTH:
+            raise ValueError(f"the line {found[0][:30]!r} is longer than {_MAX_LINE_LENGTH:,} characters, the limit")
+        line = without_undecoded(found[0].rstrip().encode(errors="surrogateescape").decode(errors="surrogateescape"))
+        name, colon, value = line.rpartition(":")
+        if found[1] and colon:
+            # Times hold no blanks, but an editor may have left some before a fold.
+            value = "".join(value.split())
+        yield f"{name}{colon}{value}"
+        if (found[1] or "").upper() == "DURATION":
+            yield f"{WRITTEN_DURATION}:{value}"

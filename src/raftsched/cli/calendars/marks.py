@@ -1,0 +1,224 @@
+"""Finds the columns of a table that tell closed days from open ones, or one region's days from another's.
+
+The structure decides, so the language does not matter: a column of two or three repeating values is a mark, unless its
+values follow from the date or name occasions. A mark and a kind of holiday can look alike. Such a column counts as a
+mark unless its title is known to be harmless, so an unknown word leads to a question and never to a wrong calendar.
+"""
+
+import re
+import shlex
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from datetime import date
+from itertools import pairwise
+
+from raftsched.cli.calendars.table import Table, is_time, listed, title_of
+from raftsched.cli.reading.dates import MONTH, STAMP
+
+_FEW_VALUES = 3
+# A listing of all working days covers five days of seven.
+_DAILY_SHARE = 0.6
+# Holidays with names of their own do not follow each other for longer than this.
+_LONGEST_FEAST_DAYS = 13
+_LONGEST_VACATION_DAYS = 60
+_PROSE_LENGTH = 25
+
+
+def _words(words: str) -> re.Pattern[str]:
+    return re.compile(rf"(?<![^\W\d])(?:{'|'.join(words.split())})(?:e?s|e?n)?(?![^\W\d])")
+
+
+_TEXT_TITLE = _words(
+    r"\w*name nom nome nombre naam namn navn nimi nazwa název название \w*名[称稱]? 명칭 title titel subject summary "
+    r"event occasion reason anlass grund motivo bezeichnung descri\w+ beschreibung omschrijving libellé note remark "
+    r"comment\w* bemerkung hinweis kommentar observa[cç]\w+ info\w* detail 備[註考] 备注 비고 source url link "
+    r"weekday wochentag day.of.(?:the.)?week month monat mes mois quarter week year"
+)
+_KIND_TITLE = _words(
+    r"\w*typ \w*type tipo art kind \w*[ck]ategor\w+ soort rodzaj тип tür 種[類別] 类[型别] 類[型別] 구분 class"
+)
+_REGION_TITLE = _words(
+    r"countr\w+ count(?:y|ie) state region\w* province canton kanton \w*land länder pays pa[ií]s uf jurisdiction "
+    r"(?:sub)?division territory city location locale zone market exchange scope [aá]mbito applicable"
+)
+# The flags of exported events and of lists of holidays that say nothing about work.
+_OTHER_FLAG_TITLE = _words(
+    r"fixed mov[e]?able global national nationwide bundesweit all.?day ganztägig\w* private? reminder show.time.as "
+    r"priority sensitivity recurring annual observed substitute bunting religious"
+)
+_LENGTH_TITLE = re.compile(r"\b(?:days|duration|length|tage|dauer)\b")
+_OPEN_DAY = re.compile(
+    r"open|(?:work|business|trading)(?:ing)?[ _-]?day|work(?:ing)?|arbeitstag|werktag|offen|geöffnet"
+    r"|ouvert|ouvré|abierto|laborable|lavorativo|aperto|(?:dia )?útil|werkdag|рабочий|工作日|[补補上]?班|営業日|平日"
+)
+_FLAG_PAIRS = ({"true", "false"}, {"yes", "no"}, {"y", "n"}, {"t", "f"}, {"1", "0"}, {"ja", "nein"})
+
+
+@dataclass(frozen=True)
+class Doubt:
+    """A reason to think that not every row is one closed day. A `grave` doubt refuses the file."""
+
+    message: str
+    grave: bool
+
+
+@dataclass(frozen=True)
+class _Column:
+    """The days of each value. Values are in lower case, and the empty cell is a value too."""
+
+    label: str
+    title: str
+    days: dict[str, list[date]]
+    rows: int
+
+    @property
+    def has_few_values(self) -> bool:
+        return len(self.days) <= _FEW_VALUES and len(self.days) < self.rows
+
+    @property
+    def has_codes(self) -> bool:
+        return all(len(value) <= 1 or value.isdigit() for value in self.days)
+
+    @property
+    def has_names(self) -> bool:
+        is_varied = not self.has_few_values or bool(_TEXT_TITLE.search(self.title))
+        return is_varied and "" not in self.days and not self.has_codes
+
+
+def doubts(table: Table, spans: dict[int, tuple[date, date]], *, has_ends: bool) -> list[Doubt]:
+    """Judges the columns beside the dates. `spans` holds the first and the last day of each row, by its line."""
+    found = [] if has_ends else list(_lengths(table))
+    columns = sorted(_columns(table, spans), key=lambda column: len(column.days))
+    days = {first for first, _ in spans.values()}
+    region = _region(columns, len(days))
+    daily_days = len(days) if len(days) > 2 and len(days) > _DAILY_SHARE * (max(days) - min(days)).days else 0
+    for column in columns:
+        where = "--where " + shlex.quote(f"{column.label}=VALUE")
+        holds = f"the column {column.label!r} holds {listed(list(column.days))}"
+        if column is region or (_REGION_TITLE.search(column.title) and not daily_days and not _says_open(column)):
+            found.append(Doubt(f"{holds}, and the days of all of them are closed; choose with {where}", grave=False))
+        elif _is_mark(column, any(other.has_names for other in columns if other is not column), daily_days, table):
+            advice = f"give {where} with the value of the closed days, or --every-row to close all days"
+            if "" in column.days:
+                advice = f"{advice}; --where {shlex.quote(f'{column.label}!=')} takes the rows with any value"
+            found.append(Doubt(f"{holds}, so it perhaps marks only some rows as closed: {advice}", grave=True))
+        elif column.has_few_values and (_KIND_TITLE.search(column.title) or not column.title) and table.delimited:
+            found.append(Doubt(f"{holds}, and every row counts as closed; choose with {where}", grave=False))
+    return found
+
+
+def is_region(table: Table, at: int) -> bool:
+    """Tells whether a column's title speaks of places, so that a condition on it leaves the open days in."""
+    return _REGION_TITLE.search(title_of(table.names[at])) is not None
+
+
+def _lengths(table: Table) -> Iterator[Doubt]:
+    for at, name in enumerate(table.names):
+        if _LENGTH_TITLE.search(title_of(name)) and any(re.match(r"[2-9]|1\d", cell) for cell in table.cells(at)):
+            advice = "add a column named end, or give --every-row to take one day from every row"
+            yield Doubt(f"the column {table.label(at)!r} gives lengths: {advice}", grave=True)
+
+
+def _columns(table: Table, spans: dict[int, tuple[date, date]]) -> Iterator[_Column]:
+    """Yields the columns that tell rows apart by something other than their dates and times."""
+    for at, name in enumerate(table.names):
+        days = defaultdict(list)
+        for number, (first, _) in spans.items():
+            days[table.rows[number][at].casefold()].append(first)
+        column = _Column(table.label(at), title_of(name), dict(days), len(spans))
+        lengths = (table.rows[number][at] == str((last - first).days + 1) for number, (first, last) in spans.items())
+        if len(days) < 2 or all(lengths) or _LENGTH_TITLE.fullmatch(column.title):
+            continue
+        if not all(STAMP.search(value) or is_time(value) for value in days if value) and not _follows_date(column):
+            yield column
+
+
+def _follows_date(column: _Column) -> bool:
+    """Tells whether the values are the weekdays, years, months or days of their dates."""
+    if _says_open(column) or "" in column.days:
+        return False
+    pairs = {(value, day) for value, days in column.days.items() for day in days}
+    if all(value.isdecimal() and len(value) <= 4 for value in column.days):
+        # Years may be counted in another era.
+        is_year = len({day.year - int(value) for value, day in pairs}) == 1
+        if is_year or any(all(int(value) == getattr(day, part) for value, day in pairs) for part in ("month", "day")):
+            return True
+    if all(re.fullmatch(MONTH, value) for value in column.days):
+        return True
+    weekdays = {(value, day.weekday()) for value, day in pairs}
+    # Values that never repeat match any weekdays, and names must stay known as names.
+    repeats = len(column.days) < column.rows
+    return repeats and len(weekdays) == len(column.days) == len({weekday for _, weekday in weekdays})
+
+
+def _region(columns: Sequence[_Column], different_days: int) -> _Column | None:
+    """Returns the column with the fewest values that explains why days are listed several times."""
+    for column in columns:
+        repeated = column.rows - different_days
+        unexplained = sum(len(days) - len(set(days)) for days in column.days.values())
+        # Two holidays may fall on one day, but their names then hardly repeat.
+        is_common = repeated * 10 >= column.rows and len(column.days) * 1.5 <= column.rows
+        if is_common and unexplained * 4 < repeated and not _says_open(column):
+            return column
+    return None
+
+
+def _says_open(column: _Column) -> bool:
+    """Knows some plain words for open days. They reveal a mark where the structure alone does not."""
+    if set(column.days) in _FLAG_PAIRS:
+        return not _OTHER_FLAG_TITLE.search(column.title)
+    return any(map(_OPEN_DAY.fullmatch, column.days))
+
+
+def _is_mark(column: _Column, beside_names: bool, daily_days: int, table: Table) -> bool:
+    """`daily_days` is the number of days in a table that lists nearly every day, and otherwise 0."""
+    if _says_open(column):
+        return True
+    if daily_days > (_LONGEST_FEAST_DAYS if table.delimited else _LONGEST_VACATION_DAYS):
+        commonest = max(column.days.values(), key=len)
+        if "" in column.days or (len(commonest) * 4 > column.rows and _stretches(commonest) > 1):
+            return True
+    if not column.has_few_values:
+        return False
+    if not table.delimited:
+        return column.has_codes
+    if _OTHER_FLAG_TITLE.search(column.title):
+        return False
+    if _TEXT_TITLE.search(column.title):
+        return bool(daily_days) and "" in column.days and not beside_names
+    if column.has_codes or _has_weekend_value(column):
+        return True
+    if _names_occasions(column) or all(len(value) > _PROSE_LENGTH for value in column.days if value):
+        return False
+    if _KIND_TITLE.search(column.title):
+        return bool(daily_days) and not beside_names
+    return bool(column.title) or not beside_names
+
+
+def _stretches(days: Iterable[date]) -> int:
+    """Counts the runs of days that follow each other."""
+    return 1 + sum((later - earlier).days > 1 for earlier, later in pairwise(sorted(days)))
+
+
+def _has_weekend_value(column: _Column) -> bool:
+    """Weekend days with a value of their own are often working days that make up for a holiday."""
+    return any(len(days) > 1 and all(day.weekday() >= 5 for day in days) for days in column.days.values())
+
+
+def _names_occasions(column: _Column) -> bool:
+    """Tells whether each value belongs to one time of the year, as the name of a holiday does."""
+    if "" in column.days or not all(map(_is_one_season, column.days.values())):
+        return False
+    if all(max(days).year > min(days).year and _stretches(days) > 1 for days in column.days.values()):
+        return True
+    # A value that changes from one day to the next may as well mark the first open day.
+    values = {day.toordinal(): value for value, days in column.days.items() for day in days}
+    return all(values.get(day + 1, value) == value for day, value in values.items())
+
+
+def _is_one_season(days: Collection[date]) -> bool:
+    return all(
+        (later - earlier).days <= 4 or (later.year > earlier.year and (later - earlier).days >= 300)
+        for earlier, later in pairwise(sorted(days))
+    )

@@ -1,0 +1,41 @@
+"""Tells how much of the time a calendar closes, so that a misread file shows before jobs stop running."""
+
+from bisect import bisect_left
+from collections.abc import Collection
+from datetime import date, datetime
+
+_YEAR_DAYS = 365
+# Weekends, public holidays and a summer break together stay below half of a year, and below a quarter in a row.
+_MOST_DAYS_A_YEAR = 183
+_LONGEST_BREAK_DAYS = 90
+_BREAK_SHARE = 0.7
+
+
+def closed_share(days: Collection[date]) -> str:
+    """Returns words such as "120 of the 365 days from 2030-01-01 to 2030-12-31" for at least one day."""
+    return f"{len(days):,} of the {_span_days(days):,} days from {min(days)} to {max(days)}"
+
+
+def share_warning(days: Collection[date], windows: Collection[tuple[datetime, datetime]]) -> str | None:
+    """Returns a warning if the calendar closes more than holidays usually do."""
+    ordered = sorted(days)
+    numbers = [day.toordinal() for day in ordered]
+    years = ((at, bisect_left(numbers, number + _YEAR_DAYS)) for at, number in enumerate(numbers))
+    first, end = max(years, key=lambda year: year[1] - year[0], default=(0, 0))
+    fullest = ordered[first:end]
+    is_long_break = len(fullest) >= _LONGEST_BREAK_DAYS and len(fullest) > _BREAK_SHARE * _span_days(fullest)
+    if is_long_break or len(fullest) > _MOST_DAYS_A_YEAR:
+        return (
+            f"the calendar closes {closed_share(fullest)}, which is unusually many; "
+            "check that it lists no open days, and the days of one region only"
+        )
+    for start, stop in sorted(windows):
+        if (stop - start).days > _MOST_DAYS_A_YEAR:
+            return (
+                f"the window from {start.date()} to {stop.date()} closes {(stop - start).days:,} days; check its dates"
+            )
+    return None
+
+
+def _span_days(days: Collection[date]) -> int:
+    return (max(days) - min(days)).days + 1

@@ -1,0 +1,207 @@
+"""Splits the lines of a calendar file into rows and columns, and picks rows by the conditions of --where."""
+
+import csv
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+
+from raftsched.cli.reading.dates import MONTH, STAMP, plain
+
+DELIMITERS = "\t;,|"
+# A title may name a year. Any other number may be part of a date in a form that is not known here.
+NUMBER_BUT_YEAR = re.compile(r"(?<![\da-zA-Z])(?!(?:19|20)\d\d(?!\d))\d")
+START_TITLE = re.compile(r"\b(?:(?:dt)?starts?|begins?|beginn|from|first|von|début|debut|inicio)(?:date|datum)?\b")
+
+_MAX_COLUMNS = 200
+_MAX_CELLS = 1_000_000
+_MAX_TITLE_LINES = 1_000
+_SHOWN_VALUES = 8
+_PART_OF_DATE = re.compile(rf"^\d|\d[-./]\d|\b{MONTH}\.? ?\d|\d {MONTH}")
+_DATE_TITLE = re.compile(r"\b(?:dates?|day|datum|tag|data|dato|fecha|jour|ds)\b|日")
+
+
+@dataclass(frozen=True)
+class Condition:
+    """One --where: the cell in `column` holds `value`, or with `negated` does not hold it."""
+
+    column: str
+    value: str
+    negated: bool = False
+
+
+@dataclass(frozen=True)
+class Table:
+    """Rows of equal length by the number of their line. The `names` of a table without a header are empty.
+
+    A table that is not `delimited` is a plain list: its columns are the date and the text beside the date.
+    """
+
+    names: list[str]
+    rows: dict[int, list[str]]
+    delimited: bool = True
+
+    def cells(self, at: int) -> list[str]:
+        return [row[at] for row in self.rows.values()]
+
+    def label(self, at: int) -> str:
+        """Returns the column's name, or its number if the name is missing or hard to type."""
+        name = self.names[at]
+        return name if re.fullmatch(r"[\w ./()?-]{1,40}", name) and self.column(name) == at else str(at + 1)
+
+    def column(self, label: str) -> int:
+        """Returns the index of the column with this name, or with this number from 1. Raises ValueError."""
+        titles = [title_of(name) for name in self.names]
+        if title_of(label) and title_of(label) in titles:
+            return titles.index(title_of(label))
+        if label in (str(at + 1) for at in range(len(titles))):
+            return int(label) - 1
+        known = f"one of {listed(self.names)}, or " if any(self.names) else ""
+        raise ValueError(f"the file has no column {label[:60]!r}; give {known}a number from 1 to {len(titles)}")
+
+    def where(self, conditions: Sequence[Condition]) -> "Table":
+        """Keeps the rows that hold, in each column, one of its wanted values and no negated one. Raises ValueError."""
+        kept = set(self.rows)
+        wanted: dict[int, set[int]] = {}
+        for condition in conditions:
+            at, value = self.column(condition.column), plain(condition.value).casefold()
+            matching = {number for number, row in self.rows.items() if _holds(row[at].casefold(), value)}
+            if not matching and value:
+                raise ValueError(
+                    f"no row has {condition.value[:60]!r} in the column {self.label(at)!r}, "
+                    f"which holds {listed(self.cells(at))}; correct --where"
+                )
+            if condition.negated:
+                kept -= matching
+            else:
+                wanted.setdefault(at, set()).update(matching)
+        kept = kept.intersection(*wanted.values())
+        if conditions and not kept:
+            raise ValueError("no row meets all conditions of --where")
+        return replace(self, rows={number: row for number, row in self.rows.items() if number in kept})
+
+
+def parse_condition(text: str) -> Condition:
+    """Reads COLUMN=VALUE or COLUMN!=VALUE. Raises ValueError."""
+    column, equals, value = text.partition("=")
+    if not equals or not column.removesuffix("!").strip():
+        raise ValueError(f"{text[:60]!r} is not COLUMN=VALUE or COLUMN!=VALUE")
+    return Condition(column.removesuffix("!").strip(), value, column.endswith("!"))
+
+
+def _holds(cell: str, value: str) -> bool:
+    """A cell may list several values, as "NSW|VIC" lists the states that share a holiday."""
+    return cell == value or bool(value and value in (item.strip(" '\"[]") for item in re.split("[,;|]", cell)))
+
+
+def listed(values: Sequence[str]) -> str:
+    """Names the first few different values, for a message."""
+    different = list(dict.fromkeys(values))
+    shown = ", ".join(repr(value[:30]) for value in different[:_SHOWN_VALUES])
+    return shown + (f" and {len(different) - _SHOWN_VALUES:,} more" if len(different) > _SHOWN_VALUES else "")
+
+
+def title_of(name: str) -> str:
+    """Turns "StartDate" and "start_date" into "start date"."""
+    return plain(re.sub(r"(?<=[a-z])(?=[A-Z])|[_\"]", " ", name)).lower()
+
+
+def is_blank(text: str) -> bool:
+    """Tells whether a line is empty, a row of empty cells, or a rule below a title."""
+    return re.search(r"[^\W_]", text) is None
+
+
+def is_time(cell: str) -> bool:
+    return re.match(r"\d\d?(?::\d\d| ?[apAP][mM]\b)", cell) is not None
+
+
+def begins_with_date(text: str) -> bool:
+    return STAMP.match(text.lstrip(" \"'-*•|,;=")) is not None
+
+
+def find_header(lines: Sequence[str], date_column: str | None) -> tuple[int, str] | None:
+    """Returns the index and the delimiter of the line that names the columns, if the file has such a line.
+
+    A header either has a title for dates, or stands right above the first date and has as many cells as that row.
+    """
+    header = above = None
+    for index, line in enumerate(lines[:_MAX_TITLE_LINES]):
+        delimiter = max(DELIMITERS, key=line.count)
+        if is_blank(line) or (_is_comment(line) and not line.startswith(f"#{delimiter}")):
+            continue
+        titles = [title_of(cell) for cell in line.split(delimiter, _MAX_COLUMNS)]
+        if STAMP.search(plain(line)) or NUMBER_BUT_YEAR.match(line):
+            if not header and above and _fits(lines[above[0]], line, above[1]):
+                return above
+            if header or any(map(begins_with_date, titles)):
+                break
+            continue
+        has_titles = sum(map(bool, titles)) > 1 and not any(map(_PART_OF_DATE.search, titles))
+        above = (index, delimiter) if has_titles else None
+        if (date_column and title_of(date_column) in titles) or (
+            has_titles and any(_DATE_TITLE.search(title) or START_TITLE.search(title) for title in titles)
+        ):
+            # A title can look like a header, and a row of units has its header's delimiter.
+            header = header if header and header[1] == delimiter else (index, delimiter)
+    return header
+
+
+def _fits(header: str, row: str, delimiter: str) -> bool:
+    names, cells = _split(header, delimiter), _split(row, delimiter)
+    dates = sum(STAMP.match(cell) is not None for cell in cells)
+    # Three dates and nothing else are a list of days.
+    return len(names) == len(cells) and dates > 0 and not dates == len(cells) > 2
+
+
+def _is_comment(line: str) -> bool:
+    return line.lstrip().startswith(("#", "//"))
+
+
+def _split(line: str, delimiter: str) -> list[str]:
+    return [plain(cell) for cell in next(csv.reader([line], delimiter=delimiter, skipinitialspace=True), [])]
+
+
+def table_below(lines: Sequence[str], header: int, delimiter: str) -> Table:
+    """Reads a header and the rows below it. Raises ValueError."""
+    _check_size(lines[header].count(delimiter) + 1, lines, delimiter)
+    (_, names), *rows = _rows(lines, header, delimiter)
+    if len(names) > _MAX_COLUMNS:
+        raise ValueError(f"line {header + 1}: the header has more than {_MAX_COLUMNS} columns; remove the unused ones")
+    return Table(names, {number: _padded(row, len(names)) for number, row in rows if row != names})
+
+
+def table_without_header(lines: dict[int, str]) -> Table:
+    """Finds the columns of a list, whose lines come without their comments. Raises ValueError."""
+    # The comma of "Dec 25, 2030" separates no cells.
+    lines = {number: STAMP.sub(lambda found: found[0].replace(",", ""), line) for number, line in lines.items()}
+    counts = {delimiter: sum(delimiter in line for line in lines.values()) for delimiter in DELIMITERS}
+    delimiter = max(counts, key=counts.__getitem__)
+    width = max((line.count(delimiter) + 1 for line in lines.values()), default=0)
+    if counts[delimiter] == len(lines) and 1 < width <= _MAX_COLUMNS:
+        _check_size(width, list(lines.values()), delimiter)
+        return Table([""] * width, {number: _padded(_split(line, delimiter), width) for number, line in lines.items()})
+    texts = {number: plain(line) for number, line in lines.items()}
+    rows = {number: [text, STAMP.sub("", text).strip(f"{DELIMITERS} \"'-*•:/.")] for number, text in texts.items()}
+    return Table(["", ""], rows, delimited=False)
+
+
+def _check_size(width: int, lines: Sequence[str], delimiter: str) -> None:
+    if sum(max(min(width, _MAX_COLUMNS), line.count(delimiter) + 1) for line in lines if line) > _MAX_CELLS:
+        raise ValueError(f"the table has more than {_MAX_CELLS:,} cells, the limit; remove unused columns or rows")
+
+
+def _padded(row: list[str], width: int) -> list[str]:
+    return row + [""] * (width - len(row))
+
+
+def _rows(lines: Sequence[str], header: int, delimiter: str) -> Iterator[tuple[int, list[str]]]:
+    below = ("" if _is_comment(line) else line.rstrip(" ") for line in lines[header + 1 :])
+    # Strict, because a quote that is never closed would swallow all rows after it.
+    reader = csv.reader((lines[header].rstrip(" "), *below), delimiter=delimiter, skipinitialspace=True, strict=True)
+    number = header + 1
+    try:
+        for row in reader:
+            if not is_blank("".join(row)):
+                yield number, [plain(cell) for cell in row]
+            number = header + reader.line_num + 1
+    except csv.Error as error:
+        raise ValueError(f"line {number}: the row is not valid CSV ({error}); check its quotes") from None
