@@ -9,6 +9,7 @@ COMMENTS = {
     'raftsched.v1.EventType.EVENT_TYPE_JOB_COMPLETED': "A recurring job's schedule has ended, or the job has run max_runs times.",
     'raftsched.v1.EventType.EVENT_TYPE_JOB_DELETED': 'A caller deleted the job, or retention removed it.',
     'raftsched.v1.EventType.EVENT_TYPE_JOB_SKIPPED': 'One or more occurrences of the job were skipped.',
+    'raftsched.v1.EventType.EVENT_TYPE_JOB_BLOCKED': 'An UPSTREAM_FAILED job waits for its upstreams again. From level 3 on.',
     'raftsched.v1.EventType.EVENT_TYPE_ALERT_RAISED': 'An alert or a cluster alarm has begun, or is over.',
     'raftsched.v1.Event': 'One change, of one or many jobs or executions that share a namespace, a queue and a handler.',
     'raftsched.v1.Event.index': 'The Raft entry that made the change. Several events may share an index; they always come in one batch.',

@@ -35,7 +35,7 @@ COMMENTS = {
     'raftsched.v1.WorkflowRun.counts': 'The number of nodes in each state that occurs.',
     'raftsched.v1.WorkflowRun.failed_nodes': 'The names of the first 10 FAILED nodes.',
     'raftsched.v1.WorkflowRun.end_time': 'Unset while the run is under way.',
-    'raftsched.v1.RunState': 'The state of a run, or of a node in it.',
+    'raftsched.v1.RunState': 'The state of a run, or of a node in it. A finished run is SUCCEEDED only if every node is known to have succeeded. Otherwise it is the first of FAILED, CANCELLED, SKIPPED and NO_RECORD that a node is; UPSTREAM_FAILED counts as SKIPPED.',
     'raftsched.v1.RunState.RUN_STATE_WAITING': 'The node waits for its time, its upstreams or its turn in the overlap queue.',
     'raftsched.v1.RunState.RUN_STATE_PENDING': 'The execution waits for a worker.',
     'raftsched.v1.RunState.RUN_STATE_RETRYING': 'The execution waits for its next attempt.',

@@ -6,6 +6,7 @@ from unittest import mock
 
 from raftsched.dispatch import bulk_pump
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.bulk_kinds import ON_EXECUTIONS
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.context import ApplyContext
@@ -103,4 +104,6 @@ def _is_owed(context: ApplyContext, action: bulk_pb2.BulkAction, item: int) -> b
         return execution.status == ExecutionState.DEAD_LETTER and not execution.replayed_as
     if action.kind == bulk_pb2.BULK_KIND_RESUME_JOBS:
         return row[rows.JOB_STATE] in rows.PAUSED_STATES
+    if row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED and context.level >= levels.LEVEL_3:
+        return True
     return action.kind == bulk_pb2.BULK_KIND_DELETE_JOBS or row[rows.JOB_STATE] in _WAITING

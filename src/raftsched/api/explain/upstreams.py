@@ -39,7 +39,7 @@ def failed_upstreams(scene: Scene, job: JobRecord, instance_ms: int, subject: st
     """Explains an instance whose rule cannot be met. Its outcomes may have been dropped since."""
     outcomes = _outcomes(scene, job, instance_ms)
     failed = [upstream for upstream, outcome in outcomes.items() if outcome.ended == Ended.FAILED]
-    skipped = [upstream for upstream, outcome in outcomes.items() if outcome.ended == Ended.SKIPPED]
+    skipped = [upstream for upstream, outcome in outcomes.items() if outcome.ended in (Ended.SKIPPED, Ended.LEFT_OUT)]
     causes = [f"{scene.jobs(jobs)} {verb}" for jobs, verb in ((failed, "failed"), (skipped, "did not run")) if jobs]
     blocking = (failed + skipped or list(outcomes))[:MOST_BLOCKING]
     executions = [outcomes[upstream].execution for upstream in failed if outcomes[upstream].execution]

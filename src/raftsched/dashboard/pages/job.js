@@ -21,7 +21,7 @@ import { jobName, scheduleName } from "../ui/names.js";
 import { badge } from "../ui/status.js";
 import { tell } from "../ui/toast.js";
 
-const STILL_TO_RUN = ["SCHEDULED", "BLOCKED", "PAUSED"];
+const STILL_TO_RUN = ["SCHEDULED", "BLOCKED", "UPSTREAM_FAILED", "PAUSED"];
 
 /** @param {string} id */
 export function jobPage(id) {

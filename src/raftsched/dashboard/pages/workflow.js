@@ -117,7 +117,9 @@ function nodeCard({ name, job_id, handler, depends_on, rule, status, execution, 
 function actions(workflow) {
   const { id: workflow_id, status } = workflow;
   const name = workflowName(workflow);
-  const isOpen = status !== "COMPLETED" && status !== "CANCELLED";
+  // A replay can bring back the steps that a failure has stopped.
+  const mayGoOn = status === "COMPLETED" && workflow.last_run?.counts?.some((one) => one.status === "UPSTREAM_FAILED");
+  const isOpen = mayGoOn || (status !== "COMPLETED" && status !== "CANCELLED");
   const pause = () =>
     askPause(name, "No further node fires. Runs under way go on.", (note) =>
       change("POST /api/workflows/{workflow_id}:pause", { workflow_id, note }),

@@ -1,6 +1,7 @@
 """PauseJob and ResumeJob: nothing of a paused job fires; what came due meanwhile is caught up by the job's policy."""
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import InvalidField, JobStateForbids
 from raftsched.model.limits import PAUSE_NOTE_MAX_LENGTH
 from raftsched.model.transitions import ExecutionState
@@ -16,7 +17,7 @@ from raftsched.store import keys, rows
 from raftsched.store.jobs.graph_rows import Work, WorkKind
 from raftsched.v1 import event_pb2
 
-PAUSABLE = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_BLOCKED)
+_PAUSABLE = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_BLOCKED)
 _OVER = (rows.JOB_CANCELLED, rows.JOB_COMPLETED)
 
 
@@ -32,10 +33,16 @@ def apply_pause_job(context: ApplyContext, command: command_pb2.PauseJob) -> Job
         if command.note:
             _note_again(context, job_key, command.note)
         return JobChanged(command.job)
-    if job_row[rows.JOB_STATE] not in PAUSABLE and not _has_queue(context, job_key, job_row):
+    if not is_pausable(context, job_row) and not _has_queue(context, job_key, job_row):
         raise JobStateForbids("no occurrence of the job is to come that could be paused", job=str(command.job))
     _pause(context, job_key, job_row, command.note)
     return JobChanged(command.job)
+
+
+def is_pausable(context: ApplyContext, job_row: bytes) -> bool:
+    """Whether a job that is not paused may still start a run. A replay can bring an UPSTREAM_FAILED job back."""
+    state = job_row[rows.JOB_STATE]
+    return state in _PAUSABLE or (state == rows.JOB_UPSTREAM_FAILED and context.level >= levels.LEVEL_3)
 
 
 def _has_queue(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
@@ -116,7 +123,7 @@ def _count(context: ApplyContext, job_key: bytes, status: ExecutionState) -> Non
     allowed = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.pause_after_failures
     if not allowed or failures < allowed:
         return
-    if job_row[rows.JOB_STATE] not in PAUSABLE and not _has_queue(context, job_key, job_row):
+    if not is_pausable(context, job_row) and not _has_queue(context, job_key, job_row):
         return
     if job_row[rows.JOB_STATE] != rows.JOB_WAITING or due_place.is_there(context, job_key, job_row):
         _pause(context, job_key, job_row, f"{failures} executions in a row became dead letters")

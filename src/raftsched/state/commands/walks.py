@@ -73,7 +73,7 @@ def follow_ends(context: ApplyContext, ended: EndedExecutions, _status: Executio
 def _act(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes, job_row: bytes) -> None:
     job, state = keys.unpack_id(job_key), job_row[rows.JOB_STATE]
     if walk.action == command_pb2.WALK_ACTION_PAUSE:
-        if state in pause.PAUSABLE or state in rows.PAUSED_STATES:
+        if pause.is_pausable(context, job_row) or state in rows.PAUSED_STATES:
             pause.apply_pause_job(context, command_pb2.PauseJob(job=job, note=walk.note))
     elif walk.action == command_pb2.WALK_ACTION_RESUME:
         if state in rows.PAUSED_STATES:

@@ -3,7 +3,7 @@
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import IdempotencyConflict, InvalidField, JobStateForbids, OverlapRefused, WorkflowNotFound
 from raftsched.model.limits import PAUSE_NOTE_MAX_LENGTH
-from raftsched.state.commands import trigger, update, walks
+from raftsched.state.commands import pause, trigger, update, walks
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import WorkflowChanged
 from raftsched.state.rules.jobs import declarations
@@ -40,7 +40,10 @@ def apply_change_workflow(context: ApplyContext, command: command_pb2.ChangeWork
         elif (declared := declarations.of_workflow(context, workflow)) is not None:
             declarations.forget(context, declared_keys.key_of(declared))
     else:
-        is_over = all(job_row[rows.JOB_STATE] in _OVER for job_row in _jobs(context, workflow).values())
+        is_over = all(
+            job_row[rows.JOB_STATE] in _OVER and not pause.is_pausable(context, job_row)
+            for job_row in _jobs(context, workflow).values()
+        )
         if is_over and command.action != command_pb2.WALK_ACTION_CANCEL:
             raise JobStateForbids("no node of the workflow is left to run", workflow_id=str(workflow))
     walks.begin(context, command.action, workflow, size, command.note)

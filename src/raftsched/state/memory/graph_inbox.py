@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from raftsched.store import keys
-from raftsched.store.jobs.graph_rows import Work
+from raftsched.store.jobs.graph_rows import EDGES_RECURRING, Work, WorkKind
 from raftsched.store.writer import Writer
 
 
@@ -27,6 +27,22 @@ class GraphWork:
         """At the end."""
         self._writer.put(self._table, keys.graph_work(self._next), work.pack())
         self._next += 1
+
+    def add_left_out(self, job_key: bytes, first_ms: int, last_ms: int) -> None:
+        """Has a recurring job's downstream jobs look at these ticks, unless that work already waits.
+
+        A mark stands for the waiting work. Without it, a job would be told once for each path from the root.
+        """
+        writer, mark = self._writer, keys.left_out_mark(job_key, first_ms, last_ms)
+        is_followed = writer.get(writer.tables.edges, keys.edges_of(job_key)) == EDGES_RECURRING
+        if is_followed and writer.get(self._table, mark) is None:
+            writer.put(self._table, mark, b"")
+            self.add(Work(WorkKind.LEFT_OUT, keys.unpack_id(job_key), first_ms, opens_ms=last_ms))
+
+    def begin_left_out(self, work: Work) -> None:
+        """Removes the mark of work that `add_left_out` has added."""
+        self._writer.delete(self._table, keys.left_out_mark(keys.pack_id(work.job), work.instance, work.opens_ms))
+        self.look_again()
 
     def add_block(self, block: Sequence[Work]) -> None:
         """Adds one row. It takes a number for each item, which leaves room for `split`."""

@@ -5,6 +5,7 @@ import sys
 from collections.abc import Iterator
 from itertools import takewhile
 
+from raftsched.model import levels
 from raftsched.model.bulk_kinds import ON_EXECUTIONS
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.queries.jobs import derived_state, get_profile
@@ -12,10 +13,10 @@ from raftsched.state.queries.search import executions, jobs
 from raftsched.state.queries.search.matchers import LOOKUP_COST
 from raftsched.state.queries.search.steps import Step, take
 from raftsched.store import rows
-from raftsched.store.environment import View
+from raftsched.store.environment import View, level_of
 from raftsched.v1 import bulk_pb2, job_pb2
 
-_WAITING = {job_pb2.JOB_STATE_SCHEDULED, job_pb2.JOB_STATE_BLOCKED}
+_WAITING = {job_pb2.JOB_STATE_SCHEDULED, job_pb2.JOB_STATE_BLOCKED, job_pb2.JOB_STATE_UPSTREAM_FAILED}
 # The states of the jobs or executions that each kind takes.
 STATES: dict[int, frozenset[int]] = {
     bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS: frozenset({ExecutionState.DEAD_LETTER}),
@@ -23,9 +24,7 @@ STATES: dict[int, frozenset[int]] = {
     bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS: frozenset(ExecutionState).difference(TERMINAL),
     bulk_pb2.BULK_KIND_PAUSE_JOBS: frozenset(_WAITING),
     bulk_pb2.BULK_KIND_RESUME_JOBS: frozenset({job_pb2.JOB_STATE_PAUSED}),
-    bulk_pb2.BULK_KIND_CANCEL_JOBS: frozenset(
-        {*_WAITING, job_pb2.JOB_STATE_PAUSED, job_pb2.JOB_STATE_ACTIVE, job_pb2.JOB_STATE_UPSTREAM_FAILED}
-    ),
+    bulk_pb2.BULK_KIND_CANCEL_JOBS: frozenset({*_WAITING, job_pb2.JOB_STATE_PAUSED, job_pb2.JOB_STATE_ACTIVE}),
     bulk_pb2.BULK_KIND_DELETE_JOBS: frozenset(job_pb2.JobState.values()),
 }
 _ENDS_JOBS = (bulk_pb2.BULK_KIND_CANCEL_JOBS, bulk_pb2.BULK_KIND_DELETE_JOBS)
@@ -39,6 +38,8 @@ _WINDOW_GROWTH = 4
 def newest_first(view: View, action: bulk_pb2.BulkAction, newest_id: int) -> Iterator[Step[int]]:
     """A position is the newest id that is still to be looked at."""
     states = STATES[action.kind]
+    if action.kind == bulk_pb2.BULK_KIND_PAUSE_JOBS and level_of(view) < levels.LEVEL_3:
+        states -= {job_pb2.JOB_STATE_UPSTREAM_FAILED}
     if action.kind in ON_EXECUTIONS:
         wanted = copy.deepcopy(action.executions)
         wanted.states[:] = sorted(states.intersection(wanted.states or states))  # type: ignore[arg-type]

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice
 
+from raftsched.model.dag import Rule, Verdict, judge
 from raftsched.model.errors import WorkflowNotFound
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, execution_record
@@ -32,11 +33,21 @@ _OF_UNFIRED_JOB = {
     rows.JOB_CANCELLED: states.RUN_STATE_CANCELLED,
     rows.JOB_PAUSED: states.RUN_STATE_PAUSED,
     rows.JOB_HELD: states.RUN_STATE_PAUSED,
+    rows.JOB_UPSTREAM_FAILED: states.RUN_STATE_UPSTREAM_FAILED,
+    rows.JOB_COMPLETED: states.RUN_STATE_NO_RECORD,
 }
 _BUSY = frozenset({states.RUN_STATE_PENDING, states.RUN_STATE_RUNNING, states.RUN_STATE_RETRYING})
 UNFINISHED = _BUSY | {states.RUN_STATE_WAITING, states.RUN_STATE_PAUSED}
-# The first of these that a node has is the state of a finished run.
-_ENDS = (states.RUN_STATE_FAILED, states.RUN_STATE_CANCELLED, states.RUN_STATE_SUCCEEDED)
+# The first of these that a step has gives the state of a finished run.
+_ENDS = {
+    states.RUN_STATE_FAILED: states.RUN_STATE_FAILED,
+    states.RUN_STATE_CANCELLED: states.RUN_STATE_CANCELLED,
+    states.RUN_STATE_SKIPPED: states.RUN_STATE_SKIPPED,
+    states.RUN_STATE_UPSTREAM_FAILED: states.RUN_STATE_SKIPPED,
+    states.RUN_STATE_NO_RECORD: states.RUN_STATE_NO_RECORD,
+}
+# The states of a root whose schedule may still bring a tick.
+_TICKING = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_PAUSED)
 _WORK_LOOKED_AT = 1_000
 
 
@@ -58,6 +69,8 @@ class Cell:
     state: states.RunState
     execution: ExecutionRecord | None = None
     skip_reason: int = 0
+    # The step's record is gone, but a follower could only start after its success.
+    has_succeeded: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,12 +82,12 @@ class Run:
 
     @property
     def state(self) -> states.RunState:
-        found = {cell.state for cell in self.cells}
+        found = {cell.state for cell in self.cells if not cell.has_succeeded}
         if states.RUN_STATE_PAUSED in found and not found & _BUSY:
             return states.RUN_STATE_PAUSED
         if found & UNFINISHED:
             return states.RUN_STATE_RUNNING if any(cell.execution for cell in self.cells) else states.RUN_STATE_WAITING
-        return next((state for state in _ENDS if state in found), states.RUN_STATE_SKIPPED)
+        return next((end for state, end in _ENDS.items() if state in found), states.RUN_STATE_SUCCEEDED)
 
 
 class Graph:
@@ -116,14 +129,18 @@ class Graph:
         for node in self.nodes:
             records = newest.get(node.job) or self._records(node.job, times_ms[-1], times_ms[0] + 1, limit)
             columns.append(_by_time(list(records), times_ms))
-        work = islice(graph_work(self.view), _WORK_LOOKED_AT)
-        untold = {(one.job, one.instance) for one in work if one.kind == WorkKind.TELL}
+        untold = _Untold(self.view)
         return [self._run(time_ms, [column.get(time_ms) for column in columns], untold) for time_ms in times_ms]
 
     def coming_run(self) -> Run:
         """The only run of a one-off workflow, or the run that a recurring workflow waits for."""
         time_ms = min(row.scheduled_for_ms or row.created_ms for row in (self.roots or self.jobs).values())
-        return Run(time_ms, [_unfired(node) if self.recurs else self._only_cell(node) for node in self.nodes])
+        if not self.recurs:
+            return Run(time_ms, self._with_proofs([self._only_cell(node) for node in self.nodes]))
+        cells = [_unfired(node) for node in self.nodes]
+        if not any(row.state in _TICKING for row in self.roots.values()):
+            cells = [Cell(states.RUN_STATE_NO_RECORD) if cell.state in UNFINISHED else cell for cell in cells]
+        return Run(time_ms, cells)
 
     def _node(self, position: int) -> GraphNode:
         view, job = self.view, self.id + position
@@ -148,31 +165,80 @@ class Graph:
             if execution_row is not None:
                 execution = execution_record(self.view, node.row.last_execution, execution_row, {})
                 return Cell(_OF_EXECUTION[execution.row.status], execution)
-            if node.row.state == rows.JOB_UPSTREAM_FAILED:
+            if node.row.state == rows.JOB_HELD and self._instance(node, 0).state == InstanceState.UNMET:
                 return Cell(states.RUN_STATE_UPSTREAM_FAILED)
         return _unfired(node)
 
-    def _run(self, time_ms: int, cells: list[Cell | None], untold: set[tuple[int, int]]) -> Run:
-        """Fills in the nodes without a record: they wait if the run can still reach them."""
+    def _run(self, time_ms: int, cells: list[Cell | None], untold: "_Untold") -> Run:
+        """Fills in the steps without a record: they wait only if the run can still reach them."""
         reaching = []
         for position, node in enumerate(self.nodes):
-            if cells[position] is None and self._awaits(node, time_ms):
+            if cells[position] is None and self._may_start(node, time_ms):
                 cells[position] = _unfired(node)
             cell = cells[position]
-            if cell is not None and (cell.state in UNFINISHED or (node.job, time_ms) in untold):
+            if untold.may_hold(node.job, time_ms) or (cell is not None and cell.state in UNFINISHED):
                 reaching.append(position)
         while reaching:
             for position in self._downstreams[reaching.pop()]:
                 if cells[position] is None:
                     cells[position] = _unfired(self.nodes[position])
                     reaching.append(position)
-        return Run(time_ms, [cell or Cell(states.RUN_STATE_NO_RECORD) for cell in cells])
+        filled = [cell or self._unreached(node, time_ms) for node, cell in zip(self.nodes, cells, strict=True)]
+        return Run(time_ms, self._with_proofs(filled))
 
-    def _awaits(self, node: GraphNode, time_ms: int) -> bool:
+    def _may_start(self, node: GraphNode, time_ms: int) -> bool:
+        """Whether a step needs no further end of an upstream: its tick is still to fire, or its rule has an answer."""
+        if node.row is None:
+            return False
         if node.wait is None:
-            return node.row is not None and node.row.state == rows.JOB_WAITING and node.row.scheduled_for_ms <= time_ms
+            return node.row.state in _TICKING and node.row.scheduled_for_ms <= time_ms
+        own = self._instance(node, time_ms)
+        if not own.ended or own.state not in (InstanceState.OPEN, InstanceState.QUEUED):
+            return False
+        rule = Rule(node.wait.rule)
+        verdict = judge(rule, node.wait.total, succeeded=own.succeeded, failed=own.failed, skipped=own.skipped)
+        return verdict is not Verdict.NOT_YET
+
+    def _unreached(self, node: GraphNode, time_ms: int) -> Cell:
+        """The cell of a step that has no record and will not start."""
+        if node.row is None:
+            return Cell(states.RUN_STATE_NO_RECORD)
+        own = self._instance(node, time_ms)
+        has_waited = own.ended and own.state == InstanceState.OPEN
+        if node.row.state == rows.JOB_CANCELLED and (has_waited or node.row.cancelled_ms <= time_ms):
+            return Cell(states.RUN_STATE_CANCELLED)
+        if has_waited or own.state == InstanceState.UNMET:
+            return Cell(states.RUN_STATE_UPSTREAM_FAILED)
+        return Cell(states.RUN_STATE_NO_RECORD)
+
+    def _instance(self, node: GraphNode, time_ms: int) -> Instance:
         value = self.view.get(self.view.tables.waits, id_columns.pack_ids((node.job, time_ms)))
-        return value is not None and Instance.unpack(value).state == InstanceState.OPEN
+        return Instance.unpack(value) if value is not None else Instance()
+
+    def _with_proofs(self, cells: list[Cell]) -> list[Cell]:
+        """Marks the steps without a record that an `all_success` follower has started after."""
+        started = [position for position, cell in enumerate(cells) if cell.execution]
+        while started:
+            node = self.nodes[started.pop()]
+            for upstream in node.upstreams if node.wait and node.wait.rule == Rule.ALL_SUCCESS else ():
+                if cells[upstream] == Cell(states.RUN_STATE_NO_RECORD):
+                    cells[upstream] = Cell(states.RUN_STATE_NO_RECORD, has_succeeded=True)
+                    started.append(upstream)
+        return cells
+
+
+class _Untold:
+    """The ends and skips that stand in the work list, and so may still start a follower."""
+
+    def __init__(self, view: View) -> None:
+        work = list(islice(graph_work(view), _WORK_LOOKED_AT))
+        self._is_cut_off = len(work) == _WORK_LOOKED_AT
+        self._ends = {(one.job, one.instance) for one in work if one.kind in (WorkKind.TELL, WorkKind.LEFT_QUEUE)}
+        self._jobs = {one.job for one in work if one.kind in (WorkKind.GONE, WorkKind.LEFT_OUT)}
+
+    def may_hold(self, job: int, time_ms: int) -> bool:
+        """Also true if the list is too long to tell, since a run must not seem to end early."""
+        return self._is_cut_off or job in self._jobs or (job, time_ms) in self._ends
 
 
 def _unfired(node: GraphNode) -> Cell:

@@ -41,6 +41,8 @@ class Ended(IntEnum):
     SUCCEEDED = 1
     FAILED = 2
     SKIPPED = 3
+    # Skipped without an execution or an instance, so a backfill may still bring one. From level 3 on.
+    LEFT_OUT = 4
 
 
 class InstanceState(IntEnum):
@@ -73,6 +75,9 @@ class WorkKind(IntEnum):
     LEFT_QUEUE = 7
     # Go on with the walk over the jobs from `job` on, whose token is `execution`. From level 2 on.
     WALK = 8
+    # Tell the downstream jobs of `job` that it may be left out of the ticks from `instance` to `opens_ms`. From level 3
+    # on.
+    LEFT_OUT = 9
 
 
 @dataclass(slots=True)
@@ -139,7 +144,7 @@ class Instance:
             self.succeeded += change
         elif outcome == Ended.FAILED:
             self.failed += change
-        elif outcome == Ended.SKIPPED:
+        elif outcome in (Ended.SKIPPED, Ended.LEFT_OUT):
             self.skipped += change
 
     @classmethod

@@ -2,10 +2,12 @@
 
 from dataclasses import dataclass, replace
 
+from raftsched.model import levels
 from raftsched.model.dag import Rule, Verdict
 from raftsched.model.dag import judge as judge_rule
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
+from raftsched.state.rules.graphs.left_out import LeftOut
 from raftsched.state.rules.occurrences import overlap, skipped
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs.graph_rows import Ended, Instance, InstanceState, Kept, Outcome, Wait, Work, WorkKind
@@ -69,7 +71,41 @@ def tell(context: ApplyContext, downstream: bytes, work: Work) -> int:
     else:
         writer.put(table, outcome_key, Outcome(work.ended, work.execution).pack())
     writer.put(table, downstream + instance, counts.pack())
-    return steps + _judge(context, waiting, work.instance)
+    steps += _judge(context, waiting, work.instance)
+    if known is None and work.instance and counts.ended + waiting.wait.once < waiting.wait.total:
+        steps += _count_left_out(context, waiting, work.instance)
+    return steps
+
+
+def upstream_left_out(context: ApplyContext, downstream: bytes, first_ms: int, last_ms: int) -> int:
+    """Counts the upstreams that are left out of the job's instances between these times. Returns the steps taken."""
+    waiting = _load(context, downstream)
+    if waiting is None:
+        return 1
+    context.graph.add_left_out(downstream, first_ms, last_ms)
+    found = _instances(context, waiting, after_ms=first_ms - 1, until_ms=last_ms)
+    return 1 + sum(_count_left_out(context, waiting, time_ms) for time_ms in found)
+
+
+def opened(context: ApplyContext, job_key: bytes, instance_ms: int) -> int:
+    """Counts the upstreams that were left out before an instance began. Returns the steps taken."""
+    waiting = _load(context, job_key)
+    return _count_left_out(context, waiting, instance_ms) if waiting is not None else 1
+
+
+def _count_left_out(context: ApplyContext, waiting: _Waiting, instance_ms: int) -> int:
+    if context.level < levels.LEVEL_3:
+        return 0
+    writer, table, instance = context.writer, context.tables.waits, keys.pack_id(instance_ms)
+    search = LeftOut(context, instance_ms)
+    outcomes = [waiting.job_key + instance + upstream for upstream in search.among(waiting.wait)]
+    if new := [key for key in outcomes if writer.get(table, key) is None]:
+        writer.put_same(table, sorted(new), Outcome(Ended.LEFT_OUT, 0).pack())
+        counts = _counts(context, waiting, instance)
+        counts.count(Ended.LEFT_OUT, len(new))
+        _save(context, waiting, instance_ms, counts)
+        _judge(context, waiting, instance_ms)
+    return search.looked_at
 
 
 def upstream_gone(context: ApplyContext, downstream: bytes, upstream: bytes) -> int:
@@ -201,14 +237,16 @@ def _judge(context: ApplyContext, waiting: _Waiting, instance_ms: int) -> int:
     return len(found)
 
 
-def _instances(context: ApplyContext, waiting: _Waiting, limit: int | None = None, after_ms: int = 0) -> list[int]:
-    """The scheduled times of the instances that are kept, oldest first, later than `after_ms`."""
+def _instances(
+    context: ApplyContext, waiting: _Waiting, limit: int | None = None, after_ms: int = 0, until_ms: int = keys.MAX_MS
+) -> list[int]:
+    """The scheduled times of the instances that are kept, oldest first, later than `after_ms` and up to `until_ms`."""
     found: list[int] = []
     cursor = context.writer.cursor(context.tables.waits)
     following = waiting.job_key + keys.pack_id(after_ms + 1)
     while (limit is None or len(found) < limit) and cursor.set_range(following):
         key = cursor.key()
-        if not key.startswith(waiting.job_key) or key[keys.WAIT_INSTANCE] == keys.LAST_ID:
+        if not key.startswith(waiting.job_key) or keys.unpack_id(key[keys.WAIT_INSTANCE]) > until_ms:
             break
         found.append(keys.unpack_id(key[keys.WAIT_INSTANCE]))
         following = waiting.job_key + keys.pack_id(found[-1] + 1)
@@ -220,7 +258,9 @@ def _decide(context: ApplyContext, waiting: _Waiting, instance_ms: int, state: I
     if state.state == InstanceState.FIRED:
         _close_if_complete(context, waiting, instance_ms, state)
         return
-    if state.state == InstanceState.QUEUED or waiting.job_row[rows.JOB_STATE] not in _WAITS:
+    # A paused job starts nothing and gives nothing up, but it takes back a failure.
+    is_held = waiting.job_row[rows.JOB_STATE] == rows.JOB_HELD and context.level >= levels.LEVEL_3
+    if state.state == InstanceState.QUEUED or not (is_held or waiting.job_row[rows.JOB_STATE] in _WAITS):
         return
     verdict = judge_rule(
         Rule(waiting.wait.rule),
@@ -230,7 +270,8 @@ def _decide(context: ApplyContext, waiting: _Waiting, instance_ms: int, state: I
         skipped=sum(part.skipped for part in counts),
     )
     if verdict is Verdict.NEVER:
-        if state.state != InstanceState.UNMET:
+        is_resumed = not waiting.wait.recurring and waiting.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED
+        if not is_held and (state.state != InstanceState.UNMET or is_resumed):
             state.state = InstanceState.UNMET
             _save(context, waiting, instance_ms, state)
             _mark_unmet(context, waiting, instance_ms, state)
@@ -239,7 +280,7 @@ def _decide(context: ApplyContext, waiting: _Waiting, instance_ms: int, state: I
         state.state, state.revived = InstanceState.OPEN, True
         _save(context, waiting, instance_ms, state)
         _revive(context, waiting, instance_ms)
-    if verdict is Verdict.MET:
+    if verdict is Verdict.MET and not is_held:
         _start(context, waiting, instance_ms, state)
 
 
@@ -285,7 +326,7 @@ def _revive(context: ApplyContext, waiting: _Waiting, instance_ms: int) -> None:
         value = context.writer.get(context.tables.skipped, key)
         if value is not None and rows.SkippedRow.unpack(value).reason == _REASON:
             context.writer.delete(context.tables.skipped, key)
-    else:
+    elif waiting.job_row[rows.JOB_STATE] != rows.JOB_HELD:
         _set_job_state(context, waiting, rows.JOB_BLOCKED)
     _pass_on(context, waiting, instance_ms, Ended.NONE, 0)
 
@@ -303,6 +344,8 @@ def _save(context: ApplyContext, waiting: _Waiting, instance_ms: int, state: Ins
 def _set_job_state(context: ApplyContext, waiting: _Waiting, state: int) -> None:
     if state == rows.JOB_UPSTREAM_FAILED != waiting.job_row[rows.JOB_STATE]:
         context.feed.job(event_pb2.EVENT_TYPE_JOB_UPSTREAM_FAILED, waiting.job_key, waiting.job_row)
+    elif state == rows.JOB_BLOCKED != waiting.job_row[rows.JOB_STATE] and context.level >= levels.LEVEL_3:
+        context.feed.job(event_pb2.EVENT_TYPE_JOB_BLOCKED, waiting.job_key, waiting.job_row)
     waiting.job_row = rows.changed_job(waiting.job_row, state=state)
     context.writer.put(context.tables.jobs, waiting.job_key, waiting.job_row)
 
@@ -386,6 +429,8 @@ def _close_if_complete(context: ApplyContext, waiting: _Waiting, instance_ms: in
         return 1
     if state.ended + wait.once < wait.total or _counts(context, waiting, keys.NO_INSTANCE).ended < wait.once:
         return 1
+    if state.skipped and _lacks_an_upstream(context, waiting, instance_ms):
+        return 1
     execution_row = context.executions.get(keys.pack_id(state.execution))
     if execution_row is not None and not _has_ended_well(context, execution_row):
         return 1
@@ -393,6 +438,13 @@ def _close_if_complete(context: ApplyContext, waiting: _Waiting, instance_ms: in
     kept.count -= 1
     _save_kept(context, waiting, kept)
     return _remove(context, waiting, instance_ms)
+
+
+def _lacks_an_upstream(context: ApplyContext, waiting: _Waiting, instance_ms: int) -> bool:
+    """Whether an upstream was left out. Its backfill must find the instance, or the job would run twice."""
+    prefix = waiting.job_key + keys.pack_id(instance_ms)
+    outcomes = [prefix + upstream for upstream in id_columns.split_ids(waiting.wait.upstreams)]
+    return Outcome(Ended.LEFT_OUT, 0).pack() in context.writer.get_each(context.tables.waits, outcomes)
 
 
 def _has_ended_well(context: ApplyContext, execution_row: bytes) -> bool:

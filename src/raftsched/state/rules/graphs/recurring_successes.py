@@ -8,6 +8,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 
+from raftsched.model import levels
 from raftsched.model.dag import Rule, Verdict, judge
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
@@ -47,6 +48,7 @@ class _Told:
     job_row: bytes
     # The number of successes that meets its rule.
     needed: int
+    upstreams: int
     counts: Instance | None = None
 
 
@@ -80,7 +82,11 @@ def tell(context: ApplyContext, block: Sequence[Work]) -> tuple[list[Work], int]
         changed[job_key].state, changed[job_key].execution = _FIRED, execution
     written.update({told[job_key].key: counts.pack() for job_key, counts in changed.items()})
     put_waits(context, written)
-    return left + list(block[len(successes) :]), sum([len(downstreams) for _, downstreams in successes])
+    edges = sum([len(downstreams) for _, downstreams in successes])
+    for job_key in kept if context.level >= levels.LEVEL_3 else ():
+        if job_key in changed and changed[job_key].succeeded < told[job_key].upstreams:
+            edges += instances.opened(context, job_key, told[job_key].instance_ms)
+    return left + list(block[len(successes) :]), edges
 
 
 def downstreams_of(context: ApplyContext, upstreams: Iterable[bytes]) -> list[list[bytes]]:
@@ -122,7 +128,13 @@ def _usual_instances(
                 unusual.add(job_key)
     job_rows = _free_to_start(context, [job_key for job_key in instances_ms if job_key not in unusual])
     told = {
-        job_key: _Told(job_key + keys.pack_id(instances_ms[job_key]), instances_ms[job_key], job_rows[job_key], needed)
+        job_key: _Told(
+            job_key + keys.pack_id(instances_ms[job_key]),
+            instances_ms[job_key],
+            job_rows[job_key],
+            needed,
+            (len(wait) - WAIT_HEAD.stop) // keys.ID_BYTES,
+        )
         for job_key, wait in context.writer.get_many(context.tables.waits, job_rows)
         if (needed := needed_successes(wait[WAIT_HEAD], len(wait), True))
     }
@@ -198,7 +210,8 @@ def close(context: ApplyContext, block: Sequence[Work]) -> tuple[list[Work], int
     for work, job_key, key in zip(block, job_keys, instance_keys, strict=True):
         if work.instance and key in found and states.get(job_key) == rows.JOB_BLOCKED and len(gone) < MAX_EDGES:
             wait, counts = Wait.unpack(found[job_key]), Instance.unpack(found[key])
-            if counts.execution == work.execution and counts.ended == wait.total and not wait.once:
+            may_lack_one = counts.skipped and context.level >= levels.LEVEL_3
+            if counts.execution == work.execution and counts.ended == wait.total and not (wait.once or may_lack_one):
                 gone += [key, *[key + upstream for upstream in id_columns.split_ids(wait.upstreams)]]
                 closed.append(job_key)
                 continue

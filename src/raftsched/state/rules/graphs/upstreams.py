@@ -22,6 +22,7 @@ _STATES: dict[int, worker_pb2.UpstreamState] = {
     Ended.SUCCEEDED: worker_pb2.UPSTREAM_STATE_SUCCEEDED,
     Ended.FAILED: worker_pb2.UPSTREAM_STATE_FAILED,
     Ended.SKIPPED: worker_pb2.UPSTREAM_STATE_SKIPPED,
+    Ended.LEFT_OUT: worker_pb2.UPSTREAM_STATE_SKIPPED,
 }
 _STATES_UNRUN = _STATES | {int(Ended.FAILED): worker_pb2.UPSTREAM_STATE_UPSTREAM_FAILED}
 

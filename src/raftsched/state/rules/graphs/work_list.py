@@ -146,7 +146,7 @@ def advance(context: ApplyContext, walk: Callable[[ApplyContext, bytes, Work, in
             rest, edges = (tell if work.kind == WorkKind.TELL else recurring_successes.close)(context, block)
             context.graph.split(key, rest)
             left -= edges // _EDGES_PER_STEP
-        elif work.kind in (WorkKind.TELL, WorkKind.GONE):
+        elif work.kind in (WorkKind.TELL, WorkKind.GONE, WorkKind.LEFT_OUT):
             left -= _tell(context, key, work, left)
         elif work.kind == WorkKind.JUDGE:
             left -= _judge(context, key, work, left)
@@ -179,6 +179,8 @@ def _tell(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
     upstream = keys.pack_id(work.job)
     downstreams = _edges_after(context, upstream, work.told, limit + 1)
     steps = 0
+    if work.kind == WorkKind.LEFT_OUT and not work.told:
+        context.graph.begin_left_out(work)
     for told, downstream in enumerate(downstreams):
         if steps >= limit:
             last = keys.unpack_id(downstreams[told - 1]) if told else work.told
@@ -186,6 +188,8 @@ def _tell(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
             return steps
         if work.kind == WorkKind.GONE:
             steps += instances.upstream_gone(context, downstream, upstream)
+        elif work.kind == WorkKind.LEFT_OUT:
+            steps += instances.upstream_left_out(context, downstream, work.instance, work.opens_ms)
         else:
             steps += instances.tell(context, downstream, work)
     context.graph.done(key)

@@ -1,5 +1,6 @@
 """Occurrences that did not run, recorded with the reason, neighbours as one range."""
 
+from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ticks import Timetable
 from raftsched.state.rules.records import tallies
@@ -21,6 +22,7 @@ def record(
     A range of the same reason that ends with the tick before `first_ms` is made longer.
     """
     announce(context, job_key, reason, count)
+    _tell_followers(context, job_key, first_ms, last_ms)
     table = context.tables.skipped
     key = job_key + keys.pack_id(first_ms)
     cursor = context.writer.cursor(table)
@@ -37,6 +39,11 @@ def record(
         if before.reason == reason and is_next and last_before_ms > _scheduled_since_ms(context, job_key):
             key, count = cursor.key(), before.count + count
     context.writer.put(table, key, rows.SkippedRow(reason, count, last_ms).pack())
+
+
+def _tell_followers(context: ApplyContext, job_key: bytes, first_ms: int, last_ms: int) -> None:
+    if context.graph.has_edges and context.level >= levels.LEVEL_3:
+        context.graph.add_left_out(job_key, first_ms, last_ms)
 
 
 def _scheduled_since_ms(context: ApplyContext, job_key: bytes) -> int:
@@ -58,6 +65,8 @@ def record_one(
     if context.writer.get(context.tables.skipped, key) is None:
         context.writer.put(context.tables.skipped, key, rows.SkippedRow(reason, 1, scheduled_for_ms).pack())
     announce(context, job_key, reason)
+    if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
+        _tell_followers(context, job_key, scheduled_for_ms, scheduled_for_ms)
 
 
 def record_between(

@@ -205,8 +205,6 @@ class TickModel:
             self.recurring[up] and outcome for up, outcome in zip(self.upstreams[number], outcomes, strict=True)
         ):
             self.begun.add((number, tick))
-        if number in self.paused:
-            return
         begun = (number, tick) in self.begun
         verdict = judge(
             self.rules[number],
@@ -215,9 +213,11 @@ class TickModel:
             failed=outcomes.count(F),
             skipped=outcomes.count(K),
         )
-        self.unmet.discard((number, tick))
-        if self.ended.get((number, tick)) == F:
-            del self.ended[(number, tick)]
+        if verdict is not Verdict.NEVER:
+            self.unmet.discard((number, tick))
+            self.ended.pop((number, tick), None)
+        if number in self.paused:
+            return
         if begun and verdict is Verdict.MET:
             self.started.add((number, tick))
         elif begun and verdict is Verdict.NEVER:

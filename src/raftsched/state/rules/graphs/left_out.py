@@ -1,0 +1,129 @@
+"""Finds the upstreams that are left out of a tick, so that an instance does not wait for them. From level 3 on.
+
+A job with a schedule is left out if it has skipped the tick. A job that waits for others is left out if all its
+recurring upstreams are. A skip begins no instance: it counts only where another upstream has had an execution.
+"""
+
+from collections.abc import Iterator
+from itertools import islice, takewhile
+
+from raftsched.state.context import ApplyContext
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.cursors import rows_beyond
+from raftsched.store.jobs.declarations import with_prefix
+from raftsched.store.jobs.graph_rows import EDGES_RECURRING, Wait
+from raftsched.v1 import execution_pb2
+
+# The skipped triggers that may stand within a range, and the executions that may have followed a missed deadline.
+_LOOKED_BACK = 10
+
+
+class LeftOut:
+    """The answers for one scheduled time. Valid while nothing is skipped or started."""
+
+    def __init__(self, context: ApplyContext, instance_ms: int) -> None:
+        self._context = context
+        self._instance_ms = instance_ms
+        self._known: dict[bytes, bool] = {}
+        self.looked_at = 0
+
+    def among(self, wait: Wait) -> list[bytes]:
+        """The upstreams of a job that are left out. None is, if a backfill may bring the tick to all of them."""
+        found = [upstream for upstream in self._recurring(wait) if self._is_left_out(upstream)]
+        return found if found and not any(map(self._is_backfilled, self._roots(wait))) else []
+
+    def _is_left_out(self, job_key: bytes) -> bool:
+        """Searches depth first. One root that has the tick settles every job on the path to it."""
+        known, path = self._known, [job_key]
+        waiting: dict[bytes, list[bytes]] = {}
+        while job_key not in known:
+            job = path[-1]
+            if job not in known and job not in waiting:
+                self.looked_at += 1
+                if (wait := self._wait(job)) is None:
+                    known[job] = self._has_skipped(job)
+                elif self._has_instance(job) or not (upstreams := self._recurring(wait)):
+                    known[job] = False
+                else:
+                    waiting[job] = upstreams
+            if job not in known and waiting[job]:
+                path.append(waiting[job].pop())
+            elif known.setdefault(job, True):
+                path.pop()
+            else:
+                known.update(dict.fromkeys(path, False))
+        return known[job_key]
+
+    def _wait(self, job_key: bytes) -> Wait | None:
+        value = self._context.writer.get(self._context.tables.waits, job_key)
+        return Wait.unpack(value) if value is not None else None
+
+    def _recurring(self, wait: Wait) -> list[bytes]:
+        """The upstreams that may still bring ticks."""
+        writer, edges, gone = self._context.writer, self._context.tables.edges, id_columns.split_ids(wait.gone)
+        return [
+            upstream
+            for upstream in id_columns.split_ids(wait.upstreams)
+            if upstream not in gone and (not wait.once or writer.get(edges, keys.edges_of(upstream)) == EDGES_RECURRING)
+        ]
+
+    def _roots(self, wait: Wait) -> Iterator[bytes]:
+        found = self._recurring(wait)
+        seen = set(found)
+        while found:
+            self.looked_at += 1
+            job_key = found.pop()
+            if (above := self._wait(job_key)) is None:
+                yield job_key
+            else:
+                found += [upstream for upstream in self._recurring(above) if upstream not in seen]
+                seen.update(id_columns.split_ids(above.upstreams))
+
+    def _has_instance(self, job_key: bytes) -> bool:
+        key = job_key + keys.pack_id(self._instance_ms)
+        return self._context.writer.get(self._context.tables.waits, key) is not None
+
+    def _has_skipped(self, job_key: bytes) -> bool:
+        context, time_ms = self._context, self._instance_ms
+        earlier = rows_beyond(
+            context.writer.cursor(context.tables.skipped), job_key + keys.pack_id(time_ms + 1), backwards=True
+        )
+        for key, value in takewhile(lambda row: row[0].startswith(job_key), islice(earlier, _LOOKED_BACK)):
+            skip = rows.SkippedRow.unpack(value)
+            if skip.last_scheduled_for_ms >= time_ms:
+                job_row = context.writer.get(context.tables.jobs, job_key)
+                return job_row is not None and self._holds(job_row, keys.unpack_id(key[keys.ID_BYTES :]), skip)
+            if skip.count > 1:
+                break
+        return False
+
+    def _holds(self, job_row: bytes, first_ms: int, skip: rows.SkippedRow) -> bool:
+        """Whether the time is a tick of the range. A missed deadline's execution tells of its end by itself."""
+        context, time_ms = self._context, self._instance_ms
+        if skip.reason == execution_pb2.SKIP_REASON_START_DEADLINE and self._has_fired(job_row):
+            return False
+        if time_ms in (first_ms, skip.last_scheduled_for_ms):
+            return True
+        if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
+            return False
+        timetable = context.ticks.timetable(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]))
+        is_before_table = not timetable.is_interval and timetable.before(time_ms) is None
+        return timetable.may_tick_at(time_ms) if is_before_table else timetable.first_from(first_ms, time_ms) == time_ms
+
+    def _has_fired(self, job_row: bytes) -> bool:
+        execution_key = job_row[rows.JOB_LAST_EXECUTION]
+        for _ in range(_LOOKED_BACK):
+            if (execution_row := self._context.executions.get(execution_key)) is None:
+                break
+            if rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR) == self._instance_ms:
+                return True
+            execution_key = execution_row[rows.EXECUTION_PREVIOUS]
+        return False
+
+    def _is_backfilled(self, job_key: bytes) -> bool:
+        context, prefix = self._context, keys.extra_beside(job_key, self._instance_ms, b"")
+        beside = [key[len(prefix) :] for key, _ in with_prefix(context.writer, context.tables.extras, prefix)]
+        return any(
+            rows.cause_of(execution_row) == execution_pb2.EXECUTION_CAUSE_BACKFILL
+            for _, execution_row in context.executions.get_many(beside)
+        )

@@ -1,0 +1,159 @@
+"""A run is SUCCEEDED only if every step is known to be, ends when nothing can start, and can be held at any time."""
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from raftsched.client import Client, DependencyRule, EventType, JobSpec, Node, OverlapPolicy, Retention, WorkflowSpec
+from raftsched.internal.v1 import command_pb2
+from raftsched.store import id_columns, keys
+from raftsched.store.records import feed_rows
+from raftsched.v1 import event_pb2
+from tests.unit.api.ensure.ensure_support import MINUTE, START, etl, expire, lease, run_all
+from tests.unit.api.support import Api
+
+EACH_MINUTE = [{"cron": "* * * * *"}, {"every": MINUTE}]
+
+
+def step(name: str, *after: str, rule: str = "ALL_SUCCESS", **settings: Any) -> Node:
+    chosen = DependencyRule(rule) if after else DependencyRule.UNSPECIFIED
+    return Node(name, JobSpec(name, **settings), depends_on=after, rule=chosen)
+
+
+async def create(sdk: Client, *steps: Node) -> None:
+    await sdk.ensure_workflow(WorkflowSpec("etl", steps))
+
+
+async def run(sdk: Client, minute: int | None = None) -> str:
+    """The state of a run, and of its steps."""
+    found = await sdk.workflow_run("etl", None if minute is None else START + minute * MINUTE, linearizable=True)
+    return f"{found.state}: {' '.join(node.state for node in found.nodes)}"
+
+
+async def backfill(api: Api, sdk: Client, job: int, minute: int) -> None:
+    await sdk.create_backfill(job, START + minute * MINUTE, START + (minute + 1) * MINUTE)
+    for _step in ("search", "fire"):
+        api.core.apply(command_pb2.Command(tick=command_pb2.Tick(limit=100)))
+
+
+def job_events(api: Api, job: int) -> list[EventType]:
+    view = api.core.machine.view()
+    blocks = [block for _, row in view.cursor(view.tables.feed) for block in feed_rows.blocks_of(row)]
+    names = [
+        event_pb2.EventType.Name(one.type) for one in blocks if keys.pack_id(job) in id_columns.split_ids(one.jobs)
+    ]
+    return [EventType(name.removeprefix("EVENT_TYPE_")) for name in names if "_JOB_" in name]
+
+
+async def test_a_run_without_its_last_steps_is_skipped(api: Api, sdk: Client) -> None:
+    await create(sdk, step("a", every=MINUTE), step("b", "a", overlap=OverlapPolicy.SKIP), step("c", "b"))
+    api.core.succeed(lease(api, 60))
+    lease(api)
+    run_all(api, 60)
+    assert await run(sdk) == "SKIPPED: SUCCEEDED SKIPPED UPSTREAM_FAILED"
+
+
+@pytest.mark.parametrize("root", [{"every": MINUTE}, {"delay": MINUTE}])
+@pytest.mark.parametrize(("failing", "state"), [("", "SUCCEEDED"), ("a", "NO_RECORD")])
+async def test_retention_turns_no_failure_into_a_success(
+    api: Api, sdk: Client, root: dict[str, Any], failing: str, state: str
+) -> None:
+    rule, kept = "ALL_DONE" if failing else "ALL_SUCCESS", Retention(max_age=1_000 * MINUTE)
+    await create(sdk, step("r", retention=kept, **root), step("a", "r"), step("b", "a", rule=rule, retention=kept))
+    run_all(api, 60, failing=[failing])
+    if failing:
+        await sdk.discard([2])
+    expire(api)
+    assert await run(sdk) == f"{state}: SUCCEEDED NO_RECORD SUCCEEDED"
+
+
+@pytest.mark.parametrize("root", EACH_MINUTE)
+@pytest.mark.parametrize("via", ["long", "middle"])
+async def test_an_all_done_step_runs_when_one_root_skips_the_tick(
+    api: Api, sdk: Client, root: dict[str, Any], via: str
+) -> None:
+    roots = step("quick", **root), step("long", **root)
+    await create(sdk, *roots, step("middle", "long"), step("clean", "quick", via, rule="ALL_DONE"))
+    api.core.succeed(replace(lease(api, 60), executions=[1]))
+    for seconds in (120, 180, 240):
+        assert run_all(api, 60) == [("quick", seconds), ("clean", seconds)]
+    assert await run(sdk, 3) == "SKIPPED: SUCCEEDED SKIPPED NO_RECORD SUCCEEDED"
+    assert await run(sdk, 1) == "RUNNING: SUCCEEDED RUNNING WAITING WAITING"
+
+
+@pytest.mark.parametrize("root", EACH_MINUTE)
+@pytest.mark.parametrize("via", ["held", "middle"])
+async def test_a_skip_that_is_recorded_later_ends_the_runs(
+    api: Api, sdk: Client, root: dict[str, Any], via: str
+) -> None:
+    joins = step("clean", "a", via, rule="ALL_DONE"), step("publish", "a", via)
+    await create(sdk, step("a", **root), step("held", **root), step("middle", "held"), *joins)
+    await sdk.pause(2)
+    assert [run_all(api, 60) for _ in range(4)] == [[("a", 60 * minute)] for minute in range(1, 5)]
+    assert await run(sdk, 2) == "PAUSED: SUCCEEDED PAUSED WAITING WAITING WAITING"
+    await sdk.resume(2)
+    ran = run_all(api)
+    assert [seconds for name, seconds in ran if name == "clean"] == [60, 120, 180, 240]
+    assert [seconds for name, seconds in ran if name == "publish"] == [240]
+    assert await run(sdk, 2) == "SKIPPED: SUCCEEDED SKIPPED NO_RECORD SUCCEEDED UPSTREAM_FAILED"
+
+    await backfill(api, sdk, 2, minute=2)
+    assert sorted(run_all(api)) == [("held", 120), ("middle", 120), ("publish", 120)]
+    assert await run(sdk, 2) == "SUCCEEDED: " + " ".join(["SUCCEEDED"] * 5)
+
+
+async def test_skipped_ticks_begin_no_run_and_wait_for_the_backfills_of_all_roots(api: Api, sdk: Client) -> None:
+    await create(sdk, step("a", every=MINUTE), step("b", every=MINUTE), step("clean", "a", "b", rule="ALL_DONE"))
+    assert run_all(api, 180) == [("a", 180), ("b", 180), ("clean", 180)]
+    for job, ran in ((1, [("a", 60)]), (2, [("b", 60), ("clean", 60)])):
+        await backfill(api, sdk, job, minute=1)
+        assert run_all(api) == ran
+
+
+async def test_a_run_of_only_one_root_ends(api: Api, sdk: Client) -> None:
+    await create(sdk, step("a", every=MINUTE), step("b", every=MINUTE), step("join", "a", "b"))
+    await sdk.trigger(1)
+    assert await run(sdk) == "RUNNING: PENDING NO_RECORD WAITING"
+    run_all(api)
+    assert await run(sdk) == "SKIPPED: SUCCEEDED NO_RECORD UPSTREAM_FAILED"
+
+
+async def test_a_cancelled_step_shows_in_later_runs(api: Api, sdk: Client) -> None:
+    await create(sdk, step("a", every=MINUTE), step("b", "a"))
+    await sdk.cancel(2)
+    run_all(api, 60)
+    assert await run(sdk) == "CANCELLED: SUCCEEDED CANCELLED"
+
+
+@pytest.mark.parametrize("root", [{"every": MINUTE}, {"delay": MINUTE}])
+@pytest.mark.parametrize("whole", [True, False])
+async def test_a_pause_holds_a_step_that_a_replay_brings_back(
+    api: Api, sdk: Client, root: dict[str, Any], whole: bool
+) -> None:
+    await sdk.ensure_workflow(etl(**root))
+    run_all(api, 60, failing=["extract"])
+    await (sdk.pause_workflow("etl") if whole else sdk.pause(2))
+    assert await run(sdk) == "FAILED: FAILED UPSTREAM_FAILED SUCCEEDED"
+    await sdk.replay([1])
+    assert run_all(api) == [("extract", 60)]
+    assert await run(sdk) == "PAUSED: SUCCEEDED PAUSED SUCCEEDED"
+    await sdk.resume_workflow("etl")
+    assert run_all(api) == [("load", 60)]
+
+
+async def test_a_resumed_job_is_upstream_failed_again_also_for_a_new_follower(api: Api, sdk: Client) -> None:
+    await sdk.ensure_workflow(etl(delay=MINUTE))
+    run_all(api, 60, failing=["extract"])
+    await sdk.pause(2)
+    follower = await sdk.create("h", depends_on=[2])
+    await sdk.resume(2)
+    assert [(await sdk.get(job, linearizable=True)).state for job in (2, follower.id)] == ["UPSTREAM_FAILED"] * 2
+
+
+async def test_the_feed_shows_a_job_come_back(api: Api, sdk: Client) -> None:
+    await create(sdk, step("a"), step("b", delay=60 * MINUTE), step("join", "a", "b"))
+    run_all(api, failing=["a"])
+    await sdk.replay([1])
+    run_all(api)
+    assert job_events(api, 3) == ["JOB_CREATED", "JOB_UPSTREAM_FAILED", "JOB_BLOCKED"]
