@@ -170,6 +170,16 @@ class CoreGate:
         """For answers to mutations: reading at or after it sees them, and everything this node answered before."""
         return self._answered_index
 
+    async def read(self, look: Callable[[View], T], options: job_pb2.ReadOptions, context: RpcContext) -> T:
+        """Waits like `wait_readable`, and calls `look` on a thread: a large read would hold up the event loop."""
+
+        def in_view() -> T:
+            with self._core.store.read() as view:
+                return look(view)
+
+        await self.wait_readable(options, context)
+        return await asyncio.to_thread(in_view)
+
     async def wait_readable(self, options: job_pb2.ReadOptions, context: RpcContext) -> None:
         """Returns once `store.read()` is as recent as `options` ask for, and holds all this node has confirmed.
 

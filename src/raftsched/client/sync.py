@@ -2,6 +2,7 @@
 
 import functools
 import inspect
+import math
 import os
 import sys
 import threading
@@ -49,29 +50,18 @@ def _blocking(
 
 
 def _blocking_for_many(
-    method: Callable[Concatenate[Client, P], Coroutine[Any, Any, T]],
+    method: Callable[Concatenate[Client, P], Coroutine[Any, Any, T]], timeout_s: float | None = None
 ) -> Callable[Concatenate["SyncClient", P], T]:
-    """Wraps a method that takes several items. The caller's thread fetches them: they may come from this client."""
+    """Wraps a method that takes several items. The caller's thread fetches them: they may come from this client.
+
+    A method that takes longer for more items has an infinite `timeout_s` in place of the client's.
+    """
 
     @functools.wraps(method)
     def call(self: "SyncClient", /, *args: P.args, **kwargs: P.kwargs) -> T:
         fetched: Any = [_fetched(value) for value in args]
         named: Any = {name: _fetched(value) for name, value in kwargs.items()}
-        return self._run(method(self._client, *fetched, **named))
-
-    return call
-
-
-def _blocking_for_long(
-    method: Callable[Concatenate[Client, P], Coroutine[Any, Any, T]],
-) -> Callable[Concatenate["SyncClient", P], T]:
-    """Works like _blocking_for_many, for a method whose calls take more time the more items they have."""
-
-    @functools.wraps(method)
-    def call(self: "SyncClient", /, *args: P.args, **kwargs: P.kwargs) -> T:
-        fetched: Any = [_fetched(value) for value in args]
-        named: Any = {name: _fetched(value) for name, value in kwargs.items()}
-        return self._run(method(self._client, *fetched, **named), timeout_seconds(None))
+        return self._run(method(self._client, *fetched, **named), timeout_s)
 
     return call
 
@@ -213,8 +203,8 @@ class SyncClient:
     ensure_job = _blocking(Client.ensure_job)
     ensure_calendar = _blocking(Client.ensure_calendar)
     ensure_limit = _blocking(Client.ensure_limit)
-    ensure_workflow = _blocking_for_long(Client.ensure_workflow)
-    apply = _blocking_for_long(Client.apply)
+    ensure_workflow = _blocking_for_many(Client.ensure_workflow, math.inf)
+    apply = _blocking_for_many(Client.apply, math.inf)
     get_result = _blocking(Client.get_result)
     put_calendar = _blocking(Client.put_calendar)
     get_calendar = _blocking(Client.get_calendar)

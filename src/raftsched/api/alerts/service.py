@@ -1,6 +1,5 @@
 """AlertService: alerts, their rules, and the channels that deliver them."""
 
-import asyncio
 import secrets
 from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
@@ -151,13 +150,11 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
     ) -> tuple[list[T], bytes, int]:
         """A page's items, the key of the last one if more follow, and the index."""
         limit = page_size(request.page_size)
-        await self._gate.wait_readable(request.read, context)
 
-        def read() -> tuple[list[T], bytes, int]:
-            with self._gate.core.store.read() as view:
-                return *page_of(walk(view), decode, limit), view.state().applied_index
+        def look(view: View) -> tuple[list[T], bytes, int]:
+            return *page_of(walk(view), decode, limit), view.state().applied_index
 
-        return await asyncio.to_thread(read)
+        return await self._gate.read(look, request.read, context)
 
     async def _page_by_name(
         self, request: Any, context: RpcContext, prefix: bytes, decode: Callable[[bytes], T]

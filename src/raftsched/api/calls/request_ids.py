@@ -1,5 +1,6 @@
 """What makes a call one that is carried out once: its request_id, what it is about, and what it asks for."""
 
+import uuid
 from typing import Any
 
 from raftsched.api.calls.canonical import canonical_bytes
@@ -7,6 +8,11 @@ from raftsched.api.calls.validate import check_request_id
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
 from raftsched.store import keys
+
+
+def key_of(request: Any) -> str:
+    """The request_id, or else a new key: a command is proposed twice if its first answer is late, and must act once."""
+    return str(request.request_id if request.HasField("request_id") else uuid.uuid4())
 
 
 def once(request: Any, *about: str | int) -> command_pb2.Once | None:

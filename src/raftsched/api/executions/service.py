@@ -1,6 +1,5 @@
 """ExecutionService: histories of jobs, occurrences that did not run, dead letters and their replay."""
 
-import asyncio
 from collections.abc import Sequence
 
 from raftsched.api.calls.grpc_types import RpcContext
@@ -104,24 +103,22 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
         await resolve_job(self._gate, request, "job_id", context)
         start_ms, end_ms = _range_ms(request)
         paging = Paging(request, Listing.OCCURRENCES, id_columns.pack_ids((request.job_id, start_ms, end_ms)))
-        await self._gate.wait_readable(request.read, context)
 
-        def look() -> execution_pb2.ListOccurrencesResponse:
-            with self._core.store.read() as view:
-                job = _job(view, request.job_id)
-                place = OccurrencePosition(*(paging.pair or (end_ms, job.row.last_execution)))
-                page = list_occurrences(view, request.job_id, start_ms=start_ms, position=place, limit=paging.limit)
-                if uses_excluding_calendars(job):
-                    page = with_left_out(view, job, page, place, start_ms, paging.limit)
-                return execution_pb2.ListOccurrencesResponse(
-                    occurrences=map(occurrence_message, page.items),
-                    progress=progress(job.row.last_execution, page.next.execution, 0) if page.next else None,
-                    next_page_token=paging.token(page.next),
-                    index=_index(view),
-                )
+        def look(view: View) -> execution_pb2.ListOccurrencesResponse:
+            job = _job(view, request.job_id)
+            place = OccurrencePosition(*(paging.pair or (end_ms, job.row.last_execution)))
+            page = list_occurrences(view, request.job_id, start_ms=start_ms, position=place, limit=paging.limit)
+            if uses_excluding_calendars(job):
+                page = with_left_out(view, job, page, place, start_ms, paging.limit)
+            return execution_pb2.ListOccurrencesResponse(
+                occurrences=map(occurrence_message, page.items),
+                progress=progress(job.row.last_execution, page.next.execution, 0) if page.next else None,
+                next_page_token=paging.token(page.next),
+                index=_index(view),
+            )
 
         # Ticks that calendars left out are evaluated anew, which takes some tens of milliseconds.
-        return await asyncio.to_thread(look)
+        return await self._gate.read(look, request.read, context)
 
     async def ListDeadLetters(
         self, request: execution_pb2.ListDeadLettersRequest, context: RpcContext

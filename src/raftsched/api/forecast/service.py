@@ -19,6 +19,7 @@ from raftsched.model.errors import InvalidField
 from raftsched.model.limits import DAY_MS
 from raftsched.model.plans import compared
 from raftsched.state.rules.occurrences.calendars import found_by
+from raftsched.store.environment import View
 from raftsched.v1 import forecast_pb2, forecast_pb2_grpc, job_pb2
 
 # The total rates are to follow a draining backlog closely.
@@ -77,18 +78,16 @@ class ForecastService(forecast_pb2_grpc.ForecastServiceServicer):
     ) -> forecast_pb2.ListClockChangesResponse:
         days, now_ms = _at_most(request.days, 400, "days") or 366, self._now_ms()
         paging = Paging(request, Listing.CLOCK_CHANGES, str(days).encode())
-        await self._gate.wait_readable(request.read, context)
 
-        def look() -> forecast_pb2.ListClockChangesResponse:
-            with self._core.store.read() as view:
-                changes, following = list_clock_changes(
-                    view, now_ms, now_ms + days * DAY_MS, first=paging.position or 0, limit=paging.limit
-                )
-                return forecast_pb2.ListClockChangesResponse(
-                    changes=changes, next_page_token=paging.token(following), index=view.state().applied_index
-                )
+        def look(view: View) -> forecast_pb2.ListClockChangesResponse:
+            changes, following = list_clock_changes(
+                view, now_ms, now_ms + days * DAY_MS, first=paging.position or 0, limit=paging.limit
+            )
+            return forecast_pb2.ListClockChangesResponse(
+                changes=changes, next_page_token=paging.token(following), index=view.state().applied_index
+            )
 
-        return await asyncio.to_thread(look)
+        return await self._gate.read(look, request.read, context)
 
     async def CompareSchedules(
         self, request: forecast_pb2.CompareSchedulesRequest, context: RpcContext

@@ -1,10 +1,10 @@
 """The command of a request that creates jobs, also of one that is repeated when it could not be made anew."""
 
 import asyncio
-import uuid
 from collections.abc import Callable, Sequence
 
 from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.request_ids import key_of
 from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.convert import create_jobs_command
@@ -39,8 +39,7 @@ def converted(
     level: int = levels.LEVEL_1,
 ) -> command_pb2.Command:
     """The command of a request, if it can be made now. Raises InvalidField and NotImplementedField."""
-    # A key of our own makes a command that is proposed twice, because its first answer was late, create once.
-    request_id = request.request_id if request.HasField("request_id") else str(uuid.uuid4())
+    request_id = key_of(request)
     batch = isinstance(request, job_pb2.BatchCreateJobsRequest)
     jobs = (request.job,) if isinstance(request, job_pb2.CreateJobRequest) else request.jobs
     command = None

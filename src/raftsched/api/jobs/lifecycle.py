@@ -1,11 +1,10 @@
 """The calls of JobService that change a job which is registered already."""
 
 import asyncio
-import uuid
 from collections.abc import Callable
 
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.request_ids import once
+from raftsched.api.calls.request_ids import key_of, once
 from raftsched.api.calls.validate import check_payload, check_request_id, check_text
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.convert import future_or_now_ms
@@ -113,13 +112,12 @@ class JobLifecycle:
         check_payload(request.payload)
         if request.ignore_overlap and request.refuse_overlap:
             raise InvalidField("contradicts ignore_overlap; set only one of them", field="refuse_overlap")
-        # A key of our own makes a command that is proposed twice, because its first answer was late, run once.
         trigger = command_pb2.TriggerJob(
             job=request.id,
             payload=request.payload if request.HasField("payload") else None,
             ignore_overlap=request.ignore_overlap,
             refuse_overlap=request.refuse_overlap,
-            key=request.request_id if request.HasField("request_id") else str(uuid.uuid4()),
+            key=key_of(request),
         )
         triggered = await self._gate.submit(command_pb2.Command(trigger_job=trigger, naming=naming), context)
         assert isinstance(triggered, Triggered)

@@ -1,6 +1,5 @@
 """LimitService: how fast, and how many at once, executions of a queue, tenant or handler are leased."""
 
-import asyncio
 import math
 from typing import cast
 
@@ -40,14 +39,11 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
         if isinstance(stored, LimitStored):
             record = LimitRecord(command.scope, command.name, stored.row, stored.leased)
             return limit_pb2.PutLimitResponse(limit=_message(record), index=self._gate.answered_index)
-        await self._gate.wait_readable(job_pb2.ReadOptions(), context)
 
-        def look() -> LimitRecord | None:
-            with self._gate.core.store.read() as view:
-                return get_limit(view, self._gate.core.machine.leased_under, command.scope, command.name)
+        def look(view: View) -> LimitRecord | None:
+            return get_limit(view, self._gate.core.machine.leased_under, command.scope, command.name)
 
-        # On a thread, as below.
-        now = await asyncio.to_thread(look)
+        now = await self._gate.read(look, job_pb2.ReadOptions(), context)
         # Of one that has been deleted since, what it is about.
         limit = _message(now) if now is not None else limit_pb2.Limit(scope=request.limit.scope, name=command.name)
         return limit_pb2.PutLimitResponse(limit=limit, index=self._gate.answered_index)
@@ -56,21 +52,18 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
         self, request: limit_pb2.ListLimitsRequest, context: RpcContext
     ) -> limit_pb2.ListLimitsResponse:
         limit = page_size(request.page_size)
-        await self._gate.wait_readable(request.read, context)
 
-        def look() -> limit_pb2.ListLimitsResponse:
-            with self._gate.core.store.read() as view:
-                page = list_limits(
-                    view, self._gate.core.machine.leased_under, after=_position(view, request.page_token), limit=limit
-                )
-                return limit_pb2.ListLimitsResponse(
-                    limits=map(_message, page.items),
-                    next_page_token=_token(view, page.items[-1]) if page.next is not None else "",
-                    index=view.state().applied_index,
-                )
+        def look(view: View) -> limit_pb2.ListLimitsResponse:
+            page = list_limits(
+                view, self._gate.core.machine.leased_under, after=_position(view, request.page_token), limit=limit
+            )
+            return limit_pb2.ListLimitsResponse(
+                limits=map(_message, page.items),
+                next_page_token=_token(view, page.items[-1]) if page.next is not None else "",
+                index=view.state().applied_index,
+            )
 
-        # A page of 1,000 would hold up the event loop.
-        return await asyncio.to_thread(look)
+        return await self._gate.read(look, request.read, context)
 
     async def DeleteLimit(
         self, request: limit_pb2.DeleteLimitRequest, context: RpcContext

@@ -1,14 +1,13 @@
 """BackfillService: runs of a recurring job for scheduled times that are past."""
 
 import asyncio
-import uuid
 from collections.abc import Callable, Sequence
 from itertools import count, takewhile
 from typing import cast
 
 from raftsched.api.calls.canonical import canonical_bytes
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.request_ids import once
+from raftsched.api.calls.request_ids import key_of, once
 from raftsched.api.calls.validate import check_id, check_request_id, duration_ms, timestamp_ms
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.lifecycle import found
@@ -48,20 +47,18 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
         await resolve_job(self._gate, request, "job_id", context)
         start_ms, end_ms = self._range(request, "")
         self._check_past(end_ms, "end")
-        await self._gate.wait_readable(request.read, context)
 
-        def look() -> backfill_pb2.PreviewBackfillResponse:
-            with self._core.store.read() as view:
-                job = found(get_job(view, request.job_id), field="job_id", job_id=str(request.job_id))
-                ticks_ms = _ticks(view, job, start_ms, end_ms, self._wall_ms())
-                ran, until_ms = times_that_ran(view, job, start_ms, PREVIEW_EXECUTIONS)
-                return backfill_pb2.PreviewBackfillResponse(
-                    total=len(ticks_ms),
-                    passed_over=sum(tick_ms <= until_ms or tick_ms in ran for tick_ms in ticks_ms),
-                    index=view.state().applied_index,
-                )
+        def look(view: View) -> backfill_pb2.PreviewBackfillResponse:
+            job = found(get_job(view, request.job_id), field="job_id", job_id=str(request.job_id))
+            ticks_ms = _ticks(view, job, start_ms, end_ms, self._wall_ms())
+            ran, until_ms = times_that_ran(view, job, start_ms, PREVIEW_EXECUTIONS)
+            return backfill_pb2.PreviewBackfillResponse(
+                total=len(ticks_ms),
+                passed_over=sum(tick_ms <= until_ms or tick_ms in ran for tick_ms in ticks_ms),
+                index=view.state().applied_index,
+            )
 
-        return await asyncio.to_thread(look)
+        return await self._gate.read(look, request.read, context)
 
     async def CreateBackfill(
         self, request: backfill_pb2.CreateBackfillRequest, context: RpcContext
@@ -82,8 +79,7 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
                 low_ms=limits.BACKFILL_INTERVAL_MIN_MS,
                 high_ms=limits.BACKFILL_INTERVAL_MAX_MS,
             )
-        # A key of our own makes a command that is proposed twice, because its first answer was late, count once.
-        key = request.request_id if request.HasField("request_id") else str(uuid.uuid4())
+        key = key_of(request)
         command = command_pb2.CreateBackfill(
             job=asked.job_id, start_ms=start_ms, end_ms=end_ms, interval_ms=interval_ms, key=key
         )
@@ -125,20 +121,17 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
     ) -> backfill_pb2.ListBackfillsResponse:
         await resolve_job(self._gate, request, "job_id", context)
         paging = Paging(request, Listing.BACKFILLS, keys.pack_id(request.job_id))
-        await self._gate.wait_readable(request.read, context)
 
-        def look() -> backfill_pb2.ListBackfillsResponse:
-            with self._core.store.read() as view:
-                found(get_job(view, request.job_id), field="job_id", job_id=str(request.job_id))
-                page = list_backfills(view, request.job_id, before=paging.position, limit=paging.limit)
-                return backfill_pb2.ListBackfillsResponse(
-                    backfills=map(_message, page.items),
-                    next_page_token=paging.token(page.next),
-                    index=view.state().applied_index,
-                )
+        def look(view: View) -> backfill_pb2.ListBackfillsResponse:
+            found(get_job(view, request.job_id), field="job_id", job_id=str(request.job_id))
+            page = list_backfills(view, request.job_id, before=paging.position, limit=paging.limit)
+            return backfill_pb2.ListBackfillsResponse(
+                backfills=map(_message, page.items),
+                next_page_token=paging.token(page.next),
+                index=view.state().applied_index,
+            )
 
-        # A page of 1,000 would hold up the event loop.
-        return await asyncio.to_thread(look)
+        return await self._gate.read(look, request.read, context)
 
     async def CancelBackfill(
         self, request: backfill_pb2.CancelBackfillRequest, context: RpcContext

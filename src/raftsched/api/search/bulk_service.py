@@ -2,7 +2,6 @@
 
 import asyncio
 import copy
-import uuid
 from collections.abc import Iterator
 from contextlib import contextmanager
 from itertools import islice
@@ -10,7 +9,7 @@ from itertools import islice
 from raftsched.api.calls.canonical import canonical_bytes
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.level_wait import require_level
-from raftsched.api.calls.request_ids import once
+from raftsched.api.calls.request_ids import key_of, once
 from raftsched.api.calls.validate import check_id, check_request_id, check_text
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.search import filters
@@ -86,7 +85,7 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         self, request: bulk_pb2.CreateBulkActionRequest, context: RpcContext
     ) -> bulk_pb2.CreateBulkActionResponse:
         action = _checked(request.action)
-        key = request.request_id if request.HasField("request_id") else str(uuid.uuid4())
+        key = key_of(request)
         check_request_id(key)
         create = command_pb2.CreateBulkAction(key=key, fingerprint=_fingerprint(action))
         await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)

@@ -1,14 +1,11 @@
 """The calls of WorkflowService that list workflows, show their runs, and act on a workflow as a whole."""
 
-import asyncio
-import uuid
-from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from raftsched.api.calls import validate
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.level_wait import require_level
-from raftsched.api.calls.request_ids import once
+from raftsched.api.calls.request_ids import key_of, once
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.messages import timestamp
 from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
@@ -22,8 +19,6 @@ from raftsched.store.environment import View
 from raftsched.store.jobs.declarations import find_workflow, is_changing
 from raftsched.v1 import job_pb2, workflow_pb2
 
-T = TypeVar("T")
-
 
 class WorkflowLifecycle:
     """A part of WorkflowService, which sets the gate."""
@@ -33,19 +28,21 @@ class WorkflowLifecycle:
     async def ListWorkflows(
         self, request: workflow_pb2.ListWorkflowsRequest, context: RpcContext
     ) -> workflow_pb2.ListWorkflowsResponse:
-        return await self._read(lambda view: workflow_reads.list_workflows(view, request), request.read, context)
+        return await self._gate.read(lambda view: workflow_reads.list_workflows(view, request), request.read, context)
 
     async def GetWorkflowRun(
         self, request: workflow_pb2.GetWorkflowRunRequest, context: RpcContext
     ) -> workflow_pb2.GetWorkflowRunResponse:
         key = workflow_key(request)
-        return await self._read(lambda view: workflow_reads.get_run(_graph(view, key), request), request.read, context)
+        return await self._gate.read(
+            lambda view: workflow_reads.get_run(_graph(view, key), request), request.read, context
+        )
 
     async def ListWorkflowRuns(
         self, request: workflow_pb2.ListWorkflowRunsRequest, context: RpcContext
     ) -> workflow_pb2.ListWorkflowRunsResponse:
         key = workflow_key(request)
-        return await self._read(
+        return await self._gate.read(
             lambda view: workflow_reads.list_runs(_graph(view, key), request), request.read, context
         )
 
@@ -81,8 +78,7 @@ class WorkflowLifecycle:
         self, request: workflow_pb2.TriggerWorkflowRequest, context: RpcContext
     ) -> workflow_pb2.TriggerWorkflowResponse:
         key = workflow_key(request)
-        # A key of our own makes a command that is proposed twice start one run.
-        request_id = request.request_id if request.HasField("request_id") else str(uuid.uuid4())
+        request_id = key_of(request)
         validate.check_request_id(request_id)
         await require_level(levels.LEVEL_2, self._gate, context)
         trigger = command_pb2.TriggerWorkflow(workflow=key, key=request_id, ignore_overlap=request.ignore_overlap)
@@ -106,15 +102,7 @@ class WorkflowLifecycle:
 
     async def _summary(self, request: Any, context: RpcContext) -> workflow_pb2.Workflow:
         key, options = workflow_key(request), job_pb2.ReadOptions()
-        return await self._read(lambda view: workflow_reads.workflow_message(_graph(view, key)), options, context)
-
-    async def _read(self, look: Callable[[View], T], options: job_pb2.ReadOptions, context: RpcContext) -> T:
-        def read() -> T:
-            with self._gate.core.store.read() as view:
-                return look(view)
-
-        await self._gate.wait_readable(options, context)
-        return await asyncio.to_thread(read)
+        return await self._gate.read(lambda view: workflow_reads.workflow_message(_graph(view, key)), options, context)
 
 
 def workflow_key(request: Any) -> command_pb2.WorkflowKey:

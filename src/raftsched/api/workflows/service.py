@@ -2,10 +2,10 @@
 
 import asyncio
 import copy
-import uuid
 from collections.abc import Callable
 
 from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.calls.request_ids import key_of
 from raftsched.api.calls.unknown_fields import refuse_unknown_fields
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs import delays
@@ -38,8 +38,7 @@ class WorkflowService(WorkflowLifecycle, workflow_pb2_grpc.WorkflowServiceServic
     async def CreateWorkflow(
         self, request: workflow_pb2.CreateWorkflowRequest, context: RpcContext
     ) -> workflow_pb2.CreateWorkflowResponse:
-        # A key of our own makes a command that is proposed twice, because its first answer was late, create once.
-        request_id = request.request_id if request.HasField("request_id") else str(uuid.uuid4())
+        request_id = key_of(request)
 
         def convert(now_ms: int, find: FindCalendar) -> command_pb2.Command:
             refuse_unknown_fields(request)
@@ -109,7 +108,7 @@ class WorkflowService(WorkflowLifecycle, workflow_pb2_grpc.WorkflowServiceServic
                 index=view.state().applied_index,
             )
 
-        return await self._read(look, request.read, context)
+        return await self._gate.read(look, request.read, context)
 
 
 def _of_node(field: str) -> str:

@@ -5,7 +5,7 @@ from zoneinfo import ZoneInfo
 
 import click
 
-from raftsched.cli.connection import Connection, connects, connects_to_read
+from raftsched.cli.connection import Connection, F, connects, connects_to_read
 from raftsched.cli.jobs.waiting import conclude, wait_option
 from raftsched.cli.printing.answers import print_answer, print_list, table
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
@@ -17,6 +17,14 @@ from raftsched.cli.schedules.options import moment
 from raftsched.client import Backfill
 
 
+def _range_options(command: F) -> F:
+    start = "Start of the range, such as 2030-01-31T00:00Z or '2d ago'."
+    end = "End of the range; this time is not included."
+    command = click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of times without an offset.")(command)
+    command = click.option("--end", default="now", show_default=True, metavar="TIME", help=end)(command)
+    return click.option("--start", required=True, metavar="TIME", help=start)(command)
+
+
 @click.group("backfill", epilog=EXIT_CODES_HELP)
 def backfill() -> None:
     """Run a recurring job for past times that it missed."""
@@ -24,13 +32,7 @@ def backfill() -> None:
 
 @backfill.command("preview", epilog=EXIT_CODES_HELP)
 @job_argument
-@click.option(
-    "--start", required=True, metavar="TIME", help="Start of the range, such as 2030-01-31T00:00Z or '2d ago'."
-)
-@click.option(
-    "--end", default="now", show_default=True, metavar="TIME", help="End of the range; this time is not included."
-)
-@click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of times without an offset.")
+@_range_options
 @connects_to_read
 def preview(
     connection: Connection,
@@ -63,13 +65,7 @@ def preview(
 
 @backfill.command("create", epilog=EXIT_CODES_HELP)
 @job_argument
-@click.option(
-    "--start", required=True, metavar="TIME", help="Start of the range, such as 2030-01-31T00:00Z or '2d ago'."
-)
-@click.option(
-    "--end", default="now", show_default=True, metavar="TIME", help="End of the range; this time is not included."
-)
-@click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of times without an offset.")
+@_range_options
 @click.option(
     "--interval", type=DURATION, metavar="DURATION", help="Shortest time between two executions.  [default: 1s]"
 )

@@ -13,6 +13,7 @@ from raftsched.cli.printing.output import print_facts, print_json, print_table
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.reading.values import WholeNumber
 from raftsched.client import BulkAction, BulkKind, BulkState, RaftschedError, SyncClient
+from raftsched.model.phrases import counted
 
 # The verb, its participle and its object.
 WORDS = {
@@ -142,10 +143,6 @@ def report(connection: Connection, action: BulkAction) -> None:
             click.echo(_next_steps(action))
     if action.refused or action.state is BulkState.CANCELLED:
         raise SystemExit(ERROR)
-
-
-def counted(count: int, noun: str) -> str:
-    return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 
 def _progress(action: BulkAction) -> str:

@@ -13,7 +13,7 @@ from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.cli.printing.output import print_json
 from raftsched.cli.reading.scope import OneValue
 from raftsched.cli.reading.values import WholeNumber
-from raftsched.cli.search.bulk_commands import WORDS, counted, follow, report
+from raftsched.cli.search.bulk_commands import WORDS, follow, report
 from raftsched.cli.search.filter_options import (
     Command,
     dead_letter_filter_options,
@@ -21,6 +21,7 @@ from raftsched.cli.search.filter_options import (
     job_filter_options,
 )
 from raftsched.client import BulkKind, SyncClient
+from raftsched.model.phrases import counted
 
 # Most actions end within this time, so the command tells their outcome even without --wait.
 SHORT_WAIT_S = 2.0

@@ -52,14 +52,8 @@ class BackfillCalls(ClientPart):
         if interval is not None:
             set_duration(request.backfill.interval, interval, "interval")
         assign(request.backfill, "priority", priority)
-        answer: backfill_pb2.CreateBackfillResponse = await change_job(
-            self,
-            job_id,
-            partial(self._mutate, lambda stubs: stubs.backfills.CreateBackfill),
-            request,
-            "backfill.job_id",
-        )
-        return backfill_value(answer.backfill)
+        send = partial(self._mutate, lambda stubs: stubs.backfills.CreateBackfill)
+        return backfill_value((await change_job(self, job_id, send, request, "backfill.job_id")).backfill)
 
     async def get_backfill(self, backfill_id: int, *, linearizable: bool = False) -> Backfill:
         """The backfill with that id. Raises BackfillNotFound."""

@@ -19,7 +19,6 @@ from raftsched.store import keys
 from raftsched.store.queues import lane_keys
 
 RUN_COUNT, RUN_READY_MS = slice(0, 4), slice(4, 12)
-MIXED_KEY = slice(0, lane_keys.PRIORITY_PREFIX_BYTES + keys.ID_BYTES)
 LANES = b"\x01"
 
 
