@@ -1,9 +1,11 @@
 """Keeps the files of unit tests in memory, where a flush costs nothing. Tests of faults stay on a real disk."""
 
+import copy
 import os
 import shutil
 import tempfile
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -22,18 +24,31 @@ def _is_usable(folder: Path) -> bool:
     )
 
 
+@pytest.fixture(scope="session")
+def tmp_path_factory(tmp_path_factory: pytest.TempPathFactory) -> Iterator[pytest.TempPathFactory]:
+    """pytest's own factory, with another base."""
+    on_disk = tmp_path_factory.getbasetemp()
+    with _folder_in(MEMORY if _is_usable(MEMORY) else on_disk) as base:
+        factory = copy.copy(tmp_path_factory)
+        factory._basetemp = base
+        yield factory
+
+
 @pytest.fixture(scope="package", autouse=True)
-def _temporary_files_in_memory(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
-    # pytest chooses its own folder at the first use, and keeps it for the tests of other packages.
-    tmp_path_factory.getbasetemp()
+def _tempfile_uses_the_same_base(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
-        if _is_usable(MEMORY):
-            patch.setattr(tempfile, "tempdir", str(MEMORY))
+        patch.setattr(tempfile, "tempdir", str(tmp_path_factory.getbasetemp()))
         yield
 
 
 @pytest.fixture
-def tmp_path() -> Iterator[Path]:
+def tmp_path(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """Like pytest's own, but the folder is removed after its test."""
-    with tempfile.TemporaryDirectory(prefix="raftsched-test-", ignore_cleanup_errors=True) as folder:
+    with _folder_in(tmp_path_factory.getbasetemp()) as folder:
+        yield folder
+
+
+@contextmanager
+def _folder_in(parent: Path) -> Iterator[Path]:
+    with tempfile.TemporaryDirectory(prefix="raftsched-", dir=parent, ignore_cleanup_errors=True) as folder:
         yield Path(folder).resolve()

@@ -5,6 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from raftsched.state.memory import catalog
+from raftsched.state.rules.firing.fire_batch import Batch
 from tests.unit.state.support.machines import Node
 
 pytest.register_assert_rewrite("tests.unit.state.support.any_order", "tests.unit.state.support.any_command")
@@ -17,3 +19,14 @@ def node(tmp_path: Path) -> Iterator[Node]:
     yield made
     made.check()
     made.machine.close()
+
+
+@pytest.fixture(params=["usual", "singly"])
+def firing_path(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Runs a test twice: with the usual choice of path, and with every job sent through `fire_singly`."""
+    if request.param == "singly":
+        usual = catalog.Profile
+        monkeypatch.setattr(catalog, "Profile", lambda **fields: usual(**{**fields, "fires_in_batches": False}))
+        # A job that still reached a batch would fail the test.
+        monkeypatch.delattr(Batch, "add")
+        monkeypatch.delattr(Batch, "add_one_offs")

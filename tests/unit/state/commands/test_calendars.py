@@ -10,7 +10,10 @@ from raftsched.state.rules.occurrences.calendars import cron_schedule
 from raftsched.store import keys, rows
 from raftsched.v1 import calendar_pb2
 from tests.unit.state.support.calendars import job_with, put, version
+from tests.unit.state.support.firing_paths import on_both_paths
 from tests.unit.state.support.machines import Node, minutely
+
+pytestmark = on_both_paths
 
 
 def delete(replaced: int, name: str = "closed") -> command_pb2.DeleteCalendar:

@@ -8,8 +8,11 @@ from raftsched.state.commands.schedules import STAMP_AT_ONCE
 from raftsched.state.results import Done, JobChanged
 from raftsched.store import keys, rows
 from raftsched.v1 import job_pb2
+from tests.unit.state.support.firing_paths import on_both_paths, on_usual_path
 from tests.unit.state.support.machines import MINUTE_MS, START_MS, Node, create_command, minutely
 from tests.unit.state.support.updates import etag, update
+
+pytestmark = on_both_paths
 
 ALLOW = job_pb2.OVERLAP_POLICY_ALLOW
 
@@ -92,6 +95,7 @@ def test_nothing_is_appended_to_a_final_table(node: Node) -> None:
     assert node.dump() == before
 
 
+@on_usual_path
 def test_many_jobs_are_completed_in_steps(node: Node) -> None:
     count = STAMP_AT_ONCE + 500
     node.do(final(count, ticks=1))

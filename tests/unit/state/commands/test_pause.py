@@ -7,7 +7,10 @@ from raftsched.model.limits import DAY_MS, HOUR_MS
 from raftsched.state.results import JobChanged
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2, job_pb2
+from tests.unit.state.support.firing_paths import on_both_paths
 from tests.unit.state.support.machines import ALL_SHARDS, MINUTE_MS, START_MS, SUCCEEDED, Node, minutely
+
+pytestmark = on_both_paths
 
 NONE = job_pb2.CATCH_UP_POLICY_NONE
 LATEST = job_pb2.CATCH_UP_POLICY_LATEST

@@ -11,9 +11,12 @@ from raftsched.state.results import Done
 from raftsched.store import keys, rows
 from raftsched.store.meta import meta_keys
 from raftsched.v1 import job_pb2
+from tests.unit.state.support.firing_paths import on_both_paths, on_usual_path
 from tests.unit.state.support.machines import MINUTE_MS, START_MS, Node, create_command, replayed
 from tests.unit.state.support.restamps import NEW, OLD, jobs, minute, replace, ticks
 from tests.unit.state.support.updates import update
+
+pytestmark = on_both_paths
 
 QUEUE = job_pb2.OVERLAP_POLICY_QUEUE
 SKIP = job_pb2.OVERLAP_POLICY_SKIP
@@ -290,6 +293,7 @@ def test_which_tables_are_out_of_date_is_known_after_a_restart(node: Node) -> No
     limit=st.sampled_from([1, 2, 1_000]),
     jitter=st.sampled_from([0, 5 * MINUTE_MS]),
 )
+@on_usual_path
 def test_each_tick_up_to_the_boundary_by_the_old_rules_and_after_it_by_the_new_ones(
     tmp_path_factory: pytest.TempPathFactory,
     old: set[int],

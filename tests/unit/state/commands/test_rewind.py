@@ -22,8 +22,11 @@ from raftsched.store import keys, rows
 from raftsched.store.meta import rewind_rows
 from raftsched.v1 import job_pb2, limit_pb2
 from tests.unit.dispatch.support import ManualClock
+from tests.unit.state.support.firing_paths import on_both_paths
 from tests.unit.state.support.machines import FAILED, LEASED, MINUTE_MS, START_MS, Node, create_command, replayed
 from tests.unit.state.support.workers import open_with
+
+pytestmark = on_both_paths
 
 STEP_MS = 10 * MINUTE_MS
 SERIES = [{"cron": {"expression": "*/10 * * * *"}}, {"interval": {"every": Duration(seconds=600)}}]

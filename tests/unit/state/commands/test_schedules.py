@@ -9,7 +9,10 @@ from raftsched.state.memory.ticks import EXTEND_BEFORE_MS
 from raftsched.state.results import Done, Fired
 from raftsched.store import keys, rows
 from raftsched.v1 import job_pb2
+from tests.unit.state.support.firing_paths import on_both_paths, on_usual_path
 from tests.unit.state.support.machines import MINUTE_MS, START_MS, Node, minutely, replayed
+
+pytestmark = on_both_paths
 
 ALLOW = job_pb2.OVERLAP_POLICY_ALLOW
 
@@ -101,6 +104,7 @@ def test_ticks_that_are_not_new_enough_leave_a_job_starved(node: Node) -> None:
     assert node.job(job).scheduled_for_ms == minute(6)
 
 
+@on_usual_path
 def test_many_starved_jobs_are_stamped_in_steps(node: Node) -> None:
     count = STAMP_AT_ONCE * 2 + 100
     node.create(count, ticks_ms=minutely(1), overlap=ALLOW)
@@ -201,6 +205,7 @@ def test_ticks_that_a_late_job_still_needs_are_kept(node: Node) -> None:
     assert node.skipped(1)[0][2] == 179
 
 
+@on_usual_path
 def test_ticks_that_starved_jobs_still_need_are_kept(node: Node) -> None:
     node.create(STAMP_AT_ONCE + 1, ticks_ms=minutely(1), overlap=ALLOW)
     node.now_ms = minute(1)

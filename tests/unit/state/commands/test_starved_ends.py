@@ -5,8 +5,11 @@ import pytest
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.commands import schedules
 from raftsched.v1 import execution_pb2
+from tests.unit.state.support.firing_paths import on_both_paths
 from tests.unit.state.support.machines import MINUTE_MS, START_MS, Node, minutely
 from tests.unit.state.support.updates import times, update
+
+pytestmark = on_both_paths
 
 
 @pytest.mark.parametrize(

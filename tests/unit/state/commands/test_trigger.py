@@ -11,7 +11,10 @@ from raftsched.model.errors import (
 from raftsched.state.results import Fired, Replayed, Triggered
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2, job_pb2
+from tests.unit.state.support.firing_paths import on_both_paths
 from tests.unit.state.support.machines import CANCELLED, MINUTE_MS, PENDING, START_MS, Node, minutely
+
+pytestmark = on_both_paths
 
 TRIGGER = execution_pb2.EXECUTION_CAUSE_TRIGGER
 OVERLAP = execution_pb2.SKIP_REASON_OVERLAP

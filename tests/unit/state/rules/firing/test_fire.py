@@ -6,6 +6,7 @@ from raftsched.model.jitter import job_jitter_ms
 from raftsched.state.results import Fired
 from raftsched.store import id_columns, keys, rows
 from raftsched.v1 import execution_pb2, job_pb2
+from tests.unit.state.support.firing_paths import on_both_paths, on_usual_path
 from tests.unit.state.support.machines import (
     ALL_SHARDS,
     FAILED,
@@ -15,6 +16,8 @@ from tests.unit.state.support.machines import (
     Node,
     minutely,
 )
+
+pytestmark = on_both_paths
 
 ALLOW = job_pb2.OVERLAP_POLICY_ALLOW
 ALL = job_pb2.CATCH_UP_POLICY_ALL
@@ -103,6 +106,7 @@ def test_a_limit_leaves_the_rest_for_the_next(node: Node) -> None:
     assert node.fire(limit=0) == Fired(0, more=False)
 
 
+@on_usual_path
 def test_executions_of_one_command_are_one_run(node: Node) -> None:
     node.create(300)
     node.fire()
@@ -110,6 +114,7 @@ def test_executions_of_one_command_are_one_run(node: Node) -> None:
     assert node.machine.ready_by_queue == {"default": 300}
 
 
+@on_usual_path
 def test_a_mixed_batch_becomes_one_run_for_each_lane(node: Node) -> None:
     for number in range(12):
         node.create(queue=f"q{number % 3}")

@@ -8,7 +8,10 @@ from raftsched.model.limits import CATCH_UP_MAX, DAY_MS, HOUR_MS, YEAR_MS
 from raftsched.state.results import Fired, JobChanged
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2, job_pb2
+from tests.unit.state.support.firing_paths import on_both_paths, on_usual_path
 from tests.unit.state.support.machines import MINUTE_MS, START_MS, Node, minutely
+
+pytestmark = on_both_paths
 
 ALLOW = job_pb2.OVERLAP_POLICY_ALLOW
 LATEST = job_pb2.CATCH_UP_POLICY_LATEST
@@ -260,6 +263,7 @@ def test_a_pause_after_the_table_has_run_out_is_counted_exactly(node: Node) -> N
     assert (ran(node, job), skips(node, job)) == ([300], [(1, 4, 4, CATCH_UP), (5, 299, 295, PAUSED)])
 
 
+@on_usual_path
 def test_a_paused_job_that_catches_up_with_all_finds_its_ticks(node: Node) -> None:
     job = make(node, cron=True, ticks=100, catch_up=ALL, overlap=ALLOW)
     node.create(ticks_ms=minutely(100))

@@ -12,10 +12,13 @@ from raftsched.state.memory.ticks import EXTEND_BEFORE_MS
 from raftsched.state.rules.occurrences import ticks_had
 from raftsched.store import keys, rows
 from raftsched.v1 import execution_pb2, job_pb2
+from tests.unit.state.support.firing_paths import on_both_paths, on_usual_path
 from tests.unit.state.support.jitter import ALLOW, AROUND, JOBS, WINDOW_MS, early_job, minutes, offset_ms
 from tests.unit.state.support.machines import ALL_SHARDS, MINUTE_MS, START_MS, Node, profile, replayed
 from tests.unit.state.support.restamps import jobs, minute, replace
 from tests.unit.state.support.updates import times, update
+
+pytestmark = on_both_paths
 
 QUEUE = job_pb2.OVERLAP_POLICY_QUEUE
 LATEST = job_pb2.CATCH_UP_POLICY_LATEST
@@ -114,6 +117,7 @@ CHANGES = st.fixed_dictionaries(
     overlap=st.sampled_from([ALLOW, QUEUE]),
     is_interval=st.booleans(),
 )
+@on_usual_path
 def test_an_update_at_any_moment_neither_skips_nor_repeats(
     tmp_path_factory: pytest.TempPathFactory,
     changes: list[dict[str, Any]],
@@ -363,6 +367,7 @@ def test_an_early_job_whose_ticks_come_late_runs_when_they_do(node: Node) -> Non
 
 @settings(max_examples=40, deadline=None)
 @given(boundary=st.integers(0, 40), at=st.integers(0, 40), phase=st.integers(0, 9), final=st.booleans())
+@on_usual_path
 def test_ticks_that_change_are_neither_lost_nor_repeated(
     tmp_path_factory: pytest.TempPathFactory, boundary: int, at: int, phase: int, final: bool
 ) -> None:

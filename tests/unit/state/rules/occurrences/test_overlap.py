@@ -9,6 +9,7 @@ from raftsched.state.results import LeaseEnded, Replayed
 from raftsched.state.rules.occurrences import overlap
 from raftsched.store import id_columns, keys, rows
 from raftsched.v1 import execution_pb2, job_pb2, worker_pb2
+from tests.unit.state.support.firing_paths import on_both_paths
 from tests.unit.state.support.machines import (
     CANCELLED,
     LEASED,
@@ -20,6 +21,8 @@ from tests.unit.state.support.machines import (
     Node,
     replayed,
 )
+
+pytestmark = on_both_paths
 
 SKIP = job_pb2.OVERLAP_POLICY_SKIP
 ALLOW = job_pb2.OVERLAP_POLICY_ALLOW
