@@ -2,8 +2,9 @@
 
 Fire takes what is due oldest first, whosever it is. When a million rows of one lane of the ready queue come before
 others', this looks past them: pass after pass it goes through what is due, oldest first, and picks what belongs to
-lanes of which little is ready. A lane of which plenty is ready is left to Fire from then on, until nothing is behind,
-so that within a lane the oldest always goes first. Choices are this node's alone; the state machine checks each row.
+lanes of which little is ready. A lane of which plenty is ready is left to Fire from then on, so that within a lane the
+oldest always goes first. If such a lane runs dry while Fire rests, the passes begin anew with the oldest row. Choices
+are this node's alone; the state machine checks each row.
 
 A lane with a good share of the oldest rows is left to Fire too, for as long as Fire runs and that share lasts. Picking
 its rows from between the others would cost more than firing them all. Runs on the core thread.
@@ -27,6 +28,9 @@ LOOK_ROWS = 20
 PASS_EVERY_S = 0.1
 # A pass begins so long before the one before it had: what was created late may be due at an earlier time.
 LOOK_BACK_MS = 1_000
+# A lane runs dry below this share of FULL. New passes wait so long for each row looked at, so they take 5 % of
+# the time.
+DRY_SHARE, REST_PER_ROW_S = 0.25, 0.000_02
 # Fire feeds a lane that has this share of the oldest rows. So many are looked at in each shard.
 FED_SHARE, FRONT_ROWS = 0.125, 32
 
@@ -50,6 +54,7 @@ class FireAhead:
         # A pass goes as far as what was due when it began: shards in which nothing was are not looked at.
         self._began_ms: int | None = None
         self._next_pass_s = 0.0
+        self._anew_from_s = self._clock.monotonic()
         self._again: list[bytes] = []
 
     @property
@@ -77,6 +82,8 @@ class FireAhead:
             again, self._again = self._again, []
             return again
         if not self._heads and self._clock.monotonic() >= self._next_pass_s:
+            if not fire_runs and self._clock.monotonic() >= self._anew_from_s and self._has_dry_lane():
+                self.reset()
             self._follow_front(shards if fire_runs else (), now_ms)
             self._begin(shards, now_ms)
         began_ms = self._began_ms or 0
@@ -89,6 +96,7 @@ class FireAhead:
             look = self._machine.look_at_due(start, until_ms, CHUNK_ROWS - len(picked))
             picked += self._pick(look.keys, look.lanes)
             left -= len(look.keys) + LOOK_ROWS
+            self._anew_from_s += len(look.keys) * REST_PER_ROW_S
             if look.following is not None:
                 self._push(look.following, began_ms)
         return picked
@@ -98,6 +106,9 @@ class FireAhead:
         if 0 < count < len(asked):
             # One command does not do everything; what is done it passes over.
             self._again = list(asked)
+
+    def _has_dry_lane(self) -> bool:
+        return any(self._machine.ready_in(lane) < DRY_SHARE * FULL for lane in self._left - self._fed)
 
     def _follow_front(self, shards: Sequence[int], now_ms: int) -> None:
         """Finds the fed lanes before the first pass. Once any of them runs short, passes begin anew without them."""

@@ -18,7 +18,7 @@ FIRE_LIMIT = 2_000
 LIGHT_FIRE_LIMIT = 5_000
 # More than this ready in every served queue serves nobody: it would only make LMDB's working set larger.
 READY_ENOUGH = 8_192
-# In a queue of several priorities or tenants, what is due later may have to go first; only what is ready is dealt out.
+# In a queue of several lanes, a job that is due later may have the next turn. Turns are dealt among ready executions.
 READY_ENOUGH_SHARED = 1_000_000
 # After a Fire that moved nothing: the replicated clock is behind this node's, and catches up with every entry.
 CLOCK_BEHIND_WAIT_S = 0.01

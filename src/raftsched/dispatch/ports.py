@@ -48,7 +48,7 @@ class MachineViews(Protocol):
     def leasable_from_ms(self, session: int, queue: str) -> int | None: ...
 
     def is_shared(self, queue: str) -> bool:
-        """Whether it ever had jobs of more than one priority or tenant."""
+        """Whether it ever had jobs of more than one lane."""
 
     def refill_ms(self, queue: str, handlers: HandlerSet) -> int | None:
         """When a rate that holds executions of the queue back lets the next one through; None: none does."""

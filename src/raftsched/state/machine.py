@@ -36,6 +36,7 @@ from raftsched.state.memory.catalog import decode_profile
 from raftsched.state.memory.refusals import is_refusal
 from raftsched.state.memory.tally import Tally
 from raftsched.state.memory.ticks import ScheduleNeed
+from raftsched.state.queries.backlogs import Backlogs
 from raftsched.state.results import Effects, Rejected, Result
 from raftsched.state.rules.alerts.immediate import raise_and_resolve
 from raftsched.state.rules.firing import due, due_lanes
@@ -97,6 +98,7 @@ class Machine:
         self.now_ms = state.now_ms
         self.digest = state.digest
         self.counters = state
+        self.backlogs = Backlogs(self._context.queues)
         self._show()
 
     def _show(self) -> None:
@@ -320,7 +322,7 @@ class Machine:
         return leasable_from_ms(self._context, session, queue)
 
     def is_shared(self, queue: str) -> bool:
-        """Whether a queue in which something became ready ever had jobs of more than one priority or tenant."""
+        """Whether a queue in which something became ready ever had jobs of more than one lane."""
         return self._context.ready.is_shared(queue)
 
     def refill_ms(self, queue: str, handlers: HandlerSet = ANY_HANDLER) -> int | None:

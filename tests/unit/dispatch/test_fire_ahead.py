@@ -129,6 +129,34 @@ def test_another_tenants_job_waits_for_as_many_fires_however_many_rows_are_due_b
     assert steps <= fires + backlog // (STEP_ROWS - 100) + 1
 
 
+@pytest.mark.parametrize("level", [2, 3])
+@pytest.mark.parametrize("other", [{"handler": "other"}, {"concurrency_key": "db", "concurrency_limit": 1}])
+def test_another_lane_of_the_same_tenant_gets_past_a_backlog(tmp_path: Path, level: int, other: dict[str, Any]) -> None:
+    node = Node(tmp_path / "state", level=level)
+    node.create(2_000, due_ms=START_MS)
+    (job,) = node.create(due_ms=START_MS + 1_000, **other)
+    pumped = Pumped(node)
+    pumped.advance(1_000)
+    pumped.steps_until_fired(job, at_most=20)
+    assert node.job(job).last_execution == FULL + 1
+    node.machine.close()
+
+
+def test_a_second_backlog_keeps_its_turns_while_fire_rests(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(fire_pump, "READY_ENOUGH_SHARED", 500)
+    node.create(3_000, due_ms=START_MS)
+    second = node.create(400, due_ms=START_MS + 1_000, handler="other")
+    pumped = Pumped(node)
+    pumped.advance(1_000)
+    session = node.open_session(ttl_ms=3_600_000)
+    for _ in range(50):
+        for _ in range(15):
+            pumped.pump.step()
+        node.lease(session, 20)
+        pumped.advance(200)
+    assert node.execution(node.job(second[-1]).last_execution).attempt == 1
+
+
 def test_all_that_is_behind_fires_in_the_end(node: Node) -> None:
     fires_before_another_tenant(node, 1_000)
     pumped = Pumped(node)

@@ -57,7 +57,9 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
             beside = kept(view)
             oldest = oldest_due_ms(view)
             workers = list_workers(view)
-            queues = _queues(queue_names(view, MOST_QUEUES), dict(machine.ready_by_queue), workers)
+            figures = machine.backlogs.figures(view, known.now_ms)
+            ready = dict(machine.ready_by_queue) | {name: figures.stats(name).ready for name in figures.backlogs}
+            queues = _queues(queue_names(view, MOST_QUEUES), ready, workers)
         return cluster_pb2.GetStatusResponse(
             node=known.node_id,
             leader=known.leader_id or 0,

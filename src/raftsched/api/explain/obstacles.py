@@ -181,7 +181,7 @@ def _turn(scene: Scene, profile: Profile, subject: str) -> Explanation:
         summary = f"{subject} behind {amount} of higher priority in the queue {settings.queue}"
         remedy = "add workers, or wait: lower priorities get one lease in ten"
         return say("HIGHER_PRIORITY_FIRST", summary, remedy, show, blocking_execution_ids=heads[:MOST_BLOCKING])
-    stats = scene.machine.queues.stats(settings.queue, scene.now_ms)
+    stats = scene.queue(settings.queue)
     summary = (
         f"{subject} for a free worker: the queue {settings.queue} has {counted(stats.workers, 'worker')},"
         f" with {stats.running:,} running and {stats.ready:,} ready"

@@ -17,7 +17,7 @@ def explain_queue(scene: Scene, name: str) -> list[Explanation]:
     """The obstacles of the whole queue, or else one example for each kind of wait. Raises QueueNotFound."""
     if not scene.machine.queues.exists(scene.view, name):
         raise QueueNotFound(field="queue", queue=name)
-    stats = scene.machine.queues.stats(name, scene.now_ms)
+    stats = scene.queue(name)
     backlog = f"the backlog of {counted(stats.ready, 'execution')} has waited {rough_span(stats.oldest_ready_age_ms)}"
     if found := list(missing_service(scene, name, "", backlog if stats.ready else "new work would wait")):
         return found
@@ -28,6 +28,9 @@ def explain_queue(scene: Scene, name: str) -> list[Explanation]:
     if by_reason:
         return list(by_reason.values())
     workers = counted(stats.workers, "worker")
+    if stats.ready:
+        summary = f"the queue {name} has {counted(stats.ready, 'due job')} waiting to fire"
+        return [say("FIRE_BACKLOG", summary, "add workers if this lasts: jobs fire oldest first", "schedule load")]
     if stats.running:
         return [say("RUNNING", f"nothing waits in the queue {name}, with {stats.running:,} running on {workers}")]
     return [say("IDLE", f"the queue {name} has {workers} and nothing to run")]

@@ -9,6 +9,7 @@ from raftsched.api.jobs.messages import optional_timestamp
 from raftsched.model.phrases import counted, listed, moment, rough_span, sentence
 from raftsched.state.machine import Machine
 from raftsched.state.memory.catalog import Profile, decode_profile
+from raftsched.state.memory.queues import QueueStats
 from raftsched.state.queries.executions import get_execution
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
@@ -27,6 +28,9 @@ class Scene:
     machine: Machine
     now_ms: int
     time_zone: str
+
+    def queue(self, name: str) -> QueueStats:
+        return self.machine.backlogs.figures(self.view, self.now_ms).stats(name)
 
     def at(self, time_ms: int) -> str:
         return moment(time_ms, self.time_zone)

@@ -14,6 +14,7 @@ from raftsched.api.schedules.preview import plan_of, runs_left
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.jitter import job_jitter_ms, mix64
 from raftsched.model.limits import HOUR_MS
+from raftsched.state.queries.backlogs import SHARD_ORDER
 from raftsched.state.queries.cluster import oldest_due_ms
 from raftsched.state.queries.jobs import get_profile
 from raftsched.state.rules.occurrences.calendars import found_by
@@ -27,8 +28,6 @@ MAX_SAMPLED_JOBS = 5_000
 # The work for later ticks, in about microseconds.
 MAX_TICK_WORK = 300_000
 _JOB_WORK, _SCHEDULE_WORK = 6, 50
-# Neighbouring shards hold jobs that were created together, so a sample takes them far apart.
-_SHARD_ORDER = [number * 13 % keys.SHARDS for number in range(keys.SHARDS)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +56,7 @@ def count_load(view: View, now_ms: int, minutes: int) -> Load:
     count = _Count(view, now_ms, minutes)
     shards = 0
     while shards < keys.SHARDS and count.work < MAX_ROWS:
-        count.read_shard(_SHARD_ORDER[shards])
+        count.read_shard(SHARD_ORDER[shards])
         shards += 1
     is_exact = count.add_later_ticks() and shards == keys.SHARDS
     scale, oldest_ms = keys.SHARDS / shards, oldest_due_ms(view)

@@ -9,9 +9,10 @@ from prometheus_client.core import Metric
 from raftsched.api.metrics.families import counters, gauge, gauges, histograms, largest
 from raftsched.model.meters import OTHER, Labels
 from raftsched.state.memory.limits import Limits
-from raftsched.state.memory.queues import Queues, QueueStats
+from raftsched.state.memory.queues import QueueStats
 from raftsched.state.memory.tally import Tally
 from raftsched.state.queries import census, cluster
+from raftsched.state.queries.backlogs import QueueFigures
 from raftsched.store import keys
 from raftsched.store.environment import View
 from raftsched.store.records.census_rows import DEAD_COUNT, PAUSED_COUNT
@@ -45,20 +46,20 @@ def events(tally: Tally, now_ms: int) -> Iterator[Metric]:
         yield build(name, text, labels, meter.read(now_ms))
 
 
-def queues(live: Queues, view: View, now_ms: int) -> Iterator[Metric]:
-    pauses = live.pauses.copy()
-    waiting = [name for name in live.longest_waiting() if name not in pauses]
-    served = heapq.nsmallest(MOST_QUEUES, list(live.crews.queues))
+def queues(figures: QueueFigures, view: View) -> Iterator[Metric]:
+    pauses = figures.live.pauses.copy()
+    waiting = [name for name in figures.longest_waiting() if name not in pauses]
+    served = heapq.nsmallest(MOST_QUEUES, list(figures.live.crews.queues))
     names = dict.fromkeys(chain(waiting[:MOST_QUEUES], pauses, served, cluster.queue_names(view, MOST_QUEUES)))
-    shown: dict[Labels, QueueStats] = {(name,): live.stats(name, now_ms) for name in list(names)[:MOST_QUEUES]}
+    shown: dict[Labels, QueueStats] = {(name,): figures.stats(name) for name in list(names)[:MOST_QUEUES]}
     ready = {key: one.ready for key, one in shown.items()}
     oldest_s = {key: one.oldest_ready_age_ms / 1000 for key, one in shown.items()}
     if len(waiting) + len(pauses) > MOST_QUEUES:
-        ready[OTHER,] = ready.get((OTHER,), 0) + max(0, live.total_ready - sum(ready.values()))
+        ready[OTHER,] = ready.get((OTHER,), 0) + max(0, figures.total_ready - sum(ready.values()))
     if len(waiting) > MOST_QUEUES:
-        oldest_s.setdefault((OTHER,), live.stats(waiting[MOST_QUEUES], now_ms).oldest_ready_age_ms / 1000)
-    yield gauges("queue_ready", "Executions that wait for a worker.", ["queue"], ready)
-    yield gauges("queue_oldest_ready_seconds", "The wait of the oldest ready execution.", ["queue"], oldest_s)
+        oldest_s.setdefault((OTHER,), figures.stats(waiting[MOST_QUEUES]).oldest_ready_age_ms / 1000)
+    yield gauges("queue_ready", "Executions and due jobs that wait for a worker.", ["queue"], ready)
+    yield gauges("queue_oldest_ready_seconds", "The longest wait for a worker.", ["queue"], oldest_s)
     workers = {key: one.workers for key, one in shown.items()}
     yield gauges("queue_workers", "Workers that serve the queue.", ["queue"], workers)
     yield gauges("queue_paused", "1 for a paused queue.", ["queue"], {key: 1 for key in shown if shown[key].pause})

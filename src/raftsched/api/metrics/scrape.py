@@ -65,7 +65,7 @@ class Scrape:
         try:
             with self.store.read() as view:
                 return [
-                    *of_jobs.queues(self.machine.queues, view, now_ms),
+                    *of_jobs.queues(self.machine.backlogs.figures(view, now_ms), view),
                     *of_jobs.limits(self.machine.queues.limits),
                     *of_jobs.stored(view, now_ms),
                     *of_jobs.watched(view, now_ms),

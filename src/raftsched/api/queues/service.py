@@ -39,13 +39,12 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
         limit, scope = page_size(request.page_size), f"{request.busy}/{request.prefix}".encode()
         after = decode_text_token(request.page_token, Listing.QUEUES, scope)
         await self._gate.wait_readable(request.read, context)
-        queues, now_ms = self._core.machine.queues, self._now_ms()
+        backlogs, now_ms = self._core.machine.backlogs, self._now_ms()
 
         def look() -> queue_pb2.ListQueuesResponse:
             with self._core.store.read() as view:
-                page = list_queues(
-                    view, queues, now_ms, prefix=request.prefix, busy=request.busy, after=after, limit=limit
-                )
+                figures = backlogs.figures(view, now_ms, afresh=request.read.linearizable)
+                page = list_queues(view, figures, prefix=request.prefix, busy=request.busy, after=after, limit=limit)
                 return queue_pb2.ListQueuesResponse(
                     queues=[self._message(stats, now_ms) for stats in page.items],
                     next_page_token=encode_text_token(Listing.QUEUES, scope, page.next) if page.next else "",
@@ -60,7 +59,9 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
         with self._core.store.read() as view:
             if not self._core.machine.queues.exists(view, request.name):
                 raise QueueNotFound(field="name", queue=request.name)
-            return queue_pb2.GetQueueResponse(queue=self._status(request.name), index=view.state().applied_index)
+            index = view.state().applied_index
+        queue = await self._status(request.name, afresh=request.read.linearizable)
+        return queue_pb2.GetQueueResponse(queue=queue, index=index)
 
     async def PauseQueue(
         self, request: queue_pb2.PauseQueueRequest, context: RpcContext
@@ -72,7 +73,7 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
         await self._gate.submit(
             command_pb2.Command(pause_queue=pause, once=once(request, "queue", request.name)), context
         )
-        return queue_pb2.PauseQueueResponse(queue=self._status(request.name), index=self._gate.answered_index)
+        return queue_pb2.PauseQueueResponse(queue=await self._status(request.name), index=self._gate.answered_index)
 
     async def ResumeQueue(
         self, request: queue_pb2.ResumeQueueRequest, context: RpcContext
@@ -83,7 +84,7 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
         await self._gate.submit(
             command_pb2.Command(resume_queue=resume, once=once(request, "queue", request.name)), context
         )
-        return queue_pb2.ResumeQueueResponse(queue=self._status(request.name), index=self._gate.answered_index)
+        return queue_pb2.ResumeQueueResponse(queue=await self._status(request.name), index=self._gate.answered_index)
 
     async def ListWorkers(
         self, request: queue_pb2.ListWorkersRequest, context: RpcContext
@@ -113,9 +114,14 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
     def _now_ms(self) -> int:
         return max(self._wall_ms(), self._core.machine.now_ms)
 
-    def _status(self, name: str) -> queue_pb2.QueueStatus:
+    async def _status(self, name: str, *, afresh: bool = False) -> queue_pb2.QueueStatus:
         now_ms = self._now_ms()
-        return self._message(self._core.machine.queues.stats(name, now_ms), now_ms)
+
+        def look() -> QueueStats:
+            with self._core.store.read() as view:
+                return self._core.machine.backlogs.figures(view, now_ms, afresh=afresh).stats(name)
+
+        return self._message(await asyncio.to_thread(look), now_ms)
 
     def _message(self, stats: QueueStats, now_ms: int) -> queue_pb2.QueueStatus:
         pause = stats.pause

@@ -88,17 +88,18 @@ class AlarmWatch:
 
     def _stalled_queues(self, now_ms: int) -> Iterator[Alert]:
         """Looks at the queues that have an alarm, and at some of the others in turn."""
-        limit_ms, queues = self._settings.queue_stalled_after_ms, self._machine.queues
+        limit_ms = self._settings.queue_stalled_after_ms
         if not limit_ms:
             return
+        figures = self._machine.backlogs.figures(self._machine.view(), now_ms, behind_ms=limit_ms // 2)
         alarmed = {subject.queue: None for subject in self._machine.alerts.alarms if subject.queue}
         others = list(islice(self._queues, _QUEUES_A_LOOK))
         if not others:
-            self._queues = iter(list(queues.ready_since_ms))
+            self._queues = iter(figures.live.ready_since_ms | dict.fromkeys(figures.backlogs, 0))
             others = list(islice(self._queues, _QUEUES_A_LOOK))
         room = MOST_STALLED_QUEUES - len(alarmed)
         for name in alarmed | dict.fromkeys(others):
-            stats = queues.stats(name, now_ms)
+            stats = figures.stats(name)
             # An alarm ends at half the limit, so a queue that hovers around the limit raises only one.
             if stats.pause or stats.oldest_ready_age_ms <= (limit_ms // 2 if name in alarmed else limit_ms):
                 continue

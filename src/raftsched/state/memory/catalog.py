@@ -8,12 +8,14 @@ from operator import attrgetter
 from google.protobuf.message import DecodeError
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState, InvalidField
 from raftsched.model.jitter import job_jitter_ms
 from raftsched.model.limits import OVERLAP_QUEUE_DEFAULT
 from raftsched.model.sums import sums
 from raftsched.state.memory.marks import Marks
 from raftsched.store import keys, rows
+from raftsched.store.environment import level_of
 from raftsched.store.meta import meta_keys, meta_rows, sweep_rows
 from raftsched.store.queues import lane_keys
 from raftsched.store.records.feed_rows import Source
@@ -326,7 +328,8 @@ class Catalog:
         names = (namespace, queue, tenant, handler, concurrency_key)
         self._writer.put(self._tables.profiles, key, rows.PROFILE.pack(*names) + serialized)
         profile = self.profile(key)
-        share, known = profile.lane[lane_keys.QUEUE_BYTES : lane_keys.SHARE_BYTES], self._share(queue)
+        end = lane_keys.LANE_BYTES if level_of(self._writer) >= levels.LEVEL_3 else lane_keys.SHARE_BYTES
+        share, known = profile.lane[lane_keys.QUEUE_BYTES : end], self._share(queue)
         if known is None or (known and known != share):
             self._shares[queue] = b"" if known else share
             self._writer.put(self._tables.meta, meta_keys.meta_share(queue), self._shares[queue] or b"")
@@ -354,8 +357,16 @@ class Catalog:
         return self.schedule(key), True
 
     def is_shared(self, queue: int) -> bool:
-        """Whether a queue ever had jobs of more than one priority or tenant."""
-        return self._share(queue) == b""
+        """Whether a queue may have had jobs of more than one lane. Only the pace of firing depends on it."""
+        share = self._share(queue)
+        if share and lane_keys.QUEUE_BYTES + len(share) < lane_keys.LANE_BYTES:
+            # Earlier levels noted neither handlers nor concurrency keys, so those of all queues count.
+            handlers, concurrency_keys = (
+                int.from_bytes(self._writer.get(self._tables.meta, meta_keys.meta_interned(kind)) or b"")
+                for kind in (keys.HANDLER, keys.CONCURRENCY_KEY)
+            )
+            return handlers > 1 or concurrency_keys > 0
+        return share == b""
 
     def _share(self, queue: int) -> bytes | None:
         if queue not in self._shares:

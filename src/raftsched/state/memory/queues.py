@@ -72,7 +72,7 @@ class Queues:
         return is_named or reader.get(reader.tables.interned, key) is not None
 
     def stats(self, name: str, now_ms: int) -> QueueStats:
-        """All zero for an unknown queue. Pass the node's clock: the replicated clock stands still while idle."""
+        """Counts fired work only; callers are shown queries/backlogs.py. Pass the node's clock, which never rests."""
         ages, since_ms = self._ages.get(name), self.ready_since_ms.get(name, 0)
         if since_ms > self._present.now_ms:
             since_ms = self._present.rewind.to_ms
@@ -88,11 +88,6 @@ class Queues:
     def rates(self, name: str, now_ms: int) -> list[float]:
         """A queue's events a second, by Flow."""
         return self._rates.get(name, Rates()).per_s(now_ms)
-
-    def longest_waiting(self) -> list[str]:
-        """The queues with ready executions, oldest first."""
-        since_ms = self.ready_since_ms.copy()
-        return sorted(since_ms, key=since_ms.__getitem__)
 
     # --- changing ---
 

@@ -266,7 +266,7 @@ class ReadyLanes:
         return self._lanes.has_full
 
     def is_shared(self, queue: str) -> bool:
-        """Whether a queue ever had jobs of more than one priority or tenant."""
+        """Whether a queue ever had jobs of more than one lane."""
         number = self._queues.get(queue)
         return number is not None and self._catalog.is_shared(keys.unpack_small_id(number))
 

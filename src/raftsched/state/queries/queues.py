@@ -4,7 +4,8 @@ from collections.abc import Iterator
 from heapq import merge, nsmallest
 from itertools import groupby, takewhile
 
-from raftsched.state.memory.queues import Queues, QueueStats
+from raftsched.state.memory.queues import QueueStats
+from raftsched.state.queries.backlogs import QueueFigures
 from raftsched.state.queries.pages import Page
 from raftsched.store import keys
 from raftsched.store.environment import View
@@ -14,11 +15,11 @@ MAX_EXAMINED = 10_000
 
 
 def list_queues(
-    view: View, queues: Queues, now_ms: int, *, prefix: str, busy: bool, after: str, limit: int
+    view: View, figures: QueueFigures, *, prefix: str, busy: bool, after: str, limit: int
 ) -> Page[QueueStats, str]:
     """Up to `limit` queues whose names follow `after`. With `busy`, idle queues that are not paused are left out."""
     start = max(prefix, after + "\0")
-    without_jobs = (name for name in [*queues.pauses, *queues.crews.queues] if name >= start)
+    without_jobs = (name for name in [*figures.live.pauses, *figures.live.crews.queues] if name >= start)
     # A name may come twice: paused and served.
     merged = merge(_interned(view, start), nsmallest(2 * (MAX_EXAMINED if busy else limit) + 1, without_jobs))
     items: list[QueueStats] = []
@@ -26,7 +27,7 @@ def list_queues(
     for name, _ in groupby(takewhile(lambda name: name.startswith(prefix), merged)):
         if len(items) == limit or examined == MAX_EXAMINED:
             return Page(items, after, examined, 0)
-        stats = queues.stats(name, now_ms)
+        stats = figures.stats(name)
         if not busy or stats.ready or stats.running or stats.pause:
             items.append(stats)
         after = name

@@ -71,7 +71,10 @@ def meta_turn(prefix: bytes) -> bytes:
 
 
 def meta_share(queue: int) -> bytes:
-    """The priority and tenant of all jobs that a queue ever had, as in their lanes; empty if there are several."""
+    """The lane of all jobs that a queue ever had, without the queue; empty if there are several.
+
+    Before level 3 it ends with the tenant.
+    """
     return b"share" + pack_small_id(queue)
 
 

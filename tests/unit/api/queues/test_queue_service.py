@@ -4,8 +4,9 @@ from datetime import timedelta
 
 import pytest
 
-from raftsched.client import InvalidField, NodeTooOld, QueueNotFound
-from raftsched.state.queries import queues
+from raftsched.api.metrics import of_jobs
+from raftsched.client import InvalidField, JobSpec, NodeTooOld, QueueNotFound
+from raftsched.state.queries import backlogs, queues
 from tests.unit.api.desk import Desk
 
 
@@ -18,6 +19,42 @@ async def test_a_queue_ages_while_the_cluster_is_idle(desk: Desk) -> None:
     queue = await desk.client.get_queue("default")
     assert (queue.ready, queue.running, queue.workers, queue.oldest_ready_age) == (2, 1, 1, timedelta(seconds=30))
     assert (queue.rates.ready_per_s, queue.rates.leased_per_s) == (0.05, 0.017)
+
+
+@pytest.mark.parametrize(
+    ("max_rows", "sample_work", "error"), [(40_000, 15_000, 0), (40_000, 500, 0.01), (30, 500, 0.4)]
+)
+async def test_due_jobs_that_have_not_fired_count_as_ready(
+    desk: Desk, monkeypatch: pytest.MonkeyPatch, max_rows: int, sample_work: int, error: float
+) -> None:
+    monkeypatch.setattr(backlogs, "MAX_ROWS", max_rows)
+    monkeypatch.setattr(backlogs, "SAMPLE_WORK", sample_work)
+    client = desk.client
+    await client.create_many([JobSpec("h", run_at=desk.now - timedelta(days=1))] * 3_000)
+    await desk.create(delay=timedelta(hours=1))
+    desk.advance(seconds=20)
+    desk.core.fire(limit=100)
+    desk.advance(seconds=10)
+    queue = await client.get_queue("default")
+    assert (queue.ready, queue.oldest_ready_age) == (pytest.approx(3_000, rel=error), timedelta(seconds=30))
+    assert [one.ready async for one in client.queues(busy=True)] == [queue.ready]
+    assert [one.ready for one in (await client.status()).queues] == [queue.ready]
+    assert f"{queue.ready:,} executions has waited 30s" in (await client.explain_queue("default")).summary
+    with desk.core.store.read() as view:
+        ready, oldest_s, *_ = of_jobs.queues(desk.core.machine.backlogs.figures(view, desk.core.now_ms), view)
+    assert [metric.samples[0].value for metric in (ready, oldest_s)] == [queue.ready, 30]
+
+
+async def test_a_small_queue_shows_behind_a_sampled_backlog(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(backlogs, "SAMPLE_WORK", 500)
+    monkeypatch.setattr(backlogs, "COSTLY_WORK", 100)
+    await desk.client.create_many([JobSpec("h")] * 3_000)
+    await desk.client.create_many([JobSpec("h", queue="mail")] * 3)
+    desk.core.open_session(queues=("mail",))
+    assert (await desk.client.explain_queue("mail")).reason == "FIRE_BACKLOG"
+    await desk.create(queue="mail")
+    assert (await desk.client.get_queue("mail")).ready == 3, "a costly count is used again"
+    assert (await desk.client.get_queue("mail", linearizable=True)).ready == 4
 
 
 async def test_a_pause_keeps_its_time_and_a_late_copy_changes_nothing(desk: Desk) -> None:
