@@ -48,8 +48,10 @@ class Setting:
     not_for: Mapping[JobKind, str] = field(default_factory=dict)
     # The cluster refuses the setting below this level.
     level: int = levels.LEVEL_1
-    # The least and the greatest number that people may write. The command line checks both before it asks a node.
+    # The least and the greatest number that people may write. Options and files are checked before a node is asked.
     written: tuple[int, int | None] = (0, None)
+    # The meaning of a written 0 that stands for the default. Its writer gets these words as a warning.
+    zero: str = ""
     # The option and its placeholder, and the words in `job get`, where they do not follow from the name.
     option: str = ""
     label: str = ""
@@ -87,7 +89,7 @@ SETTINGS = (
             "Longest delay between attempts.  [default: 1h, or --initial-backoff if longer]"),
     Setting("retry.multiplier", "multiplier", Topic.FAILURES,
             "Growth factor of an exponential backoff.  [default: 2]",
-            option="--backoff-multiplier"),
+            option="--backoff-multiplier", written=(1, None)),
     Setting("retry.jitter", "backoff_jitter", Topic.FAILURES,
             "Share of the delay that is varied, 0 to 1.  [default: 0]",
             option="--backoff-jitter"),
@@ -106,7 +108,8 @@ SETTINGS = (
             not_for=_ONE_OFFS),
     Setting("overlap_limit", "overlap_limit", Topic.OCCURRENCES,
             "Maximum of waiting ticks with --overlap queue (0: 100), or of unfinished runs with allow (0: no limit).",
-            bounds=(1, limits.OVERLAP_LIMIT_MAX), not_for=_ONE_OFFS),
+            bounds=(1, limits.OVERLAP_LIMIT_MAX), not_for=_ONE_OFFS,
+            zero="100 waiting ticks with queue, and no limit with allow; the policy skip lets none overlap"),
     Setting("catch_up", "catch_up", Topic.OCCURRENCES,
             "Missed ticks to run.  [default: latest]",
             not_for=_UNSCHEDULED, label="catch-up"),
@@ -116,14 +119,15 @@ SETTINGS = (
             label="catch-up window"),
     Setting("catch_up_limit", "catch_up_limit", Topic.OCCURRENCES,
             "Number of latest missed ticks that --catch-up all runs (0: 10,000).",
-            bounds=(1, limits.CATCH_UP_MAX), not_for=_UNSCHEDULED, label="catch-up limit"),
+            bounds=(1, limits.CATCH_UP_MAX), not_for=_UNSCHEDULED, label="catch-up limit",
+            zero="up to 10,000 missed ticks; the policy none skips missed ticks"),
     Setting("catch_up_interval", "catch_up_interval_ms", Topic.OCCURRENCES,
             "Time between the runs of --catch-up all; must be shorter than --every.",
             bounds=(limits.SECOND_MS, limits.CATCH_UP_INTERVAL_MAX_MS), not_for=_UNSCHEDULED,
             label="catch-up interval"),
     Setting("max_runs", "max_runs", Topic.SCHEDULE,
             "Complete a recurring job after this many runs (0: never).",
-            bounds=(0, 2**32 - 1), not_for=_UNSCHEDULED),
+            bounds=(0, 2**32 - 1), not_for=_UNSCHEDULED, zero="no limit; pause a job to stop its runs"),
     Setting("start_deadline", "start_deadline_ms", Topic.SCHEDULE,
             "Skip a run that has not started this long after its scheduled time.",
             bounds=(limits.SECOND_MS, limits.START_DEADLINE_MAX_MS), not_for=_DEPENDENTS),
@@ -132,7 +136,8 @@ SETTINGS = (
             option="--keep-for", label="kept for"),
     Setting("retention.max_executions", "retention_executions", Topic.RETENTION,
             "Number of finished executions to keep (0: the cluster's default).",
-            option="--keep-last", label="kept executions"),
+            option="--keep-last", label="kept executions",
+            zero="the cluster's default; the fewest executions that a job can keep is 1"),
     Setting("pause_after_failures", "pause_after_failures", Topic.FAILURES,
             "Pause the job after this many dead letters in a row (0: never).",
             bounds=(0, limits.PAUSE_AFTER_FAILURES_MAX), not_for={JobKind.ONE_OFF: "a job that runs once"}),

@@ -8,6 +8,7 @@ import click
 from raftsched.cli.apply.layout import json_schema
 from raftsched.cli.apply.manifest import Manifest
 from raftsched.cli.apply.report import print_results
+from raftsched.cli.apply.understood import understood
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, USAGE, Failure, failure_of, reported
 from raftsched.cli.printing.output import print_json
@@ -32,7 +33,7 @@ def _print_schema(context: click.Context, _option: click.Parameter, is_wanted: b
     required=True,
     type=click.Path(path_type=Path, dir_okay=False, allow_dash=True),
 )
-@click.option("--dry-run", is_flag=True, help="Show the differences, and change nothing.")
+@click.option("--dry-run", is_flag=True, help="Show the differences and how times were read, and change nothing.")
 @click.option("--prune", is_flag=True, help="Remove the application's resources that these files lack.")
 @click.option("--take-over", is_flag=True, help="Take resources that belong to another application.")
 @click.option(
@@ -57,7 +58,7 @@ def apply(
     namespace: str | None,
     request_id: str | None,
 ) -> None:
-    """Create or update the jobs of TOML or YAML files.
+    """Create or update the jobs of TOML, YAML or JSON files.
 
     Files hold jobs, workflows, calendars and limits by name; - reads standard input. Everything is checked before
     anything changes. Settings that a file leaves out return to their defaults. Paused jobs stay paused, and finished
@@ -99,10 +100,12 @@ def apply(
             )
         except RaftschedError as error:
             raise manifest.traced(failure_of(error, connection.addresses)) from error
+    read = understood(resources) if dry_run else {}
     if connection.as_json:
-        print_json({"application": application, "dry_run": dry_run, "results": results})
+        shown = {"read": [{"kind": kind, "name": name, "values": read[kind, name]} for kind, name in read]}
+        print_json({"application": application, "dry_run": dry_run, "results": results, **(shown if dry_run else {})})
     else:
-        print_results(results, dry_run=dry_run)
+        print_results(results, dry_run=dry_run, read=read)
 
 
 def _show_progress(done: int, total: int) -> None:

@@ -1,47 +1,71 @@
 """The layout of an application's file: its keys, their shapes, and the JSON Schema that follows from them."""
 
 import re
+from collections.abc import Iterator
 from dataclasses import replace
 from datetime import date, datetime, timedelta
 from typing import Any
 from zoneinfo import ZoneInfo
 
-from raftsched.cli.apply.documents import Place
+from raftsched.cli.apply.defaults import SCHEDULES, applicable, has_expression
+from raftsched.cli.apply.outline import Place
 from raftsched.cli.apply.shapes import (
     ANY_JSON,
     BOOLEAN,
     DURATION,
-    NUMBER,
+    SCALAR,
     TEXT,
-    WHOLE,
     Misfit,
     Shape,
     by_name,
     choice,
     list_of,
+    number,
+    resources,
     table,
+    warn_at,
+    whole,
 )
-from raftsched.cli.jobs.settings import FIELDS, GROUPS
+from raftsched.cli.apply.written import Shared
+from raftsched.cli.jobs.settings import FIELDS, GROUPS, Field
 from raftsched.cli.reading.moments import is_relative
+from raftsched.cli.reading.periods import order_of, read_days, read_window
 from raftsched.cli.reading.values import parse_zone
 from raftsched.cli.schedules.options import parse_time_or_delay, parse_use
 from raftsched.client import DependencyRule, FoldPolicy, GapPolicy, JobSpec, Node
+from raftsched.model import limits
 
-_SCHEDULES = ("cron", "every", "run_at", "delay")
 TIMES = ("run_at", "start", "end")
 _ZONE = TEXT.then(parse_zone)
-_SHAPES = {int: WHOLE, float: NUMBER, bool: BOOLEAN, str: TEXT, timedelta: DURATION, tuple: list_of(TEXT)}
+_TEXTS = list_of(TEXT)
+
+
+def _setting(field: Field) -> Shape:
+    least, most = field.setting.written
+    shapes = {
+        int: whole(least, most),
+        float: number(least),
+        bool: BOOLEAN,
+        str: TEXT,
+        timedelta: DURATION,
+        tuple: _TEXTS,
+    }
+    shape = shapes.get(field.kind) or choice(field.kind)
+    description = re.sub(r"--([a-z-]+)", lambda flag: flag[1].replace("-", "_"), field.setting.help)
+    return Shape(shape.schema, lambda value, place: field.noted(shape.convert(value, place), warn_at(place))).about(
+        description
+    )
 
 
 def _settings(group: str) -> dict[str, Shape]:
     """The shapes of the settings of JobSpec, or of one of its groups."""
-    return {
-        field.key: (_SHAPES.get(field.kind) or choice(field.kind)).about(
-            re.sub(r"--([a-z-]+)", lambda flag: flag[1].replace("-", "_"), field.setting.help)
-        )
-        for field in FIELDS
-        if field.group == group
-    }
+    return {field.key: _setting(field) for field in FIELDS if field.group == group}
+
+
+def _crons(value: Any, place: Place) -> tuple[str, ...]:
+    if value == []:
+        raise ValueError("needs at least one expression")
+    return tuple(_TEXTS.convert(value, place)) if isinstance(value, list) else (TEXT.convert(value, place),)
 
 
 def _group(name: str) -> Shape:
@@ -52,13 +76,15 @@ JOB_FIELDS = {
     "handler": TEXT.about("The name under which workers register the function."),
     "payload": ANY_JSON.about("The handler's input. Text goes as it is, other values as JSON."),
     "content_type": TEXT.about("The payload's media type."),
-    "cron": TEXT.about("A cron expression, such as '0 2 * * *'."),
+    "cron": Shape({"anyOf": [TEXT.schema, _TEXTS.schema]}, _crons).about(
+        "A cron expression, such as '0 2 * * *', or several."
+    ),
     "every": DURATION.about("An interval, such as '5m'."),
-    "run_at": TEXT.about("The time of a single run: '2030-01-31T09:00:00Z', or 'now'."),
+    "run_at": SCALAR.about("The time of a single run: '2030-01-31T09:00:00Z', or 'now'."),
     "delay": DURATION.about("The time from the first apply to a single run."),
     "time_zone": _ZONE.about("The IANA zone of cron, and of times without an offset."),
-    "start": TEXT.about("No tick comes before this time."),
-    "end": TEXT.about("No tick comes at or after this time."),
+    "start": SCALAR.about("No tick comes before this time."),
+    "end": SCALAR.about("No tick comes at or after this time."),
     "more_crons": list_of(TEXT).about("Further cron expressions."),
     "exclude": list_of(TEXT).about("Cron expressions whose times are left out."),
     "calendars": list_of(TEXT.then(parse_use)).then(list).about("Calendars to avoid: 'NAME' or 'NAME:next-open-day'."),
@@ -70,12 +96,12 @@ JOB_FIELDS = {
 }
 # Jobs and nodes share the definitions of their fields.
 _SHARED = {key: replace(shape, schema={"$ref": f"#/definitions/{key}"}) for key, shape in JOB_FIELDS.items()}
-_JOB = table(_SHARED, required=["handler"])
 EDGES = {
     "depends_on": list_of(TEXT).then(list).about("The nodes that come before this node."),
     "rule": choice(DependencyRule).about("The ends of depends_on that let this node run."),
 }
-_NODE = table(_SHARED | EDGES, required=["handler"])
+_JOB = table(JOB_FIELDS, required=["handler"])
+_NODE = table(JOB_FIELDS | EDGES, required=["handler"])
 _WINDOW = table({"start": TEXT, "end": TEXT, "time_zone": _ZONE}, required=["start", "end"])
 
 
@@ -84,24 +110,39 @@ def job_spec(given: dict[str, Any], place: Place, *, is_read_once: bool = False)
     zone = given.pop("time_zone", None)
     times = {key: _time(given[key], zone, (*place, key), is_read_once=is_read_once) for key in TIMES if key in given}
     given.update(times)
-    if zone is not None and ("cron" in given or not times):
+    if zone is not None and has_expression(given):
         given["time_zone"] = zone.key
+    elif zone is not None and not times:
+        warn_at((*place, "time_zone"))("has no effect without a cron expression, or a time to read in it")
+    if "cron" in given:
+        given["cron"], *more = given["cron"]
+        given["more_crons"] = (*more, *given.get("more_crons", ()))
     if isinstance(given.get("run_at"), timedelta) and "delay" not in given:
         given["delay"] = given.pop("run_at")
     return JobSpec(**given)
 
 
-def _job(given: dict[str, Any], place: Place, *, depends: bool = False) -> JobSpec:
+def _scheduled(shape: Shape, value: Any, place: Place) -> dict[str, Any]:
+    """The fields of a job or of a node."""
+    given: dict[str, Any] = shape.convert(value, place)
+    if isinstance(value, Shared):
+        given = applicable(given, value.inherited, place)
+        if "time_zone" in value.inherited and not has_expression(given) and given.keys().isdisjoint(TIMES):
+            del given["time_zone"]
     # A job whose schedule was forgotten would otherwise run at once.
-    if not depends and given.keys().isdisjoint(_SCHEDULES):
+    if all(given.get(key, []) == [] for key in SCHEDULES):
         raise ValueError('needs cron, every, run_at or delay, or depends_on in a workflow; run_at "now" runs it once')
-    return job_spec(given, place)
+    return given
+
+
+def _job(value: Any, place: Place) -> JobSpec:
+    return job_spec({**_scheduled(_JOB, value, place), "name": place[-1]}, place)
 
 
 def _node(value: Any, place: Place) -> Node:
-    given = _NODE.convert(value, place)
+    given = _scheduled(_NODE, value, place)
     edges = {key: given.pop(key) for key in EDGES if key in given}
-    return Node(str(place[-1]), _job(given, place, depends=bool(edges.get("depends_on"))), **edges)
+    return Node(str(place[-1]), job_spec(given, place), **edges)
 
 
 def _time(text: str, zone: ZoneInfo | None, place: Place, *, is_read_once: bool) -> datetime | timedelta:
@@ -114,41 +155,39 @@ def _time(text: str, zone: ZoneInfo | None, place: Place, *, is_read_once: bool)
     return time
 
 
-def _window(value: Any, place: Place) -> tuple[Any, ...]:
+def _window(value: Any, place: Place) -> tuple[datetime, datetime]:
     given = _WINDOW.convert(value, place)
-    for key in ("start", "end"):
-        if is_relative(given[key]):
-            raise Misfit((*place, key), f"{given[key]!r} would mean another time at each apply; write the date")
-    return tuple(
-        _time(given[key], given.get("time_zone"), (*place, key), is_read_once=False) for key in ("start", "end")
-    )
+    return read_window(given["start"], given["end"], given.get("time_zone"), '"time_zone"', warn_at(place))
 
 
-def _date(text: str) -> date:
-    try:
-        return date.fromisoformat(text)
-    except ValueError:
-        raise ValueError(f"{text[:40]!r} is not a day such as 2030-12-25") from None
+def _days(value: Any, place: Place) -> Iterator[date]:
+    """Yields the days one by one, so that the caller can bound the days of all ranges together."""
+    texts = list_of(SCALAR).read(value, place)
+    order = order_of(texts)
+    days = SCALAR.then(lambda text: read_days(text, order))
+    for position, text in enumerate(texts):
+        yield from days.read(text, (*place, position))
 
 
 _WORKFLOW = {
-    "nodes": by_name(Shape(_NODE.schema, _node)),
-    "adopt_id": WHOLE.about("The id of a workflow without a name that this workflow takes over."),
+    "nodes": resources(Shape(table(_SHARED | EDGES, required=["handler"]).schema, _node)),
+    "adopt_id": whole().about("The id of a workflow without a name that this workflow takes over."),
 }
-_CALENDAR = {"dates": list_of(TEXT.then(_date)), "windows": list_of(Shape(_WINDOW.schema, _window))}
-_LIMIT = {"concurrency": WHOLE, "rate_per_s": NUMBER, "burst": WHOLE}
-_SCOPES = {"queue": _LIMIT, "handler": _LIMIT, "tenant": {**_LIMIT, "weight": WHOLE}}
+_CALENDAR = {
+    "dates": Shape(_TEXTS.schema, _days).about("Closed days, or ranges such as '2030-12-24/2030-12-26'."),
+    "windows": list_of(Shape(_WINDOW.schema, _window)),
+}
+_LIMIT = {"concurrency": whole(1), "rate_per_s": number(limits.RATE_PER_S_MIN), "burst": whole(1)}
+_SCOPES = {"queue": _LIMIT, "handler": _LIMIT, "tenant": {**_LIMIT, "weight": whole(1, limits.WEIGHT_MAX)}}
 FILE = table(
     {
         "$schema": TEXT,
         "application": TEXT.about("The owner of these resources. --prune needs it."),
         "namespace": TEXT.about("The namespace of the application and its resources."),
-        "jobs": by_name(
-            Shape(_JOB.schema, lambda value, place: _job({**_JOB.convert(value, place), "name": place[-1]}, place))
-        ),
-        "workflows": by_name(table(_WORKFLOW, required=["nodes"])),
-        "calendars": by_name(table(_CALENDAR)),
-        "limits": table({scope: by_name(table(fields)) for scope, fields in _SCOPES.items()}),
+        "jobs": resources(Shape(table(_SHARED, required=["handler"]).schema, _job)),
+        "workflows": resources(table(_WORKFLOW, required=["nodes"])),
+        "calendars": resources(table(_CALENDAR)),
+        "limits": table({scope: resources(table(fields)) for scope, fields in _SCOPES.items()}),
     }
 )
 

@@ -4,11 +4,13 @@ import re
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
-from raftsched.cli.apply.documents import Document, Place, Unreadable, path_of, read_documents
+from raftsched.cli.apply.documents import TOML, Document, read_documents
 from raftsched.cli.apply.layout import FILE
+from raftsched.cli.apply.outline import Place, Unreadable, path_of
 from raftsched.cli.apply.shapes import Misfit
 from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.client import Calendar, JobSpec, LimitScope, LimitSpec, WorkflowSpec
@@ -19,6 +21,8 @@ Resource = JobSpec | WorkflowSpec | Calendar | LimitSpec
 _KEYS = {"expression": "cron", "more_expressions": "more_crons", "start_delay": "start", "end_delay": "end"}
 # Parts of the API's paths that a file lacks.
 _WRAPPERS = ("job", "name", "schedule", "calendar")
+# A request holds 16 MiB, and a day takes 12 bytes.
+_MAX_DAYS = 1_400_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +39,7 @@ class Manifest:
         # The application and the namespace, each with the first document that names it.
         self._terms: dict[str, tuple[str, Document]] = {}
         self._entries: dict[Place, _Entry] = {}
+        self._days = 0
         for file in dict.fromkeys(files):
             try:
                 documents = read_documents(file)
@@ -45,7 +50,9 @@ class Manifest:
                 try:
                     self._add(document)
                 except Misfit as error:
-                    failure = Failure(str(error), exit_code=USAGE, reason="INVALID_FIELD")
+                    is_split = error.is_nested_name and document.format is TOML
+                    message = "unknown key; a name with a dot needs quotes in TOML" if is_split else str(error)
+                    failure = Failure(message, exit_code=USAGE, reason="INVALID_FIELD")
                     raise _placed(failure, document, error.place) from None
 
     @property
@@ -81,22 +88,25 @@ class Manifest:
                     raise Misfit((key,), "is empty; give it a value, or remove the key")
                 if first != content[key]:
                     raise Misfit((key,), f"differs from {first!r} in {source.locate((key,))}; apply the two separately")
-        for place, resource in _resources(defaultdict(dict, content)):
+        for place, resource in self._resources(defaultdict(dict, content)):
             if place in self._entries:
                 raise Misfit(place, f"is already defined in {self._entries[place].document.locate(place)}")
             self._entries[place] = _Entry(resource, document, place)
 
-
-def _resources(content: dict[str, Any]) -> Iterator[tuple[Place, Resource]]:
-    for name, job in content["jobs"].items():
-        yield ("jobs", name), job
-    for name, given in content["workflows"].items():
-        yield ("workflows", name), WorkflowSpec(name, [*given["nodes"].values()], adopt_id=given.get("adopt_id", 0))
-    for name, given in content["calendars"].items():
-        yield ("calendars", name), Calendar(name, **given)
-    for scope, limits in content["limits"].items():
-        for name, given in limits.items():
-            yield ("limits", scope, name), LimitSpec(LimitScope(scope.upper()), name, **given)
+    def _resources(self, content: dict[str, Any]) -> Iterator[tuple[Place, Resource]]:
+        for name, job in content["jobs"].items():
+            yield ("jobs", name), job
+        for name, given in content["workflows"].items():
+            yield ("workflows", name), WorkflowSpec(name, [*given["nodes"].values()], adopt_id=given.get("adopt_id", 0))
+        for name, given in content["calendars"].items():
+            days = tuple(islice(given.get("dates", ()), _MAX_DAYS + 1 - self._days))
+            self._days += len(days)
+            if self._days > _MAX_DAYS:
+                raise Misfit(("calendars", name), f"the calendars have more than {_MAX_DAYS:,} days in all, the limit")
+            yield ("calendars", name), Calendar(name, days, given.get("windows", ()))
+        for scope, limits in content["limits"].items():
+            for name, given in limits.items():
+                yield ("limits", scope, name), LimitSpec(LimitScope(scope.upper()), name, **given)
 
 
 def _placed(failure: Failure, document: Document, place: Place) -> Failure:

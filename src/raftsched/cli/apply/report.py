@@ -5,6 +5,7 @@ from collections.abc import Sequence
 
 import click
 
+from raftsched.cli.apply.understood import Understood
 from raftsched.cli.printing.output import harmless
 from raftsched.client import Ensured, EnsureOutcome
 
@@ -18,11 +19,13 @@ _SIGNS = {
 _NOTES = {EnsureOutcome.ALREADY_RAN: "already ran", EnsureOutcome.IN_USE: "kept for other jobs"}
 
 
-def print_results(results: Sequence[Ensured], *, dry_run: bool) -> None:
-    """Prints each resource that needs a look, and then the totals."""
+def print_results(results: Sequence[Ensured], *, dry_run: bool, read: Understood) -> None:
+    """Prints each resource that needs a look, and then the totals. `read` holds values to show below them."""
     for result in results:
         if result.outcome != EnsureOutcome.UNCHANGED or result.paused:
             print_result(result, dry_run=dry_run)
+            for path, words in read.get((result.kind, result.name), {}).items():
+                click.echo(f"    {_shown(path)} is read as {words}")
     counts = Counter(_words(result, dry_run) for result in results)
     totals = ", ".join(f"{count:,} {words}" for words, count in sorted(counts.items())) or "nothing to apply"
     click.echo(f"dry run: {totals}" if dry_run else totals)

@@ -3,28 +3,31 @@
 import json
 import math
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import date, time, timedelta
-from difflib import get_close_matches
 from enum import StrEnum
 from typing import Any
 
-from raftsched.cli.apply.documents import Place, Unquoted
+from raftsched.cli.apply.advice import about_unknown_key
+from raftsched.cli.apply.outline import Place, path_of
+from raftsched.cli.apply.written import Absent, Shared, Unquoted
+from raftsched.cli.reading.amounts import read_count, read_duration_ms
+from raftsched.cli.reading.input_warnings import Warn, warn
 from raftsched.cli.reading.values import usual_word
-from raftsched.model.durations import parse_duration_ms
 
-_NULLS = ("", "~", "null", "Null", "NULL")
+_NULLS = ("~", "null", "Null", "NULL")
 _BOOLEANS = ("true", "True", "TRUE", "false", "False", "FALSE")
 _JSON_NUMBER = re.compile(r"-?(0|[1-9]\d*)(\.\d+)?([eE][-+]?\d+)?", re.ASCII)
 
 
 class Misfit(Exception):
-    """A value does not have its shape."""
+    """A value does not have its shape. `is_nested_name` tells of a table that may be the rest of a dotted name."""
 
-    def __init__(self, place: Place, message: str) -> None:
+    def __init__(self, place: Place, message: str, *, is_nested_name: bool = False) -> None:
         super().__init__(message)
         self.place = place
+        self.is_nested_name = is_nested_name
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +39,7 @@ class Shape:
 
     def read(self, value: Any, place: Place) -> Any:
         """Raises Misfit."""
+        _refuse_absent(value, place)
         if isinstance(value, Unquoted) and value in _NULLS:
             raise Misfit(place, "has no value; give it one, or remove the key")
         try:
@@ -53,6 +57,10 @@ class Shape:
         return replace(self, schema={"description": description, **self.schema})
 
 
+def warn_at(place: Place) -> Warn:
+    return lambda message: warn(f"{path_of(place)}: {message}")
+
+
 def table(fields: Mapping[str, Shape], *, required: Sequence[str] = ()) -> Shape:
     """A table with these keys. Keys that begin with "x-" are ignored, which gives YAML anchors a home."""
 
@@ -60,11 +68,13 @@ def table(fields: Mapping[str, Shape], *, required: Sequence[str] = ()) -> Shape
         given = {key: item for key, item in _entries(value).items() if not key.startswith("x-")}
         for key in given:
             if key not in fields:
-                close = get_close_matches(key[:60].lower(), fields, 1, 0.7)
-                hint = f"did you mean {close[0]}?" if close else f"the keys are {', '.join(sorted(fields))}"
-                if len(place) > 1 and isinstance(given[key], dict) and not close:
-                    hint = f"a name with a dot needs quotes in TOML, and {hint}"
-                raise Misfit((*place, key), f"unknown key; {hint}")
+                _refuse_absent(given[key], (*place, key))
+                inner = {name: shape.schema.get("properties", ()) for name, shape in fields.items()}
+                raise Misfit(
+                    (*place, key),
+                    f"unknown key; {about_unknown_key(key, inner, given)}",
+                    is_nested_name=len(place) > 1 and _holds(given[key], required or fields),
+                )
         for key in required:
             if key not in given:
                 raise Misfit((*place, key), "is missing")
@@ -87,11 +97,55 @@ def by_name(shape: Shape) -> Shape:
     )
 
 
+def resources(shape: Shape) -> Shape:
+    """Resources by name. A key that begins with "x-" is a template or a note, unless its table repeats it as `name`."""
+
+    def convert(value: Any, place: Place) -> dict[str, Any]:
+        found = {}
+        for name, item in _entries(value).items():
+            here, has_anchor = (*place, name), isinstance(item, Shared) and item.has_anchor
+            if not name.startswith("x-"):
+                found[name] = shape.read(item, here)
+                if has_anchor and name.startswith((".", "_")):
+                    warn_at(here)("is applied under this name; begin the name of a template with x-")
+            elif isinstance(item, dict) and item.get("name") == name:
+                found[name] = shape.read(_without(item, "name"), here)
+            elif isinstance(item, dict) and not has_anchor:
+                # Ignoring the table could prune a job named x-ray, and applying it could start a template.
+                advice = f"move a template to the top of the file; to apply it, add the key name with the value {name}"
+                raise Misfit(here, f"begins with x-, but has no YAML anchor; {advice}")
+        return found
+
+    return Shape({**by_name(shape).schema, "patternProperties": {"^x-": {}}}, convert)
+
+
+def _without(entries: dict[str, Any], key: str) -> dict[str, Any]:
+    rest = {name: item for name, item in entries.items() if name != key}
+    return Shared(rest, has_anchor=False, inherited=entries.inherited) if isinstance(entries, Shared) else rest
+
+
+def whole(least: int = 0, most: int | None = None) -> Shape:
+    bounds = {"minimum": least} if most is None else {"minimum": least, "maximum": most}
+    return Shape({"type": "integer", **bounds}, lambda value, _: read_count(_scalar(value), least, most))
+
+
+def number(least: float = 0) -> Shape:
+    def convert(value: Any, _place: Place) -> float:
+        if not re.fullmatch(r"\+?([0-9][0-9_]*+(\.[0-9]*+)?|\.[0-9]++)([eE][-+]?[0-9]+)?", _scalar(value)):
+            raise ValueError("must be a number such as 2 or 0.5")
+        if float(value) < least:
+            raise ValueError(f"must be a number, {least:g} or more, not {float(value):g}")
+        return float(value)
+
+    return Shape({"type": "number", "minimum": least}, convert)
+
+
 def list_of(shape: Shape) -> Shape:
     def convert(value: Any, place: Place) -> tuple[Any, ...]:
         if not isinstance(value, list):
-            raise ValueError("must be a list, as in [a, b]")
-        return tuple(shape.read(item, (*place, number)) for number, item in enumerate(value))
+            is_tight = isinstance(value, Unquoted) and value.startswith("-")
+            raise ValueError("must be a list" + ("; write a blank after each dash" if is_tight else ", as in [a, b]"))
+        return tuple(shape.read(item, (*place, position)) for position, item in enumerate(value))
 
     return Shape({"type": "array", "items": shape.schema}, convert)
 
@@ -107,49 +161,60 @@ def choice(kind: type[StrEnum]) -> Shape:
     return Shape({"enum": known}, convert)
 
 
+def _refuse_absent(value: Any, place: Place) -> None:
+    if isinstance(value, Absent):
+        raise Misfit(place, f"has no value; {value.advice}")
+
+
+def _holds(value: Any, keys: Collection[str]) -> bool:
+    """Whether a table has one of the keys, or its first table below does."""
+    if not isinstance(value, dict) or not value:
+        return False
+    return not value.keys().isdisjoint(keys) or _holds(next(iter(value.values())), keys)
+
+
 def _entries(value: Any) -> dict[str, Any]:
     if not isinstance(value, dict):
-        raise ValueError(
-            f"must be a table of names and values, not {'a list' if isinstance(value, list) else 'one value'}"
-        )
+        is_tight = isinstance(value, Unquoted) and re.match(r"[^\W\d][\w-]*:\S", value)
+        found = "a list" if isinstance(value, list) else "one value"
+        advice = "; write a blank after each colon" if is_tight else ""
+        raise ValueError(f"must be a table of names and values, not {found}{advice}")
     return value
 
 
+def _scalar(value: Any) -> str:
+    if isinstance(value, list | dict):
+        raise ValueError(f"must be one value, not {'a list' if isinstance(value, list) else 'a table'}")
+    return value.isoformat() if isinstance(value, date | time) else str(value)
+
+
 def _text(value: Any, _place: Place) -> str:
-    if isinstance(value, date | time):
-        return value.isoformat()
-    if not isinstance(value, str):
+    text = _scalar(value)
+    if not isinstance(value, str | date | time):
         raise ValueError("must be a string; put it in quotes")
-    return str(value)
+    return text
 
 
-def _whole(value: Any, _place: Place) -> int:
-    if not re.fullmatch(r"\+?[0-9][0-9_]{0,30}", str(value)):
-        raise ValueError("must be a whole number, 0 or more")
-    return int(value)
-
-
-def _number(value: Any, _place: Place) -> float:
-    if not re.fullmatch(r"\+?([0-9][0-9_]*(\.[0-9]*)?|\.[0-9]+)([eE][-+]?[0-9]+)?", str(value)):
-        raise ValueError("must be a number such as 2 or 0.5")
-    return float(value)
+def _duration(value: Any, place: Place) -> timedelta:
+    return timedelta(milliseconds=read_duration_ms(_scalar(value), warn_at(place)))
 
 
 def _boolean(value: Any, _place: Place) -> bool:
-    if str(value) not in _BOOLEANS:
+    if _scalar(value) not in _BOOLEANS:
         raise ValueError("must be true or false")
     return str(value).lower() == "true"
 
 
-def _json(value: Any) -> Any:
+def _json(value: Any, place: Place) -> Any:
     """Unquoted YAML is a number, boolean or null only in JSON's spelling. Keys are sorted: their order is no change."""
     if isinstance(value, dict):
-        return {key: _json(value[key]) for key in sorted(value)}
+        return {key: _json(value[key], (*place, key)) for key in sorted(value)}
     if isinstance(value, list):
-        return [_json(item) for item in value]
+        return [_json(item, (*place, position)) for position, item in enumerate(value)]
+    _refuse_absent(value, place)
     if isinstance(value, Unquoted):
         if value in _BOOLEANS or _JSON_NUMBER.fullmatch(value):
-            return _json(json.loads(value.lower()))
+            return _json(json.loads(value.lower()), place)
         return None if value in _NULLS else str(value)
     if isinstance(value, float) and not math.isfinite(value):
         raise ValueError("holds a number that JSON cannot express; put it in quotes")
@@ -157,8 +222,7 @@ def _json(value: Any) -> Any:
 
 
 TEXT = Shape({"type": "string"}, _text)
-WHOLE = Shape({"type": "integer", "minimum": 0}, _whole)
-NUMBER = Shape({"type": "number", "minimum": 0}, _number)
+SCALAR = Shape({"type": "string"}, lambda value, _: _scalar(value))
 BOOLEAN = Shape({"type": "boolean"}, _boolean)
-DURATION = Shape({"type": "string"}, lambda value, _: timedelta(milliseconds=parse_duration_ms(str(value))))
-ANY_JSON = Shape({}, lambda value, _: _json(value))
+DURATION = Shape({"type": "string"}, _duration)
+ANY_JSON = Shape({}, _json)

@@ -11,6 +11,7 @@ from typing import Any, get_args, get_origin
 import click
 
 from raftsched.cli.help_sections import TopicOption
+from raftsched.cli.reading.input_warnings import Warn, warn
 from raftsched.cli.reading.values import DURATION, GIVEN, WholeNumber, any_of
 from raftsched.client import Backoff, Job, JobSpec, Retention, RetryPolicy
 from raftsched.model.job_settings import SETTINGS, Setting
@@ -44,6 +45,12 @@ class Field:
     def parameter(self) -> str:
         return self.flag.removeprefix("--").replace("-", "_")
 
+    def noted(self, value: Any, warn: Warn) -> Any:
+        """Returns the value, and warns of a zero that does not mean none at all."""
+        if self.setting.zero and value == 0:
+            warn(f"0 means {self.setting.zero}")
+        return value
+
 
 def _field(setting: Setting) -> Field:
     group, _, key = setting.name.rpartition(".")
@@ -75,20 +82,28 @@ def _click_type(field: Field) -> Any:
     if issubclass(field.kind, StrEnum):
         return any_of(field.kind)
     least, most = field.setting.written
-    kinds = {int: WholeNumber(least, most), timedelta: DURATION, str: GIVEN if least else str, tuple: str}
+    kinds = {
+        int: WholeNumber(least, most),
+        float: click.FloatRange(least, most),
+        timedelta: DURATION,
+        str: GIVEN if least else str,
+        tuple: str,
+    }
     return kinds.get(field.kind, field.kind)
 
 
 def chosen(options: dict[str, Any], group: str = "") -> dict[str, Any]:
     """The fields of JobSpec, or of one of its groups, that the options give."""
     given = [(field, options[field.parameter]) for field in FIELDS if field.group == group]
-    return {field.key: _value(field.kind, value) for field, value in given if value not in (None, ())}
+    return {field.key: _value(field, value) for field, value in given if value not in (None, ())}
 
 
-def _value(kind: Any, given: Any) -> Any:
-    if kind is timedelta:
+def _value(field: Field, given: Any) -> Any:
+    if field.kind is timedelta:
         return timedelta(milliseconds=given)
-    return kind(given.upper()) if issubclass(kind, StrEnum) else given
+    if issubclass(field.kind, StrEnum):
+        return field.kind(given.upper())
+    return field.noted(given, lambda message: warn(f"{field.flag}: {message}"))
 
 
 def setting_facts(job: Job) -> Iterator[tuple[str, Any]]:

@@ -4,6 +4,7 @@ Warnings go to standard error once the command has succeeded, so a failure with 
 """
 
 from collections.abc import Callable, Iterable
+from itertools import islice
 
 import click
 
@@ -13,6 +14,8 @@ from raftsched.model.cron_dialects import weekday_warning
 from raftsched.model.durations import month_warning
 
 Warn = Callable[[str], None]
+
+_MAX_PRINTED = 100
 
 
 def warn(message: str) -> None:
@@ -35,5 +38,8 @@ def warn_about_weekdays(expressions: Iterable[str]) -> None:
 
 def print_warnings(*_result: object, **_options: object) -> None:
     """Prints each kept warning once. The main group calls this function after a command has succeeded."""
-    for message in click.get_current_context().meta.get(__name__, ()):
+    messages = click.get_current_context().meta.get(__name__, ())
+    for message in islice(messages, _MAX_PRINTED):
         click.echo(f"warning: {harmless(message)}", err=True)
+    if len(messages) > _MAX_PRINTED:
+        click.echo(f"warning: and {len(messages) - _MAX_PRINTED:,} more", err=True)

@@ -1,20 +1,22 @@
 """Files that describe workflows: JSON, each job with the fields of the SDK's JobSpec."""
 
-import json
 from typing import Any
 
-from raftsched.cli.apply.documents import Place, path_of
-from raftsched.cli.apply.layout import EDGES, JOB_FIELDS, TIMES, job_spec
+from raftsched.cli.apply import json_reader
+from raftsched.cli.apply.layout import EDGES, JOB_FIELDS, job_spec
+from raftsched.cli.apply.outline import Outline, Place, Unreadable, check_bounds, path_of
 from raftsched.cli.apply.shapes import TEXT, Misfit, Shape, list_of, table
 from raftsched.cli.reading.text_files import decoded, has_undecoded, with_unix_line_ends
 from raftsched.cli.reading.values import parse_zone
 from raftsched.client import Node
 from raftsched.model.limits import WORKFLOW_MAX_NODES
 
+# Payloads may be nested deeply, but Python's JSON encoder is recursive.
+_MAX_DEPTH = 500
+
 # A job has the fields of a file for `apply`, with these differences.
 _JOB = table(
     JOB_FIELDS
-    | dict.fromkeys(TIMES, Shape({}, lambda value, _: str(value)))
     | {
         "name": TEXT,
         "namespace": TEXT,
@@ -53,8 +55,6 @@ def parse_workflow(text: str | bytes) -> list[Node]:
     nodes = document.get("nodes") if isinstance(document, dict) else None
     if not isinstance(nodes, list) or len(document) != 1:
         raise ValueError('must be an object with "nodes", a list, and nothing else')
-    if len(nodes) > WORKFLOW_MAX_NODES:
-        raise TooManyNodes
     try:
         return list(_NODES.read(nodes, ("nodes",)))
     except Misfit as error:
@@ -62,30 +62,17 @@ def parse_workflow(text: str | bytes) -> list[Node]:
 
 
 def _document(text: str) -> Any:
-    """Parses the JSON, and stops at the first node beyond the limit, before a huge file fills the memory."""
-    nodes = 0
-
-    def checked_object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-        nonlocal nodes
-        found: dict[str, Any] = {}
-        for key, value in pairs:
-            if found.setdefault(key, value) != value:
-                raise ValueError(f"the key {key[:60]!r} has two values in one object; remove one")
-        nodes += "name" in found and isinstance(found.get("job"), dict) and "handler" in found["job"]
-        if nodes > WORKFLOW_MAX_NODES:
-            raise TooManyNodes
-        return found
-
-    def refuse_constant(name: str) -> None:
-        raise ValueError(f"not JSON: {name} is not a JSON number")
-
     if has_undecoded(text):
         raise ValueError("the file is not valid UTF-8; save it as UTF-8")
     try:
-        return json.loads(text, object_pairs_hook=checked_object, parse_constant=refuse_constant)
-    except json.JSONDecodeError as error:
-        raise ValueError(
-            f"not JSON: {error}; JSON has straight double quotes, no comments and no comma before a closing bracket"
-        ) from None
-    except RecursionError:
-        raise ValueError("not JSON that can be a workflow: its brackets are nested too deeply") from None
+        check_bounds(_within_node_limit(json_reader.outline(text)), _MAX_DEPTH)
+        return json_reader.parse(text, is_typed=True)
+    except Unreadable as error:
+        raise ValueError(f"line {error.line}: {error}" if error.line else str(error)) from None
+
+
+def _within_node_limit(outline: Outline) -> Outline:
+    for place, line in outline:
+        if place == ["nodes", WORKFLOW_MAX_NODES]:
+            raise TooManyNodes
+        yield place, line

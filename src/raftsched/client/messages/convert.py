@@ -379,6 +379,10 @@ def _set_retention(message: job_pb2.Retention, retention: values.Retention) -> N
 
 
 def _set_retry(message: job_pb2.RetryPolicy, retry: values.RetryPolicy) -> None:
+    for field in ("max_attempts", "multiplier"):
+        # On the wire, a zero would stand for the default.
+        if getattr(retry, field) == 0:
+            raise InvalidField("must be at least 1; leave it out for the default", field=field)
     assign(message, "max_attempts", retry.max_attempts)
     set_duration(message.initial_backoff, retry.initial_backoff, "initial_backoff")
     if retry.max_backoff is not None:

@@ -15,7 +15,11 @@ def test_the_example_is_applied_changed_and_pruned(cli: CommandLine) -> None:
     assert code == 2
     assert error["message"].startswith("-:29: workflows.etl.nodes.extract.cron: ")
     assert "workflows[0]" not in error["message"]
-    assert cli.text(*apply, str(TOML), "--dry-run").endswith("dry run: 5 to be created\n")
+    planned = cli.text(*apply, str(TOML), "--dry-run")
+    assert planned.endswith("dry run: 5 to be created\n")
+    assert "+ job expire-carts: to be created\n    every is read as 15 minutes\n" in planned
+    read = cli.document(*apply, str(TOML), "--dry-run")["read"]
+    assert {"kind": "CALENDAR", "name": "holidays", "values": {"dates": "2 days: 2030-12-25 to 2030-12-26"}} in read
     assert cli.text(*apply, str(TOML)).endswith("\n5 created\n")
     assert cli.text(*apply, str(YAML)) == "5 unchanged\n"
     assert "interval.every: 15m -> 1h\n" in cli.text(*apply, "-", given=TOML.read_bytes().replace(b"15m", b"1h"))

@@ -22,6 +22,7 @@ def test_what_is_kept_of_a_job_can_be_changed_and_taken_back(cli: CommandLine) -
     changed = cli.document("job", "update", number, "--keep-last", "500")
     assert changed["retention"] == {"max_age_ms": 172_800_000, "max_executions": 500}
     assert cli.document("job", "update", number, "--keep-for", "1h")["retention"]["max_age_ms"] == 3_600_000
+    assert "warning: --keep-last: 0 means the cluster's" in cli.run("job", "update", number, "--keep-last", "0").stderr
     assert cli.document("job", "update", number, "--keep-last", "0")["retention"]["max_executions"] == 0
 
 

@@ -109,7 +109,7 @@ def test_a_root_may_run_now() -> None:
         ('{"nodes": [{"name": "a"}]}', "nodes[0].job: is missing"),
         ('{"nodes": [{"job": {"handler": "h"}}]}', "nodes[0].name: is missing"),
         ('{"nodes": [{"name": "a", "job": {}}]}', "nodes[0].job.handler: is missing"),
-        ('{"nodes": [{"name": "a", "jbo": {}}]}', "nodes[0].jbo: unknown key"),
+        ('{"nodes": [{"name": "a", "jbo": {}}]}', "nodes[0].jbo: unknown key; did you mean job?"),
         ('{"nodes": [{"name": "a", "job": {"handler": "h", "depends_on": [1]}}]}', "nodes[0].job.depends_on: unknown"),
         ('{"nodes": [{"name": "a", "job": {"handler": "h", "queue": 5}}]}', "nodes[0].job.queue: must be a string"),
         ('{"nodes": [{"name": "a", "job": {"handler": "h", "priority": 5.5}}]}', "priority: must be a whole number"),
@@ -152,7 +152,7 @@ def test_a_file_is_refused_at_the_first_node_beyond_the_limit() -> None:
 
 
 def test_deep_brackets_and_repeated_keys_are_refused() -> None:
-    with pytest.raises(ValueError, match="not JSON that can be a workflow"):
+    with pytest.raises(ValueError, match="nested more than 500 deep"):
         parse_workflow("[" * 200_000)
     with pytest.raises(ValueError, match="'depends_on' has two values"):
         parse_workflow('{"nodes": [{"depends_on": ["a"], "depends_on": ["b"]}]}')

@@ -12,6 +12,12 @@ from raftsched.api.http.problems import Place, invalid
 # The services have lower limits. This bound only keeps "{}," from growing into a message a million times.
 MAX_OBJECTS_IN_LIST = 100_000
 
+# gRPC cannot tell a zero from no value, but a caller who writes it may mean "no retries" or "no growth".
+_NEVER_ZERO = {
+    "raftsched.v1.RetryPolicy.max_attempts": "must be at least 1, since it counts the first attempt too",
+    "raftsched.v1.RetryPolicy.multiplier": "must be at least 1, which keeps the delay constant",
+}
+
 
 def read_into(message: Any, document: Any, place: Place = ()) -> None:
     """Sets the fields that the document names. A null leaves its field unset."""
@@ -25,6 +31,8 @@ def read_into(message: Any, document: Any, place: Place = ()) -> None:
         if key in shape.members:
             if value is not None:
                 set_path(message, shape.members[key], value, (*place, key))
+                if (least := _NEVER_ZERO.get(shape.members[key][-1].full_name)) and value in (0, "0"):
+                    raise invalid((*place, key), least)
         elif key in known:
             inner.setdefault(known[key][0].name, {})[key] = value
         elif key == "type" and "cron_expr" in known:
@@ -38,9 +46,6 @@ def read_into(message: Any, document: Any, place: Place = ()) -> None:
     if is_job:
         _check_type(message, document.get("type"), (*place, "type"))
         _settle_content_type(message, document, place)
-        # gRPC cannot tell a zero from no value, but this caller may mean "no retries".
-        if document.get("max_attempts") == 0:
-            raise invalid((*place, "max_attempts"), "must be at least 1, since it counts the first attempt too")
 
 
 def set_path(message: Any, path: tuple[Field, ...], value: Any, place: Place) -> None:

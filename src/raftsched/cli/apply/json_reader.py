@@ -1,0 +1,94 @@
+"""Reads JSON. Comments and a comma before a closing bracket are allowed, as in the settings of many editors."""
+
+import json
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any
+
+from raftsched.cli.apply.outline import Outline, Unreadable, with_lines
+from raftsched.cli.apply.written import Unquoted
+
+_STRING = r'"(?:[^"\\\n]++|\\.)*+"?'
+_COMMENTS = r"(?:(?:(?://|#)[^\n]*+|/\*(?:[^*]++|\*(?!/))*+\*?/?)\s*+)++"
+_TOKEN = re.compile(rf'(?P<string>{_STRING})(?P<key>\s*+:)?|(?P<comments>{_COMMENTS})|[][{{}}]|[^][{{}}\s,:"/#]++')
+_EXTRAS = re.compile(rf"{_STRING}|(?P<extra>{_COMMENTS}|,(?=\s*+(?:{_COMMENTS})?[]}}]))")
+_OPENING = re.compile(rf'\s*+(?:{_COMMENTS})?\{{\s*+(?:{_COMMENTS})?"')
+_WORDS = {word: Unquoted(json.dumps(word)) for word in (True, False, None)}
+
+
+def looks_like_json(text: str) -> bool:
+    return _OPENING.match(text) is not None
+
+
+def outline(text: str) -> Outline:
+    place: list[str | int] = []
+    follows_key = False
+    for token, line in with_lines(_TOKEN, text):
+        if token.lastgroup == "comments":
+            continue
+        sign = text[token.start()]
+        if sign in "]}":
+            del place[-1:]
+        elif token.lastgroup == "key" and place:
+            place[-1] = token["string"][1:-1]
+            yield place, line
+        else:
+            if place and isinstance(place[-1], int):
+                place[-1] += 1
+            if not follows_key:
+                yield place, line
+            if sign in "[{":
+                place.append(-1 if sign == "[" else "")
+        follows_key = token.lastgroup == "key"
+
+
+def documents(text: str) -> Iterator[Any]:
+    """Numbers, booleans and null come as Unquoted, so a label or a name may be a number. Raises Unreadable."""
+    if text.strip():
+        yield parse(text, is_typed=False)
+
+
+def parse(text: str, *, is_typed: bool) -> Any:
+    """Raises Unreadable."""
+
+    def table(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+        found: dict[str, Any] = {}
+        for key, given in pairs:
+            value = _WORDS[given] if not is_typed and (given is None or isinstance(given, bool)) else given
+            if found.setdefault(key, value) is not value and found[key] != value:
+                raise Unreadable(f"the key {key[:60]!r} has two values in one object; remove one", _repeat(text, key))
+        return found
+
+    number = None if is_typed else Unquoted
+    decoder = json.JSONDecoder(object_pairs_hook=table, parse_constant=_refuse, parse_int=number, parse_float=number)
+    with suppress(json.JSONDecodeError):
+        return decoder.decode(text)
+    try:
+        return decoder.decode(_EXTRAS.sub(_blank, text))
+    except json.JSONDecodeError as error:
+        advice = "; write keys and text in straight double quotes" if _lacks_quotes(error) else ""
+        raise Unreadable(f"not JSON: {error.msg.removesuffix(' at')}{advice}", error.lineno) from None
+
+
+def _blank(found: re.Match[str]) -> str:
+    return " " + "\n" * found[0].count("\n") if found["extra"] else found[0]
+
+
+def _lacks_quotes(error: json.JSONDecodeError) -> bool:
+    return "delimiter" not in error.msg and re.match(r"[^\W\d]|['‘’“”„]", error.doc[error.pos :][:1]) is not None
+
+
+def _refuse(constant: str) -> None:
+    raise Unreadable(f"not JSON: {constant} is not a JSON number")
+
+
+def _repeat(text: str, key: str) -> int:
+    """The first line on which an object has this key again."""
+    seen = set()
+    for place, line in outline(text):
+        if place and place[-1] == key:
+            if tuple(place) in seen:
+                return line
+            seen.add(tuple(place))
+    return 0

@@ -1,0 +1,84 @@
+"""Reads TOML. tomllib keeps no positions and has no bounds, so the outline comes from a scan of its own."""
+
+import re
+import tomllib
+from collections.abc import Iterator
+from itertools import islice
+from typing import Any
+
+from raftsched.cli.apply.outline import MAX_DEPTH, Outline, Unreadable, with_lines
+
+# tomllib needs almost a kilobyte for each table that a header or a dotted key names.
+MAX_TABLES = 500_000
+
+_PART = re.compile(r"""[\w:+-]++|"(?:[^"\\\n]++|\\.)*+"?|'[^'\n]*+'?""")
+_LONG_STRING = r'''"""(?:[^"\\]++|\\[\s\S]|"(?!""))*+"{0,5}''' + r"""|'''(?:[^']++|'(?!''))*+'{0,5}"""
+_TOKEN = re.compile(
+    rf"(?P<comments>(?:#[^\n]*+\s*+)++)|{_LONG_STRING}|[][{{}}]"
+    rf"|(?P<word>(?:{_PART.pattern})(?:[ \t]*+\.[ \t]*+(?:{_PART.pattern}))*+)(?P<key>[ \t]*+=)?"
+)
+_FIRST_LINES = re.compile(r"""^(\[[\w"'. -]+\]\s*$|[\w"'.-]+\s*=)""", re.MULTILINE)
+# Advice by a part of tomllib's message.
+_ADVICE = {
+    "Invalid value|Expected newline|Unclosed (array|inline)": 'text and durations need straight quotes, as in "5m"',
+    "Cannot (overwrite|declare|redefine|mutate)|Duplicate": "a key or a table may appear only once",
+    "Unescaped|Invalid hex": "put text with a backslash in single quotes",
+    "Expected '='": "write a setting as key = value",
+}
+
+
+def looks_like_toml(text: str) -> bool:
+    return _FIRST_LINES.search(text) is not None
+
+
+def outline(text: str) -> Outline:
+    place: list[str | int] = []
+    # The length of the place of the current table, and then of each open bracket.
+    depths = [0]
+    tables, previous = 0, ""
+    yield place, 1
+    for token, line in with_lines(_TOKEN, text):
+        if token.lastgroup == "comments":
+            continue
+        sign, is_header = text[token.start()], previous == "header"
+        follows_key, previous = previous == "key", token.lastgroup or ""
+        if sign in "]}":
+            del place[depths.pop() if len(depths) > 1 else len(place) :]
+        elif sign == "[" and len(depths) == 1 and not follows_key:
+            previous = "header"
+        elif token["word"] and (is_header or token["key"]):
+            parts = [part[0].strip("\"'") for part in islice(_PART.finditer(token["word"]), MAX_DEPTH + 1)]
+            if is_header:
+                depths = [len(parts)]
+            for rest in _steps(place, 0 if is_header else depths[-1], parts):
+                tables += is_header or rest > 0
+                yield place, line
+            if tables > MAX_TABLES:
+                raise Unreadable(f"the file names more than {MAX_TABLES:,} tables, the limit; split it", line)
+        else:
+            if place and isinstance(place[-1], int):
+                place[-1] += 1
+            if not follows_key and len(depths) > 1:
+                yield place, line
+            if sign in "[{":
+                depths.append(len(place))
+                place.append(-1 if sign == "[" else "")
+
+
+def _steps(place: list[str | int], depth: int, parts: list[str]) -> Iterator[int]:
+    """Moves `place` to a dotted key below `depth`. Yields at each new part, with the number of parts that follow."""
+    for number, part in enumerate(parts):
+        rest = len(parts) - number - 1
+        if not rest or place[depth + number : depth + number + 1] != [part]:
+            place[depth + number :] = [part]
+            yield rest
+
+
+def documents(text: str) -> Iterator[Any]:
+    """Raises Unreadable."""
+    try:
+        yield tomllib.loads(text)
+    except ValueError as error:
+        line = re.search(r"at line (\d+)", str(error))
+        advice = next((f"; {words}" for cause, words in _ADVICE.items() if re.match(cause, str(error))), "")
+        raise Unreadable(f"not TOML: {error}{advice}", int(line[1]) if line else 0) from None

@@ -1,0 +1,191 @@
+"""Reads YAML, and names the slips that are valid YAML with another meaning."""
+
+import re
+from collections.abc import Iterator
+from itertools import islice
+from typing import Any
+
+import yaml
+
+from raftsched.cli.apply.outline import MAX_DEPTH, MAX_VALUES, Outline, Place, Unreadable, path_of
+from raftsched.cli.apply.written import Absent, Shared, Unquoted
+from raftsched.cli.reading.input_warnings import warn
+
+_QUOTES = "put a value in quotes if it begins with *, @, { or another sign, or holds ': '"
+_BLANK = "write a blank after the colon"
+_TIGHT_KEY = r"[^\W\d][\w-]*+:[^\s/\\]"
+# Advice by the text of a line that the parser refuses.
+_ADVICE = {
+    r"^ *\t": "indent with spaces, not with tabs",
+    r"^ *(//|/\*|;)": "a comment begins with #",
+    rf"^ *{_TIGHT_KEY}": _BLANK,
+    r'".*\\': "put text with a backslash in single quotes",
+    r"[:,[-] *[*@%`&!|>?]|: +[^\s\"'[{].*:( |$)|\{\{": _QUOTES,
+}
+# A comment's sign is followed by a blank and by words.
+_CUT_OFF = re.compile(r" #(?:[^\s#]| \d+$).{0,30}", re.MULTILINE)
+_COMPLETE = re.compile(r"[\d.]+[a-z]*|true|false|null", re.IGNORECASE)
+_TIGHT_LINE = re.compile(rf"\n *+({_TIGHT_KEY})")
+_TIGHT_ITEM = re.compile(r"\n *+(-[^\s\d.-])")
+_FOREIGN_COMMENT = re.compile(r"\s(?://|/\*)\s")
+
+
+def _events(text: str) -> Iterator[Any]:
+    try:
+        yield from yaml.parse(text, getattr(yaml, "CBaseLoader", yaml.BaseLoader))
+    except yaml.MarkedYAMLError as error:
+        line = error.problem_mark.line + 1 if error.problem_mark else 0
+        if "nesting depth" in str(error.problem):
+            raise Unreadable(f"values are nested more than {MAX_DEPTH} deep, the limit", line) from None
+        raise Unreadable(f"not YAML: {error.problem}{_advice(text, line)}", line) from None
+    except yaml.YAMLError as error:
+        raise Unreadable(f"not YAML: {' '.join(str(error).split())}") from None
+
+
+def _advice(text: str, line: int) -> str:
+    """The parser notices some slips only on the following line."""
+    lines = [found[0][:200] for found in islice(re.finditer(r".*\n?", text), max(line - 2, 0), line)]
+    for one in reversed(lines):
+        for slip, words in _ADVICE.items():
+            if re.search(slip, one):
+                return f"; {words}"
+    return ""
+
+
+def outline(text: str) -> Outline:
+    place: list[str | int] = []
+    follows_key = False
+    for event in _events(text):
+        if isinstance(event, yaml.CollectionEndEvent):
+            place.pop()
+        elif isinstance(event, yaml.NodeEvent):
+            if follows_key:
+                follows_key = False
+            else:
+                if place and isinstance(place[-1], int):
+                    place[-1] += 1
+                elif place:
+                    place[-1] = getattr(event, "value", "")
+                    follows_key = not isinstance(event, yaml.CollectionStartEvent)
+                yield place, event.start_mark.line + 1  # type: ignore[union-attr]  # The parser always sets marks.
+            if isinstance(event, yaml.CollectionStartEvent):
+                place.append(-1 if isinstance(event, yaml.SequenceStartEvent) else "")
+
+
+def documents(text: str) -> Iterator[Any]:
+    """Raises Unreadable."""
+    builder = _Builder(text)
+    for event in builder.events:
+        if isinstance(event, yaml.DocumentStartEvent):
+            builder.anchors.clear()
+            content = builder.value(next(builder.events), (), event)
+            yield None if isinstance(content, Absent) else content
+
+
+class _Builder:
+    """Builds values from the parser's events."""
+
+    def __init__(self, text: str) -> None:
+        self.events = _events(text)
+        # Each anchor's value, with its weight.
+        self.anchors: dict[str, tuple[Any, int]] = {}
+        self._text = text
+        self._anchors_seen = 0
+        # Aliases can make a small file stand for billions of values.
+        self._weight = 0
+
+    def value(self, event: Any, place: Place, before: Any) -> Any:
+        """`before` is the event of the value's key, or of the start of its list."""
+        line, weight_before = event.start_mark.line + 1, self._weight
+        if isinstance(event, yaml.AliasEvent):
+            if event.anchor not in self.anchors:
+                raise Unreadable(f"no anchor &{event.anchor} comes before this alias; {_QUOTES}", line)
+            value, weight = self.anchors[event.anchor]
+            self._weight += weight
+            if self._weight > MAX_VALUES:
+                raise Unreadable(f"the aliases stand for more than {MAX_VALUES:,} values, the limit", line)
+            return value
+        if event.tag not in (None, "tag:yaml.org,2002:str"):
+            raise Unreadable(f"the tag {event.tag} is not supported; remove it, or put the value in quotes", line)
+        if isinstance(event, yaml.ScalarEvent):
+            value = event.value if event.style or event.tag else self._unquoted(event, place, before)
+            # A long text weighs as much as many values.
+            self._weight += len(event.value) // 32
+        elif isinstance(event, yaml.SequenceStartEvent):
+            value = [self.value(item, (*place, number), event) for number, item in enumerate(self._children())]
+        else:
+            value = self._mapping(event, place)
+        self._weight += 1
+        if event.anchor:
+            self.anchors[event.anchor] = value, self._weight - weight_before
+            self._anchors_seen += 1
+        return value
+
+    def _children(self) -> Iterator[Any]:
+        while not isinstance(event := next(self.events), yaml.CollectionEndEvent):
+            yield event
+
+    def _mapping(self, start: Any, place: Place) -> dict[str, Any]:
+        own: dict[str, Any] = {}
+        lines: dict[str, int] = {}
+        merged: dict[str, Any] = {}
+        anchors_before = self._anchors_seen
+        for event in self._children():
+            key, line = self._key(event, place), event.start_mark.line + 1
+            if key in own:
+                raise Unreadable(f"the key {key[:60]!r} is already on line {lines[key]}; remove one", line)
+            value = self.value(next(self.events), (*place, key), event)
+            if key != "<<" or not isinstance(key, Unquoted):
+                own[str(key)], lines[key] = value, line
+                continue
+            for source in value if isinstance(value, list) else [value]:
+                if not isinstance(source, dict):
+                    raise Unreadable("<< merges mappings only", line)
+                merged = source | merged
+        has_anchor = bool(start.anchor) or self._anchors_seen > anchors_before
+        if not (has_anchor or merged):
+            return own
+        return Shared(merged | own, has_anchor=has_anchor, inherited=tuple(key for key in merged if key not in own))
+
+    def _key(self, event: Any, place: Place) -> str:
+        key, line = self.value(event, place, None), event.start_mark.line + 1
+        self._weight -= 1
+        if not isinstance(key, str):
+            raise Unreadable(f"a key must be text; {_QUOTES}", line)
+        if isinstance(key, Unquoted) and key.startswith(("//", "/*", ";")):
+            raise Unreadable(f"{key[:60]!r} is no comment in YAML; begin a comment with #, or quote the key", line)
+        return key
+
+    def _unquoted(self, event: Any, place: Place, before: Any) -> Unquoted | Absent:
+        if before is None:
+            return Unquoted(event.value)
+        if not event.value:
+            return Absent(self._why_absent(event, before))
+        if slip := self._slip(event, before):
+            warn(f"{path_of(place)}: is read as the text {event.value[:60]!r}; {slip}")
+        return Unquoted(event.value)
+
+    def _why_absent(self, event: Any, before: Any) -> str:
+        end = event.end_mark.index
+        if re.match(r" *#", self._text[end : end + 80]):
+            return "# begins a comment, so put text with # in quotes"
+        if hasattr(before, "value") and not self._text.startswith(":", before.end_mark.index):
+            if re.search(r"\w[:=]", before.value):
+                return "write a colon and a blank between a key and its value"
+            return "within braces, put text with a comma in quotes"
+        return "give it one, or remove the key"
+
+    def _slip(self, event: Any, before: Any) -> str:
+        """Advice on a value that may have lost a part, or may have swallowed a comment, a key or a list."""
+        text, start, end = self._text, event.start_mark.index, event.end_mark.index
+        if (cut := _CUT_OFF.match(text, end)) and not _COMPLETE.fullmatch(event.value):
+            return f"{cut[0].strip()!r} is a comment, unless you put the whole text in quotes"
+        if _FOREIGN_COMMENT.search(event.value):
+            return "begin a comment with #, or put the text in quotes"
+        if hasattr(before, "value") and event.end_mark.line > before.end_mark.line:
+            newline = text.rfind("\n", before.end_mark.index, start)
+            if _TIGHT_LINE.search(text, start if newline < 0 else newline, end):
+                return f"for a key, {_BLANK}"
+            if newline >= 0 and _TIGHT_ITEM.match(text, newline):
+                return "for a list, write a blank after each dash"
+        return ""

@@ -1,0 +1,36 @@
+"""Reads a text as `raftsched apply` would, without a cluster."""
+
+import tempfile
+from pathlib import Path
+from typing import Any
+
+import click
+import pytest
+
+from raftsched.cli.apply.manifest import Manifest
+from raftsched.cli.printing.exit_codes import Failure
+from raftsched.cli.reading import input_warnings
+
+JOB = "jobs:\n  a:\n    handler: h\n    every: 5m\n"
+
+
+def read(text: str, suffix: str = ".yaml") -> tuple[list[Any], list[str]]:
+    """The resources and the warnings."""
+    with tempfile.TemporaryDirectory() as folder, click.Context(click.Command("apply")) as context:
+        file = Path(folder, f"f{suffix}")
+        file.write_text(text, encoding="utf-8")
+        return Manifest([file]).resources, list(context.meta.get(input_warnings.__name__, ()))
+
+
+def quietly(text: str, suffix: str = ".yaml") -> list[Any]:
+    """The resources of a text that deserves no warning."""
+    resources, warnings = read(text, suffix)
+    assert warnings == []
+    return resources
+
+
+def refusal(text: str, suffix: str = ".yaml") -> str:
+    """The message, from the line's number on."""
+    with pytest.raises(Failure) as caught:
+        read(text, suffix)
+    return caught.value.message.partition(f"f{suffix}:")[2].strip()

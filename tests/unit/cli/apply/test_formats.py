@@ -1,0 +1,195 @@
+"""Each format has its own parser, names its usual slips, and keeps its bounds."""
+
+import json
+import tracemalloc
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any
+
+import pytest
+import yaml
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from raftsched.cli.apply import documents, outline, toml_reader
+from raftsched.cli.printing.exit_codes import Failure
+from raftsched.cli.workflows.file import parse_workflow
+from tests.unit.cli.apply.support import JOB, quietly, read, refusal
+from tests.unit.pages import ROOT
+
+COMMENTED = """{"jobs": {
+  // "drop": {"handler": "tables.drop", "every": "2h"},
+  /* "old": {"handler": "old",
+             "every": "2h"}, */
+  "trim": {"handler": "logs.trim", "every": "1d", "labels": {"tier": 1.10, "paged": true}, "payload": {
+    "days": 14 // two weeks
+    , "note": "\\ud83c\\udf89 // stays, ]", "none": null,
+  }},
+}}"""
+
+
+@pytest.mark.parametrize("suffix", [".json", ".JSON", ".yaml", ""])
+def test_json_is_read_as_json(suffix: str) -> None:
+    (job,) = quietly(COMMENTED, suffix)
+    assert (job.name, job.labels) == ("trim", {"tier": "1.10", "paged": "true"})
+    assert job.payload == {"days": 14, "note": "🎉 // stays, ]", "none": None}
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("{\n'jobs': {}}", "2: not JSON: Expecting property name enclosed in double quotes; write keys and text in"),
+        ('{"jobs": {"a": {"payload": None}}}', "1: not JSON: Expecting value; write keys and text in straight"),
+        ('{"jobs": {"a": {"payload": NaN}}}', "not JSON: NaN is not a JSON number"),
+        ('{"jobs": {\n"a": {"x-": 1},\n"a": {}}}', "3: the key 'a' has two values"),
+        ('{"jobs": {"a": {"handler": "h",\n/*\n*/ "every": null}}}', "3: jobs.a.every: has no value"),
+        (" \n", "the file is empty"),
+    ],
+)
+def test_a_mistake_in_json_is_not_taken_for_yaml(text: str, message: str) -> None:
+    assert refusal(text, ".json").startswith(message)
+
+
+def test_yaml_in_braces_stays_yaml() -> None:
+    assert quietly('{"jobs": {a: {handler: h, every: 5m}}}', "") == quietly(JOB)
+
+
+@pytest.mark.parametrize(
+    ("lines", "message"),
+    [
+        ("payload:\n      größe: #sales", "6: jobs.a.payload.größe: has no value; # begins a comment"),
+        ("payload:\n      - #sales", "6: jobs.a.payload[0]: has no value; # begins a comment"),
+        ("payload: {greeting: Dear all, friends}", "5: jobs.a.payload.friends: has no value; within braces, put text"),
+        ("payload: {room:7}", '5: jobs.a.payload."room:7": has no value; write a colon and a blank'),
+        ("payload:\n      room:\n      floor: 2", "6: jobs.a.payload.room: has no value; give it one"),
+        ("retry: {max_attempts:5}", '5: jobs.a.retry."max_attempts:5": has no value; write a colon and a blank'),
+        ("retry:\n      max_attempts:5", "not one value; write a blank after each colon"),
+        ("exclude:\n      -x", "must be a list; write a blank after each dash"),
+        ("queue:mail\n    tenant: t", "write a blank after the colon"),
+        ("// queue: mail", "5: '// queue' is no comment in YAML"),
+        ("retry:\n\tjitter: 1", "indent with spaces"),
+        ("payload: Note: done", "put a value in quotes"),
+    ],
+)
+def test_a_slip_of_yaml_is_named(lines: str, message: str) -> None:
+    assert message in refusal(f"{JOB}    {lines}\n")
+
+
+@pytest.mark.parametrize(
+    ("payload", "warning"),
+    [
+        ("\n      text: Größe #17 fehlt", "jobs.a.payload.text: is read as the text 'Größe'; '#17 fehlt' is a comment"),
+        ("\n      days: 14 // two weeks", "begin a comment with #"),
+        ("\n      room:7\n      floor:2", "'room:7 floor:2'; for a key, write a blank after the colon"),
+        ("\n      to:\n        -ada\n        -bob", "for a list, write a blank after each dash"),
+    ],
+)
+def test_text_that_may_be_a_slip_gets_a_warning(payload: str, warning: str) -> None:
+    (told,) = read(f"{JOB}    payload:{payload}\n")[1]
+    assert warning in told
+
+
+def test_written_nulls_and_plain_comments_pass() -> None:
+    lines = ["a: null", "b: ~", "c: ''", "d: x # note", "e: 5 #note", "f: a#b", "g: env:prod", "h:", "  https://x/y"]
+    (job,) = quietly(f"{JOB}    payload:\n" + "".join(f"      {line}\n" for line in lines))
+    assert list(job.payload.values()) == [None, None, "", "x", 5, "a#b", "env:prod", "https://x/y"]
+
+
+BEYOND = {
+    "a key of many parts": (".toml", "b." * 30_000 + "b = 1", "nested more than 64"),
+    "a header of many parts": (".toml", "[" + "'b'." * 30_000 + "b]", "nested more than 64"),
+    "an inline key of many parts": (".toml", "a = {" + "b . " * 30_000 + "b = 1}", "nested more than 64"),
+    "deep TOML": (".toml", "a = " + "[" * 100_000, "nested more than 64"),
+    "deep JSON": (".json", "{" * 100_000, "nested more than 64"),
+    "deep YAML": (".yaml", "- " * 100_000, "nested more than 64"),
+    "deep YAML keys": (".yaml", "{" * 100_000, "nested more than 64"),
+    "a long TOML list": (".toml", "a = [" + "1," * 300_000 + "]", "more than 2,000 entries"),
+    "a long JSON list": (".json", "[" + "{}," * 200_000 + "1]", "more than 2,000 entries"),
+    "a long YAML list": (".yaml", "a: [" + "b," * 300_000 + "]", "more than 2,000 entries"),
+    "many documents": (".yaml", "---\n" * 100_000, "more than 2,000 entries"),
+    "many YAML values": (".yaml", ("- [" + "b," * 999 + "]\n") * 300, "more than 5,000 values"),
+    "many JSON values": (".json", "[" + ("[" + "1," * 999 + "1],") * 300 + "1]", "more than 5,000 values"),
+    "many TOML tables": (".toml", "".join(f"k{n}.a.b.c.d = 1\n" for n in range(9_000)), "more than 1,000 tables"),
+}
+
+
+@pytest.mark.parametrize("case", BEYOND)
+def test_a_file_past_a_bound_is_refused_before_its_values_are_built(case: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(outline, "MAX_ENTRIES", 2_000)
+    monkeypatch.setattr(outline, "MAX_VALUES", 5_000)
+    monkeypatch.setattr(toml_reader, "MAX_TABLES", 1_000)
+    monkeypatch.setattr(documents, "_MAX_FILE_MIB", 1)
+    suffix, text, message = BEYOND[case]
+    tracemalloc.start()
+    try:
+        assert message in refusal(text, suffix)
+        assert tracemalloc.get_traced_memory()[1] < 4 << 20
+    finally:
+        tracemalloc.stop()
+
+
+def test_signs_within_strings_and_comments_count_for_no_bound() -> None:
+    signs = "[{a." * 100
+    toml = f"# {signs}\n[jobs.a]\nhandler = 'h'\nevery = '5m'\npayload = ['{signs}', \"\"\"\n{signs}\"\"\"]"
+    assert quietly(toml, ".toml")[0].payload == [signs, signs]
+
+
+KEYS = st.text("ab.#-é ", min_size=1, max_size=3)
+TEXTS = st.text("ab1 #:,'\"\\/*[]{}=\né🎉", max_size=8) | st.sampled_from(["null", "true", "1.5", "- a"])
+VALUES = st.recursive(
+    TEXTS | st.integers(-9, 10**12) | st.booleans(),
+    lambda inner: st.lists(inner, max_size=3) | st.dictionaries(KEYS, inner, max_size=3),
+    max_leaves=8,
+)
+
+
+def toml_value(value: Any) -> str:
+    if isinstance(value, dict):
+        return "{" + ", ".join(f"{toml_value(key)} = {toml_value(item)}" for key, item in value.items()) + "}"
+    if isinstance(value, list):
+        return "[" + "".join(f"\n{toml_value(item)}, # ]\n" for item in value) + "]"
+    return json.dumps(value, ensure_ascii=False)
+
+
+def places(value: Any, place: tuple[Any, ...] = ()) -> Iterator[tuple[Any, ...]]:
+    yield place
+    for key, item in value.items() if isinstance(value, dict) else enumerate(value) if isinstance(value, list) else ():
+        yield from places(item, (*place, key))
+
+
+@settings(max_examples=60)
+@given(VALUES)
+def test_every_format_gives_the_payload_that_was_written_and_its_outline(payload: Any) -> None:
+    content = {"jobs": {"a": {"handler": "h", "every": "5m", "payload": payload}}}
+    texts = {
+        ".json": json.dumps(content, indent=1, ensure_ascii=False),
+        ".yaml": yaml.safe_dump(content, allow_unicode=True, sort_keys=False),
+        ".toml": f'[jobs.a]\nhandler = "h"\nevery = "5m"\npayload = {toml_value(payload)}\n',
+    }
+    for (suffix, text), kind in zip(texts.items(), (documents.JSON, documents.YAML, documents.TOML), strict=True):
+        assert json.dumps(read(text, suffix)[0][0].payload) == json.dumps(payload, sort_keys=True)
+        assert [tuple(place) for place, _ in kind.outline(text)] == list(places(content)), text
+
+
+SAMPLES = {suffix: (ROOT / "examples" / f"shop{suffix}").read_text() for suffix in (".yaml", ".toml")}
+SAMPLES[".json"] = COMMENTED
+WORKFLOW = '{"nodes": [{"name": "a", "job": {"handler": "h", "run_at": "in 5m", "retry": {"multiplier": 2}}}]}'
+SCRAPS = st.sampled_from(
+    [*"[]{}:,=.#\"'\\\n\t&*-?0 \x00é", "", "//", "/*", "'''", "<<: ", "&a ", "*a", "1e999", "null"]
+)
+
+
+@settings(max_examples=120)
+@given(st.lists(st.tuples(st.integers(0, 1_000), st.integers(0, 6), SCRAPS), min_size=1, max_size=3))
+def test_a_damaged_file_is_read_or_refused(edits: list[tuple[int, int, str]]) -> None:
+    def damaged(text: str) -> str:
+        for share, length, scrap in edits:
+            start = len(text) * share // 1_000
+            text = text[:start] + scrap + text[start + length :]
+        return text
+
+    for suffix, text in SAMPLES.items():
+        with suppress(Failure):
+            assert isinstance(read(damaged(text), suffix)[0], list)
+    with suppress(ValueError):
+        assert isinstance(parse_workflow(damaged(WORKFLOW)), list)
