@@ -22,7 +22,7 @@ import grpc
 from bench import hot_bucket
 from bench.latency import create_latencies_ms, job_due_at
 from bench.support.hot_jobs import create_jobs
-from bench.support.machine import describe_machine
+from bench.support.machine import describe_run
 from bench.support.measure import spread_ms, take_snapshot, used_between
 from raftsched.client import Client
 from raftsched.v1 import job_pb2, job_pb2_grpc
@@ -141,8 +141,7 @@ def main() -> int:
     single = result["one_client_ms"]["at_leader"]
     document = {
         "benchmark": "create",
-        "command": f"python -m bench.create {' '.join(sys.argv[1:])}".strip(),
-        **describe_machine(arguments.data),
+        **describe_run(arguments.data),
         **result,
         "aims": {
             "one_client_p50_ms": SINGLE_P50_AIM_MS,

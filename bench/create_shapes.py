@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 import psutil
 
 from bench.support.empty_server import empty_server
-from bench.support.machine import describe_machine
+from bench.support.machine import describe_run
 from tests.cluster.harness import Cluster
 from tests.released.releases import RELEASES, output_of
 
@@ -127,7 +127,7 @@ def main() -> None:
             print(version, name, run, file=sys.stderr)
             runs[name].setdefault(version, []).append(run)
     shapes = {name: {"jobs": jobs, **summary(SHAPES[name], **runs[name])} for name, jobs in sizes.items()}
-    document = {"benchmark": "create_shapes", **describe_machine(None), "shapes": shapes}
+    document = {"benchmark": "create_shapes", **describe_run(None), "shapes": shapes}
     arguments.out.write_text(json.dumps(document, indent=2) + "\n")
     for name, shape in shapes.items():
         old, new, *_ = (median(run.figure for run in of_version) for of_version in runs[name].values())

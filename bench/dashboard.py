@@ -8,7 +8,6 @@ Needs Chromium, which shares the cores with the cluster. See docs/benchmark-meth
 import argparse
 import json
 import random
-import sys
 import tempfile
 import time
 from collections import Counter
@@ -22,7 +21,7 @@ from playwright.sync_api import Browser, Page
 
 from bench.steady import RESULTS, cron_batches
 from bench.support.fill import Registry, give_state
-from bench.support.machine import describe_machine
+from bench.support.machine import describe_run
 from bench.support.trend import growth_per_minute
 from bench.support.viewers import SCREEN
 from tests.cluster.harness import Cluster
@@ -162,10 +161,7 @@ def main() -> None:
         parser.error(f"--jobs must be more than {PERIOD_S} times --rate")
     with tempfile.TemporaryDirectory(prefix="raftsched-dashboard-", dir=arguments.data) as folder:
         result = run(arguments, Path(folder))
-    command = f"python -m bench.dashboard {' '.join(sys.argv[1:])}".strip()
-    text = json.dumps(
-        {"benchmark": "dashboard", "command": command, **describe_machine(arguments.data), **result}, indent=2
-    )
+    text = json.dumps({"benchmark": "dashboard", **describe_run(arguments.data), **result}, indent=2)
     arguments.out.mkdir(parents=True, exist_ok=True)
     (arguments.out / f"dashboard_{arguments.jobs}.json").write_text(text + "\n")
     print(text)

@@ -18,7 +18,7 @@ from typing import Any
 from bench.support.drain import Drain, measure_drain
 from bench.support.drain_curve import draw
 from bench.support.fill import WORKFLOW
-from bench.support.machine import describe_machine
+from bench.support.machine import describe_run
 
 RESULTS = Path(__file__).parent / "results"
 
@@ -109,8 +109,7 @@ def main() -> int:
     rates = [result["drain_per_s"] for result in results]
     document = {
         "benchmark": "hot_bucket",
-        "command": f"python -m bench.hot_bucket {' '.join(sys.argv[1:])}".strip(),
-        **describe_machine(arguments.data),
+        **describe_run(arguments.data),
         "drain_per_s": {"median": round(median(rates)), "min": min(rates), "max": max(rates)},
         "drain_s": median(result["drain_s"] for result in results),
         "create_per_s": median(result["create_per_s"] for result in results),

@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 
 from bench.support.fill import Registry, give_state
-from bench.support.machine import describe_machine
+from bench.support.machine import describe_run
 from bench.support.measure import take_snapshot, used_between
 from tests.cluster.harness import Cluster
 
@@ -65,7 +65,7 @@ def main() -> int:
     nodes_percent = sum(percent for name, percent in used.items() if name.startswith("node-"))
     result = {
         "benchmark": "idle",
-        **describe_machine(arguments.data),
+        **describe_run(arguments.data),
         "registered": arguments.registered,
         "seconds": arguments.seconds,
         "percent_of_a_core": {name: round(percent, 2) for name, percent in used.items()},

@@ -21,7 +21,7 @@ from typing import Any
 from bench.compare.packages import CannotInstall, python_packages
 from bench.hot_bucket import name_of, parse
 from bench.support.drain import measure_drain
-from bench.support.machine import describe_machine
+from bench.support.machine import describe_run
 from bench.support.stages import Cpu, cost_us, flush_wait_us, parse_samples, table
 from tests.cluster.harness import Cluster
 from tests.waiting import until
@@ -125,8 +125,7 @@ def main() -> int:
     )
     document = {
         "benchmark": "profile",
-        "command": f"python -m bench.profile {' '.join(sys.argv[1:])}".strip(),
-        **describe_machine(arguments.data),
+        **describe_run(arguments.data),
         "us_per_execution": {role: rounded(cost) for role, cost in costs.items()},
         "flush_wait_us_per_execution": waits_us,
         "drain": drain.result,

@@ -22,7 +22,7 @@ from statistics import median
 from typing import Any
 
 from bench.support.fill import QUEUE, Due, Registry, claim
-from bench.support.machine import describe_machine
+from bench.support.machine import describe_run
 from bench.support.measure import bytes_on_disk
 from bench.support.memory import memory_of
 from raftsched.internal.v1 import command_pb2
@@ -190,8 +190,7 @@ def main() -> int:
     fire_us = [result["cpu_us_per_execution"]["find_and_fire"] for result in results]
     document = {
         "benchmark": "registry",
-        "command": f"python -m bench.registry {' '.join(sys.argv[1:])}".strip(),
-        **describe_machine(arguments.data),
+        **describe_run(arguments.data),
         "sizes": results,
         "find_and_fire_growth": round(fire_us[-1] / fire_us[0], 2),
         "aims": {"find_and_fire_growth": GROWTH_AIM, "bytes_per_job": BYTES_AIM, "restart_s": RESTART_AIM_S},

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.support.fill import BATCH, QUEUE, Due, Registry, give_state
-from bench.support.machine import describe_machine
+from bench.support.machine import describe_run
 from bench.support.measure import spread_ms
 from raftsched.client import SyncClient
 from raftsched.internal.v1 import command_pb2
@@ -95,7 +95,7 @@ def main() -> int:
                 measured = replay(cluster, client, kill_leader=arguments.kill_leader)
         finally:
             cluster.close()
-    result = {"benchmark": "replay", **describe_machine(arguments.data), "leader_killed": arguments.kill_leader}
+    result = {"benchmark": "replay", **describe_run(arguments.data), "leader_killed": arguments.kill_leader}
     text = json.dumps(result | measured, indent=2)
     if arguments.out is not None:
         arguments.out.mkdir(parents=True, exist_ok=True)

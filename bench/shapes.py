@@ -13,7 +13,7 @@ from statistics import median
 from typing import Any, NamedTuple
 
 from bench import hot_bucket
-from bench.support.machine import describe_machine
+from bench.support.machine import describe_run
 from bench.support.pairs import measure_pair
 from tests.released.releases import RELEASES
 
@@ -107,7 +107,7 @@ def main() -> None:
     if arguments.pairs and (observers := [name for name in names if name in OBSERVERS]):
         parser.error(f"--pairs does not go with {observers[0]}, whose observers would slow the plain drain too")
     shapes = (in_pairs if arguments.pairs else in_turns)(names, arguments.jobs, arguments.rounds)
-    text = json.dumps({"benchmark": "shapes", **describe_machine(None), "shapes": shapes}, indent=2)
+    text = json.dumps({"benchmark": "shapes", **describe_run(None), "shapes": shapes}, indent=2)
     arguments.out.write_text(text + "\n")
     print(text)
 

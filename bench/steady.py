@@ -24,7 +24,7 @@ import numpy as np
 
 from bench.support.drain_curve import draw
 from bench.support.drain_statistics import Numbers, spread
-from bench.support.machine import describe_machine
+from bench.support.machine import describe_run
 from bench.support.measure import bytes_on_disk, environments, take_snapshot, used_between
 from bench.support.memory import own_bytes
 from bench.support.pages import pages_of
@@ -221,8 +221,7 @@ def main() -> int:
     ]
     document = {
         "benchmark": "steady",
-        "command": f"python -m bench.steady {' '.join(sys.argv[1:])}".strip(),
-        **describe_machine(arguments.data),
+        **describe_run(arguments.data),
         **result,
         "aims": {
             "start_delay_p99_ms": DELAY_P99_AIM_MS,

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.support import ten_times_node, ten_times_state
-from bench.support.machine import describe_machine
+from bench.support.machine import describe_run
 from bench.support.measure import read_process
 from bench.support.memory import PeakWatch
 from raftsched.model.limits import HOUR_MS
@@ -82,7 +82,7 @@ def main() -> int:
     # Each run gets a new process, so that its memory is its own.
     with ProcessPoolExecutor(1, multiprocessing.get_context("spawn"), max_tasks_per_child=1) as pool:
         for case in arguments.case or USUAL_SIZES:
-            result = {"benchmark": "ten_times", "case": case, **describe_machine(arguments.data)}
+            result = {"benchmark": "ten_times", "case": case, **describe_run(arguments.data)}
             size = max(1, round(USUAL_SIZES[case] * arguments.scale))
             result |= compare(
                 *[pool.submit(run, case, each, arguments.data).result() for each in (size, FACTOR * size)]

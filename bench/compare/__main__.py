@@ -2,6 +2,7 @@
 
     python -m bench.compare graphile-worker --jobs 100000
     python -m bench.compare all --jobs 100000 --runs 3
+    python -m bench.compare all --midnight --runs 3
 
 The first time a peer is installed into a cache folder outside the repository ($RAFTSCHED_BENCH_CACHE). A round runs
 every system once, one after the other, so that what the machine does meanwhile meets all alike.
@@ -22,16 +23,25 @@ from bench.compare.packages import CannotInstall
 from bench.compare.peer import Load, measure
 from bench.compare.peers import PEERS
 from bench.compare.table import markdown, summarize, with_ratios
-from bench.support.machine import describe_machine
+from bench.midnight import drain as midnight
+from bench.midnight.load import Load as MixedLoad
+from bench.support.machine import describe_run
 from tests.cluster.processes import ROOT
 
 OWN = "raftsched"
 RESULTS = Path(__file__).parents[1] / "results"
 
 
+def mixed_load(jobs: int) -> MixedLoad:
+    return MixedLoad(due=jobs, registered=4 * jobs)
+
+
 def run_own(jobs: int, arguments: argparse.Namespace) -> dict[str, Any]:
     """The same with raftsched, in processes of its own. Raises RuntimeError."""
     with tempfile.TemporaryDirectory(prefix="raftsched-compare-") as folder:
+        if arguments.midnight:
+            mixed = midnight.one_run(mixed_load(jobs), Path(folder) / "cluster")
+            return {**mixed, "jobs": jobs, "cpu_us_per_execution": mixed["cpu_us_per_execution"]["total"]}
         command = [sys.executable, "-m", "bench.hot_bucket", f"--jobs={jobs}", f"--nodes={arguments.nodes}"]
         command += [f"--workers={arguments.workers}", f"--out={folder}"]
         command += [f"--lead-s={arguments.lead_s}"] if arguments.lead_s else []
@@ -47,7 +57,8 @@ def run_peer(name: str, jobs: int, arguments: argparse.Namespace) -> dict[str, A
     peer = PEERS[name]()
     peer.install()
     with tempfile.TemporaryDirectory(prefix="raftsched-compare-", ignore_cleanup_errors=True) as folder:
-        load = Load(jobs, arguments.workers, arguments.lead_s, arguments.patience_s)
+        mixed = mixed_load(jobs) if arguments.midnight else None
+        load = Load(jobs, arguments.workers, arguments.lead_s, arguments.patience_s, mixed)
         return measure(peer, load, Path(folder))
 
 
@@ -86,6 +97,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("system", choices=["all", OWN, *PEERS], nargs="+", help="which to run, in this order")
     parser.add_argument("--jobs", type=int, default=100_000)
+    parser.add_argument("--midnight", action="store_true", help="a mixed midnight, among four times as many jobs")
     parser.add_argument("--slow-jobs", type=int, default=20_000, help="at most so many for the slow peers (20,000)")
     parser.add_argument("--runs", type=int, default=1, help="rounds; the table has medians (1)")
     parser.add_argument("--workers", type=int, default=2, help="worker processes of each system (2)")
@@ -96,7 +108,10 @@ def main() -> int:
     arguments = parser.parse_args()
     # Ended from outside, it stops what it started all the same.
     signal.signal(signal.SIGTERM, lambda _number, _frame: sys.exit(1))
-    names = [OWN, *PEERS] if "all" in arguments.system else list(dict.fromkeys(arguments.system))
+    able = [OWN, *(name for name, peer in PEERS.items() if peer.can_mix or not arguments.midnight)]
+    names = able if "all" in arguments.system else list(dict.fromkeys(arguments.system))
+    if arguments.midnight and (set(names) - set(able) or (arguments.nodes, arguments.workers) != (3, 2)):
+        parser.error(f"--midnight runs {' and '.join(able)}, with three nodes and two workers")
 
     systems: dict[str, dict[str, Any]] = {name: {**describe(name, arguments), "each": []} for name in names}
     for number, name, result in rounds(names, arguments):
@@ -113,10 +128,10 @@ def main() -> int:
     out = arguments.out or (RESULTS if "all" in arguments.system else None)
     if out is not None:
         out.mkdir(parents=True, exist_ok=True)
-        command = f"python -m bench.compare {' '.join(sys.argv[1:])}"
-        document = {"benchmark": "compare", "command": command, **describe_machine(), "systems": systems}
-        (out / f"compare_{arguments.jobs}.json").write_text(json.dumps(document, indent=2) + "\n")
-        (out / f"compare_{arguments.jobs}.md").write_text(table)
+        document = {"benchmark": "compare", **describe_run(), "systems": systems}
+        stem = f"compare_midnight_{arguments.jobs}" if arguments.midnight else f"compare_{arguments.jobs}"
+        (out / f"{stem}.json").write_text(json.dumps(document, indent=2) + "\n")
+        (out / f"{stem}.md").write_text(table)
     print(table)
     return 1 if any("errors" in system for system in systems.values()) else 0
 

@@ -1,5 +1,6 @@
-"""One drain of one peer: N jobs that do nothing, due at one instant, until all completions are recorded durably."""
+"""One drain of one peer: N jobs that are due at one instant, until all completions are recorded durably."""
 
+import json
 import math
 import os
 import signal
@@ -9,10 +10,12 @@ from abc import ABC, abstractmethod
 from array import array
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, ClassVar
 
+from bench.midnight import load as midnight
 from bench.support.measure import read_process, spread_ms
 from tests.cluster.processes import now_ms
 from tests.waiting import until
@@ -63,6 +66,8 @@ class Peer(ABC):
     slowest_create_per_s: ClassVar[int]
     # One that needs minutes for what others do in seconds is measured with fewer jobs.
     is_slow: ClassVar[bool] = False
+    # Whether its scripts take the jobs of a mixed midnight, from the file that BENCH_MIXED names.
+    can_mix: ClassVar[bool] = False
     worker_settings: ClassVar[Mapping[str, Any]]
     server_settings: ClassVar[Mapping[str, str]]
 
@@ -134,6 +139,15 @@ class Load:
     workers: int
     lead_s: float | None
     patience_s: float
+    mixed: midnight.Load | None = None
+
+
+def write_mixed(load: midnight.Load, path: Path) -> None:
+    """Writes a line of JSON for each job: its handler, name, priority, payload and whether it is due."""
+    due_time = datetime.fromtimestamp(0, UTC)
+    with path.open("w") as file:
+        for job in replace(load, traits=load.traits - {"cron"}).jobs(due_time):
+            print(json.dumps([job.handler, job.name, job.priority, job.payload, job.run_at == due_time]), file=file)
 
 
 def measure(peer: Peer, load: Load, folder: Path) -> dict[str, Any]:
@@ -144,6 +158,9 @@ def measure(peer: Peer, load: Load, folder: Path) -> dict[str, Any]:
     try:
         environment = running.environment(peer.url, peer.environment())
         peer.prepare(environment)
+        if load.mixed:
+            write_mixed(load.mixed, folder / "mixed.jsonl")
+            environment["BENCH_MIXED"] = str(folder / "mixed.jsonl")
         _start_workers(peer, running, load.workers, environment)
         return _drain(peer, running, load, environment)
     finally:
@@ -168,7 +185,8 @@ def _start_workers(peer: Peer, running: Running, workers: int, environment: Mapp
 
 def _drain(peer: Peer, running: Running, load: Load, environment: Mapping[str, str]) -> dict[str, Any]:
     jobs, patience_s = load.jobs, load.patience_s
-    lead_s = load.lead_s or 10 + jobs / peer.slowest_create_per_s
+    registered = load.mixed.registered if load.mixed else jobs
+    lead_s = load.lead_s or 10 + registered / peer.slowest_create_per_s
     due_ms = (now_ms() // 1_000 + math.ceil(lead_s)) * 1_000
     began = time.monotonic()
     run_checked([*peer.create_command(), str(jobs), str(due_ms)], environment)
@@ -197,7 +215,7 @@ def _drain(peer: Peer, running: Running, load: Load, environment: Mapping[str, s
     delays_ms = [start - due_ms for start in starts]
     return {
         "jobs": jobs,
-        "create_per_s": round(jobs / create_s),
+        "create_per_s": round(registered / create_s),
         "drain_s": round(drain_s, 3),
         "drain_per_s": round(jobs / drain_s),
         "start_delay_ms": spread_ms(delays_ms),

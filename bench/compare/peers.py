@@ -91,9 +91,10 @@ class _InPython(Peer):
 class GraphileWorker(_InNode, _OnPostgresql):
     name = "graphile-worker"
     packages = ("graphile-worker@0.18.0",)
-    slowest_create_per_s = 20_000
-    # Completed jobs are deleted.
-    pending = "graphile_worker._private_jobs"
+    slowest_create_per_s = 10_000
+    can_mix = True
+    # Completed jobs are deleted. Retries that are not due yet are left out, in its favour.
+    pending = "graphile_worker._private_jobs WHERE run_at <= now()"
     worker_settings: ClassVar[Mapping[str, Any]] = {
         "concurrentJobs": 24,
         "maxPoolSize": 25,

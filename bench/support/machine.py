@@ -1,8 +1,10 @@
-"""What a result has to say of where it was measured: the commit, the processor, the disk's flush."""
+"""The head of every result: the command, the commit, the processor and the disk's flush."""
 
 import os
 import platform
+import re
 import subprocess
+import sys
 import tempfile
 import time
 from datetime import UTC, datetime
@@ -29,7 +31,7 @@ def flush_ms(folder: Path) -> dict[str, float]:
 
 
 def commit() -> str:
-    """Of the working tree; "+" when it has changes. Empty outside of git."""
+    """The commit of the working tree, with "+" if it has changes. Empty outside of git."""
     asked = ["git", "describe", "--always", "--abbrev=12", "--exclude=*", "--dirty=+"]
     done = subprocess.run(asked, cwd=ROOT, capture_output=True, text=True, check=False)
     return done.stdout.strip()
@@ -40,9 +42,16 @@ def processor() -> str:
     return next((line.split(":", 1)[1].strip() for line in lines if line.startswith("model name")), platform.machine())
 
 
-def describe_machine(folder: Path | None = None) -> dict[str, Any]:
-    """For the head of a result. `folder`: on the disk that was used, the temporary folder's by default."""
+def command(module: str, arguments: list[str]) -> str:
+    """The command line of a benchmark. Paths belong to one machine, so each reads PATH."""
+    shown = [re.sub(r"^(--[\w-]+=)?.*/.*", r"\1PATH", argument) for argument in arguments]
+    return " ".join(["python -m", module.removesuffix(".__main__"), *shown])
+
+
+def describe_run(folder: Path | None = None) -> dict[str, Any]:
+    """`folder` is on the disk that was used; the default is the temporary folder."""
     return {
+        "command": command(sys.modules["__main__"].__spec__.name, sys.argv[1:]),
         "commit": commit(),
         "date": datetime.now(UTC).isoformat(timespec="seconds"),
         "machine": {

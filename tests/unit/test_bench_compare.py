@@ -1,5 +1,6 @@
 """The comparison with peers says what was measured, and what could not be."""
 
+import json
 from pathlib import Path
 from typing import Any
 
@@ -7,9 +8,11 @@ import pytest
 
 from bench.compare import packages
 from bench.compare.packages import CannotInstall, npm_packages, python_packages
-from bench.compare.peer import noted_starts, read_noted_starts
+from bench.compare.peer import noted_starts, read_noted_starts, write_mixed
 from bench.compare.peers import PEERS
 from bench.compare.table import markdown, summarize, with_ratios
+from bench.midnight.load import Load
+from bench.support.machine import command
 
 
 def result(round_: int, rate: int) -> dict[str, Any]:
@@ -77,3 +80,16 @@ def test_starts_that_workers_noted_are_counted_and_read(tmp_path: Path) -> None:
     (tmp_path / "2.starts").write_bytes(b"\0" * 8)
     assert noted_starts(tmp_path) == 3
     assert list(read_noted_starts(tmp_path)) == [0.0, 0.0, 0.0]
+
+
+def test_a_peer_gets_every_job_of_a_mixed_midnight(tmp_path: Path) -> None:
+    write_mixed(Load(due=50, registered=200), tmp_path / "jobs")
+    handlers, names, priorities, _, due = zip(
+        *map(json.loads, (tmp_path / "jobs").read_text().splitlines()), strict=True
+    )
+    assert (len(set(handlers)), len(set(names)), set(priorities), sum(due)) == (20, 200, {0, 1, 2}, 50)
+
+
+def test_a_result_names_its_command_without_the_paths_of_a_machine() -> None:
+    arguments = ["--data", "/mnt/fast", "--out=../mine", "--jobs=5"]
+    assert command("bench.midnight.__main__", arguments) == "python -m bench.midnight --data PATH --out=PATH --jobs=5"

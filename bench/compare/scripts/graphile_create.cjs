@@ -1,18 +1,33 @@
 // node graphile_create.cjs JOBS DUE_MS: jobs that are due at one instant, in batches.
+const fs = require("fs");
 const { makeWorkerUtils, Logger } = require("graphile-worker");
 
 const BATCH = 5000;
+const LATER_MS = 30 * 60 * 1000;
+
+function plainJobs(count, dueMs) {
+  return Array(count).fill({ identifier: "noop", payload: {}, runAt: new Date(dueMs) });
+}
+
+// The nearest that graphile-worker has to a mixed midnight. A lower number is a higher priority there.
+function mixedJobs(file, dueMs) {
+  return fs.readFileSync(file, "utf8").trimEnd().split("\n").map((line) => {
+    const [identifier, jobKey, priority, payload, isDue] = JSON.parse(line);
+    const runAt = new Date(dueMs + (isDue ? 0 : LATER_MS));
+    return { identifier, jobKey, priority: -priority, payload, maxAttempts: 5, runAt };
+  });
+}
 
 async function main() {
-  const [jobs, dueMs] = process.argv.slice(2).map(Number);
+  const [count, dueMs] = process.argv.slice(2).map(Number);
   const utils = await makeWorkerUtils({
     connectionString: process.env.BENCH_URL,
     logger: new Logger(() => () => {}),
   });
   await utils.migrate();
-  const job = { identifier: "noop", payload: {}, runAt: new Date(dueMs) };
-  for (let first = 0; first < jobs; first += BATCH) {
-    await utils.addJobs(Array(Math.min(BATCH, jobs - first)).fill(job));
+  const jobs = process.env.BENCH_MIXED ? mixedJobs(process.env.BENCH_MIXED, dueMs) : plainJobs(count, dueMs);
+  for (let first = 0; first < jobs.length; first += BATCH) {
+    await utils.addJobs(jobs.slice(first, first + BATCH));
   }
   await utils.release();
 }

@@ -2,6 +2,14 @@
 const { run, Logger } = require("graphile-worker");
 const { noteStart } = require("./start_log.cjs");
 
+function send(order, { job }) {
+  if (job.attempts > 1) return;
+  noteStart();
+  if (order.fails) throw new Error(`no answer for customer ${order.customer}`);
+}
+
+const MIXED_TASKS = Object.fromEntries(Array.from({ length: 20 }, (_, number) => [`h${number}`, send]));
+
 async function main() {
   const runner = await run({
     preset: {
@@ -20,7 +28,7 @@ async function main() {
         }),
       },
     },
-    taskList: { noop: () => noteStart() },
+    taskList: process.env.BENCH_MIXED ? MIXED_TASKS : { noop: () => noteStart() },
   });
   await runner.promise;
 }

@@ -1,0 +1,79 @@
+"""One mixed midnight on three nodes with two workers."""
+
+import math
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+from bench.midnight.load import TENANT_LIMITS, Load
+from bench.support.drain import SAMPLE_EVERY_S, SETTLE_BEFORE_DUE_S, completed, costs, node_pids
+from bench.support.measure import spread_ms, take_snapshot
+from bench.support.memory import PeakWatch
+from bench.support.worker_log import read_confirmations, start_columns
+from raftsched.client import LimitScope, SyncClient
+from tests.cluster.harness import Cluster
+from tests.cluster.processes import now_ms
+from tests.waiting import until
+
+# The due time leaves room to create the jobs at this rate.
+SLOWEST_CREATES_PER_S = 7_000
+# The jobs that are not due come due after 25 minutes.
+_PATIENCE_S = 1_200
+_WORKFLOWS_AT_ONCE = 16
+
+
+def register(cluster: Cluster, load: Load, due_ms: int) -> None:
+    due_time = datetime.fromtimestamp(due_ms / 1_000, UTC)
+    with SyncClient(list(cluster.addresses.values()), timeout_s=60) as client:
+        for tenant, (concurrency, weight) in TENANT_LIMITS.items() if "limits" in load.traits else ():
+            client.put_limit(LimitScope.TENANT, tenant, concurrency=concurrency, weight=weight)
+        client.create_many(load.jobs(due_time))
+        with ThreadPoolExecutor(_WORKFLOWS_AT_ONCE) as pool:
+            list(pool.map(client.create_workflow, load.workflows(due_time)))
+
+
+def is_over(cluster: Cluster, load: Load, due_ms: int) -> bool:
+    status = cluster.status(1)
+    if status is None or completed(status) < load.due:
+        return False
+    return not 0 < status.oldest_due_time.ToMilliseconds() < due_ms + _PATIENCE_S * 1_000
+
+
+def one_run(
+    load: Load, folder: Path, python: str = sys.executable, creates_per_s: float = SLOWEST_CREATES_PER_S
+) -> dict[str, Any]:
+    with closing(Cluster(folder, session_ttl_ms=10_000, worker_app="bench.midnight.handlers:app")) as cluster:
+        for node in cluster.nodes.values():
+            node.command[0] = python
+        cluster.start()
+        workers = [cluster.start_worker(f"worker-{number}", python=python) for number in (1, 2)]
+        empty, began_s = take_snapshot(cluster), time.time()
+        lead_s = 4 + (load.registered + 20 * load.workflow_count) / creates_per_s
+        due_ms = math.ceil(began_s + lead_s) * 1_000
+        register(cluster, load, due_ms)
+        create_s, settled_ms = time.time() - began_s, due_ms - SETTLE_BEFORE_DUE_S * 1_000
+        if now_ms() > settled_ms:
+            raise SystemExit(f"creating took {create_s:.1f} s, past the due time: give a lower --creates-per-s")
+        until(lambda: now_ms() >= settled_ms, "it is almost due", lead_s + 10)
+        before = take_snapshot(cluster)
+        with PeakWatch(lambda: node_pids(cluster)).watching() as memory:
+            until(lambda: is_over(cluster, load, due_ms), "everything has run", _PATIENCE_S, every_s=SAMPLE_EVERY_S)
+        after = take_snapshot(cluster)
+        cluster.wait_equal_digests()
+        for worker in workers:
+            worker.terminate()
+    executions, starts_ms = start_columns(cluster.runs_folder)
+    assert len(set(executions.tolist())) == load.due, "other executions ran than were due"
+    drain_s = (read_confirmations(cluster.runs_folder)[-1][0] - due_ms) / 1_000
+    return {
+        "drain_per_s": round(load.due / drain_s),
+        "last_late_s": round(drain_s - (load.spread_s - 1), 1),
+        "start_delay_ms": spread_ms((starts_ms - due_ms).tolist()),
+        "create_per_s": round(load.registered / create_s),
+        "node_mib": max(memory.peaks_mib().values()),
+        **costs(load.due, empty, before, after),
+    }
