@@ -13,13 +13,13 @@ from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState, InvalidField
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext, grouped
-from raftsched.state.earlier import firing
+from raftsched.state.earlier import due_order, firing
 from raftsched.state.memory.catalog import Profile, Schedule
 from raftsched.state.memory.ticks import Timetable
 from raftsched.state.results import Fired
 from raftsched.state.rules.executions.retries import make_retries_ready
 from raftsched.state.rules.executions.transitions import IS_TERMINAL, status
-from raftsched.state.rules.firing import due, fire_order, fire_singly
+from raftsched.state.rules.firing import due, fire_singly
 from raftsched.state.rules.firing.due import Taken
 from raftsched.state.rules.firing.fire_batch import Batch, DueJobs
 from raftsched.state.rules.occurrences import catch_up, ran_ahead, skipped
@@ -67,13 +67,13 @@ def apply_fire(context: ApplyContext, command: command_pb2.Fire) -> Fired:
     if command.ahead:
         taken, more = _take_ahead(context, command.ahead), False
     else:
-        taken, more = due.take(context, shards, min(command.limit, MAX_FIRED))
+        take = due.take if context.level >= levels.LEVEL_2 else due_order.take
+        taken, more = take(context, shards, min(command.limit, MAX_FIRED))
     if not taken:
         return Fired(0, more)
-    batch = Batch(
+    batch = (Batch if context.level >= levels.LEVEL_3 else firing.NumberedAsTheyCome)(
         next_execution=context.state.executions + 1,
         new_state=keys.pack_id(context.now_ms) + bytes(rows.EXECUTION_STATUS - rows.EXECUTION_FIRED_MS.stop) + _PENDING,
-        numbers_at_once=context.level < levels.LEVEL_3,
     )
     if taken.jobs:
         _fire_jobs(context, taken, batch)
@@ -92,7 +92,7 @@ def apply_fire(context: ApplyContext, command: command_pb2.Fire) -> Fired:
 
 
 def _take_ahead(context: ApplyContext, column: bytes) -> Taken:
-    """Of what is named, what is due, in the order given."""
+    """Takes the named keys that are due, in the order given."""
     if len(column) % keys.DUE_BYTES or len(column) > MAX_FIRED * keys.DUE_BYTES:
         raise InvalidField(f"is not a column of up to {MAX_FIRED} keys", field="ahead")
     end = keys.pack_id(context.now_ms + 1)
@@ -124,20 +124,19 @@ def _fire_jobs(context: ApplyContext, taken: Taken, batch: Batch) -> None:
     profiles = context.catalog.profiles([job_row[_PROFILE] for job_row in samples])
     repeats = len(job_rows) // len(samples)
     found = DueJobs(taken.places, taken.jobs, job_rows, [profile.lane for profile in profiles] * repeats)
-    if context.level < levels.LEVEL_2:
-        firing.fire_by_profile(context, found, batch, _fire_recurring)
+    if isinstance(batch, firing.NumberedAsTheyCome):
+        batch.fire(context, found, _kinds(profiles, samples), _fire_recurring)
         return
     for _, alike in found.by(_kinds(profiles, samples)):
-        order = range(len(alike)) if context.level >= levels.LEVEL_3 else fire_order.as_leased(context, alike.lanes)
-        profile, schedule = context.catalog.profile(alike.rows[0][rows.JOB_PROFILE]), alike.rows[0][rows.JOB_SCHEDULE]
+        profile, schedule = context.catalog.profile(alike.rows[0][_PROFILE]), alike.rows[0][_SCHEDULE]
         if not profile.fires_in_batches:
             batch.add_singly(alike)
         elif schedule != rows.NO_SCHEDULE:
-            _fire_recurring(context, profile, context.catalog.schedule(schedule), alike.some(order), batch)
+            _fire_recurring(context, profile, context.catalog.schedule(schedule), alike, batch)
         elif profile.skips_overlap and highest[_LAST] != keys.NO_EXECUTION:
-            batch.add_one_offs(alike.some(batch.never_run(alike, order)))
+            batch.add_one_offs(alike.some(batch.never_run(alike, range(len(alike)))))
         else:
-            batch.add_one_offs(alike, order)
+            batch.add_one_offs(alike)
     batch.finish(context)
 
 

@@ -1,11 +1,13 @@
-"""Fires jobs in the order of level 1."""
+"""Fires jobs in the orders of levels 1 and 2, which decide the ids of executions."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from itertools import chain
 from operator import itemgetter
 
+from raftsched.model import levels
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.state.memory.catalog import Profile, Schedule
+from raftsched.state.rules.firing import fire_order
 from raftsched.state.rules.firing.fire_batch import Batch, DueJobs
 from raftsched.store import keys, rows
 
@@ -15,8 +17,39 @@ _LEASED_TOGETHER = 1_000
 _FireRecurring = Callable[[ApplyContext, Profile, Schedule, DueJobs, Batch], None]
 
 
-def fire_by_profile(context: ApplyContext, found: DueJobs, batch: Batch, fire_recurring: _FireRecurring) -> None:
-    """Only one-offs that follow each other share a batch across profiles."""
+class NumberedAsTheyCome(Batch):
+    """Gives each group of jobs its ids at once."""
+
+    # The places of the next group's jobs in the order of their ids; empty: as they come.
+    _order: Sequence[int] = ()
+
+    def add(self, jobs: DueJobs, heads: Sequence[bytes], state: bytes, tick: bytes) -> None:
+        super().add(jobs, heads, state, tick)
+        self._number(jobs.lanes, self._order or range(len(jobs)))
+        self._order = ()
+
+    def fire(self, context: ApplyContext, found: DueJobs, kinds: Sequence[Hashable], recurring: _FireRecurring) -> None:
+        """Level 2 orders each of the `kinds` of jobs by itself."""
+        if context.level < levels.LEVEL_2:
+            _fire_by_profile(context, found, self, recurring)
+            return
+        any_has_run = max(found.rows)[rows.JOB_LAST_EXECUTION] != keys.NO_EXECUTION
+        for _, alike in found.by(kinds):
+            order, job_row = fire_order.as_leased(context, alike.lanes), alike.rows[0]
+            profile, schedule = context.catalog.profile(job_row[rows.JOB_PROFILE]), job_row[rows.JOB_SCHEDULE]
+            if not profile.fires_in_batches:
+                self.add_singly(alike)
+            elif schedule != rows.NO_SCHEDULE:
+                recurring(context, profile, context.catalog.schedule(schedule), alike.some(order), self)
+            elif profile.skips_overlap and any_has_run:
+                self.add_one_offs(alike.some(self.never_run(alike, order)))
+            else:
+                self._order = order
+                self.add_one_offs(alike)
+
+
+def _fire_by_profile(context: ApplyContext, found: DueJobs, batch: Batch, fire_recurring: _FireRecurring) -> None:
+    """At level 1, only one-offs that follow each other share a batch across profiles."""
     one_offs: list[tuple[bytes, Sequence[int]]] = []
 
     def fire_one_offs() -> None:

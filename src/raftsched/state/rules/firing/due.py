@@ -8,15 +8,13 @@ their executions are neighbours.
 
 from __future__ import annotations
 
-import heapq
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from itertools import accumulate, chain, islice, pairwise, takewhile
+from itertools import accumulate, islice, pairwise, takewhile
 
 import lmdb
 
-from raftsched.model import levels
 from raftsched.state.context import ApplyContext, grouped
 from raftsched.store import keys, rows
 from raftsched.store.cursors import rows_beyond
@@ -57,7 +55,7 @@ class Taken:
         for key, value in found:
             if value[rows.DUE_KIND] == rows.DUE_RETRY:
                 first = keys.unpack_id(key[keys.DUE_EXECUTION])
-                taken.retries += range(first, first + _count(value))
+                taken.retries += range(first, first + count_of(value))
             elif len(value) == 1:
                 jobs.append(key[keys.DUE_JOB])
                 places.append(key[keys.DUE_PLACE])
@@ -134,7 +132,7 @@ def remove_named(context: ApplyContext, named: Iterable[bytes]) -> dict[bytes, b
             at += 1
             continue
         due_key, value = row
-        count, start = _count(value), 0
+        count, start = count_of(value), 0
         # Between its first and its last key the index has no others.
         end = bisect_right(wanted, _key_at(due_key, count - 1), lo=at)
         context.writer.delete(context.tables.due, due_key)
@@ -156,7 +154,7 @@ def is_there(context: ApplyContext, key: bytes) -> bool:
 def next_due_ms(context: ApplyContext, shards: Sequence[int]) -> int | None:
     """When the earliest row of these shards is due."""
     cursor = context.writer.cursor(context.tables.due)
-    heads = [due_ms for shard in shards if (due_ms := _head_ms(cursor, shard)) is not None]
+    heads = [due_ms for shard in shards if (due_ms := head_ms(cursor, shard)) is not None]
     return min(heads, default=None)
 
 
@@ -165,8 +163,6 @@ def take(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[Take
 
     The shards advance side by side, so that one command, and one commit, changes neighbouring pages of jobs.
     """
-    if context.level < levels.LEVEL_2:
-        return _take_shard_by_shard(context, shards, limit)
     found: list[DueRow] = []
     left = limit
     for batch in _in_order(context, shards) if limit else ():
@@ -179,7 +175,7 @@ def take(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[Take
     for _, neighbours in grouped([key[_SHARD_NUMBER] for key in due_keys], due_keys):
         context.writer.delete_neighbours(context.tables.due, neighbours)
     if left < 0:
-        found[-1] = _cut(context, found[-1], -left)
+        found[-1] = cut(context, found[-1], -left)
     next_ms = next_due_ms(context, shards) if left <= 0 else None
     return Taken.of(found), next_ms is not None and next_ms <= context.now_ms
 
@@ -210,35 +206,6 @@ def _in_order(context: ApplyContext, shards: Sequence[int]) -> Iterator[list[Due
 def _order(row: DueRow) -> bytes:
     key, _ = row
     return key[_AFTER_SHARD]
-
-
-def _take_shard_by_shard(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[Taken, bool]:
-    """Like `take`, in the order of level 1: within a second, one shard is emptied before the next."""
-    cursor = context.writer.cursor(context.tables.due)
-    now_ms = context.now_ms
-    heads = []
-    for shard in shards:
-        due_ms = _head_ms(cursor, shard)
-        if due_ms is not None and due_ms <= now_ms:
-            heads.append((due_ms // 1000, shard, due_ms))
-    heapq.heapify(heads)
-    found: list[list[DueRow]] = []
-    left = limit
-    while heads and left > 0:
-        _, shard, due_ms = heads[0]
-        heapq.heappop(heads)
-        # Up to the end of the second in which another shard has something due.
-        until_ms = min(now_ms, heads[0][0] * 1000 + 999) if heads else now_ms
-        due_rows, count, following_ms = _read_range(cursor, shard, due_ms, until_ms, left)
-        found.append(due_rows)
-        left -= count
-        if following_ms is not None and following_ms <= now_ms:
-            heapq.heappush(heads, (following_ms // 1000, shard, following_ms))
-    for neighbours in found:
-        context.writer.delete_neighbours(context.tables.due, [key for key, _ in neighbours])
-        if left < 0 and neighbours is found[-1]:
-            neighbours[-1] = _cut(context, neighbours[-1], -left)
-    return Taken.of(chain.from_iterable(found)), left < 0 or bool(heads)
 
 
 def look(context: ApplyContext, start: bytes, until_ms: int, limit: int) -> tuple[list[bytes], bytes | None]:
@@ -280,7 +247,7 @@ def _place_in(row: DueRow, key: bytes) -> int | None:
     """The place of a key among those that the row stands for."""
     first_key, value = row
     place = int.from_bytes(key[keys.DUE_JOB]) - int.from_bytes(first_key[keys.DUE_JOB])
-    return place if 0 <= place < _count(value) and _key_at(first_key, place) == key else None
+    return place if 0 <= place < count_of(value) and _key_at(first_key, place) == key else None
 
 
 def _put_part(context: ApplyContext, row: DueRow, start: int, stop: int) -> None:
@@ -310,11 +277,11 @@ def _row_of(cursor: lmdb.Cursor[bytes], key: bytes) -> DueRow | None:
     return cursor.item() if _place_in(cursor.item(), key) is not None else None
 
 
-def _count(value: bytes) -> int:
+def count_of(value: bytes) -> int:
     return 1 if len(value) == 1 else value[rows.DUE_COUNT]
 
 
-def _cut(context: ApplyContext, row: DueRow, surplus: int) -> DueRow:
+def cut(context: ApplyContext, row: DueRow, surplus: int) -> DueRow:
     """The row without its last ones, which are due as before."""
     key, value = row
     count = value[rows.DUE_COUNT] - surplus
@@ -322,39 +289,11 @@ def _cut(context: ApplyContext, row: DueRow, surplus: int) -> DueRow:
     return key, _value(value[rows.DUE_KIND], count)
 
 
-def _read_range(
-    cursor: lmdb.Cursor[bytes], shard: int, from_ms: int, until_ms: int, limit: int
-) -> tuple[list[DueRow], int, int | None]:
-    """Rows of the shard and of that time that stand for `limit` keys, the last perhaps for more; for how many they
-    stand; and when the shard's row after them is due.
-    """
-    end = keys.due_until(shard, until_ms)
-    found: list[DueRow] = []
-    total, chunk = 0, FIRST_CHUNK
-    cursor.set_range(keys.due_from(shard, from_ms))
-    iterator = cursor.iternext()
-    while total < limit:
-        read = list(islice(iterator, min(chunk, limit - total)))
-        if not read:
-            return found, total, None
-        inside = read if read[-1][0] < end else [(key, value) for key, value in read if key < end]
-        totals = list(accumulate((_count(value) for _, value in inside), initial=total))
-        # Without those after the row with which the limit is reached.
-        used = min(bisect_left(totals, limit), len(inside))
-        found += inside[:used]
-        total = totals[used]
-        if used < len(read):
-            return found, total, _ms_if_of_shard(read[used][0], shard)
-        chunk *= CHUNK_GROWTH
-    following = next(iterator, None)
-    return found, total, _ms_if_of_shard(following[0], shard) if following is not None else None
-
-
-def _head_ms(cursor: lmdb.Cursor[bytes], shard: int) -> int | None:
+def head_ms(cursor: lmdb.Cursor[bytes], shard: int) -> int | None:
     if not cursor.set_range(keys.due_shard(shard)):
         return None
-    return _ms_if_of_shard(cursor.key(), shard)
+    return ms_if_of_shard(cursor.key(), shard)
 
 
-def _ms_if_of_shard(key: bytes, shard: int) -> int | None:
+def ms_if_of_shard(key: bytes, shard: int) -> int | None:
     return keys.due_ms_of(key) if key[keys.DUE_SHARD] == keys.due_shard(shard) else None

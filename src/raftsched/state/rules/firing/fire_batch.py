@@ -70,8 +70,6 @@ class Batch:
     next_execution: int
     # The state of all new executions.
     new_state: bytes
-    # Levels 1 and 2 give ids as the jobs come.
-    numbers_at_once: bool
     executions: list[Segment] = field(default_factory=list)
     job_keys: list[bytes] = field(default_factory=list)
     job_values: list[bytes] = field(default_factory=list)
@@ -85,15 +83,13 @@ class Batch:
     singly: list[tuple[bytes, bytes, bytes]] = field(default_factory=list)
     _parts: list[_Part] = field(default_factory=list)
 
-    def add(self, jobs: DueJobs, heads: Sequence[bytes], state: bytes, tick: bytes, order: Sequence[int] = ()) -> None:
-        """Gives each job an execution. Only levels 1 and 2 follow the `order` of the new ids."""
+    def add(self, jobs: DueJobs, heads: Sequence[bytes], state: bytes, tick: bytes) -> None:
+        """Gives each job an execution, which gets its id in `finish`."""
         self._parts.append(_Part(jobs, heads, state, tick))
-        if self.numbers_at_once:
-            self._number(jobs.lanes, order or range(len(jobs)))
 
-    def add_one_offs(self, jobs: DueJobs, order: Sequence[int] = ()) -> None:
+    def add_one_offs(self, jobs: DueJobs) -> None:
         if jobs:
-            self.add(jobs, [job_row[_EXECUTION_HEAD] for job_row in jobs.rows], _FIRED, b"", order)
+            self.add(jobs, [job_row[_EXECUTION_HEAD] for job_row in jobs.rows], _FIRED, b"")
 
     def add_singly(self, jobs: DueJobs) -> None:
         self.singly += zip(jobs.places, jobs.keys, jobs.rows, strict=True)
@@ -107,7 +103,7 @@ class Batch:
         return [at for at in one_offs if found.rows[at][_LAST] == keys.NO_EXECUTION]
 
     def finish(self, context: ApplyContext) -> None:
-        """Gives ids to the executions that have none yet, in one order for all."""
+        """Gives the executions their ids, in one order for all."""
         if self._parts:
             lanes = _joined([part.jobs.lanes for part in self._parts])
             self._number(lanes, fire_order.as_leased(context, lanes))

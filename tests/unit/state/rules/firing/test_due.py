@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.state.earlier import due_order
 from raftsched.state.results import Fired
 from raftsched.state.rules.firing import due
 from raftsched.store import id_columns, keys, rows
@@ -138,7 +139,7 @@ class DueIndex(RuleBasedStateMachine):
     @rule(shards=st.sets(st.sampled_from(SHARDS)), limit=st.integers(1, 200), level=st.sampled_from((1, 2)))
     def take(self, shards: set[int], limit: int, level: int) -> None:
         self.context.level = level
-        taken, more = due.take(self.context, sorted(shards), limit)
+        taken, more = (due if level == 2 else due_order).take(self.context, sorted(shards), limit)
         ready = self.ready(shards)
         asked = ready[:limit]
         if level == 2:

@@ -1,0 +1,73 @@
+"""Takes due jobs in the order of level 1."""
+
+from __future__ import annotations
+
+import heapq
+from bisect import bisect_left
+from collections.abc import Sequence
+from itertools import accumulate, chain, islice
+
+import lmdb
+
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules.firing import due
+from raftsched.state.rules.firing.due import CHUNK_GROWTH, FIRST_CHUNK, DueRow, Taken
+from raftsched.store import keys
+
+
+def take(context: ApplyContext, shards: Sequence[int], limit: int) -> tuple[Taken, bool]:
+    """Like `due.take`, but within a second, one shard is emptied before the next."""
+    cursor = context.writer.cursor(context.tables.due)
+    now_ms = context.now_ms
+    heads = []
+    for shard in shards:
+        due_ms = due.head_ms(cursor, shard)
+        if due_ms is not None and due_ms <= now_ms:
+            heads.append((due_ms // 1000, shard, due_ms))
+    heapq.heapify(heads)
+    found: list[list[DueRow]] = []
+    left = limit
+    while heads and left > 0:
+        _, shard, due_ms = heads[0]
+        heapq.heappop(heads)
+        # Up to the end of the second in which another shard has something due.
+        until_ms = min(now_ms, heads[0][0] * 1000 + 999) if heads else now_ms
+        due_rows, count, following_ms = _read_range(cursor, shard, due_ms, until_ms, left)
+        found.append(due_rows)
+        left -= count
+        if following_ms is not None and following_ms <= now_ms:
+            heapq.heappush(heads, (following_ms // 1000, shard, following_ms))
+    for neighbours in found:
+        context.writer.delete_neighbours(context.tables.due, [key for key, _ in neighbours])
+        if left < 0 and neighbours is found[-1]:
+            neighbours[-1] = due.cut(context, neighbours[-1], -left)
+    return Taken.of(chain.from_iterable(found)), left < 0 or bool(heads)
+
+
+def _read_range(
+    cursor: lmdb.Cursor[bytes], shard: int, from_ms: int, until_ms: int, limit: int
+) -> tuple[list[DueRow], int, int | None]:
+    """The shard's rows up to that time and `limit` keys, the number of their keys, and the next row's due time.
+
+    The last row may stand for keys beyond the limit.
+    """
+    end = keys.due_until(shard, until_ms)
+    found: list[DueRow] = []
+    total, chunk = 0, FIRST_CHUNK
+    cursor.set_range(keys.due_from(shard, from_ms))
+    iterator = cursor.iternext()
+    while total < limit:
+        read = list(islice(iterator, min(chunk, limit - total)))
+        if not read:
+            return found, total, None
+        inside = read if read[-1][0] < end else [(key, value) for key, value in read if key < end]
+        totals = list(accumulate((due.count_of(value) for _, value in inside), initial=total))
+        # Without those after the row with which the limit is reached.
+        used = min(bisect_left(totals, limit), len(inside))
+        found += inside[:used]
+        total = totals[used]
+        if used < len(read):
+            return found, total, due.ms_if_of_shard(read[used][0], shard)
+        chunk *= CHUNK_GROWTH
+    following = next(iterator, None)
+    return found, total, due.ms_if_of_shard(following[0], shard) if following is not None else None
