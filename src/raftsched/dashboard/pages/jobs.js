@@ -46,7 +46,7 @@ export function jobsPage() {
   const { q, namespace, handler, queue, label, cursor } = route().query;
   const outcome = chosen("outcome", OUTCOMES);
   const where = {
-    name_contains: q?.trim(),
+    name_contains: q?.trim() || undefined,
     namespace,
     handler,
     queue,

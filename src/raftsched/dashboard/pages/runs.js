@@ -26,7 +26,7 @@ export function runsPage() {
   const { q, namespace, handler, queue, cause, cursor } = route().query;
   const kind = chosen("status", STATUSES);
   const executions = {
-    name_contains: q?.trim(),
+    name_contains: q?.trim() || undefined,
     namespace,
     handler,
     queue,
