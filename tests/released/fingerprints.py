@@ -5,8 +5,14 @@ import sys
 from google.protobuf import descriptor_pool, message_factory
 
 import raftsched.api.server  # noqa: F401  loads every message of the API
-from raftsched.api.calls.request_ids import once
-from raftsched.api.jobs.convert import create_jobs_command
+
+try:
+    from raftsched.api.calls.request_ids import once
+    from raftsched.api.jobs.convert import create_jobs_command
+except ModuleNotFoundError:
+    # Releases up to 0.2.0 have these modules.
+    from raftsched.api.convert import create_jobs_command
+    from raftsched.api.once import once
 
 NOW_MS = 1_800_000_000_000
 

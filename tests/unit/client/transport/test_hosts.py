@@ -33,7 +33,7 @@ async def test_greenlets_share_a_client_and_run_while_it_waits(
         {before_import}
         import asyncio
         from raftsched.client import ClientClosed, SyncClient
-        from raftsched.client import channels
+        from raftsched.client.transport import channels
         channels._FIRST_ATTEMPT_S = 30
         client = SyncClient()
         {after_import}
