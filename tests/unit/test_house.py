@@ -287,7 +287,8 @@ def test_files_say_their_one_reason_to_exist_and_are_short(folder: str) -> None:
     problems = []
     for path in own_python_files(folder):
         text = path.read_text()
-        is_empty_package = path.name == "__init__.py" and not text.strip()
+        is_room = path.is_relative_to(PACKAGE) and not any(map(path.is_relative_to, GENERATED))
+        is_empty_package = path.name == "__init__.py" and not text.strip() and not is_room
         # The name of a unit test of one layer says all: which module it is about.
         is_mirror = path.parent.parent.is_relative_to(ROOT / "tests" / "unit")
         if not is_empty_package and not is_mirror and not ast.get_docstring(ast.parse(text)):

@@ -1,4 +1,6 @@
-"""The pumps between the outside and the state machine: they turn time, credits and calls into commands.
+"""Pumps that turn time, credit and calls into commands. A pump may be late, repeat itself or die.
 
-A pump may be late, repeat itself or die; what is right is decided in state/ alone.
+* The time to fire: `fire_pump`; past a backlog, `fire_ahead`. The node that fires a shard: `shards`.
+* The size and time of leases: `lease_pump`, `lease_pace`. Workers' messages: `worker_stream`, `worker_messages`.
+* The leader's chores: `leader_duties` (deadlines), `tick_pump` (cron ticks), `reclaim_pump`, `sweep_pump`, `bulk_pump`.
 """

@@ -1,1 +1,1 @@
-"""The alert service, and the delivery of alerts by webhook and e-mail."""
+"""The alert service, and the delivery of alerts: `courier.py` decides the order and the retries."""

@@ -1,1 +1,1 @@
-"""Create or update by name: plans the changes that a request needs, and has them carried out."""
+"""Create or update by name, for `ensure` and `apply`: decides what is created, changed, replaced or pruned."""

@@ -1,1 +1,1 @@
-"""QueueService and LimitService."""
+"""QueueService and LimitService: valid limits, and the answers about queues."""

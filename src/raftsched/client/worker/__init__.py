@@ -1,4 +1,8 @@
-"""The worker: leases executions over streams, runs their handlers and reports the results."""
+"""The worker: leases executions over streams, runs their handlers and reports the results. Start at `app.py`.
+
+* The work that it asks for: `credit`, `link`; `stalls` gives work back. The sending of results: `outbox`.
+* The call of a handler: `runners`, `signatures`, `threads`, `processes`. Heartbeats and lost leases: `session`.
+"""
 
 from raftsched.client.worker.app import Worker, WorkerStats
 
