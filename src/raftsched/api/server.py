@@ -194,7 +194,7 @@ def _public_services(core: Core, wall_ms: Callable[[], int], alerts: AlertSettin
         _service(explain_pb2_grpc.add_ExplainServiceServicer_to_server, ExplainService(gate, wall_ms)),
         _service(forecast_pb2_grpc.add_ForecastServiceServicer_to_server, ForecastService(gate, wall_ms)),
         _service(queue_pb2_grpc.add_QueueServiceServicer_to_server, QueueService(gate, wall_ms)),
-        _service(bulk_pb2_grpc.add_BulkServiceServicer_to_server, BulkService(gate)),
+        _service(bulk_pb2_grpc.add_BulkServiceServicer_to_server, BulkService(gate, wall_ms)),
         _service(alert_pb2_grpc.add_AlertServiceServicer_to_server, AlertService(gate, alerts)),
         _service(event_pb2_grpc.add_EventServiceServicer_to_server, EventService(gate)),
         _service(dedup_pb2_grpc.add_DedupServiceServicer_to_server, DedupService(gate)),

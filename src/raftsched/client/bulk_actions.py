@@ -42,6 +42,8 @@ class BulkPreview:
     count: int
     newest_id: int
     example_ids: tuple[int, ...]
+    # The counted jobs that were due and had not fired, in a form that only `create_bulk_action` reads.
+    due_jobs: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -36,7 +36,6 @@ from raftsched.state.memory.catalog import decode_profile
 from raftsched.state.memory.refusals import is_refusal
 from raftsched.state.memory.tally import Tally
 from raftsched.state.memory.ticks import ScheduleNeed
-from raftsched.state.queries.backlogs import Backlogs
 from raftsched.state.results import Effects, Rejected, Result
 from raftsched.state.rules.alerts.immediate import raise_and_resolve
 from raftsched.state.rules.firing import due, due_lanes
@@ -98,7 +97,6 @@ class Machine:
         self.now_ms = state.now_ms
         self.digest = state.digest
         self.counters = state
-        self.backlogs = Backlogs(self._context.queues)
         self._show()
 
     def _show(self) -> None:

@@ -44,7 +44,7 @@ BULK_STATE_DONE: BulkState
 BULK_STATE_CANCELLED: BulkState
 
 class BulkAction(_message.Message):
-    __slots__ = ("id", "kind", "jobs", "executions", "all", "note", "newest_id", "expected", "state", "changed", "refused", "refusals", "progress", "caller", "create_time", "end_time")
+    __slots__ = ("id", "kind", "jobs", "executions", "all", "note", "newest_id", "expected", "due_jobs", "state", "changed", "refused", "refusals", "progress", "caller", "create_time", "end_time")
     ID_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
     JOBS_FIELD_NUMBER: _ClassVar[int]
@@ -53,6 +53,7 @@ class BulkAction(_message.Message):
     NOTE_FIELD_NUMBER: _ClassVar[int]
     NEWEST_ID_FIELD_NUMBER: _ClassVar[int]
     EXPECTED_FIELD_NUMBER: _ClassVar[int]
+    DUE_JOBS_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     CHANGED_FIELD_NUMBER: _ClassVar[int]
     REFUSED_FIELD_NUMBER: _ClassVar[int]
@@ -69,6 +70,7 @@ class BulkAction(_message.Message):
     note: str
     newest_id: int
     expected: int
+    due_jobs: DueJobs
     state: BulkState
     changed: int
     refused: int
@@ -77,7 +79,17 @@ class BulkAction(_message.Message):
     caller: _audit_pb2.Caller
     create_time: _timestamp_pb2.Timestamp
     end_time: _timestamp_pb2.Timestamp
-    def __init__(self, id: _Optional[int] = ..., kind: _Optional[_Union[BulkKind, str]] = ..., jobs: _Optional[_Union[_job_pb2.JobFilter, _Mapping]] = ..., executions: _Optional[_Union[_execution_pb2.ExecutionFilter, _Mapping]] = ..., all: _Optional[bool] = ..., note: _Optional[str] = ..., newest_id: _Optional[int] = ..., expected: _Optional[int] = ..., state: _Optional[_Union[BulkState, str]] = ..., changed: _Optional[int] = ..., refused: _Optional[int] = ..., refusals: _Optional[_Iterable[_Union[BulkRefusal, _Mapping]]] = ..., progress: _Optional[float] = ..., caller: _Optional[_Union[_audit_pb2.Caller, _Mapping]] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., kind: _Optional[_Union[BulkKind, str]] = ..., jobs: _Optional[_Union[_job_pb2.JobFilter, _Mapping]] = ..., executions: _Optional[_Union[_execution_pb2.ExecutionFilter, _Mapping]] = ..., all: _Optional[bool] = ..., note: _Optional[str] = ..., newest_id: _Optional[int] = ..., expected: _Optional[int] = ..., due_jobs: _Optional[_Union[DueJobs, _Mapping]] = ..., state: _Optional[_Union[BulkState, str]] = ..., changed: _Optional[int] = ..., refused: _Optional[int] = ..., refusals: _Optional[_Iterable[_Union[BulkRefusal, _Mapping]]] = ..., progress: _Optional[float] = ..., caller: _Optional[_Union[_audit_pb2.Caller, _Mapping]] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+
+class DueJobs(_message.Message):
+    __slots__ = ("first_job_id", "last_job_id", "due_time")
+    FIRST_JOB_ID_FIELD_NUMBER: _ClassVar[int]
+    LAST_JOB_ID_FIELD_NUMBER: _ClassVar[int]
+    DUE_TIME_FIELD_NUMBER: _ClassVar[int]
+    first_job_id: int
+    last_job_id: int
+    due_time: _timestamp_pb2.Timestamp
+    def __init__(self, first_job_id: _Optional[int] = ..., last_job_id: _Optional[int] = ..., due_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class BulkRefusal(_message.Message):
     __slots__ = ("id", "reason", "message")
@@ -100,18 +112,20 @@ class PreviewBulkActionRequest(_message.Message):
     def __init__(self, action: _Optional[_Union[BulkAction, _Mapping]] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
 
 class PreviewBulkActionResponse(_message.Message):
-    __slots__ = ("count", "next_page_token", "index", "newest_id", "example_ids")
+    __slots__ = ("count", "next_page_token", "index", "newest_id", "example_ids", "due_jobs")
     COUNT_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
     NEWEST_ID_FIELD_NUMBER: _ClassVar[int]
     EXAMPLE_IDS_FIELD_NUMBER: _ClassVar[int]
+    DUE_JOBS_FIELD_NUMBER: _ClassVar[int]
     count: int
     next_page_token: str
     index: int
     newest_id: int
     example_ids: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, count: _Optional[int] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ..., newest_id: _Optional[int] = ..., example_ids: _Optional[_Iterable[int]] = ...) -> None: ...
+    due_jobs: DueJobs
+    def __init__(self, count: _Optional[int] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ..., newest_id: _Optional[int] = ..., example_ids: _Optional[_Iterable[int]] = ..., due_jobs: _Optional[_Union[DueJobs, _Mapping]] = ...) -> None: ...
 
 class CreateBulkActionRequest(_message.Message):
     __slots__ = ("action", "request_id")

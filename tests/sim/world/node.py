@@ -200,7 +200,7 @@ class SimNode:
         self._explain = ExplainService(gate, self.core.wall_ms)
         self._limits = LimitService(gate)
         self._calendars = CalendarService(gate)
-        self._bulk = BulkService(gate)
+        self._bulk = BulkService(gate, self.core.wall_ms)
         self._change_key = partial(change_key, DedupService(gate))
         self._backfills = BackfillService(gate, self.core.wall_ms)
         self._apply = ApplyService(gate, self.core.wall_ms)

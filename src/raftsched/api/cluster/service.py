@@ -19,6 +19,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import BackupNotRead, RaftschedError
 from raftsched.model.zones import database_version
 from raftsched.state.machine import Machine
+from raftsched.state.queries.backlogs import queue_figures
 from raftsched.state.queries.cluster import WorkerRecord, counts, kept, list_workers, oldest_due_ms, queue_names
 from raftsched.state.results import VerificationStarted
 from raftsched.v1 import cluster_pb2, cluster_pb2_grpc, job_pb2
@@ -57,7 +58,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
             beside = kept(view)
             oldest = oldest_due_ms(view)
             workers = list_workers(view)
-            figures = machine.backlogs.figures(view, known.now_ms)
+            figures = queue_figures(view, machine.queues, known.now_ms)
             ready = dict(machine.ready_by_queue) | {name: figures.stats(name).ready for name in figures.backlogs}
             queues = _queues(queue_names(view, MOST_QUEUES), ready, workers)
         return cluster_pb2.GetStatusResponse(

@@ -10,6 +10,7 @@ from raftsched.model.phrases import counted, listed, moment, rough_span, sentenc
 from raftsched.state.machine import Machine
 from raftsched.state.memory.catalog import Profile, decode_profile
 from raftsched.state.memory.queues import QueueStats
+from raftsched.state.queries.backlogs import queue_figures
 from raftsched.state.queries.executions import get_execution
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
@@ -30,7 +31,7 @@ class Scene:
     time_zone: str
 
     def queue(self, name: str) -> QueueStats:
-        return self.machine.backlogs.figures(self.view, self.now_ms).stats(name)
+        return queue_figures(self.view, self.machine.queues, self.now_ms).stats(name)
 
     def at(self, time_ms: int) -> str:
         return moment(time_ms, self.time_zone)

@@ -15,6 +15,7 @@ from raftsched.model.errors import RaftschedError
 from raftsched.node.certificates import CertificateExpiry
 from raftsched.node.vitals import Vitals
 from raftsched.state.machine import Machine
+from raftsched.state.queries.backlogs import queue_figures
 from raftsched.store.environment import Store
 from raftsched.v1 import cluster_pb2
 
@@ -65,7 +66,7 @@ class Scrape:
         try:
             with self.store.read() as view:
                 return [
-                    *of_jobs.queues(self.machine.backlogs.figures(view, now_ms), view),
+                    *of_jobs.queues(queue_figures(view, self.machine.queues, now_ms), view),
                     *of_jobs.limits(self.machine.queues.limits),
                     *of_jobs.stored(view, now_ms),
                     *of_jobs.watched(view, now_ms),

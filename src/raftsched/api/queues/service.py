@@ -17,6 +17,7 @@ from raftsched.model import levels, limits
 from raftsched.model.errors import QueueNotFound
 from raftsched.state.memory.queue_meters import Flow
 from raftsched.state.memory.queues import QueueStats
+from raftsched.state.queries.backlogs import queue_figures
 from raftsched.state.queries.cluster import get_worker
 from raftsched.state.queries.pages import PAGE_MAX_BYTES
 from raftsched.state.queries.queues import list_queues
@@ -39,11 +40,11 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
         limit, scope = page_size(request.page_size), f"{request.busy}/{request.prefix}".encode()
         after = decode_text_token(request.page_token, Listing.QUEUES, scope)
         await self._gate.wait_readable(request.read, context)
-        backlogs, now_ms = self._core.machine.backlogs, self._now_ms()
+        queues, now_ms = self._core.machine.queues, self._now_ms()
 
         def look() -> queue_pb2.ListQueuesResponse:
             with self._core.store.read() as view:
-                figures = backlogs.figures(view, now_ms, afresh=request.read.linearizable)
+                figures = queue_figures(view, queues, now_ms, afresh=request.read.linearizable)
                 page = list_queues(view, figures, prefix=request.prefix, busy=request.busy, after=after, limit=limit)
                 return queue_pb2.ListQueuesResponse(
                     queues=[self._message(stats, now_ms) for stats in page.items],
@@ -119,7 +120,7 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
 
         def look() -> QueueStats:
             with self._core.store.read() as view:
-                return self._core.machine.backlogs.figures(view, now_ms, afresh=afresh).stats(name)
+                return queue_figures(view, self._core.machine.queues, now_ms, afresh=afresh).stats(name)
 
         return self._message(await asyncio.to_thread(look), now_ms)
 

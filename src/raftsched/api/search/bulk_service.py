@@ -2,7 +2,7 @@
 
 import asyncio
 import copy
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from itertools import islice
 
@@ -18,13 +18,14 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.bulk_kinds import ON_EXECUTIONS
 from raftsched.model.errors import InvalidField, RaftschedError
-from raftsched.state.queries import bulk_search
-from raftsched.state.queries.search.steps import take
+from raftsched.state.commands.bulk import check_due_jobs
+from raftsched.state.queries import bulk_due_jobs, bulk_search
+from raftsched.state.queries.search.steps import Step, take
 from raftsched.state.results import BulkActionCreated
 from raftsched.state.rules.jobs import bulk_actions
 from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
 from raftsched.store import keys
-from raftsched.store.environment import View
+from raftsched.store.environment import View, level_of
 from raftsched.v1 import bulk_pb2, bulk_pb2_grpc, execution_pb2, job_pb2
 
 # A page of a preview searches in so many turns of the event loop, each for about so many microseconds.
@@ -49,7 +50,8 @@ _REFUSED_BECAUSE = {
 class BulkService(bulk_pb2_grpc.BulkServiceServicer):
     """One per server."""
 
-    def __init__(self, gate: CoreGate) -> None:
+    def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:
+        self._wall_ms = wall_ms
         self._gate = gate
         self._core = gate.core
 
@@ -62,18 +64,24 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         await self._gate.wait_readable(request.read, context)
         with self._core.store.read() as view:
             _resolve(view, action)
+            self._add_due_jobs(view, action)
             state = view.state()
         newest_id = state.executions if action.kind in ON_EXECUTIONS else state.jobs
         if action.HasField("newest_id"):
             newest_id = min(newest_id, action.newest_id)
         position, first_position = place or (newest_id, newest_id)
         answer = bulk_pb2.PreviewBulkActionResponse(index=state.applied_index, newest_id=first_position)
+        action.newest_id = first_position
+        if position <= first_position:
+            position = min(position, newest_id)
+        if action.HasField("due_jobs") and not place:
+            answer.due_jobs.CopyFrom(action.due_jobs)
         for _ in range(PREVIEW_TURNS):
             with self._core.store.read() as view:
-                walk = bulk_search.newest_first(view, action, min(position, newest_id))
-                page = take(walk, limit=TURN_COST, max_cost=TURN_COST)
+                page = take(_counted(view, action, position), limit=TURN_COST, max_cost=TURN_COST)
             answer.count += len(page.items)
-            answer.example_ids.extend([item for item, _ in page.items[: EXAMPLES - len(answer.example_ids)]])
+            examples = [item for item, _ in page.items[: EXAMPLES - len(answer.example_ids)]]
+            answer.example_ids.extend(filter(None, examples))
             if not page.next:
                 return answer
             position = page.next
@@ -95,6 +103,7 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
             if known := bulk_actions.action_of_request(view, key, create.fingerprint):
                 return bulk_pb2.CreateBulkActionResponse(action=_message(view, known), index=self._gate.answered_index)
             _resolve(view, action)
+            self._add_due_jobs(view, action)
         create.action = action.SerializeToString(deterministic=True)
         created = await self._gate.submit(command_pb2.Command(create_bulk_action=create), context)
         assert isinstance(created, BulkActionCreated)
@@ -135,12 +144,30 @@ class BulkService(bulk_pb2_grpc.BulkServiceServicer):
         action, index = await self._read(request.id, job_pb2.ReadOptions(), context)
         return bulk_pb2.CancelBulkActionResponse(action=action, index=index)
 
+    def _add_due_jobs(self, view: View, action: bulk_pb2.BulkAction) -> None:
+        """Adds the jobs that are due now, unless the caller has passed the bounds of an earlier count."""
+        state = view.state()
+        check_due_jobs(action, state.jobs, level_of(view))
+        is_counted = action.HasField("newest_id") or action.HasField("due_jobs")
+        if not is_counted and (due := bulk_due_jobs.due_now(view, action, max(self._wall_ms(), state.now_ms))):
+            action.due_jobs.CopyFrom(due)
+
     async def _read(
         self, number: int, options: job_pb2.ReadOptions, context: RpcContext
     ) -> tuple[bulk_pb2.BulkAction, int]:
         await self._gate.wait_readable(options, context)
         with self._core.store.read() as view:
             return _message(view, number), view.state().applied_index
+
+
+def _counted(view: View, action: bulk_pb2.BulkAction, position: int) -> Iterator[Step[int]]:
+    """The action's items, and then its due jobs as items with the id 0. Their positions lie beyond `newest_id`."""
+    newest_job = position - action.newest_id
+    if newest_job <= 0:
+        yield from (step for step in bulk_search.newest_first(view, action, position) if step.position)
+        newest_job = action.due_jobs.last_job_id
+    for job, cost, found in bulk_due_jobs.newest_first(view, action, newest_job):
+        yield Step(action.newest_id + job, cost, (0, b"") if found else None)
 
 
 def _message(view: View, number: int) -> bulk_pb2.BulkAction:
@@ -191,7 +218,9 @@ def _resolve(view: View, action: bulk_pb2.BulkAction) -> None:
 
 def _fingerprint(action: bulk_pb2.BulkAction) -> bytes:
     """A caller who repeats the preview too gets other numbers from it, so these do not count."""
-    return keys.digest_key((canonical_bytes(_without(action, "newest_id", "expected")),))[:FINGERPRINT_BYTES]
+    return keys.digest_key((canonical_bytes(_without(action, "newest_id", "expected", "due_jobs")),))[
+        :FINGERPRINT_BYTES
+    ]
 
 
 def _without(given: bulk_pb2.BulkAction, *fields: str) -> bulk_pb2.BulkAction:

@@ -115,8 +115,8 @@ def _act(
     elif not preview.count and (manner.dry_run or not (connection.as_json or manner.request_id)):
         click.echo(f"there is no matching {noun} to {verb}")
     elif manner.dry_run:
-        more = ", …" if preview.count > len(preview.example_ids) else ""
-        click.echo(f"would {deed}: {', '.join(map(str, preview.example_ids))}{more}")
+        more = ["…"] if preview.count > len(preview.example_ids) else []
+        click.echo(f"would {deed}: {', '.join([*map(str, preview.example_ids), *more])}")
     else:
         if preview.count and not manner.yes:
             _confirm(connection, deed)

@@ -25,14 +25,15 @@ class BulkCalls(ClientPart):
     async def preview_bulk_action(self, /, kind: BulkKind, *, all: bool = False, **where: Any) -> BulkPreview:
         """Counts the items that `create_bulk_action` would take now. Changes nothing."""
         request = bulk_pb2.PreviewBulkActionRequest(action=self._bulk_action(kind, where, all=all))
-        count = 0
+        count, due_jobs = 0, ""
         examples: tuple[int, ...] = ()
         while True:
             request.read.CopyFrom(self._read(not request.page_token))
             page = await self._call(lambda stubs: stubs.bulk.PreviewBulkAction, request)
             count, examples = count + page.count, (*examples, *page.example_ids)[:_EXAMPLES]
+            due_jobs = due_jobs or page.due_jobs.SerializeToString().hex()
             if not page.next_page_token:
-                return BulkPreview(count=count, newest_id=page.newest_id, example_ids=examples)
+                return BulkPreview(count=count, newest_id=page.newest_id, example_ids=examples, due_jobs=due_jobs)
             request.page_token = page.next_page_token
 
     async def create_bulk_action(
@@ -59,6 +60,8 @@ class BulkCalls(ClientPart):
         if preview is not None:
             require(preview, BulkPreview, "preview")
             action.newest_id, action.expected = preview.newest_id, preview.count
+            if preview.due_jobs:
+                action.due_jobs.ParseFromString(bytes.fromhex(preview.due_jobs))
         request = build(bulk_pb2.CreateBulkActionRequest, action=action, request_id=convert.request_id(request_id))
         return bulk_action_value((await self._mutate(lambda stubs: stubs.bulk.CreateBulkAction, request)).action)
 

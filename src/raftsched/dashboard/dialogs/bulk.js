@@ -11,6 +11,7 @@ import { code, facts, notice } from "../ui/layout.js";
 import { noteField } from "./pause.js";
 
 /** @typedef {Pick<Api.Calls["POST /api/bulk-actions"]["request"], "jobs" | "executions">} Selection */
+/** @typedef {{expected: number} & Pick<Api.Calls["POST /api/bulk-actions"]["request"], "newest_id" | "due_jobs">} Counted */
 
 const KINDS = {
   REPLAY_DEAD_LETTERS: { verb: "Replay", noun: "dead letter", effect: "Each starts a new run.", final: false },
@@ -35,7 +36,7 @@ async function askBulk(kind, selection, about) {
   const { verb, noun, effect, final } = KINDS[kind];
   const request = { kind, ...selection, all: true };
   const form = { note: "" };
-  /** @type {import("../api/readings.js").Reading<{expected: number, newest_id: string | null}>} */
+  /** @type {import("../api/readings.js").Reading<Counted>} */
   const tally = { pending: true, readMs: 0 };
   const body = () => [
     about && code(about),
@@ -64,7 +65,8 @@ async function askBulk(kind, selection, about) {
   try {
     for (let cursor = ""; tally.pending; redraw()) {
       const page = await call("POST /api/bulk-actions:preview", { ...request, cursor }, { signal });
-      tally.data = { expected: (tally.data?.expected ?? 0) + page.count, newest_id: page.newest_id };
+      const due_jobs = tally.data?.due_jobs ?? page.due_jobs;
+      tally.data = { expected: (tally.data?.expected ?? 0) + page.count, newest_id: page.newest_id, due_jobs };
       cursor = page.next_cursor ?? "";
       tally.pending = !!cursor;
     }

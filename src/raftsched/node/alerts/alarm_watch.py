@@ -14,6 +14,7 @@ from raftsched.model.durations import format_duration
 from raftsched.node.alerts.settings import AlertSettings
 from raftsched.node.certificates import CertificateExpiry
 from raftsched.state.machine import Machine
+from raftsched.state.queries.backlogs import queue_figures
 from raftsched.v1 import alert_pb2
 from raftsched.v1.alert_pb2 import Alert
 
@@ -91,7 +92,7 @@ class AlarmWatch:
         limit_ms = self._settings.queue_stalled_after_ms
         if not limit_ms:
             return
-        figures = self._machine.backlogs.figures(self._machine.view(), now_ms, behind_ms=limit_ms // 2)
+        figures = queue_figures(self._machine.view(), self._machine.queues, now_ms, behind_ms=limit_ms // 2)
         alarmed = {subject.queue: None for subject in self._machine.alerts.alarms if subject.queue}
         others = list(islice(self._queues, _QUEUES_A_LOOK))
         if not others:

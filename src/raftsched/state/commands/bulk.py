@@ -10,8 +10,8 @@ from itertools import islice
 from google.protobuf.message import DecodeError
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import errors, limits
-from raftsched.model.bulk_kinds import ON_EXECUTIONS
+from raftsched.model import errors, levels, limits
+from raftsched.model.bulk_kinds import ON_EXECUTIONS, due_job_rank, length
 from raftsched.model.errors import InvalidField, TooManyBulkActions
 from raftsched.state.commands.cancel import apply_cancel_job
 from raftsched.state.commands.cancel_execution import apply_cancel_execution
@@ -20,6 +20,7 @@ from raftsched.state.commands.delete import apply_delete_job
 from raftsched.state.commands.pause import apply_pause_job, apply_resume_job
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import BulkActionCreated, CancelNeedsWorker, Done
+from raftsched.state.rules.firing import overdue_runs
 from raftsched.state.rules.jobs import bulk_actions
 from raftsched.state.rules.records import audit
 from raftsched.state.rules.requests import idempotency_keys
@@ -34,6 +35,8 @@ REFUSALS_KEPT = 20
 # A step ends after so many items or written rows, which take some 5 to 10 ms.
 STEP_ITEMS = 100
 STEP_ROWS = 600
+# The end of the year 9999, beyond which a Timestamp is not valid.
+_LAST_SECOND = 253_402_300_800
 
 # The item has ended or gone since the leader found it, so it no longer matches.
 _OVERTAKEN = (errors.JobNotFound, errors.JobFinished, errors.ExecutionNotFound, errors.ExecutionFinished)
@@ -43,6 +46,7 @@ _REFUSED = (errors.JobRunning, errors.JobStateForbids, errors.IllegalTransition,
 def apply_create_bulk_action(context: ApplyContext, command: command_pb2.CreateBulkAction) -> BulkActionCreated:
     """Raises InvalidField, IdempotencyConflict or TooManyBulkActions, having written nothing."""
     asked = _checked(command)
+    check_due_jobs(asked, context.state.jobs, context.level)
     view, table = context.writer.view(), context.tables.bulk_actions
     if known := bulk_actions.action_of_request(view, command.key, command.fingerprint):
         return BulkActionCreated(known)
@@ -81,6 +85,8 @@ def apply_bulk_step(context: ApplyContext, command: command_pb2.BulkStep) -> Don
         return Done()
     action = bulk_actions.whole(stored)
     budget = Budget(context.writer, STEP_ROWS)
+    if stored.passed >= action.newest_id and action.HasField("due_jobs"):
+        return _step_over_due_jobs(context, command, stored, action, budget)
     changed: list[int] = []
     namespaces: set[str] = set()
     for count, item in enumerate(command.items):
@@ -100,7 +106,35 @@ def apply_bulk_step(context: ApplyContext, command: command_pb2.BulkStep) -> Don
         changed = audit.jobs_of_executions(context, [*map(keys.pack_id, changed)])
         namespaces = audit.namespaces_of(context, changed)
     audit.link_jobs(context, stored.record, changed, namespaces)
-    if stored.passed >= action.newest_id:
+    return _end_step(context, stored, action)
+
+
+def _step_over_due_jobs(
+    context: ApplyContext,
+    command: command_pb2.BulkStep,
+    stored: command_pb2.StoredBulkAction,
+    action: bulk_pb2.BulkAction,
+    budget: Budget,
+) -> Done:
+    """The items are jobs. Each fires if it still waits, and its executions since the count are cancelled."""
+    due_ms, changed = action.due_jobs.due_time.ToMilliseconds(), []
+    for count, job in enumerate(command.items):
+        if budget.is_spent or count == STEP_ITEMS:
+            break
+        if stored.passed < (rank := due_job_rank(action, job)) <= length(action):
+            stored.passed = rank
+            fired = overdue_runs.fire(context, keys.pack_id(job), due_ms, after_execution=action.newest_id)
+            changed += [job for execution in fired if _change(context, action, stored.status, execution)]
+    else:
+        stored.passed = max(stored.passed, command.passed_after)
+    stored.status.changed += len(changed)
+    jobs = list(dict.fromkeys(changed))
+    audit.link_jobs(context, stored.record, jobs, audit.namespaces_of(context, jobs))
+    return _end_step(context, stored, action)
+
+
+def _end_step(context: ApplyContext, stored: command_pb2.StoredBulkAction, action: bulk_pb2.BulkAction) -> Done:
+    if stored.passed >= length(action):
         _end(context, stored, bulk_pb2.BULK_STATE_DONE)
     else:
         _put(context, stored)
@@ -178,6 +212,19 @@ def _checked(command: command_pb2.CreateBulkAction) -> bulk_pb2.BulkAction:
     if len(command.fingerprint) != idempotency_keys.FINGERPRINT_BYTES:
         raise InvalidField(f"is not {idempotency_keys.FINGERPRINT_BYTES} bytes", field="fingerprint")
     return asked
+
+
+def check_due_jobs(action: bulk_pb2.BulkAction, newest_job: int, level: int) -> None:
+    """Raises InvalidField or NodeTooOld."""
+    if not action.HasField("due_jobs"):
+        return
+    due, field = action.due_jobs, "action.due_jobs"
+    levels.require(levels.LEVEL_3, level, field=field)
+    if action.kind != bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS:
+        raise InvalidField("is only for CANCEL_EXECUTIONS", field=field)
+    is_time = 0 <= due.due_time.seconds < _LAST_SECOND and 0 <= due.due_time.nanos < 1_000_000_000
+    if not (is_time and 1 <= due.first_job_id <= due.last_job_id <= newest_job):
+        raise InvalidField("must be the value that a preview has given", field=field)
 
 
 def _end(context: ApplyContext, stored: command_pb2.StoredBulkAction, state: bulk_pb2.BulkState) -> None:

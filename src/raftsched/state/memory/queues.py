@@ -35,6 +35,13 @@ class QueueStats(NamedTuple):
     pause: QueuePauseRow | None
 
 
+class Backlog(NamedTuple):
+    """The ready and unfired work of a queue, and the time since which its oldest unfired job has waited."""
+
+    waiting: int
+    since_ms: int
+
+
 class Queues:
     """The core thread changes it, and any thread may read it. Other threads copy a dict before they walk through it."""
 
@@ -50,6 +57,8 @@ class Queues:
         # The time at which the oldest ready execution became ready, for each queue that has one.
         self.ready_since_ms: dict[str, int] = {}
         self.total_ready = 0
+        # Kept by queries/backlogs.py, on any thread: its latest count, and the times at which that may be used again.
+        self.latest_count: tuple[range, Mapping[str, Backlog]] = range(0), {}
         self.total_rates = Rates()
         self._ages: dict[str, ReadyAges] = {}
         self._filled: dict[str, None] = {}

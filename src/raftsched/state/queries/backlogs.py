@@ -7,9 +7,8 @@ is used again for a while.
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from itertools import takewhile
-from typing import NamedTuple
 
-from raftsched.state.memory.queues import Queues, QueueStats
+from raftsched.state.memory.queues import Backlog, Queues, QueueStats
 from raftsched.state.queries.cluster import oldest_due_ms
 from raftsched.state.queries.jobs import get_profile
 from raftsched.store import keys, rows
@@ -26,13 +25,6 @@ COSTLY_WORK = 5_000
 _WORK_PER_REUSED_MS = 20
 # Neighbouring shards hold jobs that were created together, so a sample takes them far apart.
 SHARD_ORDER = [number * 13 % keys.SHARDS for number in range(keys.SHARDS)]
-
-
-class Backlog(NamedTuple):
-    """The ready and unfired work of a queue, and the time since which its oldest unfired job has waited."""
-
-    waiting: int
-    since_ms: int
 
 
 class QueueFigures:
@@ -63,44 +55,43 @@ class QueueFigures:
         return sorted(since_ms, key=since_ms.__getitem__)
 
 
-class Backlogs:
-    """Keeps the latest costly count. Any thread may ask; no decision of the state machine does."""
+def queue_figures(view: View, live: Queues, now_ms: int, *, afresh: bool = False, behind_ms: int = 0) -> QueueFigures:
+    """Pass the node's clock. Unfired jobs count only once the oldest has been due for `behind_ms`. Any thread."""
+    oldest_ms = oldest_due_ms(view)
+    if oldest_ms is None or oldest_ms > now_ms - behind_ms:
+        return QueueFigures(live, {}, now_ms)
+    valid_ms, backlogs = live.latest_count
+    if afresh or now_ms not in valid_ms:
+        count = _Count(view, now_ms)
+        backlogs = {
+            name: Backlog(live.stats(name, now_ms).ready + round(jobs), count.since_ms[name])
+            for name, jobs in count.unfired.items()
+        }
+        reused_ms = count.work // _WORK_PER_REUSED_MS if count.work > COSTLY_WORK else 0
+        live.latest_count = range(now_ms, now_ms + reused_ms), backlogs
+    return QueueFigures(live, backlogs, now_ms)
 
-    def __init__(self, live: Queues) -> None:
-        self._live = live
-        self._kept: tuple[range, Mapping[str, Backlog]] = range(0), {}
 
-    def figures(self, view: View, now_ms: int, *, afresh: bool = False, behind_ms: int = 0) -> QueueFigures:
-        """Pass the node's clock. Unfired jobs count only once the oldest has been due for `behind_ms`."""
-        oldest_ms = oldest_due_ms(view)
-        if oldest_ms is None or oldest_ms > now_ms - behind_ms:
-            return QueueFigures(self._live, {}, now_ms)
-        valid_ms, backlogs = self._kept
-        if afresh or now_ms not in valid_ms:
-            count = _Count(view, now_ms)
-            backlogs = {
-                name: Backlog(self._live.stats(name, now_ms).ready + round(jobs), count.since_ms[name])
-                for name, jobs in count.unfired.items()
-            }
-            reused_ms = count.work // _WORK_PER_REUSED_MS if count.work > COSTLY_WORK else 0
-            self._kept = range(now_ms, now_ms + reused_ms), backlogs
-        return QueueFigures(self._live, backlogs, now_ms)
+def due_rows(view: View, now_ms: int) -> tuple[list[tuple[bytes, bytes]], int]:
+    """The rows that are due, at most MAX_ROWS and the rest of one shard, and the number of shards read."""
+    found: list[tuple[bytes, bytes]] = []
+    cursor, shards = view.cursor(view.tables.due), 0
+    while shards < keys.SHARDS and len(found) < MAX_ROWS:
+        end = keys.due_until(SHARD_ORDER[shards], now_ms), b""
+        if cursor.set_range(keys.due_shard(SHARD_ORDER[shards])):
+            found += takewhile(end.__gt__, cursor.iternext())
+        shards += 1
+    return found, shards
 
 
 class _Count:
-    """Reads at most MAX_ROWS due rows and the rest of one shard, and two samples of their jobs."""
+    """Counts the due rows, and reads two samples of their jobs."""
 
     def __init__(self, view: View, now_ms: int) -> None:
         self._view = view
         self.unfired: dict[str, float] = {}
         self.since_ms: dict[str, int] = {}
-        found: list[tuple[bytes, bytes]] = []
-        cursor, shards = view.cursor(view.tables.due), 0
-        while shards < keys.SHARDS and len(found) < MAX_ROWS:
-            end = keys.due_until(SHARD_ORDER[shards], now_ms), b""
-            if cursor.set_range(keys.due_shard(SHARD_ORDER[shards])):
-                found += takewhile(end.__gt__, cursor.iternext())
-            shards += 1
+        found, shards = due_rows(view, now_ms)
         self.work = len(found) // 2
         sizes = [value[rows.DUE_COUNT] if len(value) > 1 else 1 for _, value in found]
         # A few jobs of one queue hardly fill a row, so the full rows of another's backlog do not crowd them out.

@@ -6,8 +6,9 @@ from collections.abc import Iterator
 from itertools import takewhile
 
 from raftsched.model import levels
-from raftsched.model.bulk_kinds import ON_EXECUTIONS
+from raftsched.model.bulk_kinds import ON_EXECUTIONS, due_job_rank
 from raftsched.model.transitions import TERMINAL, ExecutionState
+from raftsched.state.queries import bulk_due_jobs
 from raftsched.state.queries.jobs import derived_state, get_profile
 from raftsched.state.queries.search import executions, jobs
 from raftsched.state.queries.search.matchers import LOOKUP_COST
@@ -60,6 +61,10 @@ def find_items(
     """The rows of the next items by their ids, in the action's order, and the number of ids passed after them."""
     if action.kind == bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS:
         return _oldest_first(view, action, passed, limit, max_cost)
+    if passed >= action.newest_id and action.HasField("due_jobs"):
+        due_jobs = bulk_due_jobs.newest_first(view, action, due_job_rank(action, passed + 1))
+        page = take(due_jobs, limit=limit, max_cost=max_cost)
+        return dict(page.items), due_job_rank(action, page.next or action.due_jobs.first_job_id - 1) - 1
     walk = newest_first(view, action, action.newest_id - passed)
     if action.kind in _ENDS_JOBS:
         walk = (_with_history(view, step) for step in walk)

@@ -21,48 +21,12 @@ from raftsched.client import (
 )
 from raftsched.client.errors import DisksNearlyFull
 from raftsched.dispatch import bulk_pump
-from raftsched.dispatch.pending import OnResult
-from raftsched.internal.v1 import command_pb2
 from raftsched.state.commands import bulk
+from tests.unit.api.search.bulk_leader import Leader
 from tests.unit.api.support import Api
 
 REPLAY = BulkKind.REPLAY_DEAD_LETTERS
 HOUR = timedelta(hours=1)
-
-
-class Leader:
-    """A pump whose steps are all applied twice, as if their first answers were late."""
-
-    def __init__(self, api: Api) -> None:
-        self.core = core = api.core
-        self.now_s = 0.0
-        self.proposed: list[tuple[command_pb2.Command, OnResult]] = []
-        self.pump = bulk_pump.BulkPump(
-            machine=core.machine, submit=self.submit, clock=self, refusal_of_work=core.refusal_of_work
-        )
-
-    def monotonic(self) -> float:
-        return self.now_s
-
-    def wall_ms(self) -> int:
-        return self.core.now_ms
-
-    def submit(self, command: command_pb2.Command, ops: int, on_result: OnResult, *, timeout_s: float = 5.0) -> None:
-        assert min(ops, timeout_s) > 0
-        self.proposed.append((command, on_result))
-
-    def search(self) -> None:
-        self.now_s += 0.01
-        self.pump.step(self.now_s)
-
-    def step(self) -> bool:
-        self.search()
-        if not self.proposed:
-            return False
-        command, on_result = self.proposed.pop()
-        on_result(self.core.apply(command))
-        self.core.apply(command)
-        return True
 
 
 @pytest.fixture

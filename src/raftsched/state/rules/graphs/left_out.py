@@ -5,7 +5,7 @@ recurring upstreams are. A skip begins no instance: it counts only where another
 """
 
 from collections.abc import Iterator
-from itertools import islice, takewhile
+from itertools import islice
 
 from raftsched.state.context import ApplyContext
 from raftsched.store import id_columns, keys, rows
@@ -88,7 +88,9 @@ class LeftOut:
         earlier = rows_beyond(
             context.writer.cursor(context.tables.skipped), job_key + keys.pack_id(time_ms + 1), backwards=True
         )
-        for key, value in takewhile(lambda row: row[0].startswith(job_key), islice(earlier, _LOOKED_BACK)):
+        for key, value in islice(earlier, _LOOKED_BACK):
+            if not key.startswith(job_key):
+                break
             skip = rows.SkippedRow.unpack(value)
             if skip.last_scheduled_for_ms >= time_ms:
                 job_row = context.writer.get(context.tables.jobs, job_key)

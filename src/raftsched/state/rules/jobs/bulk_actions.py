@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model.bulk_kinds import length
 from raftsched.model.errors import BulkActionNotFound, IdempotencyConflict
 from raftsched.store import keys
 from raftsched.store.environment import Reader, View
@@ -27,7 +28,7 @@ def whole(stored: command_pb2.StoredBulkAction) -> bulk_pb2.BulkAction:
     elif action.expected:
         action.progress = min(1.0, (action.changed + action.refused) / action.expected)
     elif action.newest_id:
-        action.progress = stored.passed / action.newest_id
+        action.progress = stored.passed / length(action)
     return action
 
 

@@ -1,0 +1,60 @@
+"""Finds the due jobs that a cancel of executions takes too: those that had not fired when it was counted."""
+
+from collections.abc import Iterator
+
+from raftsched.model import levels
+from raftsched.model.transitions import TERMINAL, ExecutionState
+from raftsched.state.queries.backlogs import due_rows
+from raftsched.state.queries.jobs import last_execution_row
+from raftsched.state.queries.search import jobs
+from raftsched.state.queries.search.matchers import DECODE_COST, ExecutionMatcher
+from raftsched.state.queries.search.steps import Step
+from raftsched.store import keys, rows
+from raftsched.store.environment import View, level_of
+from raftsched.v1 import bulk_pb2, job_pb2
+
+
+def due_now(view: View, action: bulk_pb2.BulkAction, now_ms: int) -> bulk_pb2.DueJobs | None:
+    """None if no job is due, or if the action would not take the execution of a job that fired now."""
+    wanted, matcher = action.executions, ExecutionMatcher(view, action.executions)
+    if action.kind != bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS or level_of(view) < levels.LEVEL_3:
+        return None
+    if wanted.error_class or wanted.error_contains or wanted.failure_group or not matcher.overlaps(now_ms, now_ms):
+        return None
+    if wanted.states and int(ExecutionState.PENDING) not in wanted.states:
+        return None
+    found, shards = due_rows(view, now_ms)
+    first, last = 1, view.state().jobs
+    if shards == keys.SHARDS:
+        ids = [keys.unpack_id(key[keys.DUE_JOB]) for key, value in found if not value.startswith(rows.DUE_RETRY)]
+        first, last = min(ids, default=last + 1), min(last, max(ids, default=0) + keys.NEIGHBOURS)
+    if wanted.job_id:
+        first, last = max(first, wanted.job_id), min(last, wanted.job_id)
+    due = bulk_pb2.DueJobs(first_job_id=first, last_job_id=last)
+    due.due_time.FromMilliseconds(now_ms)
+    return due if first <= last else None
+
+
+def newest_first(view: View, action: bulk_pb2.BulkAction, newest_job: int) -> Iterator[Step[int]]:
+    """The jobs that still wait, or have fired since the count. A position is the newest job still to be looked at."""
+    wanted, due = action.executions, action.due_jobs
+    due_ms, alike = due.due_time.ToMilliseconds(), job_pb2.JobFilter(labels=wanted.labels)
+    for field in ("namespace", "queue", "handler", "name_contains"):
+        setattr(alike, field, getattr(wanted, field))
+    for position, cost, found in jobs.by_id(view, alike, min(newest_job, due.last_job_id) + 1, newest_first=True):
+        job, job_row = found or (position - 1, None)
+        if job < max(1, due.first_job_id):
+            return
+        if job_row is None or wanted.job_id not in (0, job):
+            yield Step(job, cost)
+        elif rows.number_at(job_row, rows.JOB_LAST_EXECUTION) > action.newest_id and _is_under_way(view, job_row):
+            yield Step(job, cost + DECODE_COST, found)
+        else:
+            waits = job_row[rows.JOB_STATE] == rows.JOB_WAITING
+            is_due = waits and rows.number_at(job_row, rows.JOB_SCHEDULED_FOR) <= due_ms
+            yield Step(job, cost + 1, found if is_due else None)
+
+
+def _is_under_way(view: View, job_row: bytes) -> bool:
+    execution_row = last_execution_row(view, job_row)
+    return execution_row is not None and execution_row[rows.EXECUTION_STATUS] not in TERMINAL

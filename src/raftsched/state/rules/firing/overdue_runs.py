@@ -1,0 +1,39 @@
+"""Turns a job's overdue occurrences into executions, so that a command can treat them like those that had fired."""
+
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules.firing import due_place, fire_singly
+from raftsched.store import keys, rows
+from raftsched.v1 import execution_pb2
+
+# The occurrences of one job that one command fires, and the executions that it looks at.
+AT_ONCE = 100
+_OF_SCHEDULE = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE)
+
+
+def fire(context: ApplyContext, job_key: bytes, due_ms: int, *, after_execution: int) -> list[int]:
+    """Fires the job while it is due by `due_ms`. Returns its executions for that time, newest first.
+
+    They include those that Fire has made after `after_execution`.
+    """
+    fired_before = context.state.executions
+    job_row = context.writer.get(context.tables.jobs, job_key)
+    if job_row is None:
+        return []
+    for _ in range(AT_ONCE):
+        if job_row[rows.JOB_STATE] != rows.JOB_WAITING:
+            break
+        if keys.due_ms_of(due_place.key_of(context, job_key, job_row)) > min(due_ms, context.now_ms):
+            break
+        due_place.remove(context, job_key, job_row)
+        fire_singly.fire_job(context, job_key)
+        (job_row,) = context.writer.get_all(context.tables.jobs, [job_key])
+    found, execution = [], rows.number_at(job_row, rows.JOB_LAST_EXECUTION)
+    for _ in range(2 * AT_ONCE):
+        execution_row = context.executions.get(keys.pack_id(execution)) if execution > after_execution else None
+        if execution_row is None:
+            break
+        was_due = rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR) <= due_ms
+        if execution > fired_before or (was_due and rows.cause_of(execution_row) in _OF_SCHEDULE):
+            found.append(execution)
+        execution = rows.number_at(execution_row, rows.EXECUTION_PREVIOUS)
+    return found

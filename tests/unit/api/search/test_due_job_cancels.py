@@ -1,0 +1,80 @@
+"""A bulk cancel of executions takes the due jobs that have not fired, like those that have."""
+
+from dataclasses import replace
+from datetime import timedelta
+from typing import Any
+
+import pytest
+
+from raftsched.api.search import bulk_service
+from raftsched.client import BulkKind, CatchUpPolicy, ExecutionState, InvalidField, JobSpec, OverlapPolicy
+from raftsched.state.queries import backlogs
+from tests.unit.api.desk import Desk
+from tests.unit.api.search.bulk_leader import Leader
+from tests.unit.api.support import Api
+
+CANCEL = BulkKind.CANCEL_EXECUTIONS
+MINUTE = timedelta(minutes=1)
+
+
+@pytest.mark.parametrize("max_rows", [1, 40_000])
+@pytest.mark.parametrize("fired", [0, 120])
+async def test_a_queue_is_emptied_while_fire_goes_on(
+    api: Api, desk: Desk, monkeypatch: pytest.MonkeyPatch, max_rows: int, fired: int
+) -> None:
+    monkeypatch.setattr(backlogs, "MAX_ROWS", max_rows)
+    monkeypatch.setattr(bulk_service, "PREVIEW_TURNS", 2)
+    monkeypatch.setattr(bulk_service, "TURN_COST", 100)
+    client = desk.client
+    await client.create_many([JobSpec("h", queue="mail"), JobSpec("h", queue="mail"), JobSpec("h")] * 200)
+    later = await desk.create(queue="mail", delay=MINUTE)
+    api.core.fire(limit=fired)
+    preview = await client.preview_bulk_action(CANCEL, queue="mail")
+    desk.advance(minutes=1)
+    new = await desk.create(queue="mail")
+    action = await client.create_bulk_action(CANCEL, queue="mail", preview=preview)
+    while Leader(api).step():
+        api.core.fire(limit=50)
+    api.core.fire()
+    action = await client.get_bulk_action(action.id, linearizable=True)
+    assert (action.state, preview.count, action.changed) == ("DONE", 400, 400)
+    assert sorted(api.core.lease(api.core.open_session(queues=("mail",)), ("mail",)).jobs) == [later, new]
+    assert (await client.get_queue("default")).ready == 200
+
+
+@pytest.mark.parametrize(
+    ("where", "left"),
+    [
+        ({"all": True}, []),
+        ({"handler": "a", "state": ExecutionState.PENDING}, [2]),
+        ({"job": 2}, [1]),
+        ({"labels": {"team": "x"}}, [2]),
+        ({"state": ExecutionState.RUNNING}, [1, 2]),
+        ({"error_contains": "boom"}, [1, 2]),
+    ],
+)
+async def test_the_filter_holds_for_due_jobs(api: Api, desk: Desk, where: dict[str, Any], left: list[int]) -> None:
+    await desk.client.create_many([JobSpec("a", labels={"team": "x"}), JobSpec("b")])
+    await desk.client.create_bulk_action(CANCEL, **where)
+    while Leader(api).step():
+        pass
+    assert list(desk.lease_after().jobs) == left
+
+
+async def test_a_recurring_job_loses_its_due_ticks_and_keeps_the_later_ones(api: Api, desk: Desk) -> None:
+    job = await desk.create(every=MINUTE, catch_up=CatchUpPolicy.ALL, overlap=OverlapPolicy.ALLOW)
+    desk.advance(minutes=3)
+    await desk.client.create_bulk_action(CANCEL, all=True)
+    while Leader(api).step():
+        pass
+    assert list(desk.lease_after(minutes=1).jobs) == [job]
+    assert api.core.machine.counters.executions == 4
+
+
+async def test_the_due_jobs_of_a_preview_go_only_with_a_cancel_of_executions(desk: Desk) -> None:
+    await desk.create()
+    preview = await desk.client.preview_bulk_action(CANCEL, all=True)
+    with pytest.raises(InvalidField, match="only for CANCEL_EXECUTIONS"):
+        await desk.client.create_bulk_action(BulkKind.DELETE_JOBS, all=True, preview=preview)
+    with pytest.raises(InvalidField, match="preview"):
+        await desk.client.create_bulk_action(CANCEL, all=True, preview=replace(preview, due_jobs="08011063"))
