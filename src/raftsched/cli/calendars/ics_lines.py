@@ -14,8 +14,8 @@ _MAX_DEPTH = 10
 _MAX_LINES = 1_000_000
 _TIMES = "DTSTART|DTEND|DURATION|RRULE|RDATE|EXDATE|EXRULE|RECURRENCE-ID|TZOFFSETFROM|TZOFFSETTO"
 _OTHERS = "BEGIN|END|UID|SUMMARY|STATUS|TZID|TZNAME|X-WR-TIMEZONE|X-MICROSOFT-CDO-ALLDAYEVENT"
-_NEEDED = re.compile(rf"^(?:({_TIMES})|{_OTHERS})(?![\w-]).*", re.IGNORECASE | re.MULTILINE)
-_MAX_LINE_LENGTH = 500_000
+_NEEDED = re.compile(rf"^(?:({_TIMES})|{_OTHERS})(?![\w-]).*".encode(), re.IGNORECASE | re.MULTILINE)
+_MAX_LINE_BYTES = 500_000
 
 
 def needed_lines(text: str) -> list[str]:
@@ -23,12 +23,13 @@ def needed_lines(text: str) -> list[str]:
     if text.count("\n") > _MAX_LINES:
         raise ValueError(f"the iCalendar file has more than {_MAX_LINES:,} lines, the limit; export fewer years")
     # RFC 5545, 3.1: a fold takes one blank with it, and may stand anywhere, even between the bytes of a character.
-    text = re.sub(r"(?<!\n)\n+[ \t]", "", text.strip())
-    if text.rpartition("\n")[2].upper() != "END:VCALENDAR":
+    unfolded = re.sub(rb"\n\n+", b"\n", text.encode(errors="surrogateescape").strip())
+    unfolded = unfolded.replace(b"\n ", b"").replace(b"\n\t", b"")
+    if unfolded.rpartition(b"\n")[2].upper() != b"END:VCALENDAR":
         raise ValueError("the iCalendar file does not end with END:VCALENDAR; it may have been cut off")
     lines = []
     components = values = depth = 0
-    for line in _lines(text):
+    for line in _lines(unfolded):
         lines.append(line)
         begins, ends = line[:5].upper() == "BEGIN", line[:3].upper() == "END"
         components += begins
@@ -44,15 +45,15 @@ def needed_lines(text: str) -> list[str]:
     return lines
 
 
-def _lines(text: str) -> Iterator[str]:
-    for found in _NEEDED.finditer(text):
-        if found.end() - found.start() > _MAX_LINE_LENGTH:
-            raise ValueError(f"the line {found[0][:30]!r} is longer than {_MAX_LINE_LENGTH:,} characters, the limit")
-        line = without_undecoded(found[0].rstrip().encode(errors="surrogateescape").decode(errors="surrogateescape"))
+def _lines(unfolded: bytes) -> Iterator[str]:
+    for found in _NEEDED.finditer(unfolded):
+        if found.end() - found.start() > _MAX_LINE_BYTES:
+            raise ValueError(f"the iCalendar file has a line of more than {_MAX_LINE_BYTES:,} bytes, the limit")
+        line = without_undecoded(found[0].decode(errors="surrogateescape")).rstrip()
         name, colon, value = line.rpartition(":")
         if found[1] and colon:
             # Times hold no blanks, but an editor may have left some before a fold.
             value = "".join(value.split())
         yield f"{name}{colon}{value}"
-        if (found[1] or "").upper() == "DURATION":
+        if (found[1] or b"").upper() == b"DURATION":
             yield f"{WRITTEN_DURATION}:{value}"

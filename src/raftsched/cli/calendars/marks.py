@@ -11,17 +11,19 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import date
-from itertools import pairwise
+from itertools import islice, pairwise
 
 from raftsched.cli.calendars.table import Table, is_time, listed, title_of
 from raftsched.cli.reading.dates import MONTH, STAMP
 
+_JUDGED_CELLS = 200_000
 _FEW_VALUES = 3
 # A listing of all working days covers five days of seven.
 _DAILY_SHARE = 0.6
 # Holidays with names of their own do not follow each other for longer than this.
 _LONGEST_FEAST_DAYS = 13
 _LONGEST_VACATION_DAYS = 60
+_ANSWER_BYTES = 4
 _PROSE_LENGTH = 25
 
 
@@ -35,8 +37,11 @@ _TEXT_TITLE = _words(
     r"comment\w* bemerkung hinweis kommentar observa[cç]\w+ info\w* detail 備[註考] 备注 비고 source url link "
     r"weekday wochentag day.of.(?:the.)?week month monat mes mois quarter week year"
 )
+# A column of this title holds either names or answers such as "yes".
+_HOLIDAY_TITLE = re.compile(r"(?:public |bank )?holidays?|feiertage?|ferien|feriado|festivo|festival|fête")
 _KIND_TITLE = _words(
-    r"\w*typ \w*type tipo art kind \w*[ck]ategor\w+ soort rodzaj тип tür 種[類別] 类[型别] 類[型別] 구분 class"
+    r"\w*typ \w*type tipo art kind \w*[ck]ategor\w+ soort rodzaj тип tür 種[類別] 类[型别] 類[型別] 구분 class "
+    r"druh típus tyyppi tip jenis genre nature level group religion observed global national nationwide bundesweit"
 )
 _REGION_TITLE = _words(
     r"countr\w+ count(?:y|ie) state region\w* province canton kanton \w*land länder pays pa[ií]s uf jurisdiction "
@@ -50,9 +55,14 @@ _OTHER_FLAG_TITLE = _words(
 _LENGTH_TITLE = re.compile(r"\b(?:days|duration|length|tage|dauer)\b")
 _OPEN_DAY = re.compile(
     r"open|(?:work|business|trading)(?:ing)?[ _-]?day|work(?:ing)?|arbeitstag|werktag|offen|geöffnet"
-    r"|ouvert|ouvré|abierto|laborable|lavorativo|aperto|(?:dia )?útil|werkdag|рабочий|工作日|[补補上]?班|営業日|平日"
+    r"|ouvert|ouvré|abierto|laborable|lavorativo|aperto|(?:dia )?útil|werkdag|рабочий"
+    r"|工作日|[补補上调調]?班|営業日|平日"
 )
-_FLAG_PAIRS = ({"true", "false"}, {"yes", "no"}, {"y", "n"}, {"t", "f"}, {"1", "0"}, {"ja", "nein"})
+_YEARS = r"(?:fy ?)?(?:19|20)\d\d(?:[-/]\d{2,4}|年|년)?"
+_FLAG_PAIRS = [
+    set(pair.split("/"))
+    for pair in ("true/false", "yes/no", "y/n", "t/f", "1/0", "ja/nein", "verdadero/falso", "verdadeiro/falso")
+]
 
 
 @dataclass(frozen=True)
@@ -81,24 +91,33 @@ class _Column:
         return all(len(value) <= 1 or value.isdigit() for value in self.days)
 
     @property
+    def is_text(self) -> bool:
+        """Tells whether the title announces names or remarks."""
+        has_words = all(len(value.encode()) > _ANSWER_BYTES for value in self.days)
+        return bool(_TEXT_TITLE.search(self.title) or (has_words and _HOLIDAY_TITLE.fullmatch(self.title)))
+
+    @property
     def has_names(self) -> bool:
-        is_varied = not self.has_few_values or bool(_TEXT_TITLE.search(self.title))
+        is_varied = not self.has_few_values or self.is_text
         return is_varied and "" not in self.days and not self.has_codes
 
 
 def doubts(table: Table, spans: dict[int, tuple[date, date]], *, has_ends: bool) -> list[Doubt]:
     """Judges the columns beside the dates. `spans` holds the first and the last day of each row, by its line."""
     found = [] if has_ends else list(_lengths(table))
-    columns = sorted(_columns(table, spans), key=lambda column: len(column.days))
+    # The first rows of a long table show its structure.
+    spans = dict(islice(spans.items(), _JUDGED_CELLS // len(table.names)))
+    columns = sorted(_columns(table, spans), key=lambda column: (len(column.days), "" in column.days))
     days = {first for first, _ in spans.values()}
     region = _region(columns, len(days))
     daily_days = len(days) if len(days) > 2 and len(days) > _DAILY_SHARE * (max(days) - min(days)).days else 0
     for column in columns:
         where = "--where " + shlex.quote(f"{column.label}=VALUE")
         holds = f"the column {column.label!r} holds {listed(list(column.days))}"
-        if column is region or (_REGION_TITLE.search(column.title) and not daily_days and not _says_open(column)):
+        beside_names = any(other.has_names for other in columns if other is not column)
+        if column is region or (not daily_days and _has_region_title(column, beside_names)):
             found.append(Doubt(f"{holds}, and the days of all of them are closed; choose with {where}", grave=False))
-        elif _is_mark(column, any(other.has_names for other in columns if other is not column), daily_days, table):
+        elif _is_mark(column, beside_names, daily_days, table):
             advice = f"give {where} with the value of the closed days, or --every-row to close all days"
             if "" in column.days:
                 advice = f"{advice}; --where {shlex.quote(f'{column.label}!=')} takes the rows with any value"
@@ -128,7 +147,8 @@ def _columns(table: Table, spans: dict[int, tuple[date, date]]) -> Iterator[_Col
             days[table.rows[number][at].casefold()].append(first)
         column = _Column(table.label(at), title_of(name), dict(days), len(spans))
         lengths = (table.rows[number][at] == str((last - first).days + 1) for number, (first, last) in spans.items())
-        if len(days) < 2 or all(lengths) or _LENGTH_TITLE.fullmatch(column.title):
+        is_row_number = at == 0 and len(days) == len(spans) and all(map(str.isdecimal, days))
+        if len(days) < 2 or is_row_number or all(lengths) or _LENGTH_TITLE.fullmatch(column.title):
             continue
         if not all(STAMP.search(value) or is_time(value) for value in days if value) and not _follows_date(column):
             yield column
@@ -144,7 +164,7 @@ def _follows_date(column: _Column) -> bool:
         is_year = len({day.year - int(value) for value, day in pairs}) == 1
         if is_year or any(all(int(value) == getattr(day, part) for value, day in pairs) for part in ("month", "day")):
             return True
-    if all(re.fullmatch(MONTH, value) for value in column.days):
+    if all(re.fullmatch(MONTH, value) or re.fullmatch(_YEARS, value) for value in column.days):
         return True
     weekdays = {(value, day.weekday()) for value, day in pairs}
     # Values that never repeat match any weekdays, and names must stay known as names.
@@ -162,6 +182,13 @@ def _region(columns: Sequence[_Column], different_days: int) -> _Column | None:
         if is_common and unexplained * 4 < repeated and not _says_open(column):
             return column
     return None
+
+
+def _has_region_title(column: _Column, beside_names: bool) -> bool:
+    # A state is a place, or the state of being open.
+    if column.title == "state" and column.has_few_values and not beside_names:
+        return all(len(value) <= 3 for value in column.days) and not column.has_codes and not _says_open(column)
+    return bool(_REGION_TITLE.search(column.title)) and not _says_open(column)
 
 
 def _says_open(column: _Column) -> bool:
@@ -185,9 +212,9 @@ def _is_mark(column: _Column, beside_names: bool, daily_days: int, table: Table)
         return column.has_codes
     if _OTHER_FLAG_TITLE.search(column.title):
         return False
-    if _TEXT_TITLE.search(column.title):
+    if column.is_text:
         return bool(daily_days) and "" in column.days and not beside_names
-    if column.has_codes or _has_weekend_value(column):
+    if column.has_codes or (_has_weekend_value(column) and not beside_names):
         return True
     if _names_occasions(column) or all(len(value) > _PROSE_LENGTH for value in column.days if value):
         return False

@@ -2,10 +2,11 @@
 
 import csv
 import re
+import unicodedata
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from raftsched.cli.reading.dates import MONTH, STAMP, plain
+from raftsched.cli.reading.dates import MONTH, STAMP, plain, why_no_date
 
 DELIMITERS = "\t;,|"
 # A title may name a year. Any other number may be part of a date in a form that is not known here.
@@ -15,6 +16,7 @@ START_TITLE = re.compile(r"\b(?:(?:dt)?starts?|begins?|beginn|from|first|von|dé
 _MAX_COLUMNS = 200
 _MAX_CELLS = 1_000_000
 _MAX_TITLE_LINES = 1_000
+_COMPARED_ROWS = 5
 _SHOWN_VALUES = 8
 _PART_OF_DATE = re.compile(rf"^\d|\d[-./]\d|\b{MONTH}\.? ?\d|\d {MONTH}")
 _DATE_TITLE = re.compile(r"\b(?:dates?|day|datum|tag|data|dato|fecha|jour|ds)\b|日")
@@ -63,8 +65,8 @@ class Table:
         kept = set(self.rows)
         wanted: dict[int, set[int]] = {}
         for condition in conditions:
-            at, value = self.column(condition.column), plain(condition.value).casefold()
-            matching = {number for number, row in self.rows.items() if _holds(row[at].casefold(), value)}
+            at, value = self.column(condition.column), _folded(plain(condition.value))
+            matching = {number for number, row in self.rows.items() if _holds(_folded(row[at]), value)}
             if not matching and value:
                 raise ValueError(
                     f"no row has {condition.value[:60]!r} in the column {self.label(at)!r}, "
@@ -86,6 +88,12 @@ def parse_condition(text: str) -> Condition:
     if not equals or not column.removesuffix("!").strip():
         raise ValueError(f"{text[:60]!r} is not COLUMN=VALUE or COLUMN!=VALUE")
     return Condition(column.removesuffix("!").strip(), value, column.endswith("!"))
+
+
+def _folded(value: str) -> str:
+    """Drops the differences that a reader does not see or mean: case, the form of letters, and a final full stop."""
+    folded = unicodedata.normalize("NFKC", value).casefold()
+    return folded.removesuffix(".") or folded
 
 
 def _holds(cell: str, value: str) -> bool:
@@ -121,7 +129,7 @@ def begins_with_date(text: str) -> bool:
 def find_header(lines: Sequence[str], date_column: str | None) -> tuple[int, str] | None:
     """Returns the index and the delimiter of the line that names the columns, if the file has such a line.
 
-    A header either has a title for dates, or stands right above the first date and has as many cells as that row.
+    A header either has a title for dates, or stands right above the first date and has as many cells as the rows.
     """
     header = above = None
     for index, line in enumerate(lines[:_MAX_TITLE_LINES]):
@@ -130,7 +138,7 @@ def find_header(lines: Sequence[str], date_column: str | None) -> tuple[int, str
             continue
         titles = [title_of(cell) for cell in line.split(delimiter, _MAX_COLUMNS)]
         if STAMP.search(plain(line)) or NUMBER_BUT_YEAR.match(line):
-            if not header and above and _fits(lines[above[0]], line, above[1]):
+            if not header and above and _fits(lines[above[0]], lines[index : index + _COMPARED_ROWS], above[1]):
                 return above
             if header or any(map(begins_with_date, titles)):
                 break
@@ -145,11 +153,12 @@ def find_header(lines: Sequence[str], date_column: str | None) -> tuple[int, str
     return header
 
 
-def _fits(header: str, row: str, delimiter: str) -> bool:
-    names, cells = _split(header, delimiter), _split(row, delimiter)
-    dates = sum(STAMP.match(cell) is not None for cell in cells)
-    # Three dates and nothing else are a list of days.
-    return len(names) == len(cells) and dates > 0 and not dates == len(cells) > 2
+def _fits(header: str, lines: Sequence[str], delimiter: str) -> bool:
+    rows = [_split(line, delimiter) for line in lines if STAMP.search(line) or line is lines[0]]
+    width = len(_split(header, delimiter))
+    dates = sum(bool(STAMP.match(cell) or why_no_date(cell)) for cell in rows[0][:_MAX_COLUMNS])
+    # A row may lack its empty last cells. Three dates and nothing else are a list of days.
+    return max(map(len, rows)) == width and dates > 0 and not dates == width > 2
 
 
 def _is_comment(line: str) -> bool:
@@ -190,7 +199,7 @@ def _check_size(width: int, lines: Sequence[str], delimiter: str) -> None:
 
 
 def _padded(row: list[str], width: int) -> list[str]:
-    return row + [""] * (width - len(row))
+    return row if len(row) >= width else row + [""] * (width - len(row))
 
 
 def _rows(lines: Sequence[str], header: int, delimiter: str) -> Iterator[tuple[int, list[str]]]:

@@ -33,6 +33,7 @@ from raftsched.cli.reading.periods import RANGE_SIGN, THROUGH, is_day, order_of,
 
 LINE_FORMS = "write a day as YYYY-MM-DD, a range of days as FIRST/LAST, or a window as START/END with times of day"
 
+_MAX_CHARACTERS = 8_000_000
 _MAX_LINES = 200_000
 # One line can hold all days of a calendar.
 _MAX_LINE_LENGTH = 100_000
@@ -101,6 +102,8 @@ def read_text(text: str, options: TextOptions) -> CalendarContent:
 
 
 def _lines(text: str) -> list[str]:
+    if len(text) > _MAX_CHARACTERS:
+        raise ValueError(f"the file has more than {_MAX_CHARACTERS:,} characters, the limit for text and CSV")
     if text.count("\n") > _MAX_LINES:
         raise ValueError(f"the file has more than {_MAX_LINES:,} lines, the limit; remove the unused rows")
     lines = text.split("\n")

@@ -64,7 +64,10 @@ _UNREAD_FORMS = (
         r"(?<![\d./-])(?:\d{4}(?:[,;| ]+\d\d?){2}|(?:\d\d?[,;| ]+){2}\d{4})(?![\d./-])",
         "year, month and day stand apart, but the date must be in one column",
     ),
-    (r"^\W?[3-7]\d{4}(?:\.0+)?(?!\d)", "the number may be a spreadsheet's count of days; format the cells as dates"),
+    (
+        r"(?:^\W?|[,;] ?)[3-7]\d{4}(?:\.0+)?(?!\d)",
+        "the number may be a spreadsheet's count of days; format the cells as dates",
+    ),
     (
         rf"(?<!\d)\d\d?\.?[ -](?:de )?(?!{MONTH}\b)[^\W\d]{{3,12}}\.?,?[ -](?:de )?\d{{4}}",
         "the month needs its number or its English name",

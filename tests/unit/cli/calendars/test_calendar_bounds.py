@@ -62,6 +62,7 @@ def test_a_printed_calendar_reads_back(days: set[date], starts: set[datetime]) -
 @pytest.mark.parametrize(
     ("head", "part", "times", "cause"),
     [
+        ("", "2030-12-24 ", 800_000, "8,000,000 characters"),
         ("", "2030-12-24\n", 200_001, "200,000 lines"),
         ("", "2030-12-24,", 10_000, "100,000 characters"),
         ("date" + ",x" * 199 + "\n", "2030-12-24\n", 5_000, "1,000,000 cells"),
@@ -69,7 +70,7 @@ def test_a_printed_calendar_reads_back(days: set[date], starts: set[datetime]) -
         ("BEGIN:VCALENDAR\n", "BEGIN:VEVENT\n", 11, "10 components within each other"),
         ("BEGIN:VCALENDAR\n", "RDATE:" + "20301224," * 999 + "\n", 151, "150,000 values"),
     ],
-    ids=["lines", "line length", "cells", "events", "nesting", "values"],
+    ids=["size", "lines", "line length", "cells", "events", "nesting", "values"],
 )
 def test_a_file_past_a_limit_is_refused(head: str, part: str, times: int, cause: str) -> None:
     with pytest.raises(ValueError, match=cause):

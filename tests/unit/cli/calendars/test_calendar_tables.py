@@ -53,6 +53,8 @@ def table(header: str, days: tuple[str, ...], rests: str, delimiter: str = ",") 
         ("dzień,nazwa,wolne", "Święto,tak/Flaga,nie/Konstytucja,nie", "wolne=tak"),
         ("date,name,isOffDay", "a feast,true/a feast,false/another,false", "isOffDay=true"),
         ("date,type", "1/3/3", "type=1"),
+        ("date,state", "zavřeno./otevřeno/otevřeno", "state=zavřeno"),
+        ("date,holiday", "oui/non/non", "holiday=oui"),
         ("", "2/0/0", "2=2"),
     ],
 )
@@ -81,7 +83,7 @@ def test_an_office_calendar_is_read_as_it_is(encoding: str) -> None:
         "date,holiday\n" + "".join(f"{day},{day.month if day.day == 1 else ''}\n" for day in YEAR),
         "ngày,loại\n" + "".join(f"{day},{'Lễ ' * day.month if day in DAYS_OFF else 'Làm việc'}\n" for day in YEAR),
         "".join(f"{day} {'zu' if day in DAYS_OFF else 'auf'}\n" for day in YEAR),
-        table("date,name,type", ("2031-01-19", "2031-01-23", "2031-02-01"), "A,调班/B,放假/C,调班"),
+        table("date,type", ("2031-01-19", "2031-01-23", "2031-02-01"), "áthelyezett/ünnep/áthelyezett"),
         table("", RUN, "closed/open/open", " "),
     ],
     ids=["names or blanks", "many values", "plain list", "weekends that make up", "short list"],
@@ -106,6 +108,9 @@ def test_other_lists_of_open_days_are_noticed(text: str) -> None:
         ("date,année,fête", ("2030-12-25", "2031-01-01", "2031-12-25"), "2030,Noël/2031,Nouvel An/2031,Noël"),
         ("", APART, "New Year,public/Good Friday,bank/May Day,public/Christmas,public"),
         ("", ("2031-01-01", "2031-01-23", "2031-01-24"), "元旦/春节/春节"),
+        ("Datum,Feiertag", RUN, "Maifeiertag/Brückentage/Brückentage"),
+        ("date,name,type", ("2031-04-13", "2031-05-01", "2031-06-01"), "Easter,church/May,public/Whitsun,church"),
+        ("date,rok", APART, "2030-31/2030-31/2030-31/2031-32"),
         ("start,end,days", RUN, "2031-05-01,1/2031-05-03,2/2031-05-03,1"),
     ],
 )
