@@ -93,6 +93,9 @@ def _check(event: icalendar.Event) -> None:
     for name, message in event.errors:
         if name in ("DTSTART", "DTEND", "DURATION", "RRULE", "RDATE", "EXDATE", "RECURRENCE-ID"):
             raise ValueError(f"{name} cannot be read: {message}")
+    for name, kind in (("DTSTART", date), ("DTEND", date), ("RECURRENCE-ID", date), ("DURATION", timedelta)):
+        if name in event and not isinstance(getattr(event[name], "dt", None), kind):
+            raise ValueError(f"{name} must be given once, as a {'date or time' if kind is date else 'duration'}")
     if "EXRULE" in event or ("RECURRENCE-ID" in event and "RANGE" in event["RECURRENCE-ID"].params):
         raise ValueError("EXRULE and RANGE are not supported; export the occurrences as single events")
     for name, value in (("DTSTART", event.start), ("DTEND", event.end)):
@@ -152,6 +155,8 @@ def _repetitions(
     earliest, latest = first, _end_of(min(max(first.year, this_year) + CYCLE_YEARS, MAXYEAR))
     if "UNTIL" in rule:
         until = rule["UNTIL"][0]
+        if not isinstance(until, date):
+            raise ValueError("UNTIL must be a date or time")
         # The last hours of the year 9999 have no local time in the east.
         if until.year < latest.year:
             latest = _wall(until, event) if isinstance(until, datetime) else datetime.combine(until, time.max)

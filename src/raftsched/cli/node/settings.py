@@ -6,9 +6,9 @@ from pathlib import Path
 from typing import Any
 
 from raftsched.cli.node.http_options import http_settings
+from raftsched.cli.reading.amounts import read_duration_ms
 from raftsched.cli.reading.text_files import decoded, has_undecoded, read_file, with_unix_line_ends
 from raftsched.cli.reading.values import home_path, parse_address, parse_size, usual_word
-from raftsched.model.durations import parse_duration_ms
 from raftsched.model.errors import InvalidField
 from raftsched.model.retention import RetentionSettings
 from raftsched.node.alerts.settings import SMTP_SECURITY, AlertSettings, SmtpSettings
@@ -173,7 +173,7 @@ def _peers(key: str, value: Any, folder: Path) -> dict[str, Any]:
 
 def _duration(key: str, value: Any, folder: Path) -> dict[str, Any]:
     _text(key, value, folder)
-    duration_ms = _with_key(key, parse_duration_ms, value)
+    duration_ms = _with_key(key, read_duration_ms, value)
     return {"drain_grace_s": duration_ms / 1000} if key == "drain_grace" else {f"{key}_ms": duration_ms}
 
 

@@ -37,8 +37,8 @@ def warn_about_weekdays(expressions: Iterable[str]) -> None:
 
 
 def print_warnings(*_result: object, **_options: object) -> None:
-    """Prints each kept warning once. The main group calls this function after a command has succeeded."""
-    messages = click.get_current_context().meta.get(__name__, ())
+    """Prints each kept warning once. Call it after a command has succeeded, and before asking for a confirmation."""
+    messages = click.get_current_context().meta.pop(__name__, ())
     for message in islice(messages, _MAX_PRINTED):
         click.echo(f"warning: {harmless(message)}", err=True)
     if len(messages) > _MAX_PRINTED:

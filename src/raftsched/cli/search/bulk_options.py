@@ -11,6 +11,7 @@ import click
 from raftsched.cli.connection import Connection, connects, request_id_option
 from raftsched.cli.printing.exit_codes import USAGE, Failure
 from raftsched.cli.printing.output import print_json
+from raftsched.cli.reading.input_warnings import print_warnings
 from raftsched.cli.reading.scope import OneValue
 from raftsched.cli.reading.values import WholeNumber
 from raftsched.cli.search.bulk_commands import WORDS, follow, report
@@ -134,6 +135,7 @@ def _confirm(connection: Connection, deed: str) -> None:
     if connection.as_json:
         raise unanswered
     try:
+        print_warnings()
         is_confirmed = click.confirm(f"{deed.capitalize()}?", err=True)
     except click.Abort:
         click.echo(err=True)

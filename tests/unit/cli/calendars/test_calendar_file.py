@@ -121,6 +121,7 @@ def test_many_forms_give_the_same_window(text: str) -> None:
         (ics(), "no event"),
         (ics("DTSTART:20301224")[:-9], "cut off"),
         (ics("DTSTART:soon"), "DTSTART"),
+        (ics("DTSTART:20301224 DURATION:20301225"), "DURATION must be given once, as a duration"),
         (ics("SUMMARY:x"), "event 'x'"),
         (ics("DTSTART;TZID=Nowhere:20301224T090000 DURATION:PT1H"), "'Nowhere' is unknown"),
         (ics("DTSTART:20301224 RRULE:FREQ=DAILY;INTERVAL=0"), "INTERVAL"),
