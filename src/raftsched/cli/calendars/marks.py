@@ -134,7 +134,8 @@ def is_region(table: Table, at: int) -> bool:
 
 def _lengths(table: Table) -> Iterator[Doubt]:
     for at, name in enumerate(table.names):
-        if _LENGTH_TITLE.search(title_of(name)) and any(re.match(r"[2-9]|1\d", cell) for cell in table.cells(at)):
+        is_long = (re.match(r"[2-9]|1\d", cell) and not STAMP.match(cell) for cell in table.cells(at))
+        if _LENGTH_TITLE.search(title_of(name)) and any(is_long):
             advice = "add a column named end, or give --every-row to take one day from every row"
             yield Doubt(f"the column {table.label(at)!r} gives lengths: {advice}", grave=True)
 

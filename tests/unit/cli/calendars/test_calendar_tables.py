@@ -146,12 +146,13 @@ def test_a_mistaken_condition_is_refused_with_the_choices(where: str, cause: str
         read(STATES, where)
 
 
-@pytest.mark.parametrize("header", ["Shut,Early\n", ""])
+@pytest.mark.parametrize("header", ["Shut,Short Days\n", ""])
 def test_two_columns_of_dates_need_a_choice(header: str) -> None:
     text = f"{header}2031-05-01,2031-05-03\n2031-12-25,\n"
     with pytest.raises(ValueError, match=r"--date-column.*--end-column"):
         read(text)
-    assert read(text, date_column="1").days == {date(2031, 5, 1), date(2031, 12, 25)}
+    first = read(text, date_column="1")
+    assert (first.days, first.warnings) == ({date(2031, 5, 1), date(2031, 12, 25)}, [])
     assert len(read(text, end_column="2").days) == 4
     second = read(text, date_column="2")
     assert (second.days, "are skipped: 1" in second.warnings[0]) == ({date(2031, 5, 3)}, True)
