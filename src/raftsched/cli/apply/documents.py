@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from raftsched.cli.apply import json_reader, toml_reader, yaml_reader
-from raftsched.cli.apply.outline import Outline, Place, Unreadable, check_bounds, line_of
+from raftsched.cli.apply.outline import Outline, Place, Unreadable, check_bounds, line_of, refuse_fence
 from raftsched.cli.reading.text_files import decoded, has_undecoded, read_file, with_unix_line_ends, without_undecoded
 
 _MAX_FILE_MIB = 64
@@ -66,6 +66,7 @@ def _documents(file: Path, text: str) -> list[Document]:
         found = enumerate(kind.documents(text))
         return [Document(str(file), text, kind, number, content) for number, content in found if content]
 
+    refuse_fence(text)
     kind = _FORMATS.get(file.suffix.lower())
     if kind in (None, YAML) and json_reader.looks_like_json(text):
         # YAML takes most of JSON, but not its escapes for emoji. Text that is no JSON may still be YAML.

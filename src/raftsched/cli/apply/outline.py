@@ -26,6 +26,12 @@ class Unreadable(ValueError):
         self.line = line
 
 
+def refuse_fence(text: str) -> None:
+    """Raises Unreadable for a text that was copied from Markdown with the lines around it."""
+    if re.match(r"\s*+(```|~~~)", text):
+        raise Unreadable("the file begins with a fence of Markdown; remove that line and the closing one")
+
+
 def check_bounds(outline: Outline, max_depth: int = MAX_DEPTH) -> None:
     """Raises Unreadable at the first value that is past a bound."""
     entries = [0] * (max_depth + 2)

@@ -183,6 +183,8 @@ def _entries(value: Any) -> dict[str, Any]:
 
 
 def _scalar(value: Any) -> str:
+    if value is None:
+        raise ValueError("has no value; give it one, or remove it")
     if isinstance(value, list | dict):
         raise ValueError(f"must be one value, not {'a list' if isinstance(value, list) else 'a table'}")
     return value.isoformat() if isinstance(value, date | time) else str(value)

@@ -4,7 +4,7 @@ from typing import Any
 
 from raftsched.cli.apply import json_reader
 from raftsched.cli.apply.layout import EDGES, JOB_FIELDS, job_spec
-from raftsched.cli.apply.outline import Outline, Place, Unreadable, check_bounds, path_of
+from raftsched.cli.apply.outline import Outline, Place, Unreadable, check_bounds, path_of, refuse_fence
 from raftsched.cli.apply.shapes import TEXT, Misfit, Shape, list_of, table
 from raftsched.cli.reading.text_files import decoded, has_undecoded, with_unix_line_ends
 from raftsched.cli.reading.values import parse_zone
@@ -64,7 +64,10 @@ def parse_workflow(text: str | bytes) -> list[Node]:
 def _document(text: str) -> Any:
     if has_undecoded(text):
         raise ValueError("the file is not valid UTF-8; save it as UTF-8")
+    if not text.strip():
+        raise ValueError("the file is empty")
     try:
+        refuse_fence(text)
         check_bounds(_within_node_limit(json_reader.outline(text)), _MAX_DEPTH)
         return json_reader.parse(text, is_typed=True)
     except Unreadable as error:

@@ -44,6 +44,7 @@ def test_json_is_read_as_json(suffix: str) -> None:
         ('{"jobs": {\n"a": {"x-": 1},\n"a": {}}}', "3: the key 'a' has two values"),
         ('{"jobs": {"a": {"handler": "h",\n/*\n*/ "every": null}}}', "3: jobs.a.every: has no value"),
         (" \n", "the file is empty"),
+        ("```json\n{}\n```", "the file begins with a fence of Markdown"),
     ],
 )
 def test_a_mistake_in_json_is_not_taken_for_yaml(text: str, message: str) -> None:

@@ -62,7 +62,7 @@ def test_a_workflow_from_a_pipe_is_refused_with_the_path_of_its_cycle(cli: Comma
 def test_a_file_that_cannot_be_used_is_told_why(cli: CommandLine, tmp_path: Path) -> None:
     result = cli.run("workflow", "create", write(tmp_path, {"name": "a", "job": {"handler": "h", "qeue": "x"}}))
     assert result.exit_code == 2
-    assert "nodes[0].job.qeue: is not known" in result.output
+    assert "nodes[0].job.qeue: unknown key" in result.output
     assert cli.run("workflow", "create", str(tmp_path / "none.json")).exit_code == 2
     code, error = cli.failure("workflow", "get", "999999")
     assert (code, error["reason"]) == (3, "WORKFLOW_NOT_FOUND")

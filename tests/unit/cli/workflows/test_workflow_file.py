@@ -102,6 +102,9 @@ def test_a_root_may_run_now() -> None:
     ("text", "message"),
     [
         ("{", "not JSON"),
+        ("\n", "the file is empty"),
+        ("```\n{}\n```", "a fence of Markdown"),
+        ('{"nodes": [{"name": "a", "job": {"handler": "h", "run_at": null}}]}', "nodes[0].job.run_at: has no value"),
         ("[]", 'must be an object with "nodes"'),
         ('{"nodes": {}}', 'must be an object with "nodes"'),
         ('{"nodes": [], "more": 1}', "and nothing else"),
