@@ -37,6 +37,12 @@ def test_every_page(visitor: Visitor, shop: Shop) -> None:
         visitor.inspect()
 
 
+def test_a_job_shows_the_settings_that_the_node_lists(visitor: Visitor, shop: Shop, name: str) -> None:
+    shop.job(name, run_at=from_now(days=9), tenant="20s", run_timeout="420s")
+    visitor.open(shop.url, f"jobs/{name}")
+    visitor.sees("Run timeout", "7 min", "Tenant", "20s", within=visitor.card("Settings"))
+
+
 def test_a_job_says_why_it_did_not_run(visitor: Visitor, shop: Shop, name: str) -> None:
     visitor.open(shop.url, "jobs/search-index")
     occurrences = visitor.card("Occurrences")
