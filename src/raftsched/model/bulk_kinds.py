@@ -2,11 +2,13 @@
 
 from raftsched.v1 import bulk_pb2
 
+# All other kinds take jobs.
 ON_EXECUTIONS = (
     bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS,
     bulk_pb2.BULK_KIND_DISCARD_DEAD_LETTERS,
     bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS,
 )
+ENDS_JOBS = (bulk_pb2.BULK_KIND_CANCEL_JOBS, bulk_pb2.BULK_KIND_DELETE_JOBS)
 
 
 def length(action: bulk_pb2.BulkAction) -> int:

@@ -66,6 +66,8 @@ class ApplyContext:
         self.cancelling = self._load_jobs(meta_keys.META_CANCELLING)
         # Keys of jobs whose unfinished executions are kept track of for a while, see unfinished.py.
         self.tracked = self._load_jobs(meta_keys.META_TRACKED)
+        # Keys of jobs that count the runs of earlier holders of their names, see heirs.py.
+        self.heirs = self._load_jobs(meta_keys.META_HEIR)
         owners = self.writer.get(self.tables.meta, meta_keys.META_SHARD_OWNERS)
         self.shard_owners: tuple[int, ...] = meta_rows.SHARD_OWNERS.unpack(owners) if owners else (0,) * keys.SHARDS
         membership = self.writer.get(self.tables.meta, meta_keys.META_MEMBERSHIP)

@@ -221,8 +221,9 @@ EXTRA_SCHEDULED_SINCE = 13
 EXTRA_UNSEARCHED = 14
 EXTRA_DELAYED = 15
 EXTRA_READERS = 16
+EXTRA_LEAVING = 17
 # The highest of these.
-EXTRA_LAST = 16
+EXTRA_LAST = 17
 
 
 def extra(job_key: bytes, kind: int) -> bytes:

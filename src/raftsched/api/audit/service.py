@@ -11,7 +11,7 @@ from raftsched.api.calls.validate import check_job_name, check_namespace, check_
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.search.paging import Listing, Paging
 from raftsched.model.errors import InvalidField, JobNotFound
-from raftsched.state.queries.audit import Wanted, list_records
+from raftsched.state.queries.audit import Wanted, holders_of, list_records
 from raftsched.state.queries.jobs import DEFAULT_NAME, find_job_by_name
 from raftsched.store import keys
 from raftsched.v1 import audit_pb2, audit_pb2_grpc
@@ -35,6 +35,8 @@ class AuditService(audit_pb2_grpc.AuditServiceServicer):
                 raise JobNotFound(field="filter.job_id", job_id=str(wanted.job))
             if wanted.name and not paging.pair and (named := find_job_by_name(view, wanted.namespace, wanted.name)):
                 job = named.id
+            holders = holders_of(view, wanted.namespace, wanted.name) if wanted.name else set()
+            job = job or max(holders, default=0)
             if wanted.name and not job:
                 # The job is gone. The newest record with its name leads to its id, and so to all its records.
                 page = list_records(view, Wanted(namespace=wanted.namespace, name=wanted.name), below=below, limit=1)
@@ -44,7 +46,7 @@ class AuditService(audit_pb2_grpc.AuditServiceServicer):
                     advice = "If it was deleted, ask by its id."
                     raise JobNotFound(f"{message} {advice}", namespace=wanted.namespace, name=wanted.name)
             if job or not wanted.name:
-                wanted = replace(wanted, job=job, namespace="", name="") if job else wanted
+                wanted = replace(wanted, job=job, other_jobs=holders, namespace="", name="") if job else wanted
                 page = list_records(view, wanted, below=below, limit=paging.limit)
             return audit_pb2.ListAuditRecordsResponse(
                 records=map(without_payloads, page.records),

@@ -8,8 +8,9 @@ from functools import cached_property
 
 from raftsched.api.calls import validate
 from raftsched.api.ensure import differences
+from raftsched.api.ensure.plans import Ground
 from raftsched.api.jobs import delays
-from raftsched.api.jobs.convert import refuse_output_fields
+from raftsched.api.jobs.convert import CommandBuilder, refuse_output_fields
 from raftsched.api.jobs.messages import job_message
 from raftsched.api.jobs.settings import job_settings, profile_bytes
 from raftsched.api.jobs.update import update_command
@@ -114,6 +115,14 @@ class Comparison:
         if not found and job.payload != stored.payload:
             return [differences.difference("payload", stored.payload.hex(), job.payload.hex())]
         return found
+
+    def ends_schedule(self, ground: Ground) -> bool:
+        """Whether the job is to have another schedule, which has ended already. No update can give it that."""
+        if not (self.changes_schedule and self._schedule and self._schedule.end_ms and ground.takes_ended):
+            return False
+        builder = CommandBuilder(self._now_ms, ground.find_calendar, may_have_ended=True)
+        builder.add(self.job)
+        return builder.finish("", "").create_jobs.schedules[0].has_ended
 
     def update(self, find: FindCalendar) -> command_pb2.UpdateJob:
         """Raises InvalidField, with fields relative to the job."""

@@ -7,14 +7,25 @@ from dataclasses import dataclass, field
 from raftsched.api.audit.actions import ensured_record
 from raftsched.api.ensure.differences import difference
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import OwnedByOther, RaftschedError
 from raftsched.store import keys
-from raftsched.store.environment import View
+from raftsched.store.environment import View, level_of
 from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs.declarations import get_declaration, guard
 from raftsched.v1 import apply_pb2
 
 _DIFFERENCES_MAX = 100
+
+
+@dataclass(frozen=True, slots=True)
+class Upstream:
+    """The job that a name will mean. `id` is 0 if the request has yet to create it."""
+
+    id: int
+    recurs: bool = False
+    # For a one-off that retention has removed: its Declaration.ended.
+    ended: int | None = None
 
 
 @dataclass(slots=True)
@@ -30,6 +41,22 @@ class Ground:
     calendars: dict[str, bytes | None] = field(default_factory=dict)
     # First ticks by serialized schedule, so that the jobs of a request compute them once.
     schedules: dict[bytes, command_pb2.NewSchedule] = field(default_factory=dict)
+    # The names of the request's single jobs.
+    listed: set[str] = field(default_factory=set)
+    # The names that the plans so far give to new jobs, or to removed one-offs.
+    planned: dict[str, Upstream] = field(default_factory=dict)
+    # The jobs that the request prunes, and those that the plans so far replace.
+    pruned: set[int] = field(default_factory=set)
+    replaced: set[int] = field(default_factory=set)
+
+    @property
+    def level(self) -> int:
+        return level_of(self.view)
+
+    @property
+    def takes_ended(self) -> bool:
+        """Whether a schedule without a tick before its end makes a complete job, instead of an error."""
+        return self.level >= levels.LEVEL_3
 
     @classmethod
     def of(cls, request: apply_pb2.ApplyRequest, view: View, now_ms: int) -> "Ground":
@@ -53,6 +80,8 @@ class Plan:
         self.change = self.command.ensure
         self.declared = self.change.declaration
         self.writes = False
+        # The change needs the ids of jobs that earlier stages create, so it must be planned again.
+        self.is_draft = False
 
     def adopt(self, first: int, count: int) -> None:
         """Turns to the jobs that have the name now. A declaration about other jobs says nothing about them."""
@@ -103,9 +132,13 @@ class Plan:
     @property
     def leaving_jobs(self) -> list[int]:
         """The jobs that leave their schedules with this change."""
-        if self.change.prunes or self.change.HasField("create"):
-            return list(range(self.declared.id, self.declared.id + self.declared.count))
-        return [one.job for one in self.change.updates if one.changes_schedule]
+        return [*self.ending_jobs, *(one.job for one in self.change.updates if one.changes_schedule)]
+
+    @property
+    def ending_jobs(self) -> range:
+        """The jobs that this change replaces or prunes."""
+        ends = self.change.prunes or self.change.HasField("create")
+        return range(self.declared.id, self.declared.id + (self.declared.count if ends else 0))
 
     def drop(self) -> None:
         """Leaves the resource alone after all."""

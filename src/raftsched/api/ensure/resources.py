@@ -9,7 +9,7 @@ from google.protobuf.message import Message
 from raftsched.api.calls import validate
 from raftsched.api.calls.canonical import canonical_bytes
 from raftsched.api.calls.unknown_fields import refuse_unknown_fields
-from raftsched.api.ensure import differences
+from raftsched.api.ensure import differences, stages
 from raftsched.api.ensure.jobs import plan_job
 from raftsched.api.ensure.plans import Ground, Plan, within
 from raftsched.api.ensure.workflows import plan_workflow
@@ -24,6 +24,7 @@ from raftsched.state.rules.requests.idempotency_keys import FINGERPRINT_BYTES
 from raftsched.state.rules.requests.request_ids import was_carried_out
 from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs import names as job_names
 from raftsched.store.jobs.declarations import get_declaration, limit_name, owned_keys
 from raftsched.store.queues.limit_rows import LimitRow, burst_of
 from raftsched.v1 import apply_pb2, calendar_pb2, job_pb2, limit_pb2
@@ -42,6 +43,8 @@ class Resource:
     key: bytes
     planner: Callable[[Any, Ground], Plan]
     wanted: Message
+    # See stages.py.
+    stage: int
     uses_calendars: bool = False
 
     def plan(self, ground: Ground) -> Plan:
@@ -55,51 +58,89 @@ class Resource:
             once.fingerprint = keys.digest_key((ground.owner.encode(), asked))[:FINGERPRINT_BYTES]
             if was_carried_out(ground.view, once):
                 plan.drop()
+                _unplan(self.wanted, ground)
+        if plan.writes:
+            ground.replaced.update(plan.ending_jobs)
         return plan
 
 
+def _unplan(wanted: Message, ground: Ground) -> None:
+    """Leaves the names of a job or of a workflow's nodes with their present holders."""
+    nodes = wanted.nodes if isinstance(wanted, apply_pb2.WorkflowDefinition) else ()
+    for job in [wanted] if isinstance(wanted, job_pb2.Job) else [node.job for node in nodes]:
+        ground.planned.pop(job.name, None)
+
+
 def plan_all(request: apply_pb2.ApplyRequest, ground: Ground) -> list[tuple[Resource, Plan]]:
-    """Checks and plans a whole request, in the order in which the changes are to be made."""
+    """Checks and plans a whole request, in the order of its results."""
     if len(request.jobs) + len(request.workflows) + len(request.calendars) + len(request.limits) > RESOURCES_MAX:
         raise InvalidField(
             f"a request holds at most {RESOURCES_MAX:,} resources", field="jobs", limit=str(RESOURCES_MAX)
         )
     refuse_unknown_fields(request)
     named: dict[bytes, Resource] = {}
-    for resource in _resources(request):
+    for resource in _resources(request, ground):
         if (first := named.setdefault(resource.key, resource)) is not resource:
             raise InvalidField(f"{first.path} has the same name", field=f"{resource.path}.name")
     leaving = [key for key in owned_keys(ground.view, ground.owner) if key not in named] if request.prune else []
     found = [declared for key in leaving if (declared := get_declaration(ground.view, key))]
-    # Jobs and workflows leave before the calendars that they use.
     found.sort(key=lambda declared: (declared.kind, declared.name))
     ground.calendars.update({one.name: None for one in found if one.kind == apply_pb2.RESOURCE_KIND_CALENDAR})
     _check_jobs_together(request, ground)
-    pruned = [Resource("", declared_keys.key_of(declared), _plan_prune, declared) for declared in found]
-    return [(resource, resource.plan(ground)) for resource in (*named.values(), *pruned)]
+    ground.listed.update(job.name for job in request.jobs)
+    ground.pruned.update(job for one in found for job in range(one.id, one.id + one.count))
+    resources = [*named.values(), *_prunes(request, found, ground)]
+    plans = {resource.key: resource.plan(ground) for resource in sorted(resources, key=lambda one: one.stage)}
+    return [(resource, plans[resource.key]) for resource in resources]
 
 
-def _resources(request: apply_pb2.ApplyRequest) -> Iterator[Resource]:
+def _prunes(
+    request: apply_pb2.ApplyRequest, found: list[command_pb2.Declaration], ground: Ground
+) -> Iterator[Resource]:
+    names = ground.listed.union(node.job.name for workflow in request.workflows for node in workflow.nodes) - {""}
+    holders = (job_names.holder(ground.view, request.namespace, name) for name in (names if ground.pruned else ()))
+    wanted = {keys.unpack_id(job_key) for job_key in holders if job_key is not None}
+    for declared in found:
+        frees_name = not wanted.isdisjoint(range(declared.id, declared.id + declared.count))
+        stage = stages.FREEING if frees_name else stages.PRUNES + declared.kind
+        yield Resource("", declared_keys.key_of(declared), _plan_prune, declared, stage)
+
+
+def _resources(request: apply_pb2.ApplyRequest, ground: Ground) -> Iterator[Resource]:
     """Also fills in the namespaces."""
     namespace, key = request.namespace, declared_keys.declaration
     for number, given in enumerate(request.calendars):
         with within(path := f"calendars[{number}]", instead_of="calendar"):
             _settle_namespace(given, namespace)
             calendar = checked_calendar(given)
-        yield Resource(path, key(apply_pb2.RESOURCE_KIND_CALENDAR, namespace, given.name), _plan_calendar, calendar)
+        yield Resource(
+            path,
+            key(apply_pb2.RESOURCE_KIND_CALENDAR, namespace, given.name),
+            _plan_calendar,
+            calendar,
+            stages.CALENDARS,
+        )
     for number, limit in enumerate(request.limits):
         with within(path := f"limits[{number}]", instead_of="limit"):
             put = put_command(limit)
-        yield Resource(path, key(apply_pb2.RESOURCE_KIND_LIMIT, "", limit_name(put.scope, put.name)), _plan_limit, put)
-    for number, job in enumerate(request.jobs):
-        with within(path := f"jobs[{number}]"):
-            _settle_namespace(job, namespace)
-            _check_name(job.name)
         yield Resource(
             path,
+            key(apply_pb2.RESOURCE_KIND_LIMIT, "", limit_name(put.scope, put.name)),
+            _plan_limit,
+            put,
+            stages.LIMITS,
+        )
+    for number, job in enumerate(request.jobs):
+        with within(f"jobs[{number}]"):
+            _settle_namespace(job, namespace)
+            _check_name(job.name)
+    for number, (job, stage) in enumerate(zip(request.jobs, stages.of_jobs(request, ground.view), strict=True)):
+        yield Resource(
+            f"jobs[{number}]",
             key(apply_pb2.RESOURCE_KIND_JOB, namespace, job.name),
             plan_job,
             job,
+            stage,
             bool(job.cron.calendars),
         )
     for number, workflow in enumerate(request.workflows):
@@ -115,6 +156,7 @@ def _resources(request: apply_pb2.ApplyRequest) -> Iterator[Resource]:
             key(apply_pb2.RESOURCE_KIND_WORKFLOW, namespace, workflow.name),
             plan_workflow,
             workflow,
+            stages.WORKFLOWS,
             uses_calendars,
         )
 

@@ -6,12 +6,16 @@ from typing import TypeVar
 
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.core_gate import CoreGate
-from raftsched.api.ensure.plans import Ground, Plan
+from raftsched.api.ensure.plans import Ground, Plan, Upstream
 from raftsched.api.ensure.resources import Resource, plan_all
 from raftsched.api.schedules.tick_wait import wait_for_ticks
 from raftsched.api.workflows.lifecycle import wait_for_walks
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import CalendarChanged, CalendarInUse, EtagMismatch
+from raftsched.state.commands.succession import HOLD_MAX_JOBS
 from raftsched.state.results import Ensured, Rejected
+from raftsched.store import keys
 from raftsched.v1 import apply_pb2, job_pb2
 
 T = TypeVar("T")
@@ -38,18 +42,54 @@ class Rollout:
         self._gate, self._wall_ms, self._planners = gate, wall_ms, planners
         self._request, self._context = request, context
         self._results: dict[bytes, apply_pb2.Ensured] = {}
+        # The parts of the first Ground that hold for later plans too.
+        self._listed: set[str] = set()
+        self._pruned: set[int] = set()
+        self._removed: dict[str, Upstream] = {}
 
     async def run(self) -> list[apply_pb2.Ensured]:
         """Returns the effect on each resource."""
         await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), self._context)
-        steps = await self._on_thread(lambda ground: self._noted(plan_all(self._request, ground)))
+        steps, followers = await self._on_thread(self._plan_all)
+        if self._request.dry_run:
+            return list(self._results.values())
+        await self._hold(steps, followers)
         has_put_calendars = is_contended = False
-        for batch in () if self._request.dry_run else _batches(steps):
+        for batch in _batches(steps):
             # Ticks carry the version of their calendars, which is known only once these are stored.
             is_stale = is_contended or (has_put_calendars and any(one.uses_calendars for one, _ in batch))
+            is_stale |= any(plan.is_draft for _, plan in batch)
             has_put_calendars |= any(plan.change.HasField("put_calendar") for _, plan in batch)
             is_contended |= await self._carry_out(await self._plan_again(batch) if is_stale else batch)
         return list(self._results.values())
+
+    def _plan_all(self, ground: Ground) -> tuple[list[Step], list[int]]:
+        """Returns the steps that write, in their order, and the jobs to hold meanwhile."""
+        steps = sorted(self._noted(plan_all(self._request, ground)), key=lambda step: step[0].stage)
+        self._listed, self._pruned = ground.listed, ground.pruned
+        self._removed = {name: one for name, one in ground.planned.items() if one.id}
+        ending = [plan.ending_jobs for _, plan in steps if plan.ending_jobs]
+        if len(ending) < 2 or ground.level < levels.LEVEL_3:
+            return steps, []
+        # The nodes of a workflow follow only each other, and end together.
+        singles = [plan for _, plan in steps if plan.result.kind == apply_pb2.RESOURCE_KIND_JOB]
+        job_keys = [keys.pack_id(job) for plan in singles for job in plan.ending_jobs]
+        return steps, [
+            keys.unpack_id(job_key) for job_key, _ in ground.view.get_many(ground.view.tables.waits, job_keys)
+        ]
+
+    async def _hold(self, steps: list[Step], followers: list[int]) -> None:
+        """Keeps the end of one job from starting another that is to end too; see state/rules/graphs/holds.py."""
+        if followers:
+            await self._require_room(steps)
+        for start in range(0, len(followers), HOLD_MAX_JOBS):
+            hold = command_pb2.HoldJobs(jobs=followers[start : start + HOLD_MAX_JOBS])
+            await self._gate.submit(command_pb2.Command(hold_jobs=hold), self._context)
+
+    async def _require_room(self, steps: list[Step]) -> None:
+        for refusal in await self._gate.refusals([plan.command for _, plan in steps], self._context):
+            if refusal is not None:
+                raise refusal
 
     async def _carry_out(self, steps: list[Step]) -> bool:
         """Returns whether another caller came first with some change."""
@@ -65,9 +105,7 @@ class Rollout:
     async def _submit(self, steps: list[Step]) -> list[Step]:
         """Returns the steps whose plans were out of date."""
         commands, lost = [plan.command for _, plan in steps], []
-        for refusal in await self._gate.refusals(commands, self._context):
-            if refusal is not None:
-                raise refusal
+        await self._require_room(steps)
         leaving = [job for _, plan in steps for job in plan.leaving_jobs]
         await wait_for_ticks(self._gate, leaving, self._wall_ms, self._context)
         answers = await self._gate.submit_many(commands, lambda *_: None, self._context)
@@ -85,7 +123,12 @@ class Rollout:
 
     async def _plan_again(self, steps: list[Step]) -> list[Step]:
         await self._gate.wait_readable(job_pb2.ReadOptions(), self._context)
-        return await self._on_thread(lambda ground: self._noted([(one, one.plan(ground)) for one, _ in steps]))
+
+        def plan(ground: Ground) -> list[Step]:
+            ground.listed, ground.pruned, ground.planned = self._listed, self._pruned, dict(self._removed)
+            return self._noted([(one, one.plan(ground)) for one, _ in steps])
+
+        return await self._on_thread(plan)
 
     def _noted(self, steps: list[Step]) -> list[Step]:
         """Keeps the results, and returns the steps that write."""
@@ -103,16 +146,16 @@ class Rollout:
 
 
 def _batches(steps: list[Step]) -> Iterator[list[Step]]:
-    """Splits the steps in order. A batch holds one kind of resource, since jobs must follow their calendars."""
+    """Splits the steps in order. A batch stays within one stage."""
     batch: list[Step] = []
-    jobs = size_bytes = kind = 0
+    jobs = size_bytes = stage = 0
     for resource, plan in steps:
-        if batch and (jobs >= _BATCH_JOBS or size_bytes >= _BATCH_BYTES or plan.result.kind != kind):
+        if batch and (jobs >= _BATCH_JOBS or size_bytes >= _BATCH_BYTES or resource.stage != stage):
             yield batch
             batch, jobs, size_bytes = [], 0, 0
         batch.append((resource, plan))
         jobs += max(1, plan.declared.count + len(plan.change.create.jobs))
         size_bytes += plan.change.ByteSize()
-        kind = plan.result.kind
+        stage = resource.stage
     if batch:
         yield batch

@@ -6,14 +6,14 @@ from collections.abc import Mapping, Sequence
 from raftsched.api.ensure import differences
 from raftsched.api.ensure.comparison import Comparison, asked_times, asks_for_another_run, recurs
 from raftsched.api.ensure.jobs import holds_name, rule_text
-from raftsched.api.ensure.plans import Ground, Plan, within
+from raftsched.api.ensure.plans import Ground, Plan, Upstream, within
 from raftsched.api.workflows.convert import check_graph, create_workflow_command
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField, NameTaken, WorkflowNotFound
-from raftsched.state.queries.jobs import JobRecord, find_job_by_name
+from raftsched.state.queries.jobs import JobRecord, find_job_by_name, get_job, get_profile
 from raftsched.state.queries.workflow_runs import Graph
 from raftsched.state.queries.workflows import NodeRecord, list_nodes
-from raftsched.store import keys, rows
+from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs.declarations import get_declaration, workflow_size
 from raftsched.v1 import apply_pb2, workflow_pb2
@@ -44,6 +44,7 @@ def plan_workflow(wanted: apply_pb2.WorkflowDefinition, ground: Ground) -> Plan:
         command = _creation(wanted.nodes, ground)
         if not _asks_for_another_run(plan, wanted.nodes, stored, ground):
             plan.result.outcome = apply_pb2.ENSURE_OUTCOME_ALREADY_RAN
+            _note_removed_nodes(plan, wanted, ground)
             return plan.finish(ground)
         plan.create(command, apply_pb2.ENSURE_OUTCOME_REPLACED)
         _keep_pauses(plan, wanted.nodes, stored, ground)
@@ -55,6 +56,8 @@ def plan_workflow(wanted: apply_pb2.WorkflowDefinition, ground: Ground) -> Plan:
     if plan.change.HasField("create"):
         _check_job_names(wanted, first, ground)
         plan.keep_times(list(times.values()))
+        new = Upstream(0, any(recurs(node.job) for node in wanted.nodes))
+        ground.planned.update({node.job.name: new for node in wanted.nodes if node.job.name})
     else:
         plan.keep_times([times[name] for name in stored])
     return plan.finish(ground)
@@ -62,12 +65,23 @@ def plan_workflow(wanted: apply_pb2.WorkflowDefinition, ground: Ground) -> Plan:
 
 def _adopt(plan: Plan, wanted: apply_pb2.WorkflowDefinition, ground: Ground) -> None:
     size = workflow_size(ground.view, wanted.adopt_id)
-    if size is None:
-        raise WorkflowNotFound(field="adopt_id", workflow_id=str(wanted.adopt_id))
+    jobs = ground.view.get_many(ground.view.tables.jobs, id_columns.pack_id_range(wanted.adopt_id, size or 0))
+    profiles = {job_row[rows.JOB_PROFILE] for _, job_row in jobs}
+    if size is None or {get_profile(ground.view, profile).namespace for profile in profiles} != {wanted.namespace}:
+        message = f"There is no workflow {wanted.adopt_id} whose jobs are all in the namespace {wanted.namespace}."
+        raise WorkflowNotFound(message, field="adopt_id", workflow_id=str(wanted.adopt_id))
     if named := get_declaration(ground.view, declared_keys.workflow_name(wanted.adopt_id)):
         raise InvalidField(f"workflow {wanted.adopt_id} already has the name {named.name!r}", field="adopt_id")
     plan.adopt(wanted.adopt_id, size)
     plan.result.differences.append(differences.difference("name", "", wanted.name))
+
+
+def _note_removed_nodes(plan: Plan, wanted: apply_pb2.WorkflowDefinition, ground: Ground) -> None:
+    """Lets jobs of the request follow named nodes that have run, and that retention has removed."""
+    for job, node in zip(range(plan.declared.id, plan.declared.id + plan.declared.count), wanted.nodes, strict=False):
+        name = node.job.name
+        if name and not get_job(ground.view, job) and not find_job_by_name(ground.view, wanted.namespace, name):
+            ground.planned[name] = Upstream(job, ended=0)
 
 
 def _asks_for_another_run(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ground: Ground) -> bool:
@@ -85,7 +99,7 @@ def _asks_for_another_run(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRec
 def _compare(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ground: Ground) -> None:
     live = [name for name in stored if _live_job(stored, name)]
     reshaped = differences.of_sets("nodes", live, (node.name for node in nodes))
-    settings = []
+    settings, has_ended = [], False
     compared: dict[int, Comparison] = {}
     for number, node in enumerate(nodes):
         if (job := _live_job(stored, node.name)) is None:
@@ -98,6 +112,7 @@ def _compare(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ground:
         )
         with within(f"nodes[{number}].job"):
             compared[number] = Comparison(job, node.job, plan.times_before(job.id - plan.declared.id), ground.now_ms)
+            has_ended |= compared[number].ends_schedule(ground)
             settings += [
                 apply_pb2.FieldDifference(field=prefix + one.field, before=one.before, after=one.after)
                 for one in compared[number].differences
@@ -108,7 +123,7 @@ def _compare(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ground:
     changed = {number: one for number, one in compared.items() if one.differences}
     # Roots share their ticks only if their schedules change together.
     rescheduled = {one.changes_schedule for one in compared.values() if recurs(one.job)}
-    if reshaped or len(live) < len(stored) or len(changed) > UPDATES_MAX or len(rescheduled) > 1:
+    if reshaped or has_ended or len(live) < len(stored) or len(changed) > UPDATES_MAX or len(rescheduled) > 1:
         kept = _with_kept_times(plan, nodes, stored, compared, ground)
         takes_over = _recurring_root(stored) is not None
         plan.create(_creation(kept, ground, takes_over=takes_over), apply_pb2.ENSURE_OUTCOME_REPLACED)
@@ -154,7 +169,7 @@ def _keep_pauses(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], gro
 def _check_job_names(wanted: apply_pb2.WorkflowDefinition, replaced: int, ground: Ground) -> None:
     for number, node in enumerate(wanted.nodes):
         holder = find_job_by_name(ground.view, wanted.namespace, node.job.name) if node.job.name else None
-        if holder is not None and holds_name(holder) and not (replaced and holder.workflow == replaced):
+        if holder is not None and holds_name(holder, ground) and not (replaced and holder.workflow == replaced):
             message = f"Job {holder.id} of this namespace has the name {node.job.name!r}."
             raise NameTaken(message, field=f"nodes[{number}].job.name", job_id=str(holder.id))
 
@@ -169,4 +184,6 @@ def _recurring_root(stored: Mapping[str, NodeRecord]) -> JobRecord | None:
 
 
 def _creation(nodes: Nodes, ground: Ground, *, takes_over: bool = False) -> command_pb2.Command:
-    return create_workflow_command(nodes, "unused", ground.now_ms, ground.find_calendar, takes_over=takes_over)
+    return create_workflow_command(
+        nodes, "unused", ground.now_ms, ground.find_calendar, takes_over=takes_over, may_have_ended=ground.takes_ended
+    )

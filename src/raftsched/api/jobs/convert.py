@@ -108,12 +108,16 @@ class CommandBuilder:
         known: dict[bytes, command_pb2.NewSchedule] | None = None,
         *,
         takes_over: bool = False,
+        may_have_ended: bool = False,
     ) -> None:
         """`known` lets builders with the same clock and calendars share the ticks that they compute.
 
         `takes_over` says that the schedules follow earlier ones. The state machine then moves each job past the ticks
         that are settled, so an interval keeps a start that has passed by `now_ms`.
+
+        `may_have_ended` accepts a schedule without a tick left before its fixed end, and marks it as ended.
         """
+        self._may_have_ended = may_have_ended
         self._takes_over = takes_over
         self._known = {} if known is None else known
         self._now_ms = now_ms
@@ -286,7 +290,9 @@ class CommandBuilder:
         if bounds.start_ms:
             asked_ms = delays.ORIGIN_MS + bounds.start_ms
         first_ms = first_interval_tick(every_ms, start_ms, self._now_ms)
-        end_ms = interval_end_ms(interval, first_ms, self._now_ms)
+        may_have_ended = self._may_have_ended and not bounds.end_ms
+        end_ms = interval_end_ms(interval, (start_ms or 0) if may_have_ended else first_ms, self._now_ms)
+        has_ended = 0 < end_ms <= first_ms
         if self._takes_over and start_ms is not None:
             # Due times are never before the epoch.
             first_ms = max(start_ms, start_ms % every_ms)
@@ -295,6 +301,9 @@ class CommandBuilder:
         if known is None:
             schedule = command_pb2.Schedule(every_ms=every_ms, end_ms=end_ms)
             known = self._schedules[asked] = self._add_schedule(schedule, bounds), every_ms
+        if has_ended:
+            self._create.schedules[known[0] - 1].has_ended = True
+            first_ms = end_ms - 1
         return known[0], asked_ms, first_ms
 
     def _add_schedule(self, schedule: command_pb2.Schedule, bounds: delays.Bounds) -> int:
@@ -302,7 +311,12 @@ class CommandBuilder:
         index = self._schedule_indexes.get(serialized)
         if index is None:
             if serialized not in self._known:
-                self._known[serialized] = new_schedule(schedule, self._now_ms, self._find_calendar)
+                self._known[serialized] = new_schedule(
+                    schedule,
+                    self._now_ms,
+                    self._find_calendar,
+                    may_have_ended=self._may_have_ended and not bounds.end_ms,
+                )
             self._create.schedules.append(self._known[serialized])
             index = self._schedule_indexes[serialized] = len(self._create.schedules)
         return index

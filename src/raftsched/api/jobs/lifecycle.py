@@ -129,8 +129,9 @@ class JobLifecycle:
         )
 
     async def DeleteJob(self, request: job_pb2.DeleteJobRequest, context: RpcContext) -> job_pb2.DeleteJobResponse:
+        by_name = request.HasField("name")
         naming = await resolve_job(self._gate, request, "id", context)
-        delete = command_pb2.DeleteJob(job=request.id)
+        delete = command_pb2.DeleteJob(job=request.id, by_name=by_name)
         await self._gate.submit(
             command_pb2.Command(delete_job=delete, once=once(request, "job", request.id), naming=naming), context
         )

@@ -78,21 +78,13 @@ async def resolve_upstreams(
         return None
 
     def collect() -> dict[Name, str]:
-        return {name: field for at, job in enumerate(jobs) for name, field in _upstreams(job, f"jobs[{at}].").items()}
+        return {
+            name: field for at, job in enumerate(jobs) for name, field in upstream_names(job, f"jobs[{at}].").items()
+        }
 
     ids, naming = await _look_up(gate, request, await asyncio.to_thread(collect), context)
     await asyncio.to_thread(_replace_upstreams, jobs, ids)
     return naming
-
-
-def with_upstream_ids(view: View, job: job_pb2.Job) -> job_pb2.Job:
-    """The job with ids for the names in its dependencies. Raises InvalidField and JobNotFound."""
-    if not job.dependencies.job_names:
-        return job
-    resolved = job_pb2.Job()
-    resolved.CopyFrom(job)
-    _replace_upstreams([resolved], {name: id_of(view, *name, field) for name, field in _upstreams(job, "").items()})
-    return resolved
 
 
 async def _look_up(
@@ -117,7 +109,8 @@ async def _look_up(
     return look() if len(fields) == 1 else await asyncio.to_thread(look)
 
 
-def _upstreams(job: job_pb2.Job, prefix: str) -> dict[Name, str]:
+def upstream_names(job: job_pb2.Job, prefix: str = "") -> dict[Name, str]:
+    """The names in the job's dependencies, each with its field. Raises InvalidField."""
     namespace = job.namespace or DEFAULT_NAME
     check_namespace(namespace, f"{prefix}namespace")
     check_count(len(job.dependencies.job_names), f"{prefix}dependencies.job_names")

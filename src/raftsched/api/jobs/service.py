@@ -139,9 +139,12 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
         return response
 
     async def CancelJob(self, request: job_pb2.CancelJobRequest, context: RpcContext) -> job_pb2.CancelJobResponse:
+        by_name = request.HasField("name")
         naming = await resolve_job(self._gate, request, "id", context)
         cancel = command_pb2.Command(
-            cancel_job=command_pb2.CancelJob(job=request.id), once=once(request, "job", request.id), naming=naming
+            cancel_job=command_pb2.CancelJob(job=request.id, by_name=by_name),
+            once=once(request, "job", request.id),
+            naming=naming,
         )
         job = await self._cancelling.run(self._cancel(cancel, context))
         return job_pb2.CancelJobResponse(job=job_message(job), index=self._gate.answered_index)

@@ -82,10 +82,13 @@ def interval_end_ms(interval: job_pb2.Interval, first_ms: int, now_ms: int) -> i
     return end_ms
 
 
-def new_schedule(schedule: command_pb2.Schedule, now_ms: int, find: FindCalendar) -> command_pb2.NewSchedule:
+def new_schedule(
+    schedule: command_pb2.Schedule, now_ms: int, find: FindCalendar, *, may_have_ended: bool = False
+) -> command_pb2.NewSchedule:
     """The schedule with its recent and coming ticks. The state machine picks a job's first tick from them.
 
-    Raises InvalidField, field "cron.…", for a schedule without a tick after `now_ms`.
+    Raises InvalidField, field "cron.…", for a schedule without a tick after `now_ms`. With `may_have_ended`, the
+    schedule's end may be the cause.
     """
     new = command_pb2.NewSchedule(schedule=schedule.SerializeToString(deterministic=True))
     if schedule.every_ms:
@@ -94,7 +97,10 @@ def new_schedule(schedule: command_pb2.Schedule, now_ms: int, find: FindCalendar
         value, version = cron_schedule(schedule, find)
         batch = initial_ticks(value, now_ms)
         if not batch.ticks_ms:
-            raise _never_fires(value, now_ms, batch)
+            cause = _never_fires(value, now_ms, batch)
+            if not (may_have_ended and cause.field == "end"):
+                raise cause
+            new.has_ended = True
     except RaftschedError as error:
         error.field = f"cron.{error.field}"
         raise

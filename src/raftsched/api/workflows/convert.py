@@ -24,16 +24,17 @@ def create_workflow_command(
     find_calendar: FindCalendar = no_calendar,
     *,
     takes_over: bool = False,
+    may_have_ended: bool = False,
 ) -> command_pb2.Command:
     """The command that registers a job for each node, all or none, under the idempotency key `request_id`.
 
     The key lives in the namespace of the first node's job. `now_ms` is the proposer's clock. Raises InvalidField,
-    DependencyCycle, UnknownNode and NotImplementedField; their fields begin with "nodes[i].". For `takes_over`, see
-    CommandBuilder.
+    DependencyCycle, UnknownNode and NotImplementedField; their fields begin with "nodes[i].". CommandBuilder explains
+    the last two arguments.
     """
     validate.check_request_id(request_id)
     names, upstreams = check_graph(nodes)
-    builder = CommandBuilder(now_ms, find_calendar, takes_over=takes_over)
+    builder = CommandBuilder(now_ms, find_calendar, takes_over=takes_over, may_have_ended=may_have_ended)
     for number, node in enumerate(nodes):
         waits_for = None
         if upstreams[number]:

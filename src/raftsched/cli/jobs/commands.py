@@ -153,6 +153,7 @@ def cancel(
         job_id=job_id,
         name=name,
         namespace=namespace,
+        ends_jobs=True,
     )
 
 

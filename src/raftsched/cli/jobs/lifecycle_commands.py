@@ -114,6 +114,7 @@ def delete(
         job_id=job_id,
         name=name,
         namespace=namespace,
+        ends_jobs=True,
     )
 
 

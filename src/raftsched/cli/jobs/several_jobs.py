@@ -1,6 +1,7 @@
 """Makes one change to each job of a command line."""
 
 from collections.abc import Callable, Sequence
+from graphlib import TopologicalSorter
 from typing import Any, TypeVar
 
 import click
@@ -9,7 +10,7 @@ from raftsched.cli.connection import Connection
 from raftsched.cli.printing.exit_codes import ERROR, failure_of
 from raftsched.cli.printing.output import harmless, print_json
 from raftsched.cli.reading.names import chosen_job
-from raftsched.client import RaftschedError, SyncClient, Unavailable
+from raftsched.client import InvalidField, JobNotFound, RaftschedError, SyncClient, Unavailable, WorkflowNotFound
 
 T = TypeVar("T")
 
@@ -22,26 +23,52 @@ def change_each(
     job_id: Sequence[int | str],
     name: str | None,
     namespace: str,
+    ends_jobs: bool = False,
 ) -> None:
     """A refused job does not hold up the others; the command then exits with 1. A single job keeps its exit code."""
     jobs = [chosen_job(job, name) for job in job_id] or [chosen_job(None, name)]
-    changed: list[T] = []
-    refused: list[dict[str, Any]] = []
-    with connection.client(namespace) as client:
-        for job in dict.fromkeys(jobs):
-            try:
-                changed.append(change(client, job))
-            except RaftschedError as error:
-                if len(jobs) == 1 or isinstance(error, Unavailable):
-                    raise
-                message = failure_of(error).message
-                refused.append({"job": job, "reason": error.reason, "message": message})
-                if not connection.as_json:
-                    click.echo(harmless(f"error: job {job}: {message}"), err=True)
-            else:
-                if not connection.as_json:
-                    click.echo(describe(changed[-1]))
+    changed: dict[int | str, T] = {}
+    refused: dict[int | str, dict[str, Any]] = {}
+    distinct = list(dict.fromkeys(jobs))
+    try:
+        with connection.client(namespace) as client:
+            for job in _followers_first(client, distinct) if ends_jobs and len(distinct) > 1 else distinct:
+                try:
+                    changed[job] = change(client, job)
+                except RaftschedError as error:
+                    if len(jobs) == 1 or isinstance(error, Unavailable):
+                        raise
+                    refused[job] = {"job": job, "reason": error.reason, "message": failure_of(error).message}
+    finally:
+        for job in () if connection.as_json else distinct:
+            if job in changed:
+                click.echo(describe(changed[job]))
+            elif job in refused:
+                click.echo(harmless(f"error: job {job}: {refused[job]['message']}"), err=True)
     if connection.as_json:
-        print_json(changed[0] if len(jobs) == 1 else {"jobs": changed, "refused": refused})
+        done = [changed[job] for job in distinct if job in changed]
+        failed = [refused[job] for job in distinct if job in refused]
+        print_json(done[0] if len(jobs) == 1 else {"jobs": done, "refused": failed})
     if refused:
         raise SystemExit(ERROR)
+
+
+def _followers_first(client: SyncClient, jobs: Sequence[int | str]) -> list[int | str]:
+    """An ended job counts as skipped, which could start its followers. Outside a workflow, followers are newer."""
+    places: dict[int | str, tuple[int, int]] = dict.fromkeys(jobs, (0, 0))
+    orders: dict[int, dict[int, int]] = {}
+    for job in jobs:
+        try:
+            found = client.get(job, linearizable=True)
+            if (workflow := found.workflow_id) and workflow not in orders:
+                graph = {
+                    node.job.id: node.job.depends_on
+                    for node in client.workflow(workflow, linearizable=True)
+                    if node.job
+                }
+                orders[workflow] = {number: at for at, number in enumerate(TopologicalSorter(graph).static_order())}
+        except (InvalidField, JobNotFound, WorkflowNotFound):
+            # The change itself reports this job.
+            continue
+        places[job] = (workflow, orders[workflow].get(found.id, 0)) if workflow else (found.id, 0)
+    return sorted(jobs, key=places.__getitem__, reverse=True)

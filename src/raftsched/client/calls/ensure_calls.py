@@ -99,7 +99,7 @@ class EnsureCalls(ClientPart):
             dry_run: Reports the effects and changes nothing.
             prune: Removes the resources that the application owns and this call lacks.
             take_over: Takes resources from other applications, instead of raising OwnedByOther.
-            progress: Gets the number of changes made and of all changes, if there are more than 500 resources.
+            progress: Gets the number of changes made and of all changes, if more than 500 resources go in parts.
 
         Returns the effects on calendars, limits, jobs and workflows, then the pruned resources. An error's `field`
         counts within a kind, as in "jobs[3].queue". Repeat a call that was interrupted.
@@ -117,7 +117,10 @@ class EnsureCalls(ClientPart):
         if dry_run or len(places) <= SLICE:
             return await self._apply(whole)
         whole.dry_run = True
-        changing = [at for at, one in enumerate(await self._apply(whole)) if one.changed and at < len(places)]
+        planned = await self._apply(whole)
+        # Dependencies and names that pass between resources need the order that only the whole request gives.
+        is_linked = any(job.HasField("dependencies") for job in whole.jobs) or any(map(_ends_jobs, planned))
+        changing = [at for at, one in enumerate(planned) if one.changed and at < len(places) and not is_linked]
         made: dict[int, Ensured] = {}
         for start in range(0, len(changing), SLICE):
             some = changing[start : start + SLICE]
@@ -148,6 +151,11 @@ class EnsureCalls(ClientPart):
         work_s = _JOB_S * jobs + (self._timeout_s if request.prune else 0.0)
         answer = await self._mutate(lambda stubs: stubs.apply.Apply, request, work_s)
         return [_value(result) for result in answer.results]
+
+
+def _ends_jobs(result: Ensured) -> bool:
+    has_jobs = result.kind in (ResourceKind.JOB, ResourceKind.WORKFLOW)
+    return has_jobs and result.outcome in (EnsureOutcome.REPLACED, EnsureOutcome.PRUNED)
 
 
 def _add(request: apply_pb2.ApplyRequest, resource: object) -> None:

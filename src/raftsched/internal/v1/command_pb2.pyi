@@ -18,12 +18,14 @@ class WalkAction(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     WALK_ACTION_CANCEL: _ClassVar[WalkAction]
     WALK_ACTION_DELETE: _ClassVar[WalkAction]
     WALK_ACTION_DRAIN: _ClassVar[WalkAction]
+    WALK_ACTION_RELEASE: _ClassVar[WalkAction]
 WALK_ACTION_UNSPECIFIED: WalkAction
 WALK_ACTION_PAUSE: WalkAction
 WALK_ACTION_RESUME: WalkAction
 WALK_ACTION_CANCEL: WalkAction
 WALK_ACTION_DELETE: WalkAction
 WALK_ACTION_DRAIN: WalkAction
+WALK_ACTION_RELEASE: WalkAction
 
 class Entry(_message.Message):
     __slots__ = ("now_ms", "commands", "membership", "rewinds")
@@ -54,7 +56,7 @@ class Member(_message.Message):
     def __init__(self, node: _Optional[int] = ..., address: _Optional[str] = ..., voter: _Optional[bool] = ...) -> None: ...
 
 class Command(_message.Message):
-    __slots__ = ("origin", "request", "once", "clock_epoch", "trace", "audit", "naming", "create_jobs", "cancel_job", "replay_dead_letters", "discard_dead_letters", "fire", "tick", "extend_ticks", "assign_shards", "leader_started", "verify", "set_level", "open_session", "close_session", "renew", "lease", "release", "started", "ack", "fail", "name_handlers", "relay_cancel", "put_calendar", "delete_calendar", "replace_ticks", "pause_job", "resume_job", "cancel_execution", "trigger_job", "update_job", "reschedule_job", "delete_job", "create_backfill", "create_each", "cancel_backfill", "reclaim", "claim_key", "complete_key", "sweep", "change_keys", "ensure", "change_workflow", "trigger_workflow", "put_limit", "delete_limit", "put_alert_rule", "delete_alert_rule", "put_alert_channel", "delete_alert_channel", "test_alert_channel", "report_alerts", "record_delivery", "announce_member", "note_transfer", "create_bulk_action", "cancel_bulk_action", "bulk_step", "pause_queue", "resume_queue")
+    __slots__ = ("origin", "request", "once", "clock_epoch", "trace", "audit", "naming", "create_jobs", "cancel_job", "replay_dead_letters", "discard_dead_letters", "fire", "tick", "extend_ticks", "assign_shards", "leader_started", "verify", "set_level", "open_session", "close_session", "renew", "lease", "release", "started", "ack", "fail", "name_handlers", "relay_cancel", "put_calendar", "delete_calendar", "replace_ticks", "pause_job", "resume_job", "cancel_execution", "trigger_job", "update_job", "reschedule_job", "delete_job", "create_backfill", "create_each", "cancel_backfill", "reclaim", "claim_key", "complete_key", "sweep", "change_keys", "ensure", "change_workflow", "trigger_workflow", "hold_jobs", "put_limit", "delete_limit", "put_alert_rule", "delete_alert_rule", "put_alert_channel", "delete_alert_channel", "test_alert_channel", "report_alerts", "record_delivery", "announce_member", "note_transfer", "create_bulk_action", "cancel_bulk_action", "bulk_step", "pause_queue", "resume_queue")
     ORIGIN_FIELD_NUMBER: _ClassVar[int]
     REQUEST_FIELD_NUMBER: _ClassVar[int]
     ONCE_FIELD_NUMBER: _ClassVar[int]
@@ -104,6 +106,7 @@ class Command(_message.Message):
     ENSURE_FIELD_NUMBER: _ClassVar[int]
     CHANGE_WORKFLOW_FIELD_NUMBER: _ClassVar[int]
     TRIGGER_WORKFLOW_FIELD_NUMBER: _ClassVar[int]
+    HOLD_JOBS_FIELD_NUMBER: _ClassVar[int]
     PUT_LIMIT_FIELD_NUMBER: _ClassVar[int]
     DELETE_LIMIT_FIELD_NUMBER: _ClassVar[int]
     PUT_ALERT_RULE_FIELD_NUMBER: _ClassVar[int]
@@ -169,6 +172,7 @@ class Command(_message.Message):
     ensure: Ensure
     change_workflow: ChangeWorkflow
     trigger_workflow: TriggerWorkflow
+    hold_jobs: HoldJobs
     put_limit: PutLimit
     delete_limit: DeleteLimit
     put_alert_rule: _alerting_pb2.PutAlertRule
@@ -185,7 +189,7 @@ class Command(_message.Message):
     bulk_step: BulkStep
     pause_queue: PauseQueue
     resume_queue: ResumeQueue
-    def __init__(self, origin: _Optional[int] = ..., request: _Optional[int] = ..., once: _Optional[_Union[Once, _Mapping]] = ..., clock_epoch: _Optional[int] = ..., trace: _Optional[str] = ..., audit: _Optional[_Union[_audit_pb2.AuditRecord, _Mapping]] = ..., naming: _Optional[_Union[Naming, _Mapping]] = ..., create_jobs: _Optional[_Union[CreateJobs, _Mapping]] = ..., cancel_job: _Optional[_Union[CancelJob, _Mapping]] = ..., replay_dead_letters: _Optional[_Union[ReplayDeadLetters, _Mapping]] = ..., discard_dead_letters: _Optional[_Union[DiscardDeadLetters, _Mapping]] = ..., fire: _Optional[_Union[Fire, _Mapping]] = ..., tick: _Optional[_Union[Tick, _Mapping]] = ..., extend_ticks: _Optional[_Union[ExtendTicks, _Mapping]] = ..., assign_shards: _Optional[_Union[AssignShards, _Mapping]] = ..., leader_started: _Optional[_Union[LeaderStarted, _Mapping]] = ..., verify: _Optional[_Union[Verify, _Mapping]] = ..., set_level: _Optional[_Union[SetLevel, _Mapping]] = ..., open_session: _Optional[_Union[OpenSession, _Mapping]] = ..., close_session: _Optional[_Union[CloseSession, _Mapping]] = ..., renew: _Optional[_Union[Renew, _Mapping]] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., release: _Optional[_Union[Release, _Mapping]] = ..., started: _Optional[_Union[Started, _Mapping]] = ..., ack: _Optional[_Union[Ack, _Mapping]] = ..., fail: _Optional[_Union[Fail, _Mapping]] = ..., name_handlers: _Optional[_Union[NameHandlers, _Mapping]] = ..., relay_cancel: _Optional[_Union[RelayCancel, _Mapping]] = ..., put_calendar: _Optional[_Union[PutCalendar, _Mapping]] = ..., delete_calendar: _Optional[_Union[DeleteCalendar, _Mapping]] = ..., replace_ticks: _Optional[_Union[ReplaceTicks, _Mapping]] = ..., pause_job: _Optional[_Union[PauseJob, _Mapping]] = ..., resume_job: _Optional[_Union[ResumeJob, _Mapping]] = ..., cancel_execution: _Optional[_Union[CancelExecution, _Mapping]] = ..., trigger_job: _Optional[_Union[TriggerJob, _Mapping]] = ..., update_job: _Optional[_Union[UpdateJob, _Mapping]] = ..., reschedule_job: _Optional[_Union[RescheduleJob, _Mapping]] = ..., delete_job: _Optional[_Union[DeleteJob, _Mapping]] = ..., create_backfill: _Optional[_Union[CreateBackfill, _Mapping]] = ..., create_each: _Optional[_Union[CreateEach, _Mapping]] = ..., cancel_backfill: _Optional[_Union[CancelBackfill, _Mapping]] = ..., reclaim: _Optional[_Union[Reclaim, _Mapping]] = ..., claim_key: _Optional[_Union[ClaimKey, _Mapping]] = ..., complete_key: _Optional[_Union[CompleteKey, _Mapping]] = ..., sweep: _Optional[_Union[Sweep, _Mapping]] = ..., change_keys: _Optional[_Union[ChangeKeys, _Mapping]] = ..., ensure: _Optional[_Union[Ensure, _Mapping]] = ..., change_workflow: _Optional[_Union[ChangeWorkflow, _Mapping]] = ..., trigger_workflow: _Optional[_Union[TriggerWorkflow, _Mapping]] = ..., put_limit: _Optional[_Union[PutLimit, _Mapping]] = ..., delete_limit: _Optional[_Union[DeleteLimit, _Mapping]] = ..., put_alert_rule: _Optional[_Union[_alerting_pb2.PutAlertRule, _Mapping]] = ..., delete_alert_rule: _Optional[_Union[_alerting_pb2.DeleteAlertRule, _Mapping]] = ..., put_alert_channel: _Optional[_Union[_alerting_pb2.PutAlertChannel, _Mapping]] = ..., delete_alert_channel: _Optional[_Union[_alerting_pb2.DeleteAlertChannel, _Mapping]] = ..., test_alert_channel: _Optional[_Union[_alerting_pb2.TestAlertChannel, _Mapping]] = ..., report_alerts: _Optional[_Union[_alerting_pb2.ReportAlerts, _Mapping]] = ..., record_delivery: _Optional[_Union[_alerting_pb2.RecordDelivery, _Mapping]] = ..., announce_member: _Optional[_Union[AnnounceMember, _Mapping]] = ..., note_transfer: _Optional[_Union[NoteTransfer, _Mapping]] = ..., create_bulk_action: _Optional[_Union[CreateBulkAction, _Mapping]] = ..., cancel_bulk_action: _Optional[_Union[CancelBulkAction, _Mapping]] = ..., bulk_step: _Optional[_Union[BulkStep, _Mapping]] = ..., pause_queue: _Optional[_Union[PauseQueue, _Mapping]] = ..., resume_queue: _Optional[_Union[ResumeQueue, _Mapping]] = ...) -> None: ...
+    def __init__(self, origin: _Optional[int] = ..., request: _Optional[int] = ..., once: _Optional[_Union[Once, _Mapping]] = ..., clock_epoch: _Optional[int] = ..., trace: _Optional[str] = ..., audit: _Optional[_Union[_audit_pb2.AuditRecord, _Mapping]] = ..., naming: _Optional[_Union[Naming, _Mapping]] = ..., create_jobs: _Optional[_Union[CreateJobs, _Mapping]] = ..., cancel_job: _Optional[_Union[CancelJob, _Mapping]] = ..., replay_dead_letters: _Optional[_Union[ReplayDeadLetters, _Mapping]] = ..., discard_dead_letters: _Optional[_Union[DiscardDeadLetters, _Mapping]] = ..., fire: _Optional[_Union[Fire, _Mapping]] = ..., tick: _Optional[_Union[Tick, _Mapping]] = ..., extend_ticks: _Optional[_Union[ExtendTicks, _Mapping]] = ..., assign_shards: _Optional[_Union[AssignShards, _Mapping]] = ..., leader_started: _Optional[_Union[LeaderStarted, _Mapping]] = ..., verify: _Optional[_Union[Verify, _Mapping]] = ..., set_level: _Optional[_Union[SetLevel, _Mapping]] = ..., open_session: _Optional[_Union[OpenSession, _Mapping]] = ..., close_session: _Optional[_Union[CloseSession, _Mapping]] = ..., renew: _Optional[_Union[Renew, _Mapping]] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., release: _Optional[_Union[Release, _Mapping]] = ..., started: _Optional[_Union[Started, _Mapping]] = ..., ack: _Optional[_Union[Ack, _Mapping]] = ..., fail: _Optional[_Union[Fail, _Mapping]] = ..., name_handlers: _Optional[_Union[NameHandlers, _Mapping]] = ..., relay_cancel: _Optional[_Union[RelayCancel, _Mapping]] = ..., put_calendar: _Optional[_Union[PutCalendar, _Mapping]] = ..., delete_calendar: _Optional[_Union[DeleteCalendar, _Mapping]] = ..., replace_ticks: _Optional[_Union[ReplaceTicks, _Mapping]] = ..., pause_job: _Optional[_Union[PauseJob, _Mapping]] = ..., resume_job: _Optional[_Union[ResumeJob, _Mapping]] = ..., cancel_execution: _Optional[_Union[CancelExecution, _Mapping]] = ..., trigger_job: _Optional[_Union[TriggerJob, _Mapping]] = ..., update_job: _Optional[_Union[UpdateJob, _Mapping]] = ..., reschedule_job: _Optional[_Union[RescheduleJob, _Mapping]] = ..., delete_job: _Optional[_Union[DeleteJob, _Mapping]] = ..., create_backfill: _Optional[_Union[CreateBackfill, _Mapping]] = ..., create_each: _Optional[_Union[CreateEach, _Mapping]] = ..., cancel_backfill: _Optional[_Union[CancelBackfill, _Mapping]] = ..., reclaim: _Optional[_Union[Reclaim, _Mapping]] = ..., claim_key: _Optional[_Union[ClaimKey, _Mapping]] = ..., complete_key: _Optional[_Union[CompleteKey, _Mapping]] = ..., sweep: _Optional[_Union[Sweep, _Mapping]] = ..., change_keys: _Optional[_Union[ChangeKeys, _Mapping]] = ..., ensure: _Optional[_Union[Ensure, _Mapping]] = ..., change_workflow: _Optional[_Union[ChangeWorkflow, _Mapping]] = ..., trigger_workflow: _Optional[_Union[TriggerWorkflow, _Mapping]] = ..., hold_jobs: _Optional[_Union[HoldJobs, _Mapping]] = ..., put_limit: _Optional[_Union[PutLimit, _Mapping]] = ..., delete_limit: _Optional[_Union[DeleteLimit, _Mapping]] = ..., put_alert_rule: _Optional[_Union[_alerting_pb2.PutAlertRule, _Mapping]] = ..., delete_alert_rule: _Optional[_Union[_alerting_pb2.DeleteAlertRule, _Mapping]] = ..., put_alert_channel: _Optional[_Union[_alerting_pb2.PutAlertChannel, _Mapping]] = ..., delete_alert_channel: _Optional[_Union[_alerting_pb2.DeleteAlertChannel, _Mapping]] = ..., test_alert_channel: _Optional[_Union[_alerting_pb2.TestAlertChannel, _Mapping]] = ..., report_alerts: _Optional[_Union[_alerting_pb2.ReportAlerts, _Mapping]] = ..., record_delivery: _Optional[_Union[_alerting_pb2.RecordDelivery, _Mapping]] = ..., announce_member: _Optional[_Union[AnnounceMember, _Mapping]] = ..., note_transfer: _Optional[_Union[NoteTransfer, _Mapping]] = ..., create_bulk_action: _Optional[_Union[CreateBulkAction, _Mapping]] = ..., cancel_bulk_action: _Optional[_Union[CancelBulkAction, _Mapping]] = ..., bulk_step: _Optional[_Union[BulkStep, _Mapping]] = ..., pause_queue: _Optional[_Union[PauseQueue, _Mapping]] = ..., resume_queue: _Optional[_Union[ResumeQueue, _Mapping]] = ...) -> None: ...
 
 class RelayCancel(_message.Message):
     __slots__ = ("step", "session", "execution", "token")
@@ -396,16 +400,18 @@ class CreateEach(_message.Message):
     def __init__(self, create: _Optional[_Union[CreateJobs, _Mapping]] = ..., keys: _Optional[bytes] = ..., fingerprints: _Optional[bytes] = ...) -> None: ...
 
 class NewSchedule(_message.Message):
-    __slots__ = ("schedule", "ticks_ms", "final", "rules")
+    __slots__ = ("schedule", "ticks_ms", "final", "rules", "has_ended")
     SCHEDULE_FIELD_NUMBER: _ClassVar[int]
     TICKS_MS_FIELD_NUMBER: _ClassVar[int]
     FINAL_FIELD_NUMBER: _ClassVar[int]
     RULES_FIELD_NUMBER: _ClassVar[int]
+    HAS_ENDED_FIELD_NUMBER: _ClassVar[int]
     schedule: bytes
     ticks_ms: _containers.RepeatedScalarFieldContainer[int]
     final: bool
     rules: TickRules
-    def __init__(self, schedule: _Optional[bytes] = ..., ticks_ms: _Optional[_Iterable[int]] = ..., final: _Optional[bool] = ..., rules: _Optional[_Union[TickRules, _Mapping]] = ...) -> None: ...
+    has_ended: bool
+    def __init__(self, schedule: _Optional[bytes] = ..., ticks_ms: _Optional[_Iterable[int]] = ..., final: _Optional[bool] = ..., rules: _Optional[_Union[TickRules, _Mapping]] = ..., has_ended: _Optional[bool] = ...) -> None: ...
 
 class NewJob(_message.Message):
     __slots__ = ("profile", "schedule", "due_ms", "name", "payload", "labels", "upstreams", "upstream_positions")
@@ -435,12 +441,14 @@ class NewJob(_message.Message):
     def __init__(self, profile: _Optional[int] = ..., schedule: _Optional[int] = ..., due_ms: _Optional[int] = ..., name: _Optional[str] = ..., payload: _Optional[bytes] = ..., labels: _Optional[_Mapping[str, str]] = ..., upstreams: _Optional[bytes] = ..., upstream_positions: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class CancelJob(_message.Message):
-    __slots__ = ("job", "dropped")
+    __slots__ = ("job", "dropped", "by_name")
     JOB_FIELD_NUMBER: _ClassVar[int]
     DROPPED_FIELD_NUMBER: _ClassVar[int]
+    BY_NAME_FIELD_NUMBER: _ClassVar[int]
     job: int
     dropped: _containers.RepeatedCompositeFieldContainer[LeasedBlock]
-    def __init__(self, job: _Optional[int] = ..., dropped: _Optional[_Iterable[_Union[LeasedBlock, _Mapping]]] = ...) -> None: ...
+    by_name: bool
+    def __init__(self, job: _Optional[int] = ..., dropped: _Optional[_Iterable[_Union[LeasedBlock, _Mapping]]] = ..., by_name: _Optional[bool] = ...) -> None: ...
 
 class ReplayDeadLetters(_message.Message):
     __slots__ = ("executions",)
@@ -483,16 +491,18 @@ class BulkStep(_message.Message):
     def __init__(self, action: _Optional[int] = ..., passed_before: _Optional[int] = ..., passed_after: _Optional[int] = ..., items: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class StoredBulkAction(_message.Message):
-    __slots__ = ("asked", "status", "passed", "record")
+    __slots__ = ("asked", "status", "passed", "record", "held_workflow")
     ASKED_FIELD_NUMBER: _ClassVar[int]
     STATUS_FIELD_NUMBER: _ClassVar[int]
     PASSED_FIELD_NUMBER: _ClassVar[int]
     RECORD_FIELD_NUMBER: _ClassVar[int]
+    HELD_WORKFLOW_FIELD_NUMBER: _ClassVar[int]
     asked: bytes
     status: _bulk_pb2.BulkAction
     passed: int
     record: int
-    def __init__(self, asked: _Optional[bytes] = ..., status: _Optional[_Union[_bulk_pb2.BulkAction, _Mapping]] = ..., passed: _Optional[int] = ..., record: _Optional[int] = ...) -> None: ...
+    held_workflow: int
+    def __init__(self, asked: _Optional[bytes] = ..., status: _Optional[_Union[_bulk_pb2.BulkAction, _Mapping]] = ..., passed: _Optional[int] = ..., record: _Optional[int] = ..., held_workflow: _Optional[int] = ...) -> None: ...
 
 class Fire(_message.Message):
     __slots__ = ("shards", "limit", "ahead")
@@ -883,7 +893,14 @@ class UpdateJob(_message.Message):
     def __init__(self, job: _Optional[int] = ..., etag: _Optional[str] = ..., settings: _Optional[_Union[CreateJobs, _Mapping]] = ..., changes_name: _Optional[bool] = ..., changes_payload: _Optional[bool] = ..., changes_schedule: _Optional[bool] = ...) -> None: ...
 
 class Ensure(_message.Message):
-    __slots__ = ("declaration", "guard", "updates", "create", "put_calendar", "delete_calendar", "put_limit", "delete_limit", "pauses", "prunes")
+    __slots__ = ("declaration", "guard", "updates", "create", "put_calendar", "delete_calendar", "put_limit", "delete_limit", "pauses", "prunes", "removed_upstreams")
+    class RemovedUpstreamsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: int
+        value: int
+        def __init__(self, key: _Optional[int] = ..., value: _Optional[int] = ...) -> None: ...
     DECLARATION_FIELD_NUMBER: _ClassVar[int]
     GUARD_FIELD_NUMBER: _ClassVar[int]
     UPDATES_FIELD_NUMBER: _ClassVar[int]
@@ -894,6 +911,7 @@ class Ensure(_message.Message):
     DELETE_LIMIT_FIELD_NUMBER: _ClassVar[int]
     PAUSES_FIELD_NUMBER: _ClassVar[int]
     PRUNES_FIELD_NUMBER: _ClassVar[int]
+    REMOVED_UPSTREAMS_FIELD_NUMBER: _ClassVar[int]
     declaration: Declaration
     guard: bytes
     updates: _containers.RepeatedCompositeFieldContainer[UpdateJob]
@@ -904,10 +922,17 @@ class Ensure(_message.Message):
     delete_limit: DeleteLimit
     pauses: _containers.RepeatedCompositeFieldContainer[PauseJob]
     prunes: bool
-    def __init__(self, declaration: _Optional[_Union[Declaration, _Mapping]] = ..., guard: _Optional[bytes] = ..., updates: _Optional[_Iterable[_Union[UpdateJob, _Mapping]]] = ..., create: _Optional[_Union[CreateJobs, _Mapping]] = ..., put_calendar: _Optional[_Union[PutCalendar, _Mapping]] = ..., delete_calendar: _Optional[_Union[DeleteCalendar, _Mapping]] = ..., put_limit: _Optional[_Union[PutLimit, _Mapping]] = ..., delete_limit: _Optional[_Union[DeleteLimit, _Mapping]] = ..., pauses: _Optional[_Iterable[_Union[PauseJob, _Mapping]]] = ..., prunes: _Optional[bool] = ...) -> None: ...
+    removed_upstreams: _containers.ScalarMap[int, int]
+    def __init__(self, declaration: _Optional[_Union[Declaration, _Mapping]] = ..., guard: _Optional[bytes] = ..., updates: _Optional[_Iterable[_Union[UpdateJob, _Mapping]]] = ..., create: _Optional[_Union[CreateJobs, _Mapping]] = ..., put_calendar: _Optional[_Union[PutCalendar, _Mapping]] = ..., delete_calendar: _Optional[_Union[DeleteCalendar, _Mapping]] = ..., put_limit: _Optional[_Union[PutLimit, _Mapping]] = ..., delete_limit: _Optional[_Union[DeleteLimit, _Mapping]] = ..., pauses: _Optional[_Iterable[_Union[PauseJob, _Mapping]]] = ..., prunes: _Optional[bool] = ..., removed_upstreams: _Optional[_Mapping[int, int]] = ...) -> None: ...
+
+class HoldJobs(_message.Message):
+    __slots__ = ("jobs",)
+    JOBS_FIELD_NUMBER: _ClassVar[int]
+    jobs: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, jobs: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Declaration(_message.Message):
-    __slots__ = ("kind", "namespace", "name", "owner", "version", "id", "count", "times", "has_run", "remembered")
+    __slots__ = ("kind", "namespace", "name", "owner", "version", "id", "count", "times", "has_run", "remembered", "ended")
     KIND_FIELD_NUMBER: _ClassVar[int]
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
@@ -918,6 +943,7 @@ class Declaration(_message.Message):
     TIMES_FIELD_NUMBER: _ClassVar[int]
     HAS_RUN_FIELD_NUMBER: _ClassVar[int]
     REMEMBERED_FIELD_NUMBER: _ClassVar[int]
+    ENDED_FIELD_NUMBER: _ClassVar[int]
     kind: int
     namespace: str
     name: str
@@ -928,7 +954,8 @@ class Declaration(_message.Message):
     times: _containers.RepeatedCompositeFieldContainer[AskedTimes]
     has_run: bool
     remembered: int
-    def __init__(self, kind: _Optional[int] = ..., namespace: _Optional[str] = ..., name: _Optional[str] = ..., owner: _Optional[str] = ..., version: _Optional[int] = ..., id: _Optional[int] = ..., count: _Optional[int] = ..., times: _Optional[_Iterable[_Union[AskedTimes, _Mapping]]] = ..., has_run: _Optional[bool] = ..., remembered: _Optional[int] = ...) -> None: ...
+    ended: int
+    def __init__(self, kind: _Optional[int] = ..., namespace: _Optional[str] = ..., name: _Optional[str] = ..., owner: _Optional[str] = ..., version: _Optional[int] = ..., id: _Optional[int] = ..., count: _Optional[int] = ..., times: _Optional[_Iterable[_Union[AskedTimes, _Mapping]]] = ..., has_run: _Optional[bool] = ..., remembered: _Optional[int] = ..., ended: _Optional[int] = ...) -> None: ...
 
 class AskedTimes(_message.Message):
     __slots__ = ("run", "start", "end")
@@ -971,7 +998,7 @@ class TriggerWorkflow(_message.Message):
     def __init__(self, workflow: _Optional[_Union[WorkflowKey, _Mapping]] = ..., ignore_overlap: _Optional[bool] = ..., key: _Optional[str] = ...) -> None: ...
 
 class Walk(_message.Message):
-    __slots__ = ("action", "first", "count", "note", "token", "position", "has_waited")
+    __slots__ = ("action", "first", "count", "note", "token", "position", "has_waited", "declaration", "is_replaced")
     ACTION_FIELD_NUMBER: _ClassVar[int]
     FIRST_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
@@ -979,6 +1006,8 @@ class Walk(_message.Message):
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     POSITION_FIELD_NUMBER: _ClassVar[int]
     HAS_WAITED_FIELD_NUMBER: _ClassVar[int]
+    DECLARATION_FIELD_NUMBER: _ClassVar[int]
+    IS_REPLACED_FIELD_NUMBER: _ClassVar[int]
     action: WalkAction
     first: int
     count: int
@@ -986,7 +1015,9 @@ class Walk(_message.Message):
     token: int
     position: int
     has_waited: bool
-    def __init__(self, action: _Optional[_Union[WalkAction, str]] = ..., first: _Optional[int] = ..., count: _Optional[int] = ..., note: _Optional[str] = ..., token: _Optional[int] = ..., position: _Optional[int] = ..., has_waited: _Optional[bool] = ...) -> None: ...
+    declaration: bytes
+    is_replaced: bool
+    def __init__(self, action: _Optional[_Union[WalkAction, str]] = ..., first: _Optional[int] = ..., count: _Optional[int] = ..., note: _Optional[str] = ..., token: _Optional[int] = ..., position: _Optional[int] = ..., has_waited: _Optional[bool] = ..., declaration: _Optional[bytes] = ..., is_replaced: _Optional[bool] = ...) -> None: ...
 
 class RescheduleJob(_message.Message):
     __slots__ = ("job", "due_ms")
@@ -997,10 +1028,12 @@ class RescheduleJob(_message.Message):
     def __init__(self, job: _Optional[int] = ..., due_ms: _Optional[int] = ...) -> None: ...
 
 class DeleteJob(_message.Message):
-    __slots__ = ("job",)
+    __slots__ = ("job", "by_name")
     JOB_FIELD_NUMBER: _ClassVar[int]
+    BY_NAME_FIELD_NUMBER: _ClassVar[int]
     job: int
-    def __init__(self, job: _Optional[int] = ...) -> None: ...
+    by_name: bool
+    def __init__(self, job: _Optional[int] = ..., by_name: _Optional[bool] = ...) -> None: ...
 
 class CreateBackfill(_message.Message):
     __slots__ = ("job", "start_ms", "end_ms", "interval_ms", "profile", "job_profile", "job_schedule", "ticks_ms", "key")

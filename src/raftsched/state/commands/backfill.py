@@ -22,6 +22,7 @@ from raftsched.state.results import BackfillChanged
 from raftsched.state.rules.firing.backfills import end, pass_over
 from raftsched.state.rules.jobs import checks as job_checks
 from raftsched.state.rules.jobs import lookup as job_lookup
+from raftsched.state.rules.jobs import retired
 from raftsched.state.rules.occurrences import overlap_queue
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.store import id_columns, keys, rows
@@ -141,6 +142,7 @@ def _check_job(
     """`profile`, that of the executions, is the job's but for the priority."""
     if job_row[rows.JOB_STATE] in _NOT_IN or job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
         raise JobStateForbids("only a recurring job that is not cancelled has a past to fill", job=str(command.job))
+    retired.refuse_new_work(context, job_key)
     if job_row[rows.JOB_PROFILE] != keys.pack_small_id(command.job_profile) or job_row[
         rows.JOB_SCHEDULE
     ] != keys.pack_small_id(command.job_schedule):

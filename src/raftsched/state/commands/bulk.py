@@ -11,8 +11,9 @@ from google.protobuf.message import DecodeError
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import errors, levels, limits
-from raftsched.model.bulk_kinds import ON_EXECUTIONS, due_job_rank, length
+from raftsched.model.bulk_kinds import ENDS_JOBS, ON_EXECUTIONS, due_job_rank, length
 from raftsched.model.errors import InvalidField, TooManyBulkActions
+from raftsched.state.commands import walks
 from raftsched.state.commands.cancel import apply_cancel_job
 from raftsched.state.commands.cancel_execution import apply_cancel_execution
 from raftsched.state.commands.dead_letters import apply_discard_dead_letters, apply_replay_dead_letters
@@ -21,12 +22,14 @@ from raftsched.state.commands.pause import apply_pause_job, apply_resume_job
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import BulkActionCreated, CancelNeedsWorker, Done
 from raftsched.state.rules.firing import overdue_runs
+from raftsched.state.rules.graphs import holds
 from raftsched.state.rules.jobs import bulk_actions
 from raftsched.state.rules.records import audit
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.state.rules.row_budget import Budget
 from raftsched.store import keys, rows
 from raftsched.store.jobs import bulk_rows
+from raftsched.store.jobs.declarations import workflow_size
 from raftsched.v1 import bulk_pb2
 
 MOST_RUNNING = 100
@@ -88,12 +91,15 @@ def apply_bulk_step(context: ApplyContext, command: command_pb2.BulkStep) -> Don
     if stored.passed >= action.newest_id and action.HasField("due_jobs"):
         return _step_over_due_jobs(context, command, stored, action, budget)
     changed: list[int] = []
+    ends_jobs, workflow = action.kind in ENDS_JOBS and context.level >= levels.LEVEL_3, stored.held_workflow
     namespaces: set[str] = set()
     for count, item in enumerate(command.items):
         if budget.is_spent or count == STEP_ITEMS:
             break
         if stored.passed < (rank := bulk_actions.rank(action, item)) <= action.newest_id:
             stored.passed = rank
+            if ends_jobs:
+                workflow = holds.workflow_of(context, keys.pack_id(item))
             # A deleted job does not tell its namespace afterwards.
             reached = set() if action.kind in ON_EXECUTIONS else audit.namespaces_of(context, [item])
             if _change(context, action, status, item):
@@ -101,6 +107,7 @@ def apply_bulk_step(context: ApplyContext, command: command_pb2.BulkStep) -> Don
                 namespaces |= reached
     else:
         stored.passed = max(stored.passed, command.passed_after)
+    _hold(context, stored, workflow if workflow and stored.passed < bulk_actions.rank(action, workflow) else 0)
     status.changed += len(changed)
     if action.kind in ON_EXECUTIONS:
         changed = audit.jobs_of_executions(context, [*map(keys.pack_id, changed)])
@@ -139,6 +146,13 @@ def _end_step(context: ApplyContext, stored: command_pb2.StoredBulkAction, actio
     else:
         _put(context, stored)
     return Done()
+
+
+def _hold(context: ApplyContext, stored: command_pb2.StoredBulkAction, workflow: int) -> None:
+    """Holds this workflow, or none for 0, and releases the one before. See rules/graphs/holds.py."""
+    if (before := stored.held_workflow) not in (0, workflow):
+        walks.begin(context, command_pb2.WALK_ACTION_RELEASE, before, workflow_size(context.writer, before) or 0)
+    stored.held_workflow = workflow
 
 
 def _change(context: ApplyContext, action: bulk_pb2.BulkAction, status: bulk_pb2.BulkAction, item: int) -> bool:
@@ -228,6 +242,7 @@ def check_due_jobs(action: bulk_pb2.BulkAction, newest_job: int, level: int) -> 
 
 
 def _end(context: ApplyContext, stored: command_pb2.StoredBulkAction, state: bulk_pb2.BulkState) -> None:
+    _hold(context, stored, 0)
     stored.status.state = state
     stored.status.end_time.FromMilliseconds(context.now_ms)
     _put(context, stored)

@@ -1,5 +1,7 @@
 """CancelJob: a compare-and-set from what has not begun to CANCELLED."""
 
+from typing import NamedTuple
+
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import ImpossibleState, JobFinished, JobNotFound, JobRunning
@@ -10,11 +12,21 @@ from raftsched.state.rules.executions import endings, lease_blocks
 from raftsched.state.rules.executions.transitions import CANCEL
 from raftsched.state.rules.firing import due, due_place
 from raftsched.state.rules.graphs import work_list
+from raftsched.state.rules.jobs import declarations, retired
 from raftsched.state.rules.occurrences import catch_up, overlap, skipped, unfinished
 from raftsched.state.rules.retention import gaps
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.meta import meta_keys
 from raftsched.v1 import event_pb2, execution_pb2
+
+
+class Unended(NamedTuple):
+    """A job that a cancel would change, with the results of unfinished.under_way."""
+
+    job_key: bytes
+    job_row: bytes
+    under_way: list[unfinished.Execution]
+    has_older: bool
 
 
 def apply_cancel_job(context: ApplyContext, command: command_pb2.CancelJob) -> JobCancelled | CancelNeedsWorker:
@@ -27,12 +39,11 @@ def apply_cancel_job(context: ApplyContext, command: command_pb2.CancelJob) -> J
     job_row = context.writer.get(context.tables.jobs, job_key)
     if job_row is None:
         raise JobNotFound(job=str(command.job))
-    job = rows.JobRow.unpack(job_row)
-    if job.state == rows.JOB_CANCELLED:
-        return JobCancelled(command.job)
-    under_way, has_older = unfinished.under_way(context, job_key, job_row)
-    if job.state in (rows.JOB_FIRED, rows.JOB_COMPLETED) and not under_way:
+    named = {job_key: job_row} | (declarations.earlier_jobs(context, job_key, job_row) if command.by_name else {})
+    jobs = [one for one in (unended(context, *item) for item in named.items()) if one is not None]
+    if not jobs and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
         raise JobFinished(job=str(command.job))
+    under_way = [execution for one in jobs for execution in one.under_way]
     for execution_key, execution_row in under_way:
         if execution_row[rows.EXECUTION_STATUS] == ExecutionState.RUNNING:
             raise JobRunning(job=str(command.job), execution=str(keys.unpack_id(execution_key)))
@@ -40,14 +51,29 @@ def apply_cancel_job(context: ApplyContext, command: command_pb2.CancelJob) -> J
         session, token = keys.unpack_pair(execution_row[rows.EXECUTION_LEASE])
         if execution_row[rows.EXECUTION_STATUS] == ExecutionState.LEASED and (execution_key, token) not in dropped:
             return CancelNeedsWorker(command.job, keys.unpack_id(execution_key), token, session)
-    # First of all, or the end of the one before would start the next.
-    overlap.drop_waiting(context, job_key, job_row, execution_pb2.SKIP_REASON_CANCELLED)
-    for execution_key, execution_row in under_way:
-        _cancel_execution(context, execution_key, execution_row)
-    if has_older:
-        cancel_when_leased(context, job_key)
-    mark_cancelled(context, job_key, job_row)
+    for one in jobs:
+        cancel_unended(context, one)
     return JobCancelled(command.job)
+
+
+def unended(context: ApplyContext, job_key: bytes, job_row: bytes) -> Unended | None:
+    """None for a job that is cancelled, or has nothing left to run."""
+    if job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
+        return None
+    under_way, has_older = unfinished.under_way(context, job_key, job_row)
+    is_over = job_row[rows.JOB_STATE] in (rows.JOB_FIRED, rows.JOB_COMPLETED) and not under_way
+    return None if is_over else Unended(job_key, job_row, under_way, has_older)
+
+
+def cancel_unended(context: ApplyContext, job: Unended) -> None:
+    """Cancels a job none of whose executions has begun."""
+    # First of all, or the end of the one before would start the next.
+    overlap.drop_waiting(context, job.job_key, job.job_row, execution_pb2.SKIP_REASON_CANCELLED)
+    for execution_key, execution_row in job.under_way:
+        _cancel_execution(context, execution_key, execution_row)
+    if job.has_older:
+        cancel_when_leased(context, job.job_key)
+    mark_cancelled(context, job.job_key, job.job_row)
 
 
 def mark_cancelled(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
@@ -63,6 +89,7 @@ def mark_cancelled(context: ApplyContext, job_key: bytes, job_row: bytes) -> Non
     if newest == keys.NO_EXECUTION:
         context.writer.put(context.tables.deadlines, keys.deadline(keys.CANCELLED, context.now_ms, number), b"")
     work_list.cancelled(context, job_key, job_row[rows.JOB_LAST_EXECUTION])
+    retired.wake_drain(context, job_key)
 
 
 def cancel_when_leased(context: ApplyContext, job_key: bytes) -> None:

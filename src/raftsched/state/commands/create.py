@@ -1,6 +1,6 @@
 """CreateJobs: validated whole, then written in one pass; all jobs or none."""
 
-from collections.abc import Container, Sequence
+from collections.abc import Container, Mapping, Sequence
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
@@ -22,15 +22,24 @@ from raftsched.state.rules.jobs.new_jobs import (
     intern_schedules,
     write_jobs,
 )
+from raftsched.state.rules.occurrences import heirs
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.store import id_columns
+from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs import names as job_names
+from raftsched.store.jobs.declarations import with_prefix
 
 
 def apply_create_jobs(
-    context: ApplyContext, command: command_pb2.CreateJobs, replaced: Container[int] = ()
+    context: ApplyContext,
+    command: command_pb2.CreateJobs,
+    replaced: Container[int] = (),
+    removed: Mapping[int, int] | None = None,
 ) -> JobsCreated | KeyConflict:
-    """Raises InvalidField or NameTaken, having written nothing. The `replaced` jobs give up their names."""
+    """Raises InvalidField or NameTaken, having written nothing. The `replaced` jobs give up their names.
+
+    `removed` has the last state of upstreams that retention has removed, by id.
+    """
     known = idempotency_keys.find(context, command.key_namespace, command.key) if command.key else None
     if known is not None:
         if known.fingerprint == command.fingerprint:
@@ -46,7 +55,7 @@ def apply_create_jobs(
     if not 1 <= count <= limits.BATCH_MAX_JOBS:
         raise InvalidField(f"holds {count} jobs", field="jobs")
     names = check_jobs(context, jobs, command, profiles, replaced)
-    plan = dependents.check(context, command, profiles)
+    plan = dependents.check(context, command, profiles, removed)
     workflows.check(command)
 
     interned = intern_profiles(context, jobs, command, profiles)
@@ -61,6 +70,9 @@ def apply_create_jobs(
     if names:
         job_keys = id_columns.pack_id_range(first, count)
         job_names.put_many(context.writer, [*names], [job_keys[number] for number in names.values()])
+        if any(with_prefix(context.writer, context.tables.declared, declared_keys.DRAINING)):
+            for name, number in names.items():
+                heirs.link_by_name(context, *name, job_keys[number])
     if command.key:
         idempotency_keys.remember(context, command.key_namespace, command.key, command.fingerprint, first, count)
     return JobsCreated(range(first, first + count), existed=False)

@@ -3,7 +3,7 @@
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import JobNotFound, JobStateForbids
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.commands.cancel import apply_cancel_job, cancel_when_leased
+from raftsched.state.commands.cancel import apply_cancel_job, cancel_unended, cancel_when_leased, unended
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import JobChanged
 from raftsched.state.rules.executions.revoke import revoke
@@ -34,7 +34,9 @@ def apply_delete_job(context: ApplyContext, command: command_pb2.DeleteJob) -> J
             raise JobNotFound(job=str(command.job))
         return JobChanged(command.job)
     under_way, _ = unfinished.under_way(context, job_key, job_row)
-    for execution_key, execution_row in under_way:
+    named = declarations.earlier_jobs(context, job_key, job_row) if command.by_name else {}
+    earlier = [one for one in (unended(context, *item) for item in named.items()) if one is not None]
+    for execution_key, execution_row in (*under_way, *(execution for one in earlier for execution in one.under_way)):
         if execution_row[_STATUS] in _HELD:
             raise JobStateForbids(
                 "an execution of the job is leased or running",
@@ -44,6 +46,8 @@ def apply_delete_job(context: ApplyContext, command: command_pb2.DeleteJob) -> J
     if job_row[rows.JOB_STATE] != rows.JOB_CANCELLED and (under_way or not _is_over(job_row)):
         apply_cancel_job(context, command_pb2.CancelJob(job=command.job))
         job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
+    for one in earlier:
+        cancel_unended(context, one)
     remove_job(context, job_key, job_row)
     return JobChanged(command.job)
 

@@ -1,24 +1,29 @@
 """Ensure: a change to a resource that is kept by name. It holds only for the state that it was planned from."""
 
+from collections.abc import Container, Sequence
+
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits
 from raftsched.model.errors import (
     EtagMismatch,
     InvalidField,
 )
-from raftsched.state.commands import pause, update, walks
+from raftsched.state.commands import pause, succession, update, walks
 from raftsched.state.commands.calendars import apply_delete_calendar, apply_put_calendar
 from raftsched.state.commands.create import apply_create_jobs
 from raftsched.state.commands.put_limit import apply_delete_limit, apply_put_limit
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Ensured
 from raftsched.state.rules.jobs import declarations
+from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.occurrences import skipped
 from raftsched.state.rules.retention import removal
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs import declared_keys, leaving
 from raftsched.store.jobs.declarations import guard, is_changing, workflow_size
 from raftsched.v1 import apply_pb2, execution_pb2
+
+_UPDATED = execution_pb2.SKIP_REASON_UPDATED
 
 
 def apply_ensure(context: ApplyContext, change: command_pb2.Ensure) -> Ensured:
@@ -43,9 +48,15 @@ def apply_ensure(context: ApplyContext, change: command_pb2.Ensure) -> Ensured:
         case "delete_limit":
             apply_delete_limit(context, change.delete_limit)
     if change.prunes:
-        _retire(context, declared)
+        if context.level < levels.LEVEL_3:
+            _retire_at_level_2(context, declared)
+        else:
+            succession.prune(context, declared)
         declarations.forget(context, declared_keys.key_of(declared))
         return Ensured(declared.id)
+    if declared.kind == apply_pb2.RESOURCE_KIND_JOB and leaving.is_retired(context.writer, keys.pack_id(declared.id)):
+        # A pruned one-off that has fired is declared again.
+        context.writer.delete(context.tables.extras, keys.extra(keys.pack_id(declared.id), keys.EXTRA_LEAVING))
     declared.version = context.token
     declarations.put(context, declared)
     if declared.kind == apply_pb2.RESOURCE_KIND_WORKFLOW and workflow_size(context.writer, declared.id):
@@ -76,27 +87,58 @@ def _check(context: ApplyContext, change: command_pb2.Ensure) -> None:
 def _create(context: ApplyContext, change: command_pb2.Ensure) -> None:
     """Creates the jobs that take the name. Each tick belongs either to them or to their predecessors."""
     declared = change.declaration
-    created = apply_create_jobs(context, change.create, range(declared.id, declared.id + declared.count)).job_ids
-    ended = _retire(context, declared)
-    if settled_ms := max((had_ms for _, _, had_ms in ended), default=0):
-        for job_key, job_row, had_ms in ended if context.level >= levels.LEVEL_3 else ():
+    replaced = range(declared.id, declared.id + declared.count)
+    if context.level < levels.LEVEL_3:
+        created = apply_create_jobs(context, change.create, replaced).job_ids
+        _begin_after(context, change, created, _retire_at_level_2(context, declared))
+        _pause(context, change, created)
+    else:
+        created = apply_create_jobs(context, change.create, replaced, change.removed_upstreams).job_ids
+        _complete_ended(context, change, created)
+        _pause(context, change, created)
+        ended = succession.replace(context, declared, created)
+        settled_ms = max((one.had_ms for one in ended), default=0)
+        for one in ended:
             # Another root has run a tick early, so the successors leave that tick out.
-            if had_ms < settled_ms and job_row[rows.JOB_STATE] != rows.JOB_COMPLETED:
-                skipped.record_between(context, job_key, job_row, execution_pb2.SKIP_REASON_UPDATED, had_ms, settled_ms)
-        for job, new in zip(created, change.create.jobs, strict=True):
-            if new.schedule:
-                update.begin_after(context, keys.pack_id(job), change.create.schedules[new.schedule - 1], settled_ms)
+            if 0 < one.had_ms < settled_ms and one.job_row[rows.JOB_STATE] != rows.JOB_COMPLETED:
+                skipped.record_between(context, one.job_key, one.job_row, _UPDATED, one.had_ms, settled_ms)
+        takers = {keys.unpack_id(job_key) for one in ended for job_key in one.takers}
+        _begin_after(context, change, created, settled_ms, but=takers)
+    declared.id, declared.count = created[0], len(created)
+    declared.has_run, declared.remembered, declared.ended = False, 0, 0
+
+
+def _begin_after(
+    context: ApplyContext, change: command_pb2.Ensure, created: Sequence[int], settled_ms: int, but: Container[int] = ()
+) -> None:
+    for job, new in zip(created, change.create.jobs, strict=True):
+        if settled_ms and new.schedule and job not in but and _state(context, job) != rows.JOB_COMPLETED:
+            update.begin_after(context, keys.pack_id(job), change.create.schedules[new.schedule - 1], settled_ms)
+
+
+def _pause(context: ApplyContext, change: command_pb2.Ensure, created: Sequence[int]) -> None:
     for paused in change.pauses:
-        pause.apply_pause_job(context, command_pb2.PauseJob(job=created[paused.job], note=paused.note))
-    declared.id, declared.count, declared.has_run, declared.remembered = created[0], len(created), False, 0
+        if _state(context, created[paused.job]) != rows.JOB_COMPLETED:
+            pause.apply_pause_job(context, command_pb2.PauseJob(job=created[paused.job], note=paused.note))
 
 
-def _retire(context: ApplyContext, declared: command_pb2.Declaration) -> list[tuple[bytes, bytes, int]]:
-    """Lets no new run of the jobs begin, and has them cancelled after the runs under way.
+def _complete_ended(context: ApplyContext, change: command_pb2.Ensure, created: Sequence[int]) -> None:
+    """Completes the jobs of schedules that have ended. A cron tick may still be to come by the replicated clock."""
+    for job, new in zip(created, change.create.jobs, strict=True):
+        if new.schedule and change.create.schedules[new.schedule - 1].has_ended:
+            job_key, job_row = job_lookup.find(context, job)
+            is_interval = context.catalog.schedule(job_row[rows.JOB_SCHEDULE]).every_ms
+            if is_interval or job_row[rows.JOB_STATE] == rows.JOB_STARVED:
+                update.complete_now(context, job_key, job_row)
 
-    Returns each recurring job's key, its row from before, and the time up to which it has had its ticks.
-    """
-    ended = []
+
+def _state(context: ApplyContext, job: int) -> int:
+    return job_lookup.find(context, job)[1][rows.JOB_STATE]
+
+
+def _retire_at_level_2(context: ApplyContext, declared: command_pb2.Declaration) -> int:
+    """Stops the jobs' schedules, and drains them. Returns the time up to which they have had their ticks."""
+    settled_ms = 0
     jobs = context.writer.get_many(context.tables.jobs, id_columns.pack_id_range(declared.id, declared.count))
     for job_key, job_row in jobs:
         state = job_row[rows.JOB_STATE]
@@ -105,9 +147,10 @@ def _retire(context: ApplyContext, declared: command_pb2.Declaration) -> list[tu
         if job_row[rows.JOB_NAME_BYTES] != rows.NO_NAME:
             removal.free_name(context, job_key, job_row)
         if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
-            ended.append((job_key, job_row, update.end_schedule(context, job_key, job_row)))
-        elif state == rows.JOB_WAITING or (state == rows.JOB_BLOCKED and declared.kind == apply_pb2.RESOURCE_KIND_JOB):
-            pause.apply_pause_job(context, command_pb2.PauseJob(job=keys.unpack_id(job_key), note="replaced or pruned"))
+            fired_row = update.fire_due_ticks(context, job_key, job_row)
+            settled_ms = max(settled_ms, update.end_schedule(context, job_key, fired_row, _UPDATED))
+        else:
+            succession.stop_one_off(context, declared, job_key, job_row)
     if jobs:
         walks.begin(context, command_pb2.WALK_ACTION_DRAIN, declared.id, declared.count)
-    return ended
+    return settled_ms

@@ -147,6 +147,11 @@ def _kinds(profiles: Sequence[Profile], job_rows: Sequence[bytes]) -> Sequence[H
 
 
 def _fire_recurring(context: ApplyContext, profile: Profile, schedule: Schedule, jobs: DueJobs, batch: Batch) -> None:
+    if context.heirs and not context.heirs.isdisjoint(jobs.keys):
+        batch.add_singly(jobs.some([at for at, job_key in enumerate(jobs.keys) if job_key in context.heirs]))
+        jobs = jobs.some([at for at, job_key in enumerate(jobs.keys) if job_key not in context.heirs])
+        if not jobs:
+            return
     timetable = context.ticks.timetable(schedule)
     busy = _busy_executions(context, jobs) if profile.skips_overlap else frozenset()
     for label, same_tick in jobs.by([job_row[_TICK] for job_row in jobs.rows]):

@@ -11,7 +11,9 @@ from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.results import JobChanged
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.firing import due_place
+from raftsched.state.rules.graphs import holds
 from raftsched.state.rules.jobs import lookup as job_lookup
+from raftsched.state.rules.jobs import retired
 from raftsched.state.rules.occurrences import catch_up, overlap, overlap_queue
 from raftsched.store import keys, rows
 from raftsched.store.jobs.graph_rows import Work, WorkKind
@@ -60,6 +62,9 @@ def apply_resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> J
         if _is_over(context, job_row):
             raise JobStateForbids("the job will not run again, so it cannot go on", job=str(command.job))
         return JobChanged(command.job)
+    if job_row[rows.JOB_STATE] == rows.JOB_PAUSED or not holds.workflow_of(context, job_key):
+        # The later nodes of a replaced workflow may finish its runs.
+        retired.refuse_new_work(context, job_key)
     context.feed.job(event_pb2.EVENT_TYPE_JOB_RESUMED, job_key, job_row)
     if job_row[rows.JOB_STATE] == rows.JOB_HELD:
         _let_go(context, job_key, job_row)
@@ -86,6 +91,7 @@ def _let_go(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
         context.writer.delete(context.tables.extras, keys.extra(job_key, kind))
     overlap.start_waiting(context, job_key)
     context.graph.add(Work(WorkKind.JUDGE, keys.unpack_id(job_key)))
+    retired.wake_drain(context, job_key)
 
 
 def _is_over(context: ApplyContext, job_row: bytes) -> bool:

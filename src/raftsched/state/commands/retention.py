@@ -243,7 +243,7 @@ def _look_at_executions(context: ApplyContext, rules: _Rules, start: bytes, limi
             job_row = jobs[job_key]
             if _is_closed(job_row) and job_row[rows.JOB_LAST_EXECUTION] == execution_key:
                 over[job_key] = job_row
-        remove_closed_jobs(context, over)
+        remove_closed_jobs(context, over, gone)
     return _Step(max(1, len(execution_keys)), len(gone), following, execution_keys[-1] if execution_keys else b"")
 
 
@@ -416,7 +416,7 @@ def _walk_jobs(context: ApplyContext, rules: _Rules, start: bytes, limit: int) -
         if own_ms and cancelled_ms[job_key] + own_ms <= context.now_ms:
             gone[job_key] = job_row
     if gone:
-        remove_closed_jobs(context, gone)
+        remove_closed_jobs(context, gone, {})
     return _Step(max(1, len(found)), len(gone), following)
 
 

@@ -15,6 +15,7 @@ from raftsched.state.commands import (
     dedup,
     ensure,
     retention,
+    succession,
     sweep,
     walks,
     workflows,
@@ -118,7 +119,9 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
         "relay_cancel": apply_relay_cancel,
         "sweep": sweep.apply_sweep,
     },
-    levels.LEVEL_3: {},
+    levels.LEVEL_3: {
+        "hold_jobs": succession.apply_hold_jobs,
+    },
 }
 # Told of executions that have ended, in this order.
 END_FOLLOWERS: tuple[Callable[[ApplyContext, EndedExecutions, ExecutionState], None], ...] = (

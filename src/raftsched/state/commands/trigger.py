@@ -6,6 +6,7 @@ from raftsched.model.limits import PAYLOAD_MAX_BYTES, REQUEST_ID_MAX_LENGTH
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Triggered
 from raftsched.state.rules.jobs import lookup as job_lookup
+from raftsched.state.rules.jobs import retired
 from raftsched.state.rules.occurrences import overlap
 from raftsched.state.rules.records import traces
 from raftsched.state.rules.requests import idempotency_keys
@@ -38,6 +39,7 @@ def apply_trigger_job(context: ApplyContext, command: command_pb2.TriggerJob) ->
         return Triggered(execution, scheduled_for_ms, skipped=bool(skipped))
     if job_row[rows.JOB_STATE] in _NOT_IN:
         raise JobStateForbids("a job that is cancelled or waits for others cannot be triggered", job=str(command.job))
+    retired.refuse_new_work(context, job_key)
     if command.refuse_overlap and not command.ignore_overlap and overlap.is_refused(context, job_key, job_row):
         raise OverlapRefused(job=str(command.job))
     scheduled_for_ms = free_time_ms(context, job_key, job_row, context.now_ms)

@@ -12,7 +12,7 @@ from raftsched.state.rules.executions import present_handler
 from raftsched.state.rules.firing import due_place, fire_singly
 from raftsched.state.rules.jobs import checks as job_checks
 from raftsched.state.rules.jobs import columns as job_columns
-from raftsched.state.rules.jobs import declarations, new_jobs
+from raftsched.state.rules.jobs import declarations, new_jobs, retired
 from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.occurrences import catch_up, overlap, skipped, unfinished
 from raftsched.state.rules.occurrences.ticks_had import settled_until_ms
@@ -44,7 +44,8 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
     was_completed = job_row[rows.JOB_STATE] == rows.JOB_COMPLETED
     # A time that moves is another thing: a job that runs once, and has not yet, just waits for the other one.
     if changes_schedule and (settings.schedules or job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE):
-        job_row = _fire_what_is_due(context, job_key, job_row)
+        job_row = fire_due_ticks(context, job_key, job_row)
+        _skip_what_is_due(context, job_key, job_row, execution_pb2.SKIP_REASON_UPDATED)
     settled_ms = settled_until_ms(context, job_key, job_row) if changes_schedule else 0
     if changes_schedule:
         _leave_schedule(context, job_key, job_row)
@@ -85,15 +86,20 @@ def check_update(context: ApplyContext, command: command_pb2.UpdateJob) -> comma
     return message
 
 
-def end_schedule(context: ApplyContext, job_key: bytes, job_row: bytes) -> int:
-    """Completes a recurring job after the ticks that are due. Returns the time up to which it has had its ticks."""
-    job_row = _fire_what_is_due(context, job_key, job_row)
+def end_schedule(context: ApplyContext, job_key: bytes, job_row: bytes, reason: int) -> int:
+    """Completes a recurring job, and skips its due ticks. Returns the time up to which it has had its ticks."""
+    _skip_what_is_due(context, job_key, job_row, reason)
     settled_ms = settled_until_ms(context, job_key, job_row)
+    complete_now(context, job_key, job_row)
+    return settled_ms
+
+
+def complete_now(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+    """Takes a recurring job from its schedule."""
     _leave_schedule(context, job_key, job_row)
     context.writer.put(context.tables.jobs, job_key, rows.changed_job(job_row, state=rows.JOB_COMPLETED))
     if job_row[rows.JOB_STATE] != rows.JOB_COMPLETED:
         context.feed.job(event_pb2.EVENT_TYPE_JOB_COMPLETED, job_key, job_row)
-    return settled_ms
 
 
 def begin_after(context: ApplyContext, job_key: bytes, schedule: command_pb2.NewSchedule, settled_ms: int) -> None:
@@ -143,6 +149,8 @@ def _check(
     state = job_row[rows.JOB_STATE]
     if state in _NEVER_AGAIN:
         raise JobStateForbids("the job is cancelled", job=str(command.job))
+    if command.changes_schedule or command.changes_name:
+        retired.refuse_new_work(context, job_key)
     if command.changes_schedule and state in _NO_SCHEDULE:
         raise JobStateForbids("the job has no schedule that could be changed", job=str(command.job))
     is_once = job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE
@@ -207,17 +215,21 @@ def _with_its_payload(context: ApplyContext, job_key: bytes, job_row: bytes) -> 
     ]
 
 
-def _fire_what_is_due(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
-    """Fires the ticks that have come or are due, also those that their jitter or catch-up still delays; the job's row.
-
-    Of a paused job nothing fires: those that have passed are recorded as skipped.
-    """
+def fire_due_ticks(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
+    """Fires the ticks that have come or are due, even if jitter or catch-up delays them. Returns the job's row."""
     for _ in range(FIRE_AT_ONCE):
         if job_row[rows.JOB_STATE] != rows.JOB_WAITING or not _is_due(context, job_key, job_row):
             break
         due_place.remove(context, job_key, job_row)
         fire_singly.fire_job(context, job_key)
         job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
+    return job_row
+
+
+def _skip_what_is_due(context: ApplyContext, job_key: bytes, job_row: bytes, reason: int) -> None:
+    """Records the ticks that have passed unfired. A paused job's ticks have the reason PAUSED."""
+    if job_row[rows.JOB_STATE] == rows.JOB_PAUSED:
+        reason = execution_pb2.SKIP_REASON_PAUSED
     starved = keys.starved(keys.unpack_small_id(job_row[rows.JOB_SCHEDULE]), keys.unpack_id(job_key))
     is_starved = context.writer.get(context.tables.starved, starved) is not None
     if (
@@ -225,11 +237,10 @@ def _fire_what_is_due(context: ApplyContext, job_key: bytes, job_row: bytes) -> 
         and not is_starved
         and _has_come(context, job_row)
     ):
-        _record_passed(context, job_key, job_row)
+        _record_passed(context, job_key, job_row, reason)
     elif is_starved and context.level >= levels.LEVEL_3:
         had_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
-        skipped.record_between(context, job_key, job_row, _reason(job_row), had_ms, context.now_ms)
-    return job_row
+        skipped.record_between(context, job_key, job_row, reason, had_ms, context.now_ms)
 
 
 def _is_due(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
@@ -241,19 +252,14 @@ def _has_come(context: ApplyContext, job_row: bytes) -> bool:
     return keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]) <= context.now_ms
 
 
-def _reason(job_row: bytes) -> int:
-    is_paused = job_row[rows.JOB_STATE] == rows.JOB_PAUSED
-    return execution_pb2.SKIP_REASON_PAUSED if is_paused else execution_pb2.SKIP_REASON_UPDATED
-
-
-def _record_passed(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
+def _record_passed(context: ApplyContext, job_key: bytes, job_row: bytes, reason: int) -> None:
     first_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
     if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE:
         return
     timetable = context.ticks.timetable(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]))
     number = catch_up.number_beside_table(context, timetable, job_key, first_ms)
     last_ms, _, missed = timetable.latest(first_ms, context.now_ms, number=number)
-    skipped.record(context, timetable, job_key, _reason(job_row), first_ms, last_ms, missed + 1)
+    skipped.record(context, timetable, job_key, reason, first_ms, last_ms, missed + 1)
 
 
 def _change_payload(context: ApplyContext, job_key: bytes, job_row: bytes, payload: bytes) -> bytes:

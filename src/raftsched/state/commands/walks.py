@@ -12,9 +12,11 @@ from raftsched.state.commands import cancel, delete, pause
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.rules.executions.revoke import revoke
-from raftsched.state.rules.occurrences import overlap, unfinished
+from raftsched.state.rules.firing import backfills
+from raftsched.state.rules.graphs import handover, holds
+from raftsched.state.rules.occurrences import heirs, overlap, unfinished
 from raftsched.store import keys, rows
-from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs import declared_keys, leaving
 from raftsched.store.jobs.declarations import graph_work, with_prefix
 from raftsched.store.jobs.graph_rows import Work, WorkKind
 from raftsched.v1 import execution_pb2, worker_pb2
@@ -33,6 +35,21 @@ def begin(context: ApplyContext, action: command_pb2.WalkAction, first: int, cou
         _queue(context, walk)
 
 
+def drain(context: ApplyContext, declared: command_pb2.Declaration, *, is_replaced: bool) -> None:
+    """Starts the drain of the declared jobs, which their name reaches until it ends. From level 3 on."""
+    walk = command_pb2.Walk(
+        action=command_pb2.WALK_ACTION_DRAIN,
+        first=declared.id,
+        count=declared.count,
+        token=context.token,
+        declaration=declared_keys.key_of(declared),
+        is_replaced=is_replaced,
+    )
+    context.writer.put(context.tables.declared, _draining(walk), b"")
+    _save(context, walk)
+    _queue(context, walk)
+
+
 def go_on(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> int:
     """Takes about `limit` steps of the walk at the head of the work list, and returns their number."""
     writer, walk, steps = context.writer, _load(context, declared_keys.walk(work.job, work.execution)), 0
@@ -49,11 +66,15 @@ def go_on(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> int
             elif _parks(context, walk, job_key, job_row):
                 context.graph.done(work_key)
                 return steps
+        if walk.declaration:
+            _let_heirs_go(context, walk, job_key)
         walk.position += 1
         steps += 1 + writer.written_rows - written_rows
     if walk.action == command_pb2.WALK_ACTION_DRAIN:
         return steps + _end_pass(context, walk, work_key)
     writer.delete(context.tables.declared, _key(walk))
+    if walk.declaration:
+        writer.delete(context.tables.declared, _draining(walk))
     context.graph.done(work_key)
     return steps
 
@@ -76,8 +97,11 @@ def _act(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes, job_row:
         if pause.is_pausable(context, job_row) or state in rows.PAUSED_STATES:
             pause.apply_pause_job(context, command_pb2.PauseJob(job=job, note=walk.note))
     elif walk.action == command_pb2.WALK_ACTION_RESUME:
-        if state in rows.PAUSED_STATES:
+        if state == rows.JOB_HELD or (state == rows.JOB_PAUSED and not leaving.is_retired(context.writer, job_key)):
             pause.apply_resume_job(context, command_pb2.ResumeJob(job=job))
+    elif walk.action == command_pb2.WALK_ACTION_RELEASE:
+        if state == rows.JOB_BLOCKED:
+            context.graph.add(Work(WorkKind.JUDGE, job))
     else:
         _cancel(context, job_key, job_row)
         if walk.action == command_pb2.WALK_ACTION_DELETE:
@@ -98,26 +122,41 @@ def _cancel(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
 
 def _history_steps(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes) -> int:
     """The cost of searching a dependent job's history for unfinished executions."""
-    if walk.action in (command_pb2.WALK_ACTION_PAUSE, command_pb2.WALK_ACTION_RESUME):
+    if walk.action in (command_pb2.WALK_ACTION_PAUSE, command_pb2.WALK_ACTION_RESUME, command_pb2.WALK_ACTION_RELEASE):
         return 0
     history = with_prefix(context.writer, context.tables.extras, keys.extra(job_key, keys.EXTRA_BESIDE))
     return sum(1 for _ in islice(history, unfinished.MAX_EXECUTIONS))
 
 
 def _parks(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes, job_row: bytes) -> bool:
-    """Sets a drain aside if the job has an unfinished execution."""
+    """Sets a drain aside if the job has an unfinished execution, or owes further ones."""
     under_way, _ = unfinished.under_way(context, job_key, job_row)
-    if not under_way:
+    if not under_way and not (walk.is_replaced and _owes_runs(context, job_key, job_row)):
         return False
-    _, execution_row = under_way[0]
-    if context.writer.get(context.tables.declared, _parking(execution_row)) is not None:
+    place = _parking(under_way[0][1]) if under_way else declared_keys.awaited(job_key)
+    if context.writer.get(context.tables.declared, place) is not None:
         # An earlier drain of the same jobs waits here, and will cancel them.
         context.writer.delete(context.tables.declared, _key(walk))
         return True
     walk.has_waited = True
     _save(context, walk)
-    context.writer.put(context.tables.declared, _parking(execution_row), _key(walk))
+    context.writer.put(context.tables.declared, place, _key(walk))
     return True
+
+
+def _owes_runs(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+    """Whether the job has a backfill to finish, or is a paused node that a run has reached."""
+    if job_row[rows.JOB_STATE] == rows.JOB_HELD:
+        return bool(holds.workflow_of(context, job_key)) and handover.has_unstarted(context, job_key)
+    return job_row[rows.JOB_STATE] != rows.JOB_CANCELLED and bool(backfills.running(context, job_key))
+
+
+def _let_heirs_go(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes) -> None:
+    """Starts the occurrences that have waited for a job without unfinished executions."""
+    for heir in heirs.of_job(context, job_key):
+        if walk.action != command_pb2.WALK_ACTION_DRAIN:
+            heirs.unlink(context, job_key, heir)
+        overlap.start_waiting(context, heir)
 
 
 def _end_pass(context: ApplyContext, walk: command_pb2.Walk, work_key: bytes) -> int:
@@ -146,6 +185,10 @@ def _parking(execution_row: bytes) -> bytes:
 
 def _queue(context: ApplyContext, walk: command_pb2.Walk) -> None:
     context.graph.add(Work(WorkKind.WALK, walk.first, execution=walk.token))
+
+
+def _draining(walk: command_pb2.Walk) -> bytes:
+    return declared_keys.DRAINING + walk.declaration + keys.pack_id(walk.first)
 
 
 def _key(walk: command_pb2.Walk) -> bytes:

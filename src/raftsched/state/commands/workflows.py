@@ -6,12 +6,12 @@ from raftsched.model.limits import PAUSE_NOTE_MAX_LENGTH
 from raftsched.state.commands import pause, trigger, update, walks
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import WorkflowChanged
-from raftsched.state.rules.jobs import declarations
+from raftsched.state.rules.jobs import declarations, retired
 from raftsched.state.rules.occurrences import overlap
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import declared_keys
-from raftsched.store.jobs.declarations import find_workflow, is_changing, workflow_size
+from raftsched.store.jobs.declarations import draining, find_workflow, is_changing, workflow_size
 from raftsched.v1 import execution_pb2
 from raftsched.v1.apply_pb2 import RESOURCE_KIND_WORKFLOW
 
@@ -32,11 +32,13 @@ def apply_change_workflow(context: ApplyContext, command: command_pb2.ChangeWork
         raise InvalidField(f"is longer than {PAUSE_NOTE_MAX_LENGTH} characters", field="note")
     workflow = find_workflow(context.writer, command.workflow)
     size = workflow_size(context.writer, workflow) or 0
+    name = declared_keys.declaration(RESOURCE_KIND_WORKFLOW, command.workflow.namespace, command.workflow.name)
+    # A name also means the replaced workflows that still have runs under way.
+    earlier = [first for first in draining(context.writer, name) if first != workflow]
     if command.action == command_pb2.WALK_ACTION_DELETE:
         # A name alone is left of a one-off workflow that retention has removed.
-        named = command.workflow
-        if named.name:
-            declarations.forget(context, declared_keys.declaration(RESOURCE_KIND_WORKFLOW, named.namespace, named.name))
+        if command.workflow.name:
+            declarations.forget(context, name)
         elif (declared := declarations.of_workflow(context, workflow)) is not None:
             declarations.forget(context, declared_keys.key_of(declared))
     else:
@@ -44,8 +46,10 @@ def apply_change_workflow(context: ApplyContext, command: command_pb2.ChangeWork
             job_row[rows.JOB_STATE] in _OVER and not pause.is_pausable(context, job_row)
             for job_row in _jobs(context, workflow).values()
         )
-        if is_over and command.action != command_pb2.WALK_ACTION_CANCEL:
+        if is_over and not earlier and command.action != command_pb2.WALK_ACTION_CANCEL:
             raise JobStateForbids("no node of the workflow is left to run", workflow_id=str(workflow))
+    for first in earlier:
+        walks.begin(context, command.action, first, workflow_size(context.writer, first) or 0, command.note)
     walks.begin(context, command.action, workflow, size, command.note)
     return WorkflowChanged(workflow)
 
@@ -67,6 +71,7 @@ def apply_trigger_workflow(context: ApplyContext, command: command_pb2.TriggerWo
     }
     if not roots:
         raise JobStateForbids("the workflow is cancelled or has had its only run", workflow_id=str(workflow))
+    retired.refuse_new_work(context, next(iter(roots)))
     if is_changing(context.writer, workflow):
         raise JobStateForbids("the workflow is being changed; try again", workflow_id=str(workflow))
     if any(job_row[rows.JOB_STATE] == rows.JOB_PAUSED for job_row in roots.values()):

@@ -2,9 +2,9 @@
 
 import heapq
 from bisect import bisect_left
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
-from itertools import islice, takewhile
+from itertools import groupby, islice, takewhile
 
 from raftsched.state.queries.pages import PAGE_MAX_BYTES
 from raftsched.store import keys
@@ -20,6 +20,7 @@ _DECODING_COST = 3
 _RECENT_RECORDS = 100
 _RETIRING = ("job.replace", "job.prune", "workflow.replace", "workflow.prune")
 _CANCELLING = ("job.cancel", "workflow.cancel", "bulk.cancel_jobs")
+_NAME_RECORDS = 50
 
 _Rows = Iterator[tuple[bytes, bytes]]
 
@@ -35,6 +36,8 @@ class Wanted:
     action: str = ""
     start_ms: int = 0
     end_ms: int = keys.MAX_MS
+    # Other jobs whose records count like those of `job`.
+    other_jobs: Collection[int] = ()
 
     def matches(self, record: audit_pb2.AuditRecord) -> bool:
         """Checks all conditions but the job, the namespace and the time."""
@@ -60,7 +63,9 @@ def list_records(view: View, wanted: Wanted, *, below: int = keys.MAX_ID, limit:
     """Up to `limit` matching records with ids under `below`."""
     tables = (view.tables.audit, view.tables.audit_creates)
     if wanted.job:
-        walks = [_linked(view, wanted.job, below), *(_creation(view, table, wanted.job, below) for table in tables)]
+        jobs = {wanted.job, *wanted.other_jobs}
+        walks = [_linked(view, audit_rows.job_subject(job), below) for job in jobs]
+        walks += [_creation(view, table, job, below) for job in jobs for table in tables]
     else:
         walks = [_in_time(view, table, wanted, below) for table in tables]
     # A row without these bytes need not be decoded.
@@ -68,7 +73,7 @@ def list_records(view: View, wanted: Wanted, *, below: int = keys.MAX_ID, limit:
     shared = audit_rows.namespace_subject(wanted.namespace)
     records: list[audit_pb2.AuditRecord] = []
     cost = size_bytes = 0
-    walk = heapq.merge(*walks, reverse=True)
+    walk = (item for item, _ in groupby(heapq.merge(*walks, reverse=True)))
     for key, row in walk:
         cost += 1
         is_shared = bool(wanted.namespace) and view.get(view.tables.audit_links, shared + key) is not None
@@ -94,13 +99,22 @@ def last_pause(view: View, job: int, paused_ms: int) -> audit_pb2.AuditRecord | 
 
 def retirement(view: View, job: int) -> audit_pb2.AuditRecord | None:
     """The record of the deployment that replaced or pruned a job. None if somebody had cancelled the job before."""
-    records = (audit_rows.unpack(*item) for item in islice(_linked(view, job, keys.MAX_ID), _RECENT_RECORDS))
+    records = (
+        audit_rows.unpack(*item)
+        for item in islice(_linked(view, audit_rows.job_subject(job), keys.MAX_ID), _RECENT_RECORDS)
+    )
     ends = [record for record in records if record.action in _RETIRING or record.action in _CANCELLING]
     return ends[-1] if ends and ends[-1].action in _RETIRING else None
 
 
-def _linked(view: View, job: int, below: int) -> _Rows:
-    subject = audit_rows.job_subject(job)
+def holders_of(view: View, namespace: str, name: str) -> set[int]:
+    """The jobs that have had a name, by its latest records from level 3 on."""
+    found = islice(_linked(view, audit_rows.name_subject(namespace, name), keys.MAX_ID), _NAME_RECORDS)
+    records = [audit_rows.unpack(key, row) for key, row in found]
+    return {record.job_id for record in records if (record.namespace, record.name) == (namespace, name)}
+
+
+def _linked(view: View, subject: bytes, below: int) -> _Rows:
     links = _backwards(view, view.tables.audit_links, subject + keys.pack_id(below))
     for link, _ in takewhile(lambda item: item[0].startswith(subject), links):
         yield from view.get_many(view.tables.audit, [link.removeprefix(subject)])

@@ -3,18 +3,20 @@
 import copy
 import sys
 from collections.abc import Iterator
-from itertools import takewhile
+from itertools import islice, takewhile
 
 from raftsched.model import levels
-from raftsched.model.bulk_kinds import ON_EXECUTIONS, due_job_rank
+from raftsched.model.bulk_kinds import ENDS_JOBS, ON_EXECUTIONS, due_job_rank
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.queries import bulk_due_jobs
 from raftsched.state.queries.jobs import derived_state, get_profile
 from raftsched.state.queries.search import executions, jobs
 from raftsched.state.queries.search.matchers import LOOKUP_COST
 from raftsched.state.queries.search.steps import Step, take
-from raftsched.store import rows
+from raftsched.state.rules.occurrences.unfinished import MAX_EXECUTIONS
+from raftsched.store import keys, rows
 from raftsched.store.environment import View, level_of
+from raftsched.store.jobs.declarations import with_prefix
 from raftsched.v1 import bulk_pb2, job_pb2
 
 _WAITING = {job_pb2.JOB_STATE_SCHEDULED, job_pb2.JOB_STATE_BLOCKED, job_pb2.JOB_STATE_UPSTREAM_FAILED}
@@ -25,10 +27,12 @@ STATES: dict[int, frozenset[int]] = {
     bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS: frozenset(ExecutionState).difference(TERMINAL),
     bulk_pb2.BULK_KIND_PAUSE_JOBS: frozenset(_WAITING),
     bulk_pb2.BULK_KIND_RESUME_JOBS: frozenset({job_pb2.JOB_STATE_PAUSED}),
-    bulk_pb2.BULK_KIND_CANCEL_JOBS: frozenset({*_WAITING, job_pb2.JOB_STATE_PAUSED, job_pb2.JOB_STATE_ACTIVE}),
+    # A COMPLETED job is taken only while it has an unfinished execution.
+    bulk_pb2.BULK_KIND_CANCEL_JOBS: frozenset(
+        {*_WAITING, job_pb2.JOB_STATE_PAUSED, job_pb2.JOB_STATE_ACTIVE, job_pb2.JOB_STATE_COMPLETED}
+    ),
     bulk_pb2.BULK_KIND_DELETE_JOBS: frozenset(job_pb2.JobState.values()),
 }
-_ENDS_JOBS = (bulk_pb2.BULK_KIND_CANCEL_JOBS, bulk_pb2.BULK_KIND_DELETE_JOBS)
 # The end of a job whose runs may overlap reads up to a thousand of its executions, so a step takes few such jobs.
 _HISTORY_COST = 2_000
 # The cost of starting a walk, and the growth of the windows in which a replay searches.
@@ -49,10 +53,29 @@ def newest_first(view: View, action: bulk_pb2.BulkAction, newest_id: int) -> Ite
         return
     for position, cost, found in jobs.by_id(view, action.jobs, newest_id + 1, newest_first=True):
         job, job_row = found or (position, None)
-        if job_row is not None and derived_state(view, job_row) in states:
+        is_taken = job_row is not None and derived_state(view, job_row) in states
+        if job_row and action.kind == bulk_pb2.BULK_KIND_CANCEL_JOBS and job_row[rows.JOB_STATE] == rows.JOB_COMPLETED:
+            is_taken, read = _has_unfinished(view, job, job_row)
+            cost += read * LOOKUP_COST
+        if is_taken:
             yield Step(job, cost + LOOKUP_COST, found)
         else:
             yield Step(job - 1, cost + LOOKUP_COST)
+
+
+def _has_unfinished(view: View, job: int, job_row: bytes) -> tuple[bool, int]:
+    """Looks as far as a cancel does. Also returns the number of executions read."""
+    job_key = keys.pack_id(job)
+    if any(with_prefix(view, view.tables.unfinished, job_key)):
+        return True, 0
+    overlaps = get_profile(view, job_row[rows.JOB_PROFILE]).overlap == job_pb2.OVERLAP_POLICY_ALLOW
+    is_searched = overlaps or view.get(view.tables.extras, keys.extra(job_key, keys.EXTRA_UNSEARCHED)) is not None
+    links = executions.chain(view, job, rows.number_at(job_row, rows.JOB_LAST_EXECUTION))
+    read = 0
+    for read, (_, execution_row, _) in enumerate(islice(links, MAX_EXECUTIONS if is_searched else 1), 1):
+        if execution_row is not None and execution_row[rows.EXECUTION_STATUS] not in TERMINAL:
+            return True, read
+    return False, read
 
 
 def find_items(
@@ -66,7 +89,7 @@ def find_items(
         page = take(due_jobs, limit=limit, max_cost=max_cost)
         return dict(page.items), due_job_rank(action, page.next or action.due_jobs.first_job_id - 1) - 1
     walk = newest_first(view, action, action.newest_id - passed)
-    if action.kind in _ENDS_JOBS:
+    if action.kind in ENDS_JOBS:
         walk = (_with_history(view, step) for step in walk)
     page = take(walk, limit=limit, max_cost=max_cost)
     return dict(page.items), action.newest_id - (page.next or 0)

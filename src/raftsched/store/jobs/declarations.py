@@ -31,12 +31,18 @@ def find_workflow(reader: Reader, key: command_pb2.WorkflowKey) -> int:
         if workflow_size(reader, key.id) is None:
             raise WorkflowNotFound(workflow_id=str(key.id))
         return key.id
-    declared = get_declaration(
-        reader, declared_keys.declaration(apply_pb2.RESOURCE_KIND_WORKFLOW, key.namespace, key.name)
-    )
-    if declared is None:
+    name = declared_keys.declaration(apply_pb2.RESOURCE_KIND_WORKFLOW, key.namespace, key.name)
+    if (declared := get_declaration(reader, name)) is not None:
+        return declared.id
+    if (pruned := reader.get(reader.tables.declared, declared_keys.pruned(name))) is None:
         raise WorkflowNotFound(namespace=key.namespace, name=key.name)
-    return declared.id
+    return keys.unpack_id(pruned)
+
+
+def draining(reader: View | Writer, key: bytes) -> list[int]:
+    """The ids of the replaced and pruned holders of a declaration's name that still have work, oldest first."""
+    prefix = declared_keys.DRAINING + key
+    return [keys.unpack_id(row.removeprefix(prefix)) for row, _ in with_prefix(reader, reader.tables.declared, prefix)]
 
 
 def workflow_size(view: Reader, workflow: int) -> int | None:

@@ -7,6 +7,8 @@ from raftsched.store import keys
 REMEMBERED = b"R"
 # (prefix, profile u32, job u64) -> the key of a walk that waits for an execution of that job and profile to end.
 PARKED = b"P"
+# (prefix, the key of a declaration, first job u64) -> empty, while these jobs are drained. From level 3 on.
+DRAINING = b"L"
 
 
 def declaration(kind: int, namespace: str, name: str) -> bytes:
@@ -36,6 +38,26 @@ def walks_of(first: int) -> bytes:
 def walk(first: int, token: int) -> bytes:
     """-> internal.v1.Walk."""
     return walks_of(first) + keys.pack_id(token)
+
+
+def unpack_walk(key: bytes) -> tuple[int, int]:
+    """The first job and the token."""
+    return keys.unpack_pair(key.removeprefix(b"W"))
+
+
+def awaited(job_key: bytes) -> bytes:
+    """-> the key of a drain that waits for the end of this job's pause or backfill. From level 3 on."""
+    return b"A" + job_key
+
+
+def heirs_of(job_key: bytes) -> bytes:
+    """Followed by the key of a job that counts this job's runs -> empty. From level 3 on."""
+    return b"H" + job_key
+
+
+def pruned(key: bytes) -> bytes:
+    """-> the id of the workflow that had this declaration until a prune, while it exists. From level 3 on."""
+    return b"F" + key
 
 
 def triggered(command: command_pb2.TriggerWorkflow) -> bytes:

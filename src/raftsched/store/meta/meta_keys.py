@@ -23,6 +23,8 @@ META_CANCELLING = b"cancelling"
 META_REFUSED = b"refused"
 # With a job's id: its unfinished executions stand in `unfinished` though its profile does not ask for it.
 META_TRACKED = b"tracked"
+# With a job's id: the ids of earlier holders of its name, whose runs count for its overlap policy.
+META_HEIR = b"heir"
 # With the id of a schedule and a job's: the job is paused or catches up, and may need ticks that are long over.
 META_KEEP_TICKS = b"keep_ticks"
 META_STAMPING = b"stamping"

@@ -56,6 +56,11 @@ def namespace_subject(namespace: str) -> bytes:
     return NAMESPACE_SUBJECTS + keys.digest_key([namespace.encode()])[: keys.ID_BYTES]
 
 
+def name_subject(namespace: str, name: str) -> bytes:
+    """From level 3 on, for the records in which a job takes or gives up the name."""
+    return b"h" + keys.job_name(namespace, name)[: keys.ID_BYTES]
+
+
 def proposal_subject(request: int) -> bytes:
     """Each node numbers its proposals from a random start, so the number alone names one."""
     return b"p" + keys.pack_id(request)

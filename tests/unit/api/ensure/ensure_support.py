@@ -1,12 +1,12 @@
 """The SDK against a node in this process, whose time and worker the test drives."""
 
 import asyncio
-from collections.abc import Awaitable, Collection
+from collections.abc import Awaitable, Collection, Iterable
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import Any, TypeVar
 
-from raftsched.client import DependencyRule, Ensured, JobSpec, Node, WorkflowSpec
+from raftsched.client import Client, DependencyRule, Ensured, JobSpec, Node, WorkflowSpec
 from raftsched.internal.v1 import command_pb2
 from raftsched.state.results import Leased
 from tests.unit.api.support import START_MS, Api
@@ -24,6 +24,16 @@ def etl(*more: Node, **root: Any) -> WorkflowSpec:
         Node("mail", JobSpec("mail"), depends_on=["load"], rule=DependencyRule.ALL_DONE),
     ]
     return WorkflowSpec("etl", [*nodes, *more])
+
+
+def follower(name: str, *upstreams: int | str, **settings: Any) -> JobSpec:
+    return JobSpec(name, name=name, depends_on=upstreams, **settings)
+
+
+async def outcomes(client: Client, resources: Iterable[Any], *, dry_run: bool = False) -> dict[str, str]:
+    """Applies the whole of one application. Returns the outcomes by name."""
+    results = await client.apply(resources, application="shop", prune=True, dry_run=dry_run)
+    return {one.name: one.outcome for one in results}
 
 
 def differences(result: Ensured) -> dict[str, tuple[str, str]]:

@@ -13,10 +13,13 @@ from raftsched.client import (
     BulkKind,
     BulkState,
     Client,
+    DependencyRule,
     ExecutionState,
     IdempotencyConflict,
     JobSpec,
     JobState,
+    Node,
+    OverlapPolicy,
     RaftschedError,
 )
 from raftsched.client.errors import DisksNearlyFull
@@ -206,3 +209,40 @@ async def test_a_mistake_is_refused_with_its_field(
     with pytest.raises(RaftschedError) as caught:
         await client.create_bulk_action(kind, **given)
     assert caught.value.field == field
+
+
+@pytest.mark.parametrize("kind", [BulkKind.CANCEL_JOBS, BulkKind.DELETE_JOBS])
+@pytest.mark.parametrize("is_stopped", [False, True])
+async def test_ending_the_steps_of_a_workflow_starts_only_those_that_stay(
+    api: Api, client: Client, kind: BulkKind, is_stopped: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(bulk, "STEP_ITEMS", 1)
+    await client.create_workflow(
+        [
+            Node("stays", JobSpec("other"), depends_on=["root"], rule=DependencyRule.ALL_DONE),
+            Node("last", JobSpec("h"), depends_on=["between"], rule=DependencyRule.ALL_DONE),
+            Node("between", JobSpec("other"), depends_on=["root"]),
+            Node("root", JobSpec("h", delay=HOUR)),
+        ]
+    )
+    action = await client.create_bulk_action(kind, handler="h")
+    Leader(api).step()
+    assert api.core.machine.counters.executions == 0
+    await (client.cancel_bulk_action(action.id) if is_stopped else finish(api, client, action))
+    started = api.core.lease(api.core.open_session())
+    assert sorted(started.jobs) == ([1, 2] if is_stopped else [1])
+
+
+@pytest.mark.parametrize("overlap", [OverlapPolicy.SKIP, OverlapPolicy.ALLOW, OverlapPolicy.QUEUE])
+async def test_a_cancel_takes_a_completed_job_while_it_retries(
+    api: Api, client: Client, overlap: OverlapPolicy
+) -> None:
+    await client.create_many([JobSpec("h", every=HOUR, max_runs=1, overlap=overlap)] * 2)
+    api.core.now_ms += 3_600_000
+    api.core.fire()
+    session = api.core.open_session()
+    api.core.succeed(api.core.lease(session, limit=1))
+    api.core.fail(api.core.lease(session), permanent=False)
+    assert (await client.preview_bulk_action(BulkKind.CANCEL_JOBS, handler="h")).count == 1
+    await finish(api, client, await client.create_bulk_action(BulkKind.CANCEL_JOBS, handler="h"))
+    assert sorted([job.state async for job in client.list()]) == ["CANCELLED", "COMPLETED"]

@@ -11,6 +11,7 @@ from raftsched.state.memory.tick_rules import calendar_keys
 from raftsched.state.rules.firing import due_place
 from raftsched.state.rules.jobs.checks import name_holder
 from raftsched.store import keys, rows
+from raftsched.store.jobs import leaving
 from raftsched.store.jobs import names as job_names
 from raftsched.store.jobs.graph_rows import Kept
 
@@ -138,6 +139,7 @@ def _may_go_on(context: ApplyContext, schedule: Schedule, job_key: bytes, job_ro
     job, settings = rows.JobRow.unpack(job_row), context.catalog.profile(job_row[rows.JOB_PROFILE]).message
     return (
         not 0 < settings.max_runs <= _extra(context, job_key, keys.EXTRA_RUNS)
+        and not leaving.is_retired(context.writer, job_key)
         and not (job.name and name_holder(context, settings.namespace, job.name))
         and all(context.writer.get(context.tables.calendars, key) for key in calendar_keys(schedule))
     )

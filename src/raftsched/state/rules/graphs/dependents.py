@@ -1,6 +1,6 @@
 """What CreateJobs does about jobs that depend on others: checked before anything is written, then written."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from raftsched.internal.v1 import command_pb2
@@ -53,7 +53,10 @@ class Plan:
 
 
 def check(
-    context: ApplyContext, command: command_pb2.CreateJobs, profiles: Sequence[command_pb2.Profile]
+    context: ApplyContext,
+    command: command_pb2.CreateJobs,
+    profiles: Sequence[command_pb2.Profile],
+    removed: Mapping[int, int] | None = None,
 ) -> Plan | None:
     """None when no job depends on another. Raises InvalidField, DependencyCycle or JobNotFound."""
     rules = {}
@@ -72,7 +75,7 @@ def check(
     if not rules:
         return None
     outside, inside = _edges(command, rules)
-    upstreams = _find(context, outside)
+    upstreams = _find(context, outside, removed or {})
     order = list(rules)
     if any(inside.values()):
         by_position = [inside.get(number, []) for number in range(len(command.jobs))]
@@ -156,19 +159,23 @@ def _edges(
     return outside, inside
 
 
-def _find(context: ApplyContext, outside: dict[int, list[bytes]]) -> _Upstreams:
+def _find(context: ApplyContext, outside: dict[int, list[bytes]], removed: Mapping[int, int]) -> _Upstreams:
     """Looks up the jobs that exist already. Raises JobNotFound."""
     writer, tables = context.writer, context.tables
     wanted = list(dict.fromkeys(job_key for of_job in outside.values() for job_key in of_job))
     found = dict(writer.get_many(tables.jobs, wanted))
+    upstreams = _Upstreams()
     for number, of_job in outside.items():
         for place, job_key in enumerate(of_job):
-            if job_key not in found:
+            if job_key in found:
+                continue
+            if (job := keys.unpack_id(job_key)) in removed and job <= context.state.jobs:
+                upstreams.outcomes[job_key] = Outcome(_OUTCOMES.get(removed[job], Ended.SKIPPED), 0)
+            else:
                 raise JobNotFound(
                     field=f"jobs[{number}].dependencies.job_ids[{place}]", job_id=str(keys.unpack_id(job_key))
                 )
     marks = dict(writer.get_many(tables.edges, [keys.edges_of(job_key) for job_key in wanted]))
-    upstreams = _Upstreams()
     fired: dict[bytes, bytes] = {}
     for job_key, job_row in found.items():
         mark = marks.get(keys.edges_of(job_key)) or _mark(context, job_key, job_row)

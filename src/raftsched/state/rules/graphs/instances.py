@@ -1,5 +1,6 @@
 """One instance of a job that waits for others: counting its upstreams once each, and what its rule says of them."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from raftsched.model import levels
@@ -7,6 +8,7 @@ from raftsched.model.dag import Rule, Verdict
 from raftsched.model.dag import judge as judge_rule
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
+from raftsched.state.rules.graphs import holds
 from raftsched.state.rules.graphs.left_out import LeftOut
 from raftsched.state.rules.occurrences import overlap, skipped
 from raftsched.store import id_columns, keys, rows
@@ -83,7 +85,7 @@ def upstream_left_out(context: ApplyContext, downstream: bytes, first_ms: int, l
     if waiting is None:
         return 1
     context.graph.add_left_out(downstream, first_ms, last_ms)
-    found = _instances(context, waiting, after_ms=first_ms - 1, until_ms=last_ms)
+    found = kept_times_ms(context, waiting.job_key, after_ms=first_ms - 1, until_ms=last_ms)
     return 1 + sum(_count_left_out(context, waiting, time_ms) for time_ms in found)
 
 
@@ -120,7 +122,7 @@ def upstream_gone(context: ApplyContext, downstream: bytes, upstream: bytes) -> 
     if upstream not in id_columns.split_ids(wait.gone):
         wait = waiting.wait = replace(wait, gone=wait.gone + upstream)
         context.writer.put(context.tables.waits, downstream, wait.pack())
-    found = _instances(context, waiting)
+    found = kept_times_ms(context, waiting.job_key)
     for time_ms in found:
         instance = keys.pack_id(time_ms)
         counts = _counts(context, waiting, instance)
@@ -172,7 +174,7 @@ def judge(context: ApplyContext, job_key: bytes, after_ms: int, limit: int) -> t
         return 1, None
     if not waiting.wait.recurring:
         return _judge(context, waiting, 0), None
-    found = _instances(context, waiting, max(1, limit // _STEPS_TO_START), after_ms)
+    found = kept_times_ms(context, waiting.job_key, max(1, limit // _STEPS_TO_START), after_ms)
     for time_ms in found:
         _judge(context, waiting, time_ms)
     if found:
@@ -230,26 +232,26 @@ def _judge(context: ApplyContext, waiting: _Waiting, instance_ms: int) -> int:
         counts = _counts(context, waiting, keys.pack_id(instance_ms))
         _decide(context, waiting, instance_ms, counts, common, counts)
         return 1
-    found = _instances(context, waiting)
+    found = kept_times_ms(context, waiting.job_key)
     for time_ms in found:
         counts = _counts(context, waiting, keys.pack_id(time_ms))
         _decide(context, waiting, time_ms, counts, common, counts)
     return len(found)
 
 
-def _instances(
-    context: ApplyContext, waiting: _Waiting, limit: int | None = None, after_ms: int = 0, until_ms: int = keys.MAX_MS
+def kept_times_ms(
+    context: ApplyContext, job_key: bytes, limit: int | None = None, after_ms: int = 0, until_ms: int = keys.MAX_MS
 ) -> list[int]:
     """The scheduled times of the instances that are kept, oldest first, later than `after_ms` and up to `until_ms`."""
     found: list[int] = []
     cursor = context.writer.cursor(context.tables.waits)
-    following = waiting.job_key + keys.pack_id(after_ms + 1)
+    following = job_key + keys.pack_id(after_ms + 1)
     while (limit is None or len(found) < limit) and cursor.set_range(following):
         key = cursor.key()
-        if not key.startswith(waiting.job_key) or keys.unpack_id(key[keys.WAIT_INSTANCE]) > until_ms:
+        if not key.startswith(job_key) or keys.unpack_id(key[keys.WAIT_INSTANCE]) > until_ms:
             break
         found.append(keys.unpack_id(key[keys.WAIT_INSTANCE]))
-        following = waiting.job_key + keys.pack_id(found[-1] + 1)
+        following = job_key + keys.pack_id(found[-1] + 1)
     return found
 
 
@@ -280,8 +282,12 @@ def _decide(context: ApplyContext, waiting: _Waiting, instance_ms: int, state: I
         state.state, state.revived = InstanceState.OPEN, True
         _save(context, waiting, instance_ms, state)
         _revive(context, waiting, instance_ms)
-    if verdict is Verdict.MET and not is_held:
+    if verdict is Verdict.MET and not is_held and not _is_to_be_ended(context, waiting, counts):
         _start(context, waiting, instance_ms, state)
+
+
+def _is_to_be_ended(context: ApplyContext, waiting: _Waiting, counts: Sequence[Instance]) -> bool:
+    return any(part.skipped or part.failed for part in counts) and holds.is_held(context, waiting.job_key)
 
 
 def _start(context: ApplyContext, waiting: _Waiting, instance_ms: int, state: Instance) -> None:
@@ -385,7 +391,7 @@ def _open(context: ApplyContext, waiting: _Waiting, instance_ms: int, opens_ms: 
 
 def _drop_oldest(context: ApplyContext, waiting: _Waiting, kept: Kept) -> None:
     """Drops the oldest instances that are not under way until few enough are left, or many have been looked at."""
-    found = _instances(context, waiting, _DROP_CANDIDATES, kept.passed_ms)
+    found = kept_times_ms(context, waiting.job_key, _DROP_CANDIDATES, kept.passed_ms)
     for time_ms in found:
         if kept.count <= KEPT_INSTANCES_MAX:
             return

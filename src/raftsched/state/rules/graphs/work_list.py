@@ -19,6 +19,7 @@ from raftsched.state.rules.graphs import instances, one_off_successes, recurring
 from raftsched.state.rules.jobs import declarations
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions import groups
+from raftsched.store.jobs import leaving
 from raftsched.store.jobs.graph_rows import (
     EDGES_ONCE,
     EDGES_RECURRING,
@@ -193,7 +194,16 @@ def _tell(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
         else:
             steps += instances.tell(context, downstream, work)
     context.graph.done(key)
+    if work.kind == WorkKind.TELL and work.instance:
+        _tell_for_successor(context, work)
     return steps
+
+
+def _tell_for_successor(context: ApplyContext, work: Work) -> None:
+    """The last runs of a replaced job count as its successor's, whose followers have replaced its own."""
+    successor = leaving.successor_of(context.writer, keys.pack_id(work.job))
+    if successor and context.writer.get(context.tables.edges, keys.edges_of(successor)) != EDGES_ONCE:
+        context.graph.add(dataclasses.replace(work, job=keys.unpack_id(successor), told=0))
 
 
 def _edges_after(context: ApplyContext, upstream: bytes, told: int, limit: int) -> list[bytes]:

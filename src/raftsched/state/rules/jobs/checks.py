@@ -7,7 +7,7 @@ from functools import lru_cache
 from google.protobuf.message import DecodeError
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.errors import InvalidField, NameTaken
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
@@ -15,6 +15,7 @@ from raftsched.state.rules.jobs.columns import JobColumns
 from raftsched.state.rules.jobs.new_jobs import Profiles
 from raftsched.state.rules.occurrences import calendars
 from raftsched.store import keys, rows
+from raftsched.store.jobs import leaving
 from raftsched.store.jobs import names as job_names
 from raftsched.v1 import job_pb2
 
@@ -96,7 +97,7 @@ def check_schedule(context: ApplyContext, number: int, new: command_pb2.NewSched
     if not 0 <= schedule.end_ms < MAX_DUE_MS:
         raise InvalidField("is out of range", field=f"{field}.end_ms")
     if schedule.expression:
-        if not new.ticks_ms:
+        if not new.ticks_ms and not (new.has_ended and context.level >= levels.LEVEL_3):
             raise InvalidField("never fires", field=f"{field}.expression")
         check_ticks(new.ticks_ms, f"{field}.ticks_ms", after_ms=-1)
         calendars.check_calendars(context, schedule, field)
@@ -178,9 +179,9 @@ def _interval_end_ms(new: command_pb2.NewSchedule) -> int:
 
 
 def name_holder(context: ApplyContext, namespace: str, name: str) -> int | None:
-    """The newest job of that name, if it is neither cancelled nor finished."""
+    """The newest job of that name, unless it is cancelled, finished, replaced or pruned."""
     holder = job_names.holder(context.writer, namespace, name)
-    if holder is None:
+    if holder is None or leaving.is_retired(context.writer, holder):
         return None
     job = rows.JobRow.unpack(context.writer.get_all(context.tables.jobs, [holder])[0])
     if job.state in (rows.JOB_CANCELLED, rows.JOB_COMPLETED):

@@ -6,10 +6,11 @@ The declaration of a one-off that has run outlives the job, or the next deployme
 from collections.abc import Mapping
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys
-from raftsched.store.jobs.declarations import get_declaration, with_prefix
+from raftsched.store.jobs.declarations import draining, get_declaration, with_prefix
 from raftsched.v1 import apply_pb2
 
 # Removed one-offs that are remembered without an owner. An owner's one-offs are remembered until it prunes them.
@@ -52,8 +53,8 @@ def of_workflow(context: ApplyContext, workflow: int) -> command_pb2.Declaration
     return declared if declared is not None and declared.id == workflow else None
 
 
-def jobs_leave(context: ApplyContext, jobs: Mapping[bytes, bytes]) -> None:
-    """Call before jobs, given by key and row, are removed."""
+def jobs_leave(context: ApplyContext, jobs: Mapping[bytes, bytes], last_rows: Mapping[bytes, bytes]) -> None:
+    """Call before jobs, given by key and row, are removed. `last_rows` has the executions that go with them."""
     writer = context.writer
     if not writer.has_rows(context.tables.declared):
         return
@@ -62,6 +63,8 @@ def jobs_leave(context: ApplyContext, jobs: Mapping[bytes, bytes]) -> None:
             declared = get_declaration(writer, _key_of_job(context, job_row))
             if declared is not None and declared.id == keys.unpack_id(job_key):
                 declared.has_run = job_row[rows.JOB_STATE] == rows.JOB_FIRED
+                if context.level >= levels.LEVEL_3 and (last_row := last_rows.get(job_row[rows.JOB_LAST_EXECUTION])):
+                    declared.ended = last_row[rows.EXECUTION_STATUS]
                 _outlive(context, declared)
     if not context.graph.has_edges:
         return
@@ -78,8 +81,20 @@ def workflow_left(context: ApplyContext, workflow: int) -> None:
     """Call when the last job of a workflow is gone."""
     if (declared := of_workflow(context, workflow)) is not None:
         _outlive(context, declared)
+    if (named := get_declaration(context.writer, declared_keys.workflow_name(workflow))) is not None:
+        pruned = declared_keys.pruned(declared_keys.key_of(named))
+        if context.writer.get(context.tables.declared, pruned) == keys.pack_id(workflow):
+            context.writer.delete(context.tables.declared, pruned)
     if context.writer.has_rows(context.tables.declared):
         context.writer.delete(context.tables.declared, declared_keys.workflow_name(workflow))
+
+
+def earlier_jobs(context: ApplyContext, job_key: bytes, job_row: bytes) -> dict[bytes, bytes]:
+    """The keys and rows of the other jobs of this job's name that are being drained."""
+    if job_row[rows.JOB_NAME_BYTES] == rows.NO_NAME:
+        return {}
+    found = map(keys.pack_id, draining(context.writer, _key_of_job(context, job_row)))
+    return dict(context.writer.get_many(context.tables.jobs, [key for key in found if key != job_key]))
 
 
 def _outlive(context: ApplyContext, declared: command_pb2.Declaration) -> None:

@@ -13,7 +13,7 @@ from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.rules.executions.revoke import revoke
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.firing.spawn import spawn
-from raftsched.state.rules.occurrences import overlap_queue, skipped, start_deadline, unfinished
+from raftsched.state.rules.occurrences import heirs, overlap_queue, skipped, start_deadline, unfinished
 from raftsched.store import keys, rows
 from raftsched.store.jobs.graph_rows import Work, WorkKind
 from raftsched.v1 import execution_pb2, job_pb2, worker_pb2
@@ -79,10 +79,12 @@ def start(
 def is_refused(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     """Whether an occurrence that came now would be skipped, since others of the job are not finished or wait."""
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
+    inherited = len(heirs.inherited(context, job_key))
     if settings.overlap == _SKIP:
-        return job_key in context.tracked or _is_unfinished(context, job_row[rows.JOB_LAST_EXECUTION])
+        return inherited > 0 or job_key in context.tracked or _is_unfinished(context, job_row[rows.JOB_LAST_EXECUTION])
     if settings.overlap == _ALLOW and settings.overlap_limit:
-        return unfinished.are_so_many(context, job_key, settings.overlap_limit)
+        room = settings.overlap_limit - inherited
+        return room <= 0 or unfinished.are_so_many(context, job_key, room)
     if settings.overlap == _QUEUE:
         return overlap_queue.holds(context, job_key, settings.overlap_limit)
     return False
@@ -93,7 +95,7 @@ def start_waiting(context: ApplyContext, job_key: bytes) -> None:
 
     Those whose start deadline is over are recorded as skipped on the way.
     """
-    if unfinished.of_job(context, job_key, 1):
+    if _is_busy(context, job_key):
         return
     job_row = context.writer.get(context.tables.jobs, job_key)
     if job_row is None or job_row[rows.JOB_STATE] in (rows.JOB_PAUSED, rows.JOB_HELD, rows.JOB_CANCELLED):
@@ -185,7 +187,11 @@ def follow_ends(context: ApplyContext, ended: EndedExecutions, _status: Executio
 
 
 def _must_wait(context: ApplyContext, job_key: bytes) -> bool:
-    return bool(unfinished.of_job(context, job_key, 1) or overlap_queue.of_job(context, job_key, 1))
+    return _is_busy(context, job_key) or bool(overlap_queue.of_job(context, job_key, 1))
+
+
+def _is_busy(context: ApplyContext, job_key: bytes) -> bool:
+    return bool(unfinished.of_job(context, job_key, 1) or heirs.inherited(context, job_key))
 
 
 def _is_unfinished(context: ApplyContext, execution_key: bytes) -> bool:
@@ -198,6 +204,7 @@ def _is_unfinished(context: ApplyContext, execution_key: bytes) -> bool:
 def _replace(context: ApplyContext, job_key: bytes) -> bool:
     """Cancels what is unfinished of the job; whether anything was."""
     execution_keys = unfinished.of_job(context, job_key, REPLACE_AT_ONCE)
+    execution_keys += [execution_key for execution_key, _ in heirs.inherited(context, job_key)]
     for execution_key in execution_keys:
         execution_row = context.executions.get_all([execution_key])[0]
         revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REPLACED)

@@ -22,6 +22,7 @@ from raftsched.store.records import audit_rows
 from raftsched.v1 import audit_pb2
 
 _BLOCK_SUBJECTS = 200
+_PASSING_NAMES = ("job.create", "job.replace", "job.prune", "job.cancel", "job.delete")
 _ON_WORKFLOWS = (command_pb2.ChangeWorkflow, command_pb2.TriggerWorkflow)
 
 
@@ -59,6 +60,8 @@ def apply_recorded(
     _put(context, context.tables.audit, context.token, record, created)
     _link(context, keys.pack_id(context.token), subjects)
     _link(context, keys.pack_id(context.token), shared)
+    if context.level >= levels.LEVEL_3 and record.name and record.action in _PASSING_NAMES:
+        _link(context, keys.pack_id(context.token), [audit_rows.name_subject(record.namespace, record.name)])
     return result
 
 

@@ -48,16 +48,17 @@ def remove_executions(context: ApplyContext, execution_keys: Sequence[bytes], ex
 
 def remove_closed_job(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     """As remove_closed_jobs, for one."""
-    remove_closed_jobs(context, {job_key: job_row})
+    remove_closed_jobs(context, {job_key: job_row}, {})
 
 
-def remove_closed_jobs(context: ApplyContext, jobs: Mapping[bytes, bytes]) -> None:
+def remove_closed_jobs(context: ApplyContext, jobs: Mapping[bytes, bytes], last_rows: Mapping[bytes, bytes]) -> None:
     """Jobs, with their rows, that have run their only time or are cancelled, and have no executions any more.
 
-    What they skipped goes later: such rows are removed when their job is not found.
+    What they skipped goes later: such rows are removed when their job is not found. `last_rows` has the rows of the
+    executions that have just been removed, by key.
     """
     job_keys = sorted(jobs)
-    declarations.jobs_leave(context, jobs)
+    declarations.jobs_leave(context, jobs, last_rows)
     context.catalog.marks.user_left()
     _delete_runs(context, context.tables.jobs, job_keys)
     context.feed.jobs(event_pb2.EVENT_TYPE_JOB_DELETED, job_keys, map(jobs.__getitem__, job_keys))

@@ -1,0 +1,83 @@
+"""Finds the upstreams of a requested job, as they will be once the whole request is carried out."""
+
+from dataclasses import dataclass, field
+
+from raftsched.api.ensure.plans import Ground, Upstream
+from raftsched.api.jobs.names import upstream_names
+from raftsched.model import levels
+from raftsched.model.errors import InvalidField, JobNotFound
+from raftsched.state.queries.jobs import JobRecord, find_job_by_name
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs import declared_keys, leaving
+from raftsched.store.jobs.declarations import get_declaration
+from raftsched.v1 import apply_pb2, job_pb2
+
+
+@dataclass(slots=True)
+class Upstreams:
+    """`job` is the requested job, with an id for each name. An upstream that does not exist has a stand-in id."""
+
+    job: job_pb2.Job
+    recurs: bool = False
+    # The names of the upstreams that the request has yet to create, by stand-in id.
+    coming: dict[int, str] = field(default_factory=dict)
+    # The last states of the one-offs that retention has removed, by id.
+    removed: dict[int, int] = field(default_factory=dict)
+    # The objection to a job that has yet to run with these upstreams.
+    error: InvalidField | JobNotFound | None = None
+
+
+def find_upstreams(job: job_pb2.Job, stored: JobRecord | None, ground: Ground) -> Upstreams:
+    """Raises InvalidField for bad names."""
+    found = Upstreams(job)
+    for place, number in enumerate(job.dependencies.job_ids):
+        if number in ground.pruned:
+            found.error = InvalidField(f"job {number} would be pruned", field=f"dependencies.job_ids[{place}]")
+    if not job.dependencies.job_names:
+        return found
+    found.job = job_pb2.Job()
+    found.job.CopyFrom(job)
+    found.job.dependencies.ClearField("job_names")
+    named = {(name, path): _upstream(job.namespace, name, ground) for (_, name), path in upstream_names(job).items()}
+    known = {*job.dependencies.job_ids, *(one.id for one in named.values() if one is not None)}
+    # A stored job keeps the ids of upstreams that are gone, and whose names mean nothing any more.
+    had = id_columns.unpack_ids(stored.wait.upstreams) if stored is not None and stored.wait else ()
+    gone = [one for one in had if one not in known and not _exists(ground, one)]
+    for place, ((name, path), upstream) in enumerate(named.items()):
+        number = upstream.id if upstream is not None else gone.pop() if gone else 0
+        if upstream is None and not number:
+            message = f"There is no job named {name!r} in the namespace {job.namespace}."
+            found.error = JobNotFound(message, field=path, namespace=job.namespace, name=name)
+        elif number in ground.pruned:
+            found.error = InvalidField(f"the job {name!r} would be pruned", field=path)
+        if not number:
+            number = keys.MAX_ID - place
+            found.coming[number] = name
+        elif upstream is not None and upstream.ended is not None and ground.level >= levels.LEVEL_3:
+            found.removed[number] = upstream.ended
+        found.recurs |= upstream is not None and upstream.recurs
+        found.job.dependencies.job_ids.append(number)
+    return found
+
+
+def require_existing(upstreams: Upstreams, ground: Ground) -> None:
+    """Raises JobNotFound unless a new job can follow all its upstreams."""
+    for place, upstream in enumerate(upstreams.job.dependencies.job_ids):
+        if upstream not in upstreams.coming and upstream not in upstreams.removed and not _exists(ground, upstream):
+            raise JobNotFound(field=f"dependencies.job_ids[{place}]", job_id=str(upstream))
+
+
+def _upstream(namespace: str, name: str, ground: Ground) -> Upstream | None:
+    if name in ground.planned:
+        return ground.planned[name]
+    if (holder := find_job_by_name(ground.view, namespace, name)) is not None:
+        is_pruned = leaving.mark_of(ground.view, keys.pack_id(holder.id)) == leaving.PRUNED
+        if is_pruned and holder.row.state != rows.JOB_FIRED:
+            return None
+        return Upstream(holder.id, holder.schedule is not None or bool(holder.wait and holder.wait.recurring))
+    declared = get_declaration(ground.view, declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, namespace, name))
+    return Upstream(declared.id, ended=declared.ended) if declared is not None and declared.has_run else None
+
+
+def _exists(ground: Ground, job: int) -> bool:
+    return ground.view.get(ground.view.tables.jobs, keys.pack_id(job)) is not None

@@ -1,0 +1,214 @@
+"""The passing of a name from one job or workflow to the next, and HoldJobs. From level 3 on.
+
+A pruned job starts nothing more. A replaced job hands the work that it has not begun to its successor, and records the
+rest as skipped. Both finish their runs under way, and a drain then cancels them (walks.py).
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import InvalidField
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.commands import cancel, pause, update, walks
+from raftsched.state.context import ApplyContext
+from raftsched.state.results import Done
+from raftsched.state.rules.executions.revoke import revoke
+from raftsched.state.rules.firing import backfills, due_place
+from raftsched.state.rules.graphs import handover
+from raftsched.state.rules.jobs import retired
+from raftsched.state.rules.occurrences import catch_up, heirs, overlap, overlap_queue, start_deadline, unfinished
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs import declared_keys, leaving
+from raftsched.store.jobs.declarations import draining, workflow_size
+from raftsched.v1 import apply_pb2, execution_pb2, job_pb2, worker_pb2
+
+HOLD_MAX_JOBS = 1_000
+
+_CANCELLED = execution_pb2.SKIP_REASON_CANCELLED
+_UPDATED = execution_pb2.SKIP_REASON_UPDATED
+_NOTE = "replaced or pruned"
+
+
+@dataclass(frozen=True, slots=True)
+class Ended:
+    """A recurring job that has left its schedule, with its row from before."""
+
+    job_key: bytes
+    job_row: bytes
+    # The time up to which the job has had its ticks; 0 if successors have taken its missed ticks.
+    had_ms: int
+    takers: Sequence[bytes] = ()
+
+
+def apply_hold_jobs(context: ApplyContext, command: command_pb2.HoldJobs) -> Done:
+    """See rules/graphs/holds.py. Raises InvalidField."""
+    if len(command.jobs) > HOLD_MAX_JOBS:
+        raise InvalidField(f"holds more than {HOLD_MAX_JOBS} jobs", field="jobs")
+    for job_key, _ in context.writer.get_many(context.tables.jobs, [keys.pack_id(job) for job in command.jobs]):
+        if not leaving.mark_of(context.writer, job_key):
+            retired.mark(context, job_key, leaving.HELD)
+    return Done()
+
+
+def prune(context: ApplyContext, declared: command_pb2.Declaration) -> None:
+    """Lets no further run of the declared jobs begin."""
+    jobs = _jobs(context, declared)
+    is_single = declared.kind == apply_pb2.RESOURCE_KIND_JOB
+    for job_key, job_row in jobs.items():
+        retired.mark(context, job_key, leaving.PRUNED)
+        # The later nodes of a workflow work for runs that are under way.
+        if is_single or not context.catalog.profile(job_row[rows.JOB_PROFILE]).depends:
+            backfills.cancel_running(context, job_key)
+            overlap.drop_waiting(context, job_key, job_row, _CANCELLED)
+        if is_single and _cancel_unbegun(context, job_key, job_row):
+            continue
+        if _is_series(job_row):
+            update.end_schedule(context, job_key, job_row, _CANCELLED)
+        else:
+            stop_one_off(context, declared, job_key, job_row)
+    if jobs:
+        walks.drain(context, declared, is_replaced=False)
+    if jobs and not is_single:
+        pruned = declared_keys.pruned(declared_keys.key_of(declared))
+        context.writer.put(context.tables.declared, pruned, keys.pack_id(declared.id))
+
+
+def replace(context: ApplyContext, declared: command_pb2.Declaration, created: Sequence[int]) -> list[Ended]:
+    """Retires the declared jobs in favour of the created ones, which have their pauses already."""
+    jobs = _jobs(context, declared)
+    is_single = declared.kind == apply_pb2.RESOURCE_KIND_JOB
+    successors = _nodes(context, declared, created[0])
+    namesakes = {key: successors.get(name) for name, key in _nodes(context, declared, declared.id).items()}
+    new_roots = [key for key in successors.values() if _is_series(_row(context, key))]
+    ended: list[Ended] = []
+    taken = set(namesakes.values())
+    context.writer.delete(context.tables.declared, declared_keys.pruned(declared_keys.key_of(declared)))
+    for job_key, job_row in jobs.items():
+        if leaving.is_retired(context.writer, job_key):
+            continue
+        retired.mark(context, job_key, leaving.REPLACED + (keys.pack_id(created[0]) if is_single else b""))
+        if not _is_series(job_row):
+            stop_one_off(context, declared, job_key, job_row)
+            continue
+        namesake = namesakes.get(job_key)
+        # A root without a predecessor follows the first old root, so that the roots share their ticks.
+        takers = [key for key in new_roots if key == namesake or not (ended or key in taken)]
+        ended.append(_end_series(context, job_key, job_row, takers))
+    if jobs:
+        walks.drain(context, declared, is_replaced=True)
+    earlier = [_nodes(context, declared, first) for first in draining(context.writer, declared_keys.key_of(declared))]
+    for name, job_key in successors.items() if earlier else ():
+        heirs.link(context, job_key, [nodes[name] for nodes in earlier if name in nodes])
+    for job_key, job_row in jobs.items() if is_single else ():
+        if job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
+            handover.pass_instances(context, job_key, keys.pack_id(created[0]))
+    return ended
+
+
+def _jobs(context: ApplyContext, declared: command_pb2.Declaration) -> dict[bytes, bytes]:
+    return dict(context.writer.get_many(context.tables.jobs, id_columns.pack_id_range(declared.id, declared.count)))
+
+
+def _row(context: ApplyContext, job_key: bytes) -> bytes:
+    return context.writer.get_all(context.tables.jobs, [job_key])[0]
+
+
+def _nodes(context: ApplyContext, declared: command_pb2.Declaration, first: int) -> Mapping[bytes, bytes]:
+    """The keys of one holder's jobs, by their names in its workflow. A single job has the empty name."""
+    if declared.kind == apply_pb2.RESOURCE_KIND_JOB:
+        return {b"": keys.pack_id(first)}
+    places = {keys.workflow_node(first, at): first + at for at in range(workflow_size(context.writer, first) or 0)}
+    found = context.writer.get_many(context.tables.workflows, places)
+    return {name: keys.pack_id(places[place]) for place, name in found}
+
+
+def _is_series(job_row: bytes) -> bool:
+    return job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED
+
+
+def stop_one_off(context: ApplyContext, declared: command_pb2.Declaration, job_key: bytes, job_row: bytes) -> None:
+    """Pauses a job that waits for its time, or a single job that waits for others."""
+    state = job_row[rows.JOB_STATE]
+    is_single = declared.kind == apply_pb2.RESOURCE_KIND_JOB
+    if state == rows.JOB_WAITING or (is_single and state == rows.JOB_BLOCKED):
+        pause.apply_pause_job(context, command_pb2.PauseJob(job=keys.unpack_id(job_key), note=_NOTE))
+
+
+def _cancel_unbegun(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+    """Cancels the executions that no worker has had, and the job if it has no others. Returns whether the job ended."""
+    under_way, has_older = unfinished.under_way(context, job_key, job_row)
+    unbegun = [
+        (execution_key, execution_row)
+        for execution_key, execution_row in under_way
+        if execution_row[rows.EXECUTION_STATUS] == ExecutionState.PENDING
+        and not rows.ExecutionRow.unpack(execution_row).attempt
+    ]
+    if under_way and unbegun == under_way and not has_older and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
+        cancel.cancel_unended(context, cancel.Unended(job_key, job_row, under_way, has_older))
+        return True
+    for execution_key, execution_row in unbegun:
+        revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)
+    return False
+
+
+def _end_series(context: ApplyContext, job_key: bytes, job_row: bytes, takers: Sequence[bytes]) -> Ended:
+    """Completes a recurring job after its due ticks. Takers with the same schedule get the ticks that are left."""
+    before = job_row
+    if job_row[rows.JOB_STATE] == rows.JOB_PAUSED:
+        _pass_queue(context, job_key, job_row, takers)
+    job_row = update.fire_due_ticks(context, job_key, job_row)
+    takers = [key for key in takers if _can_take_ticks(context, job_key, job_row, _row(context, key))]
+    if not takers:
+        return Ended(job_key, before, update.end_schedule(context, job_key, job_row, _UPDATED))
+    for taker in takers:
+        _pass_ticks(context, job_key, job_row, taker)
+    update.complete_now(context, job_key, job_row)
+    return Ended(job_key, before, 0, takers)
+
+
+def _pass_queue(context: ApplyContext, job_key: bytes, job_row: bytes, takers: Sequence[bytes]) -> None:
+    """Moves a paused job's waiting occurrences to paused successors, since the old job is never resumed."""
+    waiting, is_passed = overlap_queue.of_job(context, job_key), False
+    for taker, taker_row in context.writer.get_many(context.tables.jobs, takers if waiting else ()):
+        settings = context.catalog.profile(taker_row[rows.JOB_PROFILE])
+        if settings.overlap == job_pb2.OVERLAP_POLICY_QUEUE and taker_row[rows.JOB_STATE] == rows.JOB_PAUSED:
+            is_passed = True
+            for one in waiting:
+                place = overlap_queue.add(context, taker, one.scheduled_for_ms, one.cause, None, one.payload)
+                start_deadline.watch_waiting(context, settings, taker, place, one.scheduled_for_ms, one.cause)
+    for one in waiting if is_passed else ():
+        overlap_queue.remove(context, job_key, one.place)
+    overlap.drop_waiting(context, job_key, job_row, _UPDATED)
+
+
+def _can_take_ticks(context: ApplyContext, job_key: bytes, job_row: bytes, taker_row: bytes) -> bool:
+    """Whether the old job has missed ticks, and the new job has the same ticks."""
+    tick_ms, next_ms = (keys.unpack_id(row[rows.JOB_SCHEDULED_FOR]) for row in (job_row, taker_row))
+    if job_row[rows.JOB_SCHEDULE] != taker_row[rows.JOB_SCHEDULE] or tick_ms > context.now_ms:
+        return False
+    if any(row[rows.JOB_STATE] not in (rows.JOB_WAITING, rows.JOB_PAUSED) for row in (job_row, taker_row)):
+        return False
+    schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
+    if context.writer.get(context.tables.starved, keys.starved(schedule.id, keys.unpack_id(job_key))) is not None:
+        return False
+    return not schedule.every_ms or (next_ms - tick_ms) % schedule.every_ms == 0
+
+
+def _pass_ticks(context: ApplyContext, job_key: bytes, job_row: bytes, taker: bytes) -> None:
+    """Has the new job wait for the old job's first missed tick. Its own catch-up policy then decides."""
+    writer, tables, taker_row = context.writer, context.tables, _row(context, taker)
+    waits = taker_row[rows.JOB_STATE] == rows.JOB_WAITING
+    if waits:
+        due_place.remove(context, taker, taker_row)
+    writer.delete(tables.starved, job_row[rows.JOB_SCHEDULE] + taker)
+    taker_row = rows.changed_job(taker_row, scheduled_for_ms=keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]))
+    writer.put(tables.jobs, taker, taker_row)
+    if waits:
+        due_place.put(context, taker, taker_row)
+    catch_up.caught_up(context, taker, taker_row)
+    catch_up.keep_ticks(context, taker, taker_row)
+    is_paused_alike = job_row[rows.JOB_STATE] == taker_row[rows.JOB_STATE]
+    for kind in (keys.EXTRA_TICK_NUMBER, keys.EXTRA_PAUSE) if is_paused_alike else (keys.EXTRA_TICK_NUMBER,):
+        if (value := writer.get(tables.extras, keys.extra(job_key, kind))) is not None:
+            writer.put(tables.extras, keys.extra(taker, kind), value)

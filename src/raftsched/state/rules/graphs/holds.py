@@ -1,0 +1,32 @@
+"""A command that ends several jobs starts none of them, even if it takes many entries. From level 3 on.
+
+An ended job counts as skipped, which may meet the rule of a follower whose own turn is still to come. That follower is
+held: only successes start it.
+
+* An apply holds the followers that it will replace or prune, before its first change.
+* A bulk action goes from the newest job to the oldest, so it meets followers first, except within a workflow. It holds
+  the workflow that it is in the middle of.
+"""
+
+from raftsched.model import levels
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules.jobs import bulk_actions
+from raftsched.store import keys
+from raftsched.store.jobs import leaving
+
+
+def is_held(context: ApplyContext, job_key: bytes) -> bool:
+    if context.level < levels.LEVEL_3:
+        return False
+    if leaving.mark_of(context.writer, job_key) == leaving.HELD:
+        return True
+    running = bulk_actions.running(context.writer.view())
+    workflow = workflow_of(context, job_key) if running else 0
+    return bool(workflow) and any(
+        bulk_actions.get_action(context.writer, number).held_workflow == workflow for number in running
+    )
+
+
+def workflow_of(context: ApplyContext, job_key: bytes) -> int:
+    """0 for a job outside any workflow."""
+    return int.from_bytes(context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_WORKFLOW)) or b"")

@@ -1,0 +1,65 @@
+"""The overlap policy belongs to a name: an heir counts the runs that earlier holders of its name have under way.
+
+The link between the two lasts until the earlier job is cancelled. From level 3 on.
+"""
+
+from collections.abc import Iterable
+
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules.occurrences import unfinished
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs.declarations import draining, with_prefix
+from raftsched.store.meta import meta_keys
+from raftsched.v1 import apply_pb2, job_pb2
+
+
+def link(context: ApplyContext, job_key: bytes, predecessors: Iterable[bytes]) -> None:
+    """Makes a new job the heir of jobs that are being drained, unless its policy allows any overlap."""
+    job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
+    settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
+    if settings.overlap == job_pb2.OVERLAP_POLICY_ALLOW and not settings.overlap_limit:
+        return
+    if found := sorted(predecessors):
+        context.writer.put_same(context.tables.declared, [declared_keys.heirs_of(key) + job_key for key in found], b"")
+        _save(context, job_key, found)
+
+
+def link_by_name(context: ApplyContext, namespace: str, name: str, job_key: bytes) -> None:
+    """Links a new job to the earlier single jobs of its name."""
+    key = declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, namespace, name)
+    if earlier := draining(context.writer, key):
+        link(context, job_key, map(keys.pack_id, earlier))
+
+
+def unlink(context: ApplyContext, predecessor: bytes, job_key: bytes) -> None:
+    context.writer.delete(context.tables.declared, declared_keys.heirs_of(predecessor) + job_key)
+    _save(context, job_key, [key for key in _predecessors(context, job_key) if key != predecessor])
+
+
+def of_job(context: ApplyContext, predecessor: bytes) -> list[bytes]:
+    """The keys of a job's heirs."""
+    prefix = declared_keys.heirs_of(predecessor)
+    found = with_prefix(context.writer, context.tables.declared, prefix) if context.heirs else ()
+    return [key.removeprefix(prefix) for key, _ in found]
+
+
+def inherited(context: ApplyContext, job_key: bytes) -> list[unfinished.Execution]:
+    """The unfinished executions of the job's predecessors."""
+    if job_key not in context.heirs:
+        return []
+    found = context.writer.get_many(context.tables.jobs, _predecessors(context, job_key))
+    return [execution for key, job_row in found for execution in unfinished.under_way(context, key, job_row)[0]]
+
+
+def _predecessors(context: ApplyContext, job_key: bytes) -> list[bytes]:
+    return id_columns.split_ids(context.writer.get(context.tables.meta, meta_keys.META_HEIR + job_key) or b"")
+
+
+def _save(context: ApplyContext, job_key: bytes, predecessors: list[bytes]) -> None:
+    if predecessors:
+        context.writer.put(context.tables.meta, meta_keys.META_HEIR + job_key, b"".join(predecessors))
+        context.heirs.add(job_key)
+    else:
+        context.writer.delete(context.tables.meta, meta_keys.META_HEIR + job_key)
+        context.heirs.discard(job_key)

@@ -1,0 +1,31 @@
+"""The marks of jobs that a deployment replaces or prunes. They exist from level 3 on.
+
+A mark is the extra EXTRA_LEAVING: one of the bytes below. The key of a single job's successor follows REPLACED.
+"""
+
+from raftsched.store import keys
+from raftsched.store.environment import Reader
+
+# An apply is about to replace or prune the job.
+HELD = b"h"
+REPLACED = b"r"
+PRUNED = b"p"
+
+
+def mark_of(reader: Reader, job_key: bytes) -> bytes:
+    """Empty for a job that stays."""
+    return _row(reader, job_key)[: len(HELD)]
+
+
+def is_retired(reader: Reader, job_key: bytes) -> bool:
+    """Whether the job was replaced or pruned. Its name is then free, but finds it until another job takes the name."""
+    return mark_of(reader, job_key) in (REPLACED, PRUNED)
+
+
+def successor_of(reader: Reader, job_key: bytes) -> bytes:
+    """Empty unless the job was replaced, and is outside any workflow."""
+    return _row(reader, job_key)[len(REPLACED) :]
+
+
+def _row(reader: Reader, job_key: bytes) -> bytes:
+    return reader.get(reader.tables.extras, keys.extra(job_key, keys.EXTRA_LEAVING)) or b""

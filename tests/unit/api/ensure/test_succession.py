@@ -1,0 +1,226 @@
+"""Replacing and pruning start nothing more, lose no owed work silently, and leave the old jobs within reach."""
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from raftsched.client import (
+    CatchUpPolicy,
+    Client,
+    DependencyRule,
+    JobRunning,
+    JobSpec,
+    JobStateForbids,
+    Node,
+    OverlapPolicy,
+    WorkflowNotFound,
+    WorkflowSpec,
+)
+from raftsched.internal.v1 import command_pb2
+from tests.unit.api.ensure.ensure_support import (
+    MINUTE,
+    START,
+    declared_rows,
+    etl,
+    expire,
+    follower,
+    lease,
+    outcomes,
+    run_all,
+)
+from tests.unit.api.support import Api
+
+A, A2 = (JobSpec(name, name=name, cron="* * * * *") for name in ("a", "a2"))
+LATER = JobSpec("later", name="later", delay=90 * MINUTE)
+INDEX = Node("index", JobSpec("index"), depends_on=["mail"])
+ALL_DONE = DependencyRule.ALL_DONE
+
+
+async def skips(sdk: Client, job: int | str) -> list[tuple[str, int]]:
+    return [(one.skip_reason, one.count) async for one in sdk.occurrences(job) if one.skip_reason]
+
+
+@pytest.mark.parametrize("upstream", [LATER, WorkflowSpec("flow", [Node("root", LATER)])])
+async def test_a_prune_starts_no_pruned_follower(api: Api, sdk: Client, upstream: Any) -> None:
+    await outcomes(sdk, [upstream, follower("m", "later", rule=ALL_DONE), follower("z", "m", rule=ALL_DONE)])
+    await outcomes(sdk, [])
+    assert api.core.machine.counters.executions == 0
+
+
+async def test_a_replacement_starts_no_follower_that_ends_with_it(api: Api, sdk: Client) -> None:
+    kept, other = follower("kept", "b", rule=ALL_DONE), replace(LATER, name="other")
+    await outcomes(sdk, [LATER, other, follower("b", "later"), kept, follower("pruned", "b", rule=ALL_DONE)])
+    await outcomes(sdk, [LATER, other, follower("b", "other"), kept])
+    assert api.core.machine.counters.executions == 0
+    assert [handler for handler, _ in run_all(api, 5_400)] == ["later", "later", "b", "kept"]
+
+
+async def test_an_apply_mends_a_job_that_an_interrupted_one_has_held(api: Api, sdk: Client) -> None:
+    specs = [LATER, follower("b", "later", rule=ALL_DONE)]
+    await outcomes(sdk, specs)
+    api.core.apply(command_pb2.Command(hold_jobs=command_pb2.HoldJobs(jobs=[2])))
+    assert await outcomes(sdk, specs) == {"later": "UNCHANGED", "b": "REPLACED"}
+    await sdk.cancel("later")
+    assert run_all(api) == [("b", 0)]
+
+
+@pytest.mark.parametrize("is_workflow", [False, True])
+async def test_a_prune_skips_the_occurrences_that_have_not_begun(api: Api, sdk: Client, is_workflow: bool) -> None:
+    spec = replace(A, overlap=OverlapPolicy.QUEUE)
+    await outcomes(sdk, [WorkflowSpec("w", [Node("root", spec)]) if is_workflow else spec])
+    leased = lease(api, 60)
+    lease(api, 60)
+    api.core.now_ms += 60_000
+    await outcomes(sdk, [])
+    for refused in (sdk.trigger("a"), sdk.update("a", cron="*/2 * * * *")):
+        with pytest.raises(JobStateForbids, match="replaced or pruned"):
+            await refused
+    api.core.succeed(leased)
+    assert run_all(api, 60) == []
+    assert ((await sdk.get("a")).state, await skips(sdk, "a")) == ("CANCELLED", [("CANCELLED", 2)])
+
+
+@pytest.mark.parametrize("spec", [A, JobSpec("a", name="a", delay=MINUTE)])
+async def test_a_prune_cancels_an_execution_that_no_worker_has_had(api: Api, sdk: Client, spec: JobSpec) -> None:
+    await outcomes(sdk, [spec])
+    api.core.now_ms += 60_000
+    api.core.fire()
+    await outcomes(sdk, [])
+    assert run_all(api) == []
+    assert await outcomes(sdk, [spec]) == {"a": "CREATED"}
+    assert run_all(api, 60) == [("a", 120)]
+
+
+@pytest.mark.parametrize("way", ["job", "create", "workflow", "replacement"])
+@pytest.mark.parametrize(("overlap", "later"), [(OverlapPolicy.SKIP, []), (OverlapPolicy.QUEUE, [("a", 120)])])
+async def test_the_overlap_policy_holds_for_the_next_holder_of_a_name(
+    api: Api, sdk: Client, way: str, overlap: OverlapPolicy, later: list[tuple[str, int]]
+) -> None:
+    job = replace(A, overlap=overlap)
+    spec = job if way in ("job", "create") else WorkflowSpec("w", [Node("root", job)])
+    await outcomes(sdk, [spec])
+    leased = lease(api, 60)
+    if way == "replacement":
+        spec = WorkflowSpec("w", [Node("root", job), Node("b", JobSpec("b", queue="idle"), depends_on=["root"])])
+    else:
+        await outcomes(sdk, [])
+    await (sdk.create_spec(job) if way == "create" else outcomes(sdk, [spec]))
+    assert run_all(api, 60) == []
+    api.core.succeed(leased)
+    assert run_all(api) == later
+    assert run_all(api, 60) == [("a", 180)]
+    assert declared_rows(api) == {"create": 0, "job": 2}.get(way, 4)
+
+
+@pytest.mark.parametrize("series", [{"cron": "* * * * *"}, {"every": MINUTE}])
+@pytest.mark.parametrize(("policy", "ticks"), [("ALL", [60, 120, 180]), ("LATEST", [180]), ("NONE", [])])
+async def test_a_replacement_catches_up_with_the_ticks_of_a_pause(
+    api: Api, sdk: Client, series: dict[str, Any], policy: str, ticks: list[int]
+) -> None:
+    root = {**series, "catch_up": CatchUpPolicy[policy], "overlap": OverlapPolicy.ALLOW}
+    await sdk.ensure_workflow(etl(**root))
+    await sdk.pause_workflow("etl")
+    api.core.now_ms += 190_000
+    await sdk.ensure_workflow(etl(INDEX, replace(etl(**root).nodes[0], name="second"), **root))
+    await sdk.resume_workflow("etl")
+    ran = run_all(api) + run_all(api) + run_all(api)
+    assert [tick for handler, tick in ran if handler == "index"] == ticks
+    assert sorted(tick for handler, tick in ran if handler == "extract") == sorted(ticks * 2)
+    assert await skips(sdk, 1) == []
+
+
+async def test_a_paused_run_and_its_queue_go_on_after_a_replacement(api: Api, sdk: Client) -> None:
+    root = {"cron": "* * * * *", "overlap": OverlapPolicy.QUEUE}
+    await sdk.ensure_workflow(etl(**root))
+    leased = lease(api, 60)
+    lease(api, 60)
+    await sdk.pause_workflow("etl")
+    await sdk.ensure_workflow(etl(INDEX, **root))
+    api.core.succeed(leased)
+    assert run_all(api) == []
+    await sdk.resume_workflow("etl")
+    old, new = [("load", 60), ("mail", 60)], [(name, 120) for name in ("extract", "load", "mail", "index")]
+    assert sorted(run_all(api)) == sorted(old + new)
+    assert (await sdk.get_workflow(1)).state == "CANCELLED"
+
+
+@pytest.mark.parametrize(("specs", "runs"), [([etl(INDEX)], 2), ([], 0)])
+async def test_a_backfill_outlasts_a_replacement_but_no_prune(api: Api, sdk: Client, specs: Any, runs: int) -> None:
+    await outcomes(sdk, [etl()])
+    await sdk.backfill(1, START - 3 * MINUTE, START - 1.5 * MINUTE)
+    await outcomes(sdk, specs)
+    ran = []
+    for _ in range(5):
+        api.core.apply(command_pb2.Command(tick=command_pb2.Tick(limit=100)))
+        ran += run_all(api, 2)
+    assert ([handler for handler, _ in ran].count("mail"), (await sdk.get(1)).state) == (runs, "CANCELLED")
+
+
+async def test_a_new_follower_hears_of_the_last_run_of_a_replaced_job(api: Api, sdk: Client) -> None:
+    await outcomes(sdk, [A, follower("b", "a"), follower("c", "b")])
+    api.core.succeed(lease(api, 60))
+    leased = lease(api)
+    await outcomes(sdk, [A, follower("b", "a", rule=ALL_DONE), follower("c", "b")])
+    api.core.succeed(leased)
+    assert run_all(api) == [("c", 60)]
+
+
+@pytest.mark.parametrize(("upstreams", "ran"), [(["a"], [("b", 60)]), (["a", "a2"], [])])
+async def test_the_instances_of_a_paused_follower_run_or_are_recorded(
+    api: Api, sdk: Client, upstreams: list[str], ran: list[tuple[str, int]]
+) -> None:
+    await outcomes(sdk, [A, A2, follower("b", "a")])
+    await sdk.pause("b")
+    run_all(api, 60)
+    await outcomes(sdk, [A, A2, follower("b", *upstreams, rule=ALL_DONE)])
+    await sdk.resume("b")
+    assert (run_all(api), await skips(sdk, 3)) == (ran, [] if ran else [("UPDATED", 1)])
+
+
+@pytest.mark.parametrize("specs", [[etl(INDEX)], []])
+@pytest.mark.parametrize("action", ["cancel", "delete", "pause"])
+async def test_a_name_reaches_the_run_of_an_earlier_workflow(api: Api, sdk: Client, specs: Any, action: str) -> None:
+    await outcomes(sdk, [etl()])
+    leased = lease(api, 60)
+    await outcomes(sdk, specs)
+    await getattr(sdk, f"{action}_workflow")("etl")
+    api.core.succeed(leased)
+    assert run_all(api) == []
+
+
+@pytest.mark.parametrize("action", ["cancel", "delete"])
+async def test_a_name_reaches_the_retries_of_an_earlier_job(api: Api, sdk: Client, action: str) -> None:
+    await outcomes(sdk, [A])
+    leased = lease(api, 60)
+    api.core.started(leased)
+    for specs in ([], [A]):
+        await outcomes(sdk, specs)
+    with pytest.raises((JobRunning, JobStateForbids), match="running"):
+        await getattr(sdk, action)("a")
+    api.core.fail(leased, permanent=False)
+    await getattr(sdk, action)("a")
+    assert run_all(api, 600) == []
+
+
+async def test_a_name_finds_pruned_history_until_retention(api: Api, sdk: Client) -> None:
+    await outcomes(sdk, [A, etl()])
+    run_all(api, 60)
+    await outcomes(sdk, [])
+    assert (await sdk.explain("a")).reason == "CANCELLED"
+    assert len([one async for one in sdk.occurrences("a")]) == len([run async for run in sdk.workflow_runs("etl")]) == 1
+    expire(api)
+    with pytest.raises(WorkflowNotFound):
+        await sdk.get_workflow("etl")
+    assert declared_rows(api) == 0
+
+
+async def test_the_trail_of_a_name_covers_its_earlier_holders(api: Api, sdk: Client) -> None:
+    await sdk.create_spec(A)
+    await sdk.pause("a")
+    await sdk.cancel("a")
+    expire(api)
+    for specs in ([A], [], [A]):
+        await outcomes(sdk, specs)
+    actions = [record.action.removeprefix("job.") async for record in sdk.audit("a", page_size=2)]
+    assert actions == ["create", "prune", "create", "cancel", "pause", "create"]

@@ -1,0 +1,142 @@
+"""An apply is planned as a whole: after it, the cluster is as the list says, or the call is refused."""
+
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from raftsched.client import (
+    Client,
+    DependencyCycle,
+    DependencyRule,
+    InvalidField,
+    JobSpec,
+    JobStateForbids,
+    Node,
+    WorkflowNotFound,
+    WorkflowSpec,
+)
+from raftsched.client.calls import ensure_calls
+from tests.unit.api.ensure.ensure_support import MINUTE, START, differences, etl, expire, follower, outcomes, run_all
+from tests.unit.api.support import Api, running_api
+
+A, A2 = (JobSpec(name, name=name, cron="* * * * *") for name in ("a", "a2"))
+MIGRATE = JobSpec("migrate", name="migrate")
+
+
+@pytest.mark.parametrize("slice_size", [1, 500])
+async def test_a_new_chain_is_created_in_any_order(
+    api: Api, sdk: Client, slice_size: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(ensure_calls, "SLICE", slice_size)
+    flow = WorkflowSpec("w", [Node("root", A)])
+    specs = [follower("c", "b"), follower("b", "a"), flow]
+    for dry_run in (True, False):
+        assert await outcomes(sdk, specs, dry_run=dry_run) == {"c": "CREATED", "b": "CREATED", "w": "CREATED"}
+    assert set((await outcomes(sdk, specs)).values()) == {"UNCHANGED"}
+    assert run_all(api, 60) == [("a", 60), ("b", 60), ("c", 60)]
+
+
+async def test_a_replacement_takes_its_followers_along(api: Api, sdk: Client) -> None:
+    await outcomes(sdk, [A, A2, follower("b", "a"), follower("c", "b")])
+    specs = [A, A2, follower("b", "a", "a2"), follower("c", "b")]
+    planned = await sdk.apply(specs, dry_run=True)
+    assert differences(planned[3]) == {"dependencies.job_ids": ("3", "the new b")}
+    assert [one.outcome for one in await sdk.apply(specs)] == [one.outcome for one in planned]
+    assert run_all(api, 60)[2:] == [("b", 60), ("c", 60)]
+
+
+async def test_a_revived_upstream_gets_its_follower_back(api: Api, sdk: Client) -> None:
+    await outcomes(sdk, [A, follower("b", "a")])
+    await sdk.cancel("a")
+    assert await outcomes(sdk, [A, follower("b", "a")]) == {"a": "REVIVED", "b": "REPLACED"}
+    assert run_all(api, 60) == [("a", 60), ("b", 60)]
+
+
+@pytest.mark.parametrize("has_run", [False, True])
+async def test_a_one_off_becomes_recurring_with_its_follower(api: Api, sdk: Client, has_run: bool) -> None:
+    await outcomes(sdk, [JobSpec("a", name="a"), follower("b", "a")])
+    if has_run:
+        run_all(api)
+    else:
+        with pytest.raises(JobStateForbids, match="other jobs depend"):
+            await sdk.ensure_job(A)
+    assert await outcomes(sdk, [A, follower("b", "a")]) == {"a": "REPLACED", "b": "REPLACED"}
+    assert run_all(api, 60) == [("a", 60), ("b", 60)]
+
+
+@pytest.mark.parametrize("upstream", ["a", 1])
+async def test_the_upstream_of_a_listed_job_is_not_pruned(api: Api, sdk: Client, upstream: int | str) -> None:
+    await outcomes(sdk, [A, follower("b", "a")])
+    submitted = api.core.submitted
+    with pytest.raises(InvalidField, match="would be pruned"):
+        await outcomes(sdk, [follower("b", upstream)])
+    with pytest.raises(DependencyCycle, match="is a cycle"):
+        await outcomes(sdk, [follower("a", "b"), follower("b", "a")])
+    assert api.core.submitted == submitted
+
+
+@pytest.mark.parametrize("upstream", [MIGRATE, WorkflowSpec("w", [Node("only", MIGRATE)])])
+async def test_a_list_is_accepted_again_after_retention(api: Api, sdk: Client, upstream: Any) -> None:
+    specs = [upstream, A, follower("once", "migrate"), follower("always", "migrate", "a")]
+    await outcomes(sdk, specs)
+    run_all(api)
+    expire(api)
+    assert sorted((await outcomes(sdk, specs)).values()) == ["ALREADY_RAN"] * 2 + ["UNCHANGED"] * 2
+    assert (await sdk.ensure_job(specs[2])).outcome == "ALREADY_RAN"
+    assert [handler for handler, _ in run_all(api)] == ["a", "always"]
+
+
+@pytest.mark.parametrize(("is_cancelled", "runs"), [(False, 1), (True, 0)])
+async def test_a_new_follower_knows_how_a_removed_upstream_ended(
+    api: Api, sdk: Client, is_cancelled: bool, runs: int
+) -> None:
+    await sdk.ensure_job(MIGRATE)
+    api.core.fire()
+    if is_cancelled:
+        await sdk.cancel_execution(1)
+    run_all(api)
+    expire(api)
+    assert (await sdk.ensure_job(follower("reindex", "migrate"))).outcome == "CREATED"
+    assert len(run_all(api)) == runs
+    assert not (await sdk.ensure_job(follower("reindex", "migrate"))).changed
+
+
+@pytest.mark.parametrize("series", [{"cron": "* * * * *"}, {"every": MINUTE}])
+async def test_a_schedule_that_has_ended_holds_up_nothing(api: Api, sdk: Client, series: dict[str, Any]) -> None:
+    async with Client([api.address], "running") as running:
+        await outcomes(running, [JobSpec("a", name="a", **series), etl(**series)])
+        ended = {**series, "end": START - 5 * MINUTE}
+        specs = [JobSpec("a", name="a", **ended), follower("b", "a"), etl(**ended)]
+        for client in (sdk, running):
+            await outcomes(client, specs)
+            assert set((await outcomes(client, specs)).values()) == {"UNCHANGED"}
+            assert (await client.get("a")).state == "COMPLETED"
+    assert run_all(api, 600) == []
+    await outcomes(sdk, [JobSpec("a", name="a", **series), follower("b", "a")])
+    assert run_all(api, 60) == [("a", 660), ("b", 660)]
+
+
+async def test_a_name_passes_between_a_job_and_a_step(api: Api, sdk: Client) -> None:
+    other = Node("other", replace(A2, name=None))
+    for specs in ([A], [WorkflowSpec("w", [Node("root", A)])], [A], [WorkflowSpec("w", [Node("root", A), other])]):
+        await outcomes(sdk, specs)
+        assert [handler for handler, _ in run_all(api, 60)].count("a") == 1
+    assert await outcomes(sdk, [A, WorkflowSpec("w", [other])]) == {"a": "CREATED", "w": "REPLACED"}
+
+
+async def test_a_workflow_of_another_namespace_is_not_adopted(api: Api, sdk: Client) -> None:
+    flow = await sdk.create_workflow(etl().nodes)
+    async with Client([api.address], "staging") as staging:
+        with pytest.raises(WorkflowNotFound, match="namespace staging"):
+            await staging.ensure_workflow(replace(etl(), adopt_id=flow.id))
+    assert (await sdk.get_workflow(flow.id)).state == "SCHEDULED"
+
+
+async def test_a_chain_is_applied_and_pruned_at_level_2(tmp_path: Path) -> None:
+    async with running_api(tmp_path, level=2) as api, Client([api.address]) as sdk:
+        await outcomes(sdk, [follower("b", "a", rule=DependencyRule.ALL_DONE), A])
+        assert run_all(api, 60) == [("a", 60), ("b", 60)]
+        assert await outcomes(sdk, []) == {"a": "PRUNED", "b": "PRUNED"}
+        assert run_all(api, 60) == []

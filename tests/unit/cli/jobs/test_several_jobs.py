@@ -1,0 +1,25 @@
+"""Commands with several jobs, against a real node."""
+
+import pytest
+
+from raftsched.client import DependencyRule, JobSpec, Node, SyncClient
+from tests.unit.cli.conftest import CommandLine
+
+pytestmark = pytest.mark.cluster
+
+
+@pytest.mark.parametrize("command", ["cancel", "delete"])
+def test_ending_several_jobs_starts_none_of_them(cli: CommandLine, command: str) -> None:
+    step, rule = JobSpec("h", queue="several"), DependencyRule.ALL_DONE
+    with SyncClient([cli.nodes]) as client:
+        nodes = [Node("last", step, ["root"], rule), Node("root", JobSpec("h", queue="several", delay=3_600))]
+        last = client.create_workflow(nodes).id
+        outside = client.create("h", queue="several", depends_on=[last], rule=rule).id
+        before, jobs = client.status(linearizable=True).applied_index, [last + 1, last, outside]
+        told = cli.text("job", command, *map(str, jobs))
+        assert [int(line.split()[1]) for line in told.splitlines()] == jobs
+        end = client.status(linearizable=True).applied_index
+        for batch in client.watch(after_index=before, queue="several"):
+            assert not [event for event in batch if event.type.startswith("EXECUTION")]
+            if batch.index >= end:
+                break
