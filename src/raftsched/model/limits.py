@@ -152,3 +152,5 @@ BURST_MAX = 1_000_000
 WEIGHT_MAX = 100
 # With a namespace it is interned under a key of at most 510 bytes, and a character may take four.
 CONCURRENCY_KEY_MAX_LENGTH = 100
+# The executions of one job among which a command looks for unfinished ones.
+HISTORY_SEARCH_MAX = 1_000

@@ -41,6 +41,8 @@ def asked_times(job: job_pb2.Job) -> command_pb2.AskedTimes:
         asked.run = str(validate.timestamp_ms(job.run_at, "run_at"))
     if job.interval.HasField("start"):
         asked.start += str(validate.timestamp_ms(job.interval.start, "interval.start"))
+        if job.interval.HasField("end") and job.interval.end.ToMilliseconds() <= job.interval.start.ToMilliseconds():
+            raise InvalidField("not later than the start", field="interval.end")
     return asked
 
 

@@ -291,7 +291,7 @@ class CommandBuilder:
             asked_ms = delays.ORIGIN_MS + bounds.start_ms
         first_ms = first_interval_tick(every_ms, start_ms, self._now_ms)
         may_have_ended = self._may_have_ended and not bounds.end_ms
-        end_ms = interval_end_ms(interval, (start_ms or 0) if may_have_ended else first_ms, self._now_ms)
+        end_ms = interval_end_ms(interval, 0 if may_have_ended else first_ms, self._now_ms)
         has_ended = 0 < end_ms <= first_ms
         if self._takes_over and start_ms is not None:
             # Due times are never before the epoch.
@@ -303,7 +303,8 @@ class CommandBuilder:
             known = self._schedules[asked] = self._add_schedule(schedule, bounds), every_ms
         if has_ended:
             self._create.schedules[known[0] - 1].has_ended = True
-            first_ms = end_ms - 1
+            # The last tick before the end, which keeps the phase.
+            first_ms = max(0, end_ms - 1 - (end_ms - 1 - first_ms) % every_ms)
         return known[0], asked_ms, first_ms
 
     def _add_schedule(self, schedule: command_pb2.Schedule, bounds: delays.Bounds) -> int:

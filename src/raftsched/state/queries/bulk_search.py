@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from itertools import islice, takewhile
 
 from raftsched.model import levels
+from raftsched.model.limits import HISTORY_SEARCH_MAX
 from raftsched.model.bulk_kinds import ENDS_JOBS, ON_EXECUTIONS, due_job_rank
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.queries import bulk_due_jobs
@@ -13,7 +14,6 @@ from raftsched.state.queries.jobs import derived_state, get_profile
 from raftsched.state.queries.search import executions, jobs
 from raftsched.state.queries.search.matchers import LOOKUP_COST
 from raftsched.state.queries.search.steps import Step, take
-from raftsched.state.rules.occurrences.unfinished import MAX_EXECUTIONS
 from raftsched.store import keys, rows
 from raftsched.store.environment import View, level_of
 from raftsched.store.jobs.declarations import with_prefix
@@ -72,7 +72,7 @@ def _has_unfinished(view: View, job: int, job_row: bytes) -> tuple[bool, int]:
     is_searched = overlaps or view.get(view.tables.extras, keys.extra(job_key, keys.EXTRA_UNSEARCHED)) is not None
     links = executions.chain(view, job, rows.number_at(job_row, rows.JOB_LAST_EXECUTION))
     read = 0
-    for read, (_, execution_row, _) in enumerate(islice(links, MAX_EXECUTIONS if is_searched else 1), 1):
+    for read, (_, execution_row, _) in enumerate(islice(links, HISTORY_SEARCH_MAX if is_searched else 1), 1):
         if execution_row is not None and execution_row[rows.EXECUTION_STATUS] not in TERMINAL:
             return True, read
     return False, read

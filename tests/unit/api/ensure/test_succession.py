@@ -38,7 +38,7 @@ ALL_DONE = DependencyRule.ALL_DONE
 
 
 async def skips(sdk: Client, job: int | str) -> list[tuple[str, int]]:
-    return [(one.skip_reason, one.count) async for one in sdk.occurrences(job) if one.skip_reason]
+    return [(one.skipped, one.count) async for one in sdk.occurrences(job) if one.skipped]
 
 
 @pytest.mark.parametrize("upstream", [LATER, WorkflowSpec("flow", [Node("root", LATER)])])
@@ -148,7 +148,7 @@ async def test_a_paused_run_and_its_queue_go_on_after_a_replacement(api: Api, sd
 @pytest.mark.parametrize(("specs", "runs"), [([etl(INDEX)], 2), ([], 0)])
 async def test_a_backfill_outlasts_a_replacement_but_no_prune(api: Api, sdk: Client, specs: Any, runs: int) -> None:
     await outcomes(sdk, [etl()])
-    await sdk.backfill(1, START - 3 * MINUTE, START - 1.5 * MINUTE)
+    await sdk.create_backfill(1, START - 3 * MINUTE, START - 1.5 * MINUTE)
     await outcomes(sdk, specs)
     ran = []
     for _ in range(5):

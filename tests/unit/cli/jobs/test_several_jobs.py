@@ -12,7 +12,10 @@ pytestmark = pytest.mark.cluster
 def test_ending_several_jobs_starts_none_of_them(cli: CommandLine, command: str) -> None:
     step, rule = JobSpec("h", queue="several"), DependencyRule.ALL_DONE
     with SyncClient([cli.nodes]) as client:
-        nodes = [Node("last", step, ["root"], rule), Node("root", JobSpec("h", queue="several", delay=3_600))]
+        nodes = [
+            Node("last", step, depends_on=["root"], rule=rule),
+            Node("root", JobSpec("h", queue="several", delay=3_600)),
+        ]
         last = client.create_workflow(nodes).id
         outside = client.create("h", queue="several", depends_on=[last], rule=rule).id
         before, jobs = client.status(linearizable=True).applied_index, [last + 1, last, outside]

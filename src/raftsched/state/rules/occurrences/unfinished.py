@@ -4,6 +4,7 @@ Those are the jobs whose overlap policy asks for it at every occurrence (Profile
 those of `context.tracked`. Of any other job with the policy SKIP only the newest execution can be unfinished.
 """
 
+from raftsched.model import limits
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.store import keys, rows
@@ -12,7 +13,7 @@ from raftsched.store.writer import has_so_many
 
 # Executions of one job that one command looks at. Of a job with more, those under way that it does not come to are
 # found when their turn comes.
-MAX_EXECUTIONS = 1_000
+MAX_EXECUTIONS = limits.HISTORY_SEARCH_MAX
 
 # Key and row.
 Execution = tuple[bytes, bytes]
