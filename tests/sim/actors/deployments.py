@@ -9,6 +9,7 @@ from contextlib import suppress
 
 from raftsched.model.errors import JobNotFound, JobStateForbids, NodeTooOld, OverlapRefused, WorkflowNotFound
 from raftsched.store import keys, rows
+from raftsched.store.jobs import declared_keys
 from raftsched.v1 import apply_pb2, job_pb2, workflow_pb2
 from tests.sim.actors.client import REPEATS_WITHIN_MS, NoAnswer, SimClient
 from tests.sim.checks.ledger import Ledger
@@ -103,8 +104,15 @@ def judge(ledger: Ledger, view: StateView, until_ms: int) -> str:
     live = Counter(payloads[number] for number, row in jobs.items() if row.state in _LIVE)
     if max(live.values(), default=1) > 1:
         raise Violation(f"a name has two jobs: {live}")
+    # A replaced workflow waits while one of its runs stands at a paused step.
+    awaiting = {
+        declared_keys.unpack_walk(walk_key)[0]
+        for key, walk_key in view.table("declared")
+        if key == declared_keys.awaited(key[-keys.ID_BYTES :])
+        and jobs[keys.unpack_id(key[-keys.ID_BYTES :])].state == rows.JOB_HELD
+    }
     for number, row in jobs.items():
-        if row.state == rows.JOB_COMPLETED and row.scheduled_for_ms < until_ms:
+        if row.state == rows.JOB_COMPLETED and row.scheduled_for_ms < until_ms and number not in awaiting:
             raise Violation(f"job {number} was replaced or pruned, and is never cancelled")
         if "held" in ledger.calls and payloads[number] == "held.root" and row.state == rows.JOB_WAITING:
             raise Violation(f"job {number} has lost the operator's pause")

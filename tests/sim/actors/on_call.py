@@ -12,6 +12,7 @@ from raftsched.api.explain.scene import Scene, reason_of
 from raftsched.api.forecast.load import count_load
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.machine import Machine
+from raftsched.state.queries.audit import retirement
 from raftsched.state.queries.executions import get_execution
 from raftsched.state.queries.jobs import get_job
 from raftsched.state.rules.firing import due
@@ -83,6 +84,9 @@ class OnCall:
         found = explain_job(scene, job)
         past = explain_period(scene, job, minute_period(scene, scene.now_ms - self._rng.randrange(120_000)))
         expected = _REASON_OF_JOB.get(job.state)
+        # A replaced or pruned job is explained by its end, unless its drain waits for it.
+        if expected not in map(reason_of, found) and retirement(scene.view, job_id):
+            expected = expected and "CANCELLED"
         if not found or not past or (expected and expected not in map(reason_of, found)):
             raise Violation(f"job {job_id} in state {job.state} is explained as {found}, and its past as {past}")
         for one in (*found, *past):

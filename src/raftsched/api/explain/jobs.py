@@ -16,6 +16,7 @@ from raftsched.state.queries.jobs import JobRecord
 from raftsched.state.queries.occurrences import OccurrencePosition, list_occurrences
 from raftsched.state.queries.search.executions import chain
 from raftsched.store import keys, rows
+from raftsched.store.jobs import declared_keys
 from raftsched.v1 import job_pb2
 from raftsched.v1.audit_pb2 import AuditRecord
 from raftsched.v1.explain_pb2 import Explanation
@@ -63,7 +64,10 @@ def explain_state(scene: Scene, job: JobRecord) -> list[Explanation]:
     """Says what the job's next occurrence waits for; empty for a one-off that has fired."""
     name = scene.job(job.id)
     if job.row.state in _STOPPED and (record := retirement(scene.view, job.id)):
-        return [_retired(scene, job, name, record)]
+        # A paused step of a replaced workflow still finishes the runs that have reached it, once it is resumed.
+        is_awaited = scene.view.get(scene.view.tables.declared, declared_keys.awaited(keys.pack_id(job.id))) is not None
+        if not (is_awaited and job.row.state == rows.JOB_HELD):
+            return [_retired(scene, job, name, record)]
     match job.row.state:
         case rows.JOB_WAITING:
             return _waiting(scene, job, name)

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from itertools import islice, takewhile
 
 from raftsched.model import levels
-from raftsched.model.limits import HISTORY_SEARCH_MAX
 from raftsched.model.bulk_kinds import ENDS_JOBS, ON_EXECUTIONS, due_job_rank
+from raftsched.model.limits import HISTORY_SEARCH_MAX
 from raftsched.model.transitions import TERMINAL, ExecutionState
 from raftsched.state.queries import bulk_due_jobs
 from raftsched.state.queries.jobs import derived_state, get_profile

@@ -87,6 +87,10 @@ class AnyCommand(AnyOrder):
         self.node.do(command)
 
     @precondition(lambda self: self.node.machine.level > 1)
+    @rule(jobs=st.lists(st.integers(0, 12), max_size=3))
+    def hold_jobs(self, jobs: list[int]) -> None:
+        self.node.want(Done, command_pb2.HoldJobs(jobs=jobs))
+
     @rule(seed=st.integers(0, 20))
     def deploy(self, seed: int) -> None:
         request = drawn_application(random.Random(seed), QUEUES[0])
