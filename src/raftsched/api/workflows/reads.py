@@ -136,7 +136,8 @@ def _state(graph: Graph, last: Run | None) -> workflow_pb2.WorkflowState:
     if graph.recurs:
         is_cancelled = rows.JOB_COMPLETED not in roots
     else:
-        is_cancelled = last is None or any(cell.state == workflow_pb2.RUN_STATE_CANCELLED for cell in last.cells)
+        cells = (last or graph.coming_run()).cells
+        is_cancelled = any(cell.state == workflow_pb2.RUN_STATE_CANCELLED for cell in cells)
     return workflow_pb2.WORKFLOW_STATE_CANCELLED if is_cancelled else workflow_pb2.WORKFLOW_STATE_COMPLETED
 
 

@@ -68,6 +68,17 @@ async def test_retention_turns_no_failure_into_a_success(
     assert await run(sdk) == f"{state}: SUCCEEDED NO_RECORD SUCCEEDED"
 
 
+async def test_a_failed_workflow_does_not_read_cancelled_after_retention(api: Api, sdk: Client) -> None:
+    await create(sdk, step("a"), step("b", "a"))
+    run_all(api, failing=["a"])
+    await sdk.discard([1])
+    expire(api)
+    assert (await run(sdk), (await sdk.get_workflow("etl")).state) == (
+        "SKIPPED: NO_RECORD UPSTREAM_FAILED",
+        "COMPLETED",
+    )
+
+
 @pytest.mark.parametrize("root", EACH_MINUTE)
 @pytest.mark.parametrize("via", ["long", "middle"])
 async def test_an_all_done_step_runs_when_one_root_skips_the_tick(
