@@ -1,4 +1,4 @@
-"""What every service does with the core: submits and remembers how far, waits before it reads, and never for ever."""
+"""The services' way to the core: submits commands, waits before reads, and bounds every wait."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
@@ -28,7 +28,7 @@ from raftsched.v1 import cluster_pb2, job_pb2
 
 T = TypeVar("T")
 
-# Of callers without a deadline, or with a later one: longer than an election, shorter than anybody's patience.
+# The longest wait, whatever the caller's deadline: longer than an election, shorter than anybody's patience.
 MAX_WAIT_S = 10.0
 # Kept from the caller's deadline, though never more than half of the time, so that our answer, which says more, comes
 # before gRPC's own.
@@ -80,8 +80,10 @@ class CoreGate:
         ops: int = 1,
         at_least_s: float = 0.0,
     ) -> tuple[Result, T]:
-        """As `submit`, with what `read` finds in the state that the command left. It runs on the core thread, which
-        everybody needs: a few rows are right."""
+        """Like `submit`, and calls `read` on the state that the command left.
+
+        `read` runs on the core thread, so it should read only a few rows.
+        """
         found: list[T] = []
         result = await self._submit(
             command, context, ops, at_least_s, lambda view, result: found.append(read(view, result))
@@ -91,8 +93,7 @@ class CoreGate:
     async def submit_many(
         self, commands: Sequence[command_pb2.Command], read: Callable[[View, Result], T], context: RpcContext
     ) -> Sequence[tuple[Result, T | None]]:
-        """As `submit_and_read` of each at once, on its own; what was refused is Rejected, and has nothing read. Whether
-        they are welcome is to be asked before."""
+        """Like `submit_and_read` for each command, without the check for room. A refusal gives Rejected and no read."""
         self._refuse_if_unfit()
         self._sign(commands, context)
         answers = await self._core.submit_many(commands, remaining_s(context), read)
@@ -147,7 +148,7 @@ class CoreGate:
             ]
 
     def _answered(self, results: Sequence[Result]) -> None:
-        """Who is refused for what another has done, such as taken the name, has to find that when reading next."""
+        """A caller that is refused for another's change, such as a taken name, must see it at its next read."""
         self._answered_index = max(self._answered_index, self._core.machine.applied_index)
         for result in results:
             if isinstance(result, Rejected):
@@ -187,7 +188,7 @@ class CoreGate:
         SERVES_NOTHING.
         """
         self._refuse_if_unfit()
-        # What a removed node knows gets older for ever.
+        # A removed node's state grows ever more stale.
         if self._core.health == cluster_pb2.NODE_HEALTH_NOT_A_MEMBER:
             raise NotAMember()
         if not self._was_current and not options.linearizable:
@@ -215,7 +216,7 @@ class CoreGate:
         return index
 
     async def wait_known(self, options: job_pb2.ReadOptions, context: RpcContext) -> None:
-        """As `wait_readable`, but plain reads get what this node knows, though it be nothing."""
+        """Like `wait_readable`, but a plain read gets this node's state even if it is empty."""
         self._refuse_if_unfit()
         index = max(options.min_index, self._answered_index)
         try:

@@ -1,4 +1,4 @@
-"""What the services need of the node they run in: the only door from a gRPC call to the core thread."""
+"""The services' interface to their node: the only door from a gRPC call to the core thread."""
 
 from collections.abc import Callable, Sequence
 from typing import Protocol, TypeVar
@@ -42,9 +42,7 @@ class Core(Protocol):
     async def submit_many(
         self, commands: Sequence[command_pb2.Command], timeout_s: float, look: Callable[[View, Result], T]
     ) -> Sequence[tuple[Result, T | None]]:
-        """As `submit` of each at once, on its own, but errors come back as Rejected. `look` is called for each that was
-        not refused, and what it returned comes with the result.
-        """
+        """Like `submit` for each command. A refusal comes back as Rejected, a success with the result of `look`."""
 
     async def read_barrier(self) -> int:
         """An index at which everything that was confirmed anywhere before this call is applied. Raises NoQuorum."""
@@ -60,7 +58,7 @@ class Core(Protocol):
         """Why nothing may be added now to what the nodes hold; None: it may. Asked for with every call."""
 
     async def status(self) -> ClusterView:
-        """What this node knows of the cluster now."""
+        """This node's current view of the cluster."""
 
     async def vitals(self) -> Vitals:
         """The measurements for this node's metrics."""

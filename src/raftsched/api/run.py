@@ -167,7 +167,7 @@ class Node:
         refusing = asyncio.create_task(server.drain(self._config.drain_grace_s))
         await self._until(lambda: server.calls_under_way == 0, self._config.drain_grace_s)
         peers.stop()
-        # Whoever watches this node's health has been told, and never hangs up.
+        # Watchers of this node's health have been told, and never hang up.
         await server.drain(LAST_ANSWERS_S)
         await refusing
         logger.info("drained")
@@ -176,8 +176,7 @@ class Node:
         """Waits for `condition`, but no longer than `at_most_s`: a node that must stop stops."""
         loop = asyncio.get_running_loop()
         end_s = loop.time() + at_most_s
-        while not condition() and loop.time() < end_s:  # noqa: ASYNC110
-            # What is waited for happens in other threads and processes, which set no event of ours.
+        while not condition() and loop.time() < end_s:  # noqa: ASYNC110 The condition changes in other threads and processes, which set no event.
             await asyncio.sleep(DRAIN_LOOK_EVERY_S)
 
     # --- what the core thread tells, called on the loop
@@ -219,7 +218,7 @@ def run_node(config: NodeConfig) -> None:
 
 
 def peer_tls(tls: TlsFiles | None) -> PeerTls | None:
-    """As between clients and nodes: both ends show a certificate of the same authority. Raises OSError."""
+    """TLS between nodes: both ends show a certificate of the same authority. Raises OSError."""
     if tls is None:
         return None
     logger.info("using TLS", extra={"certificate": str(tls.certificate), "authority": str(tls.authority)})

@@ -63,7 +63,7 @@ KEEPALIVE_TIMEOUT_MS = 5_000
 # Pings of a client that come faster than this end its connection with `too_many_pings`; half our own interval, so
 # that a client that uses the same interval, jitter included, is never near it.
 MIN_PING_INTERVAL_MS = KEEPALIVE_INTERVAL_MS // 2
-# As a string it is not called as in gRPC's headers, where the name has a RECV in it; an unknown name is ignored.
+# The string lacks the RECV of the constant's name in gRPC's headers. gRPC ignores unknown names.
 MIN_PING_INTERVAL_OPTION = "grpc.http2.min_ping_interval_without_data_ms"
 
 SERVER_OPTIONS: tuple[tuple[str, int], ...] = (
@@ -159,7 +159,7 @@ class ApiServer:
         return port
 
     async def set_serving(self, serving: bool) -> None:
-        """What health answers, for every service. Nothing changes any more once the server drains."""
+        """Sets the health answer of every service. Nothing changes any more once the server drains."""
         if serving == self._serving:
             return
         self._serving = serving

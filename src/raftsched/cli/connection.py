@@ -49,7 +49,7 @@ class Connection:
         return self.nodes or DEFAULT_NODES
 
     def credentials(self) -> grpc.ChannelCredentials | None:
-        """What nodes that speak TLS ask for. Raises Failure for a file that cannot be read."""
+        """The credentials for nodes that speak TLS. Raises Failure for a file that cannot be read."""
         if self.tls is None:
             return None
         try:
@@ -119,7 +119,7 @@ def node_option(function: F, *, envvar: str | None = None) -> F:
 
 
 def chosen_connection(nodes: tuple[str, ...] = (), timeout_ms: int | None = None, as_json: bool = False) -> Connection:
-    """What a command's own options say, over what was said before the command."""
+    """The connection by a command's own options, which override those before the command."""
     general: Connection = click.get_current_context().find_root().obj or Connection()
     return Connection(
         nodes=nodes or general.nodes,

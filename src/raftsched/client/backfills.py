@@ -1,4 +1,4 @@
-"""What the client says of backfills: plain values, with aware datetimes in UTC and timedeltas."""
+"""Backfills as plain values, with aware datetimes in UTC and timedeltas."""
 
 from dataclasses import dataclass
 from datetime import datetime, timedelta

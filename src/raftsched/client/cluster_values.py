@@ -1,4 +1,4 @@
-"""What the client says of a cluster and its nodes: plain values, with aware datetimes in UTC."""
+"""A cluster and its nodes as plain values, with aware datetimes in UTC."""
 
 from dataclasses import dataclass
 from datetime import datetime, timedelta
@@ -94,7 +94,7 @@ class Kept:
     attempts: int
     request_ids: int
     dedup_keys: int
-    # Of workers, open and closed.
+    # Workers' sessions, open and closed.
     sessions: int
 
 

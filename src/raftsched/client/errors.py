@@ -35,7 +35,7 @@ class FieldViolation:
 class RaftschedError(Exception):
     """The cluster could not carry out the request."""
 
-    # What a node says in ErrorInfo.reason for this class.
+    # The ErrorInfo.reason that nodes send for this class.
     default_reason: str = ""
     # Repeating the same request may succeed; the client has already done so until its time was over.
     retryable: bool = False
@@ -58,9 +58,9 @@ class RaftschedError(Exception):
         self.violations = tuple(violations)
         # None when the client refused the request before sending it.
         self.code = code
-        # Of a mutation: repeating it with this id cannot do it twice.
+        # A failed mutation's id: repeating the call with it cannot do the change twice.
         self.request_id = ""
-        # Of create_many: the jobs of the batches that were registered before this error.
+        # The jobs that create_many registered in earlier batches.
         self.created_ids: tuple[int, ...] = ()
         super().__init__(self.message)
 

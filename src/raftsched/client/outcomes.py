@@ -1,9 +1,9 @@
-"""What a handler raises to say how its execution goes on."""
+"""The exceptions with which a handler says how its execution goes on."""
 
 from datetime import timedelta
 from typing import Any
 
-# What the cluster takes; see Failure.retry_after_ms in worker.proto.
+# The cluster's limit; see Failure.retry_after_ms in worker.proto.
 _LONGEST_DELAY = timedelta(days=30)
 
 

@@ -1,4 +1,4 @@
-"""What one node knows of the cluster at one moment: the answer to "how are you?", taken as one consistent value."""
+"""One node's view of the cluster at one moment, taken as one consistent value."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -10,7 +10,7 @@ from raftsched.model import levels
 class PeerView:
     """Another node, as the node that answers sees it. `match_index` is 0 unless that node leads.
 
-    Who is no voter is a learner: it has been added and not caught up yet.
+    A member that does not vote is a learner: it has been added and has not caught up yet.
     """
 
     node_id: int
@@ -38,7 +38,7 @@ class VerificationView:
 
 @dataclass(frozen=True, slots=True)
 class DiskView:
-    """Of a node's disk, in bytes: what there is room for, and how much of that is kept for what is registered."""
+    """A node's disk, in bytes: the free room, and the part of it that is kept for work already registered."""
 
     room: int
     reserve: int

@@ -22,7 +22,7 @@ from raftsched.store import keys
 STEP_ROWS = 10_000
 # Rows looked at, and picked, at once.
 CHUNK_ROWS = 2_000
-# What a look costs beside its rows, in rows.
+# The fixed cost of a look, in rows.
 LOOK_ROWS = 20
 # From the beginning of a pass to that of the next.
 PASS_EVERY_S = 0.1
@@ -47,7 +47,7 @@ class FireAhead:
         """Nothing is behind, or what is due where has changed: the next pass begins with the oldest row."""
         # Lanes that are left to Fire.
         self._left: set[bytes] = set()
-        # Those of them that are left to it only because it feeds them.
+        # The lanes among them that are left to it only because it feeds them.
         self._fed: set[bytes] = set()
         # (second, key of the first row not looked at), by shard.
         self._heads: list[tuple[int, bytes]] = []

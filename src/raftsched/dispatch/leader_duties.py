@@ -1,4 +1,4 @@
-"""What only the leader proposes: its own arrival, expiries, coming ticks and who dispatches which shard.
+"""The leader's own proposals: its arrival, expiries, coming ticks and the owners of shards.
 
 Another leader may propose the same; the state machine takes each once. Runs on the core thread.
 """
@@ -31,7 +31,7 @@ DEFAULT_RETENTION = RetentionSettings()
 
 
 class LeaderViews(TickViews, ReclaimViews, SweepViews, Protocol):
-    """What all its pumps read."""
+    """The views that the leader's pumps read."""
 
 
 class LeaderDuties:

@@ -45,7 +45,7 @@ class PassedTicks:
 
     def __init__(self) -> None:
         self._counts: dict[int, _Count] = {}
-        # Those that were asked for since the last step.
+        # The schedules that were asked for since the last step.
         self._asked: set[int] = set()
         # Times that were looked at since the last step.
         self.looks = 0

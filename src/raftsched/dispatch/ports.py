@@ -1,4 +1,4 @@
-"""What the pumps and worker streams need of their node; node/core.py provides it."""
+"""The interface of pumps and worker streams to their node; node/core.py provides it."""
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Protocol

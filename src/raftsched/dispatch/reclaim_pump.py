@@ -1,4 +1,4 @@
-"""What the leader does so that nothing is kept for ever: proposes Reclaim, at a pace that leaves room for dispatch.
+"""The leader's pump for retention: proposes Reclaim, at a pace that leaves room for dispatch.
 
 A pass over everything is proposed step by step, and only when a look at the oldest of everything says that it would
 find something. Too many dead letters, which are never removed, are told once in the log. Runs on the core thread.

@@ -1,4 +1,4 @@
-"""Which node dispatches which shard: in proportion to the credit of its workers, moving as few shards as possible."""
+"""Deals shards to nodes in proportion to the credit of their workers, moving as few shards as possible."""
 
 from collections.abc import Mapping, Sequence
 

@@ -83,7 +83,7 @@ class TickPump:
         self._on_result = on_result
         self._zones = zones
         self._under_way: set[int] = set()
-        # Of searches that were in vain: how far they came, and when the next may begin.
+        # For each search that found no tick: how far it came, and when the next may begin.
         self._searched: dict[int, tuple[int, float]] = {}
         self._passed = PassedTicks()
         self._clock_epoch = 0

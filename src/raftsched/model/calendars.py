@@ -48,7 +48,7 @@ class CalendarUse:
 
 
 def day_number(text: str) -> int:
-    """Of a day such as "2026-12-25". Raises ValueError."""
+    """The days from the epoch to a date such as "2026-12-25". Raises ValueError."""
     if len(text) != 10:
         raise ValueError(text)
     return date.fromisoformat(text).toordinal() - _EPOCH_ORDINAL

@@ -21,7 +21,7 @@ class Rule(IntEnum):
 
 
 class Verdict(Enum):
-    """What the upstreams that have ended say about the job that waits for them."""
+    """The fate of a dependent job, by the upstreams that have ended."""
 
     MET = auto()
     NOT_YET = auto()
@@ -30,7 +30,7 @@ class Verdict(Enum):
 
 
 def judge(rule: Rule, total: int, *, succeeded: int, failed: int, skipped: int) -> Verdict:
-    """Of `total` (≥ 1) upstreams so many have ended in each way; a skipped one neither succeeded nor failed.
+    """Judges a rule by how many of `total` (≥ 1) upstreams have ended in each way. Skipped is not failed.
 
     ALL_SUCCESS: each succeeded. ALL_DONE: each ended. ANY_SUCCESS: one succeeded, whatever the others do.
     NONE_FAILED: each ended, none failed.

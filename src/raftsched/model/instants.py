@@ -155,7 +155,7 @@ class TickSearch:
         return day * DAY_S - _MARGIN_S
 
     def _open(self, after_s: int) -> Iterator[_Tick]:
-        """What no exclusion and no excluding calendar has."""
+        """The ticks that no exclusion and no excluding calendar covers."""
         resume_s: int | None = after_s
         while resume_s is not None:
             after_s, resume_s = resume_s, None
@@ -167,7 +167,7 @@ class TickSearch:
                     return
                 window_end_ms = self._window_end_ms(tick[0])
                 if window_end_ms is not None:
-                    # What the window holds need not be looked at.
+                    # The ticks inside the window need no look.
                     resume_s = max(tick[0], (window_end_ms - 1) // 1000)
                     break
                 if not any(exclusion.has(tick[1]) for exclusion in self._exclusions):
@@ -233,7 +233,7 @@ class TickSearch:
             reached_s = max(reached_s, wall_end_s)
 
     def _next_wall_start_s(self, year: int, spans: tuple[Span, ...], number: int) -> int:
-        """What the wall clock shows when the span after this one begins."""
+        """The wall clock's reading when the next span begins."""
         if number + 1 < len(spans):
             return spans[number + 1].start_s + spans[number + 1].offset_s
         if year == LAST_YEAR:

@@ -1,4 +1,4 @@
-"""What calendars leave out of a schedule: the ticks that it would have without them."""
+"""The ticks that calendars leave out of a schedule."""
 
 from collections.abc import Iterator
 from dataclasses import replace

@@ -24,7 +24,7 @@ WORKER_NAME_MAX_LENGTH = 200
 
 # A job's payload is an argument, not a data set: it goes through the log of every node.
 PAYLOAD_MAX_BYTES = 256 * 1024
-# What one create may carry in all, so that a batch stays one log entry that a follower receives in one message.
+# The bounds of one create, so that a batch stays one log entry that a follower receives in one message.
 BATCH_MAX_JOBS = 10_000
 BATCH_MAX_BYTES = 16 * 1024 * 1024
 # Creates in one message that stand alone: each is a command of its own, and all are answered together.
@@ -36,7 +36,7 @@ UPSTREAMS_MAX_COUNT = 500
 EDGES_MAX_COUNT = 50_000
 WORKFLOW_MAX_NODES = 10_000
 NODE_NAME_MAX_LENGTH = 100
-# What a handler returns goes through the log of every node, as a payload does.
+# A handler's result goes through the log of every node, as a payload does.
 RESULT_MAX_BYTES = 64 * 1024
 
 # Why a job is paused: a sentence or two for whoever finds it so.
@@ -82,7 +82,7 @@ INTERVAL_MAX_MS = 10 * YEAR_MS
 HORIZON_MS = 100 * YEAR_MS
 # Cron expressions with every minute of an hour listed are under 200 characters a field.
 CRON_MAX_LENGTH = 1_000
-# What a person can oversee in one schedule.
+# A person can oversee so many in one schedule.
 EXPRESSIONS_MAX = 32
 EXCLUSIONS_MAX = 32
 CALENDARS_MAX = 8
@@ -104,7 +104,7 @@ RETENTION_AGE_MIN_MS = SECOND_MS
 RETENTION_AGE_MAX_MS = 10 * YEAR_MS
 # Finding the oldest one that is kept takes as many steps.
 RETENTION_EXECUTIONS_MAX = 100_000
-# What a handler claims lives as long as what might run again; longer than a year it is a database.
+# A claim must outlast any second attempt; beyond a year it would be a database.
 DEDUP_KEY_MAX_LENGTH = 200
 # Each answer may hold a result of the largest size.
 DEDUP_BULK_MAX_REQUESTS = 250
@@ -115,10 +115,10 @@ DEDUP_KEEP_MAX_MS = YEAR_MS
 ERROR_CLASS_MAX_LENGTH = 200
 ERROR_CLASSES_MAX_COUNT = 16
 NON_RETRYABLE_MAX_COUNT = 32
-# Who still tries after so long has given up on giving up.
+# Retries for longer than a year amount to no limit.
 MAX_ELAPSED_MAX_MS = YEAR_MS
 
-# What waits in an overlap queue; more would be an outage, not a delay.
+# The occurrences in an overlap queue; more would be an outage, not a delay.
 OVERLAP_QUEUE_DEFAULT = 100
 OVERLAP_LIMIT_MAX = 1_000
 # A due time that is missed by no more than this is not late: a node may be busy, the clock's own steps are smaller.
@@ -129,12 +129,12 @@ CATCH_UP_NONE_WINDOW_MS = MINUTE_MS
 CATCH_UP_MAX = 10_000
 CATCH_UP_WINDOW_MAX_MS = 10 * YEAR_MS
 CATCH_UP_INTERVAL_MAX_MS = DAY_MS
-# As with run_timeout: a worker that comes a month late is for another occurrence.
+# A worker that comes a month late is for another occurrence.
 START_DEADLINE_MAX_MS = 30 * DAY_MS
 
 PAGE_SIZE_DEFAULT = 100
 PAGE_SIZE_MAX = 1_000
-# What this server hands out stays far below.
+# This server's own tokens are far shorter.
 PAGE_TOKEN_MAX_LENGTH = 1_024
 REPLAY_MAX_EXECUTIONS = 1_000
 

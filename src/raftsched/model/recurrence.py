@@ -8,14 +8,14 @@ from raftsched.model.cron import DAY_S, CronExpression, parse_cron
 
 
 class Gap(IntEnum):
-    """What becomes of a fixed time of day that the clocks skip; numbered as raftsched.v1.GapPolicy."""
+    """The policy for a fixed time of day that the clocks skip; numbered as raftsched.v1.GapPolicy."""
 
     SHIFT = 1
     SKIP = 2
 
 
 class Fold(IntEnum):
-    """What becomes of a fixed time of day that comes twice; numbered as raftsched.v1.FoldPolicy."""
+    """The policy for a fixed time of day that comes twice; numbered as raftsched.v1.FoldPolicy."""
 
     FIRST = 1
     LAST = 2

@@ -18,11 +18,11 @@ AUDIT_RECORDS_MAX = 10**12
 class RetentionSettings:
     """One node's; the leader's count. Raises InvalidField."""
 
-    # Of executions, skipped ranges and closed sessions, from their end; 0: for ever.
+    # The age of executions, skipped ranges and closed sessions, from their end; 0: for ever.
     age_ms: int = DEFAULT_AGE_MS
-    # Of each job, the newest ones; 0: any number.
+    # The number of each job's newest executions that are kept; 0: any number.
     executions: int = 0
-    # Of idempotency keys, from the first request on; 0: for ever.
+    # The age of idempotency keys, from the first request; 0: for ever.
     request_id_age_ms: int = DEFAULT_REQUEST_ID_AGE_MS
     # More raise an alarm: none is ever dropped. 0: never.
     dead_letter_quota: int = DEFAULT_DEAD_LETTER_QUOTA

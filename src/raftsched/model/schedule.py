@@ -15,7 +15,7 @@ from raftsched.model.zones import TZDATA, ZoneData, zone
 
 # A new schedule's table: enough for a minutely job to last until the table is extended, long after one heartbeat.
 INITIAL_TICKS = 64
-# What one ExtendTicks carries at most: a log entry stays small, and a call short.
+# The most ticks in one ExtendTicks: a log entry stays small, and a call short.
 EXTEND_TICKS = 512
 # Ticks further away are evaluated later, by a tz database that may have changed meanwhile...
 TICK_HORIZON_MS = 400 * DAY_MS

@@ -23,7 +23,7 @@ class ExecutionState(IntEnum):
 
 
 class Event(IntEnum):
-    """What can happen to an execution. The numbers are stored nowhere."""
+    """An event in an execution's life. The numbers are stored nowhere."""
 
     # A worker takes it.
     LEASE = auto()

@@ -27,7 +27,7 @@ REWIND_FROM_MS = 30_000
 # Reports a peer's clock is judged by, and for how long. The one that travelled fastest counts.
 REPORTS_KEPT = 8
 REPORT_LIFE_S = 5.0
-# As long as no majority agrees on the time, nobody may lead: how often the log says so.
+# The log says this often that no majority agrees on the time, so that no node may lead.
 TELL_UNDECIDED_EVERY_S = 600.0
 
 
@@ -39,7 +39,7 @@ class ClusterClock:
         self._members = members
         self._bound_ms = bound_ms
         self._lock = threading.Lock()
-        # What was believed last, and the monotonic time of then.
+        # The time that was believed last, and the monotonic time of that moment.
         self._believed_ms = float(clock.wall_ms())
         self._believed_at_s = clock.monotonic()
         # This machine's wall clock minus the monotonic one at the last look, and when that last fell far.
@@ -47,7 +47,7 @@ class ClusterClock:
         self._set_back_s = float("-inf")
         self._is_trusted = True
         self._is_judged = False
-        # Of each peer: (monotonic time of arrival, its wall clock minus our monotonic clock in ms).
+        # For each peer: (monotonic time of arrival, its wall clock minus our monotonic clock in ms).
         self._reports: dict[int, deque[tuple[float, float]]] = {}
         # When the log is to say that nobody knows the time; None while somebody does.
         self._tell_undecided_s: float | None = None
@@ -73,12 +73,12 @@ class ClusterClock:
             return int(self._believed_ms)
 
     def _expected_ms(self, now_s: float) -> float:
-        """What was believed last, carried forward."""
+        """The time that was believed last, carried forward."""
         return self._believed_ms + (now_s - self._believed_at_s) * 1000
 
     @property
     def own_wall_ms(self) -> int:
-        """What this machine's clock says, for the others to judge."""
+        """This machine's wall clock, for the others to judge."""
         return self._clock.wall_ms()
 
     @property
@@ -121,8 +121,8 @@ class ClusterClock:
         if len(offsets) <= self._members // 2:
             return None
         low, high = offsets[(len(offsets) - 1) // 2], offsets[len(offsets) // 2]
-        # Of those that are known the wrong ones may be more than half: while others are away, only what a majority of
-        # all nodes says counts against the time that was believed before.
+        # Most of the known clocks may be wrong. While some nodes are away, only a majority of all nodes counts against
+        # the time that was believed before.
         agreeing = sum(low - self._bound_ms <= one <= high + self._bound_ms for one in offsets)
         is_decided = agreeing > self._members // 2 or len(offsets) >= self._members
         if high - low <= self._bound_ms and is_decided:

@@ -44,7 +44,7 @@ class NodeConfig:
     log_keep_entries: int = 10_000
     # How long a node that is told to stop waits for calls and worker messages under way.
     drain_grace_s: float = 10.0
-    # What is kept of what is finished, for jobs that do not say so themselves; the leader's settings count.
+    # The retention of jobs that have none of their own; the leader's settings count.
     retention: RetentionSettings = field(default_factory=RetentionSettings)
     # With less room on the disks of too many nodes no new work is taken; None: what suits the size of this one's.
     disk_reserve_bytes: int | None = None

@@ -41,7 +41,7 @@ logger = logging.getLogger(__name__)
 
 # Calls taken from the inbox before the engine gets its turn.
 CALLS_PER_ROUND = 256
-# Of one processor's time, what reading the whole state and log may take.
+# The fraction of one processor that reading the whole state and log may take.
 VERIFY_SHARE = 0.25
 # The view that stands in for a hanging core thread's is renewed this often.
 VIEW_EVERY_S = 1.0
@@ -52,7 +52,7 @@ OnChanged = Callable[[RaftschedError | None], None]
 
 
 class LoopSide(Protocol):
-    """What the core thread tells the event loop; every call runs there."""
+    """The core thread's calls to the event loop; every call runs there."""
 
     def lease_ended(self, ended: LeaseEnded) -> None: ...
 
@@ -223,7 +223,7 @@ class Core:
 
     @property
     def health(self) -> int:
-        """As of the core thread's last round, unless that thread hangs; see api.ports.Core."""
+        """The health at the core thread's last round, unless that thread hangs; see api.ports.Core."""
         return cluster_pb2.NODE_HEALTH_STALLED if self._hangs else self._health
 
     @property
@@ -413,7 +413,7 @@ class Core:
             if index <= committed:
                 self.call_on_loop(partial(_resolve, future, None))
             elif not future.done():
-                # Those who gave up are dropped.
+                # Waiters that gave up are dropped.
                 waiting.append((index, future))
         self._commit_waiters = waiting
         if any(index <= applied for index, _ in waiting):

@@ -47,11 +47,11 @@ logger = logging.getLogger(__name__)
 
 # A step is due at least this often; everything an engine waits for wakes it before.
 LONGEST_WAIT_S = 1.0
-# What fits in a report whatever workers say.
+# This cap makes any credit fit in a report.
 MAX_REPORTED_CREDIT = 1 << 40
 # Longer than an election takes: after so long without a leader callers are better told than kept waiting.
 LEADERLESS_PATIENCE_S = 4.0
-# Of a node's first request number. Even 2 ** 30 requests of each of two lives meet once in 2 ** 31 times.
+# The size of a node's first request number. Even 2 ** 30 requests of each of two lives meet once in 2 ** 31 times.
 REQUEST_BITS = 62
 # An entry's operations: what one apply may take, some 10 ms.
 ENTRY_MAX_OPS = 4_000
@@ -60,7 +60,7 @@ ENTRY_MAX_OPS = 4_000
 class Engine:
     """Made, called and closed on one thread. Opening raises StoreCorrupt; `step` raises what must stop the node."""
 
-    # What it is made of; a simulator puts parts in their place that it can watch, or make fail.
+    # A simulator replaces these parts with others that it can watch, or make fail.
     _store_type: Callable[..., Store] = Store
     _machine_type: Callable[..., Machine] = Machine
     _log_type: Callable[..., RaftLog] = RaftLog
@@ -212,7 +212,7 @@ class Engine:
     def submit_for_caller(
         self, command: command_pb2.Command, ops: int, on_result: OnResult, *, timeout_s: float
     ) -> None:
-        """As `submit`, but answers NoQuorum at once when there has been no leader for a while."""
+        """Like `submit`, but answers NoQuorum at once when there has been no leader for a while."""
         if self._is_leaderless:
             on_result(Rejected(NoQuorum()))
         else:
@@ -225,11 +225,11 @@ class Engine:
         return self.replica.leader_id is None and self._leaderless_since_s < since_s
 
     def _on_report(self, node_id: int, data: bytes) -> None:
-        """What a peer told of itself."""
+        """Takes in a peer's report about itself."""
         report = report_pb2.NodeReport.FromString(data)
         self._http_urls[node_id] = report.http_url
         if node_id not in self.replica.membership.voters:
-            # What is not a majority's does not count, and who is behind cannot dispatch.
+            # A learner's report counts for no majority, and a node that is behind cannot dispatch.
             return
         if node_id not in self._peers:
             self._duties.review_now()
@@ -271,7 +271,7 @@ class Engine:
         if effects.verify:
             self._verifications.start()
         for request, result in effects.results:
-            # What an earlier run of this node took may have reached a worker: its heartbeats tell.
+            # A lease that an earlier process of this node took may have reached a worker: its heartbeats tell.
             if not self._pending.resolve(request, result) and self._pending.is_of_this_run(request):
                 self._give_back_orphan(result)
         self.lease_pump.applied(own=any(not isinstance(result, Leased) for _, result in effects.results))
@@ -327,7 +327,7 @@ class Engine:
     # --- what nodes tell each other -------------------------------------------------------------------------------
 
     def _report_for(self, node_id: int) -> bytes:
-        """What is to be said to a member whenever something goes to it anyway."""
+        """The report that rides on the next message to a member; empty if none is due."""
         if not self._reports.take_due(node_id, self.clock.monotonic()):
             return b""
         return report_pb2.NodeReport(
@@ -352,7 +352,7 @@ class Engine:
             self.replica.step_down()
 
     def _look_for_damage(self) -> None:
-        """What readers beside this thread have come across."""
+        """Picks up the damage that readers on other threads have come across."""
         self._verifications.poll()
         verified = self._verifications.report()
         if verified != self._verified:
@@ -392,7 +392,7 @@ class Engine:
     # --- status -----------------------------------------------------------------------------------------------------
 
     def view(self) -> ClusterView:
-        """What this node knows of the cluster now."""
+        """This node's current view of the cluster."""
         replica, machine = self.replica, self.machine
         connected = replica.connected_ids
         matches = replica.match_indexes if replica.is_leader else {}

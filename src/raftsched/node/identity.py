@@ -1,4 +1,4 @@
-"""Whose data folder it is, in a file that is there before all else that a node keeps."""
+"""The file that names a data folder's owner. It is written before anything else in the folder."""
 
 import json
 from dataclasses import asdict, dataclass

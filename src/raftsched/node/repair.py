@@ -24,7 +24,7 @@ LOG, STATE, SNAPSHOTS = "log", "state", "snapshots"
 
 @dataclass(frozen=True, slots=True)
 class Findings:
-    """What is wrong with a stopped node's files; empty where nothing was found.
+    """The problems of a stopped node's files; empty where nothing was found.
 
     Damage inside of the state's values cannot be seen from one node alone: `raftsched cluster verify` finds it, and the
     node notes it.
@@ -36,7 +36,7 @@ class Findings:
 
 @dataclass(frozen=True, slots=True)
 class Repaired:
-    """What was moved where, and how many bytes it takes there; `folder` is None when there was nothing to move."""
+    """The files that were moved, their new folder and their bytes; `folder` is None if nothing was moved."""
 
     folder: Path | None
     moved: tuple[str, ...]

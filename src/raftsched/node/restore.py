@@ -31,8 +31,8 @@ _INDEX_LEAP = 1 << 32
 def restore(backup: Path, data_dir: Path, owner: Identity) -> BackupHeader:
     """Makes the folder, which must hold neither state nor log, that node's.
 
-    Raises StoreCorrupt for a bad backup, OSError. What fails leaves the folder as it was, and what is cut off leaves
-    one that no node starts with, to be restored again. Without a log the node takes the state's index for the log's
+    Raises StoreCorrupt for a bad backup, OSError. A failure leaves the folder as it was. An interruption leaves a
+    folder that no node starts with: restore it again. Without a log the node takes the state's index for the log's
     start when it opens, and does not count as one that has held all that was committed; nor do the others of the new
     cluster, so they elect each other as at any cluster's first start.
     """

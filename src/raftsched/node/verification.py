@@ -1,8 +1,8 @@
 """Verification of one node: reads its whole state and log in search of damage, and compares with the other nodes.
 
-A Verify command marks an entry. Every node, when it has applied it, commits, takes a view of exactly that state and
-has every row hashed beside its work; then every entry of its log is checked. Nodes tell each other their hashes. What
-a majority has is right: a node with another content is damaged, and so is one that cannot read all it has.
+A Verify command marks an entry. Every node, when it has applied it, commits, takes a view of exactly that state and has
+every row hashed beside its work; then every entry of its log is checked. Nodes tell each other their hashes. The
+majority is right: a node with another content is damaged, and so is one that cannot read all it has.
 """
 
 import logging
@@ -84,7 +84,7 @@ class Verifications:
         self._background = background
         self._share = share
         self._run: _Run | None = None
-        # Of the reading under way, and of those that wait for a cancelled one to end.
+        # The views of the reading under way, and of readings that wait for a cancelled one to end.
         self._held: list[HeldView] = []
         # Peer -> the index and hash of the newest verification that it has completed.
         self._peers: dict[int, tuple[int, bytes]] = {}
@@ -108,12 +108,12 @@ class Verifications:
         self._background.poll()
 
     def reported(self, peer: int, verified: report_pb2.Verified) -> None:
-        """What a peer has found."""
+        """Takes in a peer's hash."""
         self._peers[peer] = (verified.index, verified.content_hash)
         self._judge()
 
     def report(self) -> report_pb2.Verified | None:
-        """What this node has found, for the others to compare with."""
+        """This node's hash, for the others to compare with."""
         if self._run is None or self._run.found is None:
             return None
         return report_pb2.Verified(index=self._run.index, content_hash=self._run.found.content_hash)
@@ -173,7 +173,7 @@ class Verifications:
 
     def _judge(self) -> None:
         run = self._run
-        # What a majority has said stays said, when the peers go on to their next verification.
+        # A majority's verdict stands when the peers go on to their next verification.
         if run is None or run.found is None or run.state not in _UNDECIDED:
             return
         hashes = {peer: told for peer, (index, told) in self._peers.items() if index == run.index}
@@ -195,10 +195,10 @@ class Verifications:
 
 
 class _Pace:
-    """What the reader calls now and then: rests, since the node's own work comes first, and ends what was cancelled.
+    """The reader's regular callback: rests, since the node's own work comes first, and ends a cancelled reading.
 
-    Or what takes too much room: as long as a state is read none of its pages is used again, and a large and busy one
-    would fill its disk, on all nodes at the same time.
+    It also ends a reading that takes too much room. No page of a state is reused while that state is read, so a large
+    and busy state would fill the disks of all nodes at the same time.
     """
 
     def __init__(self, cancelled: threading.Event, held: HeldView, share: float, folder: Path) -> None:

@@ -37,8 +37,8 @@ class InlineBackground:
 class ThreadBackground:
     """One thread. `wake` is called on it after each piece of work, so that the core thread comes to `poll`.
 
-    As long as work is quick and `may_wait` says so, whoever submits it does it at once instead: to hand it over and be
-    told costs tenths of a millisecond.
+    While work is quick and `may_wait` allows it, the submitter does the work at once instead: a handover costs tenths
+    of a millisecond.
     """
 
     def __init__(
@@ -56,7 +56,7 @@ class ThreadBackground:
         self._took_s = 0.0
         # Handed over, and not polled yet.
         self._under_way = 0
-        # Whoever submits bounds what is under way; this queue only hands it over.
+        # The submitter bounds the work under way; this queue only hands it over.
         self._work: queue.SimpleQueue[tuple[Callable[[], Any], Done] | None] = queue.SimpleQueue()
         self._ended: deque[tuple[Done, Any, Exception | None]] = deque()
         self._closing = False

@@ -19,7 +19,7 @@ from raftsched.model.errors import (
 
 # Operators ask, seldom and one at a time.
 MAX_WAITING = 64
-# What a leader refuses with, by the reason that travels.
+# The leader's refusals, by the reason on the wire.
 REFUSALS: dict[str, type[RaftschedError]] = {
     refusal.reason: refusal
     for refusal in (
@@ -43,9 +43,9 @@ class Waiting:
     request: peer_pb2.ChangeRequest
     done: Done
     deadline_s: float
-    # Who led when this was asked first; 0: nobody that is known.
+    # The leader when the change was first asked for; 0: unknown.
     first_leader: int
-    # Whom it was put to last, and when it is to be put again.
+    # The node that was asked last, and when to ask again.
     asked: int = 0
     ask_at_s: float = float("-inf")
     # A number for each time that it was put; `request` has the latest.
@@ -75,12 +75,12 @@ class ChangeRequests:
         self._waiting.append(Waiting(request, done, deadline_s, leader))
 
     def to_ask(self, leader: int, now_s: float) -> list[peer_pb2.ChangeRequest]:
-        """What is to be put to this leader now."""
+        """The requests to send to this leader now."""
         due = []
         for waiting in self._waiting:
             if waiting.index == 0 and (waiting.asked != leader or waiting.ask_at_s <= now_s):
                 waiting.asked, waiting.ask_at_s = leader, now_s + self._ask_again_s
-                # What was not yet possible may be done from now on.
+                # A change that was not yet possible may be made from now on.
                 waiting.not_yet = None
                 waiting.request.id = next(self._questions)
                 waiting.questions.append(waiting.request.id)

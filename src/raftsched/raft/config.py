@@ -24,7 +24,7 @@ class RaftConfig:
     # One whose connection to the leader breaks asks after a random time up to this: a process that was killed need not
     # be waited for.
     leader_lost_max_ms: int = 300
-    # As rare as the election timeout allows: heartbeats are most of what an idle cluster does.
+    # Heartbeats are most of an idle cluster's work, so they are as rare as the election timeout allows.
     heartbeat_ms: int = 350
     # A follower is told at once that an entry with its own commands is committed, of others with the next message or
     # after so long: in a quiet cluster that is a message, an apply and a wake-up less for most entries.
@@ -38,7 +38,7 @@ class RaftConfig:
     command_max_bytes: int = 16 * MIB
     entries_in_flight: int = 1
 
-    # What waits to be proposed or forwarded; beyond it propose() raises.
+    # The bounds of the commands that wait to be proposed or forwarded; beyond them propose() raises.
     queue_max_ops: int = 200_000
     queue_max_bytes: int = 64 * MIB
     # How long a command waits for a leader to appear.

@@ -27,9 +27,9 @@ LMDB_MAJOR = 0
 class RaftLog:
     """Indexes run from base_index + 1 to last_index; up to base_index the log has been compacted away.
 
-    One thread owns it. What it is told changes what it answers at once; `flush` sends all changes so far to the
-    disk, in one transaction, on the background given. Until that has ended, nothing that depends on a change may
-    leave this node. Fewer changes than promised never survive a crash: the disk holds a prefix of the changes.
+    One thread owns it. A change shows in its answers at once; `flush` sends all changes so far to the disk, in one
+    transaction, on the background given. Until that has ended, nothing that depends on a change may leave this node.
+    Fewer changes than promised never survive a crash: the disk holds a prefix of the changes.
 
     Newest entries are kept in memory, up to `cache_bytes`; older ones are read from the disk and checked.
     Raises StoreCorrupt, on opening and on reading, and names what is damaged; OSError when the system refuses.
@@ -55,7 +55,7 @@ class RaftLog:
         self._cache: dict[int, LogEntry] = {}
         self._cache_first = 1
         self._cached = 0
-        # Of every entry: the size of its command, so that compaction can count bytes without reading.
+        # The size of each entry's command, so that compaction can count bytes without reading.
         self._sizes: deque[int] = deque()
         self._bytes = 0
         # Where each term begins: its first index, and the term. Answers term_at without reading.
@@ -147,7 +147,7 @@ class RaftLog:
 
     @property
     def vote(self) -> int:
-        """Who has this node's vote in `term`; 0: nobody."""
+        """The node that has this node's vote in `term`; 0: none."""
         return self._state.vote
 
     @property
@@ -218,7 +218,7 @@ class RaftLog:
         return cached if cached is not None else self.entries(index, 0, index)[0]
 
     def _read(self, first: int, end: int, max_bytes: int) -> list[LogEntry]:
-        """As `entries`, from the disk alone."""
+        """Like `entries`, from the disk alone."""
         found: list[LogEntry] = []
         size = 0
         try:
@@ -292,7 +292,7 @@ class RaftLog:
         del self._run_starts[keep:], self._run_terms[keep:]
         self._last_index = index - 1
         self._cache_first = min(self._cache_first, index)
-        # What a write in flight makes durable at these places is no longer what the log holds there.
+        # A write in flight still carries the old entries for these indexes.
         self._durable = min(self._durable, index - 1)
         self._in_flight_last = min(self._in_flight_last, index - 1)
 

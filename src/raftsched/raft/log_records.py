@@ -23,12 +23,12 @@ _CHECKSUM = struct.Struct(">I")
 
 HEAD_BYTES = _ENTRY_HEAD.size
 
-# What LMDB hands out: bytes, or a view of its pages while a transaction is open.
+# LMDB hands out bytes, or a view of its pages while a transaction is open.
 Buffer = bytes | memoryview
 
 
 class LogState(NamedTuple):
-    """What the log remembers beside its entries. `vote` 0: none given in this term."""
+    """The log's state beside its entries. `vote` 0: none given in this term."""
 
     term: int = 0
     vote: int = 0
@@ -100,7 +100,7 @@ def unpack_entry(index: int, record: Buffer) -> "LogEntry":
 
 
 class LogEntry(NamedTuple):
-    """What the log holds at an index; the checksum is of the index too."""
+    """One entry of the log; the checksum covers its index too."""
 
     term: int
     command: bytes

@@ -1,4 +1,4 @@
-"""Which nodes make up the cluster and which of them vote; and which membership counts, by the log's entries."""
+"""The cluster's members and voters, and the membership that counts by the log's entries."""
 
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
@@ -12,7 +12,7 @@ from raftsched.model.errors import StoreCorrupt
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """`address`: "host:port". Who does not vote is a learner: it gets every entry, but does not count."""
+    """`address`: "host:port". A member that does not vote is a learner: it gets every entry, but does not count."""
 
     node_id: int
     address: str
@@ -27,7 +27,7 @@ class Membership:
 
     @classmethod
     def of_voters(cls, peers: Collection[int]) -> "Membership":
-        """What a new cluster begins with; `peers` may map the ids to addresses."""
+        """The membership of a new cluster; `peers` may map the ids to addresses."""
         addresses = peers if isinstance(peers, Mapping) else dict.fromkeys(peers, "")
         return cls({number: Member(number, addresses[number], is_voter=True) for number in sorted(addresses)})
 
@@ -102,12 +102,12 @@ class MembershipHistory:
 
     @property
     def index(self) -> int:
-        """Of the entry that `current` is from."""
+        """The index of the entry that `current` is from."""
         return self._kept[-1][0]
 
     @property
     def applied_index(self) -> int:
-        """Of the entry of the last one applied: nothing takes it back."""
+        """The index of the last applied membership, which nothing takes back."""
         return self._kept[0][0]
 
     def appended(self, index: int, membership: Membership) -> None:

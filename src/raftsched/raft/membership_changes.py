@@ -185,7 +185,7 @@ class MembershipChanges:
             raise MembershipChangeInProgress()
 
     def _check_quorum_without(self, node_id: int) -> None:
-        """Whoever is left must be able to go on."""
+        """The remaining voters must be able to go on."""
         left = self._roster.membership.voters - {node_id}
         if not left:
             raise QuorumAtRisk(f"Node {node_id} is the only one that votes.")

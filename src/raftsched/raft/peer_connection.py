@@ -22,8 +22,8 @@ MAX_MESSAGE_BYTES = 64 << 20
 MAX_FIRST_BYTES = 1 << 16
 # How long introducing each other may take.
 PATIENCE_S = 5.0
-# What is not acknowledged by then is lost, and the connection with it. The next one works as soon as the network does;
-# TCP itself would try again ever more rarely.
+# A connection is given up when its data goes unacknowledged for so long. The next one works as soon as the network
+# does; TCP itself would try again ever more rarely.
 LOST_AFTER_S = 5
 # Nodes take each other's connections so many ports above those of clients, or below where there are none above.
 PEER_PORT_DISTANCE = 10_000
@@ -51,7 +51,7 @@ def peer_address(address: str) -> tuple[str, int]:
 
 
 def split_address(address: str) -> tuple[str, int]:
-    """Host without brackets and port of "host:port". What a stranger gives for one may be anything: then, NO_PORT."""
+    """Host without brackets and port of "host:port". A stranger may send anything: a bad port gives NO_PORT."""
     host, _, port = address.rpartition(":")
     is_port = port.isascii() and port.isdigit() and len(port) <= 5 and int(port) <= 65_535
     return host.removeprefix("[").removesuffix("]"), int(port) if is_port else NO_PORT
@@ -135,7 +135,7 @@ class PeerConnection:
         self._unsent += _framed(message)
 
     def send(self) -> None:
-        """As much of what was put as the network takes now."""
+        """Sends as much of the queued data as the network takes now."""
         try:
             while self._unsent:
                 sent = self._socket.send(self._unsent)
@@ -150,7 +150,7 @@ class PeerConnection:
         return memoryview(bytearray(_READ_BYTES))
 
     def take(self) -> list[peer_pb2.PeerMessage]:
-        """What has come whole by now."""
+        """The messages that have arrived whole."""
         received = self._received
         try:
             while True:

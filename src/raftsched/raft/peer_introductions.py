@@ -1,6 +1,6 @@
 """How connections between nodes begin: names are looked up, keys exchanged and first words waited for, on threads.
 
-What comes of it is handed over; who may speak to whom is decided elsewhere.
+The result is handed over; tcp_peers.py decides who may speak to whom.
 """
 
 import itertools

@@ -1,4 +1,4 @@
-"""What a replica needs from outside: the state machine, clocks, work off the core thread, a way to its peers."""
+"""A replica's interfaces to the outside: the state machine, clocks, work off the core thread, its peers."""
 
 from collections.abc import Callable, Mapping
 from pathlib import Path
@@ -62,7 +62,7 @@ class Background(Protocol):
         ...
 
     def poll(self) -> None:
-        """Calls `done` for the work that has ended. What `done` raises passes through."""
+        """Calls `done` for the work that has ended. An exception from `done` passes through."""
         ...
 
     def close(self) -> None:
@@ -120,7 +120,7 @@ class PeerTransport(Transport):  # type: ignore[misc]
         self.release = release
 
     def set_peers(self, addresses: Mapping[int, str], own_index: int, index: int) -> None:
-        """Who the peers are from now on, and where, this node perhaps among them.
+        """Sets the peers and their addresses; this node may be among them.
 
         `own_index`: the entry of the membership that counts for this node. `index`: that of the last one applied, by
         which peers that are not among these are told that they are no members.

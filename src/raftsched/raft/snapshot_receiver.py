@@ -55,7 +55,7 @@ class SnapshotReceiver:
         self._reply = reply
         self._install = install
         self._incoming: Incoming | None = None
-        # Whom to answer: the latest sender of a chunk, and its number for the transfer.
+        # The latest sender of a chunk, which gets the answer, and its number for the transfer.
         self._leader = 0
         self._transfer = 0
         self._count = 0

@@ -17,7 +17,7 @@ class StateCommits:
         self._machine = machine
         self._dirty_since_s: float | None = None
         self._is_requested = False
-        # What was found at the start may still be in the operating system's memory only: unknown until a commit here.
+        # The state found at the start may be in the operating system's memory only, until a commit here.
         self._last_index = 0
         self._safe_index = 0
 

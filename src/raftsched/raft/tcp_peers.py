@@ -1,7 +1,7 @@
 """The way to the other nodes: over TCP, straight from core thread to core thread.
 
-What is written down on a majority goes this way twice, so each hand that it does not pass through counts: a stream of
-gRPC on the event loop cost a third more (docs/design-decisions.md).
+Every commit passes this way twice, so each handover counts: a stream of gRPC on the event loop cost a third more
+(docs/design-decisions.md).
 """
 
 import logging
@@ -21,8 +21,8 @@ from raftsched.raft.ports import PeerNode, PeerTransport
 
 logger = logging.getLogger(__name__)
 
-# What may wait for the network. More means that the peer does not keep up: the connection is then made anew, and Raft
-# sends again what is still missing by then.
+# The most that may wait for the network. More means that the peer does not keep up: the connection is then made anew,
+# and Raft sends again what is still missing by then.
 QUEUE_MAX_BYTES = 64 << 20
 # From here on a peer is not given more than it must have.
 CROWDED_BYTES = 4 << 20
@@ -35,7 +35,7 @@ _SHOWN = 100
 
 @dataclass(frozen=True, slots=True)
 class _Members:
-    """What `set_peers` was told, as one value that dialers read, too."""
+    """The arguments of `set_peers`, as one value that dialers read too."""
 
     addresses: Mapping[int, str]
     own_index: int
@@ -70,8 +70,8 @@ class _Caller:
 class TcpPeers(PeerTransport):
     """Any thread may call `start`, `stop` and `wake`; the rest is the core thread's.
 
-    That thread waits in `wait`, for its peers and for `wake`. What comes from other threads reaches it through the
-    callable `deliver`, which must run what it is given there, in order. Until started every peer is unreachable.
+    That thread waits in `wait`, for its peers and for `wake`. Other threads reach it through the callable `deliver`,
+    which must run its arguments there, in order. Until started every peer is unreachable.
 
     A node that is no member as far as is known here is a guest when it knows a newer membership: this node has been
     away. It is heard and answered as long as its connection lasts. Any other such node is told that it is no member.
@@ -110,7 +110,7 @@ class TcpPeers(PeerTransport):
         self._speaking: set[_Link] = set()
         # There was no thread to reach a member; it is tried again when there is nothing else to do.
         self._has_unreached = False
-        # Whose connections broke: told with the next `wait`, since whoever sends is in the middle of something.
+        # Peers whose connections broke. The next `wait` reports them, since a sender is in the middle of something.
         self._lost: list[int] = []
         self._refused: set[str] = set()
         self._selector = selectors.DefaultSelector()
@@ -283,7 +283,7 @@ class TcpPeers(PeerTransport):
         if self._links.get(link.to) is not link:
             connection.close()
         elif answer.HasField("welcome"):
-            # Of an earlier connection to the same node, at another address.
+            # The loss of an earlier connection to this node, at another address, is reported first.
             self._tell_lost()
             connection.let_go()
             link.connection, link.run = connection, answer.welcome.run
@@ -340,7 +340,7 @@ class TcpPeers(PeerTransport):
         if (connection := link.connection) is None:
             return
         self._selector.unregister(connection)
-        # What was said last goes out if there is room for it.
+        # The last messages go out if there is room for them.
         with suppress(OSError):
             connection.send()
         connection.close()
@@ -363,7 +363,7 @@ class TcpPeers(PeerTransport):
             replaced_run, is_back = older.replaced_run, older.is_back
             if older.hello.run != hello.run:
                 replaced_run, is_back = older.hello.run, older.replaced_run == hello.run
-            # What it said before must not come after what it says now.
+            # The older connection's messages must not come after the new one's.
             self._forget(older)
         caller = _Caller(PeerNode(hello.node), hello, connection, replaced_run, is_back)
         self._callers[hello.node] = caller
@@ -378,7 +378,7 @@ class TcpPeers(PeerTransport):
 
     def _objection(self, connection: PeerConnection, first: peer_pb2.PeerMessage) -> peer_pb2.Refusal | None:
         hello = first.hello
-        # As a caller expects of the node that it calls: other certificates of the authority are clients'.
+        # The certificate must name the node's host, as a callee's must: the authority also signs clients'.
         host, _ = split_address(self._members.addresses.get(hello.node) or hello.address)
         if not first.HasField("hello"):
             problem = "the connection did not begin with Hello"

@@ -75,7 +75,7 @@ class ApplyContext:
         self.membership = meta_rows.unpack_membership(membership) if membership is not None else (0, b"")
         # The fencing token of a lease that the command being applied grants, see Machine.apply_entry.
         self.token = 0
-        # Of the entry that is being applied.
+        # The index of the entry that is being applied.
         self.index = 0
         self.now_ms = self.state.now_ms
         self.effects = Effects()
@@ -144,7 +144,7 @@ def check_column(column: bytes, field: str, *, count: int | None = None) -> None
 
 
 def check_time_column(column: bytes, field: str, count: int) -> None:
-    """As check_column, and every number must be a time."""
+    """Like check_column, and every number must be a time."""
     check_column(column, field, count=count)
     # All times have their two leading bytes zero.
     if any(column[at :: keys.ID_BYTES].count(0) != count for at in (0, 1)):

@@ -48,7 +48,7 @@ from raftsched.store.meta import meta_keys, meta_rows
 from raftsched.store.meta.rewind_rows import RewindRow
 
 _FATAL = (ImpossibleState, OtherFormat, StoreCorrupt)
-# What a row that is not what it should be raises when it is read: by damage, or by a fault of this program.
+# Reading a malformed row raises one of these. The cause is damage, or a fault of this program.
 _UNREADABLE = (struct.error, UnicodeDecodeError, DecodeError, LookupError)
 # A fencing token is the entry's index and, in its last bits, the command's position in the entry.
 TOKEN_POSITION_BITS = 16

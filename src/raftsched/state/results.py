@@ -1,4 +1,4 @@
-"""What applying a command yields: results for the node that asked, and effects every node may act on.
+"""The yield of a command: results for the node that asked, and effects that every node may act on.
 
 Results are never serialized: each replica computes its own, and only the origin's pending table uses them.
 """
@@ -43,7 +43,7 @@ class KeyConflict:
 
 @dataclass(frozen=True, slots=True)
 class CreatedEach:
-    """What each create came to, in the command's order."""
+    """The result of each create, in the command's order."""
 
     results: Sequence[JobsCreated | KeyConflict]
 
@@ -275,7 +275,7 @@ class LeaseEnded:
 
 @dataclass(slots=True)
 class Effects:
-    """What one entry did, beside the store. `results` holds only what this node asked for."""
+    """One entry's effects outside the store. `results` holds only what this node asked for."""
 
     results: list[tuple[int, Result]] = field(default_factory=list)
     leases_ended: list[LeaseEnded] = field(default_factory=list)

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from raftsched.store.environment import TABLE_NAMES, View
 
-# What is gathered before it is hashed, and so how often `rest` is called and how much memory it takes.
+# The rows gathered before each hashing. These bounds set how often `rest` is called, and the memory taken.
 BATCH_ROWS = 256
 BATCH_BYTES = 256 << 10
 

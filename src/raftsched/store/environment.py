@@ -36,7 +36,7 @@ MOST_MAP_BYTES = 1 << 45
 LMDB_MAJOR = 0
 # Read transactions at once, all threads and processes together.
 MAX_READERS = 1024
-# What LMDB says when its pages are not what they should be.
+# LMDB's errors for damaged pages.
 DAMAGE = (
     lmdb.CorruptedError,
     lmdb.CursorFullError,
@@ -45,8 +45,7 @@ DAMAGE = (
     lmdb.PanicError,
     lmdb.VersionMismatchError,
 )
-# Those of LMDB's errors that tell what the system said, or what there is no room for; the plain one is for whatever has
-# no class of its own.
+# LMDB's errors that come from the system or from a lack of room. The plain Error covers causes without a class.
 _SYSTEM_ERRORS = (lmdb.Error, lmdb.DiskError, lmdb.MapFullError, lmdb.MemoryError, lmdb.ReadonlyError)
 STAGED_NAME = "data.mdb.new"
 
@@ -114,7 +113,7 @@ TABLE_NAMES = tuple(field.name for field in fields(Tables))
 
 
 class Reader(Protocol):
-    """What a view has, and the writer too."""
+    """The reading methods that views and the writer share."""
 
     tables: Tables
 
@@ -154,7 +153,7 @@ class View:
 
     @property
     def used_bytes(self) -> int:
-        """What all tables take, free pages aside."""
+        """The size of all tables, without free pages."""
         found = [self.txn.stat(getattr(self.tables, name)) for name in TABLE_NAMES]
         return sum(one["psize"] * (one["branch_pages"] + one["leaf_pages"] + one["overflow_pages"]) for one in found)
 
@@ -179,8 +178,7 @@ class HeldView:
 
 
 def unusable(folder: Path, error: lmdb.Error) -> StoreCorrupt | OSError:
-    """What to raise for what LMDB said about the files in a folder: an OSError, which is no damage, where the system
-    did not let it read or write."""
+    """The exception for an LMDB error in a folder: OSError if the system refused to read or write, else damage."""
     if type(error) not in _SYSTEM_ERRORS:
         return StoreCorrupt(f"{folder}: {error}")
     # A full disk is an "Input/output error" too, where a part of what was written had room.
@@ -212,7 +210,7 @@ class Store:
         self._closed = False
         # LMDB refuses a compacting copy of a file with a leaked page, and only after reading all of it.
         self._has_leak = False
-        # What a reader has found to be damaged; whoever owns the store must stop.
+        # Damage that a reader has found; the store's owner must stop.
         self.damage = ""
         path.mkdir(parents=True, exist_ok=True)
         self._map_size = map_size or _map_bytes(path)

@@ -18,7 +18,7 @@ KIND, AFTER_KIND = 0, slice(1, None)
 # Times are milliseconds since the epoch, from 0 and below this (the year 10889): their first two bytes are zero.
 MAX_MS = 1 << 48
 MAX_ID = (1 << 64) - 1
-# What LMDB allows a key to be.
+# LMDB's limit.
 MAX_KEY_BYTES = 511
 
 _ID = struct.Struct(">Q")

@@ -144,7 +144,7 @@ class Writer:
         self.written_rows += len(keys)
 
     def delete_neighbours(self, table: lmdb._Database, keys: Sequence[bytes]) -> None:
-        """As delete_many, for keys that ascend and have no other between them: each delete finds the next in place."""
+        """Like delete_many, for ascending keys with no other between them: each delete finds the next in place."""
         cursor = self._store.write.cursor(table)
         if not cursor.set_key(keys[0]):
             raise ImpossibleState("a row to delete is missing")

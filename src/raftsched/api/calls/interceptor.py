@@ -41,7 +41,7 @@ MAX_REQUEST_BYTES = {
 # Any other: a job with its payload and labels.
 MAX_OTHER_REQUEST_BYTES = 1 << 20
 PUBLIC_PREFIX = "/raftsched.v1."
-# What operators want to see without asking: the rest is the caller's business.
+# Operators want to see these codes without asking. The others are the caller's business.
 SERVER_FAULTS = frozenset({Code.INTERNAL, Code.UNAVAILABLE, Code.RESOURCE_EXHAUSTED, Code.DEADLINE_EXCEEDED})
 
 
@@ -183,7 +183,7 @@ def _parts(handler: Handler) -> tuple[Callable[..., Handler], Callable[..., Any]
 def _deferring(deserializer: Callable[[bytes], Any] | None, max_bytes: int) -> Callable[[bytes], Any] | None:
     """Hands an error to the handler in place of the request: raised here, gRPC would answer for us, and badly.
 
-    What is too large is not even parsed: a large map costs more than its bytes, and holds up everybody.
+    An oversized request is not even parsed: a large map costs more than its bytes, and holds up everybody.
     """
     if deserializer is None:
         return None

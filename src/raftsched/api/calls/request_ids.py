@@ -1,4 +1,4 @@
-"""What makes a call one that is carried out once: its request_id, what it is about, and what it asks for."""
+"""The identity of a call that is carried out once: its request_id, its subject and a digest of the request."""
 
 import uuid
 from typing import Any

@@ -47,7 +47,7 @@ def refuse_unknown_fields(request: Message) -> None:
 
 
 def refuse_own_unknown_fields(message: Message, path: str = "") -> None:
-    """As refuse_unknown_fields, but leaves out the messages inside: for one whose parts are judged one by one."""
+    """Refuses unknown fields of the message itself, for a message whose parts are judged one by one."""
     unknown = UnknownFieldSet(message)
     if len(unknown):
         number = str(unknown[0].field_number)

@@ -64,7 +64,7 @@ def check_source(message: event_pb2.EventFilter | alert_pb2.AlertRule, field: st
 
 
 def check_node_name(name: str, field: str) -> None:
-    """Of a workflow's node. Raises InvalidField."""
+    """Checks the name of a workflow's step. Raises InvalidField."""
     if not _NODE_NAME.fullmatch(name):
         raise InvalidField(
             f"1–{limits.NODE_NAME_MAX_LENGTH} characters of A–Z, a–z, 0–9, _ . and - are allowed", field=field
@@ -208,7 +208,7 @@ def duration_ms(duration: Duration, field: str, *, low_ms: int, high_ms: int) ->
 
 
 def milliseconds(duration: Duration) -> int:
-    """Of a Duration that has passed duration_ms."""
+    """Converts a Duration that has passed duration_ms."""
     return duration.seconds * 1000 + duration.nanos // _NANOS_PER_MS
 
 

@@ -20,7 +20,7 @@ class Backups:
 
     def __init__(self, core: Core) -> None:
         self._core = core
-        # Whom one is being made for.
+        # The caller for whom a backup is being made.
         self._receiver = ""
 
     async def stream(self, receiver: str) -> AsyncGenerator[bytes, None]:
@@ -59,8 +59,10 @@ class Backups:
 
 
 async def _to_its_end(call: Callable[[], T]) -> T:
-    """What the call returns, from a thread; also if the caller goes away meanwhile: a copy that is being made cannot be
-    stopped, and one that is there must go."""
+    """Runs the call on a thread, to its end even if the caller leaves.
+
+    A copy that is being made cannot be stopped, and a finished copy must be removed.
+    """
     running = asyncio.ensure_future(asyncio.to_thread(call))
     cancelled: asyncio.CancelledError | None = None
     while not running.done():

@@ -43,7 +43,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
     async def GetStatus(
         self, request: cluster_pb2.GetStatusRequest, context: RpcContext
     ) -> cluster_pb2.GetStatusResponse:
-        # What serves nothing has nothing newer to wait for, and is what operators look for.
+        # A node that serves nothing has nothing newer to wait for, and operators look for just such nodes.
         if request.HasField("read") and self._core.health not in SERVES_NOTHING:
             wait = self._gate.wait_readable if request.read.linearizable else self._gate.wait_known
             await wait(request.read, context)
@@ -147,7 +147,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
         else:
             # All that any node has confirmed before this call.
             await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
-        # As for a worker's stream: beside the first message, which takes the headers along, gRPC sends no refusal.
+        # Headers go first: gRPC sends no refusal while a first message is taking them along.
         await context.send_initial_metadata(())
         async with aclosing(self._backups.stream(context.peer())) as pieces:
             async for piece in pieces:

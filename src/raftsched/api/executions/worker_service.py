@@ -1,4 +1,4 @@
-"""WorkerService over gRPC: reads a worker's messages, writes what its stream says. What they mean is in dispatch/."""
+"""WorkerService over gRPC: carries messages between a worker and its stream in dispatch/."""
 
 import asyncio
 from typing import Any

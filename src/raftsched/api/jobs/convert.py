@@ -1,7 +1,7 @@
 """Jobs as callers describe them: turned into the command that registers them, every field checked on the way, and
 compared with what is stored when a request is repeated.
 
-What many jobs share (their settings, their schedule) is checked once and stands in the command once.
+Settings and schedules that many jobs share are checked once, and stand in the command once.
 """
 
 import struct
@@ -44,7 +44,7 @@ _LENGTH = struct.Struct(">I")
 # For an interval without a start: no Timestamp is that early.
 _UNSET_MS = -(1 << 63)
 
-# Of these a one-off has none of its own.
+# A one-off has none of these settings.
 _OF_SERIES = ("overlap", "overlap_limit", "catch_up")
 
 # A job's indexes of profile and schedule, the time that it asks for, and its due time.
@@ -83,14 +83,14 @@ def create_jobs_command(
 def job_difference(stored: job_pb2.Job, requested: job_pb2.Job) -> list[str]:
     """The names of the fields that differ, for people; `requested` has passed create_jobs_command.
 
-    What is said in two ways, such as no queue and the queue "default", is equal. Empty when no difference can be seen
-    any more: a stored job does not tell when its interval was asked to start, nor in the past of which time.
+    Two spellings of one value, such as no queue and the queue "default", are equal. Empty when no difference can be
+    seen any more: a stored job does not tell when its interval was asked to start, nor in the past of which time.
     """
     schedule = _schedule_difference(stored, _as_first_asked(requested, stored))
     before, after = _profile(stored), _profile(requested)
     names = [one.name for one in SETTINGS if getattr(before, one.stored) != getattr(after, one.stored)]
     if schedule == ["schedule"]:
-        # Of a one-off and a series the policies differ for that reason alone.
+        # A one-off and a recurring job differ in these policies anyway.
         names = [name for name in names if name not in _OF_SERIES]
     names += [name for name in ("name", "payload") if getattr(stored, name) != getattr(requested, name)]
     if dict(stored.labels) != dict(requested.labels):
@@ -266,7 +266,7 @@ class CommandBuilder:
         return index
 
     def _cron(self, job: job_pb2.Job, bounds: delays.Bounds) -> tuple[int, int, int]:
-        """As _interval, which `@every` is another word for."""
+        """Like _interval, for a cron schedule. `@every` gives an interval."""
         namespace = job.namespace or DEFAULT_NAMESPACE
         asked = cron_key(job, namespace), bounds
         known = self._schedules.get(asked)

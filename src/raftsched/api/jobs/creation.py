@@ -27,7 +27,7 @@ _LONGEST_WAY_MS = limits.MINUTE_MS
 # Names and labels count too, not only payloads; the rest of BATCH_MAX_BYTES is for what the core adds to a command.
 COMMAND_MAX_BYTES = limits.BATCH_MAX_BYTES - 1_024
 
-# Of the proposer's clock and the calendars there are.
+# Builds a command from the proposer's clock and the existing calendars.
 Convert = Callable[[int, FindCalendar], command_pb2.Command]
 
 

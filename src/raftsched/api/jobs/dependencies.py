@@ -1,4 +1,4 @@
-"""What callers say about jobs that wait for others, checked."""
+"""Checks the dependencies that callers give a job."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass

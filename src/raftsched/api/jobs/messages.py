@@ -1,4 +1,4 @@
-"""What is stored, as the messages that callers read."""
+"""Turns stored records into the messages that callers read."""
 
 from functools import lru_cache
 from typing import cast
@@ -23,7 +23,7 @@ _WAITS_TO_RUN_AGAIN = (ExecutionState.FAILED, ExecutionState.SNOOZED)
 
 
 def timestamp(time_ms: int) -> Timestamp:
-    """Of milliseconds since the epoch."""
+    """Converts milliseconds since the epoch."""
     seconds, ms = divmod(time_ms, 1000)
     return Timestamp(seconds=seconds, nanos=ms * 1_000_000)
 

@@ -185,6 +185,6 @@ def _set_any_schedule(job: job_pb2.Job, now_ms: int) -> None:
     if kind == "run_at":
         job.run_at.FromMilliseconds(now_ms)
     elif kind in ("cron", "interval"):
-        # Of an interval the length, to which the pace of catching up must keep.
+        # Only an interval's length stays: the pace of catching up must keep to it.
         every = job.interval.every if kind == "interval" else Duration(seconds=limits.INTERVAL_MAX_MS // 1000)
         job.interval.CopyFrom(job_pb2.Interval(every=every))

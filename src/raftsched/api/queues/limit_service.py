@@ -44,7 +44,7 @@ class LimitService(limit_pb2_grpc.LimitServiceServicer):
             return get_limit(view, self._gate.core.machine.leased_under, command.scope, command.name)
 
         now = await self._gate.read(look, job_pb2.ReadOptions(), context)
-        # Of one that has been deleted since, what it is about.
+        # A limit that has been deleted since is answered with its scope and name alone.
         limit = _message(now) if now is not None else limit_pb2.Limit(scope=request.limit.scope, name=command.name)
         return limit_pb2.PutLimitResponse(limit=limit, index=self._gate.answered_index)
 

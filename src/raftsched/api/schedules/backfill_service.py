@@ -87,7 +87,7 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
             await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
             with self._core.store.read() as view:
                 if before := find_repeated(view, command, asked.priority):
-                    # Whatever has become of the job's schedule, or of the clock, since.
+                    # A repeated request gets its first answer, even if the schedule or the clock has changed since.
                     backfill = _found(get_backfill(view, before), before)
                     break
             self._check_past(end_ms, "backfill.end")
@@ -163,7 +163,7 @@ class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
             raise InvalidField("later than now; a backfill covers only the past", field=field)
 
     def _fill(self, command: command_pb2.CreateBackfill, asked: backfill_pb2.Backfill) -> None:
-        """What depends on the job as it is. Raises JobNotFound, JobStateForbids and InvalidField."""
+        """Adds the fields that depend on the job. Raises JobNotFound, JobStateForbids and InvalidField."""
         with self._core.store.read() as view:
             job = found(get_job(view, asked.job_id), field="backfill.job_id", job_id=str(asked.job_id))
             try:

@@ -111,7 +111,7 @@ class CalendarService(calendar_pb2_grpc.CalendarServiceServicer):
 
 
 def checked_calendar(given: calendar_pb2.Calendar) -> calendar_pb2.Calendar:
-    """As it is stored: dates and windows in order, each once. Raises InvalidField."""
+    """The calendar in its stored form: dates and windows in order, each once. Raises InvalidField."""
     calendar = calendar_pb2.Calendar(
         namespace=_checked_namespace(given.namespace, "calendar.namespace"), name=given.name
     )

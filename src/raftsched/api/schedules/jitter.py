@@ -25,7 +25,7 @@ def check_window(job: job_pb2.Job, schedule: command_pb2.NewSchedule, now_ms: in
 
 
 def check_new_window(job: job_pb2.Job, namespace: str, now_ms: int, find: FindCalendar) -> None:
-    """As check_window, for a job whose cron schedule stays as it is."""
+    """Like check_window, for a job whose cron schedule stays as it is."""
     value, _ = cron_schedule(schedule_of_cron(job, namespace, now_ms), find)
     _check_gap(job, _shortest_gap_ms(initial_ticks(value, now_ms).ticks_ms))
 

@@ -41,7 +41,7 @@ def with_left_out(
     until_ms = min(position.before_ms, view.state().now_ms + 1, _over_ms(job))
     from_ms = max(start_ms, since_ms + 1)
     if page.next is not None:
-        # What is skipped from an earlier time on, a later page tells.
+        # A skipped range that begins earlier belongs to a later page.
         told_ms = skipped_until_ms(view, keys.pack_id(job.id), page.next.before_ms)
         from_ms = max(from_ms, page.next.before_ms if told_ms is None else told_ms + 1)
     ticks_ms: list[int] = []
@@ -76,7 +76,7 @@ def _over_ms(job: JobRecord) -> int:
 
 
 def _merged(items: Sequence[OccurrenceRecord], ticks_ms: Sequence[int]) -> list[OccurrenceRecord]:
-    """Newest first. What a range covers, or something happened to, is told by that."""
+    """Newest first. A tick that a range or another item covers is not listed again."""
     told = [(item.scheduled_for_ms, item.last_ms) for item in reversed(items)]
     found: list[tuple[int, int]] = []
     at = 0

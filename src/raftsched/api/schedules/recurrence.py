@@ -64,7 +64,7 @@ def resolve_hashed(job: job_pb2.Job) -> None:
 
 
 def schedule_of_cron(job: job_pb2.Job, namespace: str, now_ms: int) -> command_pb2.Schedule:
-    """What is stored of a job's cron schedule; an interval for `@every`. Raises InvalidField, field "cron.…"."""
+    """The stored form of a job's cron schedule; an interval for `@every`. Raises InvalidField, field "cron.…"."""
     try:
         return _every(job.cron) or _cron(job.cron, _seed(job), namespace, now_ms)
     except RaftschedError as error:
@@ -153,7 +153,7 @@ def calendars_for(jobs: Iterable[job_pb2.Job], store: Store) -> Iterator[FindCal
 
 
 def ticks_per_day(schedule: command_pb2.Schedule) -> int:
-    """Of a cron schedule, on a day that all of its expressions match."""
+    """The number of a cron schedule's ticks on a day that all of its expressions match."""
     crons = map(parse_cron, (schedule.expression, *schedule.more_expressions))
     return sum(len(cron.hours) * len(cron.seconds_of_hour) for cron in crons)
 
@@ -188,7 +188,7 @@ def _cron(cron: job_pb2.Cron, seed: str, namespace: str, now_ms: int) -> command
         time_zone=cron.time_zone or DEFAULT_TIME_ZONE,
         more_expressions=_all_resolved(cron.more_expressions, seed, "more_expressions"),
         exclude=_all_resolved(cron.exclude, seed, "exclude"),
-        # What was left out and what it stands for are one schedule.
+        # A default that is spelt out gives the same schedule as an omitted one.
         gap=0 if cron.gap == job_pb2.GAP_POLICY_SHIFT else cron.gap,
         fold=0 if cron.fold == job_pb2.FOLD_POLICY_FIRST else cron.fold,
     )
@@ -252,7 +252,7 @@ def _bounded_ms(moment: Timestamp, field: str, now_ms: int) -> int:
 
 
 def _never_fires(schedule: CronSchedule, now_ms: int, batch: TickBatch) -> InvalidField:
-    """What leaves nothing of a schedule."""
+    """The error for a schedule without ticks, which names the cause."""
     if not batch.is_final:
         return InvalidField("the exclusions cover so many ticks that no tick was found", field="exclude")
     if schedule.end_ms is not None and initial_ticks(replace(schedule, end_ms=None), now_ms).ticks_ms:

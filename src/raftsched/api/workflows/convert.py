@@ -78,7 +78,7 @@ def _names(nodes: Sequence[workflow_pb2.WorkflowNode]) -> list[str]:
 
 
 def _upstreams(nodes: Sequence[workflow_pb2.WorkflowNode], names: Sequence[str]) -> list[list[int]]:
-    """What each node depends on, by position; there is an order in which they can run."""
+    """The positions of each step's upstreams, checked to have no cycle."""
     total = 0
     for number, node in enumerate(nodes):
         field = f"nodes[{number}].depends_on"

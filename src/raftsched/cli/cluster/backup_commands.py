@@ -100,7 +100,7 @@ def _order(connection: Connection, client: SyncClient) -> Sequence[str]:
     status = client.status()
     addresses = {node.id: node.address for node in sorted(status.nodes, key=lambda node: node.id)}
     leader = addresses.get(status.leader or 0)
-    # Those of RAFTSCHED_NODES are the whole cluster, as a rule.
+    # The nodes of RAFTSCHED_NODES are usually the whole cluster.
     return sorted(connection.nodes or addresses.values(), key=lambda address: address == leader)
 
 
@@ -192,7 +192,7 @@ def restore(file: Path, data_dir: Path, node_id: int, cluster_id: str, as_json: 
 
 def _refuse_if_used(data_dir: Path) -> None:
     """Raises Failure when the folder holds anything of a node."""
-    # What is there beside a restore that was cut off is that restore's.
+    # An identity file beside an interrupted restore belongs to that restore.
     own = () if (data_dir / RESTORING).exists() else (identity.NAME,)
     for name in (*own, "log", "state", damage_note.NAME):
         if (data_dir / name).exists():

@@ -14,7 +14,7 @@ from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.client import Alarm, AlarmKind, ClusterStatus, Kept, NodeHealth, NodeRole, SyncClient
 from raftsched.client.errors import RaftschedError, Unavailable
 
-# What of a status is about the node that answers.
+# The fields of a status that are about the answering node.
 _OF_ONE_NODE = {
     "node",
     "nodes",
@@ -34,7 +34,7 @@ _NODE_TIMEOUT_S = 3.0
 
 @dataclass(frozen=True)
 class NodeAnswer:
-    """What one node said of itself; `status` is None when it said nothing, and `error` why."""
+    """One node's answer. If the node gave none, `status` is None and `error` says why."""
 
     id: int
     address: str
@@ -63,7 +63,7 @@ def status(connection: Connection) -> None:
     with connection.client() as client:
         first = client.status()
         answers = ask_nodes(first, connection.credentials())
-    # Of those that answered, the one that knows most.
+    # The status of the answering node that knows most.
     best = max((one.status for one in answers if one.status), key=_knowledge, default=first)
     best = _with_level_facts(best, answers)
     if connection.as_json:
@@ -109,7 +109,7 @@ def _with_level_facts(best: ClusterStatus, answers: list[NodeAnswer]) -> Cluster
 
 
 def _alarms(best: ClusterStatus, answers: list[NodeAnswer]) -> list[Alarm]:
-    """Those that are the same for all nodes, once, and those that each node has of its own."""
+    """The cluster's alarms, once, and each node's own."""
     own = [alarm for one in answers if one.status for alarm in one.status.alarms if alarm.kind == AlarmKind.DISK]
     return [*(alarm for alarm in best.alarms if alarm.kind != AlarmKind.DISK), *own]
 
@@ -182,7 +182,7 @@ def _print_status(best: ClusterStatus, answers: list[NodeAnswer]) -> None:
 
 def _quorum_text(best: ClusterStatus) -> str:
     if best.health == NodeHealth.NOT_A_MEMBER:
-        # What it knows of the others is from when it was removed.
+        # A removed node's view of the others dates from its removal.
         return (
             f"unknown: node {best.node} is no member (removed, or not added yet) and reaches no member; ask "
             "another node"

@@ -30,7 +30,7 @@ _WHOLE = "SAME"
 
 @dataclass(slots=True)
 class NodeVerdict:
-    """What one node has found so far. `verdict` is a VerificationState's name without its prefix, or one of above."""
+    """One node's findings so far. `verdict` is a VerificationState's name without its prefix, or a constant above."""
 
     id: int
     address: str

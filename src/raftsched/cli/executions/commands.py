@@ -170,7 +170,7 @@ def print_executions(executions: list[Execution]) -> None:
                 one.start_time,
                 one.end_time - one.start_time if one.start_time and one.end_time else None,
                 one.worker,
-                # Of an attempt before the one that did it.
+                # A success hides the error of an earlier attempt.
                 None if one.state == ExecutionState.SUCCEEDED else shortened(one.wait_reason or main_line(one.error)),
             )
             for one in executions
@@ -182,7 +182,7 @@ def print_executions(executions: list[Execution]) -> None:
 def newest_skipped(
     client: SyncClient, job_id: int, executions: Sequence[Execution], limit: int
 ) -> list[SkippedOccurrence]:
-    """What of a job was skipped, newest first, as far back as these, its `limit` newest executions or all there are."""
+    """The job's skipped occurrences, newest first, as far back as `executions`, its newest `limit`, reach."""
     start = min(one.scheduled_for for one in executions) if len(executions) == limit else None
     found = islice(client.occurrences(job_id, start=start, page_size=1_000, linearizable=True), _LOOKED_AT)
     skipped = (

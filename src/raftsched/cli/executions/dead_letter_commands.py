@@ -15,7 +15,7 @@ from raftsched.cli.search.bulk_options import connects_in_bulk
 from raftsched.client import BulkKind, Execution, JobNotFound, JobState, RaftschedError, SyncClient
 from raftsched.client.calls.execution_calls import BATCH_REPLAYS
 
-# Of one dead letter among others: its job is cancelled, or somebody has discarded it since it was listed.
+# Refusals of a single dead letter: its job is cancelled, or it was discarded since it was listed.
 _REFUSALS = ("ILLEGAL_TRANSITION", "NOT_DEAD_LETTER", "EXECUTION_NOT_FOUND")
 
 

@@ -155,7 +155,7 @@ def _without_default(option: click.Parameter) -> click.Parameter:
     return changed
 
 
-# Whatever a job is created with can be changed by the same words.
+# The options of `create` also serve `update`.
 update.params += [_without_default(option) for option in create.params if option.name not in _NOT_SHARED]
 
 

@@ -15,7 +15,7 @@ T = TypeVar("T")
 _POLL_S = 0.1
 # One question to one node; a node that is busy for longer is asked again.
 _PROBE_TIMEOUT_S = 1.0
-# What a node may take to hand its work over and stop, and the workers before it.
+# The time that workers get to stop, and then a node to hand its work over and stop.
 STOP_GRACE_S = 20.0
 
 
@@ -92,7 +92,7 @@ class LocalCluster:
         return worker
 
     def status(self, number: int) -> ClusterStatus | None:
-        """What a node says, None if it says nothing."""
+        """A node's status; None if it does not answer."""
         if not self.nodes[number].alive:
             return None
         try:
@@ -103,7 +103,7 @@ class LocalCluster:
         return answer if answer.cluster_id == self._cluster_id else None
 
     def statuses(self) -> dict[int, ClusterStatus]:
-        """What each node that answers says."""
+        """The status of each node that answers."""
         answers = {number: self.status(number) for number in self.nodes}
         return {number: answer for number, answer in answers.items() if answer is not None}
 

@@ -1,4 +1,4 @@
-"""What the demo registers, and what must have become of it in the end."""
+"""The demo's jobs, and the checks of their outcomes."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass

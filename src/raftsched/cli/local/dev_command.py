@@ -109,7 +109,7 @@ def dev(
 def _other_ports_advice(ports: Sequence[int]) -> str:
     other = "choose another folder with --data"
     if list(ports) != list(range(ports[0], ports[0] + len(ports))):
-        # Those of a demo, say.
+        # The ports are not those of `dev`; a demo may have chosen them.
         return other
     return f"say --base-port {ports[0]} --nodes {len(ports)}, or {other}"
 

@@ -28,9 +28,9 @@ class Child:
         self.name = name
         self.log_path = log_path
         self._command = [sys.executable, "-m", "raftsched.cli.main", *arguments]
-        # What the user set for other clusters is not for this one.
+        # The user's settings for other clusters do not apply to this one.
         inherited = {name: value for name, value in os.environ.items() if not name.startswith("RAFTSCHED_")}
-        # What handlers print should be in the log when someone looks.
+        # Handlers' output should reach the log at once.
         self._environment = {**inherited, "PYTHONUNBUFFERED": "1", **(environment or {})}
         self._process: subprocess.Popen[bytes] | None = None
         self._killed = False
@@ -132,10 +132,10 @@ def free_ports(count: int) -> list[int]:
 
 
 def taken_port(address: str) -> int | None:
-    """Which of the ports that a node needs to serve at HOST:PORT another process has; None: it could start now."""
+    """A port that a node at HOST:PORT needs and another process has; None if the node could start now."""
     for host, port in (split_address(address), peer_address(address)):
         with socket.socket() as one:
-            # As nodes do it: connections of a process that has ended do not count.
+            # Nodes set this option too, so connections of an ended process do not count.
             one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             try:
                 one.bind((host, port))

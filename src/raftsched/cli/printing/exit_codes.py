@@ -165,7 +165,7 @@ def _takes_request_id() -> bool:
 
 
 def as_document(failure: Failure) -> dict[str, Any]:
-    """What --json prints on standard error."""
+    """The document that --json prints on standard error."""
     parts = {"message": failure.message, "reason": failure.reason, "field": failure.field, "advice": failure.advice}
     return {"error": parts, "exit_code": failure.exit_code}
 

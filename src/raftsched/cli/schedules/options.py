@@ -140,7 +140,7 @@ def parse_time_or_delay(
 
 
 def calendar_option(text: str) -> CalendarUse:
-    """What a --calendar stands for. Raises BadParameter."""
+    """Parses the value of --calendar. Raises BadParameter."""
     try:
         return parse_use(text)
     except ValueError as error:
@@ -174,7 +174,7 @@ def schedule_summary(job: Job) -> str:
 
 
 def schedule_facts(job: Job) -> list[tuple[str, Any]]:
-    """What else there is to say of it."""
+    """The details of a job's schedule, as labels and values."""
     uses = [f"{use.calendar}:{use.rule.lower().replace('_', '-')}" for use in job.calendars]
     return [
         ("start", job.start),

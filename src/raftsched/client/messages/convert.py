@@ -219,7 +219,7 @@ def triggered_value(answer: job_pb2.TriggerJobResponse) -> values.Triggered:
 
 
 def payload_bytes(payload: Any) -> bytes:
-    """As JobSpec's payload is sent. Raises InvalidField."""
+    """Encodes a payload like that of a JobSpec. Raises InvalidField."""
     return _encode_payload(payload)[0]
 
 

@@ -95,7 +95,7 @@ def _set_cron(cron: job_pb2.Cron, spec: values.JobSpec) -> None:
 
 
 def recurrence(job: job_pb2.Job) -> job_pb2.Cron | job_pb2.Interval:
-    """What of the job has a start and an end."""
+    """The job's schedule message, which has the start and the end."""
     return job.interval if job.WhichOneof("schedule") == "interval" else job.cron
 
 

@@ -27,7 +27,7 @@ _LONGEST_SPAN = timedelta(days=36_600)
 _members: dict[tuple[type[StrEnum], int], StrEnum] = {}
 
 
-# What a field takes, for people.
+# The values that each type of field takes, in words.
 _RIGHT = {
     FieldDescriptor.TYPE_STRING: "a string",
     FieldDescriptor.TYPE_BYTES: "bytes",
@@ -103,8 +103,7 @@ def within(path: str) -> Iterator[None]:
 
 @contextmanager
 def counted_from(first: int) -> Iterator[None]:
-    """What is refused in here belongs to a part of the caller's list that begins at `first`: `jobs[17].name` is that of
-    the whole list then."""
+    """Shifts the positions in errors by `first`, so that `jobs[17].name` counts in the caller's whole list."""
 
     def counted(text: str) -> str:
         return re.sub(r"^(\w+)\[(\d+)\]", lambda item: f"{item[1]}[{first + int(item[2])}]", text)

@@ -12,7 +12,7 @@ from raftsched.client.errors import InvalidField
 from raftsched.client.messages.failure_reports import Report, ReportedFailure, cut
 from raftsched.client.worker.signatures import with_two_arguments
 
-# As the cluster takes it for jobs; see job.proto.
+# The names that the cluster accepts for a job's handler; see job.proto.
 _NAME = re.compile(r"[A-Za-z0-9_.:/-]{1,200}")
 # An execution whose handler this worker lacks is offered to workers again after so long.
 _MISSING_SNOOZE_MS = 1_000

@@ -69,7 +69,7 @@ class LeaseBook:
         self._blocks: dict[int, list[HeldBlock]] = {}
 
     def tokens(self) -> list[int]:
-        """What a heartbeat lists as held."""
+        """The tokens that a heartbeat lists as held."""
         return list(self._blocks)
 
     def ids_under(self, token: int) -> set[int]:

@@ -59,7 +59,7 @@ class Link:
         credentials: grpc.ChannelCredentials | None,
     ) -> None:
         self.session: Session | None = None
-        # Of the first node that welcomed this worker.
+        # The cluster of the first node that welcomed this worker.
         self._cluster_id = ""
         # When a stream to that cluster last ended.
         self._connected_s = 0.0
@@ -152,7 +152,7 @@ class Link:
         if self.session is not None:
             self.session.outbox.close()
 
-    # What the streams tell.
+    # Calls from the streams.
 
     def hello(self) -> worker_pb2.Hello:
         return worker_pb2.Hello(
@@ -197,7 +197,7 @@ class Link:
         kind = message.WhichOneof("message")
         session = self.session
         if session is None or stream.session is not session or self._left:
-            # Of a session that this worker has given up.
+            # The message is for a session that this worker has given up.
             return
         if kind == "session_lost":
             self._lose_session(session)
@@ -256,7 +256,7 @@ class Link:
         if session is not None:
             self._lose_session(session)
 
-    # What the runners tell.
+    # Calls from the runners.
 
     @property
     def started_after_s(self) -> float:

@@ -16,7 +16,7 @@ logger = logging.getLogger(__name__)
 
 # How often a worker without a session is looked at.
 _LOOK_EVERY_S = 1.0
-# What the loop has in any case to show that it turns: the whole machine may have stood still.
+# The least time that the loop gets to show that it turns: the whole machine may have stood still.
 _LEAST_PATIENCE_S = 0.5
 # Innermost frames are told; they say most.
 _MAX_FRAMES = 8

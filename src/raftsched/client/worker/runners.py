@@ -44,7 +44,7 @@ _HOPELESS_AFTER_S = 600.0
 # How long handlers that were told to end may take to do so when the worker closes.
 _CLOSE_TIMEOUT_S = 2.0
 
-# As globals: looked up for every execution.
+# Globals are quicker, and these are looked up for every execution.
 ASYNC, INLINE, THREAD, PROCESS = Mode.ASYNC, Mode.INLINE, Mode.THREAD, Mode.PROCESS
 
 
@@ -205,7 +205,7 @@ class RunnerPool:
         return stopped
 
     def on_loop(self, loop: asyncio.AbstractEventLoop) -> OnLoop | None:
-        """Whose handler the event loop is in. From any thread, as the next two."""
+        """The handler that the event loop is in. Any thread may call this method and the next two."""
         task = asyncio.current_task(loop)
         for runner in tuple(self._runners):
             if runner.task is task and (context := runner.current) is not None:

@@ -1,4 +1,4 @@
-"""What a worker and the cluster know of each other under one session: leases held, results due, how long it lasts."""
+"""A worker's side of one session: the leases held, the results due, and how long the session lasts."""
 
 import asyncio
 import logging
@@ -71,7 +71,7 @@ class Session:
         self._heartbeats: dict[int, float] = {}
         # By token.
         self._refused: dict[int, set[int]] = {}
-        # What was given back: on which stream (None: it waits for one), after which heartbeat, the message. A later
+        # Releases that are not confirmed: the stream (None: not sent yet), the heartbeat before, the message. A later
         # heartbeat that is answered there proves that it arrived.
         self._released: list[tuple[Route | None, int, worker_pb2.WorkerMessage]] = []
         self._sleep = SleepMeter()
@@ -142,7 +142,7 @@ class Session:
     def lapse(self) -> None:
         """The session may end before it is renewed: stops all handlers. Results that are ready are still reported.
 
-        What is not listed by the next heartbeat that gets through is leased to others.
+        Executions that the next delivered heartbeat does not list are leased to others.
         """
         if self.lapsed:
             return

@@ -1,7 +1,8 @@
 """CreateBackfill and CancelBackfill: a recurring job's scheduled times that are past, to be run one by one.
 
-The proposer evaluates the schedule; here the times are a list. What has run is found by going back through the job's
-executions (backfill_steps.py), so a time runs once, however many backfills name it: there is one at a time of a job.
+The proposer evaluates the schedule; here the times are a list. Times that have run are found by going back through the
+job's executions (backfill_steps.py), so a time runs once, however many backfills name it. A job has one backfill at a
+time.
 """
 
 from dataclasses import replace
@@ -180,7 +181,7 @@ def _named(command: command_pb2.CreateBackfill) -> bytes:
 
 
 def _fingerprint(command: command_pb2.CreateBackfill, priority: int) -> bytes:
-    """Of what a caller asks for: what the range holds may be another thing by the time it is repeated."""
+    """A digest of the request alone: the ticks in its range may differ by the time it is repeated."""
     asked = (command.start_ms, command.end_ms, command.interval_ms)
     return keys.digest_key((id_columns.pack_ids(asked), keys.pack_small_id(priority)))[
         : idempotency_keys.FINGERPRINT_BYTES

@@ -93,7 +93,7 @@ def mark_cancelled(context: ApplyContext, job_key: bytes, job_row: bytes) -> Non
 
 
 def cancel_when_leased(context: ApplyContext, job_key: bytes) -> None:
-    """Whatever of the job is still to be leased is cancelled then, until removal.forget_cancelling."""
+    """Marks the job, so that a lease cancels its waiting executions, until removal.forget_cancelling."""
     context.writer.put(context.tables.meta, meta_keys.META_CANCELLING + job_key, b"")
     context.cancelling.add(job_key)
 

@@ -17,8 +17,8 @@ from raftsched.v1 import worker_pb2
 
 # Deadlines one command may end: more would hold up everything else that waits for its turn.
 MAX_DEADLINES = 10_000
-# What one command may write for the history of deleted jobs, and for the steps of backfills: a hundred that are little
-# work, one or two that are much. Nobody waits for these, and there may be thousands.
+# The rows that one command may write for the history of deleted jobs, and for the steps of backfills: a hundred light
+# items, or one or two heavy ones. Nobody waits for these, and there may be thousands.
 ROWS_ASIDE = 1_000
 # A run timeout that waits for a sign of life from its worker is looked at again after so long.
 LOOK_AGAIN_MS = 500
@@ -52,8 +52,8 @@ def next_deadline_ms(context: ApplyContext) -> int | None:
 def apply_tick(context: ApplyContext, command: command_pb2.Tick) -> Done:
     """Ends at most `limit` deadlines, oldest first, and stamps at most as many starved jobs.
 
-    Fewer when they are much work: the sessions and timeouts of workers that hold thousands of executions. Those wait
-    for the floor: a run may have succeeded in time while there was no leader whom its worker could tell.
+    Fewer when they are much work: the sessions and timeouts of workers that hold thousands of executions. These wait
+    for the session floor: an attempt may have succeeded in time while its worker had no leader to tell.
     """
     limit = min(command.limit, MAX_DEADLINES)
     budget = Budget(context.writer)

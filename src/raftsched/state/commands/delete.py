@@ -59,7 +59,7 @@ def remove_job(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     rest = keys.deadline(keys.DELETION, context.now_ms, keys.unpack_id(job_key))
     context.writer.put(context.tables.deadlines, rest, job_row[rows.JOB_LAST_EXECUTION])
     if not _remove_some(context, rest, AT_ONCE):
-        # What may wait behind those must not begin before it is removed: its payload is gone.
+        # Executions behind those must not begin before they are removed: their payload is gone.
         cancel_when_leased(context, job_key)
 
 

@@ -27,7 +27,7 @@ from raftsched.state.rules.row_budget import Budget
 from raftsched.store import id_columns, keys, rows
 from raftsched.v1 import execution_pb2
 
-# What one command may fire: more would hold up everything else that waits for its turn.
+# The most that one command fires: more would hold up the commands behind it.
 MAX_FIRED = 10_000
 # A Fire is light if it moves at least so many jobs, and writes at most so many rows for each.
 LIGHT_FROM, LIGHT_ROWS = 1_000, 1.2
@@ -78,7 +78,7 @@ def apply_fire(context: ApplyContext, command: command_pb2.Fire) -> Fired:
     if taken.jobs:
         _fire_jobs(context, taken, batch)
     _write(context, batch)
-    # What follows may start executions of its own, whose numbers come after the batch's.
+    # The steps below may start executions of their own, whose ids come after the batch's.
     if taken.retries:
         make_retries_ready(context, taken.retries)
     left = _fire_singly(context, batch.singly) if batch.singly else 0

@@ -1,4 +1,4 @@
-"""What leaders say of the cluster itself: their arrival, who is a member, and which node dispatches which shard."""
+"""Leaders' commands about the cluster itself: their arrival, the members, and the owners of shards."""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels, limits

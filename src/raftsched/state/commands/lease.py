@@ -29,7 +29,7 @@ MAX_EXECUTIONS = 2_000
 
 _PENDING = int(ExecutionState.PENDING)
 _LEASED = LEASE[_PENDING]
-# Of executions that have left the ready queue (keys, rows), those that may be leased; the others have been ended.
+# Filters executions (keys, rows) that have left the ready queue: returns the leasable ones, and ends the others.
 Check = Callable[[ApplyContext, Sequence[bytes], Sequence[bytes]], tuple[list[bytes], list[bytes]]]
 
 
@@ -80,7 +80,7 @@ def _offers(context: ApplyContext, session: int) -> list[tuple[ReadyLanes, int]]
 
 
 def _startable(context: ApplyContext, taken: list[Group]) -> list[Group]:
-    """Of what has left the ready queue, what may still be leased; the others are ended."""
+    """The taken executions that may still be leased; the others are ended."""
     if context.cancelling:
         taken = _checked(context, taken, _without_cancelled)
     found = context.catalog.traits(groups.tally(taken))
@@ -169,7 +169,7 @@ def _write(context: ApplyContext, session: int, taken: Sequence[Group]) -> None:
 
 
 def _told(context: ApplyContext, session: int, taken: Sequence[Group]) -> Leased:
-    """What the worker is told."""
+    """The lease as the worker gets it."""
     heads = groups.head_column(taken)
     failure_counts = [*chain.from_iterable([one.failure_counts() for one in taken])]
     depends = upstreams.any_depends(context, taken)

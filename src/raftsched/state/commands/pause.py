@@ -26,7 +26,7 @@ _OVER = (rows.JOB_CANCELLED, rows.JOB_COMPLETED)
 def apply_pause_job(context: ApplyContext, command: command_pb2.PauseJob) -> JobChanged:
     """Raises InvalidField, JobNotFound or JobStateForbids, having written nothing.
 
-    Of a job that is paused already, a note replaces the one that it has.
+    If the job is paused already, a new note replaces the old.
     """
     if len(command.note) > PAUSE_NOTE_MAX_LENGTH:
         raise InvalidField(f"is longer than {PAUSE_NOTE_MAX_LENGTH} characters", field="note")
@@ -79,13 +79,13 @@ def apply_resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> J
         context.writer.put(context.tables.jobs, job_key, job_row)
         due_place.put(context, job_key, job_row)
     context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_FAILURES_IN_A_ROW))
-    # What waited in the overlap queue while nothing was to start.
+    # The overlap queue stood still during the pause.
     overlap.start_waiting(context, job_key)
     return JobChanged(command.job)
 
 
 def _let_go(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
-    """Of a job that waits for others: what their ends meanwhile let run starts with this entry, or soon after."""
+    """Resumes a dependent job. If its upstreams' ends let it run, it starts with this entry or soon after."""
     context.writer.put(context.tables.jobs, job_key, rows.changed_job(job_row, state=rows.JOB_BLOCKED))
     for kind in (keys.EXTRA_PAUSE, keys.EXTRA_FAILURES_IN_A_ROW):
         context.writer.delete(context.tables.extras, keys.extra(job_key, kind))
@@ -166,7 +166,7 @@ def remember_tick(context: ApplyContext, job_key: bytes, job_row: bytes, *, wait
         return
     catch_up.keep_ticks(context, job_key, job_row)
     timetable, tick_ms = context.ticks.timetable(schedule), keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
-    # Who has starved may still have to be given the table's last tick.
+    # A starved job may still be owed the table's last tick.
     next_ms = tick_ms if waits else timetable.after(tick_ms)
     number = timetable.number(next_ms) if next_ms is not None else context.ticks.last_number(schedule.id) + 1
     if number is not None:

@@ -15,7 +15,7 @@ from raftsched.store.jobs.declarations import limit_name
 from raftsched.store.queues import limit_rows
 from raftsched.v1 import apply_pb2, limit_pb2
 
-# What the names of each scope are interned as, and where a limit of it is kept.
+# For each scope: the kind that its names are interned as, and the slot of its limits.
 _SCOPES = {
     int(limit_pb2.LIMIT_SCOPE_QUEUE): (keys.QUEUE, queue_slot),
     int(limit_pb2.LIMIT_SCOPE_TENANT): (keys.TENANT, tenant_slot),

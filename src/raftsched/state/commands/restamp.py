@@ -1,8 +1,8 @@
 """ReplaceTicks: the coming ticks of a schedule become others, and the jobs that wait for one of them wait for theirs.
 
-What comes up to a time that the leader chooses stays as it was: it lets jobs be found and changed before their tick is
-due. No index leads from a schedule to the jobs that wait for its ticks, since keeping one would cost at every firing;
-they are searched for among all jobs, a bounded number per command.
+The ticks up to a time that the leader chooses stay, so that jobs are found and changed before their tick is due. No
+index leads from a schedule to the jobs that wait for its ticks, since keeping one would cost at every firing; they are
+searched for among all jobs, a bounded number per command.
 """
 
 from collections.abc import Iterable
@@ -28,7 +28,7 @@ class _Moves:
 
     # Keys of those that waited in the due index, and their rows of then.
     waited: list[tuple[bytes, bytes]] = field(default_factory=list)
-    # Those that wait there again, and when they are due.
+    # The jobs that wait there again, and when they are due.
     jobs: list[int] = field(default_factory=list)
     due_ms: list[int] = field(default_factory=list)
 
@@ -47,7 +47,7 @@ def apply_replace_ticks(context: ApplyContext, command: command_pb2.ReplaceTicks
     before = context.ticks.rules.of(schedule.id)
     if tick_table(command.replaced, is_final=before.is_final) != before:
         return Done()
-    # What is due by now has fired, or will; beyond the table's end nothing has.
+    # Ticks that are due by now have fired, or will; none has fired beyond the table's end.
     due_until_ms = context.now_ms + context.ticks.early_ms(schedule.id)
     after_ms = max(command.after_ms, min(due_until_ms, context.ticks.last(schedule.id)))
     ticks_ms = [tick_ms for tick_ms in command.ticks_ms if tick_ms > after_ms]
@@ -96,9 +96,9 @@ def restamp_some(context: ApplyContext, limit: int) -> None:
 
 
 def _changed(context: ApplyContext, schedules: Iterable[bytes]) -> dict[bytes, int]:
-    """Those of these schedules whose ticks have changed, and since when.
+    """The given schedules whose ticks have changed, and since when.
 
-    All that have may be a hundred thousand, after a new release of the tz database.
+    A new release of the tz database may change a hundred thousand in all.
     """
     wanted = dict.fromkeys([meta_keys.META_RESTAMP_AFTER + schedule for schedule in schedules])
     found = context.writer.get_many(context.tables.meta, wanted)

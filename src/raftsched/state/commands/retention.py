@@ -35,14 +35,14 @@ MAX_ROWS = 5_000
 # The part of them that is for what a pass comes to after the executions, as long as it is at these.
 _ASIDE = 10
 _DEAD_LETTER = int(ExecutionState.DEAD_LETTER)
-# Of jobs that wait for others; some of these run for each tick.
+# The states of dependent jobs, some of which run for each tick.
 _WAITS = (rows.JOB_BLOCKED, rows.JOB_HELD, rows.JOB_UPSTREAM_FAILED)
 # Dead letters in a row that one look passes.
 _PASS_AT_MOST = 1_000
 
 
 class _Phase(IntEnum):
-    """What a pass walks through, in this order."""
+    """The tables that a pass walks through, in this order."""
 
     EXECUTIONS = 0
     SKIPPED = 1
@@ -52,7 +52,7 @@ class _Phase(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class _Rules:
-    """What is kept of jobs that do not say so themselves; 0: all."""
+    """The retention of jobs that have none of their own; 0: keep all."""
 
     age_ms: int
     executions: int
@@ -60,7 +60,7 @@ class _Rules:
 
 @dataclass(frozen=True, slots=True)
 class _Step:
-    """What one command did: rows looked at and removed, and the key to go on at, None at the end of the table."""
+    """One command's work: rows looked at and removed, and the key to go on at, None at the end of the table."""
 
     looked_at: int
     removed: int
@@ -158,7 +158,7 @@ def _remove_aside(context: ApplyContext, rules: _Rules, limit: int) -> int:
 
 
 def _least_age_ms(context: ApplyContext, rules: _Rules) -> int:
-    """What is younger is kept, whatever job it is of; 0: no age matters."""
+    """The age below which every job's history is kept; 0: no age matters."""
     return min((age_ms for age_ms in (rules.age_ms, context.catalog.least_age_ms) if age_ms), default=0)
 
 
@@ -256,7 +256,7 @@ def _is_past(
     job_row: bytes,
 ) -> bool:
     """Whether it is past its job's age, or not among the newest that are kept by number."""
-    # What the job says now, not what it said when this execution was fired.
+    # The job's current retention counts, not the one that this execution was fired with.
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE]).message
     age_ms = settings.retention_age_ms or rules.age_ms
     if age_ms and _end_ms(context, execution_key, execution_row) + age_ms <= context.now_ms:
@@ -294,10 +294,10 @@ def _is_closed(job_row: bytes) -> bool:
 def _must_wait(
     context: ApplyContext, execution_key: bytes, execution_row: bytes, job_row: bytes, gaps: Gaps, readers: Readers
 ) -> bool:
-    """Of a job the oldest execution goes first, so that behind a gap there is nothing under way.
+    """A job's oldest execution goes first, so that nothing is under way behind a gap.
 
-    Those of a job that goes on pass dead letters, and results that followers need. A job that runs once, or is closed,
-    goes with its newest one, and is to be there as long as any other is, such as a dead letter.
+    Removal passes dead letters, and results that followers need, if the job goes on. A job that runs once, or is
+    closed, goes with its newest one, and is to be there as long as any other is, such as a dead letter.
     """
     runs_again = job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE or job_row[rows.JOB_STATE] in _WAITS
     may_pass = runs_again and not _is_closed(job_row)
@@ -319,7 +319,7 @@ def _must_wait(
         if not count:
             # Only now, since hardly any execution comes after a dead letter.
             before = _passed_until(context, passed, execution_key) or before
-    # What lies behind so many is found out with the next pass.
+    # The next pass looks at the executions behind these.
     context.writer.put(context.tables.extras, passed, execution_key + before)
     return True
 

@@ -28,7 +28,7 @@ _STATUS = rows.EXECUTION_STATUS
 _STARTED_BEFORE = {int(ExecutionState.RUNNING), int(ExecutionState.SUCCEEDED)}
 _PENDING = int(ExecutionState.PENDING)
 
-# What `settle` does with executions of one state that hold the token; False: their status refuses it.
+# Settles executions of one state that hold the token; False: their status refuses it.
 Settle = Callable[[int, Sequence[Group]], bool]
 
 

@@ -1,4 +1,4 @@
-"""UpdateJob and RescheduleJob: a job with other settings. What is due when the schedule changes fires first."""
+"""UpdateJob and RescheduleJob: a job with other settings. Ticks that are due when the schedule changes fire first."""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
@@ -49,7 +49,7 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
     settled_ms = settled_until_ms(context, job_key, job_row) if changes_schedule else 0
     if changes_schedule:
         _leave_schedule(context, job_key, job_row)
-    # What has just fired came due before the change.
+    # The executions that have just fired came due before the change.
     for execution_key in _with_its_payload(context, job_key, job_row) if command.changes_payload else ():
         overlap.give_payload(context, execution_key, _payload(context, job_key, job_row), is_old=True)
     if command.changes_payload:

@@ -117,7 +117,7 @@ class Schedule:
     id: int
     message: command_pb2.Schedule
     every_ms: int
-    # Of an interval: no tick at or after it; 0: none.
+    # An interval has no tick at or after this time; 0: no end.
     end_ms: int
 
 
@@ -181,7 +181,7 @@ class Catalog:
         self._tables = writer.tables
         self._state = state
         self.marks = Marks(writer)
-        # What profiles ask for: the least age, 0 for none; whether any asks for a number of executions.
+        # The least retention age of any profile (0: none), and whether any profile limits the number of executions.
         value = writer.get(writer.tables.meta, meta_keys.META_RETENTION)
         self.least_age_ms, self.counts_executions = rows.RETENTION.unpack(value) if value is not None else (0, 0)
         # By the 4-byte keys that rows hold.

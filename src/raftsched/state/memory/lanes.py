@@ -1,11 +1,11 @@
-"""Which lanes of the ready queue have something, arranged by queue, priority and tenant, in memory.
+"""The lanes of the ready queue that hold executions, arranged by queue, priority and tenant, in memory.
 
-What a limit holds back is parked: it is left out until that limit lets something through again, so that looking for
-work costs nothing for a backlog that must wait. Parking is only a shortcut. What is parked could not be leased anyway,
-so a replica that has parked nothing, since it has just begun, leases the same.
+A lane that a limit holds back is parked: it is left out until that limit has room again, so that a backlog that must
+wait costs a lease nothing. Parking is only a shortcut. A parked lane could not be leased from anyway, so a replica that
+has just started, and has parked nothing, leases the same.
 
 The limit of a handler or a concurrency key may hold back very many lanes, one for each tenant say, and let one
-execution through at a time. They have a tree of their own then, which is shut and opened as a whole.
+execution through at a time. Such lanes then have a tree of their own, which is shut and opened as a whole.
 """
 
 from __future__ import annotations
@@ -119,7 +119,7 @@ class Lanes:
         return bool(self._full)
 
     def levels(self, queue: bytes) -> Sequence[bytes]:
-        """What continues a queue, in order of key."""
+        """The priorities of a queue's open lanes, in order of key."""
         common = self._common.parts.get(queue, ())
         others = self._open_trees(queue)
         return sorted({*common, *(part for tree in others for part in tree.parts.get(queue, ()))}) if others else common
@@ -127,9 +127,11 @@ class Lanes:
     def around(
         self, prefix: bytes, last: bytes, has_room: Callable[[int, int], bool], *, inclusive: bool
     ) -> Iterator[bytes]:
-        """What continues a level (tenants) or a share (the rest of lanes), in order of key: all once, from the one
-        after `last` on, or from `last`. Of lanes that a limit holds back together no more come once `has_room` says
-        that it lets nothing more through; it is given the limit's slot, and of a concurrency key the limit."""
+        """The tenants of a priority, or the lane endings of a share: each once, in key order from `last` round.
+
+        Lanes that one limit holds back stop coming once `has_room` says that the limit is reached. `has_room` gets the
+        limit's slot, and for a concurrency key the limit too.
+        """
         parts = self._common.parts.get(prefix, ())
         if not self._limited or not (others := self._open_trees(prefix[: lane_keys.QUEUE_BYTES])):
             start = bisect_left(parts, last) if inclusive else bisect_right(parts, last)
@@ -315,7 +317,7 @@ class Lanes:
                 self._move(lane, tree)
 
     def _move(self, lane: bytes, tree: LimitedTree) -> None:
-        """What was left out elsewhere comes into this tree."""
+        """Moves a lane that was parked elsewhere into this tree."""
         before = self._tree_of(lane)
         if isinstance(before, LimitedTree):
             self._forget(before, lane)

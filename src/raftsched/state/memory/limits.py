@@ -1,7 +1,7 @@
 """The limits that are set, and how much is leased under each: how many executions more each of them lets through.
 
-What is leased is counted in memory only, for every queue, tenant, handler and concurrency key; it is what the lease
-blocks say. A rate limit is a bucket that fills by the replicated clock; what it holds is in its row.
+Leased executions are counted in memory only, from the lease blocks, for every queue, tenant, handler and concurrency
+key. A rate limit is a bucket that fills by the replicated clock; its row stores the content.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from raftsched.store.queues import lane_keys, limit_rows
 from raftsched.store.writer import Writer
 from raftsched.v1 import limit_pb2
 
-# What one execution takes out of a bucket. A rate is executions in 1,000 s, hence as many of these in a millisecond.
+# The units that one execution takes from a bucket. A rate in executions per 1,000 s is thus units per millisecond.
 EXECUTION = 1_000_000
 
 _QUEUE = limit_pb2.LIMIT_SCOPE_QUEUE << 32
@@ -144,7 +144,7 @@ class Limits:
         return max(0, min(rooms))
 
     def key_room(self, concurrency_key: int, concurrency_limit: int) -> int:
-        """As `room`, of jobs that name this key with this limit."""
+        """Like `room`, for jobs that name this key with this limit."""
         return max(0, concurrency_limit - self._leased.get(_KEY | concurrency_key, 0))
 
     def refill_ms(self, slot: int, now_ms: int) -> int | None:

@@ -1,8 +1,8 @@
 """Commands that were refused, so that a second copy of one is not carried out after its caller was told no.
 
-Whoever waits for a result proposes its command again when the answer is late, so an entry further on may hold the same
-command. What succeeds twice is harmless: commands are made for that. But what a name, a state or a policy forbade the
-first time may be possible by the second; so may what was said to be wrong, such as a calendar that there was not yet.
+A proposer repeats its command when the answer is late, so a later entry may hold the same command. A second success is
+harmless: commands are made for that. But a command that a name, a state, a policy or a missing calendar refused the
+first time may succeed the second.
 """
 
 from raftsched.state.results import CancelNeedsWorker, Rejected, Result

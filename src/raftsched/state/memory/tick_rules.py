@@ -1,7 +1,7 @@
-"""What each tick table was evaluated with, and which tables are out of date: by another release of the tz database, or
-because a calendar has changed.
+"""The versions that each tick table was evaluated with, and the tables that are out of date.
 
-The tables in use are known in memory, so that a leader need not search for those that are out of date.
+Another release of the tz database outdates a table, and so does a changed calendar. The tables in use are known in
+memory, so that a leader need not search for the outdated ones.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ class TableRules:
         self._writer = writer
         self._tables = writer.tables
         self._catalog = catalog
-        # Of the schedules in use: by the tz database of their table, and by the calendars they name. Those of which
-        # a few are asked for at a time are keys of a dict: the first ones are found without sorting all.
+        # The schedules in use, by the tz database of their table and by the calendars that they name. A dict stands for
+        # a set where only a few members are asked for at a time: the first are found without sorting all.
         self._by_database: dict[str, dict[int, None]] = {}
         self._database: dict[int, str] = {}
         self._users: dict[bytes, set[int]] = {}
-        # Whose calendars are newer than their table.
+        # The schedules whose calendars are newer than their table.
         self._behind_calendars: dict[int, None] = {}
 
     def of(self, schedule: int) -> meta_rows.TickTableRow:
@@ -80,7 +80,7 @@ class TableRules:
         return len(self._behind_calendars) + sum(others)
 
     def calendars_version(self, schedule: Schedule) -> int:
-        """Of the newest of the schedule's calendars."""
+        """The version of the schedule's newest calendar."""
         return newest(self._writer.get(self._tables.calendars, key) for key in calendar_keys(schedule))
 
     def _note(self, schedule: Schedule, row: meta_rows.TickTableRow) -> None:
@@ -101,7 +101,7 @@ class TableRules:
 
 
 def calendar_keys(schedule: Schedule) -> list[bytes]:
-    """Of the calendars that a schedule names."""
+    """The keys of the calendars that a schedule names."""
     return [keys.calendar(use.namespace, use.calendar) for use in schedule.message.calendars]
 
 

@@ -1,6 +1,6 @@
 """Tick tables: the coming ticks of each cron schedule, evaluated by proposers and replicated.
 
-Which schedules need more ticks, and when, is kept in memory; everything else is in the store.
+Memory holds only the schedules that need more ticks, and when; everything else is in the store.
 """
 
 from __future__ import annotations
@@ -118,7 +118,7 @@ class TickTables:
     def replace_after(
         self, schedule: Schedule, after_ms: int, ticks_ms: list[int], rules: meta_rows.TickTableRow
     ) -> None:
-        """What the table holds after that time gives way to other ticks after it, ascending."""
+        """Replaces the table's ticks after that time with `ticks_ms`, which ascend."""
         cursor = self._writer.cursor(self._tables.ticks)
         old: list[bytes] = []
         number = self.last_number(schedule.id) + 1
@@ -332,7 +332,7 @@ class Timetable:
         return self._back[tick_ms, steps]
 
     def before(self, tick_ms: int) -> int | None:
-        """Of a cron schedule: the tick of the table before that time; None when there is none."""
+        """The cron table's last tick before that time; None when there is none."""
         found = self._find(tick_ms - 1)
         return found[0] if found is not None else None
 

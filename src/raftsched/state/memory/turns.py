@@ -1,6 +1,6 @@
 """How a lease is dealt out: among the priorities of a queue, the tenants of a priority and the lanes of a tenant.
 
-* Of every PRIORITY_TURN executions leased from a queue, one goes to a lower priority than the highest that has
+* One in every PRIORITY_TURN executions leased from a queue goes to a lower priority than the highest that has
   something to lease; the lower ones take these in turn. All others go to the highest priorities there are. So with
   n priorities that have something to lease, each gets at least one of any PRIORITY_TURN × (n - 1) executions.
 * Tenants of one priority take turns; a turn is as many executions as the tenant's weight.
@@ -66,7 +66,7 @@ class _Round(Generic[M]):
     def __init__(self, members: Iterator[M], used: int = 0) -> None:
         """`members` begins with the one whose turn it is, of which it has had `used` executions."""
         self._fresh = members
-        # Those who had a turn and may have more, the next in turn first.
+        # The members that had a turn and may have more, the next in turn first.
         self._served: list[M] = []
         self.used = used
         self.last: M | None = None
@@ -238,7 +238,7 @@ class Selector:
         self._shut: set[int] = set()
 
     def select(self, queues: Mapping[bytes, Lanes], limit: int) -> Deal:
-        """What a lease of `limit` executions gets, taken from the queues in this order."""
+        """Deals a lease of `limit` executions from the queues, in their order."""
         for queue, lanes in queues.items():
             self.lanes = lanes
             if limit and lanes.open_count(queue):
@@ -246,7 +246,7 @@ class Selector:
         return Deal(self.amounts, self.turns)
 
     def within(self, caps: Sequence[Cap], wanted: int) -> int:
-        """As much of `wanted` as these limits let through."""
+        """The part of `wanted` that these limits let through."""
         for slot, room in caps:
             wanted = min(wanted, room - self._spent.get(slot, 0))
         return max(0, wanted)

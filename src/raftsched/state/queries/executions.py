@@ -66,7 +66,7 @@ def attempts_of(view: View, record: ExecutionRecord) -> list[attempt_rows.Attemp
 
 
 def get_result(view: View, execution: int) -> bytes:
-    """What the handler of this execution returned. Raises ExecutionNotFound or NoResult."""
+    """The result that this execution's handler returned. Raises ExecutionNotFound or NoResult."""
     execution_row = ExecutionReader(view).get(keys.pack_id(execution))
     if execution_row is None:
         raise ExecutionNotFound(field="execution_id", execution_id=str(execution))

@@ -35,7 +35,7 @@ class JobRecord:
     # While it is paused.
     paused_ms: int = 0
     pause_note: str = ""
-    # Of a job that depends on others.
+    # Set for a job that depends on others.
     wait: Wait | None = None
     # 0: it was created in none.
     workflow: int = 0
@@ -129,7 +129,7 @@ def job_record(view: View, job: int, job_row: bytes) -> JobRecord:
 
 
 def _wait(view: View, job: int) -> Wait:
-    """Which jobs a job depends on."""
+    """The upstreams of a job."""
     value = view.get(view.tables.waits, keys.pack_id(job))
     if value is None:
         raise StoreCorrupt(f"job {job} depends on others but nothing says on which")

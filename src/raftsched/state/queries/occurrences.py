@@ -85,7 +85,7 @@ def list_occurrences(
     return OccurrencePage(items, None)
 
 
-# What is known of a time: (kind, id of the execution or 0, row).
+# One record of a scheduled time: (kind, id of the execution or 0, row).
 _Found = tuple[int, int, bytes]
 
 
@@ -234,7 +234,7 @@ def queued_ms(view: View, job_key: bytes) -> list[int]:
 
 
 def _what_happened(view: View, time_ms: int, found: list[_Found], workers: dict[int, str]) -> OccurrenceRecord | None:
-    """Of several executions the newest counts. One that never started leaves the word to the reason why."""
+    """The newest execution counts. If it never started, the record of the reason counts instead."""
     executions = [(number, value) for kind, number, value in found if kind == _EXECUTION]
     skips = [rows.SkippedRow.unpack(value) for kind, _, value in found if kind == _SKIPPED]
     if executions:

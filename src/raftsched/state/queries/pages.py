@@ -6,8 +6,7 @@ from typing import Generic, TypeVar
 Item = TypeVar("Item")
 Position = TypeVar("Position")
 
-# What a page may hold: below the 4 MiB that gRPC clients accept unless told otherwise, with room for what a row
-# takes more as a message.
+# A page stays below the 4 MiB that gRPC clients accept by default, with room for rows to grow as messages.
 PAGE_MAX_BYTES = 2 * 1024 * 1024
 
 

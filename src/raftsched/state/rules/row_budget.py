@@ -1,7 +1,7 @@
 """How much one command does at most, where an item of it may be little work or much.
 
 Measured in rows written: a count that is the same on every replica, and near enough to the time that it takes. Reading
-very much counts as rows too. What is left when it is spent goes on with a later command.
+very much counts as rows too. A later command does the work that is left when the budget is spent.
 """
 
 from raftsched.store.writer import Writer

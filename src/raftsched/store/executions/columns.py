@@ -2,7 +2,7 @@
 
 A drain of a hot bucket fires, leases and acknowledges thousands of executions that have consecutive ids and differ in
 little but their jobs. Kept as columns they cost a few bytes each, and a step that is the same for all of them is one
-assignment. What rows mean is said in rows.py; here they are cut at fixed places:
+assignment. The rows of rows.py are cut at fixed places:
 
     job | previous execution | scheduled time to profile | fired time to status | started and ended time
 
@@ -134,7 +134,7 @@ class Segment:
         return column if len(column) == width else id_columns.split(column, width)
 
     def part(self, first: int, end: int) -> "Segment":
-        """Those from the id `first` to before `end`, which are some of them."""
+        """The executions from the id `first` to before `end`, which lie in this segment."""
         if end - first == self.count:
             return self
         previous, heads, times = self.previous, self.heads, self.times
@@ -203,7 +203,7 @@ class Segment:
         return self.with_state(self.state[:ATTEMPT_AT] + (self.failures + 1).to_bytes(2) + lease_and_status, NO_TIMES)
 
     def with_status(self, status: bytes, times: bytes) -> "Segment":
-        """As with_state, where only the status is another."""
+        """Like with_state, where only the status changes."""
         return self.with_state(self.state[:_STATUS_AT] + status, times)
 
     def failed(self, status: bytes, times: bytes, extra: bytes, *, clears_suspicion: bool) -> "Segment":
@@ -218,7 +218,7 @@ class Segment:
         return Segment(self.first, self.count, self.jobs, self.previous, self.heads, state, self.times, extra)
 
     def given_back(self, status: bytes) -> "Segment":
-        """As with_status, of what a worker has not begun: where no attempt was before this one, there was none."""
+        """Like with_status, for executions that a worker has not begun: an unbegun first attempt leaves no trace."""
         if self.extra or any(self.state[_FAILURES_AND_LOST_LEASES]):
             return self.with_status(status, self.times)
         return self.with_state(

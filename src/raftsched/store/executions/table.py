@@ -131,7 +131,7 @@ class ExecutionReader:
         return found
 
     def find(self, runs: Sequence[Run]) -> list[Segment]:
-        """Those of these executions that exist, in this order."""
+        """The executions of these ranges that exist, in this order."""
         wanted = [(first, first + count) for first, count in runs if count]
         found, gaps = self._in_columns(wanted)
         alone = [columns.of_row(int.from_bytes(key), row) for key, row in self._find_rows(gaps)] if gaps else []

@@ -74,7 +74,7 @@ def backup_chunks(header: BackupHeader, copy: Path) -> Iterator[bytes]:
 def read_backup(path: Path, take: Callable[[bytes], object] = lambda _data: None) -> BackupHeader:
     """Checks a backup file from beginning to end and hands the copy of the store to `take`, in pieces.
 
-    What `take` was given is only good once this has returned. Raises StoreCorrupt with what is wrong, OtherFormat,
+    The pieces are valid only once this function has returned. Raises StoreCorrupt with what is wrong, OtherFormat,
     OSError.
     """
     with path.open("rb") as file:

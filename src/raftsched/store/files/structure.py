@@ -1,7 +1,7 @@
 """Looks through an LMDB file before LMDB opens it: following a damaged page would kill the process without a word.
 
-LMDB has no checksums. What can be seen is whether every page is what its place in the tree says, and is used once.
-Damage inside of values is not seen here; replicas find it by comparing their content, see content.py.
+LMDB has no checksums. This check sees whether every page fits its place in the tree, and is used once. Damage inside of
+values is not seen here; replicas find it by comparing their content, see content.py.
 """
 
 import os
@@ -15,7 +15,7 @@ from lmdb.verify import VerifyError, verify
 
 from raftsched.model.errors import StoreCorrupt
 
-# What is looked through at every start: some 50 MiB a second.
+# Files up to this size are looked through at every start, at some 50 MiB a second.
 MAX_BYTES = 128 << 20
 # Space that nothing uses is no danger, and no reason not to start.
 _HARMLESS = "-- a leak"
@@ -44,8 +44,8 @@ def check_structure(data: Path, *, max_bytes: int | None = MAX_BYTES) -> None:
 def check_end(environment: lmdb.Environment, data: Path) -> None:
     """Lengthens the file to what its root says, where only pages are missing that nothing uses. Raises StoreCorrupt.
 
-    Reading past the file's end would kill the process. What LMDB took from the end and gave back within one
-    transaction it counts, and never writes: whether all else is there, a look through the whole file tells.
+    Reading past the file's end would kill the process. LMDB counts, but never writes, pages that it took from the end
+    and gave back within one transaction. A look through the whole file tells whether all other pages are there.
     """
     needed = (environment.info()["last_pgno"] + 1) * environment.stat()["psize"]
     size = data.stat().st_size
@@ -59,7 +59,7 @@ def check_end(environment: lmdb.Environment, data: Path) -> None:
 
 
 def _dangers(problems: Iterable[str]) -> list[str]:
-    """Those that LMDB itself does not make."""
+    """The problems that LMDB itself does not cause."""
     found = []
     spare: dict[str, int] = {}
     for problem in problems:

@@ -48,7 +48,7 @@ class BackfillRow:
     end_ms: int
     interval_ms: int
     priority: int
-    # Of its executions.
+    # The profile of its executions.
     profile: int
     total: int
     fired: int

@@ -1,4 +1,4 @@
-"""What the rows of `edges` and `waits` hold: who waits for whom, and how far each instance of a graph is.
+"""The rows of `edges` and `waits`: each job's dependents, and the progress of each instance of a graph.
 
 A job whose upstreams all run once has one instance, NO_INSTANCE. One with a recurring upstream has an instance for
 each scheduled time that an upstream ran for; outcomes of upstreams that run once are those of NO_INSTANCE, and count
@@ -46,18 +46,18 @@ class Ended(IntEnum):
 
 
 class InstanceState(IntEnum):
-    """What became of one instance of a job that waits."""
+    """The state of one instance of a dependent job."""
 
     OPEN = 0
     FIRED = 1
     # The rule cannot be met by those that have not ended.
     UNMET = 2
-    # What it started waits in the job's overlap queue.
+    # The instance's occurrence waits in the job's overlap queue.
     QUEUED = 3
 
 
 class WorkKind(IntEnum):
-    """What a row of the work list asks for."""
+    """The task of a row of the work list."""
 
     # Tell the downstream jobs of `job` how it ended.
     TELL = 1
@@ -71,7 +71,7 @@ class WorkKind(IntEnum):
     FORGET_WORKFLOW = 5
     # Tell the downstream jobs of `job`, a recurring one, that it will not run again.
     GONE = 6
-    # What an instance of `job` had started has left the overlap queue: as `execution`, or as skipped.
+    # The occurrence of an instance of `job` has left the overlap queue: as `execution`, or as skipped.
     LEFT_QUEUE = 7
     # Go on with the walk over the jobs from `job` on, whose token is `execution`. From level 2 on.
     WALK = 8
@@ -179,7 +179,7 @@ class Kept:
     count: int = 0
     dropped_until_ms: int = 0
     dropped_ms: int = 0
-    # Those up to this scheduled time were under way when one was last looked for that could be dropped.
+    # The instances up to this scheduled time were under way at the last search for one to drop.
     passed_ms: int = 0
 
     @classmethod

@@ -30,7 +30,7 @@ META_KEEP_TICKS = b"keep_ticks"
 META_STAMPING = b"stamping"
 # Where the removal of what need not be kept goes on; absent between two passes.
 META_RECLAIM = b"reclaim"
-# As that, of what is removed aside while a pass is at the executions.
+# The same, for the rows that are removed aside while a pass is at the executions.
 META_RECLAIM_ASIDE = b"reclaim_aside"
 # Up to which execution (u64) all have been looked at once that are past the age by which most jobs go.
 META_RECLAIMED_UNTIL = b"reclaimed_until"
@@ -68,7 +68,7 @@ def meta_stamping(schedule: int) -> bytes:
 
 
 def meta_turn(prefix: bytes) -> bytes:
-    """What was served last of the lanes that begin with this prefix, see limit_rows.py."""
+    """The key of the last turn among the lanes that begin with this prefix; see limit_rows.py."""
     return b"turn" + prefix
 
 

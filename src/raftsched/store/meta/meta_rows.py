@@ -83,11 +83,11 @@ class StateRow:
 
 @dataclass(frozen=True, slots=True)
 class TickTableRow:
-    """What a schedule's tick table was evaluated with, decoded."""
+    """The versions that a schedule's tick table was evaluated with, decoded."""
 
     # No tick comes after the table's last.
     is_final: bool = False
-    # Of the schedule's newest calendar; 0 when it has none.
+    # The version of the schedule's newest calendar; 0 when it has none.
     calendars_version: int = 0
     # Empty where no zone matters.
     time_zone_database: str = ""

@@ -30,7 +30,7 @@ class LimitRow:
     weight: int
     level: int
     at_ms: int
-    # Of the queue, tenant or handler.
+    # The interned id of the queue, tenant or handler.
     id: int
 
     @classmethod

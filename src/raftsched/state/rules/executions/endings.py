@@ -1,4 +1,4 @@
-"""What follows the end of an execution: every way to end goes through here, and whoever must know is told."""
+"""The end of an execution: every way to end passes here, and the rules that wait for an end are told."""
 
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
@@ -15,5 +15,5 @@ def ended(context: ApplyContext, executions: EndedExecutions, status: ExecutionS
 
 
 def one_ended(context: ApplyContext, execution_key: bytes, execution_row: bytes, status: ExecutionState) -> None:
-    """As ended, for one, by its key and row."""
+    """Like `ended`, for one execution."""
     ended(context, EndedExecutions.one(execution_key, execution_row), status)

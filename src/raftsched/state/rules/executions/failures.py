@@ -113,7 +113,7 @@ def snooze(context: ApplyContext, execution_key: bytes, execution_row: bytes, fa
         return
     profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
     _record(context, execution_key, execution_row, execution_pb2.ATTEMPT_OUTCOME_SNOOZED, failure)
-    # As long as none has failed or was lost, the first attempt is still to come.
+    # The first attempt is still to come while no attempt has failed or been lost.
     first_began_ms = rows.number_at(execution_row, rows.EXECUTION_FIRST_BEGAN_MS)
     retry_ms = context.now_ms + failure.retry_after_ms
     execution_row = rows.changed_execution(execution_row, started_ms=failure.started_ms, ended_ms=failure.ended_ms)
@@ -194,7 +194,7 @@ def lose(
 def without_late(
     context: ApplyContext, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]
 ) -> tuple[list[bytes], list[bytes]]:
-    """Of PENDING executions that have left the ready queue, those that may still begin; the others are dead letters."""
+    """The taken PENDING executions that may still begin; the others become dead letters."""
     kept_keys, kept = [], []
     for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
         profile = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])

@@ -81,7 +81,7 @@ def remove(context: ApplyContext, key: bytes, executions: bytes, found: Sequence
 
 
 def _existing(context: ApplyContext, key: bytes) -> rows.LeaseRow:
-    """As find, of a block that an execution's row speaks of."""
+    """Like `find`, for a block that an execution's row names and that must exist."""
     block = find(context, key)
     if block is None:
         raise ImpossibleState("an execution is leased but its lease block is missing")

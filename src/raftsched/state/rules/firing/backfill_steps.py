@@ -1,4 +1,4 @@
-"""What Tick does of a backfill: it finds out what has run, then fires one scheduled time after the other."""
+"""Tick's part of a backfill: finds the times that have run, then fires the others one by one."""
 
 from dataclasses import replace
 
@@ -41,7 +41,7 @@ def _search(context: ApplyContext, number: int, backfill: BackfillRow, job_key: 
     for _ in range(SEARCH_AT_ONCE):
         execution_row = context.executions.get(keys.pack_id(execution))
         if execution_row is None or execution_row[rows.EXECUTION_JOB] != job_key:
-            # What ran before is not kept any more, so nobody can tell: all that was due until then counts as run.
+            # Earlier executions are no longer kept, so every time that was due until then counts as run.
             early_ms = context.catalog.profile(keys.pack_small_id(backfill.profile)).early_by(backfill.job)
             passed += pass_over_until(context, number, searched_ms + early_ms)
             execution = 0

@@ -91,7 +91,7 @@ def pass_over(context: ApplyContext, number: int, ticks_ms: set[int]) -> int:
         elif len(kept) < len(column):
             writer.put(table, key, id_columns.pack_ids(kept))
         gone += len(column) - len(kept)
-        # Whatever is not before this row was looked at.
+        # The times from this row on have been looked at.
         first_ms = keys.unpack_id(key[-keys.ID_BYTES :])
         left = {tick_ms for tick_ms in left if tick_ms < first_ms}
     return gone

@@ -1,9 +1,9 @@
-"""The time-bucketed index of what is due: oldest second first, whichever shards are asked for.
+"""The time-bucketed index of waiting jobs and retries: oldest second first, whichever shards are asked for.
 
-Whatever waits has a key (keys.due). Neighbours that wait for the same time share a row, which stands for their keys: of
-two million jobs that are due together, one row in 64 is written and read. Callers never see the sharing: removing
-one job from a shared row splits that row in two. From level 2 on, retries share rows too, where both their jobs and
-their executions are neighbours.
+Each has a key (keys.due). Neighbours that wait for the same time share a row, which stands for their keys: of two
+million jobs that are due together, one row in 64 is written and read. Callers never see the sharing: removing one job
+from a shared row splits that row in two. From level 2 on, retries share rows too, where both their jobs and their
+executions are neighbours.
 """
 
 from __future__ import annotations
@@ -35,9 +35,9 @@ DueRow = tuple[bytes, bytes]
 
 @dataclass(slots=True)
 class Taken:
-    """What was due and is not in the index any more, in order."""
+    """The due jobs and retries that were taken from the index, in order."""
 
-    # Of each job its key, and where it waited: shard and time, as in its due key.
+    # Each job's key, and where it waited: shard and time, as in its due key.
     jobs: list[bytes] = field(default_factory=list)
     places: list[bytes] = field(default_factory=list)
     # The number of jobs from each row; their ids are consecutive.

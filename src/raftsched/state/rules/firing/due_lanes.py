@@ -1,4 +1,4 @@
-"""Which lanes of the ready queue what is due will be in: for whoever chooses what to fire ahead of older rows."""
+"""Finds the lanes that due jobs will enter, for the pump that fires some jobs ahead of older rows."""
 
 from dataclasses import dataclass
 from itertools import compress

@@ -11,7 +11,7 @@ _NAMED_IN_ERROR = 10
 
 
 def key_of(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
-    """Of a job (its key and row) that waits: at its scheduled time and jitter, unless catch-up has moved it."""
+    """The due key of a waiting job: at its scheduled time and jitter, unless catch-up has moved it."""
     job = keys.unpack_id(job_key)
     paced = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_PACED))
     if paced is not None:

@@ -19,7 +19,7 @@ _OF_SCHEDULE = 0
 
 
 def fire_job(context: ApplyContext, job_key: bytes) -> None:
-    """As fire_jobs, for one."""
+    """Like fire_jobs, for one job."""
     fire_jobs(context, (job_key,), Budget(context.writer))
 
 
@@ -51,10 +51,10 @@ def _fire_one_off(context: ApplyContext, profile: Profile, job_key: bytes, job_r
     scheduled_for_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
     job_row = rows.changed_job(job_row, state=rows.JOB_FIRED)
     if not start_deadline.is_over(context, profile, scheduled_for_ms, _OF_SCHEDULE):
-        # As in a batch: what runs beside it, such as a trigger, is no reason for its only time to be skipped.
+        # Another execution, such as a trigger's, is no reason to skip a one-off's only time. A batch agrees.
         overlap.start(context, job_key, job_row, scheduled_for_ms, _OF_SCHEDULE, ignore_overlap=True)
         return
-    # What became of a one-off is told by its execution.
+    # A one-off's execution tells its outcome.
     execution_key, job_row = spawn(context, job_key, job_row, scheduled_for_ms, _OF_SCHEDULE)
     execution_row = context.executions.get_all([execution_key])[0]
     revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)

@@ -1,4 +1,4 @@
-"""What CreateJobs does about jobs that depend on others: checked before anything is written, then written."""
+"""The dependent jobs of a CreateJobs: checked before anything is written, then written."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -34,15 +34,15 @@ class _Upstreams:
     """The jobs outside of the command that jobs of it depend on."""
 
     recurring: set[bytes] = field(default_factory=set)
-    # Of these, those that will not run again.
+    # The upstreams among them that will not run again.
     gone: list[bytes] = field(default_factory=list)
-    # Of those that run once, and have.
+    # The outcomes of the one-off upstreams that have ended.
     outcomes: dict[bytes, Outcome] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What is to be written for the jobs that depend on others, by their positions in the command."""
+    """The writes for the dependent jobs, by their positions in the command."""
 
     rules: dict[int, int]
     # Keys of jobs outside of the command, and positions in it.
@@ -125,14 +125,14 @@ def write(context: ApplyContext, plan: Plan, first: int) -> None:
     for work in met:
         context.graph.add(work)
     for upstream in plan.upstreams.gone:
-        # Those that were there before have been told, which does no harm.
+        # Earlier dependents are told a second time, which does no harm.
         context.graph.add(Work(WorkKind.GONE, keys.unpack_id(upstream)))
 
 
 def _edges(
     command: command_pb2.CreateJobs, rules: dict[int, int]
 ) -> tuple[dict[int, list[bytes]], dict[int, list[int]]]:
-    """What each job depends on. Raises InvalidField."""
+    """The upstreams of each job, outside and inside the command. Raises InvalidField."""
     outside, inside, total, count = {}, {}, 0, len(command.jobs)
     for number in rules:
         job, where = command.jobs[number], f"jobs[{number}].dependencies"

@@ -185,8 +185,7 @@ def judge(context: ApplyContext, job_key: bytes, after_ms: int, limit: int) -> t
 
 
 def left_queue(context: ApplyContext, job_key: bytes, instance_ms: int, execution: int) -> int:
-    """What an instance had started, and waited in the overlap queue, is that execution now, or skipped if 0; the steps
-    taken."""
+    """Notes that an instance's occurrence has left the overlap queue as `execution` (0: skipped); the steps taken."""
     waiting = _load(context, job_key)
     value = context.writer.get(context.tables.waits, job_key + keys.pack_id(instance_ms))
     if waiting is None or value is None:

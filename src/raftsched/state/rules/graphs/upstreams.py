@@ -11,7 +11,7 @@ from raftsched.v1 import worker_pb2
 
 # Looked up for one lease: more would hold up everything else that waits for its turn.
 MAX_AT_ONCE = 5_000
-# What one of them takes in a message to a worker, its name included.
+# The size of one upstream in a message to a worker, its name included.
 BYTES_EACH = 64
 
 _WORKFLOW = bytes((keys.EXTRA_WORKFLOW,))

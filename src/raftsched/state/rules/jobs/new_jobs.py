@@ -30,7 +30,7 @@ class InternedSchedule:
 
 
 def tick_table(rules: command_pb2.TickRules, *, is_final: bool = False) -> meta_rows.TickTableRow:
-    """As the store keeps it."""
+    """The stored form of a table's versions."""
     return meta_rows.TickTableRow(is_final, rules.calendars_version, rules.time_zone_database)
 
 

@@ -1,4 +1,4 @@
-"""Which of the ticks that have come due for a job run, and which are passed over: pauses, outages and overload.
+"""Chooses which of a job's due ticks run and which are passed over, after pauses, outages and overload.
 
 An occurrence is missed when it fires more than a second after it was due. A job catches up with at most its latest
 10,000 ticks, whatever its policy: the work is bounded however long it stood still.
@@ -43,7 +43,7 @@ def plan(
     fire_ms: int | None = tick_ms if missed < kept else timetable.back(latest_ms, kept - 1)
     forgotten = timetable.forgotten_after(tick_ms, number) if fire_ms == tick_ms and number is not None else 0
     if forgotten:
-        # What follows could neither run nor be counted once this one has run.
+        # Later ticks could neither run nor be counted once this one has run.
         fire_ms = timetable.after(tick_ms)
         if fire_ms is not None and fire_ms > until_ms:
             # It has come, but by its jitter the job is due later: until then it waits for that one.

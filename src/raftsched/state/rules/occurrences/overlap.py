@@ -21,7 +21,7 @@ from raftsched.v1 import execution_pb2, job_pb2, worker_pb2
 # Unfinished executions of one job that one occurrence replaces; more can only come from replays and triggers that
 # were to ignore the policy, and the next occurrence goes on with them.
 REPLACE_AT_ONCE = 1_000
-# What these start stands in an index, since its times need not ascend with the executions' ids.
+# Executions of other causes stand in an index, since their times need not ascend with their ids.
 _OF_SCHEDULE = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE)
 _SKIP = job_pb2.OVERLAP_POLICY_SKIP
 _ALLOW = job_pb2.OVERLAP_POLICY_ALLOW
@@ -70,7 +70,7 @@ def start(
             start_deadline.watch_waiting(context, settings, job_key, place, scheduled_for_ms, cause)
             return Start(None, queued=True, skipped=False, job_row=job_row)
         if settings.overlap == _REPLACE and _replace(context, job_key):
-            # What followed the cancelling may have changed the job.
+            # The cancelling may have changed the job.
             job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
     execution_key, job_row = _spawn(context, settings, job_key, job_row, scheduled_for_ms, cause, profile, payload)
     return Start(execution_key, queued=False, skipped=False, job_row=job_row)
@@ -93,7 +93,7 @@ def is_refused(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
 def start_waiting(context: ApplyContext, job_key: bytes) -> None:
     """Starts the next occurrence of the job's overlap queue, if nothing of the job is unfinished and it is not paused.
 
-    Those whose start deadline is over are recorded as skipped on the way.
+    Occurrences past their start deadline are recorded as skipped on the way.
     """
     if _is_busy(context, job_key):
         return
@@ -131,7 +131,7 @@ def drop_waiting(context: ApplyContext, job_key: bytes, job_row: bytes, reason: 
 
 
 def _tell_instance(context: ApplyContext, job_key: bytes, occurrence: overlap_queue.Waiting, execution: int) -> None:
-    """Of a job that waits for others: what became of an occurrence of the queue, execution 0 if it was skipped."""
+    """Tells a dependent job which execution its queued occurrence became; 0 if it was skipped."""
     if occurrence.cause == execution_pb2.EXECUTION_CAUSE_DEPENDENCY:
         job = keys.unpack_id(job_key)
         context.graph.add(Work(WorkKind.LEFT_QUEUE, job, occurrence.scheduled_for_ms, execution))
@@ -167,7 +167,7 @@ def policy_changed(context: ApplyContext, job_key: bytes, before: bytes, job_row
 
 
 def follow_ends(context: ApplyContext, ended: EndedExecutions, _status: ExecutionState) -> None:
-    """What has ended is not unfinished any more; of the jobs with a queue the next one starts."""
+    """Takes ended executions off the unfinished list, and starts the next occurrence of each overlap queue."""
     if not unfinished.any_tracked(context):
         return
     profile, tracked = context.catalog.profile, context.tracked

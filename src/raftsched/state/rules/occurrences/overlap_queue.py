@@ -28,7 +28,7 @@ class Waiting:
 
 
 def of_job(context: ApplyContext, job_key: bytes, limit: int | None = None) -> list[Waiting]:
-    """Those of a job in their order, up to `limit`."""
+    """A job's queued occurrences in their order, up to `limit`."""
     prefix = keys.extra(job_key, keys.EXTRA_WAITING)
     found: list[Waiting] = []
     cursor = context.writer.cursor(context.tables.extras)

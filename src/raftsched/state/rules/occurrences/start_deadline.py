@@ -34,7 +34,7 @@ def watch(context: ApplyContext, settings: Profile, execution_key: bytes, schedu
 
 
 def watch_again(context: ApplyContext, given_back: Sequence[Segment]) -> None:
-    """Of executions that a worker gave back unbegun: the deadline of some may have been over while it held them."""
+    """Watches executions that a worker gave back unbegun: a deadline may have passed while it held them."""
     if any(traits.start_deadline_ms for traits in context.catalog.traits(tally(given_back))):
         for execution_key, execution_row in [item for one in given_back for item in one.items()]:
             settings = context.catalog.profile(execution_row[rows.EXECUTION_PROFILE])
@@ -66,7 +66,7 @@ def record(context: ApplyContext, job_key: bytes, job_row: bytes, scheduled_for_
 def without_expired(
     context: ApplyContext, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]
 ) -> tuple[list[bytes], list[bytes]]:
-    """Of executions that have left the ready queue to be leased, those that still may start; the others are ended."""
+    """The executions taken for a lease that may still start; the others are ended."""
     kept = []
     for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
         if _has_expired(context, execution_row):

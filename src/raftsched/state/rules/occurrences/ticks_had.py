@@ -15,7 +15,7 @@ _NOT_OF_SCHEDULE = (
 
 
 def settled_until_ms(context: ApplyContext, job_key: bytes, job_row: bytes) -> int:
-    """Now, or a later tick that the job (its key and row) has had already. What was due has been fired."""
+    """Now, or a later tick that the job (its key and row) has had already. The job's due ticks have been fired."""
     now_ms = context.now_ms
     scheduled_for_ms = keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR])
     if job_row[rows.JOB_SCHEDULE] == rows.NO_SCHEDULE or scheduled_for_ms <= now_ms:

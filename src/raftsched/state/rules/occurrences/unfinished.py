@@ -1,7 +1,7 @@
-"""Which executions of a job are not finished, for the jobs of which that has to be known.
+"""The unfinished executions of the jobs that need them tracked.
 
-Those are the jobs whose overlap policy asks for it at every occurrence (Profile.tracks_unfinished), and for a while
-those of `context.tracked`. Of any other job with the policy SKIP only the newest execution can be unfinished.
+A job needs that if its overlap policy asks at every occurrence (Profile.tracks_unfinished), or while it is in
+`context.tracked`. Any other job with the policy SKIP can have only its newest execution unfinished.
 """
 
 from raftsched.model import limits
@@ -11,7 +11,7 @@ from raftsched.store import keys, rows
 from raftsched.store.meta import meta_keys
 from raftsched.store.writer import has_so_many
 
-# Executions of one job that one command looks at. Of a job with more, those under way that it does not come to are
+# Executions of one job that one command looks at. If a job has more, the others under way are
 # found when their turn comes.
 MAX_EXECUTIONS = limits.HISTORY_SEARCH_MAX
 
@@ -49,7 +49,7 @@ def _search(context: ApplyContext, newest: bytes, limit: int) -> tuple[list[Exec
             break
         execution_row = context.executions.get(execution_key)
         if execution_row is None:
-            # What came before is over: it is not kept any more, but for dead letters.
+            # Earlier executions are finished, and only their dead letters are kept.
             return found, False
         if execution_row[rows.EXECUTION_STATUS] not in IS_TERMINAL:
             found.append((execution_key, execution_row))

@@ -1,7 +1,7 @@
-"""Which callers' commands add to what the nodes hold, and which of those only repeat what was carried out before.
+"""The callers' commands that add to the nodes' data, and whether one only repeats an earlier command.
 
-What is not here ends work, removes it, or changes what there is: that goes on when the disks are nearly full, and so
-does all that the nodes and workers do themselves.
+All other commands end, remove or change existing work. They go on when the disks are nearly full, and so do the
+commands of nodes and workers.
 """
 
 from raftsched.internal.v1 import command_pb2
@@ -26,7 +26,7 @@ def adds_work(command: command_pb2.Command) -> bool:
 
 
 def is_repeated(view: View, command: command_pb2.Command) -> bool:
-    """Of a command that adds work: whether it would only be answered, with what came of it before or a conflict."""
+    """Whether a command that adds work would only be answered, with its earlier result or a conflict."""
     if command.HasField("replay_dead_letters"):
         found = ExecutionReader(view)
         asked = id_columns.split_ids(command.replay_dead_letters.executions)

@@ -1,4 +1,4 @@
-"""Which request created which jobs: an idempotency key answers a repeated request with what the first one did."""
+"""Idempotency keys of creates: a repeated request gets the jobs that the first one created."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -35,7 +35,7 @@ def remember(context: ApplyContext, namespace: str, key: str, fingerprint: bytes
 
 
 def find_each(context: ApplyContext, wanted: Sequence[bytes]) -> dict[bytes, Known]:
-    """As `find`, by keys as the store has them: those that were used."""
+    """Like `find`, for many keys in their stored form; unused keys are left out."""
     found = {}
     for key, value in context.writer.get_many(context.tables.idempotency, wanted):
         fingerprint, first, count, _ = rows.IDEMPOTENCY.unpack(value)
@@ -44,7 +44,7 @@ def find_each(context: ApplyContext, wanted: Sequence[bytes]) -> dict[bytes, Kno
 
 
 def remember_each(context: ApplyContext, own: Sequence[bytes], fingerprints: Sequence[bytes], first: int) -> None:
-    """As `remember`, of one job for each of these keys, which are as the store has them; `first` is the first's id."""
+    """Like `remember`, with one job for each stored key; `first` is the first job's id."""
     now_ms = context.now_ms
     values = [rows.IDEMPOTENCY.pack(one, job, 1, now_ms) for job, one in enumerate(fingerprints, first)]
     context.writer.put_many(context.tables.idempotency, own, values)

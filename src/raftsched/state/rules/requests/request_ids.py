@@ -1,8 +1,8 @@
 """Calls that are carried out once: a copy that comes later, whatever has happened since, changes nothing.
 
-Most commands are harmless when they are repeated at once, but a pause that arrives again after the resume is not. What
-succeeded is remembered by the request_id of its caller, beside the keys of jobs and for as long. What was refused is
-not: it may be tried again.
+Most commands are harmless when they are repeated at once, but a pause that arrives again after the resume is not. A
+successful call is remembered by its request_id, beside the keys of jobs and for as long. A refused call is not: it may
+be tried again.
 """
 
 from collections.abc import Callable

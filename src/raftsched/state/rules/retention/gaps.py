@@ -25,11 +25,11 @@ def newest_left(context: ApplyContext, job_key: bytes, newest: bytes) -> bytes:
 
 
 class Gaps:
-    """What one command, which removes executions in order of id, leaves of the ways back to older ones."""
+    """The gaps that one command, which removes executions in order of id, leaves in the links to older ones."""
 
     def __init__(self, context: ApplyContext) -> None:
         self._context = context
-        # Those that the command removes, with what is left before each.
+        # The executions that the command removes, each with the one that is left before it.
         self._gone: dict[bytes, bytes] = {}
         self._open: dict[bytes, bytes] = {}
 

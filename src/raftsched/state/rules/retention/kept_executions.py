@@ -13,7 +13,7 @@ _ROW = struct.Struct(">QQQII")
 
 
 def oldest_kept(context: ApplyContext, job_key: bytes) -> int:
-    """What was found last for the job; 0: all are kept, or nobody has looked yet."""
+    """The job's oldest kept execution at the last look; 0: all are kept, or nobody has looked yet."""
     value = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_RETENTION))
     return keys.unpack_id(value[: keys.ID_BYTES]) if value is not None else 0
 

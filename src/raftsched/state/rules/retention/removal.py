@@ -47,14 +47,14 @@ def remove_executions(context: ApplyContext, execution_keys: Sequence[bytes], ex
 
 
 def remove_closed_job(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
-    """As remove_closed_jobs, for one."""
+    """Like remove_closed_jobs, for one job."""
     remove_closed_jobs(context, {job_key: job_row}, {})
 
 
 def remove_closed_jobs(context: ApplyContext, jobs: Mapping[bytes, bytes], last_rows: Mapping[bytes, bytes]) -> None:
     """Jobs, with their rows, that have run their only time or are cancelled, and have no executions any more.
 
-    What they skipped goes later: such rows are removed when their job is not found. `last_rows` has the rows of the
+    Their skipped ranges go later, when a pass does not find their job. `last_rows` has the rows of the
     executions that have just been removed, by key.
     """
     job_keys = sorted(jobs)
