@@ -10,6 +10,8 @@ from hypothesis import settings
 
 from tests.waiting import PATIENCE
 
+pytest_plugins = ["tests.selection"]
+
 Report = TypeVar("Report", pytest.TestReport, pytest.CollectReport)
 
 # These limits end a test that hangs. They include its fixtures, which may have to download a program first.

@@ -1,13 +1,15 @@
-"""The suite's own rules: waits have deadlines, tests have time limits, and CI skips nothing."""
+"""The suite's own rules: waits have deadlines, tests have time limits, CI skips nothing, and no order drops a test."""
 
 import asyncio
 import os
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
+from tests.selection import TESTS, quick_sample, slow_first
 from tests.waiting import DEADLINE_S, DeadlinePassed, eventually, until
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -58,3 +60,25 @@ def test_every_kind_of_skip_fails_in_ci(tmp_path: Path, ci: str, summary: str) -
 def test_a_test_that_hangs_ends_at_a_limit_that_follows_the_patience(tmp_path: Path) -> None:
     files = {"test_hangs.py": "import signal\ndef test_hangs(): signal.pause()"}
     assert "Timeout (>0.6s)" in outcome_of(tmp_path, files, RAFTSCHED_TEST_PATIENCE="0.001")
+
+
+def item(nodeid: str, marker: str = "") -> SimpleNamespace:
+    return SimpleNamespace(nodeid=nodeid, path=TESTS / nodeid.partition("::")[0], get_closest_marker=marker.__eq__)
+
+
+def test_the_quick_run_has_all_checks_and_the_first_cheap_functions_of_each_file() -> None:
+    costly = [item("unit/a.py::nodes", "cluster"), item("unit/a.py::examples", "hypothesis")]
+    cases = [item(f"unit/a.py::f{function}[{case}]") for function in range(7) for case in range(2)]
+    other, checks = item("unit/b.py::f0"), [item(f"unit/test_house.py::f[{case}]") for case in range(7)]
+    assert quick_sample([*costly, *cases, other, *checks]) == [*checks, *cases[:10:2], other]
+
+
+@pytest.mark.parametrize("processes", [1, 2, 3, 16])
+@pytest.mark.parametrize("unit_tests", [0, 3, 50])
+def test_every_order_holds_each_test_once(processes: int, unit_tests: int) -> None:
+    counts = {"cluster": 9, "released": 1, "sim": 4, "unit": unit_tests}
+    items = [item(f"{folder}/a.py::f{number}") for folder, count in counts.items() for number in range(count)]
+    ordered = [one.nodeid for one in slow_first(items, processes)]
+    assert sorted(ordered) == sorted(one.nodeid for one in items)
+    if (processes, unit_tests) == (2, 50):
+        assert (ordered[0], ordered[32]) == ("cluster/a.py::f0", "sim/a.py::f0")

@@ -1,0 +1,65 @@
+"""Chooses the tests of `--quick`, and orders a parallel run so that its slow tests start first."""
+
+import os
+from collections import defaultdict
+from pathlib import Path
+
+import pytest
+
+TESTS = Path(__file__).resolve().parent
+UNIT = TESTS / "unit"
+# Lint, format, types, layers and the manual's links.
+REPOSITORY_CHECKS = (UNIT / "test_house.py", UNIT / "test_docs.py")
+QUICK_FUNCTIONS_OF_A_FILE = 5
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--quick", action="store_true", help="check the repository, and sample every file of unit tests")
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    return True if config.getoption("quick") and collection_path.parent == TESTS and collection_path != UNIT else None
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if config.getoption("quick"):
+        chosen = quick_sample(items)
+        config.hook.pytest_deselected(items=list(set(items) - set(chosen)))
+        items[:] = chosen
+    items[:] = slow_first(items, int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1")))
+
+
+def quick_sample(items: list[pytest.Item]) -> list[pytest.Item]:
+    """The repository's checks, then the first case of each file's first functions. Files begin with the common cases.
+
+    Tests that start a cluster or draw examples take too long.
+    """
+    cases: dict[Path, dict[str, pytest.Item]] = defaultdict(dict)
+    for item in items:
+        if item.path not in REPOSITORY_CHECKS and not any(map(item.get_closest_marker, ("cluster", "hypothesis"))):
+            cases[item.path].setdefault(item.nodeid.partition("[")[0], item)
+    checks = [item for item in items if item.path in REPOSITORY_CHECKS]
+    return checks + [item for firsts in cases.values() for item in list(firsts.values())[:QUICK_FUNCTIONS_OF_A_FILE]]
+
+
+def slow_first(items: list[pytest.Item], processes: int) -> list[pytest.Item]:
+    """Begins each process's share with whole folders of slow tests, and fills it up with unit tests.
+
+    xdist cuts the list into equal shares, and an idle process takes from the end of another's. Tests that wait for
+    nodes then run beside tests that compute, and a folder's browser or cluster is rarely started twice.
+    """
+    folders: dict[str, list[pytest.Item]] = defaultdict(list)
+    for item in items:
+        folders[item.path.relative_to(TESTS).parts[0] if item.path.is_relative_to(TESTS) else ""].append(item)
+    fill = folders.pop(UNIT.name, [])
+    slow = sorted(folders.values(), key=len, reverse=True)
+    ordered: list[pytest.Item] = []
+    end = 0
+    for share in range(processes):
+        end += (len(items) - end) // (processes - share)
+        ordered += [item for folder in slow[share::processes] for item in folder]
+        room = max(0, end - len(ordered))
+        ordered += fill[:room]
+        del fill[:room]
+    return ordered + fill
