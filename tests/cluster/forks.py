@@ -1,6 +1,7 @@
 """Starts `raftsched` by forking a process that has imported it already. Imports are most of the cost of a node's start.
 
 `python -m tests.cluster.forks` is such a parent. It reads one JSON request a line, and answers each with a line.
+It also runs in the environments of earlier releases.
 """
 
 import atexit
@@ -18,11 +19,6 @@ from pathlib import Path
 from typing import Any
 
 MAIN = "raftsched.cli.main"
-COMMAND = [sys.executable, "-m", MAIN]
-_MODULES = {
-    "node": ("raftsched.cli.node.command", "raftsched.api.run"),
-    "worker": ("raftsched.cli.worker.command",),
-}
 # The loader and the interpreter read these variables when a program starts, so a fork would ignore them.
 _READ_AT_START = ("LD_", "PYTHON", "GRPC_")
 
@@ -31,7 +27,7 @@ def can_fork(command: Sequence[str], environment: Mapping[str, str]) -> bool:
     """Whether a fork can stand for this command. Benchmarks measure starts and memory, so only tests fork."""
     return (
         "pytest" in sys.modules
-        and any(list(command[: len(COMMAND) + 1]) == [*COMMAND, kind] for kind in _MODULES)
+        and list(command[1:4]) in (["-m", MAIN, "node"], ["-m", MAIN, "worker"])
         and not any(name.startswith(_READ_AT_START) for name in environment)
     )
 
@@ -42,9 +38,9 @@ class Fork:
     def __init__(
         self, name: str, command: Sequence[str], cwd: Path, environment: Mapping[str, str], log_path: Path
     ) -> None:
-        arguments = command[len(COMMAND) :]
+        python, _, _, *arguments = command
         # Forks share their parent's hashes of strings. Nodes must not, or they would agree on the order of a set.
-        self._parent = _parent(cwd, arguments[0], name if arguments[0] == "node" else "")
+        self._parent = _parent(python, cwd, arguments[0], name if arguments[0] == "node" else "")
         self.pid: int = self._parent.ask(arguments=arguments, environment=environment, log=str(log_path))
         self.returncode: int | None = None
 
@@ -58,9 +54,9 @@ class Fork:
 class _Parent:
     """The test's end of a forking process, which ends when its input is closed."""
 
-    def __init__(self, cwd: Path, kind: str) -> None:
+    def __init__(self, python: str, cwd: Path, kind: str) -> None:
         self.lock = threading.RLock()
-        command = [sys.executable, "-m", __name__, kind]
+        command = [python, "-m", __name__, kind]
         self._popen = subprocess.Popen(command, cwd=cwd, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         atexit.register(self._popen.communicate)
 
@@ -73,8 +69,19 @@ class _Parent:
 
 
 @functools.cache
-def _parent(cwd: Path, kind: str, _name: str) -> _Parent:
-    return _Parent(cwd, kind)
+def _parent(python: str, cwd: Path, kind: str, _name: str) -> _Parent:
+    return _Parent(python, cwd, kind)
+
+
+def _load(kind: str) -> None:
+    """Imports the code of `raftsched node` or `raftsched worker`."""
+    importlib.import_module(MAIN).main.commands.get(kind)
+    if kind == "node":
+        importlib.import_module("raftsched.api.run")
+    # Each fork runs this module anew, as its main module.
+    del sys.modules[MAIN]
+    # A collection in a fork would write to all of these objects, and so copy their pages.
+    gc.freeze()
 
 
 def _serve() -> dict[str, Any] | None:
@@ -103,9 +110,6 @@ def _become(arguments: list[str], environment: dict[str, str], log: str) -> None
 
 
 if __name__ == "__main__":
-    for module in _MODULES[sys.argv[1]]:
-        importlib.import_module(module)
-    # A collection in a fork would write to all of these objects, and so copy their pages.
-    gc.freeze()
+    _load(sys.argv[1])
     if wanted := _serve():
         _become(**wanted)
