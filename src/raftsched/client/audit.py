@@ -49,7 +49,7 @@ class AuditRecord:
     id: int
     time: datetime
     caller: Caller
-    # The kind of thing and the deed, such as "job.pause".
+    # The kind of thing and the action, such as "job.pause".
     action: str
     namespace: str
     name: str

@@ -14,7 +14,7 @@ from raftsched.v1 import bulk_pb2
 
 
 class BulkKind(StrEnum):
-    """The deed of a bulk action. Each kind takes only the items that it can change."""
+    """The kind of a bulk action. Each kind takes only the items that it can change."""
 
     UNSPECIFIED = "UNSPECIFIED"
     REPLAY_DEAD_LETTERS = "REPLAY_DEAD_LETTERS"
@@ -57,7 +57,7 @@ class BulkRefusal:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BulkAction:
-    """One deed for everything that matches a filter."""
+    """One action for everything that matches a filter."""
 
     id: int
     kind: BulkKind

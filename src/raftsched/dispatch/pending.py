@@ -74,7 +74,7 @@ class PendingTable:
         waiter.on_result(result)
         return True
 
-    def is_of_this_run(self, request: int) -> bool:
+    def is_of_this_process(self, request: int) -> bool:
         """False for what this node asked for before it restarted."""
         return self._first_request <= request < self._next_request
 

@@ -272,7 +272,7 @@ class Engine:
             self._verifications.start()
         for request, result in effects.results:
             # A lease that an earlier process of this node took may have reached a worker: its heartbeats tell.
-            if not self._pending.resolve(request, result) and self._pending.is_of_this_run(request):
+            if not self._pending.resolve(request, result) and self._pending.is_of_this_process(request):
                 self._give_back_orphan(result)
         self.lease_pump.applied(own=any(not isinstance(result, Leased) for _, result in effects.results))
         for ended in effects.leases_ended:

@@ -45,7 +45,7 @@ class _Found:
 
 
 @dataclass(slots=True, eq=False)
-class _Run:
+class _Check:
     """One verification on this node. `state` is a raftsched.v1.VerificationState."""
 
     index: int
@@ -83,7 +83,7 @@ class Verifications:
         self._clock = clock
         self._background = background
         self._share = share
-        self._run: _Run | None = None
+        self._check: _Check | None = None
         # The views of the reading under way, and of readings that wait for a cancelled one to end.
         self._held: list[HeldView] = []
         # Peer -> the index and hash of the newest verification that it has completed.
@@ -91,16 +91,16 @@ class Verifications:
 
     def start(self) -> None:
         """The entry just applied asks for it. Commits, so that a reader sees exactly this state."""
-        if self._run is not None:
-            self._run.cancelled.set()
+        if self._check is not None:
+            self._check.cancelled.set()
         self._machine.commit()
-        run = self._run = _Run(self._machine.applied_index, self._clock.monotonic())
-        logger.info("verifying state and log", extra={"index": run.index})
+        check = self._check = _Check(self._machine.applied_index, self._clock.monotonic())
+        logger.info("verifying state and log", extra={"index": check.index})
         held = self._store.hold()
         self._held.append(held)
-        pace = _Pace(run.cancelled, held, self._share, self._store.path)
+        pace = _Pace(check.cancelled, held, self._share, self._store.path)
         self._background.submit(
-            partial(_read, held, self._store.path, self._log, pace), partial(self._finished, run, held)
+            partial(_read, held, self._store.path, self._log, pace), partial(self._finished, check, held)
         )
 
     def poll(self) -> None:
@@ -114,84 +114,86 @@ class Verifications:
 
     def report(self) -> report_pb2.Verified | None:
         """This node's hash, for the others to compare with."""
-        if self._run is None or self._run.found is None:
+        if self._check is None or self._check.found is None:
             return None
-        return report_pb2.Verified(index=self._run.index, content_hash=self._run.found.content_hash)
+        return report_pb2.Verified(index=self._check.index, content_hash=self._check.found.content_hash)
 
     @property
     def began_s(self) -> float | None:
         """The start of the newest verification, by the monotonic clock; None: there was none since the node's start."""
-        return self._run.began_s if self._run is not None else None
+        return self._check.began_s if self._check is not None else None
 
     @property
     def problem(self) -> str:
         """Why this node must not serve any more; empty when there is no reason."""
-        return self._run.problem if self._run is not None and self._run.state in _DAMAGED else ""
+        return self._check.problem if self._check is not None and self._check.state in _DAMAGED else ""
 
     def view(self) -> VerificationView | None:
-        run = self._run
-        if run is None:
+        check = self._check
+        if check is None:
             return None
-        found = run.found or _Found(b"", 0, 0)
+        found = check.found or _Found(b"", 0, 0)
         return VerificationView(
-            index=run.index,
-            state=run.state,
+            index=check.index,
+            state=check.state,
             content_hash=found.content_hash.hex(),
             state_rows=found.rows,
             log_entries=found.log_entries,
-            duration_ms=run.duration_ms,
-            problem=run.problem,
-            same=run.same,
-            other=run.other,
+            duration_ms=check.duration_ms,
+            problem=check.problem,
+            same=check.same,
+            other=check.other,
         )
 
     def close(self) -> None:
         """Ends what runs, and waits for it."""
-        if self._run is not None:
-            self._run.cancelled.set()
+        if self._check is not None:
+            self._check.cancelled.set()
         self._background.close()
         for held in self._held:
             held.close()
 
-    def _finished(self, run: _Run, held: HeldView, found: _Found | None, error: Exception | None) -> None:
+    def _finished(self, check: _Check, held: HeldView, found: _Found | None, error: Exception | None) -> None:
         held.close()
         self._held.remove(held)
-        run.duration_ms = round((self._clock.monotonic() - run.began_s) * 1000)
+        check.duration_ms = round((self._clock.monotonic() - check.began_s) * 1000)
         if isinstance(error, StoreCorrupt):
-            run.state, run.problem = cluster_pb2.VERIFICATION_STATE_DAMAGED, error.message
+            check.state, check.problem = cluster_pb2.VERIFICATION_STATE_DAMAGED, error.message
         elif isinstance(error, _CancelledError | OSError):
-            run.state, run.problem = cluster_pb2.VERIFICATION_STATE_CANCELLED, str(error)
+            check.state, check.problem = cluster_pb2.VERIFICATION_STATE_CANCELLED, str(error)
         elif error is not None:
             raise error
         else:
-            run.found = found
-        if run.state == cluster_pb2.VERIFICATION_STATE_CANCELLED and run.problem:
-            logger.warning("gave up verifying state and log: %s", run.problem, extra={"index": run.index})
-        elif run is self._run:
+            check.found = found
+        if check.state == cluster_pb2.VERIFICATION_STATE_CANCELLED and check.problem:
+            logger.warning("gave up verifying state and log: %s", check.problem, extra={"index": check.index})
+        elif check is self._check:
             self._judge()
-            logger.info("verified state and log", extra={"index": run.index, "duration_ms": run.duration_ms})
+            logger.info("verified state and log", extra={"index": check.index, "duration_ms": check.duration_ms})
 
     def _judge(self) -> None:
-        run = self._run
+        check = self._check
         # A majority's verdict stands when the peers go on to their next verification.
-        if run is None or run.found is None or run.state not in _UNDECIDED:
+        if check is None or check.found is None or check.state not in _UNDECIDED:
             return
-        hashes = {peer: told for peer, (index, told) in self._peers.items() if index == run.index}
-        hashes[self._node_id] = own = run.found.content_hash
+        hashes = {peer: told for peer, (index, told) in self._peers.items() if index == check.index}
+        hashes[self._node_id] = own = check.found.content_hash
         members = self._members()
         votes = Counter(told for peer, told in hashes.items() if peer in members)
         # None when this node has no vote and has not heard from those that have one.
         winner, count = max(votes.items(), key=lambda vote: vote[1], default=(own, 0))
-        run.same = tuple(sorted(peer for peer, told in hashes.items() if told == own))
-        run.other = tuple(sorted(peer for peer, told in hashes.items() if told != own))
+        check.same = tuple(sorted(peer for peer, told in hashes.items() if told == own))
+        check.other = tuple(sorted(peer for peer, told in hashes.items() if told != own))
         # Less than a majority decides nothing: of two nodes that differ either may be the damaged one.
         if count <= len(members) // 2:
-            run.state = cluster_pb2.VERIFICATION_STATE_ALONE
+            check.state = cluster_pb2.VERIFICATION_STATE_ALONE
         elif winner == own:
-            run.state = cluster_pb2.VERIFICATION_STATE_SAME
+            check.state = cluster_pb2.VERIFICATION_STATE_SAME
         else:
-            run.state = cluster_pb2.VERIFICATION_STATE_DIFFERS
-            run.problem = f"the content of {self._store.path / 'data.mdb'} differs from that of a majority of the nodes"
+            check.state = cluster_pb2.VERIFICATION_STATE_DIFFERS
+            check.problem = (
+                f"the content of {self._store.path / 'data.mdb'} differs from that of a majority of the nodes"
+            )
 
 
 class _Pace:

@@ -59,8 +59,8 @@ class RaftLog:
         self._sizes: deque[int] = deque()
         self._bytes = 0
         # Where each term begins: its first index, and the term. Answers term_at without reading.
-        self._run_starts: list[int] = []
-        self._run_terms: list[int] = []
+        self._term_starts: list[int] = []
+        self._terms: list[int] = []
         self._changes: list[Change] = []
         self._must_flush = False
         self._submitted = 0
@@ -178,7 +178,7 @@ class RaftLog:
 
     @property
     def last_term(self) -> int:
-        return self._run_terms[-1] if self._run_terms else self._state.base_term
+        return self._terms[-1] if self._terms else self._state.base_term
 
     @property
     def size_bytes(self) -> int:
@@ -194,7 +194,7 @@ class RaftLog:
             return self._state.base_term
         if not self._state.base_index < index <= self._last_index:
             return None
-        return self._run_terms[bisect_right(self._run_starts, index) - 1]
+        return self._terms[bisect_right(self._term_starts, index) - 1]
 
     def entries(self, first: int, max_bytes: int, last: int | None = None) -> list[LogEntry]:
         """From `first` on, at least one if there is one, else as many as fit into `max_bytes`."""
@@ -288,8 +288,8 @@ class RaftLog:
         for gone in range(index, self._last_index + 1):
             self._bytes -= self._sizes.pop()
             self._uncache(gone)
-        keep = bisect_right(self._run_starts, index - 1)
-        del self._run_starts[keep:], self._run_terms[keep:]
+        keep = bisect_right(self._term_starts, index - 1)
+        del self._term_starts[keep:], self._terms[keep:]
         self._last_index = index - 1
         self._cache_first = min(self._cache_first, index)
         # A write in flight still carries the old entries for these indexes.
@@ -309,13 +309,13 @@ class RaftLog:
         for gone in range(base + 1, index + 1):
             self._bytes -= self._sizes.popleft()
             self._uncache(gone)
-        drop = bisect_right(self._run_starts, index)
+        drop = bisect_right(self._term_starts, index)
         if drop:
-            self._run_starts[drop - 1] = index + 1
-            del self._run_starts[: drop - 1], self._run_terms[: drop - 1]
+            self._term_starts[drop - 1] = index + 1
+            del self._term_starts[: drop - 1], self._terms[: drop - 1]
             if index == self._last_index:
-                self._run_starts.clear()
-                self._run_terms.clear()
+                self._term_starts.clear()
+                self._terms.clear()
         self._cache_first = max(self._cache_first, index + 1)
         self._state = self._state._replace(base_index=index, base_term=term)
 
@@ -328,8 +328,8 @@ class RaftLog:
         self._must_flush = True
         self._cache.clear()
         self._sizes.clear()
-        self._run_starts.clear()
-        self._run_terms.clear()
+        self._term_starts.clear()
+        self._terms.clear()
         self._cached = self._bytes = 0
         self._last_index = index
         self._cache_first = index + 1
@@ -365,9 +365,9 @@ class RaftLog:
             self._cached -= len(entry.command)
 
     def _note_entry(self, index: int, term: int, size: int) -> None:
-        if not self._run_terms or self._run_terms[-1] != term:
-            self._run_starts.append(index)
-            self._run_terms.append(term)
+        if not self._terms or self._terms[-1] != term:
+            self._term_starts.append(index)
+            self._terms.append(term)
         self._sizes.append(size)
         self._bytes += size
         self._last_index = index

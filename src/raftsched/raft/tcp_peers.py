@@ -63,7 +63,7 @@ class _Caller:
     hello: peer_pb2.Hello
     connection: PeerConnection
     # The process, if any, whose connection this one's took the place of; and whether that one had taken its before.
-    replaced_run: int = 0
+    replaced_process: int = 0
     is_back: bool = False
 
 
@@ -358,14 +358,14 @@ class TcpPeers(PeerTransport):
         if not self._is_started or refusal is not None:
             self._refuse(connection, refusal or peer_pb2.Refusal(problem="this node stops"))
             return
-        replaced_run, is_back = 0, False
+        replaced_process, is_back = 0, False
         if (older := self._callers.get(hello.node)) is not None:
-            replaced_run, is_back = older.replaced_run, older.is_back
+            replaced_process, is_back = older.replaced_process, older.is_back
             if older.hello.run != hello.run:
-                replaced_run, is_back = older.hello.run, older.replaced_run == hello.run
+                replaced_process, is_back = older.hello.run, older.replaced_process == hello.run
             # The older connection's messages must not come after the new one's.
             self._forget(older)
-        caller = _Caller(PeerNode(hello.node), hello, connection, replaced_run, is_back)
+        caller = _Caller(PeerNode(hello.node), hello, connection, replaced_process, is_back)
         self._callers[hello.node] = caller
         self.peer_releases[hello.node] = release_of(hello)
         self._selector.register(connection, selectors.EVENT_READ, partial(self._hear, caller))
@@ -416,7 +416,7 @@ class TcpPeers(PeerTransport):
         one that is where the node's address leads stays; if that is not known, the one that was there first.
         """
         caller, link = self._callers.get(hello.node), self._links.get(hello.node)
-        if caller is None or caller.replaced_run != hello.run or caller.hello.run == hello.run:
+        if caller is None or caller.replaced_process != hello.run or caller.hello.run == hello.run:
             return False
         return caller.is_back or (link is not None and link.run == caller.hello.run)
 

@@ -25,7 +25,7 @@ JOB_SCHEDULE = slice(25, 29)
 JOB_CREATED_MS = slice(29, 37)
 JOB_CANCELLED_MS = slice(37, 45)
 JOB_NAME_BYTES = slice(45, 47)
-# Runs of fields, for batches and the etag. An execution's row repeats JOB_EXECUTION_HEAD after the job's key.
+# Spans of fields, for batches and the etag. An execution's row repeats JOB_EXECUTION_HEAD after the job's key.
 JOB_EXECUTION_HEAD = slice(JOB_LAST_EXECUTION.start, JOB_PROFILE.stop)
 JOB_PAYLOAD_AND_PROFILE = slice(JOB_SCHEDULED_FOR.stop, JOB_PROFILE.stop)
 JOB_PAYLOAD_TO_SCHEDULE = slice(JOB_SCHEDULED_FOR.stop, JOB_SCHEDULE.stop)

@@ -11,7 +11,7 @@ COMMENTS = {
     'raftsched.v1.CallerProof.CALLER_PROOF_CERTIFICATE': "The name is the subject of the client's certificate.",
     'raftsched.v1.CallerProof.CALLER_PROOF_TOKEN': 'The name is that of an HTTP token.',
     'raftsched.v1.AuditRecord.id': 'Later records have larger ids.',
-    'raftsched.v1.AuditRecord.action': 'The kind of thing and the deed, such as "job.pause" or "limit.put".',
+    'raftsched.v1.AuditRecord.action': 'The kind of thing and the action, such as "job.pause" or "limit.put".',
     'raftsched.v1.AuditRecord.namespace': 'The namespace and name of the changed thing at that time, if it has them.',
     'raftsched.v1.AuditRecord.job_id': 'The job that the call was about, or the first of several.',
     'raftsched.v1.AuditRecord.job_count': 'The number of those jobs. A bulk action has 0, and is still listed for each job that it changed.',

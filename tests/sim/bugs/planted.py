@@ -318,7 +318,7 @@ BUGS = (
     Bug(
         "leases too fast",
         "the look at a limit's bucket removed",
-        lambda: mock.patch.object(limits, "level_at", lambda row, _now_ms: row.burst * limits.EXECUTION),
+        lambda: mock.patch.object(limits, "content_at", lambda row, _now_ms: row.burst * limits.EXECUTION),
         "at once, is exceeded",
         (),
         client_pause_s=(0.02, 0.1),

@@ -36,16 +36,18 @@ class FeedWatch:
         view = machine.view()
         told: list[tuple[int, int, int]] = []
         added = 0
-        for block in feed_rows.blocks_of(view.get(view.tables.feed, keys.pack_id(machine.applied_index)) or b""):
-            if block.type in _STATES:
-                for first, jobs in block.pieces():
-                    told += [(number, job, block.type) for number, job in enumerate(id_columns.unpack_ids(jobs), first)]
-            elif block.type == event_pb2.EVENT_TYPE_JOB_CREATED:
-                added += len(block.jobs) // keys.ID_BYTES
-            elif block.type == event_pb2.EVENT_TYPE_JOB_DELETED:
-                added -= len(block.jobs) // keys.ID_BYTES
-            elif block.alert:
-                self._follow_alert(machine, block.type, alert_pb2.Alert.FromString(block.alert))
+        for section in feed_rows.sections_of(view.get(view.tables.feed, keys.pack_id(machine.applied_index)) or b""):
+            if section.type in _STATES:
+                for first, jobs in section.pieces():
+                    told += [
+                        (number, job, section.type) for number, job in enumerate(id_columns.unpack_ids(jobs), first)
+                    ]
+            elif section.type == event_pb2.EVENT_TYPE_JOB_CREATED:
+                added += len(section.jobs) // keys.ID_BYTES
+            elif section.type == event_pb2.EVENT_TYPE_JOB_DELETED:
+                added -= len(section.jobs) // keys.ID_BYTES
+            elif section.alert:
+                self._follow_alert(machine, section.type, alert_pb2.Alert.FromString(section.alert))
         # The sort is stable, so each execution's changes keep their order.
         if sorted(told, key=lambda one: one[0]) != sorted(self._expected, key=lambda one: one[0]):
             raise Violation(f"the feed tells {told} of an entry that did {self._expected}")

@@ -131,4 +131,4 @@ def test_a_command_that_the_replica_will_never_take_is_rejected_with_its_error()
 def test_requests_of_an_earlier_run_are_told_from_those_of_this_one(table: PendingTable) -> None:
     for _ in range(2):
         table.submit(tick(), 1, lambda _result: None, now_s=0, timeout_s=1)
-    assert [table.is_of_this_run(request) for request in (99, 100, 101, 102)] == [False, True, True, False]
+    assert [table.is_of_this_process(request) for request in (99, 100, 101, 102)] == [False, True, True, False]

@@ -80,7 +80,7 @@ def history(node: Node) -> tuple[dict[int, Any], Counter[Any]]:
         by_job[one.job] = row[:54], row[62:], results.get(key)
     events: Counter[Any] = Counter()
     for _, row in node.table("feed"):
-        for block in feed_rows.blocks_of(row):
+        for block in feed_rows.sections_of(row):
             for first, jobs in block.pieces():
                 for execution, job in enumerate(id_columns.unpack_ids(jobs), first):
                     assert not first or node.execution(execution).job == job

@@ -60,7 +60,7 @@ def test_lanes_sort_by_queue_then_from_the_highest_priority_down() -> None:
     ] * 6
     lane = lane_keys.lane(1, 9, 2, 3, 4, 5)
     assert (len(lane), lane_keys.lane_limited(lane + keys.pack_id(7))) == (lane_keys.LANE_BYTES, (3, 4, 5))
-    assert (lane + keys.pack_id(7))[lane_keys.RUN_FIRST] == keys.pack_id(7)
+    assert (lane + keys.pack_id(7))[lane_keys.RANGE_FIRST] == keys.pack_id(7)
 
 
 @given(st.binary(max_size=4), st.binary(max_size=6))

@@ -116,13 +116,13 @@ def ensured_record(result: apply_pb2.Ensured, change: command_pb2.Ensure, view: 
     """Describes an Ensure command from its plan. A command that only keeps the books has no action."""
     kind = apply_pb2.ResourceKind.Name(result.kind).removeprefix("RESOURCE_KIND_").lower()
     if result.outcome == apply_pb2.ENSURE_OUTCOME_PRUNED:
-        deed = "prune"
+        verb = "prune"
     elif kind in ("calendar", "limit"):
-        deed = "put"
+        verb = "put"
     elif not result.id:
-        deed = "replace" if result.outcome == apply_pb2.ENSURE_OUTCOME_REPLACED else "create"
+        verb = "replace" if result.outcome == apply_pb2.ENSURE_OUTCOME_REPLACED else "create"
     elif result.differences:
-        deed = "update"
+        verb = "update"
     else:
         return AuditRecord()
     changes = [AuditChange(field=one.field, before=one.before, after=one.after) for one in result.differences]
@@ -132,7 +132,7 @@ def ensured_record(result: apply_pb2.Ensured, change: command_pb2.Ensure, view: 
             if step in sizes:
                 one.before, one.after = map(size_text, sizes[step])
     record = AuditRecord(namespace=change.declaration.namespace, name=result.name, changes=changes)
-    record.action = f"{kind}.{deed}"
+    record.action = f"{kind}.{verb}"
     return without_payloads(record)
 
 
@@ -195,7 +195,7 @@ ACTION_NAMES = {
     *(action for action, _ in ACTIONS.values()),
     *(_bulk_name(kind) for kind in bulk_pb2.BulkKind.values() if kind),
     "workflow.create",
-    *(f"workflow.{deed}" for deed in ("resume", "cancel", "delete", "update", "replace")),
+    *(f"workflow.{verb}" for verb in ("resume", "cancel", "delete", "update", "replace")),
     *(f"{kind}.prune" for kind in ("job", "workflow", "calendar", "limit")),
     "job.replace",
     "node.add",

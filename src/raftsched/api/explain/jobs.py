@@ -93,8 +93,8 @@ def explain_state(scene: Scene, job: JobRecord) -> list[Explanation]:
 
 
 def _retired(scene: Scene, job: JobRecord, name: str, record: AuditRecord) -> Explanation:
-    kind, _, deed = record.action.partition(".")
-    is_pruned, caller = deed == "prune", caller_name(record.caller)
+    kind, _, verb = record.action.partition(".")
+    is_pruned, caller = verb == "prune", caller_name(record.caller)
     subject = f"{name} starts no new run because {'it' if kind == 'job' else f'its workflow {record.name}'}"
     change = f"was {'pruned' if is_pruned else 'replaced'}{f' by a deployment of {caller}' if caller else ''}"
     remedy = "apply a list that holds it" if is_pruned else "ask about its successor, which has taken the name"

@@ -16,12 +16,12 @@ from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.queues import lane_keys
-from raftsched.store.queues.ready_rows import mixed_runs
+from raftsched.store.queues.ready_rows import mixed_ranges
 from raftsched.v1.explain_pb2 import Explanation
 
 # Bounds on one search.
 _MOST_LANES = 200
-_MOST_MIXED_RUNS = 10
+_MOST_MIXED_RANGES = 10
 _MOST_MIXED_LANES = 50_000
 _MOST_BLOCKS = 10_000
 
@@ -70,9 +70,12 @@ def obstacle_kinds(scene: Scene, profile: Profile) -> tuple[bool, ...]:
 def lane_heads(scene: Scene, queue: int, suspected: int = 0) -> Iterator[ExecutionRecord]:
     """The first execution of each of a queue's first lanes, highest priority first. `suspected` is their suspicion."""
     prefix = keys.pack_small_id(queue)
-    found = [*_first_in_runs(scene.view, prefix, suspected), *(() if suspected else _in_mixed_runs(scene.view, prefix))]
+    found = [
+        *_first_in_ranges(scene.view, prefix, suspected),
+        *(() if suspected else _in_mixed_ranges(scene.view, prefix)),
+    ]
     heads = {lane: execution for execution, lane in sorted(found, reverse=True)}
-    # Memory knows the lanes of later mixed runs too, but may be ahead of the view.
+    # Memory knows the lanes of later mixed ranges too, but may be ahead of the view.
     for execution, lane in () if suspected else scene.machine.mixed_heads(prefix, _MOST_MIXED_LANES):
         heads[lane] = min(execution, heads.get(lane, execution))
     for lane in sorted(heads)[:_MOST_LANES]:
@@ -81,26 +84,26 @@ def lane_heads(scene: Scene, queue: int, suspected: int = 0) -> Iterator[Executi
             yield record
 
 
-def _first_in_runs(view: View, queue: bytes, suspected: int) -> Iterator[tuple[int, bytes]]:
+def _first_in_ranges(view: View, queue: bytes, suspected: int) -> Iterator[tuple[int, bytes]]:
     head = bytes((suspected,)) if suspected else b""
     cursor = view.cursor(view.tables.suspects if suspected else view.tables.ready)
     start = prefix = head + queue
     for _ in range(_MOST_LANES):
         if not cursor.set_range(start) or not (key := cursor.key()).startswith(prefix):
             return
-        yield keys.unpack_id(key[lane_keys.RUN_FIRST]), key[len(head) : -keys.ID_BYTES]
+        yield keys.unpack_id(key[lane_keys.RANGE_FIRST]), key[len(head) : -keys.ID_BYTES]
         start = key[: -keys.ID_BYTES] + keys.LAST_ID
 
 
-def _in_mixed_runs(view: View, queue: bytes) -> Iterator[tuple[int, bytes]]:
-    """The executions and lanes of the oldest mixed run of each of the highest priorities."""
+def _in_mixed_ranges(view: View, queue: bytes) -> Iterator[tuple[int, bytes]]:
+    """The executions and lanes of the oldest mixed range of each of the highest priorities."""
     cursor, start = view.cursor(view.tables.mixed_runs), queue
-    for _ in range(_MOST_MIXED_RUNS):
-        run = next(mixed_runs(cursor, start), None)
-        if run is None or not run.level.startswith(queue):
+    for _ in range(_MOST_MIXED_RANGES):
+        mixed = next(mixed_ranges(cursor, start), None)
+        if mixed is None or not mixed.priority.startswith(queue):
             return
-        yield from run.ready
-        start = run.level + keys.LAST_ID
+        yield from mixed.ready
+        start = mixed.priority + keys.LAST_ID
 
 
 def _scopes(profile: Profile) -> tuple[tuple[str, str, int], ...]:

@@ -96,4 +96,4 @@ class EventStreams:
 
 
 def server_sent_event(batch: event_pb2.WatchEventsResponse) -> bytes:
-    return b"id: %d\ndata: %b\n\n" % (batch.index, json_text.serialize(document_of(batch), split_levels=2))
+    return b"id: %d\ndata: %b\n\n" % (batch.index, json_text.serialize(document_of(batch), split_depth=2))

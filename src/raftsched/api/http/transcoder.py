@@ -130,5 +130,5 @@ def _response(route: Route, request: web.Request, answer: Any, recent: Sequence[
         headers["ETag"] = f'"{etag}"'
     if (cursor := document.get("next_cursor")) and not route.has_body:
         headers["Link"] = f'<{request.rel_url.update_query(cursor=cursor)}>; rel="next"'
-    body = json_text.serialize(document, split_levels=2 if answer.ByteSize() >= THREAD_FROM_BYTES else 0)
+    body = json_text.serialize(document, split_depth=2 if answer.ByteSize() >= THREAD_FROM_BYTES else 0)
     return web.Response(status=route.status, body=body + b"\n", content_type="application/json", headers=headers)

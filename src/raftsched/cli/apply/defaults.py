@@ -1,4 +1,4 @@
-"""Lets one block of defaults serve every kind of job: an inherited setting that a job cannot have is left out.
+"""Lets one set of defaults serve every kind of job: an inherited setting that a job cannot have is left out.
 
 A setting that is written in the job itself stays, so the cluster refuses it.
 """

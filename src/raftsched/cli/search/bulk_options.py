@@ -110,17 +110,17 @@ def _act(
 ) -> None:
     verb, _, noun = WORDS[kind]
     preview = client.preview_bulk_action(kind, all=manner.takes_all, **where)
-    deed = f"{verb} {counted(preview.count, noun)}"
+    change = f"{verb} {counted(preview.count, noun)}"
     if manner.dry_run and connection.as_json:
         print_json(preview)
     elif not preview.count and (manner.dry_run or not (connection.as_json or manner.request_id)):
         click.echo(f"there is no matching {noun} to {verb}")
     elif manner.dry_run:
         more = ["…"] if preview.count > len(preview.example_ids) else []
-        click.echo(f"would {deed}: {', '.join([*map(str, preview.example_ids), *more])}")
+        click.echo(f"would {change}: {', '.join([*map(str, preview.example_ids), *more])}")
     else:
         if preview.count and not manner.yes:
-            _confirm(connection, deed)
+            _confirm(connection, change)
         action = client.create_bulk_action(
             kind, all=manner.takes_all, preview=preview, note=note, request_id=manner.request_id, **where
         )
@@ -130,13 +130,13 @@ def _act(
             report(connection, client.wait_bulk_action(action.id, timeout_s=SHORT_WAIT_S))
 
 
-def _confirm(connection: Connection, deed: str) -> None:
-    unanswered = Failure(f"this would {deed}", exit_code=USAGE, advice="Add --yes to go ahead.")
+def _confirm(connection: Connection, change: str) -> None:
+    unanswered = Failure(f"this would {change}", exit_code=USAGE, advice="Add --yes to go ahead.")
     if connection.as_json:
         raise unanswered
     try:
         print_warnings()
-        is_confirmed = click.confirm(f"{deed.capitalize()}?", err=True)
+        is_confirmed = click.confirm(f"{change.capitalize()}?", err=True)
     except click.Abort:
         click.echo(err=True)
         raise unanswered from None

@@ -1,4 +1,4 @@
-"""The client's calls about bulk actions: one deed for everything that matches a filter."""
+"""The client's calls about bulk actions: one action for everything that matches a filter."""
 
 import asyncio
 import math
@@ -50,7 +50,7 @@ class BulkCalls(ClientPart):
         """Starts an action on the existing items that match, and returns at once. The cluster does the rest.
 
         Args:
-            kind: The deed.
+            kind: The action.
             all: Must be true if `where` names no more than a namespace.
             preview: Spares the items that came after this count, and lets the progress be told by it.
             note: The note of paused jobs.

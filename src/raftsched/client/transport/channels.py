@@ -72,7 +72,7 @@ def _tells(error: RaftschedError, mutates: bool) -> int:
 
 
 def _may_have_arrived(error: RaftschedError) -> bool:
-    """Whether the connection broke after there was one: the node may have died between the deed and its answer."""
+    """Whether the connection broke after there was one: the node may have died between the change and its answer."""
     return error.reason == Unavailable.default_reason and not was_never_sent(error)
 
 

@@ -70,10 +70,10 @@ def spread(free: int, lines: Sequence[CreditLine], *, least: int = 1) -> list[Cr
     Returns the lines raised. None is raised by less than `least`: each takes a message.
     """
     by_need = sorted(lines, key=lambda line: line.outstanding)
-    level = _level(free, by_need)
+    height = _height(free, by_need)
     raised: list[CreditLine] = []
     for line in by_need:
-        grant = min(free, level - line.outstanding)
+        grant = min(free, height - line.outstanding)
         if grant < least:
             break
         line.granted += grant
@@ -82,12 +82,12 @@ def spread(free: int, lines: Sequence[CreditLine], *, least: int = 1) -> list[Cr
     return raised
 
 
-def _level(free: int, by_need: Sequence[CreditLine]) -> int:
-    """The level that the lowest of these lines reach, rounded up, when `free` is poured over them."""
+def _height(free: int, by_need: Sequence[CreditLine]) -> int:
+    """The height that the lowest of these lines reach, rounded up, when `free` is poured over them."""
     total = free
     for count, line in enumerate(by_need, start=1):
         total += line.outstanding
-        level = -(-total // count)
-        if count == len(by_need) or level <= by_need[count].outstanding:
-            return level
+        height = -(-total // count)
+        if count == len(by_need) or height <= by_need[count].outstanding:
+            return height
     return 0

@@ -73,9 +73,9 @@ class JobWatch:
         try:
             for index, row in rows_after(self._machine.view(), self._position):
                 self._position = index
-                for block in feed_rows.blocks_of(row):
-                    if self._book.groups(alerts.TIMED_KINDS, block.source):
-                        self._changed.update(dict.fromkeys(id_columns.split_ids(block.jobs)))
+                for section in feed_rows.sections_of(row):
+                    if self._book.groups(alerts.TIMED_KINDS, section.source):
+                        self._changed.update(dict.fromkeys(id_columns.split_ids(section.jobs)))
                 if len(self._changed) > MOST_CHANGED:
                     self._changed.clear()
                     self._next_pass_ms = 0

@@ -159,7 +159,7 @@ def _change(context: ApplyContext, action: bulk_pb2.BulkAction, status: bulk_pb2
     """Returns whether the item has changed. A refusal is noted in `status`."""
     written = context.writer.written_rows
     try:
-        _DEEDS[action.kind](context, action, item)
+        _ACTIONS[action.kind](context, action, item)
     except _OVERTAKEN:
         return False
     except _REFUSED as error:
@@ -203,7 +203,7 @@ def _delete(context: ApplyContext, _action: bulk_pb2.BulkAction, job: int) -> No
     apply_delete_job(context, command_pb2.DeleteJob(job=job))
 
 
-_DEEDS: dict[int, Callable[[ApplyContext, bulk_pb2.BulkAction, int], None]] = {
+_ACTIONS: dict[int, Callable[[ApplyContext, bulk_pb2.BulkAction, int], None]] = {
     bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS: _replay,
     bulk_pb2.BULK_KIND_DISCARD_DEAD_LETTERS: _discard,
     bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS: _cancel_execution,
@@ -219,7 +219,7 @@ def _checked(command: command_pb2.CreateBulkAction) -> bulk_pb2.BulkAction:
         asked = bulk_pb2.BulkAction.FromString(command.action)
     except DecodeError:
         raise InvalidField("cannot be read", field="action") from None
-    if asked.kind not in _DEEDS:
+    if asked.kind not in _ACTIONS:
         raise InvalidField("is unknown", field="action.kind")
     if len(asked.note) > limits.PAUSE_NOTE_MAX_LENGTH:
         raise InvalidField("is too long", field="action.note")

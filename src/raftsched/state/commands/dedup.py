@@ -1,7 +1,7 @@
 """Keys that handlers claim, so that a handler that runs twice takes effect once.
 
-A claim belongs to one lease of one execution, so a run that was overtaken claims nothing. A key whose lease ends before
-it is completed goes to the next run that asks. While the lease is valid, the key stays its owner's, however short its
+A claim belongs to one lease of one execution, so an overtaken attempt claims nothing. A key whose lease ends before it
+is completed goes to the next attempt that asks. While the lease is valid, the key stays its owner's, however short its
 `keep` is.
 """
 
@@ -109,7 +109,7 @@ def apply_claim_key(context: ApplyContext, command: command_pb2.ClaimKey) -> Key
 
 
 def apply_complete_key(context: ApplyContext, command: command_pb2.CompleteKey) -> Done:
-    """Succeeds even after the lease has ended: no other run has claimed the key since, so the work was done once.
+    """Succeeds even after the lease has ended: no other attempt has claimed the key since, so the work was done once.
 
     Raises InvalidField, or KeyNotOwned, having written nothing.
     """
@@ -162,9 +162,9 @@ def _is_held(context: ApplyContext, execution: int, token: int) -> bool:
 def _tokens(context: ApplyContext, executions: Iterable[int]) -> dict[int, int]:
     """The token of each of these executions that is leased or runs."""
     tokens: dict[int, int] = {}
-    # No execution has the largest id, and a run that held it would have no end.
-    runs = execution_columns.runs(sorted(execution for execution in executions if execution < keys.MAX_ID))
-    for one in context.executions.find(runs):
+    # No execution has the largest id, and a range that held it would have no end.
+    ranges = execution_columns.ranges(sorted(execution for execution in executions if execution < keys.MAX_ID))
+    for one in context.executions.find(ranges):
         if one.status in _HELD:
             tokens |= dict.fromkeys(range(one.first, one.end), keys.unpack_id(one.state[execution_columns.TOKEN]))
     return tokens

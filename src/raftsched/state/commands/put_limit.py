@@ -6,7 +6,7 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.state.context import ApplyContext
-from raftsched.state.memory.limits import EXECUTION, handler_slot, level_at, queue_slot, tenant_slot
+from raftsched.state.memory.limits import EXECUTION, content_at, handler_slot, queue_slot, tenant_slot
 from raftsched.state.results import Done, LimitStored
 from raftsched.state.rules.jobs import declarations
 from raftsched.store import keys
@@ -39,15 +39,15 @@ def apply_put_limit(context: ApplyContext, command: command_pb2.PutLimit) -> Lim
         rate=command.rate,
         burst=limit_rows.burst_of(command.rate, command.burst),
         weight=command.weight or 1,
-        level=0,
+        content=0,
         at_ms=context.now_ms,
         id=number,
     )
     if old is not None and _same(old, row):
         return LimitStored(old, context.limits.leased(slot))
     # A new rate begins with a full bucket; one that is replaced by another is not filled by that.
-    level = level_at(old, context.now_ms) if old is not None and old.rate else row.burst * EXECUTION
-    row = replace(row, level=min(level, row.burst * EXECUTION))
+    content = content_at(old, context.now_ms) if old is not None and old.rate else row.burst * EXECUTION
+    row = replace(row, content=min(content, row.burst * EXECUTION))
     context.limits.put(slot, key, row)
     context.limits_eased((slot,))
     return LimitStored(row, context.limits.leased(slot))

@@ -126,7 +126,7 @@ def _without_unwanted(context: ApplyContext, held: Sequence[Group]) -> list[Segm
             end_as_revoked(context, execution_key, execution_row)
         else:
             kept.append(execution_key)
-    return context.executions.segments(columns.runs(id_columns.unpack_ids(b"".join(kept))))
+    return context.executions.segments(columns.ranges(id_columns.unpack_ids(b"".join(kept))))
 
 
 def make_ready(context: ApplyContext, segments: Sequence[Segment]) -> None:
@@ -177,11 +177,11 @@ class _Places:
         self._executions = executions
         self._positions: dict[int, int] = {}
         # In order of id.
-        self.runs = columns.as_one_run(executions)
-        if not self.runs:
+        self.ranges = columns.as_one_range(executions)
+        if not self.ranges:
             named = id_columns.unpack_ids(executions)
             self._positions = dict(zip(reversed(named), reversed(range(len(named))), strict=True))
-            self.runs = columns.runs(sorted(self._positions))
+            self.ranges = columns.ranges(sorted(self._positions))
 
     def pick(self, ids: Sequence[int], values: Sequence[bytes]) -> Sequence[bytes]:
         """The values of these executions, from a list in the order of the block."""
@@ -199,7 +199,7 @@ class _Places:
     def _of(self, ids: Sequence[int]) -> Sequence[int]:
         if self._positions:
             return list(map(self._positions.__getitem__, ids))
-        ((first, _),) = self.runs
+        ((first, _),) = self.ranges
         return [number - first for number in ids]
 
 
@@ -208,10 +208,10 @@ def _settle(context: ApplyContext, token: int, places: _Places, settle: Settle, 
 
     It says whether that status allows it; the executions it refuses, and all others, are added to `stale`.
     """
-    found = context.executions.gather(places.runs)
-    if groups.count(found) != sum(count for _, count in places.runs):
+    found = context.executions.gather(places.ranges)
+    if groups.count(found) != sum(count for _, count in places.ranges):
         known = set(_ids(found))
-        stale += [number for number in _of_runs(places.runs) if number not in known]
+        stale += [number for number in _of_ranges(places.ranges) if number not in known]
     wanted = keys.pack_id(token)
     by_lease: dict[bytes, list[Group]] = {}
     for whole in found:
@@ -226,8 +226,8 @@ def _ids(found: Iterable[Group]) -> list[int]:
     return list(chain.from_iterable([one.ids for one in found]))
 
 
-def _of_runs(runs: Iterable[tuple[int, int]]) -> list[int]:
-    return [number for first, count in runs for number in range(first, first + count)]
+def _of_ranges(ranges: Iterable[tuple[int, int]]) -> list[int]:
+    return [number for first, count in ranges for number in range(first, first + count)]
 
 
 def _end_lease(context: ApplyContext, held: Sequence[Group]) -> None:

@@ -67,7 +67,7 @@ class Profile:
     handler: int
     # 0: none.
     concurrency_key: int
-    # Prefix of its executions' ready runs.
+    # Prefix of its executions' ready ranges.
     lane: bytes
     # The names that the change feed records.
     source: Source

@@ -12,7 +12,7 @@ from raftsched.store.executions import columns, groups
 from raftsched.store.executions.columns import Segment
 from raftsched.store.executions.groups import Group
 from raftsched.store.records import feed_rows
-from raftsched.store.records.feed_rows import Block, FeedHead, MixedBlock, Source
+from raftsched.store.records.feed_rows import FeedHead, MixedSection, Section, Source
 from raftsched.store.writer import Writer
 from raftsched.v1 import alert_pb2, event_pb2
 
@@ -24,7 +24,7 @@ _ROW_OVERHEAD_BYTES = 24
 
 @dataclass(slots=True)
 class Change:
-    """A block that is still being gathered. It has either `job_keys` or `executions`."""
+    """A section that is still being gathered. It has either `job_keys` or `executions`."""
 
     type: int
     source: Source
@@ -48,23 +48,23 @@ class Change:
         """The executions as the change has left them."""
         for one, places in self.executions:
             if isinstance(one, Segment):
-                yield from (one.part(one.first + at, one.first + at + count) for at, count in columns.runs(places))
+                yield from (one.part(one.first + at, one.first + at + count) for at, count in columns.ranges(places))
             else:
                 yield from one.some(places).segments()
 
-    def block(self) -> Block:
-        runs: list[int] = []
+    def section(self) -> Section:
+        ranges: list[int] = []
         start = end = 0
         for one, places in self.executions:
-            is_run = isinstance(one, Segment) and len(places) == one.count
-            step = one.count if is_run else 1
-            for first in one.ids[:1] if is_run else groups.picked(one.ids, places):
+            is_range = isinstance(one, Segment) and len(places) == one.count
+            step = one.count if is_range else 1
+            for first in one.ids[:1] if is_range else groups.picked(one.ids, places):
                 if first != end:
-                    runs += (start, end - start) if end else ()
+                    ranges += (start, end - start) if end else ()
                     start = first
                 end = first + step
-        column = id_columns.pack_ids((*runs, start, end - start)) if end else b""
-        return Block(self.type, self.source, self.jobs, column, self.skip_reason, self.alert)
+        column = id_columns.pack_ids((*ranges, start, end - start)) if end else b""
+        return Section(self.type, self.source, self.jobs, column, self.skip_reason, self.alert)
 
 
 @dataclass(slots=True)
@@ -87,8 +87,8 @@ class MixedChange:
             for source, at in groups.places_by(self.sources).items()
         ]
 
-    def block(self) -> MixedBlock:
-        return MixedBlock(self.type, self.sources, self.group.jobs, groups.ids([self.group]))
+    def section(self) -> MixedSection:
+        return MixedSection(self.type, self.sources, self.group.jobs, groups.ids([self.group]))
 
 
 class Feed:
@@ -181,7 +181,7 @@ class Feed:
     def append(self, index: int, now_ms: int) -> None:
         """Writes the entry's changes, and removes the oldest rows to make room."""
         table = self._writer.tables.feed
-        row = feed_rows.pack_row(now_ms, [change.block() for change in self.changes])
+        row = feed_rows.pack_row(now_ms, [change.section() for change in self.changes])
         self.changes.clear()
         self._writer.put(table, keys.pack_id(index), row)
         kept_after, size_bytes = self._head

@@ -44,13 +44,13 @@ class GraphWork:
         self._writer.delete(self._table, keys.left_out_mark(keys.pack_id(work.job), work.instance, work.opens_ms))
         self.look_again()
 
-    def add_block(self, block: Sequence[Work]) -> None:
+    def add_batch(self, batch: Sequence[Work]) -> None:
         """Adds one row. It takes a number for each item, which leaves room for `split`."""
-        self._next += len(block)
-        self._writer.put(self._table, keys.graph_work(self._next - 1), b"".join([work.pack() for work in block]))
+        self._next += len(batch)
+        self._writer.put(self._table, keys.graph_work(self._next - 1), b"".join([work.pack() for work in batch]))
 
     def split(self, key: bytes, left: Sequence[Work]) -> None:
-        """Replaces the first row, a block, with a row for each item that is left."""
+        """Replaces the first row, a batch, with a row for each item that is left."""
         if not left:
             self.done(key)
         for number, work in enumerate(left, keys.unpack_id(key[keys.ID_BYTES :]) - len(left) + 1):

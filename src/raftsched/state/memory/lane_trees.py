@@ -3,7 +3,7 @@
 from bisect import bisect_left
 from collections.abc import Sequence
 
-from raftsched.store.executions.columns import runs
+from raftsched.store.executions.columns import ranges
 from raftsched.store.queues import lane_keys
 
 # The length of a prefix's parent in the tree, by the prefix's own length.
@@ -58,7 +58,7 @@ class Tree:
                 if not parts:
                     emptied.append(parent)
             for parent, places in from_long.items():
-                for first, count in reversed(runs(sorted(places))):
+                for first, count in reversed(ranges(sorted(places))):
                     del self.parts[parent][first : first + count]
                 if not self.parts[parent]:
                     emptied.append(parent)

@@ -27,8 +27,7 @@ MANY = 64
 
 
 class Lanes:
-    """A prefix is a whole lane, a share (a tenant at a priority of a queue), a level (a priority of a queue) or a
-    queue."""
+    """A prefix is a whole lane, a share (a tenant at a priority of a queue), a priority of a queue, or a queue."""
 
     def __init__(self) -> None:
         # Executions by lane; no zeros.
@@ -37,7 +36,7 @@ class Lanes:
         self._full: set[bytes] = set()
         # Lanes that are not empty, by share.
         self._siblings: dict[bytes, int] = {}
-        # The lanes that `sole_lanes` has found, by level and tenant.
+        # The lanes that `sole_lanes` has found, by priority and tenant.
         self._sole: dict[bytes, dict[bytes, bytes]] = {}
         # Prefixes that are parked, with the slot of the limit, and the other way round.
         self._parked: dict[bytes, int] = {}
@@ -118,7 +117,7 @@ class Lanes:
         """Whether a lane has FULL executions or more."""
         return bool(self._full)
 
-    def levels(self, queue: bytes) -> Sequence[bytes]:
+    def priorities(self, queue: bytes) -> Sequence[bytes]:
         """The priorities of a queue's open lanes, in order of key."""
         common = self._common.parts.get(queue, ())
         others = self._open_trees(queue)
@@ -158,21 +157,21 @@ class Lanes:
 
         return _each_once(merge(common, *map(of_limit, others)))
 
-    def sole_lanes(self, level: bytes, last: bytes, most: int, *, inclusive: bool) -> list[bytes]:
+    def sole_lanes(self, priority: bytes, last: bytes, most: int, *, inclusive: bool) -> list[bytes]:
         """The lanes of the first `most` tenants that `around` gives, if each has one and no concurrency key."""
-        if self._open_trees(level[: lane_keys.QUEUE_BYTES]):
+        if self._open_trees(priority[: lane_keys.QUEUE_BYTES]):
             return []
         parts = self._common.parts
-        tenants = parts.get(level, [])
+        tenants = parts.get(priority, [])
         start = bisect_left(tenants, last) if inclusive else bisect_right(tenants, last)
         chosen = tenants[start : start + most]
         chosen += tenants[: min(start, most - len(chosen))]
-        known = self._sole.get(level, {})
+        known = self._sole.get(priority, {})
         for tenant in filterfalse(known.__contains__, chosen):
-            lane = level + tenant + parts[level + tenant][0]
-            if self._siblings[level + tenant] > 1 or any(lane[lane_keys.LANE_CONCURRENCY_KEY]):
+            lane = priority + tenant + parts[priority + tenant][0]
+            if self._siblings[priority + tenant] > 1 or any(lane[lane_keys.LANE_CONCURRENCY_KEY]):
                 return []
-            known[tenant], self._sole[level] = lane, known
+            known[tenant], self._sole[priority] = lane, known
         return list(map(known.__getitem__, chosen))
 
     def siblings(self, share: bytes) -> int:

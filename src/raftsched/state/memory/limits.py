@@ -57,9 +57,9 @@ def slots_of(profile: Profile) -> tuple[int, ...]:
     return (*slots, _KEY | profile.concurrency_key) if profile.concurrency_key else slots
 
 
-def level_at(row: limit_rows.LimitRow, now_ms: int) -> int:
+def content_at(row: limit_rows.LimitRow, now_ms: int) -> int:
     """The content of a limit's bucket. Just after a rewind of the clock, `at_ms` may lie in the future."""
-    return min(row.burst * EXECUTION, row.level + row.rate * max(0, now_ms - row.at_ms))
+    return min(row.burst * EXECUTION, row.content + row.rate * max(0, now_ms - row.at_ms))
 
 
 class Limits:
@@ -140,7 +140,7 @@ class Limits:
         if row.concurrency:
             rooms.append(row.concurrency - self._leased.get(slot, 0))
         if row.rate:
-            rooms.append(level_at(row, now_ms) // EXECUTION)
+            rooms.append(content_at(row, now_ms) // EXECUTION)
         return max(0, min(rooms))
 
     def key_room(self, concurrency_key: int, concurrency_limit: int) -> int:
@@ -152,7 +152,7 @@ class Limits:
         row = self.find(slot)
         if row is None or not row.rate or (row.concurrency and row.concurrency <= self._leased.get(slot, 0)):
             return None
-        missing = EXECUTION - level_at(row, now_ms)
+        missing = EXECUTION - content_at(row, now_ms)
         return now_ms + max(0, -(-missing // row.rate))
 
     def concern_any(self, lanes: Sequence[bytes]) -> bool:
@@ -172,8 +172,8 @@ class Limits:
             for slot in slots_of(profile):
                 if slot in rated:
                     key, row = self._limits[slot]
-                    level = level_at(row, now_ms) - count * EXECUTION
-                    self.put(slot, key, replace(row, level=level, at_ms=now_ms))
+                    content = content_at(row, now_ms) - count * EXECUTION
+                    self.put(slot, key, replace(row, content=content, at_ms=now_ms))
 
     def ended(self, profiles: Mapping[int, int]) -> list[int]:
         """So many executions of these profiles are no longer leased. Returns the slots of limits that have more room.

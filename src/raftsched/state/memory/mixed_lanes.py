@@ -1,7 +1,7 @@
-"""Keeps the mixed runs of the ready queue (store/queues/ready_rows.py), and lists their executions by lane in memory.
+"""Keeps the mixed ranges of the ready queue (store/queues/ready_rows.py), and lists their executions by lane in memory.
 
 Tenants take turns, so a lease takes a little of very many lanes. With rows for each lane, it would change a row and
-dirty a page for nearly every execution. With mixed runs it clears some bits.
+dirty a page for nearly every execution. With mixed ranges it clears some bits.
 """
 
 from array import array
@@ -19,7 +19,7 @@ from raftsched.store.writer import Writer
 
 # Bounds the memory (8 bytes each) and the time of a restart. Further executions get rows in their lanes.
 MOST_MIXED = 4_000_000
-# A run that shrinks to these sizes drops the other lanes, or each execution that is held back could keep 100 kB.
+# A range that shrinks to these sizes drops the other lanes, or each execution that is held back could keep 100 kB.
 _FEW_LEFT, _FEWEST_LEFT = 128, 8
 # So many bits are quicker set in a text than in a long number.
 _MANY_BITS, _ONE = 32, ord("1")
@@ -34,7 +34,7 @@ class MixedLanes:
         self._queues = queues
         # Ascending, and never empty.
         self._ids: defaultdict[bytes, array[int]] = defaultdict(partial(array, "Q"))
-        # The first execution of each mixed run, by queue and priority. Ascending, and never empty.
+        # The first execution of each mixed range, by queue and priority. Ascending, and never empty.
         self._firsts: dict[bytes, list[int]] = {}
         self._total = 0
 
@@ -47,12 +47,12 @@ class MixedLanes:
 
     def load(self) -> dict[bytes, int]:
         """Returns the number of executions in each lane."""
-        for level, ready_ms, ready in ready_rows.mixed_runs(self._writer.cursor(self._table)):
+        for priority, ready_ms, ready in ready_rows.mixed_ranges(self._writer.cursor(self._table)):
             self._append(ready, len(ready))
-            self._queues.add_ready(lane_keys.lane_queue(level), ready_ms, len(ready))
+            self._queues.add_ready(lane_keys.lane_queue(priority), ready_ms, len(ready))
         for key in islice(self._writer.cursor(self._table).iternext(values=False), 0, None, 2):
             self._firsts.setdefault(key[: lane_keys.PRIORITY_PREFIX_BYTES], []).append(
-                keys.unpack_id(key[lane_keys.RUN_FIRST])
+                keys.unpack_id(key[lane_keys.RANGE_FIRST])
             )
         return {lane: len(ids) for lane, ids in self._ids.items()}
 
@@ -91,7 +91,7 @@ class MixedLanes:
             raise ImpossibleState("a lane of the ready queue has fewer executions than were counted")
         return found.tolist()
 
-    def take(self, level: bytes, amounts: Mapping[bytes, int], taken: Sequence[int]) -> None:
+    def take(self, priority: bytes, amounts: Mapping[bytes, int], taken: Sequence[int]) -> None:
         """Removes the `oldest` of these lanes. `taken` has their ids in ascending order."""
         by_lane = self._ids
         for lane, amount in amounts.items():
@@ -99,7 +99,7 @@ class MixedLanes:
             del ids[:amount]
             if not ids:
                 del by_lane[lane]
-        self._clear(level, taken)
+        self._clear(priority, taken)
 
     def remove(self, lane: bytes, execution: int) -> bool:
         """Takes one execution out of the middle, and tells whether it was there."""
@@ -113,20 +113,20 @@ class MixedLanes:
         self._clear(lane[: lane_keys.PRIORITY_PREFIX_BYTES], [execution])
         return True
 
-    def _clear(self, level: bytes, ids: Sequence[int]) -> None:
-        """Clears the bits of these ascending executions, from the newest mixed run back."""
-        firsts, end = self._firsts.get(level, []), len(ids)
+    def _clear(self, priority: bytes, ids: Sequence[int]) -> None:
+        """Clears the bits of these ascending executions, from the newest mixed range back."""
+        firsts, end = self._firsts.get(priority, []), len(ids)
         by_second: defaultdict[int, int] = defaultdict(int)
         get = self._writer.cursor(self._table).get
         while end:
             place = bisect_right(firsts, ids[end - 1]) - 1
-            if place < 0 or (value := get(key := level + keys.pack_id(first := firsts[place]))) is None:
-                raise ImpossibleState("a ready execution has no mixed run")
+            if place < 0 or (value := get(key := priority + keys.pack_id(first := firsts[place]))) is None:
+                raise ImpossibleState("a ready execution has no mixed range")
             start = bisect_left(ids, first, 0, end)
             ready_ms, bits = ready_rows.unpack_mixed(value)
             gone = _bits_of(ids[start:end], first)
             if bits & gone != gone:
-                raise ImpossibleState("an execution has left its mixed run twice")
+                raise ImpossibleState("an execution has left its mixed range twice")
             if bits == gone:
                 self._writer.delete_many(self._table, (key, key + ready_rows.LANES))
                 del firsts[place]
@@ -139,10 +139,10 @@ class MixedLanes:
             by_second[ready_ms // 1_000] += end - start
             end = start
         if not firsts:
-            del self._firsts[level]
+            del self._firsts[priority]
         self._total -= len(ids)
         for second, count in by_second.items():
-            self._queues.remove_ready(lane_keys.lane_queue(level), second * 1_000, count)
+            self._queues.remove_ready(lane_keys.lane_queue(priority), second * 1_000, count)
 
     def _keep_lanes(self, key: bytes, bits: int) -> None:
         (value,) = self._writer.get_all(self._table, [key])

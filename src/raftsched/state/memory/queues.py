@@ -114,7 +114,7 @@ class Queues:
             self._writer.delete(self._writer.tables.queue_pauses, name.encode())
 
     def stamp(self) -> bytes:
-        """The time that a new ready run stores; empty at level 1."""
+        """The time that a new ready range stores; empty at level 1."""
         return keys.pack_id(self._present.now_ms) if self._present.level >= levels.LEVEL_2 else b""
 
     def became_ready(self, queue: int, count: int) -> None:

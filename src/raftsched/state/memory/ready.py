@@ -20,7 +20,7 @@ from raftsched.state.memory.lanes import Lanes
 from raftsched.state.memory.limits import Limits
 from raftsched.state.memory.mixed_lanes import MixedLanes
 from raftsched.state.memory.queues import Queues
-from raftsched.state.memory.selection import FrontReader, Portion, Selection, level_of
+from raftsched.state.memory.selection import FrontReader, Portion, Selection, priority_of
 from raftsched.state.memory.turns import Selector, deal_in_order
 from raftsched.store import keys, rows
 from raftsched.store.cursors import seek_back
@@ -28,10 +28,10 @@ from raftsched.store.executions import columns
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.meta import meta_keys
 from raftsched.store.queues import lane_keys, limit_rows
-from raftsched.store.queues.ready_rows import RUN_COUNT, RUN_READY_MS
+from raftsched.store.queues.ready_rows import RANGE_COUNT, RANGE_READY_MS
 from raftsched.store.writer import Writer
 
-# New executions of one queue and priority make a mixed run if the lane changes so often among them.
+# New executions of one queue and priority make a mixed range if the lane changes so often among them.
 MIXED_FROM = 16
 # Turns kept in memory; when there are more, all are forgotten and read anew.
 CACHED_TURNS = 100_000
@@ -72,45 +72,45 @@ class ReadyLanes:
         for key, value in self._writer.cursor(self._table):
             if not key.startswith(self._head):
                 continue
-            lane, count = key[len(self._head) : -keys.ID_BYTES], keys.unpack_small_id(value[RUN_COUNT])
-            ready_ms = int.from_bytes(value[RUN_READY_MS])
+            lane, count = key[len(self._head) : -keys.ID_BYTES], keys.unpack_small_id(value[RANGE_COUNT])
+            ready_ms = int.from_bytes(value[RANGE_READY_MS])
             if not ready_ms and lane != undated_lane:
-                # Runs of level 1 store no time. The firing of the lane's first execution stands in for it.
-                (execution_row,) = ExecutionReader(self._writer).get_all([key[lane_keys.RUN_FIRST]])
+                # Ranges of level 1 store no time. The firing of the lane's first execution stands in for it.
+                (execution_row,) = ExecutionReader(self._writer).get_all([key[lane_keys.RANGE_FIRST]])
                 undated_lane, fired_ms = lane, rows.number_at(execution_row, rows.EXECUTION_FIRED_MS)
             self._board.add_ready(lane_keys.lane_queue(lane), ready_ms or fired_ms, count)
             counts[lane] = counts.get(lane, 0) + count
         return counts
 
-    def add_runs(self, runs: Sequence[tuple[bytes, int, int]]) -> None:
+    def add_ranges(self, ranges: Sequence[tuple[bytes, int, int]]) -> None:
         """(lane, first id, count) each."""
         stamp = self._board.stamp()
         self._writer.put_many(
             self._table,
-            [self._head + lane + keys.pack_id(first) for lane, first, _ in runs],
-            [keys.pack_small_id(count) + stamp for _, _, count in runs],
+            [self._head + lane + keys.pack_id(first) for lane, first, _ in ranges],
+            [keys.pack_small_id(count) + stamp for _, _, count in ranges],
         )
-        for queue, counts in _by_queue((lane, count) for lane, _, count in runs).items():
+        for queue, counts in _by_queue((lane, count) for lane, _, count in ranges).items():
             self._became_ready(queue, counts)
 
     def add_new(self, first: int, lanes: Sequence[bytes]) -> None:
         """Adds the executions of one Fire, given the first id and the lane of each. None is a suspect."""
         if len(few := list(islice(_stretches(first, lanes), MIXED_FROM))) < MIXED_FROM:
-            self.add_runs(few)
+            self.add_ranges(few)
             return
         ready_ms = int.from_bytes(self._board.stamp())
-        runs: list[tuple[bytes, int, int]] = []
-        for level, found in groupby(lanes, level_of):
+        ranges: list[tuple[bytes, int, int]] = []
+        for priority, found in groupby(lanes, priority_of):
             alike = list(found)
-            # Level 1 has neither times nor mixed runs.
+            # Level 1 has neither times nor mixed ranges.
             if ready_ms and self._mixed.has_room and sum(map(ne, alike, alike[1:])) >= MIXED_FROM:
                 self._mixed.add(first, alike, ready_ms)
-                self._became_ready(level[: lane_keys.QUEUE_BYTES], Counter(alike))
+                self._became_ready(priority[: lane_keys.QUEUE_BYTES], Counter(alike))
             else:
-                runs += _stretches(first, alike)
+                ranges += _stretches(first, alike)
             first += len(alike)
-        if runs:
-            self.add_runs(runs)
+        if ranges:
+            self.add_ranges(ranges)
 
     def _became_ready(self, queue: bytes, counts: Mapping[bytes, int]) -> None:
         self._count(queue, counts, counts.values())
@@ -118,9 +118,9 @@ class ReadyLanes:
 
     def add(self, by_lane: dict[bytes, list[int]]) -> None:
         """Executions of any order in each lane."""
-        runs = [(lane, first, count) for lane, ids in by_lane.items() for first, count in columns.runs(sorted(ids))]
-        if runs:
-            self.add_runs(runs)
+        ranges = [(lane, first, count) for lane, ids in by_lane.items() for first, count in columns.ranges(sorted(ids))]
+        if ranges:
+            self.add_ranges(ranges)
 
     def select(self, queues: Iterable[int], limit: int, limits: Limits, now_ms: int, handlers: HandlerSet) -> Selection:
         """Up to `limit` executions of these handlers, taken from the queues in this order. Changes nothing."""
@@ -147,10 +147,10 @@ class ReadyLanes:
         """Removes the selected executions, and stores the turns."""
         if portions := [portion for front in selection.fronts for portion in front.portions]:
             self._remove_portions(portions)
-        for level, amounts, _, mixed_amounts, mixed_ids in selection.fronts:
+        for priority, amounts, _, mixed_amounts, mixed_ids in selection.fronts:
             if mixed_amounts:
-                self._mixed.take(level, mixed_amounts, mixed_ids)
-            self._count(level[: lane_keys.QUEUE_BYTES], amounts, list(map(neg, amounts.values())))
+                self._mixed.take(priority, mixed_amounts, mixed_ids)
+            self._count(priority[: lane_keys.QUEUE_BYTES], amounts, list(map(neg, amounts.values())))
         if self._crew_turns is None:
             return
         for prefix, turn in selection.turns.items():
@@ -164,8 +164,8 @@ class ReadyLanes:
         self._forget_crew_turns(selection.amounts)
 
     def _remove_portions(self, portions: Sequence[Portion]) -> None:
-        _, amounts, _, lanes, run_keys, stamps = zip(*portions, strict=True)
-        self._writer.delete_many(self._table, run_keys)
+        _, amounts, _, lanes, range_keys, stamps = zip(*portions, strict=True)
+        self._writer.delete_many(self._table, range_keys)
         rests = [
             self._row(lane, first + taken, staying, stamp)
             for first, taken, staying, lane, _, stamp in portions
@@ -193,15 +193,15 @@ class ReadyLanes:
     def remove(self, lane: bytes, execution: int) -> None:
         """Takes one execution out of the middle. Raises ImpossibleState when it is not there."""
         if not self._mixed.remove(lane, execution):
-            self._split_run(lane, execution)
+            self._split_range(lane, execution)
         self._count(lane[: lane_keys.QUEUE_BYTES], [lane], [-1])
         self._forget_crew_turns([lane])
 
-    def _split_run(self, lane: bytes, execution: int) -> None:
+    def _split_range(self, lane: bytes, execution: int) -> None:
         cursor, prefix = self._writer.cursor(self._table), self._head + lane
         key, value = cursor.item() if seek_back(cursor, prefix + keys.pack_id(execution)) else (b"", b"")
-        first, stamp = int.from_bytes(key[lane_keys.RUN_FIRST]), value[RUN_READY_MS]
-        end = first + int.from_bytes(value[RUN_COUNT])
+        first, stamp = int.from_bytes(key[lane_keys.RANGE_FIRST]), value[RANGE_READY_MS]
+        end = first + int.from_bytes(value[RANGE_COUNT])
         if not key.startswith(prefix) or execution >= end:
             raise ImpossibleState(f"execution {execution} is PENDING but not in the ready queue")
         self._writer.delete(self._table, key)
@@ -255,10 +255,10 @@ class ReadyLanes:
     def mixed_heads(self, queue: bytes, most: int) -> list[tuple[int, bytes]]:
         return self._mixed.heads(queue, most)
 
-    def last_tenant(self, level: bytes) -> bytes:
+    def last_tenant(self, priority: bytes) -> bytes:
         """The tenant that was served last at a priority of a queue; empty if none was."""
-        turn = self._turn(level)
-        return limit_rows.LEVEL_TURN.unpack(turn)[0] if turn else b""
+        turn = self._turn(priority)
+        return limit_rows.TENANT_TURN.unpack(turn)[0] if turn else b""
 
     @property
     def has_full_lane(self) -> bool:

@@ -14,21 +14,21 @@ from raftsched.state.memory.lanes import Lanes
 from raftsched.state.memory.mixed_lanes import MixedLanes
 from raftsched.state.memory.turns import Deal
 from raftsched.store.executions import columns
-from raftsched.store.executions.table import Run
-from raftsched.store.id_runs import adjoining
+from raftsched.store.executions.table import IdRange
+from raftsched.store.id_ranges import adjoining
 from raftsched.store.queues import lane_keys
-from raftsched.store.queues.ready_rows import RUN_COUNT, RUN_READY_MS
+from raftsched.store.queues.ready_rows import RANGE_COUNT, RANGE_READY_MS
 
-# The front of a stored run: the first execution, how many are taken, how many stay, the lane, the key and ready_ms.
+# The front of a stored range: the first execution, how many are taken, how many stay, the lane, the key and ready_ms.
 Portion = tuple[int, int, int, bytes, bytes, bytes]
 
-level_of = itemgetter(slice(lane_keys.PRIORITY_PREFIX_BYTES))
+priority_of = itemgetter(slice(lane_keys.PRIORITY_PREFIX_BYTES))
 
 
 class Front(NamedTuple):
-    """The executions of one queue and priority: `portions` of the lanes' own runs, and the rest from mixed runs."""
+    """The executions of one queue and priority: `portions` of the lanes' own ranges, and the rest from mixed ranges."""
 
-    level: bytes
+    priority: bytes
     amounts: Mapping[bytes, int]
     portions: list[Portion]
     mixed_amounts: Mapping[bytes, int]
@@ -45,25 +45,26 @@ class FrontReader:
     mixed: MixedLanes
 
     def fronts(self, amounts: Mapping[bytes, int]) -> list[Front]:
-        if amounts and (level := level_of(min(amounts))) == level_of(max(amounts)):
-            return [self._front(level, amounts)]
+        if amounts and (priority := priority_of(min(amounts))) == priority_of(max(amounts)):
+            return [self._front(priority, amounts)]
         return [
-            self._front(level, {lane: amounts[lane] for lane in lanes}) for level, lanes in groupby(amounts, level_of)
+            self._front(priority, {lane: amounts[lane] for lane in lanes})
+            for priority, lanes in groupby(amounts, priority_of)
         ]
 
-    def _front(self, level: bytes, amounts: Mapping[bytes, int]) -> Front:
+    def _front(self, priority: bytes, amounts: Mapping[bytes, int]) -> Front:
         if not self.mixed:
-            return Front(level, amounts, self._portions(amounts), {}, [])
+            return Front(priority, amounts, self._portions(amounts), {}, [])
         mixed, own = amounts, {}
-        if self.cursor.set_range(level) and self.cursor.key().startswith(level):
+        if self.cursor.set_range(priority) and self.cursor.key().startswith(priority):
             with_own = compress(amounts, map(gt, self.lanes.counts(amounts), self.mixed.counts(amounts)))
             own = {lane: count for lane in with_own if (count := self._own_among(lane, amounts[lane]))}
         if own:
             mixed = {lane: rest for lane, amount in amounts.items() if (rest := amount - own.get(lane, 0))}
-        return Front(level, amounts, self._portions(own), mixed, sorted(self.mixed.oldest(mixed)))
+        return Front(priority, amounts, self._portions(own), mixed, sorted(self.mixed.oldest(mixed)))
 
     def _own_among(self, lane: bytes, amount: int) -> int:
-        """The number of executions in the lane's own runs, among its `amount` oldest."""
+        """The number of executions in the lane's own ranges, among its `amount` oldest."""
         mixed = self.mixed.of(lane)
         most = min(amount, self.lanes.count(lane) - len(mixed))
         if not mixed or not most:
@@ -83,11 +84,11 @@ class FrontReader:
                 key, value = cursor.item()
                 if not key.startswith(prefix):
                     raise ImpossibleState("a lane of the ready queue has fewer executions than were counted")
-                first, count = number(key[lane_keys.RUN_FIRST]), number(value[RUN_COUNT])
+                first, count = number(key[lane_keys.RANGE_FIRST]), number(value[RANGE_COUNT])
                 if count >= left:
-                    portions.append((first, left, count - left, lane, key, value[RUN_READY_MS]))
+                    portions.append((first, left, count - left, lane, key, value[RANGE_READY_MS]))
                     break
-                portions.append((first, count, 0, lane, key, value[RUN_READY_MS]))
+                portions.append((first, count, 0, lane, key, value[RANGE_READY_MS]))
                 left -= count
                 cursor.next()
         return portions
@@ -103,17 +104,17 @@ class Selection:
         # The queues that the worker can run only a part of, with its handlers: their turns are its crew's own.
         self.partial = partial
 
-    def runs(self) -> list[Run]:
-        """The executions in the order of the block: within a priority the oldest first. Neighbours make one run."""
-        found: list[Run] = []
+    def ranges(self) -> list[IdRange]:
+        """The executions in the order of the block: within a priority the oldest first. Neighbours make one range."""
+        found: list[IdRange] = []
         for front in self.fronts:
-            runs = columns.runs(front.mixed_ids)
+            ranges = columns.ranges(front.mixed_ids)
             if front.portions:
-                runs = _joined(sorted([(first, taken) for first, taken, _, _, _, _ in front.portions] + runs))
-            found[-1:] = _joined(found[-1:] + runs[:1]) + runs[1:]
+                ranges = _joined(sorted([(first, taken) for first, taken, _, _, _, _ in front.portions] + ranges))
+            found[-1:] = _joined(found[-1:] + ranges[:1]) + ranges[1:]
         return found
 
-    def in_turn(self) -> list[Run]:
+    def in_turn(self) -> list[IdRange]:
         """The same executions lane by lane, in the order of turns."""
         by_lane: dict[bytes, list[int]] = {lane: [] for lane in self.amounts}
         for front in self.fronts:
@@ -121,7 +122,7 @@ class Selection:
                 by_lane[lane] += range(first, first + taken)
             for lane, amount in front.mixed_amounts.items():
                 by_lane[lane] += self._reader.mixed.of(lane)[:amount]
-        return columns.runs([execution for ids in by_lane.values() for execution in sorted(ids)])
+        return columns.ranges([execution for ids in by_lane.values() for execution in sorted(ids)])
 
     def cut(self, amount: int) -> None:
         """Keeps only the first `amount` executions in the order of turns. The stored turns stay near enough."""
@@ -134,8 +135,8 @@ class Selection:
         self.amounts, self.fronts = kept, self._reader.fronts(kept)
 
 
-def _joined(runs: Iterable[Run]) -> list[Run]:
-    return [(first, end - first) for first, end in adjoining([(first, first + count) for first, count in runs])]
+def _joined(ranges: Iterable[IdRange]) -> list[IdRange]:
+    return [(first, end - first) for first, end in adjoining([(first, first + count) for first, count in ranges])]
 
 
 def _ids(portions: Iterable[Portion]) -> list[int]:

@@ -46,7 +46,9 @@ def deal_in_order(counts: Mapping[bytes, int], limit: int) -> Deal:
             break
         deal.amounts[lane] = min(count, limit)
         limit -= deal.amounts[lane]
-        deal.turns[lane[: lane_keys.PRIORITY_PREFIX_BYTES]] = limit_rows.LEVEL_TURN.pack(lane[lane_keys.LANE_TENANT], 0)
+        deal.turns[lane[: lane_keys.PRIORITY_PREFIX_BYTES]] = limit_rows.TENANT_TURN.pack(
+            lane[lane_keys.LANE_TENANT], 0
+        )
     return deal
 
 
@@ -153,14 +155,14 @@ class _TenantShare:
         return wanted - left
 
 
-class _LevelShare:
+class _PriorityShare:
     """A priority of a queue."""
 
     weight = 1
 
-    def __init__(self, selector: Selector, level: bytes, tenants: Iterator[_TenantShare], used: int) -> None:
+    def __init__(self, selector: Selector, prefix: bytes, tenants: Iterator[_TenantShare], used: int) -> None:
         self._selector = selector
-        self.level = level
+        self.prefix = prefix
         self._round = _Round(tenants, used)
 
     def take(self, wanted: int) -> int:
@@ -168,21 +170,21 @@ class _LevelShare:
         last = self._round.last
         if got and last is not None:
             tenant = last.share[lane_keys.PRIORITY_PREFIX_BYTES :]
-            self._selector.turns[self.level] = limit_rows.LEVEL_TURN.pack(tenant, self._round.used)
+            self._selector.turns[self.prefix] = limit_rows.TENANT_TURN.pack(tenant, self._round.used)
         return got
 
 
-class _EvenLevel:
+class _EvenPriority:
     """A priority whose next tenants have one lane each, and neither weights nor limits.
 
-    It deals exactly as _LevelShare does, without an object for each tenant: a lease may serve thousands.
+    It deals exactly as _PriorityShare does, without an object for each tenant: a lease may serve thousands.
     """
 
     weight = 1
 
-    def __init__(self, selector: Selector, level: bytes, lanes: list[bytes]) -> None:
+    def __init__(self, selector: Selector, prefix: bytes, lanes: list[bytes]) -> None:
         self._selector = selector
-        self.level = level
+        self.prefix = prefix
         # The next in turn comes first.
         self._lanes = lanes
         self._has_dealt = False
@@ -212,11 +214,11 @@ class _EvenLevel:
                         break
             self._lanes = [*waiting, *served]
         if last:
-            self._selector.turns[self.level] = limit_rows.LEVEL_TURN.pack(last[lane_keys.LANE_TENANT], 0)
+            self._selector.turns[self.prefix] = limit_rows.TENANT_TURN.pack(last[lane_keys.LANE_TENANT], 0)
         return wanted - left
 
 
-_Level = _LevelShare | _EvenLevel
+_Priority = _PriorityShare | _EvenPriority
 
 
 class Selector:
@@ -263,27 +265,27 @@ class Selector:
             self._park()
             return 0
         limit = limit if room is None else min(limit, room)
-        levels = [level for part in self.lanes.levels(queue) if (level := self._level(queue + part, limit))]
-        taken = lifted = self._lift(queue, levels, limit) if len(levels) > 1 else 0
-        for level in levels:
+        priorities = [one for part in self.lanes.priorities(queue) if (one := self._priority(queue + part, limit))]
+        taken = lifted = self._lift(queue, priorities, limit) if len(priorities) > 1 else 0
+        for priority in priorities:
             if taken == limit:
                 break
-            taken += level.take(limit - taken)
-        if len(levels) > 1:
+            taken += priority.take(limit - taken)
+        if len(priorities) > 1:
             self._note_lifted(queue, taken, lifted)
         self._park()
         return taken
 
-    def _lift(self, queue: bytes, levels: Sequence[_Level], limit: int) -> int:
+    def _lift(self, queue: bytes, priorities: Sequence[_Priority], limit: int) -> int:
         """Gives the lower priorities what is due to them of `limit` executions, in turn."""
         since, last = self._queue_turn(queue)
         lifted = (since + limit) // PRIORITY_TURN
-        lower = [level for level in levels[1:] if level.level[lane_keys.LANE_PRIORITY] > last]
-        lower += [level for level in levels[1:] if level.level[lane_keys.LANE_PRIORITY] <= last]
+        lower = [one for one in priorities[1:] if one.prefix[lane_keys.LANE_PRIORITY] > last]
+        lower += [one for one in priorities[1:] if one.prefix[lane_keys.LANE_PRIORITY] <= last]
         turns = _Round(iter(lower))
         taken = turns.deal(lifted) if lifted else 0
         if turns.last is not None:
-            self.turns[queue] = limit_rows.QUEUE_TURN.pack(since, turns.last.level[lane_keys.LANE_PRIORITY])
+            self.turns[queue] = limit_rows.QUEUE_TURN.pack(since, turns.last.prefix[lane_keys.LANE_PRIORITY])
         return taken
 
     def _note_lifted(self, queue: bytes, taken: int, lifted: int) -> None:
@@ -296,25 +298,25 @@ class Selector:
         since, last = limit_rows.QUEUE_TURN.unpack(value) if value is not None else (0, 0)
         return since, last
 
-    def _level(self, level: bytes, limit: int) -> _Level | None:
+    def _priority(self, priority: bytes, limit: int) -> _Priority | None:
         """None when limits hold all of it back."""
-        value = self._read_turn(level)
-        last, used = limit_rows.LEVEL_TURN.unpack(value) if value is not None else (b"", 0)
-        lanes = self.lanes.sole_lanes(level, last, limit, inclusive=used > 0)
+        value = self._read_turn(priority)
+        last, used = limit_rows.TENANT_TURN.unpack(value) if value is not None else (b"", 0)
+        lanes = self.lanes.sole_lanes(priority, last, limit, inclusive=used > 0)
         if lanes and not self._limits.concern_any(lanes):
-            return _EvenLevel(self, level, lanes)
-        tenants = self._tenants(level, last, used)
+            return _EvenPriority(self, priority, lanes)
+        tenants = self._tenants(priority, last, used)
         first = next(tenants, None)
         if first is None:
             return None
         # A tenant in the middle of its turn that has nothing to lease has had it.
         used = used if first.share[lane_keys.PRIORITY_PREFIX_BYTES :] == last and used < first.weight else 0
-        return _LevelShare(self, level, chain((first,), tenants), used)
+        return _PriorityShare(self, priority, chain((first,), tenants), used)
 
-    def _tenants(self, level: bytes, last: bytes, used: int) -> Iterator[_TenantShare]:
+    def _tenants(self, priority: bytes, last: bytes, used: int) -> Iterator[_TenantShare]:
         limited = self._limits.tenants
-        for part in self.lanes.around(level, last, self._has_room, inclusive=used > 0):
-            share = level + part
+        for part in self.lanes.around(priority, last, self._has_room, inclusive=used > 0):
+            share = priority + part
             caps: Sequence[Cap] = ()
             weight = 1
             if part in limited:

@@ -91,9 +91,9 @@ def list_records(view: View, wanted: Wanted, *, below: int = keys.MAX_ID, limit:
 def last_pause(view: View, job: int, paused_ms: int) -> audit_pb2.AuditRecord | None:
     """The record of the call that paused a job at that time. None if the job paused itself, or the record is gone."""
     for record in list_records(view, Wanted(job=job, end_ms=paused_ms + 1), limit=100).records:
-        deed = record.action.partition(".")[2]
-        if deed.startswith(("pause", "resume")):
-            return record if deed.startswith("pause") else None
+        verb = record.action.partition(".")[2]
+        if verb.startswith(("pause", "resume")):
+            return record if verb.startswith("pause") else None
     return None
 
 

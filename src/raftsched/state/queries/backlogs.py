@@ -13,7 +13,7 @@ from raftsched.state.queries.cluster import oldest_due_ms
 from raftsched.state.queries.jobs import get_profile
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
-from raftsched.store.id_runs import neighbours_of
+from raftsched.store.id_ranges import neighbours_of
 
 # No further shard is begun after so many due rows. Two million neighbours that are due together take fewer.
 MAX_ROWS = 40_000

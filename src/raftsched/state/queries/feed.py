@@ -1,4 +1,4 @@
-"""Reads the change feed, and turns its blocks into events."""
+"""Reads the change feed, and turns its sections into events."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -9,7 +9,7 @@ from raftsched.model.errors import FeedPositionLost
 from raftsched.store import id_columns, keys
 from raftsched.store.environment import View
 from raftsched.store.records import feed_rows
-from raftsched.store.records.feed_rows import Block, FeedHead
+from raftsched.store.records.feed_rows import FeedHead, Section
 from raftsched.v1 import event_pb2, execution_pb2
 
 # The stored bytes after which a batch ends. An entry's events are never split.
@@ -27,12 +27,12 @@ class FeedFilter:
     jobs: frozenset[int] = frozenset()
     counts_only: bool = False
 
-    def matches(self, block: Block) -> bool:
+    def matches(self, section: Section) -> bool:
         return (
-            (not self.types or block.type in self.types)
-            and self.namespace in ("", block.source.namespace)
-            and self.queue in ("", block.source.queue)
-            and self.handler in ("", block.source.handler)
+            (not self.types or section.type in self.types)
+            and self.namespace in ("", section.source.namespace)
+            and self.queue in ("", section.source.queue)
+            and self.handler in ("", section.source.handler)
         )
 
 
@@ -61,8 +61,8 @@ def read_batch(view: View, after_index: int, wanted: FeedFilter) -> event_pb2.Wa
     batch = event_pb2.WatchEventsResponse(index=max(after_index, view.state().applied_index))
     room_bytes = BATCH_BYTES
     for index, row in rows_after(view, after_index):
-        for block in filter(wanted.matches, feed_rows.blocks_of(row)):
-            _add_event(batch, index, feed_rows.time_of(row), block, wanted)
+        for section in filter(wanted.matches, feed_rows.sections_of(row)):
+            _add_event(batch, index, feed_rows.time_of(row), section, wanted)
         room_bytes -= len(row)
         if room_bytes <= 0:
             batch.index = index
@@ -71,43 +71,43 @@ def read_batch(view: View, after_index: int, wanted: FeedFilter) -> event_pb2.Wa
 
 
 def _add_event(
-    batch: event_pb2.WatchEventsResponse, index: int, time_ms: int, block: Block, wanted: FeedFilter
+    batch: event_pb2.WatchEventsResponse, index: int, time_ms: int, section: Section, wanted: FeedFilter
 ) -> None:
     if wanted.jobs:
-        if wanted.jobs.isdisjoint(id_columns.unpack_ids(block.jobs)):
+        if wanted.jobs.isdisjoint(id_columns.unpack_ids(section.jobs)):
             return
-        ranges = _ranges_among(block, wanted.jobs)
+        ranges = _ranges_among(section, wanted.jobs)
         count = len(ranges)
     else:
-        ranges = [] if wanted.counts_only else _ranges(block)
-        count = len(block.jobs) // keys.ID_BYTES
+        ranges = [] if wanted.counts_only else _ranges(section)
+        count = len(section.jobs) // keys.ID_BYTES
     event = batch.events.add(index=index, count=count)
-    event.type = cast("event_pb2.EventType", block.type)
-    event.skip_reason = cast("execution_pb2.SkipReason", block.skip_reason)
-    event.namespace, event.queue, event.handler = block.source
+    event.type = cast("event_pb2.EventType", section.type)
+    event.skip_reason = cast("execution_pb2.SkipReason", section.skip_reason)
+    event.namespace, event.queue, event.handler = section.source
     event.time.FromMilliseconds(time_ms)
     if not wanted.counts_only:
         for job, execution, length in ranges:
             event.ids.add(job_id=job, execution_id=execution, count=length)
-    if block.alert:
-        event.alert.ParseFromString(block.alert)
+    if section.alert:
+        event.alert.ParseFromString(section.alert)
         add_words(event.alert)
 
 
-def _ranges_among(block: Block, jobs: frozenset[int]) -> list[tuple[int, int, int]]:
+def _ranges_among(section: Section, jobs: frozenset[int]) -> list[tuple[int, int, int]]:
     return [
         (job, first and first + offset, 1)
-        for first, column in block.pieces()
+        for first, column in section.pieces()
         for offset, job in enumerate(id_columns.unpack_ids(column))
         if job in jobs
     ]
 
 
-def _ranges(block: Block) -> list[tuple[int, int, int]]:
-    """The block's ids as (job, execution, count), in as few ranges as their order allows."""
+def _ranges(section: Section) -> list[tuple[int, int, int]]:
+    """The section's ids as (job, execution, count), in as few ranges as their order allows."""
     ranges: list[tuple[int, int, int]] = []
     following = None
-    for execution, column in block.pieces():
+    for execution, column in section.pieces():
         for job, count in feed_rows.consecutive(column):
             if (job, execution) == following:
                 first_job, first_execution, before = ranges.pop()

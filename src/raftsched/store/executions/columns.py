@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from raftsched.model.errors import StoreCorrupt
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions.similar_texts import Texts
-from raftsched.store.id_runs import column_of
+from raftsched.store.id_ranges import column_of
 
 # Executions whose ids differ in the last bits only are stored under one key.
 CHUNK_BITS = 6
@@ -188,7 +188,7 @@ class Segment:
         return int.from_bytes(self.extra[_FIRST_BEGAN_MS])
 
     def span_ms(self, ended_by_ms: int = 0) -> tuple[int, int]:
-        """Bounds on the latest time that each of these executions has recorded. `ended_by_ms` bounds their runs."""
+        """Bounds on the latest time that each of these executions has recorded. `ended_by_ms` bounds their ends."""
         earliest_ms = int.from_bytes(max(self.state[FIRED_MS], self.state[LEASED_MS]))
         return earliest_ms, max(earliest_ms, ended_by_ms or max(id_columns.unpack_ids(self.times)))
 
@@ -323,8 +323,8 @@ def first(one: Segment) -> int:
     return one.first
 
 
-def runs(ids: Iterable[int]) -> list[tuple[int, int]]:
-    """(first, how many) of these, in their order."""
+def ranges(ids: Iterable[int]) -> list[tuple[int, int]]:
+    """The ids as ranges (first, how many), in their order."""
     found: list[tuple[int, int]] = []
     start = end = -1
     for number in ids:
@@ -338,13 +338,13 @@ def runs(ids: Iterable[int]) -> list[tuple[int, int]]:
     return found
 
 
-def runs_of(column: bytes) -> list[tuple[int, int]]:
-    """Like `runs`, for a column."""
-    return as_one_run(column) or runs(id_columns.unpack_ids(column))
+def ranges_of(column: bytes) -> list[tuple[int, int]]:
+    """Like `ranges`, for a column."""
+    return as_one_range(column) or ranges(id_columns.unpack_ids(column))
 
 
-def as_one_run(column: bytes) -> list[tuple[int, int]]:
-    """The run of a column of consecutive ids. Any other column gives an empty list."""
+def as_one_range(column: bytes) -> list[tuple[int, int]]:
+    """The range of a column of consecutive ids. Any other column gives an empty list."""
     first, last = int.from_bytes(column[: keys.ID_BYTES]), int.from_bytes(column[-keys.ID_BYTES :])
     count = len(column) // keys.ID_BYTES
     return [(first, count)] if last - first + 1 == count and column == column_of(first, count) else []

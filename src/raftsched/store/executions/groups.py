@@ -16,7 +16,7 @@ from raftsched.model.sums import sums
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions import columns
 from raftsched.store.executions.columns import HEAD_BYTES, TIMES_BYTES, Segment
-from raftsched.store.id_runs import adjoining, column_of
+from raftsched.store.id_ranges import adjoining, column_of
 
 T = TypeVar("T")
 

@@ -23,17 +23,17 @@ from raftsched.store.executions.columns import Segment
 from raftsched.store.executions.groups import Group
 from raftsched.store.writer import Writer
 
-BLOCK_BITS = 10
-# 100 million executions make 382 wide spans of 256 blocks each.
-SPAN_BITS = (18, BLOCK_BITS)
+SECTION_BITS = 10
+# 100 million executions make 382 wide spans of 256 sections each.
+SPAN_BITS = (18, SECTION_BITS)
 # The kind of dead letters that were replayed or discarded.
 SETTLED = 9
 KINDS = (*map(int, ExecutionState), SETTLED)
 # meta: the newest execution (u64) of level 1 that may still be missing here.
 META_UNINDEXED = b"unindexed_executions"
 
-_BLOCK = 1 << BLOCK_BITS
-_ALL_BITS = (1 << _BLOCK) - 1
+_SECTION = 1 << SECTION_BITS
+_ALL_BITS = (1 << _SECTION) - 1
 _KEY = struct.Struct(">BQ")
 _SPAN = struct.Struct(">QQ")
 _SPAN_TAG = 128
@@ -76,43 +76,43 @@ def span_ms(view: View, bits: int, execution: int) -> tuple[int, int] | None:
     return None if value is None else _SPAN.unpack(value)
 
 
-def nearest_block(view: View, kinds: Iterable[int], execution: int) -> tuple[int, int]:
-    """The first id and the bits of the newest block with any of these kinds, up to the execution's; else (0, 0)."""
+def nearest_section(view: View, kinds: Iterable[int], execution: int) -> tuple[int, int]:
+    """The first id and the bits of the newest section with any of these kinds, up to the execution's; else (0, 0)."""
     view.catch_up()
     cursor = view.cursor(view.tables.execution_index)
     found = {0: 0}
     for kind in kinds:
-        if seek_back(cursor, _KEY.pack(kind, execution >> BLOCK_BITS)):
-            its_kind, block = _KEY.unpack(cursor.key())
+        if seek_back(cursor, _KEY.pack(kind, execution >> SECTION_BITS)):
+            its_kind, section = _KEY.unpack(cursor.key())
             if its_kind == kind:
-                found[block] = found.get(block, 0) | int.from_bytes(cursor.value())
-    block = max(found)
-    return block << BLOCK_BITS, found[block]
+                found[section] = found.get(section, 0) | int.from_bytes(cursor.value())
+    section = max(found)
+    return section << SECTION_BITS, found[section]
 
 
 def note(writer: Writer, segments: Iterable[Segment], ended_by_ms: int = 0) -> None:
-    """Records the present state of these executions at once, as level 2 does. `ended_by_ms` bounds their runs."""
+    """Records the present state of these executions at once, as level 2 does. `ended_by_ms` bounds their ends."""
     kinds: dict[int, dict[int, int]] = {}
     times_ms: dict[int, list[int]] = {}
     for alike in _alike(segments, any_times=bool(ended_by_ms)):
         kind, span = _summary(alike[0], ended_by_ms)
-        for block, bits in _bits([(one.first, one.first + one.count) for one in alike]).items():
-            by_kind = kinds.setdefault(block, {})
+        for section, bits in _bits([(one.first, one.first + one.count) for one in alike]).items():
+            by_kind = kinds.setdefault(section, {})
             by_kind[kind] = by_kind.get(kind, 0) | bits
-            times_ms.setdefault(block, []).extend(span)
+            times_ms.setdefault(section, []).extend(span)
     _write(writer, kinds, _spans(times_ms))
 
 
 class Notes:
-    """Gathers changes to the index, and writes each block once before a commit. From level 3 on.
+    """Gathers changes to the index, and writes each section once before a commit. From level 3 on.
 
-    A scattered lease touches a block for nearly every execution. The rows do not depend on when they are written.
+    A scattered lease touches a section for nearly every execution. The rows do not depend on when they are written.
     """
 
     def __init__(self, writer: Writer) -> None:
         self._writer = writer
-        # By block: the new kind of each execution, the lowest id first; and times that the block's spans must hold.
-        self._marks: defaultdict[int, bytearray] = defaultdict(lambda: bytearray(_UNCHANGED * _BLOCK))
+        # By section: the new kind of each execution, the lowest id first; and times that the section's spans must hold.
+        self._marks: defaultdict[int, bytearray] = defaultdict(lambda: bytearray(_UNCHANGED * _SECTION))
         self._times_ms: defaultdict[int, list[int]] = defaultdict(list)
 
     def note(self, changed: Iterable[Group], ended_by_ms: int = 0) -> None:
@@ -123,10 +123,10 @@ class Notes:
                 kind, span = _summary(one, ended_by_ms)
                 first, end = one.first, one.first + one.count
                 while first < end:
-                    block, at = divmod(first, _BLOCK)
-                    size = min(end - first, _BLOCK - at)
-                    marks[block][at : at + size] = bytes((kind,)) * size
-                    times_ms[block] += span
+                    section, at = divmod(first, _SECTION)
+                    size = min(end - first, _SECTION - at)
+                    marks[section][at : at + size] = bytes((kind,)) * size
+                    times_ms[section] += span
                     first += size
                 continue
             status, span = one.status, one.span_ms(ended_by_ms)
@@ -134,15 +134,15 @@ class Notes:
                 ((0, one.ids), (status, one.with_extras())) if status == _SUCCEEDED else ((status, one.ids),)
             ):
                 for execution in ids:
-                    marks[execution >> BLOCK_BITS][execution % _BLOCK] = kind
-            for block in {execution >> BLOCK_BITS for execution in one.ids}:
-                times_ms[block] += span
+                    marks[execution >> SECTION_BITS][execution % _SECTION] = kind
+            for section in {execution >> SECTION_BITS for execution in one.ids}:
+                times_ms[section] += span
         self._writer.defer(self.write)
 
     def write(self) -> None:
         kinds = {
-            block: {kind: int(marks.translate(digits)[::-1], 2) for kind, digits in _DIGITS.items() if kind in marks}
-            for block, marks in self._marks.items()
+            section: {kind: int(marks.translate(digits)[::-1], 2) for kind, digits in _DIGITS.items() if kind in marks}
+            for section, marks in self._marks.items()
         }
         with self._writer.uncounted():
             _write(self._writer, kinds, _spans(self._times_ms))
@@ -151,22 +151,22 @@ class Notes:
 
 
 def _spans(times_ms: dict[int, list[int]]) -> dict[bytes, list[int]]:
-    """Turns the times of blocks into the times of their spans, by key."""
+    """Turns the times of sections into the times of their spans, by key."""
     spans: dict[bytes, list[int]] = {}
-    for block, its_ms in times_ms.items():
+    for section, its_ms in times_ms.items():
         bounds_ms = min(its_ms), max(its_ms)
         for bits in SPAN_BITS:
-            spans.setdefault(_span_key(bits, block << BLOCK_BITS), []).extend(bounds_ms)
+            spans.setdefault(_span_key(bits, section << SECTION_BITS), []).extend(bounds_ms)
     return spans
 
 
 def forget(writer: Writer, ranges: Iterable[tuple[int, int]], newest_until: Callable[[int], int]) -> None:
     """Drops executions that were removed. `newest_until` finds the newest id that is left, up to a given id."""
     gone = _bits(ranges)
-    _write(writer, {block: {0: bits} for block, bits in gone.items()}, {})
-    for block in gone:
+    _write(writer, {section: {0: bits} for section, bits in gone.items()}, {})
+    for section in gone:
         for span_bits in reversed(SPAN_BITS):
-            first = block << BLOCK_BITS >> span_bits << span_bits
+            first = section << SECTION_BITS >> span_bits << span_bits
             if newest_until(first + (1 << span_bits) - 1) >= max(first, 1):
                 break
             writer.delete(writer.tables.execution_index, _span_key(span_bits, first))
@@ -194,29 +194,29 @@ def _summary(one: Segment, ended_by_ms: int) -> tuple[int, tuple[int, int]]:
 
 
 def _bits(ranges: Iterable[tuple[int, int]]) -> dict[int, int]:
-    """The bits of these ranges of ids, by block."""
+    """The bits of these ranges of ids, by section."""
     found: dict[int, int] = {}
     for first, end in ranges:
-        block, bits = first >> BLOCK_BITS, (1 << end - first) - 1 << first % _BLOCK
+        section, bits = first >> SECTION_BITS, (1 << end - first) - 1 << first % _SECTION
         while bits:
-            found[block] = found.get(block, 0) | bits & _ALL_BITS
-            block, bits = block + 1, bits >> _BLOCK
+            found[section] = found.get(section, 0) | bits & _ALL_BITS
+            section, bits = section + 1, bits >> _SECTION
     return found
 
 
 def _write(writer: Writer, kinds: dict[int, dict[int, int]], spans: dict[bytes, list[int]]) -> None:
-    """Moves bits to their kinds, block by block, and widens spans to hold these times."""
+    """Moves bits to their kinds, section by section, and widens spans to hold these times."""
     table = writer.tables.execution_index
-    stored = dict(writer.get_many(table, [*spans, *(key for block in kinds for key in _kind_keys(block))]))
+    stored = dict(writer.get_many(table, [*spans, *(key for section in kinds for key in _kind_keys(section))]))
     values: dict[bytes, bytes] = {}
     emptied = []
-    for block, by_kind in kinds.items():
+    for section, by_kind in kinds.items():
         unchanged = ~sum(by_kind.values())
-        for kind, key in zip(KINDS, _kind_keys(block), strict=True):
+        for kind, key in zip(KINDS, _kind_keys(section), strict=True):
             if key not in stored and kind not in by_kind:
                 continue
             if bits := int.from_bytes(stored.get(key, b"")) & unchanged | by_kind.get(kind, 0):
-                values[key] = bits.to_bytes(_BLOCK // 8)
+                values[key] = bits.to_bytes(_SECTION // 8)
             else:
                 emptied.append(key)
     for key, times_ms in spans.items():
@@ -229,8 +229,8 @@ def _write(writer: Writer, kinds: dict[int, dict[int, int]], spans: dict[bytes, 
 
 
 @lru_cache(maxsize=256)
-def _kind_keys(block: int) -> tuple[bytes, ...]:
-    return tuple(_KEY.pack(kind, block) for kind in KINDS)
+def _kind_keys(section: int) -> tuple[bytes, ...]:
+    return tuple(_KEY.pack(kind, section) for kind in KINDS)
 
 
 def _span_key(bits: int, execution: int) -> bytes:

@@ -79,7 +79,7 @@ def forget(writer: Writer, execution_keys: Sequence[bytes]) -> None:
             left = [
                 one.part(first, first + size)
                 for one in segments
-                for first, size in columns.runs(sorted(set(range(one.first, one.end)) - gone))
+                for first, size in columns.ranges(sorted(set(range(one.first, one.end)) - gone))
             ]
             removed += groups.count(segments) - groups.count(left)
             if not left:

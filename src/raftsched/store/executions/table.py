@@ -23,7 +23,7 @@ from raftsched.store.executions import columns, groups
 from raftsched.store.executions import index as execution_index
 from raftsched.store.executions.columns import CHUNK_BITS, Segment
 from raftsched.store.executions.groups import Group, RowGroup
-from raftsched.store.id_runs import adjoining
+from raftsched.store.id_ranges import adjoining
 from raftsched.store.meta import meta_keys
 from raftsched.store.rows import EXECUTION_STATUS
 from raftsched.store.writer import Writer
@@ -38,7 +38,7 @@ CACHED_CHUNKS = 2_048
 MOST_LOOSENED = 100
 
 # (first id, how many)
-Run = tuple[int, int]
+IdRange = tuple[int, int]
 # From the first id to before the second.
 Range = tuple[int, int]
 
@@ -95,7 +95,7 @@ class ExecutionReader:
             return found
         known = dict(found)
         others = sorted({keys.unpack_id(number) for number in asked if number not in known})
-        together, _ = self._in_columns([(first, first + count) for first, count in columns.runs(others)])
+        together, _ = self._in_columns([(first, first + count) for first, count in columns.ranges(others)])
         for one in together:
             known.update(one.items())
         return [(number, row) for number in asked if (row := known.get(number)) is not None]
@@ -122,24 +122,24 @@ class ExecutionReader:
                 if one.end > start:
                     yield from one.part(max(start, one.first), one.end).items()
 
-    def segments(self, runs: Sequence[Run]) -> list[Segment]:
+    def segments(self, id_ranges: Sequence[IdRange]) -> list[Segment]:
         """Executions that must exist, in this order. Raises ImpossibleState when one does not."""
-        found = self.find(runs)
-        missing = sum(count for _, count in runs) - groups.count(found)
+        found = self.find(id_ranges)
+        missing = sum(count for _, count in id_ranges) - groups.count(found)
         if missing:
             raise ImpossibleState(f"{missing} executions are missing that others refer to")
         return found
 
-    def find(self, runs: Sequence[Run]) -> list[Segment]:
+    def find(self, id_ranges: Sequence[IdRange]) -> list[Segment]:
         """The executions of these ranges that exist, in this order."""
-        wanted = [(first, first + count) for first, count in runs if count]
+        wanted = [(first, first + count) for first, count in id_ranges if count]
         found, gaps = self._in_columns(wanted)
         alone = [columns.of_row(int.from_bytes(key), row) for key, row in self._find_rows(gaps)] if gaps else []
         if not alone:
             return found
         found = sorted([*found, *alone], key=columns.first)
         if any(one[1] > other[0] for one, other in pairwise(sorted(wanted))):
-            return [one for run in runs for one in self.find([run])]
+            return [one for part in id_ranges for one in self.find([part])]
         firsts = [one.first for one in found]
         return [one for first, end in wanted for one in found[bisect_left(firsts, first) : bisect_left(firsts, end)]]
 
@@ -204,17 +204,17 @@ class Executions(ExecutionReader):
     def begin_lease(self) -> None:
         self._chunks_to_loosen = MOST_LOOSENED
 
-    def gather(self, runs: Sequence[Run], *, to_lease: bool = False) -> Sequence[Group]:
+    def gather(self, id_ranges: Sequence[IdRange], *, to_lease: bool = False) -> Sequence[Group]:
         """Like `find`, but from level 3 on the executions that are stored as rows come in few groups.
 
         A lease that picks a few executions out of a segment turns the whole segment into rows. Its other executions
         will most likely be picked too, and would each rewrite the chunk.
         """
         if self.level < levels.LEVEL_3:
-            return self.find(runs)
+            return self.find(id_ranges)
         found: list[Group] = []
         loose: list[int] = []
-        for first, count in runs:
+        for first, count in id_ranges:
             if count == 1:
                 loose.append(first)
                 continue
@@ -242,7 +242,7 @@ class Executions(ExecutionReader):
         for status, alike in groupby([row and row[EXECUTION_STATUS] for row in stored]):
             part = slice(start, start := start + len(list(alike)))
             if status is None:
-                found += self._in_columns([(first, first + count) for first, count in columns.runs(ids[part])])[0]
+                found += self._in_columns([(first, first + count) for first, count in columns.ranges(ids[part])])[0]
             else:
                 found.append(RowGroup(ids[part], execution_keys[part], cast("list[bytes]", stored[part]), None))
         return found
@@ -282,7 +282,7 @@ class Executions(ExecutionReader):
     def put_groups(self, changed: Sequence[Group], *, same_state: bool = False, ended_by_ms: int = 0) -> None:
         """Adds or replaces executions. Segments come in order of id, and row groups stem from `gather`.
 
-        A bound on the runs of the executions, `ended_by_ms`, saves the index reading each.
+        A bound on the executions' ends, `ended_by_ms`, saves the index reading each.
         """
         if self.on_transition is not None and not same_state:
             self.on_transition(changed)
@@ -316,11 +316,13 @@ class Executions(ExecutionReader):
 
     def delete(self, numbers: Sequence[bytes]) -> None:
         """Removes executions that must exist, given in order of id."""
-        runs = columns.runs(id_columns.unpack_ids(b"".join(numbers)))
-        self._replace((), [span for first, count in runs for span in columns.chunk_spans(first, first + count)])
+        id_ranges = columns.ranges(id_columns.unpack_ids(b"".join(numbers)))
+        self._replace((), [span for first, count in id_ranges for span in columns.chunk_spans(first, first + count)])
         if self.level >= levels.LEVEL_2:
             self._notes.write()
-            execution_index.forget(self._writer, [(first, first + count) for first, count in runs], self.newest_until)
+            execution_index.forget(
+                self._writer, [(first, first + count) for first, count in id_ranges], self.newest_until
+            )
         meta = self._writer.tables.meta
         before = self._writer.get(meta, meta_keys.META_REMOVED)
         removed = len(numbers) + (keys.unpack_id(before) if before is not None else 0)

@@ -18,7 +18,7 @@ _KEEP_SIZE, _PUNCH_HOLE = 1, 2
 # The unit of st_blocks.
 _BLOCK_BYTES = 512
 # The longest hole that one system call makes.
-_RUN_PAGES = 1_024
+_RANGE_PAGES = 1_024
 _LIBC = ctypes.CDLL(None, use_errno=True)
 
 
@@ -67,17 +67,17 @@ def _free_ranges(pages: Pages, freed_before: int) -> Iterator[tuple[int, int]]:
     root = max(pages.roots(), key=lambda root: root.commit)
     for commit, free in pages.free_pages(root):
         if commit < freed_before:
-            for first, count in _runs(free):
+            for first, count in _ranges(free):
                 if first < ROOT_PAGES or first + count - 1 > root.last_page:
                     raise LookupError(f"page {first} cannot be free")
                 yield first * pages.page_bytes, count * pages.page_bytes
 
 
-def _runs(descending: Sequence[int]) -> Iterator[tuple[int, int]]:
-    """Yields (lowest, count) for each run of consecutive numbers."""
+def _ranges(descending: Sequence[int]) -> Iterator[tuple[int, int]]:
+    """Yields (lowest, count) for each range of consecutive numbers."""
     lowest = count = 0
     for number in descending:
-        if count and (number != lowest - 1 or count == _RUN_PAGES):
+        if count and (number != lowest - 1 or count == _RANGE_PAGES):
             yield lowest, count
             count = 0
         lowest, count = number, count + 1

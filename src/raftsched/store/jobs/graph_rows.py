@@ -29,7 +29,7 @@ pack_outcome, unpack_outcome = _OUTCOME.pack, _OUTCOME.unpack
 # Kept: number of instances u32; the highest scheduled time that was dropped u64, and when that was u64; passed_ms u64.
 _KEPT = struct.Struct(">IQQQ")
 # Work: kind u8, job u64, instance u64, execution u64, outcome u8, opens_ms u64, the last downstream that was told u64.
-#   From level 2 on, a row may hold a block: several of one kind, all about successes, and all or none
+#   From level 2 on, a row may hold a batch: several of one kind, all about successes, and all or none
 #   of jobs that run once.
 _WORK = struct.Struct(">BQQQBQQ")
 

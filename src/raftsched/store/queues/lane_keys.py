@@ -17,7 +17,7 @@ LANE_PRIORITY = 4
 SHARE_BYTES = 9
 LANE_BYTES = 21
 LANE_TENANT, LANE_HANDLER, LANE_CONCURRENCY_KEY = slice(5, 9), slice(9, 13), slice(13, 17)
-RUN_FIRST = slice(-ID_BYTES, None)
+RANGE_FIRST = slice(-ID_BYTES, None)
 # suspects: as ready, after the suspicion u8. crew_turns: (prefix of a lane, digest of handlers) -> as meta_turn.
 SUSPECT_SUSPICION = 0
 
@@ -25,7 +25,7 @@ SUSPECT_SUSPICION = 0
 def lane(
     queue: int, priority: int, tenant: int, handler: int = 0, concurrency_key: int = 0, concurrency_limit: int = 0
 ) -> bytes:
-    """Prefix of the ready runs that share all of these."""
+    """Prefix of the ready ranges that share all of these."""
     return _LANE.pack(queue, 255 - priority, tenant, handler, concurrency_key, concurrency_limit)
 
 

@@ -4,15 +4,15 @@ import struct
 from dataclasses import dataclass
 
 # limits: concurrency u32 | rate u64 (executions in 1,000 s) | burst u32 | weight u32
-#   | level u64 (what the bucket held at_ms, in millionths of an execution) | at_ms u64 | interned id of the name u32
+#   | content u64 (of the bucket at_ms, in millionths of an execution) | at_ms u64 | interned id of the name u32
 LIMIT = struct.Struct(">IQIIQQI")
 
 # meta: turns, see meta_keys.meta_turn
-#   of a queue: executions leased since one of a lower priority was u8, the last byte of the level served then u8
-#   of a level: tenant served last u32, executions of its turn that it has had u32 (0: its turn is over)
-#   of a tenant at a level: the rest of the lane served last, 12 bytes; while it has one lane only, nothing is written
+#   of a queue: executions leased since one of a lower priority was u8, the last byte of the priority served then u8
+#   of a priority: tenant served last u32, executions of its turn that it has had u32 (0: its turn is over)
+#   of a tenant at a priority: the rest of the lane served last, 12 bytes; absent while it has one lane only
 QUEUE_TURN = struct.Struct(">BB")
-LEVEL_TURN = struct.Struct(">4sI")
+TENANT_TURN = struct.Struct(">4sI")
 
 
 def burst_of(rate: int, burst: int) -> int:
@@ -28,7 +28,7 @@ class LimitRow:
     rate: int
     burst: int
     weight: int
-    level: int
+    content: int
     at_ms: int
     # The interned id of the queue, tenant or handler.
     id: int
@@ -38,4 +38,4 @@ class LimitRow:
         return cls(*LIMIT.unpack(value))
 
     def pack(self) -> bytes:
-        return LIMIT.pack(self.concurrency, self.rate, self.burst, self.weight, self.level, self.at_ms, self.id)
+        return LIMIT.pack(self.concurrency, self.rate, self.burst, self.weight, self.content, self.at_ms, self.id)

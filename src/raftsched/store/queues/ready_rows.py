@@ -1,8 +1,8 @@
-"""The layout of the ready queue. A run holds executions with consecutive ids.
+"""The layout of the ready queue. A range holds executions with consecutive ids.
 
     ready: (lane, first execution u64) -> count u32, and from level 2 on ready_ms u64
 
-From level 2 on, a mixed run holds executions of one Fire, queue and priority, whatever their lanes:
+From level 2 on, a mixed range holds executions of one Fire, queue and priority, whatever their lanes:
 
     mixed_runs: (queue u32, 255 - priority u8, first execution u64) -> ready_ms u64, then a bit for each execution that
         is still ready, the first in the lowest bit
@@ -18,14 +18,14 @@ import lmdb
 from raftsched.store import keys
 from raftsched.store.queues import lane_keys
 
-RUN_COUNT, RUN_READY_MS = slice(0, 4), slice(4, 12)
+RANGE_COUNT, RANGE_READY_MS = slice(0, 4), slice(4, 12)
 LANES = b"\x01"
 
 
-class MixedRun(NamedTuple):
+class MixedRange(NamedTuple):
     """`ready` has the id and lane of each execution that is left, in order of id."""
 
-    level: bytes
+    priority: bytes
     ready_ms: int
     ready: list[tuple[int, bytes]]
 
@@ -52,13 +52,13 @@ def unpack_lanes(value: bytes, bits: int) -> list[bytes]:
     ]
 
 
-def mixed_runs(cursor: "lmdb.Cursor[bytes]", start: bytes = b"") -> Iterator[MixedRun]:
-    """The mixed runs from a queue or level on, in order of key."""
+def mixed_ranges(cursor: "lmdb.Cursor[bytes]", start: bytes = b"") -> Iterator[MixedRange]:
+    """The mixed ranges from a queue or priority on, in order of key."""
     found = cursor.iternext() if cursor.set_range(start) else iter(())
     for (key, value), (_, lanes) in zip(found, found, strict=True):
         ready_ms, bits = unpack_mixed(value)
-        ids = compress(count(int.from_bytes(key[lane_keys.RUN_FIRST])), _flags(bits))
-        yield MixedRun(
+        ids = compress(count(int.from_bytes(key[lane_keys.RANGE_FIRST])), _flags(bits))
+        yield MixedRange(
             key[: lane_keys.PRIORITY_PREFIX_BYTES], ready_ms, list(zip(ids, unpack_lanes(lanes, bits), strict=True))
         )
 

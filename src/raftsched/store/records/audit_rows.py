@@ -4,7 +4,7 @@
 the creates of one-offs, so that a flood of them pushes no other record out.
 
 `audit_links`: subject, record id -> empty. A subject is a job, a namespace or a proposal. For removal, the subjects of
-each record stand there again in blocks: b"r", record id, the block's first subject -> subjects, joined.
+each record stand there again in sections: b"r", record id, the section's first subject -> subjects, joined.
 """
 
 import struct
@@ -66,8 +66,8 @@ def proposal_subject(request: int) -> bytes:
     return b"p" + keys.pack_id(request)
 
 
-def blocks_of(record_key: bytes) -> bytes:
-    """The prefix of a record's blocks of subjects."""
+def sections_of(record_key: bytes) -> bytes:
+    """The prefix of a record's sections of subjects."""
     return b"r" + record_key
 
 

@@ -1,10 +1,10 @@
-"""The layout of the change feed: a row for each entry that changed something, made of blocks.
+"""The layout of the change feed: a row for each entry that changed something, made of sections.
 
-    feed: index u64 -> time_ms u64, then the blocks
+    feed: index u64 -> time_ms u64, then the sections
     meta: META_FEED -> FeedHead
 
-Blocks hold names rather than interned ids, so they stay readable when their jobs are gone. From level 3 on, a
-mixed block holds executions of many sources. Readers get a plain block for each of its sources.
+Sections hold names rather than interned ids, so they stay readable when their jobs are gone. From level 3 on, a
+mixed section holds executions of many sources. Readers get a plain section for each of its sources.
 """
 
 import json
@@ -16,17 +16,17 @@ from typing import NamedTuple
 
 from raftsched.store import id_columns, keys
 from raftsched.store.environment import Reader
-from raftsched.store.executions.columns import runs
+from raftsched.store.executions.columns import ranges
 from raftsched.store.executions.groups import picked, places_by
 
 META_FEED = b"feed"
 _HEAD = struct.Struct(">QQ")
 _TIME = struct.Struct(">Q")
-# Type, skip reason, and the lengths of the namespace, queue, handler, jobs, runs and alert that follow.
-_BLOCK = struct.Struct(">BBHHHIII")
+# Type, skip reason, and the lengths of the namespace, queue, handler, jobs, ranges and alert that follow.
+_SECTION = struct.Struct(">BBHHHIII")
 # In the place of the type. The real type follows, then the lengths of the names, sources, jobs and executions.
 _MIXED = 255
-_MIXED_BLOCK = struct.Struct(">BBIIII")
+_MIXED_SECTION = struct.Struct(">BBIIII")
 _ALL_BYTES = bytes(range(256))
 
 
@@ -46,14 +46,14 @@ class FeedHead(NamedTuple):
 
 
 class Source(NamedTuple):
-    """The names that the jobs of a block share."""
+    """The names that the jobs of a section share."""
 
     namespace: str
     queue: str
     handler: str
 
 
-class Block(NamedTuple):
+class Section(NamedTuple):
     """One change of many jobs or executions. `type` is a raftsched.v1.EventType."""
 
     type: int
@@ -61,23 +61,23 @@ class Block(NamedTuple):
     # A column of ids; for executions, the job of each.
     jobs: bytes
     # A column of pairs: an execution's id, and the number of consecutive ones from there.
-    runs: bytes = b""
+    ranges: bytes = b""
     skip_reason: int = 0
     # A serialized raftsched.v1.Alert.
     alert: bytes = b""
 
     def pieces(self) -> Iterator[tuple[int, bytes]]:
-        """The first execution of each run, with the run's jobs. A block of jobs is one piece, with the execution 0."""
-        if not self.runs:
+        """The first execution of each range, with its jobs. A section of jobs is one piece, with the execution 0."""
+        if not self.ranges:
             yield 0, self.jobs
         start = 0
-        for first, count in struct.iter_unpack(">QQ", self.runs):
+        for first, count in struct.iter_unpack(">QQ", self.ranges):
             end = start + count * keys.ID_BYTES
             yield first, self.jobs[start:end]
             start = end
 
 
-class MixedBlock(NamedTuple):
+class MixedSection(NamedTuple):
     """One change of executions with the source of each. `jobs` and `executions` are columns of ids."""
 
     type: int
@@ -90,25 +90,25 @@ class MixedBlock(NamedTuple):
         names = json.dumps(list(numbers)).encode()
         sources = id_columns.pack_ids(list(map(numbers.__getitem__, self.sources)))
         tail = names, _narrowed(sources), _narrowed(self.jobs), _narrowed(self.executions)
-        return b"".join((_MIXED_BLOCK.pack(_MIXED, self.type, *map(len, tail)), *tail))
+        return b"".join((_MIXED_SECTION.pack(_MIXED, self.type, *map(len, tail)), *tail))
 
 
-def _unmixed(event_type: int, names: bytes, *columns: bytes) -> Iterator[Block]:
+def _unmixed(event_type: int, names: bytes, *columns: bytes) -> Iterator[Section]:
     numbers, jobs, executions = [id_columns.unpack_ids(_widened(column)) for column in columns]
-    # A column of zeros alone would be empty, but a mixed block has at least two sources.
+    # A column of zeros alone would be empty, but a mixed section has at least two sources.
     for source, places in zip(json.loads(names), places_by(numbers).values(), strict=True):
-        its_runs = id_columns.pack_ids(list(chain.from_iterable(runs(picked(executions, places)))))
-        yield Block(event_type, Source(*source), id_columns.pack_ids(picked(jobs, places)), its_runs)
+        its_ranges = id_columns.pack_ids(list(chain.from_iterable(ranges(picked(executions, places)))))
+        yield Section(event_type, Source(*source), id_columns.pack_ids(picked(jobs, places)), its_ranges)
 
 
-def pack_row(time_ms: int, blocks: Iterable[Block | MixedBlock]) -> bytes:
+def pack_row(time_ms: int, sections: Iterable[Section | MixedSection]) -> bytes:
     parts = [_TIME.pack(time_ms)]
-    for block in blocks:
-        if isinstance(block, MixedBlock):
-            parts.append(block.pack())
+    for section in sections:
+        if isinstance(section, MixedSection):
+            parts.append(section.pack())
             continue
-        tail = (*map(str.encode, block.source), _narrowed(block.jobs), _narrowed(block.runs), block.alert)
-        parts += (_BLOCK.pack(block.type, block.skip_reason, *map(len, tail)), *tail)
+        tail = (*map(str.encode, section.source), _narrowed(section.jobs), _narrowed(section.ranges), section.alert)
+        parts += (_SECTION.pack(section.type, section.skip_reason, *map(len, tail)), *tail)
     return b"".join(parts)
 
 
@@ -116,10 +116,10 @@ def time_of(row: bytes) -> int:
     return int(_TIME.unpack_from(row)[0])
 
 
-def blocks_of(row: bytes) -> Iterator[Block]:
+def sections_of(row: bytes) -> Iterator[Section]:
     at = _TIME.size
     while at < len(row):
-        layout = _MIXED_BLOCK if row[at] == _MIXED else _BLOCK
+        layout = _MIXED_SECTION if row[at] == _MIXED else _SECTION
         event_type, detail, *lengths = layout.unpack_from(row, at)
         at += layout.size
         parts = []
@@ -129,8 +129,10 @@ def blocks_of(row: bytes) -> Iterator[Block]:
         if event_type == _MIXED:
             yield from _unmixed(detail, *parts)
             continue
-        *names, jobs, its_runs, alert = parts
-        yield Block(event_type, Source(*map(bytes.decode, names)), _widened(jobs), _widened(its_runs), detail, alert)
+        *names, jobs, its_ranges, alert = parts
+        yield Section(
+            event_type, Source(*map(bytes.decode, names)), _widened(jobs), _widened(its_ranges), detail, alert
+        )
 
 
 def _narrowed(column: bytes) -> bytes:

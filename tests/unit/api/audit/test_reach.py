@@ -67,8 +67,8 @@ async def test_a_workflow_that_is_given_by_id_is_recorded_with_its_namespace_and
     await shop.trigger_workflow(workflow)
     await shop.cancel_workflow(workflow)
     await shop.delete_workflow(workflow)
-    deeds = ["create", "pause", "resume", "trigger", "cancel", "delete"]
-    assert await trail(shop, "shop") == [f"workflow.{deed}" for deed in deeds]
+    verbs = ["create", "pause", "resume", "trigger", "cancel", "delete"]
+    assert await trail(shop, "shop") == [f"workflow.{verb}" for verb in verbs]
     assert {one.name async for one in shop.audit()} == {"etl"}
     assert await trail(shop, "default") == await trail(shop, "default", workflow) == []
 

@@ -39,7 +39,7 @@ async def backfill(api: Api, sdk: Client, job: int, minute: int) -> None:
 
 def job_events(api: Api, job: int) -> list[EventType]:
     view = api.core.machine.view()
-    blocks = [block for _, row in view.cursor(view.tables.feed) for block in feed_rows.blocks_of(row)]
+    blocks = [block for _, row in view.cursor(view.tables.feed) for block in feed_rows.sections_of(row)]
     names = [
         event_pb2.EventType.Name(one.type) for one in blocks if keys.pack_id(job) in id_columns.split_ids(one.jobs)
     ]

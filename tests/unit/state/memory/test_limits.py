@@ -371,12 +371,12 @@ def pile_up(node: Node, count: int, **settings: object) -> None:
     """`count` executions that are ready, as one run of the queue without rows of their own."""
     node.create(1, **settings)
     node.fire()
-    (execution,) = [keys.unpack_id(key[lane_keys.RUN_FIRST]) for key, _ in node.table("ready")][-1:]
+    (execution,) = [keys.unpack_id(key[lane_keys.RANGE_FIRST]) for key, _ in node.table("ready")][-1:]
     lane = node.machine._context.catalog.profile(keys.pack_small_id(node.execution(execution).profile)).lane
     context = node.machine._context
     first = 1 << 40
     for number in range(0, count, count // 20):
-        context.ready.add_runs([(lane, first + 2 * number, count // 20)])
+        context.ready.add_ranges([(lane, first + 2 * number, count // 20)])
 
 
 def test_a_million_that_wait_for_one_cost_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

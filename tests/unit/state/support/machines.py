@@ -19,7 +19,7 @@ from raftsched.store.environment import TABLE_NAMES, Store
 from raftsched.store.executions.table import Executions
 from raftsched.store.meta import meta_keys
 from raftsched.store.queues import lane_keys, limit_rows
-from raftsched.store.queues.ready_rows import RUN_COUNT, mixed_runs
+from raftsched.store.queues.ready_rows import RANGE_COUNT, mixed_ranges
 from raftsched.store.writer import Writer
 from raftsched.v1 import job_pb2
 from tests.unit.levels import raise_level
@@ -368,11 +368,11 @@ class Node:
         ready: list[int] = []
         counts: dict[str, int] = {}
         ordinary = [(0, key, value) for key, value in self.table("ready")]
-        for run in mixed_runs(self.machine.view().cursor(self.store.tables.mixed_runs)):
+        for run in mixed_ranges(self.machine.view().cursor(self.store.tables.mixed_runs)):
             assert run.ready
             ordinary += [(0, lane + keys.pack_id(execution), keys.pack_small_id(1)) for execution, lane in run.ready]
         for suspicion, key, value in ordinary + [(key[0], key[1:], value) for key, value in self.table("suspects")]:
-            first, count = keys.unpack_id(key[lane_keys.RUN_FIRST]), keys.unpack_small_id(value[RUN_COUNT])
+            first, count = keys.unpack_id(key[lane_keys.RANGE_FIRST]), keys.unpack_small_id(value[RANGE_COUNT])
             for execution in range(first, first + count):
                 settings = self.machine.profile(executions[execution].profile)
                 own = executions[execution].suspicion
@@ -419,7 +419,7 @@ class Node:
         assert context.limits._leased == leased
         for _, value in self.table("limits"):
             limit = limit_rows.LimitRow.unpack(value)
-            assert 0 <= limit.level <= limit.burst * 1_000_000
+            assert 0 <= limit.content <= limit.burst * 1_000_000
 
     def _check_sessions(self) -> None:
         expiries = {}

@@ -45,7 +45,7 @@ def check_index(view: View) -> None:
         kind, block = key[0], keys.unpack_id(key[1:])
         if kind in execution_index.KINDS:
             assert any(value)
-            digits = enumerate(f"{int.from_bytes(value):b}"[::-1], block << execution_index.BLOCK_BITS)
+            digits = enumerate(f"{int.from_bytes(value):b}"[::-1], block << execution_index.SECTION_BITS)
             marked |= {(execution, kind) for execution, digit in digits if digit == "1"}
         else:
             spans.add((kind - 128, block))

@@ -29,33 +29,33 @@ def parse(data: bytes) -> Any:
     return value
 
 
-def serialize(value: Any, *, split_levels: int = 0) -> bytes:
-    """Returns compact UTF-8. Other threads get a turn between the values of the outer `split_levels`."""
+def serialize(value: Any, *, split_depth: int = 0) -> bytes:
+    """Returns compact UTF-8. Other threads get a turn between the values down to `split_depth`."""
     # A lone surrogate becomes the escape that it was read from.
-    return _text(value, split_levels).encode(errors="backslashreplace")
+    return _text(value, split_depth).encode(errors="backslashreplace")
 
 
-def _text(value: Any, split_levels: int) -> str:
+def _text(value: Any, split_depth: int) -> str:
     if isinstance(value, Verbatim):
         return value.text
     if not isinstance(value, dict | list):
         return _ENCODER.encode(value)
-    if not split_levels:
+    if not split_depth:
         try:
             return _ENCODER.encode(value)
         except TypeError:
             # The value holds a Verbatim, which the library cannot write.
-            split_levels = 2 * MAX_DEPTH
+            split_depth = 2 * MAX_DEPTH
     if isinstance(value, list):
-        return "[" + ",".join([_text(item, split_levels - 1) for item in value]) + "]"
-    return "{" + ",".join([f"{_text(key, 0)}:{_text(item, split_levels - 1)}" for key, item in value.items()]) + "}"
+        return "[" + ",".join([_text(item, split_depth - 1) for item in value]) + "]"
+    return "{" + ",".join([f"{_text(key, 0)}:{_text(item, split_depth - 1)}" for key, item in value.items()]) + "}"
 
 
 def _depth(value: Any) -> int:
-    depth, level = 0, [value]
-    while containers := [one for one in level if isinstance(one, (dict, list))]:
+    depth, layer = 0, [value]
+    while containers := [one for one in layer if isinstance(one, (dict, list))]:
         depth += 1
-        level = [item for one in containers for item in (one.values() if isinstance(one, dict) else one)]
+        layer = [item for one in containers for item in (one.values() if isinstance(one, dict) else one)]
     return depth
 
 

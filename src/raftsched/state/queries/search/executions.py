@@ -10,10 +10,10 @@ from raftsched.store import keys, rows
 from raftsched.store.cursors import end_keys, rows_beyond
 from raftsched.store.environment import View
 from raftsched.store.executions import index as execution_index
-from raftsched.store.executions.table import ExecutionReader, Run, beyond_gap
+from raftsched.store.executions.table import ExecutionReader, IdRange, beyond_gap
 from raftsched.v1.execution_pb2 import ExecutionFilter
 
-# Neighbours that are read at once; a divisor of the index's blocks.
+# Neighbours that are read at once; a divisor of the index's sections.
 _WINDOW = 128
 _WINDOW_COST = 15
 # The links of a job's history that are followed in search of the start of a walk.
@@ -114,22 +114,22 @@ class _Search:
     def walk(self, newest: int) -> Iterator[Step[int]]:
         matcher = self._matcher
         while newest > 0:
-            runs, newest = self._candidates(newest)
-            if runs:
-                yield from self._matches(runs)
+            ranges, newest = self._candidates(newest)
+            if ranges:
+                yield from self._matches(ranges)
             if newest > 0 and matcher.cost >= STEP_COST:
                 yield Step(newest, matcher.take_cost())
 
-    def _matches(self, runs: list[Run]) -> Iterator[Step[int]]:
+    def _matches(self, ranges: list[IdRange]) -> Iterator[Step[int]]:
         matcher = self._matcher
-        for segment in filter(matcher.may_match, reversed(self._reader.find(runs))):
+        for segment in filter(matcher.may_match, reversed(self._reader.find(ranges))):
             for execution, execution_row in reversed(list(enumerate(segment.rows(), segment.first))):
                 if matcher.matches(execution, execution_row):
                     yield Step(execution, matcher.take_cost(), (execution, execution_row))
                 elif matcher.cost >= STEP_COST:
                     yield Step(execution - 1, matcher.take_cost())
 
-    def _candidates(self, newest: int) -> tuple[list[Run], int]:
+    def _candidates(self, newest: int) -> tuple[list[IdRange], int]:
         """The next executions to read, up to `newest`, and the id to go on at after them."""
         is_indexed = newest > self._unindexed
         if is_indexed and self._matcher.is_timed:
@@ -145,8 +145,8 @@ class _Search:
         first = newest - newest % _WINDOW
         return [(first, newest + 1 - first)], first - 1
 
-    def _of_kinds(self, kinds: list[int], newest: int) -> tuple[list[Run], int]:
-        base, bits = execution_index.nearest_block(self._view, kinds, newest)
+    def _of_kinds(self, kinds: list[int], newest: int) -> tuple[list[IdRange], int]:
+        base, bits = execution_index.nearest_section(self._view, kinds, newest)
         if newest - base < bits.bit_length():
             bits &= (2 << newest - base) - 1
         newest = base + bits.bit_length() - 1
@@ -154,14 +154,14 @@ class _Search:
             return [], max(newest, self._unindexed)
         first = max(newest - newest % _WINDOW, self._unindexed + 1)
         older = bits & (1 << first - base) - 1
-        return _runs(first, bits >> first - base), max(base + older.bit_length() - 1, self._unindexed)
+        return _ranges(first, bits >> first - base), max(base + older.bit_length() - 1, self._unindexed)
 
 
-def _runs(first: int, bits: int) -> list[Run]:
-    """The runs of set bits, as ids. The lowest bit stands for `first`."""
-    runs = []
+def _ranges(first: int, bits: int) -> list[IdRange]:
+    """The ranges of set bits, as ids. The lowest bit stands for `first`."""
+    ranges = []
     for ones in f"{bits:b}"[::-1].split("0"):
         if ones:
-            runs.append((first, len(ones)))
+            ranges.append((first, len(ones)))
         first += len(ones) + 1
-    return runs
+    return ranges

@@ -1,6 +1,6 @@
 """Raises and resolves the alerts that an entry's own changes decide: late starts, failures, dead letters and skips.
 
-The changes come by the block, so a block that no rule watches costs a few lookups. Later commands of the entry may
+The changes come by the section, so a section that no rule watches costs a few lookups. Later commands of the entry may
 have removed a change's job, its execution and even its profile.
 """
 

@@ -44,7 +44,7 @@ def _held(context: ApplyContext, block: command_pb2.FailedBlock) -> list[Segment
     token = keys.pack_id(block.token)
     return [
         one
-        for one in columns.within_chunks(context.executions.find(columns.runs_of(block.executions)))
+        for one in columns.within_chunks(context.executions.find(columns.ranges_of(block.executions)))
         if one.state[columns.TOKEN] == token
         and one.status in FAIL
         and not any(cause & rows.CANCEL_REQUESTED for cause in set(groups.causes([one])))

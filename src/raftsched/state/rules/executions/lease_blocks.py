@@ -10,7 +10,7 @@ from raftsched.model.errors import ImpossibleState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.queue_meters import Flow
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.executions.columns import runs
+from raftsched.store.executions.columns import ranges
 from raftsched.store.executions.groups import Group, tally
 
 
@@ -92,7 +92,7 @@ def _gone(context: ApplyContext, block: rows.LeaseRow, executions: bytes, found:
     """How many of these executions of a block have which profile."""
     if len(block.profiles) == 1:
         return {block.profiles[0][0]: len(executions) // keys.ID_BYTES}
-    found = found or context.executions.gather(runs(id_columns.unpack_ids(executions)))
+    found = found or context.executions.gather(ranges(id_columns.unpack_ids(executions)))
     return tally(found)
 
 

@@ -11,7 +11,7 @@ from raftsched.store.executions import columns
 def make_retries_ready(context: ApplyContext, executions: Sequence[int]) -> None:
     """The backoff of these executions is over: they are ready again."""
     places = {execution: at for at, execution in enumerate(executions)}
-    waiting = context.executions.segments(columns.runs(sorted(places)))
+    waiting = context.executions.segments(columns.ranges(sorted(places)))
     if any(one.status not in RETRY for one in waiting):
         raise ImpossibleState("an execution waits for its backoff though it has not failed")
     context.executions.put_groups([one.after_backoff(RETRY[one.status]) for one in waiting])

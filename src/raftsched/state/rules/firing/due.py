@@ -20,7 +20,7 @@ from raftsched.store import keys, rows
 from raftsched.store.cursors import rows_beyond
 from raftsched.store.executions import columns
 from raftsched.store.executions.columns import Segment
-from raftsched.store.id_runs import neighbours_of
+from raftsched.store.id_ranges import neighbours_of
 
 # Rows read at once: little when a shard has few in a bucket, more as it turns out to have many.
 FIRST_CHUNK = 8
@@ -96,18 +96,18 @@ def put_jobs(context: ApplyContext, jobs: Iterable[int], times_ms: Iterable[int]
 def put_retries(context: ApplyContext, failed: Iterable[Segment]) -> None:
     """Executions, in order of id, that are due at their `changed_ms`. Needs level 2."""
     # The first job, the job after the last, the time, and the distance from a job's id to its execution's.
-    runs: list[list[int]] = []
+    ranges: list[list[int]] = []
     for one in failed:
         execution, due_ms = one.first, one.changed_ms
-        for job, count in columns.runs_of(one.jobs):
-            if runs and runs[-1][1:] == [job, due_ms, execution - job]:
-                runs[-1][1] += count
+        for job, count in columns.ranges_of(one.jobs):
+            if ranges and ranges[-1][1:] == [job, due_ms, execution - job]:
+                ranges[-1][1] += count
             else:
-                runs.append([job, job + count, due_ms, execution - job])
+                ranges.append([job, job + count, due_ms, execution - job])
             execution += count
     found = [
         (keys.due(job, due_ms, job + distance), _value(rows.DUE_RETRY, stop - job))
-        for first, end, due_ms, distance in runs
+        for first, end, due_ms, distance in ranges
         for job, stop in pairwise(
             (first, *range(first - first % keys.NEIGHBOURS + keys.NEIGHBOURS, end, keys.NEIGHBOURS), end)
         )

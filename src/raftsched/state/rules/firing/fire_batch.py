@@ -11,7 +11,7 @@ from raftsched.state.rules.firing import fire_order
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions.columns import Segment, segment
 from raftsched.store.executions.groups import picked
-from raftsched.store.id_runs import column_of
+from raftsched.store.id_ranges import column_of
 
 L = TypeVar("L", bound=Hashable)
 _FIRED = bytes((rows.JOB_FIRED,))

@@ -10,7 +10,7 @@ from operator import itemgetter
 
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext, grouped
-from raftsched.state.memory.selection import level_of
+from raftsched.state.memory.selection import priority_of
 from raftsched.store.queues import lane_keys
 
 # A lease takes a long stretch of each of so few lanes, so they stay whole.
@@ -26,13 +26,13 @@ def as_leased(context: ApplyContext, lanes: Sequence[bytes]) -> Sequence[int]:
     order of rounds, a lease of any size takes one stretch of each region. A wrong forecast only costs time.
 
     No forecast holds where a tenant has several lanes. Level 3 then orders by queue and priority alone, so that each of
-    these makes one run of the ready queue.
+    these makes one range of the ready queue.
     """
     positions, distinct = range(len(lanes)), sorted(dict.fromkeys(lanes))
     if len(distinct) <= FEW_LANES:
         return positions if len(distinct) == 1 else _label_by_label(lanes)
     if context.level >= levels.LEVEL_3 and len({lane[: lane_keys.SHARE_BYTES] for lane in distinct}) < len(distinct):
-        return _label_by_label(list(map(level_of, lanes)))
+        return _label_by_label(list(map(priority_of, lanes)))
     next_places: dict[bytes, int] = {}
     for number, region in enumerate(_regions(context, distinct)):
         waiting = enumerate(context.ready.counts(region), number * _REGION)

@@ -63,9 +63,9 @@ def spawn_dependents(context: ApplyContext, met: Sequence[tuple[bytes, bytes, in
         return ()
     now, first, join = keys.pack_id(context.now_ms), context.state.executions + 1, b"".join
     job_keys: list[bytes] = []
-    job_rows, heads, beside, runs = [], [], [], []
+    job_rows, heads, beside, ranges = [], [], [], []
     for profile, alike in grouped([job_row[rows.JOB_PROFILE] for _, job_row, _ in met], met):
-        runs.append((context.catalog.profile(profile).lane, first + len(job_keys), len(alike)))
+        ranges.append((context.catalog.profile(profile).lane, first + len(job_keys), len(alike)))
         execution_keys = id_columns.pack_id_range(first + len(job_keys), len(alike))
         for execution_key, (job_key, job_row, tick_ms) in zip(execution_keys, alike, strict=True):
             if tick_ms:
@@ -83,5 +83,5 @@ def spawn_dependents(context: ApplyContext, met: Sequence[tuple[bytes, bytes, in
     context.executions.put_groups([segment(first, b"".join(job_keys), heads, state)])
     context.writer.put_many(context.tables.jobs, job_keys, job_rows)
     context.writer.put_same(context.tables.extras, beside, b"")
-    context.ready.add_runs(runs)
+    context.ready.add_ranges(ranges)
     return zip(job_keys, range(first, first + len(met)), strict=True)

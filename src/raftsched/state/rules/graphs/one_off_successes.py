@@ -26,16 +26,16 @@ _OPEN, _FIRED, _SUCCEEDED = int(InstanceState.OPEN), int(InstanceState.FIRED), i
 _BLOCKED_AND_NEVER_RUN = bytes((rows.JOB_BLOCKED,)) + keys.NO_EXECUTION
 
 
-def tell(context: ApplyContext, block: Sequence[Work]) -> tuple[list[Work], int]:
+def tell(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], int]:
     """Tells the downstream jobs, and starts those whose rules are met. Returns the work left and the edges read."""
-    upstreams = id_columns.split_ids(id_columns.pack_ids([work.job for work in block]))
+    upstreams = id_columns.split_ids(id_columns.pack_ids([work.job for work in batch]))
     edges = downstreams_of(context, upstreams)
     usual = _usual(context, sorted({job_key for downstreams in edges for job_key in downstreams}))
     is_stored = context.writer.cursor(context.tables.waits).set_key
     left: list[Work] = []
     successes: dict[bytes, int] = {}
     written: dict[bytes, bytes] = {}
-    for work, upstream, downstreams in zip(block, upstreams, edges, strict=False):
+    for work, upstream, downstreams in zip(batch, upstreams, edges, strict=False):
         outcome, is_told = pack_outcome(_SUCCEEDED, work.execution), bool(downstreams)
         for job_key in downstreams:
             key = job_key + keys.NO_INSTANCE + upstream
@@ -47,7 +47,7 @@ def tell(context: ApplyContext, block: Sequence[Work]) -> tuple[list[Work], int]
         if not is_told:
             left.append(work)
     put_waits(context, written | _start_met(context, successes, usual))
-    return [*left, *block[len(edges) :]], sum(map(len, edges))
+    return [*left, *batch[len(edges) :]], sum(map(len, edges))
 
 
 def _usual(context: ApplyContext, job_keys: Sequence[bytes]) -> dict[bytes, tuple[bytes, int, int]]:

@@ -52,9 +52,9 @@ class _Told:
     counts: Instance | None = None
 
 
-def tell(context: ApplyContext, block: Sequence[Work]) -> tuple[list[Work], int]:
+def tell(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], int]:
     """Tells the downstream jobs, and starts those whose rules are met. Returns the work left and the edges read."""
-    successes = list(zip(block, downstreams_of(context, [keys.pack_id(work.job) for work in block]), strict=False))
+    successes = list(zip(batch, downstreams_of(context, [keys.pack_id(work.job) for work in batch]), strict=False))
     told, kept = _usual_instances(context, successes)
     left: list[Work] = []
     changed: dict[bytes, Instance] = {}
@@ -86,7 +86,7 @@ def tell(context: ApplyContext, block: Sequence[Work]) -> tuple[list[Work], int]
     for job_key in kept if context.level >= levels.LEVEL_3 else ():
         if job_key in changed and changed[job_key].succeeded < told[job_key].upstreams:
             edges += instances.opened(context, job_key, told[job_key].instance_ms)
-    return left + list(block[len(successes) :]), edges
+    return left + list(batch[len(successes) :]), edges
 
 
 def downstreams_of(context: ApplyContext, upstreams: Iterable[bytes]) -> list[list[bytes]]:
@@ -198,17 +198,17 @@ def _load_counts(context: ApplyContext, told: dict[bytes, _Told], successes: Seq
             told.pop(key[: keys.ID_BYTES], None)
 
 
-def close(context: ApplyContext, block: Sequence[Work]) -> tuple[list[Work], int]:
+def close(context: ApplyContext, batch: Sequence[Work]) -> tuple[list[Work], int]:
     """Forgets the complete instances whose executions have succeeded. Returns the work left and the rows removed."""
     writer, table = context.writer, context.tables.waits
-    job_keys = [keys.pack_id(work.job) for work in block]
-    instance_keys = [job_key + keys.pack_id(work.instance) for job_key, work in zip(job_keys, block, strict=True)]
+    job_keys = [keys.pack_id(work.job) for work in batch]
+    instance_keys = [job_key + keys.pack_id(work.instance) for job_key, work in zip(job_keys, batch, strict=True)]
     found = dict(writer.get_many(table, job_keys + instance_keys))
     states = {job_key: job_row[rows.JOB_STATE] for job_key, job_row in writer.get_many(context.tables.jobs, job_keys)}
     left: list[Work] = []
     gone: list[bytes] = []
     closed: list[bytes] = []
-    for work, job_key, key in zip(block, job_keys, instance_keys, strict=True):
+    for work, job_key, key in zip(batch, job_keys, instance_keys, strict=True):
         if work.instance and key in found and states.get(job_key) == rows.JOB_BLOCKED and len(gone) < MAX_EDGES:
             wait, counts = Wait.unpack(found[job_key]), Instance.unpack(found[key])
             may_lack_one = counts.skipped and context.level >= levels.LEVEL_3

@@ -35,7 +35,7 @@ from raftsched.v1 import execution_pb2
 # Downstream jobs told, and rows removed, by one entry: more would hold up everything else that waits for its turn.
 MAX_STEPS = 1_000
 # Successes in one row of the work list, and how many of their edges count as a step.
-BLOCK = 250
+BATCH = 250
 _EDGES_PER_STEP = 2
 
 _REPLAY = execution_pb2.EXECUTION_CAUSE_REPLAY
@@ -53,22 +53,22 @@ def follow(context: ApplyContext, ended: EndedExecutions, status: ExecutionState
     job_keys = id_columns.split_ids(groups.jobs(ended.groups))
     found = context.writer.get_each(context.tables.edges, [job_key + keys.NO_JOB for job_key in job_keys])
     marks = {job_key: mark for job_key, mark in zip(job_keys, found, strict=True) if mark}
-    in_blocks = status is ExecutionState.SUCCEEDED and context.level >= levels.LEVEL_2
+    in_batches = status is ExecutionState.SUCCEEDED and context.level >= levels.LEVEL_2
     if marks:
-        _add(context, _to_tell(context, ended, marks, status), in_blocks=in_blocks)
+        _add(context, _to_tell(context, ended, marks, status), in_batches=in_batches)
     if status is not ExecutionState.DEAD_LETTER:
         may_recur = [job_key for job_key in job_keys if marks.get(job_key) != EDGES_ONCE]
-        _add(context, _to_close(context, ended, may_recur), in_blocks=in_blocks)
+        _add(context, _to_close(context, ended, may_recur), in_batches=in_batches)
 
 
-def _add(context: ApplyContext, items: Sequence[Work], *, in_blocks: bool) -> None:
-    if not in_blocks:
+def _add(context: ApplyContext, items: Sequence[Work], *, in_batches: bool) -> None:
+    if not in_batches:
         for work in items:
             context.graph.add(work)
         return
     for _, alike in grouped([not work.instance for work in items], items):
-        for first in range(0, len(alike), BLOCK):
-            context.graph.add_block(alike[first : first + BLOCK])
+        for first in range(0, len(alike), BATCH):
+            context.graph.add_batch(alike[first : first + BATCH])
 
 
 def _to_tell(
@@ -139,12 +139,12 @@ def advance(context: ApplyContext, walk: Callable[[ApplyContext, bytes, Work, in
     """Carries out a bounded part of the work list, oldest first. Call at the end of each entry."""
     left = MAX_STEPS
     while left > 0 and not context.graph.is_empty:
-        key, block = context.graph.first()
-        work = block[0]
+        key, batch = context.graph.first()
+        work = batch[0]
         left -= 1
-        if len(block) > 1:
+        if len(batch) > 1:
             tell = recurring_successes.tell if work.instance else one_off_successes.tell
-            rest, edges = (tell if work.kind == WorkKind.TELL else recurring_successes.close)(context, block)
+            rest, edges = (tell if work.kind == WorkKind.TELL else recurring_successes.close)(context, batch)
             context.graph.split(key, rest)
             left -= edges // _EDGES_PER_STEP
         elif work.kind in (WorkKind.TELL, WorkKind.GONE, WorkKind.LEFT_OUT):

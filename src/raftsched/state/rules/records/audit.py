@@ -21,7 +21,7 @@ from raftsched.store.jobs.declarations import find_workflow, get_declaration, wi
 from raftsched.store.records import audit_rows
 from raftsched.v1 import audit_pb2
 
-_BLOCK_SUBJECTS = 200
+_SECTION_SUBJECTS = 200
 _PASSING_NAMES = ("job.create", "job.replace", "job.prune", "job.cancel", "job.delete")
 _ON_WORKFLOWS = (command_pb2.ChangeWorkflow, command_pb2.TriggerWorkflow)
 
@@ -138,9 +138,9 @@ def _place(context: ApplyContext, record: audit_pb2.AuditRecord, operation: Any,
         stored = bulk_actions.get_action(context.writer, operation.action)
         action = bulk_actions.whole(stored)
         record.namespace = action.jobs.namespace or action.executions.namespace
-        prefix = audit_rows.blocks_of(keys.pack_id(stored.record)) + audit_rows.NAMESPACE_SUBJECTS
-        blocks = b"".join(block for _, block in with_prefix(context.writer, context.tables.audit_links, prefix))
-        return list(id_columns.split(blocks, audit_rows.SUBJECT_BYTES))
+        prefix = audit_rows.sections_of(keys.pack_id(stored.record)) + audit_rows.NAMESPACE_SUBJECTS
+        sections = b"".join(section for _, section in with_prefix(context.writer, context.tables.audit_links, prefix))
+        return list(id_columns.split(sections, audit_rows.SUBJECT_BYTES))
     if len(namespaces) == 1 and not record.namespace:
         (record.namespace,) = namespaces
     return [audit_rows.namespace_subject(one) for one in sorted(namespaces - {record.namespace})]
@@ -153,10 +153,10 @@ def _put(context: ApplyContext, table: Table, record_id: int, record: audit_pb2.
 
 def _link(context: ApplyContext, record_key: bytes, subjects: Sequence[bytes]) -> None:
     table = context.tables.audit_links
-    for start in range(0, len(subjects), _BLOCK_SUBJECTS):
-        block = subjects[start : start + _BLOCK_SUBJECTS]
-        context.writer.put_same(table, [subject + record_key for subject in block], b"")
-        context.writer.put(table, audit_rows.blocks_of(record_key) + block[0], b"".join(block))
+    for start in range(0, len(subjects), _SECTION_SUBJECTS):
+        section = subjects[start : start + _SECTION_SUBJECTS]
+        context.writer.put_same(table, [subject + record_key for subject in section], b"")
+        context.writer.put(table, audit_rows.sections_of(record_key) + section[0], b"".join(section))
 
 
 def _first_link(context: ApplyContext, prefix: bytes) -> tuple[bytes, bytes] | None:
@@ -177,10 +177,10 @@ def forget_old(context: ApplyContext, age_ms: int, most: int, limit: int) -> int
     removed = 0
     for table in (context.tables.audit, context.tables.audit_creates):
         while removed < limit and (record_key := _expired(context, table, age_ms, most)):
-            if block := _first_link(context, audit_rows.blocks_of(record_key)):
-                block_key, subjects = block
+            if section := _first_link(context, audit_rows.sections_of(record_key)):
+                section_key, subjects = section
                 links = [subject + record_key for subject in id_columns.split(subjects, audit_rows.SUBJECT_BYTES)]
-                context.writer.delete_many(context.tables.audit_links, [*links, block_key])
+                context.writer.delete_many(context.tables.audit_links, [*links, section_key])
                 removed += len(links)
             else:
                 context.writer.delete(table, record_key)

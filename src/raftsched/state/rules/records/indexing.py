@@ -3,10 +3,10 @@
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys
 from raftsched.store.executions import index as execution_index
-from raftsched.store.executions.index import BLOCK_BITS, META_UNINDEXED
+from raftsched.store.executions.index import META_UNINDEXED, SECTION_BITS
 
-# The work of a block apart from its segments, counted in segments.
-_BLOCK_COST = 32
+# The work of a section apart from its segments, counted in segments.
+_SECTION_COST = 32
 
 
 def begin_level(context: ApplyContext) -> None:
@@ -18,15 +18,15 @@ def is_under_way(context: ApplyContext) -> bool:
 
 
 def index_some(context: ApplyContext, limit: int) -> None:
-    """Indexes whole blocks, until about `limit` segments are done."""
+    """Indexes whole sections, until about `limit` segments are done."""
     if not is_under_way(context):
         return
     newest = execution_index.unindexed_until(context.writer)
     while newest and limit > 0:
-        first = max(1, newest >> BLOCK_BITS << BLOCK_BITS)
+        first = max(1, newest >> SECTION_BITS << SECTION_BITS)
         segments = context.executions.find([(first, newest + 1 - first)])
         context.executions.index(segments)
-        limit -= _BLOCK_COST + len(segments)
+        limit -= _SECTION_COST + len(segments)
         newest = context.executions.newest_until(first - 1)
     _go_on_at(context, newest)
 

@@ -116,7 +116,7 @@ def skipped(context: ApplyContext, job_key: bytes, reason: int, count: int) -> N
 def stale(context: ApplyContext, execution_ids: Iterable[int]) -> None:
     """Counts results that came under an old token. An execution that is gone has no namespace."""
     if context.is_own and (wanted := sorted(set(execution_ids))):
-        found = context.executions.find(columns.runs(wanted))
+        found = context.executions.find(columns.ranges(wanted))
         for traits, count in context.catalog.traits(groups.tally(found)).items():
             context.tally.stale_results.of((traits.source.namespace,), context.now_ms).add(count)
         if gone := len(wanted) - groups.count(found):

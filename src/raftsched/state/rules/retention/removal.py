@@ -60,7 +60,7 @@ def remove_closed_jobs(context: ApplyContext, jobs: Mapping[bytes, bytes], last_
     job_keys = sorted(jobs)
     declarations.jobs_leave(context, jobs, last_rows)
     context.catalog.marks.user_left()
-    _delete_runs(context, context.tables.jobs, job_keys)
+    _delete_ranges(context, context.tables.jobs, job_keys)
     context.feed.jobs(event_pb2.EVENT_TYPE_JOB_DELETED, job_keys, map(jobs.__getitem__, job_keys))
     _remove_prefixed(context, context.tables.payloads, job_keys)
     _remove_prefixed(context, context.tables.extras, [job_key + kind for job_key in job_keys for kind in _EXTRAS])
@@ -99,20 +99,20 @@ def free_name(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
     job_names.free(context.writer, namespace, rows.job_name(job_row), job_key)
 
 
-def _delete_runs(context: ApplyContext, table: lmdb._Database, ascending: Sequence[bytes]) -> None:
+def _delete_ranges(context: ApplyContext, table: lmdb._Database, ascending: Sequence[bytes]) -> None:
     """Deletes rows that must exist, whose keys ascend; those that have no other between them in one go."""
-    runs: list[list[bytes]] = []
+    ranges: list[list[bytes]] = []
     cursor = context.writer.cursor(table)
     following = b""
     for key in ascending:
         if key == following:
-            runs[-1].append(key)
+            ranges[-1].append(key)
         else:
-            runs.append([key])
+            ranges.append([key])
             cursor.set_key(key)
         following = cursor.key() if cursor.next() else b""
-    for run in runs:
-        context.writer.delete_neighbours(table, run)
+    for neighbours in ranges:
+        context.writer.delete_neighbours(table, neighbours)
 
 
 def _remove_prefixed(context: ApplyContext, table: lmdb._Database, prefixes: Sequence[bytes]) -> None:

@@ -82,7 +82,7 @@ def test_blocks_start_the_runs_that_single_successes_do(
     monkeypatch.setattr(recurring_successes, "MAX_FAN_OUT", 3)
     monkeypatch.setattr(recurring_successes, "MAX_EDGES", 25)
     in_blocks = history(node, seed)
-    monkeypatch.setattr(work_list, "BLOCK", 1)
+    monkeypatch.setattr(work_list, "BATCH", 1)
     singly = Node(tmp_path / "singly")
     with closing(singly.machine):
         assert in_blocks == history(singly, seed)

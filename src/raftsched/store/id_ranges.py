@@ -1,4 +1,4 @@
-"""Packs and joins runs of consecutive ids, with next to no work for each id."""
+"""Packs and joins ranges of consecutive ids, with next to no work for each id."""
 
 from collections.abc import Iterable
 
