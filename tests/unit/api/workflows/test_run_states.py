@@ -5,12 +5,23 @@ from typing import Any
 
 import pytest
 
-from raftsched.client import Client, DependencyRule, EventType, JobSpec, Node, OverlapPolicy, Retention, WorkflowSpec
+from raftsched.client import (
+    BulkKind,
+    Client,
+    DependencyRule,
+    EventType,
+    JobSpec,
+    Node,
+    OverlapPolicy,
+    Retention,
+    WorkflowSpec,
+)
 from raftsched.internal.v1 import command_pb2
 from raftsched.store import id_columns, keys
 from raftsched.store.records import feed_rows
 from raftsched.v1 import event_pb2
 from tests.unit.api.ensure.ensure_support import MINUTE, START, etl, expire, lease, run_all
+from tests.unit.api.search.bulk_leader import Leader
 from tests.unit.api.support import Api
 
 EACH_MINUTE = [{"cron": "* * * * *"}, {"every": MINUTE}]
@@ -168,3 +179,23 @@ async def test_the_feed_shows_a_job_come_back(api: Api, sdk: Client) -> None:
     await sdk.replay([1])
     run_all(api)
     assert job_events(api, 3) == ["JOB_CREATED", "JOB_UPSTREAM_FAILED", "JOB_BLOCKED"]
+
+
+@pytest.mark.parametrize("way", ["filter", "cancel", "prune"])
+async def test_other_ways_to_hold_or_end_a_job_reach_it_while_it_is_upstream_failed(
+    api: Api, sdk: Client, way: str
+) -> None:
+    first = JobSpec("a", name="a")
+    await sdk.apply([first, JobSpec("b", name="b", depends_on=["a"])], application="shop")
+    run_all(api, failing=["a"])
+    await sdk.replay([1])
+    replayed = lease(api)
+    if way == "filter":
+        await sdk.create_bulk_action(BulkKind.PAUSE_JOBS, handler="b")
+        assert Leader(api).step()
+    elif way == "cancel":
+        await sdk.cancel("b")
+    else:
+        await sdk.apply([first], application="shop", prune=True)
+    api.core.succeed(replayed)
+    assert run_all(api) == []
