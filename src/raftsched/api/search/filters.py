@@ -10,7 +10,7 @@ from raftsched.model import limits
 from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.model.failure_groups import GROUP_ID_LENGTH
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.queries.jobs import interned_id
+from raftsched.state.queries.jobs import interned_id, jobs_of_name
 from raftsched.store import keys
 from raftsched.store.environment import View
 from raftsched.v1.execution_pb2 import ExecutionFilter
@@ -58,11 +58,16 @@ def resolved_job_filter(view: View, wanted: JobFilter) -> JobFilter:
 
 
 def resolved_execution_filter(view: View, wanted: ExecutionFilter) -> ExecutionFilter:
-    """Returns a copy of a checked filter that names its job by id. Raises UnknownName and JobNotFound."""
+    """Returns a copy of a checked filter that names its job by id, unless the name means several jobs.
+
+    Raises UnknownName and JobNotFound.
+    """
     _check_known(view, wanted)
     resolved = copy.deepcopy(wanted)
     if wanted.job_name:
-        resolved.job_id, resolved.job_name = id_of(view, wanted.namespace, wanted.job_name, "filter.job_name"), ""
+        job = id_of(view, wanted.namespace, wanted.job_name, "filter.job_name")
+        if jobs_of_name(view, wanted.namespace, wanted.job_name) == {job}:
+            resolved.job_id, resolved.job_name = job, ""
     elif wanted.job_id and view.get(view.tables.jobs, keys.pack_id(wanted.job_id)) is None:
         raise JobNotFound(field="filter.job_id", job_id=str(wanted.job_id))
     return resolved

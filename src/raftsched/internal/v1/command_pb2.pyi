@@ -998,7 +998,7 @@ class TriggerWorkflow(_message.Message):
     def __init__(self, workflow: _Optional[_Union[WorkflowKey, _Mapping]] = ..., ignore_overlap: _Optional[bool] = ..., key: _Optional[str] = ...) -> None: ...
 
 class Walk(_message.Message):
-    __slots__ = ("action", "first", "count", "note", "token", "position", "has_waited", "declaration", "is_replaced")
+    __slots__ = ("action", "first", "count", "note", "token", "position", "has_waited", "declaration", "is_replaced", "drops_unbegun")
     ACTION_FIELD_NUMBER: _ClassVar[int]
     FIRST_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
@@ -1008,6 +1008,7 @@ class Walk(_message.Message):
     HAS_WAITED_FIELD_NUMBER: _ClassVar[int]
     DECLARATION_FIELD_NUMBER: _ClassVar[int]
     IS_REPLACED_FIELD_NUMBER: _ClassVar[int]
+    DROPS_UNBEGUN_FIELD_NUMBER: _ClassVar[int]
     action: WalkAction
     first: int
     count: int
@@ -1017,7 +1018,8 @@ class Walk(_message.Message):
     has_waited: bool
     declaration: bytes
     is_replaced: bool
-    def __init__(self, action: _Optional[_Union[WalkAction, str]] = ..., first: _Optional[int] = ..., count: _Optional[int] = ..., note: _Optional[str] = ..., token: _Optional[int] = ..., position: _Optional[int] = ..., has_waited: _Optional[bool] = ..., declaration: _Optional[bytes] = ..., is_replaced: _Optional[bool] = ...) -> None: ...
+    drops_unbegun: bool
+    def __init__(self, action: _Optional[_Union[WalkAction, str]] = ..., first: _Optional[int] = ..., count: _Optional[int] = ..., note: _Optional[str] = ..., token: _Optional[int] = ..., position: _Optional[int] = ..., has_waited: _Optional[bool] = ..., declaration: _Optional[bytes] = ..., is_replaced: _Optional[bool] = ..., drops_unbegun: _Optional[bool] = ...) -> None: ...
 
 class RescheduleJob(_message.Message):
     __slots__ = ("job", "due_ms")

@@ -9,7 +9,6 @@ from dataclasses import dataclass
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField
-from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import cancel, pause, update, walks
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Done
@@ -55,10 +54,11 @@ def prune(context: ApplyContext, declared: command_pb2.Declaration) -> None:
     """Lets no further run of the declared jobs begin."""
     jobs = _jobs(context, declared)
     is_single = declared.kind == apply_pb2.RESOURCE_KIND_JOB
+    roots = {key for key, job_row in jobs.items() if not context.catalog.profile(job_row[rows.JOB_PROFILE]).depends}
     for job_key, job_row in jobs.items():
         retired.mark(context, job_key, leaving.PRUNED)
         # The later nodes of a workflow work for runs that are under way.
-        if is_single or not context.catalog.profile(job_row[rows.JOB_PROFILE]).depends:
+        if is_single or job_key in roots:
             backfills.cancel_running(context, job_key)
             overlap.drop_waiting(context, job_key, job_row, _CANCELLED)
         if is_single and _cancel_unbegun(context, job_key, job_row):
@@ -68,7 +68,7 @@ def prune(context: ApplyContext, declared: command_pb2.Declaration) -> None:
         else:
             stop_one_off(context, declared, job_key, job_row)
     if jobs:
-        walks.drain(context, declared, is_replaced=False)
+        walks.drain(context, declared, is_replaced=False, drops_unbegun=not is_single and len(roots) == 1)
     if jobs and not is_single:
         pruned = declared_keys.pruned(declared_keys.key_of(declared))
         context.writer.put(context.tables.declared, pruned, keys.pack_id(declared.id))
@@ -131,19 +131,14 @@ def stop_one_off(context: ApplyContext, declared: command_pb2.Declaration, job_k
     """Pauses a job that waits for its time, or a single job that waits for others."""
     state = job_row[rows.JOB_STATE]
     is_single = declared.kind == apply_pb2.RESOURCE_KIND_JOB
-    if state == rows.JOB_WAITING or (is_single and state == rows.JOB_BLOCKED):
+    if state == rows.JOB_WAITING or (is_single and pause.is_pausable(context, job_row)):
         pause.apply_pause_job(context, command_pb2.PauseJob(job=keys.unpack_id(job_key), note=_NOTE))
 
 
 def _cancel_unbegun(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     """Cancels the executions that no worker has had, and the job if it has no others. Returns whether the job ended."""
     under_way, has_older = unfinished.under_way(context, job_key, job_row)
-    unbegun = [
-        (execution_key, execution_row)
-        for execution_key, execution_row in under_way
-        if execution_row[rows.EXECUTION_STATUS] == ExecutionState.PENDING
-        and not rows.ExecutionRow.unpack(execution_row).attempt
-    ]
+    unbegun = [execution for execution in under_way if unfinished.is_unbegun(execution[1])]
     if under_way and unbegun == under_way and not has_older and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
         cancel.cancel_unended(context, cancel.Unended(job_key, job_row, under_way, has_older))
         return True

@@ -35,7 +35,9 @@ def begin(context: ApplyContext, action: command_pb2.WalkAction, first: int, cou
         _queue(context, walk)
 
 
-def drain(context: ApplyContext, declared: command_pb2.Declaration, *, is_replaced: bool) -> None:
+def drain(
+    context: ApplyContext, declared: command_pb2.Declaration, *, is_replaced: bool, drops_unbegun: bool = False
+) -> None:
     """Starts the drain of the declared jobs, which their name reaches until it ends. From level 3 on."""
     walk = command_pb2.Walk(
         action=command_pb2.WALK_ACTION_DRAIN,
@@ -44,6 +46,7 @@ def drain(context: ApplyContext, declared: command_pb2.Declaration, *, is_replac
         token=context.token,
         declaration=declared_keys.key_of(declared),
         is_replaced=is_replaced,
+        drops_unbegun=drops_unbegun,
     )
     context.writer.put(context.tables.declared, _draining(walk), b"")
     _save(context, walk)
@@ -131,6 +134,8 @@ def _history_steps(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes
 def _parks(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes, job_row: bytes) -> bool:
     """Sets a drain aside if the job has an unfinished execution, or owes further ones."""
     under_way, _ = unfinished.under_way(context, job_key, job_row)
+    if walk.drops_unbegun and not context.catalog.profile(job_row[rows.JOB_PROFILE]).depends:
+        under_way = [execution for execution in under_way if not unfinished.is_unbegun(execution[1])]
     if not under_way and not (walk.is_replaced and _owes_runs(context, job_key, job_row)):
         return False
     place = _parking(under_way[0][1]) if under_way else declared_keys.awaited(job_key)

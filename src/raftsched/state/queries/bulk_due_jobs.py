@@ -28,8 +28,9 @@ def due_now(view: View, action: bulk_pb2.BulkAction, now_ms: int) -> bulk_pb2.Du
     if shards == keys.SHARDS:
         ids = [keys.unpack_id(key[keys.DUE_JOB]) for key, value in found if not value.startswith(rows.DUE_RETRY)]
         first, last = min(ids, default=last + 1), min(last, max(ids, default=0) + keys.NEIGHBOURS)
-    if wanted.job_id:
-        first, last = max(first, wanted.job_id), min(last, wanted.job_id)
+    if matcher.jobs:
+        # Only the newest job of a name has a schedule.
+        first, last = max(first, *matcher.jobs), min(last, max(matcher.jobs))
     due = bulk_pb2.DueJobs(first_job_id=first, last_job_id=last)
     due.due_time.FromMilliseconds(now_ms)
     return due if first <= last else None
@@ -41,11 +42,12 @@ def newest_first(view: View, action: bulk_pb2.BulkAction, newest_job: int) -> It
     due_ms, alike = due.due_time.ToMilliseconds(), job_pb2.JobFilter(labels=wanted.labels)
     for field in ("namespace", "queue", "handler", "name_contains"):
         setattr(alike, field, getattr(wanted, field))
+    named = ExecutionMatcher(view, wanted).jobs
     for position, cost, found in jobs.by_id(view, alike, min(newest_job, due.last_job_id) + 1, newest_first=True):
         job, job_row = found or (position - 1, None)
         if job < max(1, due.first_job_id):
             return
-        if job_row is None or wanted.job_id not in (0, job):
+        if job_row is None or (named is not None and job not in named):
             yield Step(job, cost)
         elif rows.number_at(job_row, rows.JOB_LAST_EXECUTION) > action.newest_id and _is_under_way(view, job_row):
             yield Step(job, cost + DECODE_COST, found)

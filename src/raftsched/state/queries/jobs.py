@@ -9,11 +9,13 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions.table import ExecutionReader
+from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs import names as job_names
+from raftsched.store.jobs.declarations import draining
 from raftsched.store.jobs.etag import etag_of
 from raftsched.store.jobs.graph_rows import Wait
 from raftsched.store.meta import sweep_rows
-from raftsched.v1 import job_pb2
+from raftsched.v1 import apply_pb2, job_pb2
 
 _STATE_OF_FIRED = {
     ExecutionState.SUCCEEDED: job_pb2.JOB_STATE_SUCCEEDED,
@@ -60,6 +62,14 @@ def find_job_by_name(view: View, namespace: str, name: str) -> JobRecord | None:
     """The newest job that took this name, whatever became of it."""
     job_key = job_names.holder(view, namespace, name)
     return get_job(view, keys.unpack_id(job_key)) if job_key is not None else None
+
+
+def jobs_of_name(view: View, namespace: str, name: str) -> set[int]:
+    """The newest job that took this name, and the replaced and pruned jobs of the name that still have work."""
+    namespace = namespace or DEFAULT_NAME
+    earlier = draining(view, declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, namespace, name))
+    newest = job_names.holder(view, namespace, name)
+    return {*earlier, keys.unpack_id(newest)} if newest is not None else set(earlier)
 
 
 def derived_state(view: View, job_row: bytes) -> int:

@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from raftsched.client import (
+    BulkKind,
     CatchUpPolicy,
     Client,
     DependencyRule,
@@ -81,8 +82,8 @@ async def test_a_prune_skips_the_occurrences_that_have_not_begun(api: Api, sdk: 
     assert ((await sdk.get("a")).state, await skips(sdk, "a")) == ("CANCELLED", [("CANCELLED", 2)])
 
 
-@pytest.mark.parametrize("spec", [A, JobSpec("a", name="a", delay=MINUTE)])
-async def test_a_prune_cancels_an_execution_that_no_worker_has_had(api: Api, sdk: Client, spec: JobSpec) -> None:
+@pytest.mark.parametrize("spec", [A, JobSpec("a", name="a", delay=MINUTE), WorkflowSpec("a", [Node("root", A)])])
+async def test_a_prune_cancels_an_execution_that_no_worker_has_had(api: Api, sdk: Client, spec: Any) -> None:
     await outcomes(sdk, [spec])
     api.core.now_ms += 60_000
     api.core.fire()
@@ -201,6 +202,18 @@ async def test_a_name_reaches_the_retries_of_an_earlier_job(api: Api, sdk: Clien
     api.core.fail(leased, permanent=False)
     await getattr(sdk, action)("a")
     assert run_all(api, 600) == []
+
+
+async def test_a_filter_by_name_takes_the_executions_of_an_earlier_job(api: Api, sdk: Client) -> None:
+    await outcomes(sdk, [A])
+    api.core.fail(lease(api, 60), permanent=False)
+    for specs in ([], [A, A2]):
+        await outcomes(sdk, specs)
+    assert [one.job_id async for one in sdk.find_executions(job="a")] == [1]
+    api.core.now_ms += 60_000
+    api.core.apply(command_pb2.Command(tick=command_pb2.Tick(limit=1)))
+    # The retry, and the due tick of the new job.
+    assert (await sdk.preview_bulk_action(BulkKind.CANCEL_EXECUTIONS, job="a")).count == 2
 
 
 async def test_a_name_finds_pruned_history_until_retention(api: Api, sdk: Client) -> None:

@@ -4,7 +4,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.failures import error_of, failure_of
-from raftsched.state.queries.jobs import derived_state, get_profile, last_execution_row
+from raftsched.state.queries.jobs import derived_state, get_profile, jobs_of_name, last_execution_row
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions import columns as execution_columns
@@ -94,13 +94,16 @@ class JobMatcher(_Matcher):
 
 
 class ExecutionMatcher(_Matcher):
-    """The filter's `job_name` must have been resolved to `job_id`."""
+    """`jobs` are the jobs that the filter names; None if it names none."""
 
     def __init__(self, view: View, wanted: execution_pb2.ExecutionFilter, *, needs_error: bool = False) -> None:
         super().__init__(view, wanted)
         self._wanted = wanted
         self._states = frozenset(map(int, wanted.states or ExecutionState))
-        self._job_key = keys.pack_id(wanted.job_id) if wanted.job_id else b""
+        self.jobs = {wanted.job_id} if wanted.job_id else None
+        if wanted.job_name:
+            self.jobs = jobs_of_name(view, wanted.namespace, wanted.job_name)
+        self._job_keys = (b"",) if self.jobs is None else tuple(map(keys.pack_id, self.jobs))
         self._error_part = _folded(wanted.error_contains)
         self._needs_error = needs_error or bool(wanted.error_class or wanted.error_contains or wanted.failure_group)
         self.is_timed = wanted.HasField("since") or wanted.HasField("until")
@@ -122,7 +125,7 @@ class ExecutionMatcher(_Matcher):
     def may_match(self, segment: execution_columns.Segment) -> bool:
         """False if the columns alone rule out all of these executions."""
         self.cost += LOOKUP_COST
-        if segment.status not in self._states or self._job_key not in segment.jobs:
+        if segment.status not in self._states or not any(map(segment.jobs.__contains__, self._job_keys)):
             return False
         if segment.count == 1:
             return True
@@ -135,7 +138,7 @@ class ExecutionMatcher(_Matcher):
         self.cost += 1
         return (
             execution_row[rows.EXECUTION_STATUS] in self._states
-            and execution_row.startswith(self._job_key)
+            and execution_row.startswith(self._job_keys)
             and not (self._wanted.unresolved and execution_index.is_settled(execution_row))
             and (not self.is_timed or self.since_ms <= execution_index.change_ms(execution_row) < self.until_ms)
             and (not self._names or self._profile_matches(execution_row[rows.EXECUTION_PROFILE]))

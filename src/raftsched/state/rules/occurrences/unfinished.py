@@ -5,6 +5,7 @@ A job needs that if its overlap policy asks at every occurrence (Profile.tracks_
 """
 
 from raftsched.model import limits
+from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.store import keys, rows
@@ -34,6 +35,12 @@ def under_way(context: ApplyContext, job_key: bytes, job_row: bytes) -> tuple[li
     if settings.skips_overlap:
         return _search(context, job_row[rows.JOB_LAST_EXECUTION], 1)[0], False
     return _search(context, job_row[rows.JOB_LAST_EXECUTION], MAX_EXECUTIONS)
+
+
+def is_unbegun(execution_row: bytes) -> bool:
+    """Whether an execution waits for its first worker."""
+    is_pending = execution_row[rows.EXECUTION_STATUS] == ExecutionState.PENDING
+    return is_pending and not rows.ExecutionRow.unpack(execution_row).attempt
 
 
 def leave_unsearched(context: ApplyContext, job_key: bytes) -> None:
