@@ -16,9 +16,8 @@ from raftsched.state.queries.jobs import JobRecord
 from raftsched.state.queries.occurrences import OccurrencePosition, list_occurrences
 from raftsched.state.queries.search.executions import chain
 from raftsched.store import keys, rows
-from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs import declared_keys, leaving
 from raftsched.v1 import job_pb2
-from raftsched.v1.audit_pb2 import AuditRecord
 from raftsched.v1.explain_pb2 import Explanation
 
 # The executions among which an unfinished or failed one is looked for.
@@ -63,11 +62,8 @@ def explain_job(scene: Scene, job: JobRecord) -> list[Explanation]:
 def explain_state(scene: Scene, job: JobRecord) -> list[Explanation]:
     """Says what the job's next occurrence waits for; empty for a one-off that has fired."""
     name = scene.job(job.id)
-    if job.row.state in _STOPPED and (record := retirement(scene.view, job.id)):
-        # A paused step of a replaced workflow still finishes the runs that have reached it, once it is resumed.
-        is_awaited = scene.view.get(scene.view.tables.declared, declared_keys.awaited(keys.pack_id(job.id))) is not None
-        if not (is_awaited and job.row.state == rows.JOB_HELD):
-            return [_retired(scene, job, name, record)]
+    if job.row.state in _STOPPED and (retired := _retired(scene, job, name)):
+        return [retired]
     match job.row.state:
         case rows.JOB_WAITING:
             return _waiting(scene, job, name)
@@ -92,13 +88,21 @@ def explain_state(scene: Scene, job: JobRecord) -> list[Explanation]:
     return [found]
 
 
-def _retired(scene: Scene, job: JobRecord, name: str, record: AuditRecord) -> Explanation:
-    kind, _, verb = record.action.partition(".")
-    is_pruned, caller = verb == "prune", caller_name(record.caller)
-    subject = f"{name} starts no new run because {'it' if kind == 'job' else f'its workflow {record.name}'}"
-    change = f"was {'pruned' if is_pruned else 'replaced'}{f' by a deployment of {caller}' if caller else ''}"
+def _retired(scene: Scene, job: JobRecord, name: str) -> Explanation | None:
+    """Explains a job that a deployment has stopped. Its mark outlives the record, but exists only from level 3 on."""
+    job_key, record = keys.pack_id(job.id), retirement(scene.view, job.id)
+    if record is None and (job.row.state == rows.JOB_CANCELLED or not leaving.is_retired(scene.view, job_key)):
+        return None
+    # A paused step of a replaced workflow still finishes the runs that have reached it, once it is resumed.
+    if job.row.state == rows.JOB_HELD and scene.view.get(scene.view.tables.declared, declared_keys.awaited(job_key)):
+        return None
+    is_pruned = record.action.endswith("prune") if record else leaving.mark_of(scene.view, job_key) == leaving.PRUNED
+    subject = f"its workflow {record.name if record else job.workflow}" if job.workflow else "it"
+    summary = f"{name} starts no new run because {subject} was {'pruned' if is_pruned else 'replaced'}"
+    if record is not None:
+        caller = caller_name(record.caller)
+        summary += f"{f' by a deployment of {caller}' if caller else ''} on {scene.at(record.time.ToMilliseconds())}"
     remedy = "apply a list that holds it" if is_pruned else "ask about its successor, which has taken the name"
-    summary = f"{subject} {change} on {scene.at(record.time.ToMilliseconds())}"
     return say("CANCELLED", summary, remedy, f"audit --job {job.id}")
 
 

@@ -3,6 +3,7 @@
 from datetime import timedelta
 
 from raftsched.client import JobSpec, Node, WorkflowSpec
+from raftsched.internal.v1 import command_pb2
 from tests.unit.api.desk import Desk
 from tests.unit.api.ensure.ensure_support import with_ticks
 from tests.unit.api.explain.support import checked, why
@@ -35,6 +36,9 @@ async def test_a_replaced_or_pruned_job_is_not_said_to_have_ended_or_to_be_pause
     desk.lease_after(seconds=1)
     await desk.client.ensure_workflow(WorkflowSpec("etl", [*steps, Node("b", JobSpec("h"), depends_on=["a"])]))
     await why(desk, flow.id, "CANCELLED RUNNING", "its workflow etl was replaced")
+    desk.advance(seconds=1)
+    desk.core.apply(command_pb2.Command(reclaim=command_pb2.Reclaim(limit=100, audit_age_ms=1)))
+    await why(desk, flow.id, "CANCELLED RUNNING", f"its workflow {flow.id} was replaced.")
     (later,) = await desk.client.apply([JobSpec("h", name="later", delay=timedelta(1))], application="shop")
     await with_ticks(api, desk.client.apply([], application="shop", prune=True))
     await why(desk, later.id, "CANCELLED", "it was pruned")
