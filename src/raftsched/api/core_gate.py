@@ -48,7 +48,7 @@ ENDS_STREAMS = SERVES_NOTHING | {
 
 
 class CoreGate:
-    """One per server, shared by its services: what one of them wrote, the others read."""
+    """One per server, shared by its services: each service reads the others' writes."""
 
     def __init__(self, core: Core) -> None:
         self._core = core
@@ -229,7 +229,7 @@ class CoreGate:
             raise ReadTimeout(
                 min_index=str(options.min_index), committed_index=str(self._core.machine.committed_index)
             ) from None
-        # A mutation that another node has carried out before is answered by what is read now.
+        # A mutation that another node has carried out before is answered by a read of the current state.
         self._answered_index = max(self._answered_index, self._core.machine.committed_index)
 
     def _refuse_if_unfit(self) -> None:

@@ -13,8 +13,8 @@ from raftsched.store.environment import Store, View
 
 T = TypeVar("T")
 
-# Called on the core thread with the result of a command and the state that its entry left: what the command made may be
-# gone again. It raises only what must stop the node.
+# Called on the core thread with the result of a command and the state that its entry left: the command's rows may be
+# gone again. It raises only errors that must stop the node.
 Look = Callable[[View, Result], None]
 
 
@@ -55,7 +55,7 @@ class Core(Protocol):
         """A value of raftsched.v1.NodeHealth."""
 
     def refusal_of_work(self) -> RaftschedError | None:
-        """Why nothing may be added now to what the nodes hold; None: it may. Asked for with every call."""
+        """The error that refuses new work now; None if work may be added. Every call asks for it."""
 
     async def status(self) -> ClusterView:
         """This node's current view of the cluster."""

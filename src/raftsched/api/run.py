@@ -58,7 +58,7 @@ class Node:
         self._hub = WorkerHub(lambda relayed: self._core.relay_cancel(relayed))
 
     async def run(self) -> None:
-        """Returns after a clean stop. Raises what made the node stop otherwise."""
+        """Returns after a clean stop. Otherwise raises the error that stopped the node."""
         listener = open_listener(self._config)
         config = replace(self._config, http=replace(self._config.http, url=listener.url if listener else ""))
         for warning in warnings_of(config):
@@ -122,7 +122,7 @@ class Node:
             raise self._failure
 
     def _on_signal(self) -> None:
-        """The first asks for a drain. The second ends it: what is confirmed is on a majority's disks anyway."""
+        """The first signal asks for a drain. The second ends it: confirmed changes are on a majority's disks anyway."""
         if self._stop_asked.is_set():
             logger.warning("stopping at once, on a second signal")
             logging.shutdown()
@@ -179,7 +179,7 @@ class Node:
         while not condition() and loop.time() < end_s:  # noqa: ASYNC110 The condition changes in other threads and processes, which set no event.
             await asyncio.sleep(DRAIN_LOOK_EVERY_S)
 
-    # --- what the core thread tells, called on the loop
+    # --- calls from the core thread, on the loop
 
     def lease_ended(self, ended: LeaseEnded) -> None:
         self._hub.lease_ended(ended)

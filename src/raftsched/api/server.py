@@ -81,7 +81,7 @@ SERVER_OPTIONS: tuple[tuple[str, int], ...] = (
 
 @dataclass(frozen=True, slots=True)
 class Service:
-    """A service to serve: its full name, as in health and reflection, and what adds its handlers to a server."""
+    """A service's full name, as in health and reflection, and the function that adds its handlers to a server."""
 
     full_name: str
     add_to: Callable[[grpc.aio.Server], None]
@@ -175,7 +175,7 @@ class ApiServer:
     async def drain(self, grace_s: float) -> None:
         """Says NOT_SERVING, takes no new calls, lets those under way end within `grace_s`, cancels the rest.
 
-        Streams do not end by themselves: whoever owns them tells their other end before.
+        Streams do not end by themselves: their owners tell the other end first.
         """
         await self._health.enter_graceful_shutdown()
         await self._server.stop(grace_s)

@@ -90,7 +90,7 @@ def warnings_shown(*, as_json: bool) -> Iterator[None]:
 def connection_options(function: F, *, envvar: str | None = None) -> F:
     """The options themselves, for the main group and for each command.
 
-    Only the main group reads the environment: what a command line says anywhere comes before it.
+    Only the main group reads the environment: an option anywhere on the command line overrides it.
     """
     function = click.option("--json", "as_json", is_flag=True, help="Print the answer as one JSON document.")(function)
     function = click.option(

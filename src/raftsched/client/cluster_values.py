@@ -75,7 +75,7 @@ class AlarmKind(StrEnum):
     DEAD_LETTERS = "DEAD_LETTERS"  # more than the quota; none is ever dropped
     DISK = "DISK"  # that of the node that answers is nearly full
     NODE_BEHIND = "NODE_BEHIND"  # a member keeps the level from rising, or is too old for it
-    NO_NEW_WORK = "NO_NEW_WORK"  # DisksNearlyFull is what calls that add work are answered
+    NO_NEW_WORK = "NO_NEW_WORK"  # calls that add work fail with DisksNearlyFull
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

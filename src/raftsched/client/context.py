@@ -149,7 +149,7 @@ class Context:
     async def upstream_result(self, upstream: str | int) -> bytes:
         """The value that an upstream's handler returned, as bytes; empty if it returned nothing.
 
-        Name the upstream by its node in the workflow, or by its job's id. Raises KeyError if it is not among
+        Name the upstream by its step in the workflow, or by its job's id. Raises KeyError if it is not among
         `upstreams`, and NoResult if it did not succeed.
         """
         execution_id = self._upstream(upstream).execution_id

@@ -95,9 +95,10 @@ class Dedup:
         keep: timedelta | None,
     ) -> None:
         self.key = key
-        # An earlier run has completed the key: there is nothing left to do, and `result` is what it left.
+        # An earlier attempt has completed the key: there is nothing left to do, and `result` is its result.
         self.done = False
-        # To be set inside the block, to what a handler may return; a later run finds it as bytes.
+        # Set this inside the `with` statement, to any value that a handler may return. A later attempt finds it as
+        # bytes.
         self.result: Any = b""
         self._calls = calls
         self._namespace = namespace
@@ -148,7 +149,7 @@ class Dedup:
         return await self._calls.ask(claim)
 
     async def _complete(self) -> None:
-        """Also without a result that cannot be kept: whatever the block has done, it must not be done again."""
+        """The key is completed even if the result cannot be kept: the work must not be done again."""
         refused: PlainFailure | None = None
         try:
             result = encode_result(self.result, "the block's result is")

@@ -50,7 +50,7 @@ class Ensured:
     # The id of the job or workflow; 0 for other resources, and if a dry run would create it.
     id: int
     differences: tuple[FieldDifference, ...]
-    # The job, or a node of the workflow, is paused and stays so.
+    # The job, or a step of the workflow, is paused and stays so.
     paused: bool
     # Only ensure_job returns the stored job.
     job: Job | None = None

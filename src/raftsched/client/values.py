@@ -208,7 +208,7 @@ class Job:
     every: timedelta | None
     # The time zone of a cron schedule; else empty.
     time_zone: str
-    # None for an interval: its ticks are anchored, but it is not stored to what.
+    # None for an interval: its ticks are anchored, but the anchor is not stored.
     start: datetime | None
     jitter: timedelta
     retry: RetryPolicy
@@ -357,7 +357,7 @@ class Upstream:
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """A node of a workflow to register. `job` has a schedule only if `depends_on`, names of other nodes, is empty."""
+    """A step of a workflow to register. `job` has a schedule only if `depends_on`, names of other steps, is empty."""
 
     name: str
     job: JobSpec
@@ -368,7 +368,7 @@ class Node:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeState:
-    """A node of a registered workflow. `job` is None once the job has been removed."""
+    """A step of a registered workflow. `job` is None once the job has been removed."""
 
     name: str
     job: Job | None
@@ -381,7 +381,7 @@ class Workflow:
     """A registered workflow."""
 
     id: int
-    # By node.
+    # By step.
     job_ids: Mapping[str, int]
     # The request_id had registered this same workflow before.
     existed: bool = False

@@ -24,7 +24,7 @@ class WorkflowState(StrEnum):
 
 
 class RunState(StrEnum):
-    """The state of a workflow's run, or of a node in it. A FAILED node has a dead letter."""
+    """The state of a workflow's run, or of a step in it. A FAILED step has a dead letter."""
 
     UNSPECIFIED = "UNSPECIFIED"
     WAITING = "WAITING"
@@ -42,7 +42,7 @@ class RunState(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeRun:
-    """A node in one run."""
+    """A step in one run."""
 
     name: str
     job_id: int
@@ -60,13 +60,13 @@ class WorkflowRun:
 
     scheduled_for: datetime
     state: RunState
-    # The number of nodes in each state that occurs.
+    # The number of steps in each state that occurs.
     counts: Mapping[RunState, int]
-    # The names of the first 10 FAILED nodes.
+    # The names of the first 10 FAILED steps.
     failed_nodes: tuple[str, ...]
     start_time: datetime | None
     end_time: datetime | None
-    # Only Client.workflow_run returns the nodes.
+    # Only Client.workflow_run returns the steps.
     nodes: tuple[NodeRun, ...] = ()
 
 

@@ -72,8 +72,8 @@ class ClockView:
 class ClusterView:
     """`peers` holds every member, the answering node included; `leader_id` is None when none is known.
 
-    `is_cut_off`: it knows what was committed once, and has had no leader for longer than an election takes. `health` is
-    a value of raftsched.v1.NodeHealth, `digest` hex, `now_ms` the replicated clock.
+    `is_cut_off`: the node once knew the commit index, and has had no leader for longer than an election takes. `health`
+    is a value of raftsched.v1.NodeHealth, `digest` hex, `now_ms` the replicated clock.
     """
 
     node_id: int

@@ -1,10 +1,10 @@
-"""Chooses what to fire ahead of older rows, so that one tenant's backlog does not hold up what others have due.
+"""Chooses rows to fire ahead of older ones, so that one tenant's backlog does not hold up the others.
 
-Fire takes what is due oldest first, whosever it is. When a million rows of one lane of the ready queue come before
-others', this looks past them: pass after pass it goes through what is due, oldest first, and picks what belongs to
-lanes of which little is ready. A lane of which plenty is ready is left to Fire from then on, so that within a lane the
-oldest always goes first. If such a lane runs dry while Fire rests, the passes begin anew with the oldest row. Choices
-are this node's alone; the state machine checks each row.
+Fire takes due rows oldest first, whoever owns them. When a million rows of one lane of the ready queue come before
+others', this pump looks past them. Pass after pass it goes through the due rows, oldest first, and picks those of lanes
+with few ready executions. A lane with plenty is left to Fire from then on, so that within a lane the oldest always goes
+first. If such a lane runs dry while Fire rests, the passes begin anew with the oldest row. Choices are this node's
+alone; the state machine checks each row.
 
 A lane with a good share of the oldest rows is left to Fire too, for as long as Fire runs and that share lasts. Picking
 its rows from between the others would cost more than firing them all. Runs on the core thread.
@@ -26,7 +26,7 @@ CHUNK_ROWS = 2_000
 LOOK_ROWS = 20
 # From the beginning of a pass to that of the next.
 PASS_EVERY_S = 0.1
-# A pass begins so long before the one before it had: what was created late may be due at an earlier time.
+# A pass starts so much earlier than the last one did: a job that was created late may be due at an earlier time.
 LOOK_BACK_MS = 1_000
 # A lane runs dry below this share of FULL. New passes wait so long for each row looked at, so they take 5 % of
 # the time.
@@ -44,14 +44,14 @@ class FireAhead:
         self.reset()
 
     def reset(self) -> None:
-        """Nothing is behind, or what is due where has changed: the next pass begins with the oldest row."""
+        """Starts the next pass at the oldest row. Call it when nothing is behind, or when the shards have changed."""
         # Lanes that are left to Fire.
         self._left: set[bytes] = set()
         # The lanes among them that are left to it only because it feeds them.
         self._fed: set[bytes] = set()
         # (second, key of the first row not looked at), by shard.
         self._heads: list[tuple[int, bytes]] = []
-        # A pass goes as far as what was due when it began: shards in which nothing was are not looked at.
+        # A pass covers only the rows that were due when it began, and skips the shards that had none.
         self._began_ms: int | None = None
         self._next_pass_s = 0.0
         self._anew_from_s = self._clock.monotonic()
@@ -77,7 +77,7 @@ class FireAhead:
         return bool(full) and all(self._machine.ready_in(lane) >= enough for lane in full)
 
     def look(self, shards: Sequence[int], now_ms: int, *, fire_runs: bool) -> list[bytes]:
-        """Keys of what to fire now; a bounded step of a pass over what is due, at `now_ms` or a little earlier."""
+        """The keys to fire now, from one bounded step of a pass over the rows due at `now_ms` or a little earlier."""
         if self._again:
             again, self._again = self._again, []
             return again
@@ -102,9 +102,9 @@ class FireAhead:
         return picked
 
     def fired(self, asked: Sequence[bytes], count: int) -> None:
-        """So many of what was picked have fired."""
+        """Notes that so many of the picked rows have fired."""
         if 0 < count < len(asked):
-            # One command does not do everything; what is done it passes over.
+            # One command may not fire them all. The next one passes over the rows that have fired.
             self._again = list(asked)
 
     def _has_dry_lane(self) -> bool:

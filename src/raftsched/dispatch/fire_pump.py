@@ -1,6 +1,6 @@
 """Proposes Fire for the shards this node owns, when the next row is due and workers can use more.
 
-Oldest first; while that is behind, what fire_ahead.py picks goes first.
+Rows fire oldest first. While firing is behind, the picks of fire_ahead.py go first.
 
 Driven by the next due time: it sleeps until then, or until something is applied. Runs on the core thread.
 """

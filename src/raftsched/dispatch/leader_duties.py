@@ -91,7 +91,7 @@ class LeaderDuties:
         self._submit(command_pb2.Command(leader_started=started), 1, on_result, timeout_s=3600.0)
 
     def step(self, live_nodes: Mapping[int, int]) -> float | None:
-        """Proposes what is due. `live_nodes`: workers' credit at each node in contact. Returns as FirePump.step."""
+        """Proposes due commands. `live_nodes`: workers' credit at each node in contact. Returns as FirePump.step."""
         now_s = self._clock.monotonic()
         if not self._started:
             # Nothing may expire before LeaderStarted has set the grace.

@@ -16,7 +16,7 @@ from raftsched.store.id_columns import pack_ids
 LEASE_LIMIT = 2_000
 # A lease block becomes one message to the worker.
 PAYLOAD_BYTES_LIMIT = 16 << 20
-# Executions a stream is granted at once, whatever credit it gives: what a worker hoards nobody else can run.
+# The most executions that a stream gets at once, whatever its credit: nobody else can run a worker's hoard.
 MAX_FREE_CREDIT = 10_000
 # After a Lease that got nothing although something was ready: another node was quicker.
 EMPTY_WAIT_S = 0.005
@@ -24,8 +24,8 @@ EMPTY_WAIT_S = 0.005
 # to the longest.
 REFILL_WAIT_S = 0.025
 REFILL_WAIT_MAX_S = 0.4
-# A node's own workers get first pick of what its command made ready: if all asked, all but one of these Leases
-# would be entries of the log for nothing.
+# A node's own workers get first pick of the executions that its command made ready. If all nodes asked, every Lease but
+# one would be a log entry for nothing.
 OTHERS_FIRST_S = 0.02
 # Unless there is enough for everybody.
 ENOUGH_FOR_ALL = 1_000
@@ -34,7 +34,7 @@ STREAMS_AT_ONCE = 200
 # How often the handlers of all streams are compared with the state, which other nodes' commands change too.
 REVIEW_EVERY_S = 1.0
 
-# Called on the core thread with what a stream was granted.
+# Called on the core thread with a stream's lease.
 OnLeased = Callable[[Leased], None]
 
 
@@ -58,7 +58,7 @@ class _Stream:
     # By queue, when a rate was to let the next one through when it was asked.
     refills_ms: dict[str, int | None] = field(default_factory=dict)
     not_before_s: float = 0.0
-    # The most it ever had free: what its worker can hold.
+    # The most credit that the stream ever had free, which is its worker's capacity.
     capacity: int = 0
     # For the next Lease; 0 while the worker's line is full.
     payload_bytes_limit: int = PAYLOAD_BYTES_LIMIT
@@ -87,7 +87,7 @@ class _Crew:
 
 
 class LeasePump:
-    """One Lease under way per stream; what came in meanwhile goes into the next."""
+    """One Lease under way per stream; credit that came in meanwhile goes into the next."""
 
     def __init__(self, *, machine: MachineViews, submit: Submit, clock: Clock) -> None:
         self._machine = machine
@@ -155,7 +155,7 @@ class LeasePump:
             self._note_room(stream_id, stream)
 
     def applied(self, *, own: bool) -> None:
-        """An entry has been applied. `own`: what it made ready may be the doing of this node's commands."""
+        """An entry has been applied. `own`: this node's commands may have made its executions ready."""
         now_s = self._clock.monotonic()
         for queue in self._awake_queues():
             for crew in self._crews[queue].values():
@@ -167,7 +167,7 @@ class LeasePump:
                     crew.ask_from_s = now_s if is_first else now_s + OTHERS_FIRST_S
 
     def step(self) -> float | None:
-        """Proposes Leases for what is ready and not asked for yet. Returns as FirePump.step."""
+        """Proposes Leases for ready executions that nobody has asked for yet. Returns as FirePump.step."""
         self._review()
         ready = self._machine.ready_by_queue
         waits_s = [0.0] if self._unreviewed else []
@@ -254,7 +254,7 @@ class LeasePump:
         return min(crew.asked, self._machine.leasable(crew.queue, crew.handlers)) if crew.asked else 0
 
     def _ask(self, crew: _Crew, waits_s: list[float]) -> None:
-        """Proposes Leases for what a crew can run. Adds to `waits_s` when to look again."""
+        """Proposes Leases for the executions that a crew can run. Adds to `waits_s` when to look again."""
         machine, now_s = self._machine, self._clock.monotonic()
         suspects = machine.suspects_for(crew.queue, crew.handlers)
         leasable = machine.leasable(crew.queue, crew.handlers) + suspects
@@ -301,7 +301,7 @@ class LeasePump:
         stream.asked = limit
 
     def _note_room(self, stream_id: int, stream: _Stream) -> None:
-        """Call after each change of what a stream may ask for."""
+        """Call after each change of a stream's credit or queues."""
         has_room = stream.free > 0 and stream.payload_bytes_limit > 0 and not stream.asked
         for crew in stream.crews:
             if has_room:

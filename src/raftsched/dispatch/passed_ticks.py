@@ -53,7 +53,7 @@ class PassedTicks:
         self._few_until_ms: dict[int, int] = {}
 
     def begin_step(self, *, has_asked_for_all: bool = True) -> None:
-        """Forgets what nobody has asked for any more since the last call, unless that step did not come to all."""
+        """Forgets the schedules not asked for since the last call, unless that step did not reach them all."""
         if has_asked_for_all:
             self._counts = {number: count for number, count in self._counts.items() if number in self._asked}
             self._asked = set()

@@ -75,11 +75,11 @@ class PendingTable:
         return True
 
     def is_of_this_process(self, request: int) -> bool:
-        """False for what this node asked for before it restarted."""
+        """False for a request that this node made before it restarted."""
         return self._first_request <= request < self._next_request
 
     def step(self, now_s: float) -> float | None:
-        """Proposes again what got no result, gives up what is over time. Returns when to be called next (monotonic)."""
+        """Proposes unanswered commands again, and gives up overdue ones. Returns the monotonic time of the next call."""
         while self._alarms:
             alarm_s, request = self._alarms[0]
             waiter = self._waiters.get(request)
@@ -96,7 +96,7 @@ class PendingTable:
         return None
 
     def propose_all_again(self, now_s: float) -> None:
-        """For a new leader: what was on its way to the old one is proposed at once."""
+        """Proposes to a new leader, at once, the commands that were on their way to the old one."""
         for request, waiter in list(self._waiters.items()):
             self._try_propose(request, waiter, now_s)
 

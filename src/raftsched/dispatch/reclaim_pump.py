@@ -20,9 +20,9 @@ LIMIT = 1_000
 # Between two steps of a pass: sooner when the last one removed something.
 REMOVING_WAIT_S = 0.05
 LOOKING_WAIT_S = 0.25
-# Half as long each time that a step removed so much, down to this: ten thousand one-offs a second and their
-# request_ids are twenty thousand rows, and what comes to its age faster than it goes would fill the disk. The rest of a
-# step is for what a pass looks at beside that.
+# The pause halves, down to this, each time that a step removes so much. Ten thousand one-offs a second and their
+# request_ids are twenty thousand rows, and rows that expire faster than they go would fill the disk. The rest of a step
+# is for the rows that a pass only looks at.
 MUCH = LIMIT // 2
 LEAST_WAIT_S = 0.005
 # Between two passes: twice as long each time that one has removed nothing.

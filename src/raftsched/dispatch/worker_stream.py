@@ -96,7 +96,7 @@ class WorkerStream:
 
     def __init__(self, core: StreamCore, hub: WorkerHub, settings: WorkerSettings, *, draining: bool = False) -> None:
         self.session = 0
-        # Bounded by what the worker may hold: credits for leases, its own messages for answers.
+        # The worker bounds this queue: leases by its credit, answers by its own messages.
         self.outbox: asyncio.Queue[worker_pb2.ServerMessage | None] = asyncio.Queue()
         self._id = next(_stream_ids)
         self._core = core
@@ -129,7 +129,7 @@ class WorkerStream:
         self.outbox.put_nowait(message)
 
     def end(self) -> None:
-        """Ends the stream after what was sent."""
+        """Ends the stream after the queued messages."""
         self.outbox.put_nowait(None)
 
     async def hello(self, message: worker_pb2.WorkerMessage) -> bool:
@@ -272,7 +272,7 @@ class WorkerStream:
 
     def _credit(self, total: int) -> None:
         if self.outbox.qsize() > MAX_UNREAD:
-            # It waits until the worker has read some of what it was sent.
+            # The stream waits until the worker has read some of its messages.
             self._held_credit = total
             return
         self._held_credit = 0
@@ -298,7 +298,7 @@ class WorkerStream:
             if waiting or self._refusal is not None:
                 return
             if confirm.retry:
-                # All of it comes again, hence also what is stale.
+                # The worker sends the whole message again, including its stale results.
                 confirm.ClearField("stale_execution_ids")
             self.send(worker_pb2.ServerMessage(confirm=confirm))
 
@@ -329,7 +329,7 @@ class WorkerStream:
             asyncio.get_running_loop().call_later(RELEASE_DROPPED_AFTER_S, self._release, command, ops)
 
     def _refuse(self, error: RaftschedError) -> None:
-        """The state machine refused what the stream sent: the stream ends with that error."""
+        """The state machine refused the stream's command: the stream ends with that error."""
         self._refusal = error
         self.end()
 

@@ -12,7 +12,7 @@ _EPOCH_ORDINAL = date(1970, 1, 1).toordinal()
 
 @dataclass(frozen=True, slots=True)
 class Calendar:
-    """Days are counted from 1970-01-01 by the wall clock of whoever asks; windows are instants, ascending."""
+    """Days are counted from 1970-01-01 by the wall clock of the schedule that asks; windows are instants, ascending."""
 
     days: frozenset[int] = frozenset()
     # (start, end) in milliseconds; the end is outside. They do not overlap.
@@ -40,7 +40,7 @@ class Calendar:
 
 @dataclass(frozen=True, slots=True)
 class CalendarUse:
-    """How a schedule uses a calendar: what is within is left out, or moves to the next day that is open."""
+    """How a schedule uses a calendar: a tick within it is left out, or moves to the next day that is open."""
 
     calendar: Calendar
     moves: bool = False
@@ -55,7 +55,7 @@ def day_number(text: str) -> int:
 
 
 def calendar_of(dates: Iterable[str], windows_ms: Iterable[tuple[int, int]]) -> Calendar:
-    """Dates as "2026-12-25"; windows in any order, also overlapping. Raises ValueError for what is no date."""
+    """Dates as "2026-12-25"; windows in any order, also overlapping. Raises ValueError for an invalid date."""
     joined: list[tuple[int, int]] = []
     for start_ms, end_ms in sorted(windows_ms):
         if joined and start_ms <= joined[-1][1]:

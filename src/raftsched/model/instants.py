@@ -22,7 +22,7 @@ from raftsched.model.zones import FIRST_YEAR, LAST_YEAR, TZDATA, Span, ZoneData,
 MOVE_MAX_DAYS = 366
 # Times looked at in vain before a search stops, so that none takes long; it can be taken up again where it stopped.
 SEARCH_MAX = 50_000
-# Every date falls on every day of the week within 40 years: what does not fire for so long never will.
+# Every date falls on every day of the week within 40 years: a schedule that does not fire for so long never will.
 _BARREN_YEARS = 100
 # Zones differ from UTC, and clocks jump, by at most a day.
 _MARGIN_S = 2 * DAY_S
@@ -61,13 +61,13 @@ class TickSearch:
         self._left = SEARCH_MAX
         self._looks = 0
         self._gave_up = False
-        # By time of day, what the last look for an open day found: the day it began after, the day it reached, and the
-        # instant there, None if that day is not open either. Neighbours are moved to the same day, so none looks twice.
+        # By time of day, the last search for an open day: the day it began after, the day it reached, and the instant
+        # there, None if that day is not open either. Neighbours are moved to the same day, so none looks twice.
         self._looked: dict[int, tuple[int, int, int | None]] = {}
 
     @property
     def looks(self) -> int:
-        """All times that were looked at, also those where a search has to look back: what it has cost."""
+        """The cost so far: all times that were looked at, also where a search has to look back."""
         return self._looks + SEARCH_MAX - self._left
 
     def __iter__(self) -> Iterator[int]:
@@ -83,13 +83,13 @@ class TickSearch:
                 self.looked_at += SEARCH_MAX - self._left
                 self._looks += SEARCH_MAX - self._left
                 self._year, self._left = year_of(tick_s), SEARCH_MAX
-                # A tick that was moved may be beyond what was looked at.
+                # A tick that was moved may be beyond the times that were looked at.
                 self.searched_s = max(self.searched_s, tick_s)
                 yield tick_s
         self.is_over = not self._gave_up
 
     def _rearranged(self, after_s: int, first_s: int | None) -> Iterator[int]:
-        """Moves what falls on a day that is not open; also ticks that are not later than `after_s`."""
+        """Moves ticks that fall on a day that is not open; also ticks that are not later than `after_s`."""
         if not self._moving:
             for instant_s, _, _ in self._open(after_s):
                 yield instant_s

@@ -91,7 +91,7 @@ CALENDAR_DATES_MAX = 5_000
 CALENDAR_WINDOWS_MAX = 1_000
 # A schedule without a tick for a century counts as over, and its jobs would be completed.
 CALENDAR_WINDOW_MAX_MS = 50 * YEAR_MS
-# Moving to another day is for schedules of a few times a day; what ticks more often is left out, or goes on.
+# Moving to another day is for schedules of a few times a day; a more frequent schedule is left out, or goes on.
 MOVED_TICKS_PER_DAY_MAX = 96
 # The longest name in the tz database has 32 characters.
 TIME_ZONE_MAX_LENGTH = 64
@@ -111,7 +111,7 @@ DEDUP_BULK_MAX_REQUESTS = 250
 DEDUP_KEEP_MIN_MS = SECOND_MS
 DEDUP_KEEP_DEFAULT_MS = 7 * DAY_MS
 DEDUP_KEEP_MAX_MS = YEAR_MS
-# A class, and what it derives from: deep hierarchies have some ten.
+# An error's class and its bases: deep hierarchies have some ten.
 ERROR_CLASS_MAX_LENGTH = 200
 ERROR_CLASSES_MAX_COUNT = 16
 NON_RETRYABLE_MAX_COUNT = 32

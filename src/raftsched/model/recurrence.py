@@ -1,4 +1,4 @@
-"""A whole recurring schedule as one value: what ticks are evaluated from."""
+"""A whole recurring schedule as one value: the input from which ticks are evaluated."""
 
 from dataclasses import dataclass
 from enum import IntEnum
@@ -24,7 +24,7 @@ class Fold(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class CronSchedule:
-    """The ticks of all expressions, once where they coincide, without what is excluded. Times in milliseconds.
+    """The ticks of all expressions, once where they coincide, without the excluded ones. Times in milliseconds.
 
     Expressions are those of cron.py. `start_ms`: none before it. `end_ms`: none at or after it.
     """

@@ -1,4 +1,4 @@
-"""How long what is finished is kept, for jobs that do not say so themselves, and how many dead letters are too many."""
+"""The cluster's default retention, and the number of dead letters that raises an alarm."""
 
 from dataclasses import dataclass
 

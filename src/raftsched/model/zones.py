@@ -1,6 +1,6 @@
 """Time zones of the tz database that the `tzdata` package carries: their names, and when their clocks change.
 
-The operating system's own database is not asked, so that what is installed with this project decides.
+The operating system's own database is not asked, so that the version installed with this project decides.
 """
 
 import re

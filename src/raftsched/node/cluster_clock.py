@@ -2,10 +2,9 @@
 
 Nodes tell each other their wall clocks. A node compares its own with the median of all; a clock that is off by more
 than the bound is not believed: the node goes by the median, carried forward by its monotonic clock, and does not lead
-(but to hand over what only it has of the log, when it is needed for that).
-A sudden jump is not believed before the others have confirmed it; where as many clocks say one thing as another, that
-is believed which continues what a majority agreed upon before, that time itself where none does, and nothing when there
-was no such time.
+(except to hand over log entries that only it has). A sudden jump is not believed before the others have confirmed it;
+in a tie, the side wins that continues the time a majority last agreed on. If neither does, that time itself goes on. If
+there never was such a time, no time is believed.
 """
 
 import logging
@@ -141,7 +140,7 @@ class ClusterClock:
         reports = self._reports.setdefault(peer, deque(maxlen=REPORTS_KEPT))
         ahead_ms = wall_ms - now_s * 1000
         if any(ahead_ms < earlier_ms - REPORT_LIFE_S * 1000 for _, earlier_ms in reports):
-            # No report is so late: that clock was set back, and what it said before counts no more.
+            # No report is so late: that clock was set back, and its earlier reports count no more.
             reports.clear()
         reports.append((now_s, ahead_ms))
         offset_ms = self.offset_ms()

@@ -46,7 +46,7 @@ class NodeConfig:
     drain_grace_s: float = 10.0
     # The retention of jobs that have none of their own; the leader's settings count.
     retention: RetentionSettings = field(default_factory=RetentionSettings)
-    # With less room on the disks of too many nodes no new work is taken; None: what suits the size of this one's.
+    # No new work is taken while too many nodes have less free room than this; None: chosen by the disk's size.
     disk_reserve_bytes: int | None = None
     # Keeps the cluster at its level, and with that the way back to the release before.
     upgrade_hold: bool = False

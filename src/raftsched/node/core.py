@@ -96,7 +96,7 @@ class Core:
     # --- called on the event loop -------------------------------------------------------------------------------
 
     async def start(self) -> None:
-        """Opens log and state and joins the cluster. Raises what the opening raises, such as StoreCorrupt."""
+        """Opens log and state and joins the cluster. Raises the opening's errors, such as StoreCorrupt."""
         self._thread.start()
         await asyncio.wrap_future(self._opened)
 
@@ -147,7 +147,7 @@ class Core:
         timeout_s: float = 10.0,
         look: Callable[[View, Result], None] | None = None,
     ) -> Result:
-        """See api.ports.Core. Errors come back as Rejected; what `look` raises stops the node."""
+        """See api.ports.Core. Errors come back as Rejected; an exception from `look` stops the node."""
         future: asyncio.Future[Result] = self._loop.create_future()
 
         def answer(result: Result) -> None:
@@ -306,7 +306,7 @@ class Core:
         return True
 
     def drain(self) -> None:
-        """Leases and fires nothing more; what is under way goes on."""
+        """Leases and fires nothing more; work under way goes on."""
         self.post(lambda: self._engine.drain())
 
     # --- on the core thread -------------------------------------------------------------------------------------
@@ -342,7 +342,7 @@ class Core:
         try:
             self._engine.close(commit=failure is None)
         except Exception as error:
-            # A disk that is full, say. Nothing is lost: the log has what the state has not.
+            # A disk that is full, say. Nothing is lost: the log has the entries that the state lacks.
             logger.critical("the node could not close its state: %s", error, exc_info=True)
             failure = failure or error
         self._peers.close()

@@ -1,7 +1,7 @@
 """A note in a node's folder that its state is damaged, or differs from the others': it counts until a repair.
 
-Without it a restart would forget what only a comparison with the other nodes had shown, and the node would serve wrong
-answers, lead, and fill others with them.
+Without it a restart would forget damage that only a comparison with the other nodes had shown, and the node would serve
+wrong answers, lead, and fill others with them.
 """
 
 import os

@@ -50,7 +50,7 @@ measure_disk: Measure = shutil.disk_usage
 
 
 class DiskWatch:
-    """Runs on the core thread; any thread may ask for `refusal`. `reserve` None: what suits the disk."""
+    """Runs on the core thread; any thread may ask for `refusal`. `reserve` None: by the disk's size."""
 
     def __init__(
         self,
@@ -76,7 +76,7 @@ class DiskWatch:
         self.full_disk: DiskView | None = None
         # For each other node: when it was last heard, and its room if that was little.
         self._others: dict[int, tuple[float, int | None]] = {}
-        # While that is a reason to refuse: nodes that are short of room, with what each has, and those that are silent.
+        # The nodes that are short of room, with their free bytes, and the silent ones; only while work is refused.
         self._refused_for: tuple[list[tuple[int, int]], list[int]] | None = None
 
     def reported(self, node_id: int, little_room: int | None, now_s: float) -> None:

@@ -48,7 +48,7 @@ class DivergenceWatch:
             self._compare(peer, index, digest)
 
     def restarted_from_snapshot(self) -> None:
-        """The state was replaced: what was compared before says nothing about it."""
+        """The state was replaced: earlier comparisons say nothing about it."""
         self._digests.clear()
         self._ahead.clear()
         self._agrees.clear()

@@ -53,12 +53,12 @@ MAX_REPORTED_CREDIT = 1 << 40
 LEADERLESS_PATIENCE_S = 4.0
 # The size of a node's first request number. Even 2 ** 30 requests of each of two lives meet once in 2 ** 31 times.
 REQUEST_BITS = 62
-# An entry's operations: what one apply may take, some 10 ms.
+# The most operations in an entry: some 10 ms of applying.
 ENTRY_MAX_OPS = 4_000
 
 
 class Engine:
-    """Made, called and closed on one thread. Opening raises StoreCorrupt; `step` raises what must stop the node."""
+    """Made, called and closed on one thread. Opening raises StoreCorrupt; `step` raises fatal errors."""
 
     # A simulator replaces these parts with others that it can watch, or make fail.
     _store_type: Callable[..., Store] = Store
@@ -129,7 +129,7 @@ class Engine:
             clock=self.clock,
         )
         self._follow_clock()
-        # Somewhere else in each life, whatever the clock says: entries of earlier ones may be applied again.
+        # Request numbers start at random, whatever the clock says: entries of earlier processes may be applied again.
         first_request = 1 + outside.rng.getrandbits(REQUEST_BITS)
         self._pending = PendingTable(node_id=config.node_id, first_request=first_request, propose=self.replica.propose)
         self.lease_pump = LeasePump(machine=self.machine, submit=self.submit, clock=self.clock)
@@ -247,7 +247,7 @@ class Engine:
             self._diverge(f"this node's state differs from that of the nodes {others}")
 
     def drain(self) -> None:
-        """Fires and leases nothing more, hands leadership over; what is under way goes on."""
+        """Fires and leases nothing more, hands leadership over; work under way goes on."""
         self._draining = True
         self.lease_pump.stop()
         self.replica.transfer_leadership(None)
@@ -263,7 +263,7 @@ class Engine:
         self._log.close()
         self.machine.close()
 
-    # --- what entries do ------------------------------------------------------------------------------------------
+    # --- entries' effects -----------------------------------------------------------------------------------------
 
     def _on_effects(self, effects: Effects) -> None:
         self._watched_index = self.machine.applied_index
@@ -283,7 +283,7 @@ class Engine:
             self._listener.session_ended(session)
 
     def _give_back_orphan(self, result: Result) -> None:
-        """A command that had been proposed twice was applied twice: what the second one took is given back."""
+        """A command that had been proposed twice was applied twice: the second lease is given back."""
         if isinstance(result, Leased) and result.executions:
             self.lease_pump.give_back(result)
         elif isinstance(result, SessionOpened):
@@ -324,7 +324,7 @@ class Engine:
                 logger.info("following leader", extra={"leader": leader, "term": self.replica.term})
                 self._pending.propose_all_again(self.clock.monotonic())
 
-    # --- what nodes tell each other -------------------------------------------------------------------------------
+    # --- reports between the nodes ---------------------------------------------------------------------------------
 
     def _report_for(self, node_id: int) -> bytes:
         """The report that rides on the next message to a member; empty if none is due."""
@@ -364,7 +364,7 @@ class Engine:
 
     def _diverge(self, problem: str) -> None:
         self._diverged = True
-        # From here on it hears nobody: what it would answer waits for a step that does not come.
+        # The node hears nobody from here on: its answers would wait for a step that never comes.
         self.replica.fatal = NodeDiverged()
         logger.critical(
             "%s: it serves nothing until it is rebuilt from the others. Stop it, run: raftsched repair --data %s",

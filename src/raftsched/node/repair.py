@@ -1,6 +1,6 @@
 """Sets damaged files of a stopped node aside, so that it starts empty where it must and is filled by the others.
 
-The log holds what this node promised to the others: as long as it is whole it stays, and the node goes on voting. The
+The log holds this node's promises to the others: as long as it is whole it stays, and the node goes on voting. The
 state can always be had again. A node without its log counts for nothing until it has recovered (raft/recovery.py).
 """
 

@@ -18,10 +18,10 @@ from raftsched.store.files.structure import check_structure
 from raftsched.store.meta import meta_keys
 from raftsched.store.records.feed_rows import META_FEED, FeedHead
 
-# Callers still ask for the index that an earlier cluster told them last, and what handlers guard by fencing tokens,
-# which are made of the index, refuses smaller ones. That cluster need not be the backup's: another one may have been
-# restored from the same file. So indexes begin with the time, with room for 4,096 entries a second, more than any
-# cluster writes. Nodes restored in different periods have different ones, and the last one fills the others.
+# Callers still ask for the index that an earlier cluster told them last, and fencing tokens are made of the index, so a
+# guarded resource refuses smaller ones. That cluster need not be the backup's: another one may have been restored from
+# the same file. So indexes begin with the time, with room for 4,096 entries a second, more than any cluster writes.
+# Nodes restored in different periods have different ones, and the last one fills the others.
 _PERIOD_S = 256
 _ENTRIES_A_PERIOD = 1 << 20
 # Where the clock is behind the backup: entries that the old cluster may have written since.
@@ -70,15 +70,14 @@ def _new_index(old: int) -> int:
 
 
 def _clear(data_dir: Path) -> None:
-    """Takes away what a restore has made. Raises OSError."""
+    """Removes the files of a restore. Raises OSError."""
     identity.remove(data_dir)
     # Last: as long as it is there no node starts.
     shutil.rmtree(data_dir / RESTORING)
 
 
 def _make_new(folder: Path, header: BackupHeader, backup: Path) -> None:
-    """Checks the state, and takes out of it what is the old cluster's: who its nodes are and which does what. The new
-    one's indexes begin beyond those of the old one."""
+    """Checks the state, removes the old cluster's members and duties, and moves the index beyond the old ones."""
     data = folder / "data.mdb"
     check_structure(data, max_bytes=None)
     store = Store(folder)

@@ -74,7 +74,7 @@ class Verifications:
         background: Background,
         share: float,
     ) -> None:
-        """`members`: the nodes whose majority decides. `share`: of the time, what the reader takes; 1 for all of it."""
+        """`members`: the nodes whose majority decides. `share`: the reader's fraction of the time, up to 1."""
         self._node_id = node_id
         self._members = members
         self._machine = machine
@@ -146,7 +146,7 @@ class Verifications:
         )
 
     def close(self) -> None:
-        """Ends what runs, and waits for it."""
+        """Ends the current reading, and waits for it."""
         if self._check is not None:
             self._check.cancelled.set()
         self._background.close()

@@ -1,4 +1,4 @@
-"""Changes of the cluster that were asked for at this node: put to whoever leads until there is an answer."""
+"""Changes of the cluster that callers asked this node for. Each is sent to the leader until it is answered."""
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
@@ -109,7 +109,7 @@ class ChangeRequests:
             self._end(waiting, error)
 
     def step(self, *, leader: int, applied_index: int, is_member: bool, now_s: float) -> None:
-        """Ends what is done or over time."""
+        """Ends the requests that are done or overdue."""
         for waiting in list(self._waiting):
             request = waiting.request
             is_other_leader = leader not in (0, waiting.first_leader) and request.transfer in (0, leader)

@@ -49,7 +49,7 @@ class CommandQueue:
         return taken
 
     def drop_older(self, than_s: float) -> int:
-        """Drops what was put in before `than_s`; how many."""
+        """Drops the commands that were queued before `than_s`, and returns their number."""
         dropped = 0
         while self._waiting and self._waiting[0][2] < than_s:
             self._drop_first()

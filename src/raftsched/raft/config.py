@@ -32,7 +32,7 @@ class RaftConfig:
     # A leader that does not hear from a majority for so long gives up.
     leader_fallback_ms: int = 2_000
 
-    # Where an entry ends: operations are what apply costs, bytes what the disk and the network cost.
+    # The bounds of an entry. Operations measure the cost of applying, bytes the cost for disk and network.
     entry_max_ops: int = 2_000
     entry_max_bytes: int = 4 * MIB
     command_max_bytes: int = 16 * MIB

@@ -139,7 +139,7 @@ class RaftLog:
         self._durable = self._last_index
         self._durable_term = self._state.term
 
-    # --- what is in it ------------------------------------------------------------------------------------------
+    # --- contents -----------------------------------------------------------------------------------------------
 
     @property
     def term(self) -> int:
@@ -156,8 +156,10 @@ class RaftLog:
 
     @property
     def joined(self) -> bool:
-        """Whether this log has once held all that was committed. A node without that does not decide elections:
-        it may have lost what it had promised."""
+        """Whether this log has once held all committed entries.
+
+        Until then the node does not decide elections: it may have lost its promises.
+        """
         return self._state.joined
 
     @property
@@ -201,7 +203,7 @@ class RaftLog:
         last = self._last_index if last is None else min(last, self._last_index)
         if first <= self._state.base_index:
             raise ImpossibleState(f"log entry {first} was compacted away; the log starts at {self.first_index}")
-        # Not by `_sizes`: what is in the middle of a million of those takes as long as a thousand entries.
+        # `_sizes` is not used: a look into the middle of a long deque takes as long as a thousand entries.
         found = [] if first >= self._cache_first else self._read(first, min(last + 1, self._cache_first), max_bytes)
         size, index = sum(len(entry.command) for entry in found), first + len(found)
         while self._cache_first <= index <= last:
@@ -241,7 +243,7 @@ class RaftLog:
     def check(self, rest: Callable[[], None] = lambda: None) -> int:
         """Reads all entries on disk; returns how many. Any thread, while the log is open; `rest` as in check_log.
 
-        Raises StoreCorrupt for what is damaged.
+        Raises StoreCorrupt for a damaged entry.
         """
         try:
             return check_log(self._env, self._entries_db, self._state_db, rest)
@@ -278,7 +280,7 @@ class RaftLog:
         self._cached += len(command)
 
     def truncate_from(self, index: int) -> None:
-        """Forgets `index` and what follows. Never what is committed."""
+        """Forgets the entries from `index` on, which must not be committed."""
         if index <= self._state.commit_index:
             raise ImpossibleState(f"entry {index} cannot be truncated: {self._state.commit_index} is committed")
         if index > self._last_index:
@@ -397,7 +399,7 @@ class RaftLog:
     def flush(self) -> int:
         """Has all changes so far written. Returns the ticket under which they are durable.
 
-        One write is under way at a time; what gathers meanwhile goes into the next one, together.
+        One write is under way at a time; changes that gather meanwhile go into the next one.
         """
         if not self._must_flush:
             return self._submitted
@@ -408,7 +410,7 @@ class RaftLog:
         return self._submitted
 
     def poll(self) -> None:
-        """Takes note of writes that have ended. Raises what made one fail: that disk cannot be trusted any more."""
+        """Takes note of writes that have ended. Raises the error of a failed one: that disk cannot be trusted."""
         self._background.poll()
 
     def _submit(self) -> None:

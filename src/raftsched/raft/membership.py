@@ -79,7 +79,7 @@ class Membership:
 class MembershipHistory:
     """The membership that counts is the newest in the log, committed or not: Raft's rule for changing it safely.
 
-    Kept is that one, all since the last one applied, and that: the log's end may be taken back, what is applied not.
+    The last applied membership and all later ones are kept, since the log's unapplied end may be taken back.
     """
 
     def __init__(self, index: int, membership: Membership) -> None:
@@ -115,7 +115,7 @@ class MembershipHistory:
         self.current = membership
 
     def truncated(self, index: int) -> bool:
-        """The log forgets `index` and what follows. Whether another membership counts now."""
+        """The log forgets the entries from `index` on. Whether another membership counts now."""
         kept = [one for one in self._kept[1:] if one[0] < index]
         is_changed = len(kept) < len(self._kept) - 1
         self._kept[1:] = kept

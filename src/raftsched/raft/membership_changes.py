@@ -46,7 +46,7 @@ class MembershipChanges:
         # On the leader, by who asked and the number of the request: who is told once the entry there is committed.
         self._on_committed: dict[tuple[int, int], tuple[int, Callable[[int], None]]] = {}
 
-    # --- what this node is asked for ------------------------------------------------------------------------------
+    # --- requests to this node -----------------------------------------------------------------------------------
 
     def request(self, request: peer_pb2.ChangeRequest, done: Done, timeout_s: float) -> None:
         deadline_s = self._clock.monotonic() + timeout_s

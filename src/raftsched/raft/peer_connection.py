@@ -1,7 +1,7 @@
 """One connection to or from another node, over which the caller talks: each message behind its size in four bytes.
 
 At first it waits for the other end, on a thread made for that. From `let_go` on it belongs to the core thread, which
-waits for nobody: what does not pass now is kept, and what has not come whole yet, too.
+waits for nobody: unsent data and incomplete messages are buffered.
 """
 
 import socket
@@ -58,7 +58,7 @@ def split_address(address: str) -> tuple[str, int]:
 
 
 class PeerConnection:
-    """All methods raise OSError when the connection is lost, or the other end sends what no node does."""
+    """All methods raise OSError when the connection is lost, or the other end sends something that no node would."""
 
     def __init__(self, connected: socket.socket) -> None:
         self._socket = connected
@@ -98,7 +98,7 @@ class PeerConnection:
         self._socket.sendall(_framed(message))
 
     def hear(self) -> peer_pb2.PeerMessage:
-        """The next message, and nothing of what follows."""
+        """The next message, without reading beyond it."""
         (size,) = _SIZE.unpack(self._read(_SIZE.size))
         if size > MAX_FIRST_BYTES:
             raise ConnectionError("the other end is no node of this version")

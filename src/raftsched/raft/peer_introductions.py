@@ -20,7 +20,7 @@ logger = logging.getLogger(__name__)
 
 FIRST_BACKOFF_S = 0.1
 LONGEST_BACKOFF_S = 1.0
-# Callers at once that have not said yet who they are. A node does at once; whoever is silent for longest has to go.
+# The most callers that may be waiting to introduce themselves. A node does so at once, so the longest silent goes.
 MAX_STRANGERS = 64
 # The latter for hosts that cannot be a name.
 _NOT_REACHED = (OSError, ValueError)
@@ -153,8 +153,8 @@ class PeerDoor:
         connected, _ = self._listener.accept()
         if len(self._strangers) >= MAX_STRANGERS:
             with suppress(KeyError, OSError):
-                # Or it has just said who it is, or gone.
-                # That of a TLS socket would take its session from under whoever reads from it.
+                # The caller may have just introduced itself, or left. A TLS socket's own shutdown would take the
+                # session from under its reader.
                 socket.socket.shutdown(self._strangers.popitem(last=False)[1], socket.SHUT_RDWR)
         self._strangers[number] = connected
         try:

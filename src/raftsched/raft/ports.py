@@ -21,18 +21,18 @@ class StateMachine(Protocol):
     applied_index: int
     applied_term: int
     now_ms: int
-    # The index of the last entry applied that held a membership, and what it held; 0 and b"" when there was none.
+    # The index of the last entry applied that held a membership, and that membership; 0 and b"" when there was none.
     membership: tuple[int, bytes]
     # How far the last commit reaches.
     committed_index: int
     dirty_ops: int
 
     def apply_entry(self, index: int, term: int, entry: bytes) -> Effects:
-        """Applies a serialized internal.v1.Entry; b"" for an entry without commands. Raises only what is fatal."""
+        """Applies a serialized internal.v1.Entry; b"" for an entry without commands. Raises only fatal errors."""
         ...
 
     def commit(self) -> None:
-        """Makes what was applied durable and visible to readers; a power loss may undo the latest commit alone."""
+        """Makes the applied entries durable and visible to readers; a power loss may undo the latest commit alone."""
         ...
 
     def snapshot_to(self, path: Path) -> tuple[int, int, bytes]:
@@ -106,9 +106,9 @@ class PeerTransport(Transport):  # type: ignore[misc]
         super().__init__(None, None, [])
         # Called when a peer refuses this node: by the membership of that entry it is no member.
         self.on_refused: Callable[[int, int], None] = lambda _peer, _index: None
-        # Asked for each message that leaves: what is to go with it to that node's `on_report`; b"": nothing now.
+        # Asked for each message that leaves: the report that goes along to that node's `on_report`; b"": nothing now.
         self.report_for: Callable[[int], bytes] = lambda _peer: b""
-        # Called with what came from a peer's `report_for`. Each arrives once or not at all.
+        # Called with the report from a peer's `report_for`. Each arrives once or not at all.
         self.on_report: Callable[[int, bytes], None] = lambda _peer, _data: None
         # This node's release, as its Hello names it.
         self.release = Release(VERSION)
@@ -135,8 +135,8 @@ class PeerTransport(Transport):  # type: ignore[misc]
         return True
 
     def send_report(self, peer: int) -> bool:
-        """Sends what `report_for` has, alone. Returns as `send`."""
+        """Sends the report of `report_for`, alone. Returns as `send`."""
         return self.send(PeerNode(peer), peer_pb2.PeerMessage())
 
     def flush(self) -> None:
-        """Lets go of what `send` queued."""
+        """Sends off the messages that `send` queued."""

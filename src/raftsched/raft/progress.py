@@ -23,7 +23,7 @@ class Mode(Enum):
 
 @dataclass(slots=True)
 class Refill:
-    """After a snapshot: the log keeps what the follower still lacks, as long as that becomes less."""
+    """After a snapshot: the log keeps the entries that the follower lacks, as long as they grow fewer."""
 
     lacked: int
     judged_s: float
@@ -42,7 +42,7 @@ class Progress:
     # When the follower last answered, whether or not that counts as contact.
     answered_s: float
     mode: Mode = Mode.PROBE
-    # The probe has been sent; what comes next waits for its answer, or for the answer to a heartbeat.
+    # The probe has been sent; the next entries wait for its answer, or for the answer to a heartbeat.
     probing: bool = False
     # Last index and bytes of each message of entries that is not answered yet.
     in_flight: deque[tuple[int, int]] = field(default_factory=deque)

@@ -44,7 +44,7 @@ _ANSWERS = frozenset({"append_reply", "vote_reply", "snapshot_reply"})
 class Replica:
     """Everything is called on the core thread. Nothing here waits for a disk or the network, except state commits.
 
-    `tick` and `receive` raise what is fatal, and so does every later `tick`: a damaged disk, an entry that cannot be
+    `tick` and `receive` raise fatal errors, and so does every later `tick`: a damaged disk, an entry that cannot be
     applied, a broken invariant. The node must then stop; the error stays in `fatal`.
     """
 
@@ -104,8 +104,8 @@ class Replica:
     def propose(self, command: bytes, ops: int) -> None:
         """Queues a serialized internal.v1.Command of `ops` operations for the next entry, here or at the leader.
 
-        It may be lost: whoever waits for its result proposes it again after a while. Raises TooManyRequests when
-        too much is waiting, InvalidField when the command is too large.
+        It may be lost: its proposer sends it again after a while. Raises TooManyRequests when too much is waiting,
+        InvalidField when the command is too large.
         """
         if len(command) > self._config.command_max_bytes:
             raise InvalidField(
@@ -135,7 +135,7 @@ class Replica:
         self._reads.barriers.add(done, self._clock.monotonic())
 
     def request_commit(self) -> None:
-        """Readers wait for what is applied: commit the state as soon as nothing is left to apply."""
+        """Readers wait for applied entries: commit the state as soon as nothing is left to apply."""
         self._commits.request()
 
     def ask_what_is_committed(self) -> None:
@@ -272,7 +272,7 @@ class Replica:
     # --- messages ---------------------------------------------------------------------------------------------------
 
     def receive(self, peer: int, message: peer_pb2.PeerMessage) -> None:
-        """A message from another node. Answers leave with the next tick. Raises what is fatal.
+        """A message from another node. Answers leave with the next tick. Raises fatal errors.
 
         It need not be a member as far as this node knows: a leader is heard, and a candidate judged, all the same,
         since a node that was away knows only of earlier members.
@@ -336,8 +336,10 @@ class Replica:
     # --- one pass -----------------------------------------------------------------------------------------------------
 
     def tick(self) -> float:
-        """Does all that can be done now and applies at most one entry. Returns the seconds until the next call is
-        due unless something arrives before; 0.0: at once. Raises what is fatal."""
+        """Does all that can be done now, and applies at most one entry. Raises fatal errors.
+
+        Returns the seconds until the next call is due, unless something arrives before; 0.0: at once.
+        """
         if self.fatal is not None:
             raise self.fatal
         try:
@@ -406,7 +408,7 @@ class Replica:
         self._consensus.append(self._journal.stamp(kind, entry))
 
     def _can_apply(self) -> bool:
-        # Not beyond what is on this node's own disk: then the state never knows more than the log after a crash.
+        # Only entries on this node's own disk are applied, so that after a crash the state is never ahead of the log.
         limit = min(self.commit_index, self._log.durable_index)
         return not self._snapshots.is_needed and self._machine.applied_index < limit
 

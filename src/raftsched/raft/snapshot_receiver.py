@@ -49,7 +49,7 @@ class SnapshotReceiver:
         reply: Callable[[int, peer_pb2.SnapshotReply], None],
         install: Callable[[int, int, Incoming], None],
     ) -> None:
-        """`install(leader, transfer, file)` takes over a file that is whole, on disk, and what was sent."""
+        """`install(leader, transfer, file)` takes over a file that is whole, on disk, and equal to the sender's."""
         self._config = config
         self._background = background
         self._reply = reply
@@ -79,9 +79,9 @@ class SnapshotReceiver:
         )
 
     def stop(self) -> None:
-        """Forgets what has come so far."""
+        """Forgets the chunks received so far."""
         if self._incoming is not None:
-            # In the background, after what is still to be written there.
+            # This runs in the background, after the pending writes.
             self._background.submit(partial(_remove, self._incoming), _ignore)
             self._incoming = None
 
@@ -129,7 +129,7 @@ def _write(incoming: Incoming, data: bytes) -> None:
 
 
 def _finish(incoming: Incoming) -> bool:
-    """Whether the file, now on disk, is what the leader had."""
+    """Whether the file, now on disk, equals the leader's."""
     assert incoming.file is not None
     incoming.file.flush()
     os.fsync(incoming.file.fileno())

@@ -77,7 +77,7 @@ class SnapshotSender:
 
     @property
     def hold_index(self) -> int | None:
-        """The log must keep what follows this index: whoever gets the copy continues there."""
+        """The log must keep the entries after this index: the copy's receiver continues there."""
         if self._copy is not None:
             return self._copy.index
         return self._making_from if self._making is not None else None
@@ -106,7 +106,7 @@ class SnapshotSender:
             self._copy = None
 
     def pump(self, now_s: float, log_base: int) -> None:
-        """Does what is next for every transfer. `log_base`: the log can continue no state older than this."""
+        """Advances every transfer. `log_base`: the log can continue no state older than this."""
         if self._copy is not None and self._copy.index < log_base:
             self._discard()
         if not self._transfers:
@@ -134,7 +134,7 @@ class SnapshotSender:
             return
         for node, transfer in list(self._transfers.items()):
             if now_s - transfer.progress_s >= self._config.snapshot_retry_ms / 1000:
-                # The first chunk again: the follower answers with what it has.
+                # The first chunk again: the follower answers with its progress.
                 self._rewind(transfer, 0, now_s)
             self._read_next(node, transfer, self._copy)
 

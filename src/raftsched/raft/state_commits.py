@@ -7,8 +7,8 @@ from raftsched.raft.ports import StateMachine
 class StateCommits:
     """The log makes applied entries durable already, so a commit serves readers and bounds what a restart replays.
 
-    It syncs the disk on the core thread: who only wrote something does not wait for it, and nobody has it come sooner
-    than the interval says but a reader who asks for what is applied.
+    A commit syncs the disk on the core thread. Writers do not wait for it, and only a reader that needs applied entries
+    brings it forward.
     """
 
     def __init__(self, config: RaftConfig, machine: StateMachine) -> None:

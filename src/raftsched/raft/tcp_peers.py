@@ -22,13 +22,13 @@ from raftsched.raft.ports import PeerNode, PeerTransport
 logger = logging.getLogger(__name__)
 
 # The most that may wait for the network. More means that the peer does not keep up: the connection is then made anew,
-# and Raft sends again what is still missing by then.
+# and Raft sends again the entries still missing by then.
 QUEUE_MAX_BYTES = 64 << 20
 # From here on a peer is not given more than it must have.
 CROWDED_BYTES = 4 << 20
 # Nodes that are no members as far as is known here, and are heard all the same. More than a few at once are no nodes.
 MAX_GUESTS = 16
-# Different reasons for refusing somebody that are logged as warnings, and how much of what a stranger says.
+# The number of different refusals that are logged as warnings, and the length to which a stranger's text is cut.
 MAX_REFUSALS_TOLD = 100
 _SHOWN = 100
 
@@ -154,7 +154,7 @@ class TcpPeers(PeerTransport):
     # --- the core thread --------------------------------------------------------------------------------------------
 
     def wait(self, at_most_s: float) -> None:
-        """Takes what has come; if nothing has, waits for it."""
+        """Takes the messages that have arrived, or waits for one."""
         events = self._selector.select(0 if self._lost else at_most_s)
         for key, _ in events:
             key.data()
@@ -221,7 +221,7 @@ class TcpPeers(PeerTransport):
 
     def _hear_bell(self) -> None:
         self._bell.recv(16)
-        # Only now: who sees it rung before has put what it rang for where the core thread looks next.
+        # Cleared only now: a thread that still saw the bell rung has queued its work where the core thread looks next.
         self._has_rung = False
 
     def _follow_members(self) -> None:
@@ -427,7 +427,7 @@ class TcpPeers(PeerTransport):
         return hello.node in members.addresses or bool(is_guest)
 
     def _refuse(self, connection: PeerConnection, refusal: peer_pb2.Refusal) -> None:
-        # Once for each kind: whoever is refused tries again and again.
+        # Each kind is logged once, since a refused caller tries again and again.
         is_new = refusal.problem not in self._refused and len(self._refused) < MAX_REFUSALS_TOLD
         if is_new:
             self._refused.add(refusal.problem)
@@ -453,7 +453,7 @@ class TcpPeers(PeerTransport):
             return
         for message in messages:
             if self._callers.get(number) is not caller:
-                # By what it said it is no member any more.
+                # The last message has shown that the caller is no member any more.
                 return
             if message.report:
                 self.on_report(number, message.report)

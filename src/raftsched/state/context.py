@@ -71,7 +71,7 @@ class ApplyContext:
         owners = self.writer.get(self.tables.meta, meta_keys.META_SHARD_OWNERS)
         self.shard_owners: tuple[int, ...] = meta_rows.SHARD_OWNERS.unpack(owners) if owners else (0,) * keys.SHARDS
         membership = self.writer.get(self.tables.meta, meta_keys.META_MEMBERSHIP)
-        # The index of the last entry that held a membership, and what it held: internal.v1.Membership, serialized.
+        # The index of the last entry that held a membership, and that internal.v1.Membership, serialized.
         self.membership = meta_rows.unpack_membership(membership) if membership is not None else (0, b"")
         # The fencing token of a lease that the command being applied grants, see Machine.apply_entry.
         self.token = 0

@@ -60,8 +60,9 @@ class Machine:
     """Used on the core thread. Plain attributes, `profile` and `snapshot_to` may be used from any thread.
 
     `applied_index`, `applied_term`, `now_ms` (the replicated clock) and `digest` (16 bytes over all that was ever
-    written, equal on all replicas at equal index) are as of the last entry applied, `committed_index` is what readers
-    see; a power loss may undo the latest commit alone. `dirty_ops` counts the rows written since the last commit.
+    written, equal on all replicas at equal index) are as of the last entry applied, `committed_index` is the index that
+    readers see; a power loss may undo the latest commit alone. `dirty_ops` counts the rows written since the last
+    commit.
     """
 
     # The level of the state. Proposers use a new command or field only from its level on.
@@ -76,7 +77,7 @@ class Machine:
     sessions: Mapping[int, rows.SessionRow]
     # How many jobs, executions, dead letters… there are.
     counters: meta_rows.StateRow
-    # The index of the last entry that held a membership, and what it held; (0, b"") when there was none.
+    # The index of the last entry that held a membership, and that membership; (0, b"") when there was none.
     membership: tuple[int, bytes]
 
     def __init__(self, store: Store, *, node_id: int) -> None:
@@ -100,7 +101,7 @@ class Machine:
         self._show()
 
     def _show(self) -> None:
-        """Makes what is kept in memory readable."""
+        """Flushes the changes that are kept in memory, so that reads see them."""
         context = self._context
         context.end_followers = END_FOLLOWERS
         self.level = context.level
@@ -163,7 +164,7 @@ class Machine:
         if decoded.membership:
             apply_membership(self._context, decoded.membership)
             announce.record_fulfilled(self._context, self._context.index << TOKEN_POSITION_BITS)
-        # No leader makes such an entry; what has no token of its own is not carried out.
+        # No leader makes such an entry; a command without a token of its own is not carried out.
         self._context.state.unintelligible += max(0, len(decoded.commands) - MAX_COMMANDS)
         return decoded.commands[:MAX_COMMANDS]
 
@@ -220,7 +221,7 @@ class Machine:
     def commit(self) -> None:
         """Writes everything applied since the last commit to disk, with its index and digest, in one transaction.
 
-        Raises StoreCorrupt; what the disk raises, such as that it is full, passes.
+        Raises StoreCorrupt; a disk's error, such as a full disk, passes through.
         """
         context = self._context
         try:
@@ -236,7 +237,7 @@ class Machine:
     def install_snapshot(self, path: Path) -> None:
         """Replaces the whole state by a file that `snapshot_to` made; the file is used up.
 
-        Raises StoreCorrupt when the file is damaged, the state then being what it was at the last commit.
+        Raises StoreCorrupt when the file is damaged, and the state is then that of the last commit.
         """
         try:
             self._store.install(path)
@@ -246,17 +247,17 @@ class Machine:
             self._load()
 
     def close(self) -> None:
-        """Closes the store; what was not committed is applied again from the log at the next start."""
+        """Closes the store; uncommitted entries are applied again from the log at the next start."""
         self._store.close()
 
     # --- reading ---
 
     def view(self) -> View:
-        """Everything up to the last entry applied, also what is not committed yet. On the core thread, and shortly."""
+        """A short-lived view of all applied entries, committed or not. Only for the core thread."""
         return self._context.writer.view()
 
     def snapshot_to(self, path: Path) -> tuple[int, int, bytes]:
-        """Writes a copy of the committed state to a new file; (index, term, digest) of what it holds. Any thread."""
+        """Writes a copy of the committed state to a new file, and returns its (index, term, digest). Any thread."""
         state = self._store.copy_to(path)
         return state.applied_index, state.applied_term, state.digest
 

@@ -180,7 +180,7 @@ class Renewed:
 
 @dataclass(frozen=True, slots=True)
 class Reclaimed:
-    """Rows removed, beside what goes with them; whether that was the end of a pass over everything."""
+    """The rows removed, not counting their dependent rows, and whether a whole pass has ended."""
 
     removed: int
     done: bool

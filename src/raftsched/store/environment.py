@@ -54,7 +54,7 @@ Table = lmdb._Database
 
 @dataclass(frozen=True, slots=True)
 class Tables:
-    """The named databases; what each holds is said in keys.py and rows.py."""
+    """The named databases; keys.py and rows.py give their layouts."""
 
     jobs: lmdb._Database
     payloads: lmdb._Database
@@ -181,7 +181,7 @@ def unusable(folder: Path, error: lmdb.Error) -> StoreCorrupt | OSError:
     """The exception for an LMDB error in a folder: OSError if the system refused to read or write, else damage."""
     if type(error) not in _SYSTEM_ERRORS:
         return StoreCorrupt(f"{folder}: {error}")
-    # A full disk is an "Input/output error" too, where a part of what was written had room.
+    # A full disk is an "Input/output error" too, where a part of the write had room.
     free = shutil.disk_usage(folder).free
     return OSError(f"the files in {folder} cannot be used: {error}; {free >> 20} MiB are free on that disk")
 
@@ -195,7 +195,7 @@ class Store:
     """
 
     def __init__(self, path: Path, *, map_size: int | None = None) -> None:
-        """Opens the store, making an empty one if there is none. It holds `map_size` bytes, or what its disk does.
+        """Opens the store, making an empty one if there is none. It holds `map_size` bytes, or as many as its disk.
 
         Raises StoreCorrupt when the files are damaged, OtherFormat, and OSError when the system refuses.
         """
@@ -232,7 +232,7 @@ class Store:
             write()
 
     def commit(self) -> None:
-        """Makes what was written since the last commit durable and visible to new readers."""
+        """Makes the writes since the last commit durable and visible to new readers."""
         self.write_deferred()
         if self._write is not None:
             began_s = time.monotonic()
@@ -244,7 +244,7 @@ class Store:
             self.commits.observe(time.monotonic() - began_s)
 
     def abort(self) -> None:
-        """Forgets what was written since the last commit."""
+        """Forgets the writes since the last commit."""
         self.deferred.clear()
         if self._write is not None:
             self._write.abort()
@@ -254,8 +254,8 @@ class Store:
     def read(self) -> Iterator[View]:
         """A view of the newest commit. Waits while `install` replaces the files.
 
-        Raises NodeDraining when the store is closed, and StoreCorrupt, noting it in `damage`, for what LMDB finds
-        damaged inside the block.
+        Raises NodeDraining when the store is closed, and StoreCorrupt, noting it in `damage`, for damage that LMDB
+        finds inside the `with` statement.
         """
         with self._gate:
             self._gate.wait_for(lambda: not self._replacing)
@@ -378,7 +378,7 @@ class Store:
         self._has_leak = False
         self._env = _open_environment(self.path, self._map_size)
         try:
-            # First: what another version wrote is left as it is.
+            # The format is checked first, so that another version's data is left as it is.
             meta = self._env.open_db(b"meta")
             with self._env.begin(write=True) as txn:
                 found = txn.get(meta_keys.META_FORMAT, db=meta)

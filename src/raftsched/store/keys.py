@@ -45,9 +45,9 @@ def unpack_small_id(key: bytes) -> int:
     return int(_SMALL_ID.unpack(key)[0])
 
 
-# due: (shard u16, due_ms u64, execution u64, job u64) -> what is due, see rows.py. execution: 0 unless it is a retry.
-# The shard leads, so that the earliest row of a shard is one seek and what is due in it one range. Jobs that are due at
-# one time follow each other, with no retry between them.
+# due: (shard u16, due_ms u64, execution u64, job u64) -> its kind, see rows.py. execution: 0 unless it is a retry. The
+# shard leads, so that the earliest row of a shard is one seek and its due rows one range. Jobs that are due at one time
+# follow each other, with no retry between them.
 DUE_SHARD = slice(0, 2)
 # Shard and time.
 DUE_PLACE = slice(0, 10)
@@ -204,7 +204,7 @@ def unpack_interned_text(key: bytes) -> tuple[int, int]:
     return key[0] - 128, unpack_small_id(key[1:])
 
 
-# extras: (job u64, kind u8, and more for some kinds) -> what few jobs have, see rows.py
+# extras: (job u64, kind u8, and more for some kinds) -> data that few jobs have, see rows.py
 EXTRA_RUNS = 1
 EXTRA_WAITING = 2
 EXTRA_PAUSE = 3
@@ -323,7 +323,7 @@ def graph_work(number: int) -> bytes:
     return NO_JOB + _ID.pack(number)
 
 
-# workflows: (workflow u64) -> rows.WORKFLOW; (workflow u64, position u32) -> the node's name, utf-8.
+# workflows: (workflow u64) -> rows.WORKFLOW; (workflow u64, position u32) -> the step's name, utf-8.
 # A workflow's id is that of its first job; the ids of its jobs are consecutive.
 def workflow_node(workflow: int, position: int) -> bytes:
     return _ID.pack(workflow) + _SMALL_ID.pack(position)

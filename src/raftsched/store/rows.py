@@ -38,7 +38,7 @@ NO_SCHEDULE, NO_PAYLOAD, NO_NAME = bytes(4), bytes(3), bytes(2)
 
 # A due row waits for its time.
 JOB_WAITING = 1
-# A one-off that has fired: what became of it is in its last execution.
+# A one-off that has fired: its outcome is in its last execution.
 JOB_FIRED = 2
 # A recurring job whose schedule's tick table has run out; a row in starved waits for more ticks.
 JOB_STARVED = 3
@@ -120,7 +120,7 @@ LEASE_HEAD = struct.Struct(">QHH")
 SESSION = struct.Struct(">BQQQQQ")
 _SESSION_OPEN, _SESSION_DRAINING = 1, 2
 
-# workflows: workflow -> number of nodes u32, number of them whose jobs have not been removed u32
+# workflows: workflow -> number of steps u32, number of them whose jobs have not been removed u32
 WORKFLOW = struct.Struct(">II")
 
 # results: execution -> what its handler returned, where that is not empty
@@ -237,7 +237,7 @@ def job_name(job_row: bytes) -> str:
 
 
 def pack_job_tail(name: str, labels: Iterable[tuple[str, str]]) -> bytes:
-    """Name and labels: what follows the head, which holds the name's length."""
+    """Name and labels: they follow the head, which holds the name's length."""
     return name.encode() + b"".join([pack_labels(key.encode(), [value.encode()])[0] for key, value in sorted(labels)])
 
 

@@ -81,7 +81,7 @@ class ApplyServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def EnsureWorkflow(self, request, context):
-        """Works like EnsureJob for a workflow. Other nodes, edges or rules replace the workflow by one with a new id. The old
+        """Works like EnsureJob for a workflow. Other steps, edges or rules replace the workflow by one with a new id. The old
         workflow finishes the runs that it has begun, and is then cancelled.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)

@@ -42,7 +42,7 @@ class ApplyServiceStub:
     fired runs again only for another run_at in the future. Delays count from the first request that named them.
     """
     EnsureWorkflow: _grpc.UnaryUnaryMultiCallable[_apply_pb2.EnsureWorkflowRequest, _apply_pb2.EnsureWorkflowResponse]
-    """Works like EnsureJob for a workflow. Other nodes, edges or rules replace the workflow by one with a new id. The old
+    """Works like EnsureJob for a workflow. Other steps, edges or rules replace the workflow by one with a new id. The old
     workflow finishes the runs that it has begun, and is then cancelled.
     """
     EnsureCalendar: _grpc.UnaryUnaryMultiCallable[_apply_pb2.EnsureCalendarRequest, _apply_pb2.EnsureCalendarResponse]
@@ -68,7 +68,7 @@ class ApplyServiceAsyncStub(ApplyServiceStub):
     fired runs again only for another run_at in the future. Delays count from the first request that named them.
     """
     EnsureWorkflow: _aio.UnaryUnaryMultiCallable[_apply_pb2.EnsureWorkflowRequest, _apply_pb2.EnsureWorkflowResponse]  # type: ignore[assignment]
-    """Works like EnsureJob for a workflow. Other nodes, edges or rules replace the workflow by one with a new id. The old
+    """Works like EnsureJob for a workflow. Other steps, edges or rules replace the workflow by one with a new id. The old
     workflow finishes the runs that it has begun, and is then cancelled.
     """
     EnsureCalendar: _aio.UnaryUnaryMultiCallable[_apply_pb2.EnsureCalendarRequest, _apply_pb2.EnsureCalendarResponse]  # type: ignore[assignment]
@@ -103,7 +103,7 @@ class ApplyServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _apply_pb2.EnsureWorkflowRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_apply_pb2.EnsureWorkflowResponse, _abc.Awaitable[_apply_pb2.EnsureWorkflowResponse]]:
-        """Works like EnsureJob for a workflow. Other nodes, edges or rules replace the workflow by one with a new id. The old
+        """Works like EnsureJob for a workflow. Other steps, edges or rules replace the workflow by one with a new id. The old
         workflow finishes the runs that it has begun, and is then cancelled.
         """
 

@@ -100,7 +100,7 @@ class WorkflowServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def GetWorkflow(self, request, context):
-        """Returns the nodes in the order of creation, each with its current job. The job is unset once it has been removed.
+        """Returns the steps in the order of creation, each with its current job. The job is unset once it has been removed.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -116,7 +116,7 @@ class WorkflowServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def GetWorkflowRun(self, request, context):
-        """Returns the graph, with each node's state in the run for one tick.
+        """Returns the graph, with each step's state in the run for one tick.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -130,21 +130,21 @@ class WorkflowServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def PauseWorkflow(self, request, context):
-        """Pauses every node that is still to run. Executions under way go on.
+        """Pauses every step that is still to run. Executions under way go on.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ResumeWorkflow(self, request, context):
-        """Resumes every paused node.
+        """Resumes every paused step.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def CancelWorkflow(self, request, context):
-        """Cancels every node and its unfinished executions. Running handlers lose their leases and are told to stop.
+        """Cancels every step and its unfinished executions. Running handlers lose their leases and are told to stop.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

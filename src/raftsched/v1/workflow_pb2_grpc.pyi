@@ -38,22 +38,22 @@ class WorkflowServiceStub:
     ErrorInfo's metadata.
     """
     GetWorkflow: _grpc.UnaryUnaryMultiCallable[_workflow_pb2.GetWorkflowRequest, _workflow_pb2.GetWorkflowResponse]
-    """Returns the nodes in the order of creation, each with its current job. The job is unset once it has been removed."""
+    """Returns the steps in the order of creation, each with its current job. The job is unset once it has been removed."""
     ListWorkflows: _grpc.UnaryUnaryMultiCallable[_workflow_pb2.ListWorkflowsRequest, _workflow_pb2.ListWorkflowsResponse]
     """The calls below exist since 0.2.0. ApplyService.EnsureWorkflow names and replaces workflows.
 
     Lists workflows, newest first. A page may be short, even empty, and still have a next_page_token.
     """
     GetWorkflowRun: _grpc.UnaryUnaryMultiCallable[_workflow_pb2.GetWorkflowRunRequest, _workflow_pb2.GetWorkflowRunResponse]
-    """Returns the graph, with each node's state in the run for one tick."""
+    """Returns the graph, with each step's state in the run for one tick."""
     ListWorkflowRuns: _grpc.UnaryUnaryMultiCallable[_workflow_pb2.ListWorkflowRunsRequest, _workflow_pb2.ListWorkflowRunsResponse]
     """Lists a workflow's runs, newest first. The pages of a large workflow are short."""
     PauseWorkflow: _grpc.UnaryUnaryMultiCallable[_workflow_pb2.PauseWorkflowRequest, _workflow_pb2.PauseWorkflowResponse]
-    """Pauses every node that is still to run. Executions under way go on."""
+    """Pauses every step that is still to run. Executions under way go on."""
     ResumeWorkflow: _grpc.UnaryUnaryMultiCallable[_workflow_pb2.ResumeWorkflowRequest, _workflow_pb2.ResumeWorkflowResponse]
-    """Resumes every paused node."""
+    """Resumes every paused step."""
     CancelWorkflow: _grpc.UnaryUnaryMultiCallable[_workflow_pb2.CancelWorkflowRequest, _workflow_pb2.CancelWorkflowResponse]
-    """Cancels every node and its unfinished executions. Running handlers lose their leases and are told to stop."""
+    """Cancels every step and its unfinished executions. Running handlers lose their leases and are told to stop."""
     DeleteWorkflow: _grpc.UnaryUnaryMultiCallable[_workflow_pb2.DeleteWorkflowRequest, _workflow_pb2.DeleteWorkflowResponse]
     """Cancels a workflow, and removes its jobs with their history."""
     TriggerWorkflow: _grpc.UnaryUnaryMultiCallable[_workflow_pb2.TriggerWorkflowRequest, _workflow_pb2.TriggerWorkflowResponse]
@@ -71,22 +71,22 @@ class WorkflowServiceAsyncStub(WorkflowServiceStub):
     ErrorInfo's metadata.
     """
     GetWorkflow: _aio.UnaryUnaryMultiCallable[_workflow_pb2.GetWorkflowRequest, _workflow_pb2.GetWorkflowResponse]  # type: ignore[assignment]
-    """Returns the nodes in the order of creation, each with its current job. The job is unset once it has been removed."""
+    """Returns the steps in the order of creation, each with its current job. The job is unset once it has been removed."""
     ListWorkflows: _aio.UnaryUnaryMultiCallable[_workflow_pb2.ListWorkflowsRequest, _workflow_pb2.ListWorkflowsResponse]  # type: ignore[assignment]
     """The calls below exist since 0.2.0. ApplyService.EnsureWorkflow names and replaces workflows.
 
     Lists workflows, newest first. A page may be short, even empty, and still have a next_page_token.
     """
     GetWorkflowRun: _aio.UnaryUnaryMultiCallable[_workflow_pb2.GetWorkflowRunRequest, _workflow_pb2.GetWorkflowRunResponse]  # type: ignore[assignment]
-    """Returns the graph, with each node's state in the run for one tick."""
+    """Returns the graph, with each step's state in the run for one tick."""
     ListWorkflowRuns: _aio.UnaryUnaryMultiCallable[_workflow_pb2.ListWorkflowRunsRequest, _workflow_pb2.ListWorkflowRunsResponse]  # type: ignore[assignment]
     """Lists a workflow's runs, newest first. The pages of a large workflow are short."""
     PauseWorkflow: _aio.UnaryUnaryMultiCallable[_workflow_pb2.PauseWorkflowRequest, _workflow_pb2.PauseWorkflowResponse]  # type: ignore[assignment]
-    """Pauses every node that is still to run. Executions under way go on."""
+    """Pauses every step that is still to run. Executions under way go on."""
     ResumeWorkflow: _aio.UnaryUnaryMultiCallable[_workflow_pb2.ResumeWorkflowRequest, _workflow_pb2.ResumeWorkflowResponse]  # type: ignore[assignment]
-    """Resumes every paused node."""
+    """Resumes every paused step."""
     CancelWorkflow: _aio.UnaryUnaryMultiCallable[_workflow_pb2.CancelWorkflowRequest, _workflow_pb2.CancelWorkflowResponse]  # type: ignore[assignment]
-    """Cancels every node and its unfinished executions. Running handlers lose their leases and are told to stop."""
+    """Cancels every step and its unfinished executions. Running handlers lose their leases and are told to stop."""
     DeleteWorkflow: _aio.UnaryUnaryMultiCallable[_workflow_pb2.DeleteWorkflowRequest, _workflow_pb2.DeleteWorkflowResponse]  # type: ignore[assignment]
     """Cancels a workflow, and removes its jobs with their history."""
     TriggerWorkflow: _aio.UnaryUnaryMultiCallable[_workflow_pb2.TriggerWorkflowRequest, _workflow_pb2.TriggerWorkflowResponse]  # type: ignore[assignment]
@@ -113,7 +113,7 @@ class WorkflowServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _workflow_pb2.GetWorkflowRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_workflow_pb2.GetWorkflowResponse, _abc.Awaitable[_workflow_pb2.GetWorkflowResponse]]:
-        """Returns the nodes in the order of creation, each with its current job. The job is unset once it has been removed."""
+        """Returns the steps in the order of creation, each with its current job. The job is unset once it has been removed."""
 
     @_abc_1.abstractmethod
     def ListWorkflows(
@@ -132,7 +132,7 @@ class WorkflowServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _workflow_pb2.GetWorkflowRunRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_workflow_pb2.GetWorkflowRunResponse, _abc.Awaitable[_workflow_pb2.GetWorkflowRunResponse]]:
-        """Returns the graph, with each node's state in the run for one tick."""
+        """Returns the graph, with each step's state in the run for one tick."""
 
     @_abc_1.abstractmethod
     def ListWorkflowRuns(
@@ -148,7 +148,7 @@ class WorkflowServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _workflow_pb2.PauseWorkflowRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_workflow_pb2.PauseWorkflowResponse, _abc.Awaitable[_workflow_pb2.PauseWorkflowResponse]]:
-        """Pauses every node that is still to run. Executions under way go on."""
+        """Pauses every step that is still to run. Executions under way go on."""
 
     @_abc_1.abstractmethod
     def ResumeWorkflow(
@@ -156,7 +156,7 @@ class WorkflowServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _workflow_pb2.ResumeWorkflowRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_workflow_pb2.ResumeWorkflowResponse, _abc.Awaitable[_workflow_pb2.ResumeWorkflowResponse]]:
-        """Resumes every paused node."""
+        """Resumes every paused step."""
 
     @_abc_1.abstractmethod
     def CancelWorkflow(
@@ -164,7 +164,7 @@ class WorkflowServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _workflow_pb2.CancelWorkflowRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_workflow_pb2.CancelWorkflowResponse, _abc.Awaitable[_workflow_pb2.CancelWorkflowResponse]]:
-        """Cancels every node and its unfinished executions. Running handlers lose their leases and are told to stop."""
+        """Cancels every step and its unfinished executions. Running handlers lose their leases and are told to stop."""
 
     @_abc_1.abstractmethod
     def DeleteWorkflow(

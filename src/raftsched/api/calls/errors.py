@@ -1,4 +1,4 @@
-"""From an error to what a caller sees of it: google.rpc.Status with ErrorInfo and, for a field, BadRequest."""
+"""Turns an error into the caller's view of it: google.rpc.Status with ErrorInfo and, for a field, BadRequest."""
 
 from google.protobuf import any_pb2
 from google.rpc import error_details_pb2, status_pb2

@@ -33,7 +33,7 @@ log = logging.getLogger("raftsched.api.interceptor")
 
 # Unary calls of the public services that may be under way; each may hold a request of MAX_MESSAGE_BYTES at worst.
 MAX_CALLS = 2_000
-# Many jobs at once may be as large as any message (server.py); limits.BATCH_MAX_BYTES then says what is too large.
+# A batch of jobs may be as large as any message (server.py); limits.BATCH_MAX_BYTES bounds it later.
 MAX_REQUEST_BYTES = {
     "/raftsched.v1.JobService/BatchCreateJobs": 64 << 20,
     "/raftsched.v1.WorkflowService/CreateWorkflow": 64 << 20,
@@ -203,7 +203,7 @@ def log_refusal(context: RpcContext, method: str, began_s: float, error: Raftsch
     """In the access log. `began_s`: when the call did, by the monotonic clock."""
     level = logging.WARNING if error.code in SERVER_FAULTS else logging.INFO
     if isinstance(error, DisksNearlyFull):
-        # The node has said so once; a line for each call would take what room is left.
+        # The node has said so once; a line for each call would take the remaining room.
         level = logging.DEBUG
     _log_failure(context, method, began_s, level=level, code=error.code.name, reason=error.reason, field=error.field)
 

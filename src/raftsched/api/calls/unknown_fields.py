@@ -35,7 +35,7 @@ def check_on_arrival(request: Message) -> None:
 def refuse_unknown_fields(request: Message) -> None:
     """Raises InvalidField, naming the message that holds the unknown field; the request itself is "request"."""
     _refuse_many_labels(request)
-    # protobuf drops unknown fields wherever they are in one call: what is lost shows in the size.
+    # protobuf drops all unknown fields in one call, so a smaller size shows that there were some.
     known = type(request)()
     known.CopyFrom(request)
     known.DiscardUnknownFields()

@@ -24,8 +24,7 @@ class Backups:
         self._receiver = ""
 
     async def stream(self, receiver: str) -> AsyncGenerator[bytes, None]:
-        """The bytes of a backup file of what is committed now. Raises TooManyRequests while another is being made, and
-        DiskFull."""
+        """Streams a backup of the committed state. Raises DiskFull, and TooManyRequests during another backup."""
         if self._receiver:
             raise TooManyRequests(f"This node is already making a backup for {self._receiver}.")
         self._receiver = receiver
@@ -76,7 +75,7 @@ async def _to_its_end(call: Callable[[], T]) -> T:
 
 
 def _copy_path(store: Store) -> Path:
-    """Among the snapshots on their way to other nodes: what a crash leaves there goes at the next start."""
+    """The copy lies among the outgoing snapshots, whose folder is cleared at the next start."""
     folder = store.path.parent / "snapshots"
     folder.mkdir(exist_ok=True)
     return folder / f"backup-{uuid.uuid4().hex}.snapshot"

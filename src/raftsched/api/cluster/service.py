@@ -1,4 +1,4 @@
-"""ClusterService: what this node knows of the cluster, verification and backup of what it holds, who is a member."""
+"""ClusterService: this node's view of the cluster, verification, backups and changes of membership."""
 
 import asyncio
 from collections import Counter
@@ -48,7 +48,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
             wait = self._gate.wait_readable if request.read.linearizable else self._gate.wait_known
             await wait(request.read, context)
         known = await self._core.status()
-        # On a thread: what ten thousand workers hold takes seconds to count, and this node would hear none meanwhile.
+        # Counting ten thousand workers' leases takes seconds. It runs on a thread, so that the node still hears them.
         return await asyncio.to_thread(self._status, known)
 
     def _status(self, known: ClusterView) -> cluster_pb2.GetStatusResponse:

@@ -65,7 +65,7 @@ class Resource:
 
 
 def _unplan(wanted: Message, ground: Ground) -> None:
-    """Leaves the names of a job or of a workflow's nodes with their present holders."""
+    """Leaves the names of a job or of a workflow's steps with their present holders."""
     nodes = wanted.nodes if isinstance(wanted, apply_pb2.WorkflowDefinition) else ()
     for job in [wanted] if isinstance(wanted, job_pb2.Job) else [node.job for node in nodes]:
         ground.planned.pop(job.name, None)
@@ -176,7 +176,7 @@ def _check_name(name: str) -> None:
 
 
 def _check_jobs_together(request: apply_pb2.ApplyRequest, ground: Ground) -> None:
-    """Raises InvalidField for a job or node that repeats a job's name, or uses a calendar that is to be pruned."""
+    """Raises InvalidField for a job or step that repeats a job's name, or uses a calendar that is to be pruned."""
     jobs = {f"jobs[{number}]": job for number, job in enumerate(request.jobs)}
     for number, workflow in enumerate(request.workflows):
         jobs.update({f"workflows[{number}].nodes[{at}].job": node.job for at, node in enumerate(workflow.nodes)})

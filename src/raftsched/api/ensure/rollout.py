@@ -71,7 +71,7 @@ class Rollout:
         ending = [plan.ending_jobs for _, plan in steps if plan.ending_jobs]
         if len(ending) < 2 or ground.level < levels.LEVEL_3:
             return steps, []
-        # The nodes of a workflow follow only each other, and end together.
+        # The steps of a workflow follow only each other, and end together.
         singles = [plan for _, plan in steps if plan.result.kind == apply_pb2.RESOURCE_KIND_JOB]
         job_keys = [keys.pack_id(job) for plan in singles for job in plan.ending_jobs]
         return steps, [

@@ -22,7 +22,7 @@ _PLANNERS = 2
 
 
 class ApplyService(apply_pb2_grpc.ApplyServiceServicer):
-    """One per server. `wall_ms` tells what "now" means in a request."""
+    """One per server. `wall_ms` is the clock for a request's "now"."""
 
     def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:
         self._gate = gate

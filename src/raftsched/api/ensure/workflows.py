@@ -1,4 +1,4 @@
-"""Plans a workflow: leave it alone, update its nodes, or give its name to a new workflow."""
+"""Plans a workflow: leave it alone, update its steps, or give its name to a new workflow."""
 
 import copy
 from collections.abc import Mapping, Sequence
@@ -18,7 +18,7 @@ from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs.declarations import get_declaration, workflow_size
 from raftsched.v1 import apply_pb2, workflow_pb2
 
-# The nodes of a workflow change in one command. Beyond so many updates, a new workflow is far less work.
+# The steps of a workflow change in one command. Beyond so many updates, a new workflow is far less work.
 UPDATES_MAX = 150
 
 Nodes = Sequence[workflow_pb2.WorkflowNode]
@@ -77,7 +77,7 @@ def _adopt(plan: Plan, wanted: apply_pb2.WorkflowDefinition, ground: Ground) -> 
 
 
 def _note_removed_nodes(plan: Plan, wanted: apply_pb2.WorkflowDefinition, ground: Ground) -> None:
-    """Lets jobs of the request follow named nodes that have run, and that retention has removed."""
+    """Lets jobs of the request follow named steps that have run, and that retention has removed."""
     for job, node in zip(range(plan.declared.id, plan.declared.id + plan.declared.count), wanted.nodes, strict=False):
         name = node.job.name
         if name and not get_job(ground.view, job) and not find_job_by_name(ground.view, wanted.namespace, name):
@@ -135,14 +135,14 @@ def _compare(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ground:
 
 
 def _shape(rule: int, namespace: str, name: str, has_schedule: bool) -> dict[str, str]:
-    """The properties of a node that no update can change."""
+    """The properties of a step that no update can change."""
     return {"rule": rule_text(rule), "namespace": namespace, "name": name, "recurring": "yes" if has_schedule else "no"}
 
 
 def _with_kept_times(
     plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], compared: Mapping[int, Comparison], ground: Ground
 ) -> Nodes:
-    """The nodes of a replacement, whose delays and intervals go on instead of starting anew."""
+    """The steps of a replacement, whose delays and intervals go on instead of starting anew."""
     kept = [copy.deepcopy(node) for node in nodes]
     root = _recurring_root(stored)
     for number, node in enumerate(kept):
@@ -157,7 +157,7 @@ def _with_kept_times(
 
 
 def _keep_pauses(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ground: Ground) -> None:
-    """Pauses the successor of each paused node. The new nodes and all roots of a paused workflow are paused too."""
+    """Pauses the successor of each paused step. The new steps and all roots of a paused workflow are paused too."""
     notes = {name: old.job.pause_note for name, old in stored.items() if old.job and old.job.paused_ms}
     is_paused = bool(notes) and Graph(ground.view, plan.declared.id).is_paused
     for position, node in enumerate(nodes):

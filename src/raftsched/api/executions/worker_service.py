@@ -54,7 +54,7 @@ class WorkerService(worker_pb2_grpc.WorkerServiceServicer):
             for task in done:
                 task.result()
             if reader in done:
-                # The worker has said all it has to say; it still hears what became of it.
+                # The worker has closed its side, but still gets the answers to its messages.
                 async with asyncio.timeout(LAST_ANSWERS_TIMEOUT_S):
                     await stream.all_answered()
                     stream.end()

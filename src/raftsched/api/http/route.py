@@ -1,4 +1,4 @@
-"""One row of the REST table, and what follows from it."""
+"""One row of the REST table, and the values derived from it."""
 
 import re
 from collections.abc import Mapping

@@ -1,5 +1,4 @@
-"""Jobs as callers describe them: turned into the command that registers them, every field checked on the way, and
-compared with what is stored when a request is repeated.
+"""Checks callers' jobs, builds the command that registers them, and compares a repeat with the stored jobs.
 
 Settings and schedules that many jobs share are checked once, and stand in the command once.
 """
@@ -35,8 +34,7 @@ from raftsched.state.rules.occurrences.calendars import FindCalendar
 from raftsched.store import id_columns
 from raftsched.v1 import job_pb2
 
-# A request that is repeated must have the same fingerprint, whichever version of this code takes it: whoever changes
-# what goes into it changes this byte too.
+# A repeated request must have the same fingerprint in every release. Change this byte with the fingerprint's input.
 _FINGERPRINT_VERSION = b"\x02"
 # Profile, schedule, the time asked for, length of the name, of the payload, number of labels.
 FINGERPRINT_JOB = struct.Struct(">IIqIII")
@@ -62,8 +60,8 @@ def create_jobs_command(
 ) -> command_pb2.Command:
     """The command that registers `jobs` (at least one), all or none, under the idempotency key `request_id`.
 
-    The key lives in the namespace of the first job. `now_ms`, the proposer's clock, is what a run_at in the past means
-    and where tables of ticks begin. `find_calendar` finds those that schedules name. Raises InvalidField and
+    The key lives in the namespace of the first job. `now_ms`, the proposer's clock, replaces a run_at in the past and
+    begins the tick tables. `find_calendar` finds the calendars that schedules name. Raises InvalidField and
     NotImplementedField; their fields begin with "jobs[i]." in a batch, else with "job.". For `takes_over`, see
     CommandBuilder.
     """
@@ -99,7 +97,7 @@ def job_difference(stored: job_pb2.Job, requested: job_pb2.Job) -> list[str]:
 
 
 class CommandBuilder:
-    """Gathers jobs. `add` runs once a job in batches of 10,000, so it leaves to others whatever is rare."""
+    """Gathers jobs. `add` runs once a job in batches of 10,000, so rare cases have methods of their own."""
 
     def __init__(
         self,
@@ -126,7 +124,8 @@ class CommandBuilder:
         self._create = self._command.create_jobs
         self._profiles: dict[JobSettings, int] = {}
         self._profile_indexes: dict[bytes, int] = {}
-        # By what was asked for, of an interval in milliseconds: index, from 1, and interval, 0 for cron.
+        # For each requested schedule (an interval by its milliseconds): its index, from 1, and its interval, 0 for
+        # cron.
         self._schedules: dict[tuple[CronKey | tuple[int, int], delays.Bounds], tuple[int, int]] = {}
         self._schedule_indexes: dict[bytes, int] = {}
         self._fingerprint = blake2b(_FINGERPRINT_VERSION, digest_size=16)
@@ -165,7 +164,7 @@ class CommandBuilder:
             self._fingerprint.update(with_length(id_columns.pack_ids(waits_for.positions)))
 
     def add_nodes(self, names: Sequence[str]) -> None:
-        """The jobs are the nodes of one workflow."""
+        """The jobs are the steps of one workflow."""
         self._create.nodes.extend(names)
         for name in names:
             self._fingerprint.update(with_length(name.encode()))
@@ -174,7 +173,7 @@ class CommandBuilder:
         """The command, once all jobs are in."""
         create = self._create
         create.profiles.extend(self._profile_indexes)
-        # Jobs are fingerprinted by index; what the indexes stand for comes last.
+        # Jobs are fingerprinted by index; the profiles and schedules behind the indexes come last.
         for shared in (*self._profile_indexes, *self._schedule_indexes):
             self._fingerprint.update(with_length(shared))
         create.key_namespace = key_namespace

@@ -24,7 +24,7 @@ THREAD_FROM_JOBS = 50
 # A request was converted a while before the replicated clock said when it was carried out.
 _LONGEST_WAY_MS = limits.MINUTE_MS
 
-# Names and labels count too, not only payloads; the rest of BATCH_MAX_BYTES is for what the core adds to a command.
+# Names and labels count too, not only payloads; the rest of BATCH_MAX_BYTES is for the fields that the core adds.
 COMMAND_MAX_BYTES = limits.BATCH_MAX_BYTES - 1_024
 
 # Builds a command from the proposer's clock and the existing calendars.
@@ -107,7 +107,7 @@ def is_plain(command: command_pb2.Command) -> bool:
 
 
 def as_one(commands: Sequence[command_pb2.Command]) -> command_pb2.Command:
-    """One command that does what these plain ones do, each by itself."""
+    """One command for all these plain creates, each of which succeeds or fails alone."""
     numbers: dict[bytes, int] = {}
     together = command_pb2.Command()
     add = together.create_each.create.jobs.add

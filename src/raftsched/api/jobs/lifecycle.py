@@ -52,7 +52,7 @@ class JobLifecycle:
         naming = await resolve_job(self._gate, request, "job.id", context)
         carried_out_once = once(request, "job", request.job.id)
         for _ in range(UPDATE_ROUNDS):
-            # Not older than what the caller may have read the etag of.
+            # The state must be at least as new as the one from which the caller read its etag.
             await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
             with self._core.store.read() as view:
                 record = found(get_job(view, request.job.id), job_id=str(request.job.id))
@@ -65,7 +65,7 @@ class JobLifecycle:
                 # Also when it is a repetition that has become this since.
                 return job_pb2.UpdateJobResponse(job=stored, index=self._gate.answered_index)
             if update is None:
-                # Noted, or a late copy of it would undo what others change meanwhile.
+                # The request is recorded, or a late copy of it would undo others' changes.
                 update = command_pb2.UpdateJob(job=stored.id, etag=stored.etag)
             elif request.etag and request.etag != stored.etag:
                 raise EtagMismatch(field="etag", job_id=str(request.job.id))

@@ -68,7 +68,7 @@ def _settings(serialized_profile: bytes) -> bytes:
 
 
 def job_message(record: JobRecord) -> job_pb2.Job:
-    """All fields, output-only ones too; settings that were left out at creation hold what they mean."""
+    """All fields, output-only ones too; settings that were left out at creation show their defaults."""
     row, profile, schedule = record.row, record.profile, record.schedule
     job = job_pb2.Job(
         id=record.id,

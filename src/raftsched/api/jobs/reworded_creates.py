@@ -33,7 +33,7 @@ def describes_jobs(view: View, jobs: Sequence[job_pb2.Job], job_ids: Sequence[in
 
 
 def describes_workflow(view: View, nodes: Sequence[workflow_pb2.WorkflowNode], job_ids: Sequence[int]) -> bool:
-    """Like `describes_jobs`, including the nodes' names and dependencies."""
+    """Like `describes_jobs`, including the steps' names and dependencies."""
     workflow = job_ids[0]
     if workflow_size(view, workflow) != len(nodes):
         return False

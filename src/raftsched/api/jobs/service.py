@@ -49,7 +49,7 @@ CANCEL_ROUNDS = 4
 
 
 class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
-    """One per server. `wall_ms` tells what "now" means in a request."""
+    """One per server. `wall_ms` is the clock for a request's "now"."""
 
     def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:
         self._gate = gate

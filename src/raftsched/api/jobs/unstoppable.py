@@ -1,6 +1,6 @@
-"""Cancelling what a worker may hold: begun once, it comes to its end even if the caller goes away.
+"""Carries a cancel to its end even if the caller goes away.
 
-For a worker that was asked to drop an execution, and did, has to see it cancelled.
+A worker that has dropped an execution on request must see that execution cancelled.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ class Unstoppable:
         self._tasks: set[asyncio.Task[Any]] = set()
 
     async def run(self, work: Coroutine[Any, Any, T]) -> T:
-        """Returns what the work does when it has ended, or ends when the caller is cancelled; raises what it raises."""
+        """Returns the work's result, or raises its error. Cancelling the caller does not cancel the work."""
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._ended)

@@ -1,4 +1,4 @@
-"""An update of a job: what its mask names put into the job as it is, checked like a job that is registered."""
+"""Updates a job: puts the masked fields into the stored job, and checks the result like a new job."""
 
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.message import Message
@@ -46,7 +46,7 @@ def update_command(
     *,
     tick_ms: int = 0,
 ) -> command_pb2.UpdateJob | None:
-    """The command that makes of `stored` what the request wants; None when it is that already.
+    """The command that changes `stored` as the request asks; None when nothing would change.
 
     `tick_ms` is the stored job's next tick, which the message of a paused job lacks.
     Raises InvalidField, fields beginning with "job." or "update_mask".
@@ -180,7 +180,7 @@ def _copy(source: job_pb2.Job, target: job_pb2.Job, name: str) -> None:
 
 
 def _set_any_schedule(job: job_pb2.Job, now_ms: int) -> None:
-    """In place of one that stays as it is: what it was once checked for need not hold any more."""
+    """Replaces an unchanged schedule with a stand-in, since the real one may no longer pass its checks."""
     kind = job.WhichOneof("schedule")
     if kind == "run_at":
         job.run_at.FromMilliseconds(now_ms)

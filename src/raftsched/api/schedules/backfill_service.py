@@ -34,7 +34,7 @@ PREVIEW_EXECUTIONS = 200_000
 
 
 class BackfillService(backfill_pb2_grpc.BackfillServiceServicer):
-    """One per server. `wall_ms` tells what "now" means in a request."""
+    """One per server. `wall_ms` is the clock for a request's "now"."""
 
     def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:
         self._gate = gate

@@ -94,7 +94,7 @@ class CalendarService(calendar_pb2_grpc.CalendarServiceServicer):
         named: command_pb2.Once | None,
         context: RpcContext,
     ) -> None:
-        """Carries out a command that is made of what is stored, unless that has changed meanwhile."""
+        """Carries out a command that is built from stored rows, unless they have changed meanwhile."""
         for left in reversed(range(ROUNDS)):
             await self._gate.wait_readable(_LINEARIZABLE, context)
             with self._core.store.read() as view:

@@ -30,9 +30,9 @@ def uses_excluding_calendars(job: JobRecord) -> bool:
 def with_left_out(
     view: View, job: JobRecord, page: OccurrencePage, position: OccurrencePosition, start_ms: int, limit: int
 ) -> OccurrencePage:
-    """The page with what calendars left out in its time: neighbours between which nothing happened are one range.
+    """Adds the ticks that calendars left out to a page. Neighbours with nothing between them make one range.
 
-    `position` is where the page began. It may end earlier then, to hold no more than `limit` items.
+    `position` is where the page began. The page may end earlier, to hold no more than `limit` items.
     """
     assert job.schedule is not None
     schedule, _ = cron_schedule(job.schedule, found_by(view))

@@ -1,4 +1,4 @@
-"""Recurring schedules as callers describe them, checked and turned into what is stored, with their first ticks."""
+"""Checks callers' recurring schedules, and turns them into their stored form with their first ticks."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -133,7 +133,7 @@ def check_pace(job: job_pb2.Job) -> None:
 
 
 def uses_calendars(jobs: Iterable[job_pb2.Job]) -> bool:
-    """Then this node must have caught up before `calendars_for` says what there is."""
+    """Whether the jobs name calendars, in which case this node must catch up before `calendars_for`."""
     return any(job.cron.calendars for job in jobs if job.HasField("cron"))
 
 

@@ -13,8 +13,8 @@ from typing import Protocol
 from raftsched.model.errors import InvalidField
 from raftsched.model.limits import PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX, PAGE_TOKEN_MAX_LENGTH
 
-# Version, list, digest of what is listed, position (two numbers), CRC-32 of all before. The CRC tells typos from
-# tokens; a token grants nothing, so nothing has to keep callers from making their own.
+# Version, list, digest of the filter, position (two numbers), CRC-32 of all before. The CRC tells typos from tokens; a
+# token grants nothing, so nothing has to keep callers from making their own.
 _TOKEN = struct.Struct(">BB8sQQ")
 _CHECKSUM = struct.Struct(">I")
 _VERSION = 1

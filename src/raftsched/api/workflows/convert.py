@@ -26,9 +26,9 @@ def create_workflow_command(
     takes_over: bool = False,
     may_have_ended: bool = False,
 ) -> command_pb2.Command:
-    """The command that registers a job for each node, all or none, under the idempotency key `request_id`.
+    """The command that registers a job for each step, all or none, under the idempotency key `request_id`.
 
-    The key lives in the namespace of the first node's job. `now_ms` is the proposer's clock. Raises InvalidField,
+    The key lives in the namespace of the first step's job. `now_ms` is the proposer's clock. Raises InvalidField,
     DependencyCycle, UnknownNode and NotImplementedField; their fields begin with "nodes[i].". CommandBuilder explains
     the last two arguments.
     """
@@ -51,7 +51,7 @@ def create_workflow_command(
 
 
 def check_graph(nodes: Sequence[workflow_pb2.WorkflowNode]) -> tuple[list[str], list[list[int]]]:
-    """Checks names, edges and roots. Returns the names, and each node's upstreams by position."""
+    """Checks names, edges and roots. Returns the names, and each step's upstreams by position."""
     if not nodes:
         raise InvalidField("at least one node is required", field="nodes")
     if len(nodes) > limits.WORKFLOW_MAX_NODES:

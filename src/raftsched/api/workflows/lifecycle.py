@@ -89,7 +89,7 @@ class WorkflowLifecycle:
         )
 
     async def _change(self, request: Any, action: command_pb2.WalkAction, context: RpcContext, note: str = "") -> None:
-        """Returns once the action has reached every node. The cluster goes on even if the caller leaves."""
+        """Returns once the action has reached every step. The cluster goes on even if the caller leaves."""
         key = workflow_key(request)
         command = command_pb2.Command(
             change_workflow=command_pb2.ChangeWorkflow(workflow=key, action=action, note=note),

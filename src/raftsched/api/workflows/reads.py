@@ -19,9 +19,9 @@ from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs.declarations import get_declaration
 from raftsched.v1 import execution_pb2, job_pb2, workflow_pb2
 
-# A page ends once it has read the states of so many nodes.
+# A page ends once it has read the states of so many steps.
 PAGE_MAX_CELLS = 1_000
-# A page of runs reads its graph only once, and each node's runs together.
+# A page of runs reads its graph only once, and each step's runs together.
 _RUN_PAGE_MAX_CELLS = 2_500
 _FAILED_NAMED = 10
 

@@ -1,4 +1,4 @@
-"""WorkflowService: registers workflows and shows how far their nodes are."""
+"""WorkflowService: registers workflows and shows how far their steps are."""
 
 import asyncio
 import copy
@@ -28,7 +28,7 @@ from raftsched.v1 import job_pb2, workflow_pb2, workflow_pb2_grpc
 
 
 class WorkflowService(WorkflowLifecycle, workflow_pb2_grpc.WorkflowServiceServicer):
-    """One per server. `wall_ms` tells what "now" means in a request."""
+    """One per server. `wall_ms` is the clock for a request's "now"."""
 
     def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:
         self._gate = gate
@@ -112,7 +112,7 @@ class WorkflowService(WorkflowLifecycle, workflow_pb2_grpc.WorkflowServiceServic
 
 
 def _of_node(field: str) -> str:
-    """The state machine knows the nodes as jobs: jobs[3].name is nodes[3].job.name."""
+    """The state machine knows the steps as jobs: jobs[3].name is nodes[3].job.name."""
     if not field.startswith("jobs["):
         return field
     number, _, rest = field.removeprefix("jobs[").partition("]")

@@ -94,7 +94,7 @@ JOB_FIELDS = {
     **_settings(""),
     **{name: _group(name) for name in GROUPS},
 }
-# Jobs and nodes share the definitions of their fields.
+# Jobs and steps share the definitions of their fields.
 _SHARED = {key: replace(shape, schema={"$ref": f"#/definitions/{key}"}) for key, shape in JOB_FIELDS.items()}
 EDGES = {
     "depends_on": list_of(TEXT).then(list).about("The nodes that come before this node."),
@@ -123,7 +123,7 @@ def job_spec(given: dict[str, Any], place: Place, *, is_read_once: bool = False)
 
 
 def _scheduled(shape: Shape, value: Any, place: Place) -> dict[str, Any]:
-    """The fields of a job or of a node."""
+    """The fields of a job or of a step."""
     given: dict[str, Any] = shape.convert(value, place)
     if isinstance(value, Shared):
         given = applicable(given, value.inherited, place)

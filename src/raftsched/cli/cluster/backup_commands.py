@@ -126,7 +126,7 @@ def _fetch(
     file: Path,
     show: Show,
 ) -> str:
-    """Writes what the first node that can make one sends; returns its address."""
+    """Writes the backup of the first node that can make one; returns that node's address."""
 
     def ask(address: str) -> str:
         with cluster_stub(address, credentials) as stub, file.open("wb") as opened:

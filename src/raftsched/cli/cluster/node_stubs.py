@@ -17,8 +17,7 @@ T = TypeVar("T")
 def first_answer(addresses: Sequence[str], ask: Callable[[str], T]) -> T:
     """Calls `ask` with each address (at least one) until it raises no RaftschedError, and returns its answer.
 
-    Raises the error that tells most: what a node could not do says more than that another has no quorum, and that more
-    than that one is down.
+    Raises the most telling error: a node's own failure, else a lack of quorum, else a node that is down.
     """
     telling: RaftschedError | None = None
     for address in addresses:

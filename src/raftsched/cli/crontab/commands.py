@@ -217,7 +217,7 @@ def _register(client: SyncClient, planned: PlannedJob, *, sync: bool) -> Line:
         compared = _compared(planned, existing)
         if compared.outcome == "unchanged" or not sync:
             return compared
-        # Changed, not cancelled and made anew: what the cluster refuses would leave the line without a job.
+        # The job is updated, not replaced: a refused replacement would leave the line without a job.
         return _line(planned, "replaced", client.update(existing.id, **_settings(planned)))
     try:
         return _line(planned, "registered", client.create_spec(planned.spec))

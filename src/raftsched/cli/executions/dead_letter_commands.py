@@ -74,9 +74,9 @@ def replay(
 
 
 def _replay_each(client: SyncClient, letters: Sequence[Execution]) -> tuple[list[tuple[int, int]], dict[int, str]]:
-    """Dead letters with what they were replayed as, and those that cannot be, with why.
+    """Returns the replayed dead letters with their new executions, and the refused ones with the reason.
 
-    The cluster replays all that it is asked for or none, and one that is refused must not hold up the others.
+    The cluster replays a request's dead letters all or none, and a refused one must not hold up the others.
     """
     jobs = {one.id: one.job_id for one in letters}
     pairs: list[tuple[int, int]] = []

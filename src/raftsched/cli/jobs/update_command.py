@@ -1,4 +1,4 @@
-"""`raftsched job update`: changes what its options name, which are those of `job create`."""
+"""`raftsched job update`: changes a job's settings, with the options of `job create`."""
 
 import copy
 import dataclasses

@@ -38,7 +38,8 @@ class OtherPorts(Exception):
 class LocalCluster:
     """Nodes 1 to n at `ports` of 127.0.0.1, with their data and logs below `folder`, which makes them one cluster.
 
-    Leaving the `with` block kills what still runs: everything confirmed is on disk. `stop` ends it the proper way.
+    Leaving the `with` block kills the remaining processes: everything confirmed is on disk. `stop` ends it the proper
+    way.
     """
 
     def __init__(self, folder: Path, ports: Sequence[int], name: str, node_options: Sequence[str] = ()) -> None:
@@ -147,7 +148,7 @@ class LocalCluster:
             child.check()
 
     def stop(self) -> list[str]:
-        """Drains the workers, then the nodes; says what did not end well."""
+        """Drains the workers, then the nodes; names the processes that did not end well."""
         complaints = end_children([worker for worker in self.workers if worker.alive], STOP_GRACE_S)
         return complaints + end_children([node for node in self.nodes.values() if node.alive], STOP_GRACE_S)
 

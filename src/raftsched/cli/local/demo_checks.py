@@ -1,4 +1,4 @@
-"""Judges the demo: what the cluster says became of every job, against what the workers wrote down themselves."""
+"""Judges the demo: compares the cluster's record of every job with the workers' own record."""
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence

@@ -93,7 +93,7 @@ class Child:
 
 
 def end_children(children: Sequence[Child], grace_s: float) -> list[str]:
-    """SIGTERM to all, in order, SIGKILL to those left after `grace_s`; names what did not end well."""
+    """SIGTERM to all, in order, SIGKILL to those left after `grace_s`; names the processes that ended badly."""
     complaints = []
     deadline = time.monotonic() + grace_s
     for child in children:

@@ -35,7 +35,7 @@ def claimed(folder: Path, node_id: int, cluster_id: str) -> Iterator[None]:
 
 @contextmanager
 def locked(folder: Path) -> Iterator[None]:
-    """Holds a folder that is there, whoever's it is. Raises Failure when it is in use."""
+    """Holds an existing folder, whichever node owns it. Raises Failure when it is in use."""
     try:
         descriptor = os.open(folder / _LOCK_FILE, os.O_RDWR | os.O_CREAT, 0o600)
     except OSError as error:
@@ -83,7 +83,7 @@ def _check_identity(folder: Path, node_id: int, cluster_id: str) -> None:
         raise Failure(
             f"the data folder {folder} belongs to node {found.get('node_id')} of cluster {found.get('cluster_id')!r}, "
             f"this is node {node_id} of cluster {cluster_id!r}",
-            # Never to make the folder this node's: it would have forgotten what it promised to the others.
+            # Never advise taking the folder over: the node would have forgotten its promises to the others.
             advice="correct the node's settings, or give it an empty folder, which the other nodes fill",
         )
 

@@ -25,7 +25,7 @@ STOP_GRACE_S = 5.0
 # How long output is waited for after the shell has ended: a daemon it left behind may hold the pipe open for ever.
 _OUTPUT_GRACE_S = 1.0
 
-# How often it is looked whether what was told to stop has ended.
+# The interval between checks whether the signalled processes have ended.
 _LOOK_EVERY_S = 0.05
 
 _CHUNK_BYTES = 65_536
@@ -228,7 +228,7 @@ async def _stop_group(process: asyncio.subprocess.Process) -> None:
     try:
         with contextlib.suppress(ProcessLookupError, TimeoutError):
             os.killpg(process.pid, signal.SIGTERM)
-            # A shell dies at once; what it had begun may have to clean up.
+            # A shell dies at once; its children may have to clean up.
             await asyncio.wait_for(_group_ended(process), STOP_GRACE_S)
     finally:
         # Also when cancelled again: a worker that ends does not wait for so long.
@@ -247,8 +247,8 @@ async def _group_ended(process: asyncio.subprocess.Process) -> None:
 
 
 def _reap(group: int) -> None:
-    # In a container this may be the first process, which inherits what the shell had begun: until somebody waits for
-    # them, the dead are members too.
+    # In a container this may be the first process, which inherits the shell's children. Dead children stay in the group
+    # until they are waited for.
     with contextlib.suppress(ChildProcessError):
         while os.waitid(os.P_PGID, group, os.WEXITED | os.WNOHANG):
             pass

@@ -44,11 +44,11 @@ def create(
 ) -> None:
     """Register the workflow that a JSON file describes.
 
-    The command registers all jobs of FILE or none; - reads standard input. Each node has a name and a job, and may have
+    The command registers all jobs of FILE or none; - reads standard input. Each step has a name and a job, and may have
     depends_on and a rule. A job has the fields of the SDK's JobSpec. Write durations as "5m", calendars as
     ["NAME:RULE"], and retry and retention as objects. Times without an offset are read in the job's time_zone.
 
-    Nodes without depends_on are the roots. Each root runs now, at its run_at or after its delay, unless all roots have
+    Steps without depends_on are the roots. Each root runs now, at its run_at or after its delay, unless all roots have
     the same cron or every.
 
     \b
@@ -95,9 +95,9 @@ def _print_created(created: Ensured | Workflow) -> None:
 @request_id_option
 @connects
 def pause(connection: Connection, workflow_id: int | str, namespace: str, note: str, request_id: str | None) -> None:
-    """Pause every node of a workflow.
+    """Pause every step of a workflow.
 
-    Executions under way go on, but no further node starts.
+    Executions under way go on, but no further step starts.
 
     \b
     Examples:
@@ -112,7 +112,7 @@ def pause(connection: Connection, workflow_id: int | str, namespace: str, note: 
 @request_id_option
 @connects
 def resume(connection: Connection, workflow_id: int | str, namespace: str, request_id: str | None) -> None:
-    """Resume every paused node of a workflow.
+    """Resume every paused step of a workflow.
 
     \b
     Examples:

@@ -39,14 +39,14 @@ _NODES = list_of(
 
 
 class TooManyNodes(ValueError):
-    """The file holds more nodes than the cluster would accept."""
+    """The file holds more steps than the cluster would accept."""
 
     def __init__(self) -> None:
         super().__init__(f"a workflow has at most {WORKFLOW_MAX_NODES:,} nodes; split this one")
 
 
 def parse_workflow(text: str | bytes) -> list[Node]:
-    """The nodes of a file: {"nodes": [{"name": …, "depends_on": […], "rule": …, "job": {"handler": …, …}}]}.
+    """The steps of a file: {"nodes": [{"name": …, "depends_on": […], "rule": …, "job": {"handler": …, …}}]}.
 
     Durations are written as "5m", times in ISO 8601, as "now" or "in 5m", calendars as "NAME" or "NAME:next-open-day".
     Raises ValueError, saying where.

@@ -33,7 +33,7 @@ from raftsched.model.failure_groups import main_line
 def list_workflows(connection: Connection, namespace: str, state: str | None, search: str, limit: int) -> None:
     """List workflows with their last runs, newest first.
 
-    A workflow without a name shows its first node in brackets.
+    A workflow without a name shows its first step in brackets.
 
     \b
     Examples:
@@ -61,7 +61,7 @@ def _workflow_row(one: WorkflowInfo) -> tuple[object, ...]:
 @click.option("--tz", type=ZONE, metavar="ZONE", help="Time zone of --at, if it has no offset.")
 @connects_and_watches
 def get(connection: Connection, workflow_id: int | str, namespace: str, at: str | None, tz: ZoneInfo | None) -> None:
-    """Show a workflow, and each node's state in one run.
+    """Show a workflow, and each step's state in one run.
 
     \b
     Examples:

@@ -43,7 +43,7 @@ class EnsureCalls(ClientPart):
     ) -> Ensured:
         """Works like ensure_job for a workflow.
 
-        Other nodes, edges or rules replace the workflow by one with a new id. The old workflow finishes the runs that
+        Other steps, edges or rules replace the workflow by one with a new id. The old workflow finishes the runs that
         it has begun, and is then cancelled.
         """
         require(spec, WorkflowSpec, "spec")

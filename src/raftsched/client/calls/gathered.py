@@ -23,8 +23,8 @@ from raftsched.v1 import dedup_pb2, job_pb2
 BULK_REQUESTS = 1_000
 BULK_KEYS = 250
 BULK_BYTES = 1_000_000
-# Calls under way at once; what is asked for meanwhile goes when one of them ends. Further calls make smaller messages,
-# and each costs as much as dozens of creates.
+# The most calls under way at once; other creates wait for one to end. More calls make smaller messages, and each costs
+# as much as dozens of creates.
 MOST_CALLS = 2
 # Nobody waits longer for another's call to end: its node may hang while the others do not.
 PATIENCE_S = 0.25
@@ -59,7 +59,7 @@ class _Gathered(ABC):
         self._pool = pool
         self._timeout_s = timeout_s
         self._waiting: deque[_Asked] = deque()
-        # Calls that others wait for, each with what ends that at the latest.
+        # Calls that others wait for, each with the timer that ends the wait.
         self._under_way: dict[object, asyncio.TimerHandle] = {}
         self._messages: dict[asyncio.Task[None], list[_Asked]] = {}
         self._singly_until_s = 0.0
@@ -182,7 +182,7 @@ class _Gathered(ABC):
             self._end(call)
 
     async def _ask(self, stubs: Stubs, together: list[_Asked], **options: Any) -> None:
-        """Asks one node for what has no answer yet. Raises a retryable error if some of it has none afterwards."""
+        """Asks one node for the unanswered creates. Raises a retryable error if some remain unanswered."""
         left = [asked for asked in together if not asked.answer.done()]
         if not left:
             return

@@ -72,7 +72,7 @@ class ClientPart:
         return answer
 
     def _refused(self, error: RaftschedError, request_id: str) -> None:
-        """Reads that follow see what it was refused for, such as the job that has the name."""
+        """Reads that follow see the cause of the refusal, such as the job that has the name."""
         error.request_id = request_id
         self._index = max(self._index, int(error.metadata.get("index", 0)))
 

@@ -31,7 +31,7 @@ class WorkflowCalls(ClientPart):
     """A part of Client."""
 
     async def create_workflow(self, nodes: Iterable[Node], *, request_id: str | None = None) -> Workflow:
-        """Registers a job for each node, all or none: up to 10,000, with up to 50,000 dependencies together.
+        """Registers a job for each step, all or none: up to 10,000, with up to 50,000 dependencies together.
 
         `request_id` is an idempotency key, as in create. Raises DependencyCycle and UnknownNode, which name the path,
         InvalidField, NameTaken and IdempotencyConflict.
@@ -50,7 +50,7 @@ class WorkflowCalls(ClientPart):
     def workflow(
         self, workflow_id: int | str, *, page_size: int = 0, linearizable: bool = False
     ) -> AsyncIterator[NodeState]:
-        """The nodes of a workflow, by id or name, with their jobs, in order of creation. Raises WorkflowNotFound."""
+        """The steps of a workflow, by id or name, with their jobs, in order of creation. Raises WorkflowNotFound."""
         request = build(workflow_pb2.GetWorkflowRequest, **key_fields(workflow_id, self.namespace), page_size=page_size)
         pages = self._pages(lambda stubs: stubs.workflows.GetWorkflow, request, linearizable)
         return self._items(pages, lambda page: map(convert.node_value, page.nodes))
@@ -84,7 +84,7 @@ class WorkflowCalls(ClientPart):
     async def workflow_run(
         self, workflow: int | str, scheduled_for: datetime | None = None, *, linearizable: bool = False
     ) -> WorkflowRun:
-        """The newest run at or before that time, with each node's state and edges. Raises WorkflowNotFound.
+        """The newest run at or before that time, with each step's state and edges. Raises WorkflowNotFound.
 
         The default is the newest run of all, or the coming run of a workflow that has had none.
         """
@@ -113,21 +113,21 @@ class WorkflowCalls(ClientPart):
     async def pause_workflow(
         self, workflow: int | str, *, note: str = "", request_id: str | None = None
     ) -> WorkflowInfo:
-        """Pauses every node that is still to run. Executions under way go on."""
+        """Pauses every step that is still to run. Executions under way go on."""
         key = key_fields(workflow, self.namespace)
         request = build(workflow_pb2.PauseWorkflowRequest, **key, note=note, request_id=convert.request_id(request_id))
         answer = await self._mutate(lambda stubs: stubs.workflows.PauseWorkflow, request)
         return workflow_value(answer.workflow)
 
     async def resume_workflow(self, workflow: int | str, *, request_id: str | None = None) -> WorkflowInfo:
-        """Resumes every paused node. The roots' catch-up policy handles missed ticks."""
+        """Resumes every paused step. The roots' catch-up policy handles missed ticks."""
         key = key_fields(workflow, self.namespace)
         request = build(workflow_pb2.ResumeWorkflowRequest, **key, request_id=convert.request_id(request_id))
         answer = await self._mutate(lambda stubs: stubs.workflows.ResumeWorkflow, request)
         return workflow_value(answer.workflow)
 
     async def cancel_workflow(self, workflow: int | str, *, request_id: str | None = None) -> WorkflowInfo:
-        """Cancels every node and its unfinished executions. Running handlers are told to stop."""
+        """Cancels every step and its unfinished executions. Running handlers are told to stop."""
         key = key_fields(workflow, self.namespace)
         request = build(workflow_pb2.CancelWorkflowRequest, **key, request_id=convert.request_id(request_id))
         answer = await self._mutate(lambda stubs: stubs.workflows.CancelWorkflow, request)

@@ -94,7 +94,7 @@ def _report_of(error: BaseException) -> Report:
 
 
 def class_names(error: BaseException) -> tuple[str, ...]:
-    """The error's class and those that it derives from: "module.Class", and "ValueError" for what is built in."""
+    """The error's class and those that it derives from: "module.Class", and "ValueError" for a built-in class."""
     kind: type = type(error)
     # A metaclass may make its classes unhashable.
     return _class_names(kind) if type(kind) is type else _class_names.__wrapped__(kind)
@@ -166,7 +166,7 @@ def cut(text: str) -> str:
     """The text's first 4 KiB in UTF-8."""
     if text.isascii():
         return text[:MAX_ERROR_BYTES]
-    # Through bytes: what came from a file name, say, may hold what no UTF-8 text can.
+    # The text goes through bytes: a file name, say, may hold characters that UTF-8 cannot.
     return text.encode(errors="replace")[:MAX_ERROR_BYTES].decode(errors="ignore")
 
 

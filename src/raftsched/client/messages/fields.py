@@ -1,4 +1,4 @@
-"""Fields of protobuf messages: filled from what callers give, and read as plain values."""
+"""Fields of protobuf messages: filled from callers' values, and read as plain values."""
 
 import re
 import reprlib

@@ -16,8 +16,8 @@ _to_json = json.JSONEncoder(ensure_ascii=False, allow_nan=False).encode
 def encode_result(result: object, what: str = "the handler returned") -> bytes:
     """bytes as they are, a str in UTF-8, anything else as JSON; None is no result. `what` begins the errors' texts.
 
-    Raises PlainFailure, which is not retried, for what is too large or cannot be told, and for what still has to be
-    run: the handler's body never ran.
+    Raises PlainFailure, which is not retried, for a result that is too large or cannot be encoded, and for one that has
+    yet to be run, which means that the handler's body never ran.
     """
     if result is None:
         return b""

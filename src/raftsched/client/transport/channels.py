@@ -359,7 +359,7 @@ def checked_addresses(addresses: Sequence[str]) -> tuple[str, ...]:
 
 
 def checked_timeout(timeout_s: float) -> float:
-    """Raises InvalidField for what calls would fail with, one by one, or, as with nan, wait for without an end."""
+    """Raises InvalidField for a setting that would make every call fail or, like nan, wait without end."""
     if not isinstance(timeout_s, int | float) or not timeout_s >= 0:
         raise InvalidField(f"must be a number of seconds such as 30.0, not {timeout_s!r}", field="timeout_s")
     return timeout_s

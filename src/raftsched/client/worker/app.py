@@ -1,4 +1,4 @@
-"""The worker: a set of named handlers, and a process that runs what the cluster has due for them."""
+"""The worker: a set of named handlers, and a process that runs their due executions."""
 
 import asyncio
 import contextlib
@@ -29,7 +29,7 @@ logger = logging.getLogger(__name__)
 
 F = TypeVar("F", bound=Callable[[Any, Any], Any] | Callable[[Any], Any])
 
-# How long the process waits at its end for what coroutines have given to threads.
+# How long the process waits at its end for work that coroutines have given to threads.
 _THREADS_TIMEOUT_S = 2.0
 # And for coroutines that have not ended though they were cancelled.
 _TASKS_TIMEOUT_S = 1.0
@@ -312,7 +312,7 @@ def _checked_queues(queues: Sequence[str]) -> tuple[str, ...]:
 
 
 def _check_grace(grace: timedelta) -> None:
-    """Raises InvalidField for what would be found out only when the worker stops, and end its handlers at once."""
+    """Raises InvalidField now for a value that would otherwise fail only when the worker stops."""
     if not isinstance(grace, timedelta):
         raise InvalidField("must be a timedelta", field="grace")
 

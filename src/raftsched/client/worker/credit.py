@@ -15,7 +15,7 @@ _LARGEST_LUMP = 1_000
 
 
 class CreditPolicy:
-    """How many executions to hold or have on the way: at most max(2 × concurrency, what half a second completes)."""
+    """How many executions to hold or have on the way: at most max(2 × concurrency, half a second's work)."""
 
     def __init__(self, *, concurrency: int, limit: int, clock: Callable[[], float] = time.monotonic) -> None:
         self._concurrency = concurrency
@@ -65,7 +65,7 @@ def lump(target: int, *, slots: int, streams: int) -> int:
 
 
 def spread(free: int, lines: Sequence[CreditLine], *, least: int = 1) -> list[CreditLine]:
-    """Grants up to `free` more executions, so that what is outstanding becomes as even as it can.
+    """Grants up to `free` more executions, so that the lines' outstanding credit evens out.
 
     Returns the lines raised. None is raised by less than `least`: each takes a message.
     """

@@ -37,7 +37,7 @@ class HeldBlock(Block):
         calls: HandlerCalls | None = None,
     ) -> None:
         super().__init__(batch, received_ms=received_ms)
-        # handlers[i] runs what is of batch.kinds[i].
+        # handlers[i] runs the executions of batch.kinds[i].
         self.handlers = handlers
         self.outbox = outbox
         self.calls = calls

@@ -304,7 +304,7 @@ class Link:
             session.lapse()
 
     def _ask_for_work(self) -> None:
-        """Grants credit for what the worker can take on: much of it at once, the rest a little later."""
+        """Grants credit for the worker's free room: much of it at once, the rest a little later."""
         self._stalls.update()
         streams = sum(stream.usable for stream in self._streams)
         if streams and (least := lump(self._target(), slots=self._slots, streams=streams)):
@@ -369,7 +369,7 @@ class Link:
                 stream.send(message)
 
     async def _keep(self) -> None:
-        """Renews the session and watches over what is on its way."""
+        """Renews the session and watches over unconfirmed messages."""
         while True:
             await self._opened.wait()
             session = self.session

@@ -75,9 +75,11 @@ class OutboxCounts:
 
 
 class Outbox:
-    """Results under one session. `settled(block, count)` is called for what is confirmed, accepted or stale;
-    `on_flush` after results have left, when new work may be asked for. Results gather for longer while
-    `has_stock(their number)` is true."""
+    """The results under one session.
+
+    `settled(block, count)` is called for confirmed results, accepted or stale. `on_flush` is called after results have
+    left, when new work may be asked for. Results gather for longer while `has_stock(their number)` is true.
+    """
 
     def __init__(
         self,
@@ -118,7 +120,7 @@ class Outbox:
         return self._waiting_bytes > self._window.size_bytes
 
     async def wait_confirmed(self) -> None:
-        """Sends what has gathered, and returns when everything is confirmed."""
+        """Sends the gathered results, and returns when everything is confirmed."""
         self.flush()
         while self.unconfirmed:
             self._confirmed = asyncio.get_running_loop().create_future()
@@ -154,7 +156,7 @@ class Outbox:
             self.flush()
 
     def flush(self) -> None:
-        """Sends what has gathered."""
+        """Sends the gathered results."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -196,11 +198,11 @@ class Outbox:
             self._confirmed.set_result(None)
 
     def route_lost(self, route: Route) -> None:
-        """Sends again, another way, what was sent on a stream that ended."""
+        """Sends again, another way, the messages of a stream that ended."""
         self._repeat([sequence for sequence, sent in self._sent.items() if sent.route is route])
 
     def route_gained(self) -> None:
-        """Sends what had no stream to go by."""
+        """Sends the messages that had no stream to go by."""
         self._send_waiting()
 
     def waits_on(self, route: Route, since_s: float) -> bool:
@@ -208,7 +210,7 @@ class Outbox:
         return any(sent.route is route and sent.sent_s < since_s for sent in self._sent.values())
 
     def repeat_overdue(self) -> None:
-        """Sends again, another way, what was not confirmed in time."""
+        """Sends again, another way, the messages that were not confirmed in time."""
         now_s = time.monotonic()
         for sequence, sent in list(self._sent.items()):
             if now_s >= sent.overdue_at_s:

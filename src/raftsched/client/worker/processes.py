@@ -141,7 +141,7 @@ class _Child:
         return not self._killed and self._process is not None and self._process.is_alive()
 
     def kill(self) -> None:
-        """Ends the process and what it has started."""
+        """Ends the process and its children."""
         with self._lock:
             self._killed = True
             if self._process is not None and self._process.is_alive():

@@ -1,9 +1,9 @@
-"""Runs what a worker holds, `concurrency` handlers at a time.
+"""Runs a worker's executions, `concurrency` handlers at a time.
 
 A *runner* is a task that runs one handler after another, so that a handler which never suspends costs no task of its
-own; while it is suspended in one, other runners, begun as needed, go on with what waits. Each handler has a true
-current task and, unless one changes a context variable, the same clean context: a runner whose context was changed, or
-whose task was cancelled, ends and another takes its place.
+own; while it is suspended in one, other runners, begun as needed, go on with the waiting executions. Each handler has a
+true current task and, unless one changes a context variable, the same clean context: a runner whose context was
+changed, or whose task was cancelled, ends and another takes its place.
 """
 
 import asyncio
@@ -169,7 +169,7 @@ class RunnerPool:
         return True
 
     def drop_unbegun(self) -> Released:
-        """Drops all that has not begun, and says what that was."""
+        """Drops the executions that have not begun, and returns them."""
         dropped: dict[HeldBlock, list[int]] = {}
         for block, index in self._passed_over:
             dropped.setdefault(block, []).append(index)
@@ -232,7 +232,7 @@ class RunnerPool:
         self._blockers[blocker] = where
 
     def report_again(self) -> None:
-        """Reports what is running as started once more: a report may have been lost."""
+        """Reports the running executions as started once more: a report may have been lost."""
         for runner in self._runners:
             runner.reported = False
 
@@ -276,7 +276,7 @@ class RunnerPool:
         return True
 
     def _spawn(self) -> None:
-        """Begins runners for what waits. Called again each turn of the loop for as long as work is left waiting."""
+        """Begins runners for waiting executions. Called again each turn of the loop while work waits."""
         self._spawn_soon = False
         free = self._concurrency - len(self._runners)
         resumable = len(self._passed_over) if self._processes.free else 0
@@ -284,7 +284,7 @@ class RunnerPool:
             self._burst = 1
             return
         if free <= 0:
-            # The next runner to end, or to go on, takes what waits.
+            # The next runner to end, or to go on, takes the waiting executions.
             return
         if not self._breathing:
             unbegun = resumable + sum(block.count - block.next for block in self._waiting)

@@ -159,7 +159,7 @@ class Session:
             logger.warning("%d results were not confirmed: these executions run again", forgotten)
 
     def take(self, batch: worker_pb2.LeaseBatch) -> None:
-        """Begins what was leased."""
+        """Begins the leased executions."""
         self.notice_sleep()
         if self.lapsed or not batch.execution_ids:
             # Not held, so the next heartbeat gives it back.
@@ -180,13 +180,13 @@ class Session:
         self._pool.add(block)
 
     def give_back(self, token: int, executions: Sequence[int]) -> None:
-        """Returns what was leased, unrun."""
+        """Gives the leased executions back unbegun."""
         message = worker_pb2.WorkerMessage()
         message.release.leases.add(token=token, execution_ids=executions)
         self._release(message)
 
     def give_back_unbegun(self) -> int:
-        """Returns what has not begun. How much that was."""
+        """Gives back the executions that have not begun, and returns their number."""
         released = self._pool.drop_unbegun()
         for block, indexes in released:
             self._book.settle(block, len(indexes))
@@ -242,13 +242,13 @@ class Session:
         return True
 
     def route_lost(self, route: Route) -> None:
-        """A stream ended: what may not have arrived goes another way."""
+        """A stream ended: messages that may not have arrived go another way."""
         self.outbox.route_lost(route)
         self._release_again(route)
         self._pool.report_again()
 
     def route_gained(self) -> None:
-        """A stream is ready: what waited for one is sent."""
+        """A stream is ready: the messages that waited for one are sent."""
         self.outbox.route_gained()
         self._release_again(None)
 

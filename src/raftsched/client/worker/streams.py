@@ -139,7 +139,7 @@ class NodeStream:
             self._excused = True
 
     def leave(self) -> None:
-        """Sends what is queued, then nothing more; the node ends the stream once it has answered."""
+        """Sends the queued messages, then nothing more; the node ends the stream once it has answered."""
         if self.usable:
             self._leave_timer = asyncio.get_running_loop().call_later(_LEAVE_TIMEOUT_S, self.abort)
         self._leaving = True

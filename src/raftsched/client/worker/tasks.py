@@ -53,7 +53,7 @@ async def leave_tasks_behind(patience_s: float) -> None:
         )
         for task in late:
             asyncio.tasks._unregister_task(task)
-        # Never finalized: what ignores its cancel may ignore that too, and keep the interpreter from ending.
+        # These tasks are never finalized: a task that ignores its cancel may keep the interpreter from ending.
         threading.Thread(target=_keep, args=(late,), name="raftsched-left-behind", daemon=True).start()
 
 

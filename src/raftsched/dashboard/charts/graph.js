@@ -1,4 +1,4 @@
-// A workflow's graph. It scrolls like any other box, and a refresh touches only the nodes that changed.
+// A workflow's graph. It scrolls like any other box, and a refresh touches only the steps that changed.
 
 import { h } from "../lib/dom.js";
 import { layers } from "../lib/layers.js";
@@ -14,7 +14,7 @@ const COLUMN = WIDTH + 48;
 const ROW = HEIGHT + 14;
 const MARGIN = 16;
 const NAME_LENGTH = 18;
-// A larger graph is unreadable when it is shrunk, so it becomes a map: nodes without names, stretched to the frame.
+// A larger graph is unreadable when it is shrunk, so it becomes a map: steps without names, stretched to the frame.
 const READABLE = { width: 12 * COLUMN, height: 16 * ROW };
 
 let layout = layOut([], "");
@@ -67,7 +67,7 @@ export function graph(nodes, { selected, select, whole }) {
   );
 }
 
-/** Scrolls the graph, but not the page, to the selected node if that is out of sight. */
+/** Scrolls the graph, but not the page, to the selected step if that is out of sight. */
 function reveal() {
   const frame = document.querySelector(".graph");
   const node = frame?.querySelector('[tabindex="0"]')?.getBoundingClientRect();
@@ -118,7 +118,7 @@ function edge(from, to) {
   const start = `M${x(from) + WIDTH} ${y(from) + HEIGHT / 2}`;
   const drop = y(to) - y(from);
   if (to.column === from.column + 1) return start + bend(drop);
-  // A longer edge runs between two rows, so that it does not seem to end at the nodes on its way.
+  // A longer edge runs between two rows, so that it does not seem to end at the steps on its way.
   const aside = drop < 0 ? -ROW / 2 : ROW / 2;
   return `${start}${bend(aside)}H${x(to) - gap}${bend(drop - aside)}`;
 }

@@ -1,4 +1,4 @@
-// Selects a workflow's node by a part of its name. Enter moves to the next match, and Shift+Enter to the previous one.
+// Selects a workflow's step by a part of its name. Enter moves to the next match, and Shift+Enter to the previous one.
 
 import { h } from "../lib/dom.js";
 import { count, plural } from "../lib/format.js";

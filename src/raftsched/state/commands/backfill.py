@@ -78,7 +78,7 @@ def apply_create_backfill(context: ApplyContext, command: command_pb2.CreateBack
 
 
 def find_repeated(reader: Reader, command: command_pb2.CreateBackfill, priority: int) -> int:
-    """The backfill that the command's key named before, 0 if none; of the command, what a caller asks for is enough.
+    """The backfill that the command's key named before, 0 if none; the command needs only the caller's own fields.
 
     Raises IdempotencyConflict when that was another request.
     """

@@ -1,4 +1,4 @@
-"""CancelJob: a compare-and-set from what has not begun to CANCELLED."""
+"""CancelJob: a compare-and-set of work that has not begun to CANCELLED."""
 
 from typing import NamedTuple
 

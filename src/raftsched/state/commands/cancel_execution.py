@@ -1,4 +1,4 @@
-"""CancelExecution: what has not begun is cancelled at once, what runs is asked to stop."""
+"""CancelExecution: an unbegun execution is cancelled at once, a running one is asked to stop."""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import ExecutionFinished, ExecutionNotFound

@@ -86,7 +86,7 @@ def apply_tick(context: ApplyContext, command: command_pb2.Tick) -> Done:
 
 
 def _end_run(context: ApplyContext, key: bytes) -> None:
-    """Fails what is left of a block whose run timeout is over."""
+    """Fails the remaining executions of a block whose run timeout is over."""
     _, _, session, token = keys.unpack_deadline(key)
     value = context.writer.get(context.tables.deadlines, key)
     context.writer.delete(context.tables.deadlines, key)

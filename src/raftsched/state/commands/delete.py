@@ -64,7 +64,7 @@ def remove_job(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
 
 
 def remove_more(context: ApplyContext, rest: bytes) -> None:
-    """Goes on with what a deleted job has left behind, whose row in deadlines this is."""
+    """Goes on removing a deleted job's history, from its row in `deadlines`."""
     _remove_some(context, rest, STEP)
 
 

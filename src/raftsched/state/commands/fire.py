@@ -1,4 +1,4 @@
-"""Fire: what is due becomes PENDING, and each recurring job is moved to its next tick in the same step.
+"""Fire: due occurrences become PENDING, and each recurring job is moved to its next tick in the same step.
 
 Jobs fire oldest first, unless the command names them (dispatch/fire_ahead.py). This file fires whole batches; jobs
 whose policies need more go to rules/firing/fire_singly.py. Both paths must agree on the tick that runs after a delay,

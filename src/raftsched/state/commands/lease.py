@@ -101,7 +101,7 @@ def _take(
     if _fitting(context, found, payload_bytes_limit) < groups.count(found):
         # Counted in the order of turns: by age, who has the newest would wait until all others have nothing left.
         fitting = _fitting(context, _fetch(context, selection.in_turn()), payload_bytes_limit)
-        # Dealt out anew, so that it is the block, not what was thought of, in which everybody has a share.
+        # The lease is dealt out anew, so that everybody has a share of the smaller block.
         selection = ready.select(queues, fitting, context.limits, context.now_ms, handlers)
         selection.cut(_fitting(context, _fetch(context, selection.in_turn()), payload_bytes_limit))
         found = _fetch(context, selection.ranges())
@@ -133,10 +133,7 @@ def _fitting(context: ApplyContext, found: Sequence[Group], payload_bytes_limit:
 
 
 def _within(limit: int, sizes: Sequence[int]) -> int:
-    """How many of these, from the first on, are together within the limit.
-
-    The first is whatever its size: it would never be leased otherwise.
-    """
+    """How many leading executions fit within the limit. The first always counts, or it would never be leased."""
     return len(sizes) if sum(sizes) <= limit else bisect_right(list(accumulate(sizes)), limit) or 1
 
 

@@ -1,4 +1,4 @@
-"""PauseJob and ResumeJob: nothing of a paused job fires; what came due meanwhile is caught up by the job's policy."""
+"""PauseJob and ResumeJob: a paused job fires nothing. Its policy decides about the ticks that came due meanwhile."""
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
@@ -48,14 +48,14 @@ def is_pausable(context: ApplyContext, job_row: bytes) -> bool:
 
 
 def _has_queue(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
-    """Whether occurrences wait for their turn though what they follow is gone."""
+    """Whether occurrences wait for their turn though the execution before them is gone."""
     return job_row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED and bool(overlap_queue.of_job(context, job_key, 1))
 
 
 def apply_resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChanged:
     """Raises JobNotFound or JobStateForbids, having written nothing. Nothing if the job is not paused.
 
-    Fire decides what of the missed occurrences runs.
+    Fire decides which missed occurrences run.
     """
     job_key, job_row = job_lookup.find(context, command.job)
     if job_row[rows.JOB_STATE] not in rows.PAUSED_STATES:
@@ -63,7 +63,7 @@ def apply_resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> J
             raise JobStateForbids("the job will not run again, so it cannot go on", job=str(command.job))
         return JobChanged(command.job)
     if job_row[rows.JOB_STATE] == rows.JOB_PAUSED or not holds.workflow_of(context, job_key):
-        # The later nodes of a replaced workflow may finish its runs.
+        # The later steps of a replaced workflow may finish its runs.
         retired.refuse_new_work(context, job_key)
     context.feed.job(event_pb2.EVENT_TYPE_JOB_RESUMED, job_key, job_row)
     if job_row[rows.JOB_STATE] == rows.JOB_HELD:
@@ -136,7 +136,7 @@ def _count(context: ApplyContext, job_key: bytes, status: ExecutionState) -> Non
 
 
 def _pause(context: ApplyContext, job_key: bytes, job_row: bytes, note: str) -> None:
-    # A job in starved stays there, so that it is given its next tick; only then is it known what it waits for.
+    # A job in starved stays there, so that it is given its next tick; only then is its due time known.
     waits = job_row[rows.JOB_STATE] == rows.JOB_WAITING
     if waits:
         due_place.remove(context, job_key, job_row)

@@ -128,7 +128,7 @@ def _restamp(
     if is_paused and context.writer.get(context.tables.starved, job_row[rows.JOB_SCHEDULE] + job_key) is not None:
         # It has had that tick, and is given its next one with all that have starved.
         return
-    # Not beyond what it waits for: a trigger that was skipped may be later.
+    # The job's own tick is the bound: a skipped trigger may be later.
     had_ms = max(after_ms, min(last_had_ms(context, job_key, job_row), waits_for_ms - 1))
     next_ms = timetable.after(had_ms)
     if next_ms == waits_for_ms:

@@ -1,6 +1,6 @@
-"""Reclaim: removes what need not be kept any more, a bounded step at a time, walking through one table after another.
+"""Reclaim: removes expired rows, a bounded step at a time, walking through one table after another.
 
-Where it is stands in the store, so a step goes on where any node's last one ended. Dead letters that were not replayed
+Its position stands in the store, so a step goes on where any node's last one ended. Dead letters that were not replayed
 stay whatever their age: an operator is told when there are too many.
 """
 
@@ -32,7 +32,7 @@ from raftsched.store.meta import meta_keys
 
 # Rows one command may look at: more would hold up everything else that waits for its turn.
 MAX_ROWS = 5_000
-# The part of them that is for what a pass comes to after the executions, as long as it is at these.
+# The part of those rows that goes to the other tables while a pass is at the executions.
 _ASIDE = 10
 _DEAD_LETTER = int(ExecutionState.DEAD_LETTER)
 # The states of dependent jobs, some of which run for each tick.
@@ -145,7 +145,7 @@ def _go_on_at(context: ApplyContext, meta_key: bytes, phase: _Phase, key: bytes)
 
 
 def _remove_aside(context: ApplyContext, rules: _Rules, limit: int) -> int:
-    """Goes round and round through what is no execution; how many rows were removed.
+    """Goes round and round through the tables other than executions; returns the number of rows removed.
 
     A pass that looks at young executions, for jobs with rules of their own, takes days, or never ends.
     """

@@ -64,7 +64,7 @@ def apply_renew(context: ApplyContext, command: command_pb2.Renew) -> Renewed:
             continue
         _renew(context, renewal, row)
         missing_handlers.forget_if_old(context, renewal.session)
-        # A heartbeat that was held up tells what the worker held long ago; what it was granted since is not lost.
+        # A delayed heartbeat lists an old holding. Blocks that were granted since are not lost.
         if renewal.sequence >= row.heartbeat:
             crashed_with = _crashed_with(context, renewal.session) if _was_frozen(context, row) else 0
             _take_back(context, renewal, context.now_ms - command.grant_timeout_ms, budget, crashed_with)
@@ -150,7 +150,7 @@ def _take_back(
 
 
 def _lose_block(context: ApplyContext, key: bytes, crashed_with: int) -> list[LeaseEnded]:
-    """Ends one lease block; what its worker may have to be told of it."""
+    """Ends one lease block, and returns the notices for its worker."""
     block = lease_blocks.find(context, key)
     if block is None:
         return []

@@ -57,7 +57,7 @@ def prune(context: ApplyContext, declared: command_pb2.Declaration) -> None:
     roots = {key for key, job_row in jobs.items() if not context.catalog.profile(job_row[rows.JOB_PROFILE]).depends}
     for job_key, job_row in jobs.items():
         retired.mark(context, job_key, leaving.PRUNED)
-        # The later nodes of a workflow work for runs that are under way.
+        # The later steps of a workflow work for runs that are under way.
         if is_single or job_key in roots:
             backfills.cancel_running(context, job_key)
             overlap.drop_waiting(context, job_key, job_row, _CANCELLED)

@@ -22,7 +22,7 @@ _SECOND_MS = 1_000
 def apply_trigger_job(context: ApplyContext, command: command_pb2.TriggerJob) -> Triggered:
     """Raises InvalidField, JobNotFound, IdempotencyConflict, JobStateForbids or OverlapRefused, having written nothing.
 
-    A key that was used before answers with what was started then.
+    A key that was used before answers with the execution that it started.
     """
     if len(command.payload) > PAYLOAD_MAX_BYTES:
         raise InvalidField(f"is larger than {PAYLOAD_MAX_BYTES} bytes", field="payload")

@@ -174,7 +174,7 @@ def _has_dependents(context: ApplyContext, job_key: bytes) -> bool:
 
 
 def _is_same_cron(context: ApplyContext, settings: command_pb2.CreateJobs, job_row: bytes) -> bool:
-    """The job then goes on to wait for what it waits for, be it between a tick and its jitter."""
+    """The job keeps its due time, even between a tick and its jitter."""
     if not settings.schedules or job_row[rows.JOB_STATE] == rows.JOB_COMPLETED:
         return False
     known = context.writer.get(context.tables.schedule_ids, keys.content(settings.schedules[0].schedule))
@@ -301,7 +301,7 @@ def _change_profile(
         and catch_up.is_missed(keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]), context.now_ms)
     )
     if not is_rescheduled and job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE and is_behind:
-        # It may now have to catch up with what it would have passed over, in a pause also with what is still to come.
+        # The job may now have to catch up with ticks that it would have passed over, in a pause also with future ones.
         catch_up.keep_ticks(context, job_key, changed)
     return changed
 

@@ -1,7 +1,7 @@
 """Walks: one action for each job of a workflow, in bounded steps.
 
-A walk stands in the work list of graphs, which is served in order. No node hears of another node's end while the walk
-goes on, so cancelling a root never starts an `all_done` node.
+A walk stands in the work list of graphs, which is served in order. No step hears of another step's end while the walk
+goes on, so cancelling a root never starts an `all_done` step.
 """
 
 from itertools import islice
@@ -150,7 +150,7 @@ def _parks(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes, job_ro
 
 
 def _owes_runs(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
-    """Whether the job has a backfill to finish, or is a paused node that a run has reached."""
+    """Whether the job has a backfill to finish, or is a paused step that a run has reached."""
     if job_row[rows.JOB_STATE] == rows.JOB_HELD:
         return bool(holds.workflow_of(context, job_key)) and handover.has_unstarted(context, job_key)
     return job_row[rows.JOB_STATE] != rows.JOB_CANCELLED and bool(backfills.running(context, job_key))

@@ -94,7 +94,7 @@ def _jobs(context: ApplyContext, workflow: int) -> dict[bytes, bytes]:
 
 
 def _start(context: ApplyContext, roots: dict[bytes, bytes], *, ignore_overlap: bool) -> int:
-    """Starts all roots for one scheduled time, since the other nodes join their upstreams by it."""
+    """Starts all roots for one scheduled time, since the other steps join their upstreams by it."""
     time_ms = context.now_ms
     for job_key, job_row in roots.items():
         if not ignore_overlap and overlap.is_refused(context, job_key, job_row):

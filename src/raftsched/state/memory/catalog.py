@@ -24,8 +24,8 @@ from raftsched.v1 import job_pb2
 
 # Decoded profiles and schedules kept in memory; when there are more, all are forgotten and read anew.
 CACHE_ENTRIES = 50_000
-# Profiles, and schedules, that there may ever be: their ids have four bytes, as those of names, which are new with a
-# profile or a limit. The rest is for names of limits, and for what one command brings.
+# The most profiles, and schedules, that there may ever be. Their ids have four bytes, as do the ids of the names that
+# come with a profile or a limit. The remaining ids are for names of limits, and for the last command.
 MOST_INTERNED = (1 << 32) - (1 << 24)
 # Overlap policies that have to know every unfinished execution of a job.
 _TRACKING = (job_pb2.OVERLAP_POLICY_QUEUE, job_pb2.OVERLAP_POLICY_REPLACE)

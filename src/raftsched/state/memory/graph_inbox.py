@@ -1,4 +1,4 @@
-"""The work list of graphs: what jobs that wait for others have yet to be told, in order, in the store."""
+"""The work list of graphs: the news that dependent jobs have yet to get, in order, in the store."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ class GraphWork:
             self._next = 1
 
     def look_again(self) -> None:
-        """After rows of a graph were removed: what is remembered has to follow from the store alone."""
+        """Call after rows of a graph were removed: memory must follow from the store alone."""
         self.has_edges = self._is_in_use()
 
     def _is_in_use(self) -> bool:

@@ -26,7 +26,7 @@ class Tree:
         self.open: dict[bytes, int] = {}
         # Executions whose lanes are not parked, by share. A share is counted here from its first parking on.
         self.open_by_share: dict[bytes, int] = {}
-        # Sorted, by prefix: what continues it and is neither empty nor parked.
+        # For each prefix, sorted: the next parts of its lanes that are neither empty nor parked.
         self.parts: dict[bytes, list[bytes]] = {}
 
     def bring_in(self, prefix: bytes) -> None:

@@ -47,7 +47,7 @@ class Lanes:
         self._limited_in: dict[bytes, dict[int, LimitedTree]] = {}
         # When a rate lets something through again, by the slot of its limit.
         self._refills: dict[int, int] = {}
-        # Heaps of (time, slot), by queue, and b"" for all; what _refills does not say any more counts for nothing.
+        # Heaps of (time, slot), by queue, and b"" for all; an item that differs from _refills is outdated.
         self._refill_heaps: dict[bytes, list[tuple[int, int]]] = {}
 
     def change(self, queue: bytes, changes: Iterable[tuple[bytes, int]]) -> list[bytes]:
@@ -254,7 +254,7 @@ class Lanes:
         self._refills.pop(slot, None)
 
     def unpark_refilled(self, now_ms: int) -> None:
-        """Brings back what waited for a time that has come."""
+        """Brings back the lanes that waited for a time that has come."""
         while True:
             refill_ms = self._next_refill_ms(b"")
             if refill_ms is None or now_ms < refill_ms:
@@ -284,7 +284,7 @@ class Lanes:
             return
         self._refills[slot] = until_ms
         for queue in queues:
-            # Takes out what is outdated: nobody else does on a node that no worker of the queue is connected to.
+            # Drops outdated items. Nothing else does on a node that no worker of the queue is connected to.
             self._next_refill_ms(queue)
             heappush(self._refill_heaps.setdefault(queue, []), (until_ms, slot))
 

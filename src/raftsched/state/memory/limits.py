@@ -27,7 +27,7 @@ _KEY = 15 << 32
 
 
 def queue_slot(queue: int) -> int:
-    """The number under which a limit of a queue, and what is leased of that queue, are kept."""
+    """The number under which a queue's limit and its count of leased executions are kept."""
     return _QUEUE | queue
 
 

@@ -38,7 +38,7 @@ CACHED_TURNS = 100_000
 
 
 class ReadyLanes:
-    """`by_queue` counts what is ready; other threads copy it before they walk through it.
+    """`by_queue` counts ready executions; other threads copy it before they walk through it.
 
     With a `suspicion` it is the queue of such suspects. They have had their turn, so no turns are kept for them.
     """

@@ -70,7 +70,7 @@ class TickTables:
         return [self.need(number) for _, number in urgent]
 
     def need(self, number: int) -> ScheduleNeed:
-        """A schedule, with what its ticks follow from and where they end."""
+        """A schedule, with the versions that its ticks were evaluated with, and their end."""
         schedule = self._catalog.schedule(keys.pack_small_id(number))
         return ScheduleNeed(number, schedule.message, self.last(number), self.rules.of(number), self.early_ms(number))
 
@@ -183,7 +183,7 @@ class TickTables:
         return keys.unpack_id(cursor.value()) if _seek_last(cursor, schedule) else 0
 
     def have_read(self, ticks: int) -> None:
-        """So many ticks at once, which counts for what one command may do."""
+        """Counts so many ticks towards the command's budget."""
         self._writer.written_rows += ticks // TICKS_PER_ROW
 
     def timetable(self, schedule: Schedule) -> Timetable:
@@ -235,7 +235,7 @@ class TickTables:
 
 
 class Timetable:
-    """One schedule's ticks, for one command: what was looked up is remembered."""
+    """One schedule's ticks, for one command: lookups are remembered."""
 
     def __init__(self, tables: TickTables, cursor: lmdb.Cursor[bytes], schedule: Schedule) -> None:
         self._tables = tables
@@ -287,7 +287,7 @@ class Timetable:
         """From a tick to the latest one not after `until_ms`: (that tick, the one before it, how many before it).
 
         (tick_ms, tick_ms, 0) when no other tick lies between. `number` is the tick's, for one that the table may not
-        hold any more; without it, what came before the table is not counted.
+        hold any more; without it, ticks before the table are not counted.
         """
         if self._every_ms:
             latest_ms = max(tick_ms, latest_interval_tick(self._every_ms, tick_ms, min(until_ms, self._until_ms)))
@@ -304,7 +304,7 @@ class Timetable:
         if number is None:
             number = self.number(tick_ms)
         if number is None:
-            # The tick itself, and what the table holds after it.
+            # The tick itself, and the table's later ticks.
             number = (self.number(following_ms) or latest_number) - 1
         return latest_ms, before_ms, latest_number - number
 

@@ -63,7 +63,7 @@ M = TypeVar("M", bound=_Member)
 
 
 class _Round(Generic[M]):
-    """Deals what it is given out among its members, who take turns of as many executions as their weight."""
+    """Deals executions among its members, who take turns of as many executions as their weight."""
 
     def __init__(self, members: Iterator[M], used: int = 0) -> None:
         """`members` begins with the one whose turn it is, of which it has had `used` executions."""
@@ -85,7 +85,7 @@ class _Round(Generic[M]):
         return wanted - left
 
     def _deal_once(self, members: Sequence[M], left: int) -> int:
-        """Gives each as many turns as all can have; what is left then."""
+        """Gives each as many turns as all can have, and returns the rest."""
         rounds = max(1, left // sum([member.weight for member in members]))
         served: list[M] = []
         for at, member in enumerate(members, 1):
@@ -222,7 +222,7 @@ _Priority = _PriorityShare | _EvenPriority
 
 
 class Selector:
-    """Puts one lease together. Changes nothing but what is parked."""
+    """Puts one lease together. Changes nothing but the parking of lanes."""
 
     def __init__(self, limits: Limits, now_ms: int, read_turn: ReadTurn) -> None:
         # The lanes of the queue that is being dealt out.
@@ -277,7 +277,7 @@ class Selector:
         return taken
 
     def _lift(self, queue: bytes, priorities: Sequence[_Priority], limit: int) -> int:
-        """Gives the lower priorities what is due to them of `limit` executions, in turn."""
+        """Gives the lower priorities their share of `limit` executions, in turn."""
         since, last = self._queue_turn(queue)
         lifted = (since + limit) // PRIORITY_TURN
         lower = [one for one in priorities[1:] if one.prefix[lane_keys.LANE_PRIORITY] > last]

@@ -49,7 +49,7 @@ def times_that_ran(view: View, job: JobRecord, start_ms: int, limit: int) -> tup
     """Scheduled times from `start_ms` on that have an execution, out of at most `limit` executions, newest first, or
     that wait for one in the overlap queue.
 
-    And the time up to which all count as run, since what was fired for it is not kept any more; 0: all is kept.
+    And the time up to which all count as run, since their executions are not kept any more; 0: all is kept.
     """
     execution_key, job_key = keys.pack_id(job.row.last_execution), keys.pack_id(job.id)
     ran = set(queued_ms(view, job_key))

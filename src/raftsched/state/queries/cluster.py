@@ -20,7 +20,7 @@ class Counts:
 
 @dataclass(frozen=True, slots=True)
 class Kept:
-    """How many rows there are now of what is kept until its time is over."""
+    """The number of rows that are kept until their retention ends."""
 
     skipped_ranges: int
     attempts: int

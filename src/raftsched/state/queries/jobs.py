@@ -42,7 +42,7 @@ class JobRecord:
     # 0: it was created in none.
     workflow: int = 0
     etag: str = ""
-    # About what it takes in an answer.
+    # The job's approximate size in an answer.
     size_bytes: int = 0
     last_execution_row: bytes | None = None
 

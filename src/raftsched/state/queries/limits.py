@@ -1,4 +1,4 @@
-"""Reads of limits, with what is leased under each."""
+"""Reads of limits, with the executions leased under each."""
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass

@@ -26,7 +26,7 @@ MAX_EXAMINED = 2_500
 # Single skips that may stand within a range.
 _LOOKED_BACK = 100
 
-# All others stand in the index of what was started beside the schedule.
+# Executions of other causes stand in an index beside the schedule's chain.
 _OF_SCHEDULE = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE)
 _SCHEDULED_FOR = rows.EXECUTION_SCHEDULED_FOR
 # At the same time an execution says more than the queue, and that more than a skip.
@@ -221,7 +221,7 @@ def skipped_until_ms(view: View, job_key: bytes, time_ms: int) -> int | None:
 
 
 def queued_ms(view: View, job_key: bytes) -> list[int]:
-    """The scheduled times of what waits in a job's overlap queue."""
+    """The scheduled times of the occurrences in a job's overlap queue."""
     prefix = keys.extra(job_key, keys.EXTRA_WAITING)
     cursor = view.cursor(view.tables.extras)
     waiting = []

@@ -12,8 +12,7 @@ PAGE_MAX_BYTES = 2 * 1024 * 1024
 
 @dataclass(frozen=True, slots=True)
 class Page(Generic[Item, Position]):
-    """`next` is where the next page begins, None after the last one. `examined` counts the rows looked at, `size_bytes`
-    what the items hold."""
+    """`next` is the next page's start, None at the end. `examined` counts rows read, `size_bytes` the items' size."""
 
     items: list[Item]
     next: Position | None

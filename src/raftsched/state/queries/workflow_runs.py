@@ -64,7 +64,7 @@ class GraphNode:
 
 @dataclass(frozen=True, slots=True)
 class Cell:
-    """One node in one run."""
+    """One step in one run."""
 
     state: states.RunState
     execution: ExecutionRecord | None = None
@@ -75,7 +75,7 @@ class Cell:
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """One cell for each node, in the workflow's order."""
+    """One cell for each step, in the workflow's order."""
 
     scheduled_for_ms: int
     cells: Sequence[Cell]
@@ -91,7 +91,7 @@ class Run:
 
 
 class Graph:
-    """The nodes of a workflow in one view. Raises WorkflowNotFound."""
+    """The steps of a workflow in one view. Raises WorkflowNotFound."""
 
     def __init__(self, view: View, workflow: int) -> None:
         self.view, self.id = view, workflow
@@ -109,7 +109,7 @@ class Graph:
 
     @property
     def is_paused(self) -> bool:
-        """Whether pauses keep the roots from firing or, after their last run, keep all other nodes from starting."""
+        """Whether pauses keep the roots from firing or, after their last run, keep all other steps from starting."""
         live = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_BLOCKED, *rows.PAUSED_STATES)
         for jobs in (self.roots, self.jobs):
             if found := {row.state for row in jobs.values()}.intersection(live):
@@ -248,7 +248,7 @@ def _unfired(node: GraphNode) -> Cell:
 
 
 def _by_time(records: Sequence[OccurrenceRecord], times_ms: Sequence[int]) -> dict[int, Cell]:
-    """A node's cells. A skipped range gives one to each time that it covers."""
+    """A step's cells. A skipped range gives one to each time that it covers."""
     cells = {record.scheduled_for_ms: _cell(record) for record in records}
     for record in records:
         for time_ms in times_ms if record.count > 1 else ():

@@ -1,4 +1,4 @@
-"""Reads of workflows: their nodes in order of the request, page by page; and the upstreams of an execution."""
+"""Reads of workflows: their steps in order of the request, page by page; and the upstreams of an execution."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -13,7 +13,7 @@ from raftsched.store.jobs.declarations import workflow_size
 
 @dataclass(frozen=True, slots=True)
 class NodeRecord:
-    """A node, with the names of those it depends on. `job` is None once the job has been removed."""
+    """A step, with the names of those it depends on. `job` is None once the job has been removed."""
 
     name: str
     job: JobRecord | None
@@ -32,7 +32,7 @@ def newest_workflows(view: View, before: int) -> Iterator[tuple[int, bytes | Non
 def list_nodes(
     view: View, workflow: int, size: int, *, first: int, limit: int, max_bytes: int = PAGE_MAX_BYTES
 ) -> Page[NodeRecord, int]:
-    """The nodes from position `first` on. `next` is the position of the first not given."""
+    """The steps from position `first` on. `next` is the position of the first not given."""
     items: list[NodeRecord] = []
     size_bytes = 0
     for position in range(first, size):
@@ -48,7 +48,7 @@ def list_nodes(
 
 
 def node_name(view: View, workflow: int, position: int) -> str:
-    """Raises StoreCorrupt when the workflow has no such node."""
+    """Raises StoreCorrupt when the workflow has no such step."""
     value = view.get(view.tables.workflows, keys.workflow_node(workflow, position))
     if value is None:
         raise StoreCorrupt(f"workflow {workflow} has no node {position}")

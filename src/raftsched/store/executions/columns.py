@@ -63,7 +63,7 @@ _HAS_EXTRA = 8
 
 @dataclass(slots=True)
 class Segment:
-    """`count` executions from the id `first` on, all in one state. Never changed: what is other is another one.
+    """`count` executions from the id `first` on, all in one state. A segment is immutable.
 
     `jobs` has a value for each. `previous`, `heads` and `times` have one for each, or one for all. The `extra` is the
     rows' tail: numbers that all share, then the errors (similar_texts.py). At level 1 only single executions have one.
@@ -242,7 +242,7 @@ def _shortest(column: bytes, width: int) -> bytes:
 
 
 def segment(first: int, jobs: bytes, heads: Sequence[bytes], state: bytes) -> Segment:
-    """New executions. `heads`: of each, the previous execution and what stands in `heads`."""
+    """New executions. `heads` has each one's previous execution, followed by its head."""
     one = heads[0]
     if one == heads[-1] and heads.count(one) == len(heads):
         return Segment(first, len(heads), jobs, one[:PREVIOUS_BYTES], one[PREVIOUS_BYTES:], state)

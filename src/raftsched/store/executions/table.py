@@ -1,7 +1,7 @@
 """The executions: by id as rows, and whole ranges of them as columns.
 
 Where many neighbours are in one state they are stored as columns (executions/columns.py); a few are rows of their own,
-so that what happens to one execution does not touch many. Nothing else reads or writes these two tables.
+so that a change of one execution does not touch many. Nothing else reads or writes these two tables.
 """
 
 from __future__ import annotations
@@ -336,7 +336,7 @@ class Executions(ExecutionReader):
         return self._cached
 
     def _replace(self, segments: Sequence[Segment], ranges: Sequence[Range]) -> None:
-        """Puts segments in place of what is in these ranges; both in order of id, and cut where chunks begin."""
+        """Puts segments in place of the executions in these ranges; both in order of id, and cut where chunks begin."""
         new: dict[int, list[Segment]] = {}
         for one in segments:
             new.setdefault(one.first >> CHUNK_BITS, []).append(one)

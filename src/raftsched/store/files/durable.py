@@ -5,7 +5,7 @@ from pathlib import Path
 
 
 def sync_folder(folder: Path) -> None:
-    """Makes what was created, renamed and removed directly in it survive a power loss. Raises OSError."""
+    """Makes the creations, renames and removals in this folder survive a power loss. Raises OSError."""
     descriptor = os.open(folder, os.O_RDONLY)
     try:
         os.fsync(descriptor)
@@ -23,7 +23,7 @@ def make_folder(folder: Path) -> None:
 
 
 def write_file(file: Path, text: str) -> None:
-    """Writes it whole or, whatever happens, leaves the one that was there. Raises OSError."""
+    """Writes the file whole or, whatever happens, leaves the old one. Raises OSError."""
     new = file.with_name(f"{file.name}.new")
     with new.open("w", encoding="utf-8") as opened:
         opened.write(text)

@@ -54,8 +54,8 @@ class BackfillRow:
     fired: int
     passed_over: int
     created_ms: int
-    # While it is RUNNING: when its next step is due, and the execution at which the search for what has run goes on;
-    # 0: that is over.
+    # While it is RUNNING: when its next step is due, and the execution at which the search for earlier executions goes
+    # on; 0: that is over.
     next_ms: int
     search: int
     # When the oldest execution that was looked at fired.

@@ -46,7 +46,7 @@ def draining(reader: View | Writer, key: bytes) -> list[int]:
 
 
 def workflow_size(view: Reader, workflow: int) -> int | None:
-    """How many nodes the workflow has; None when there is no such workflow."""
+    """How many steps the workflow has; None when there is no such workflow."""
     value = view.get(view.tables.workflows, keys.pack_id(workflow))
     return int(rows.WORKFLOW.unpack(value)[0]) if value is not None else None
 
@@ -77,7 +77,7 @@ def guard(reader: View | Writer, declared: command_pb2.Declaration) -> bytes:
 
 
 def is_changing(reader: View | Writer, workflow: int) -> bool:
-    """Whether a pause, resume, cancel or delete has yet to reach some nodes of the workflow."""
+    """Whether a pause, resume, cancel or delete has yet to reach some steps of the workflow."""
     found = with_prefix(reader, reader.tables.declared, declared_keys.walks_of(workflow))
     return any(command_pb2.Walk.FromString(value).action != command_pb2.WALK_ACTION_DRAIN for _, value in found)
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from itertools import starmap
 
-# edges: what the row of an upstream itself holds.
+# edges: the value of an upstream's own row.
 EDGES_ONCE = b"\x00"
 EDGES_RECURRING = b"\x01"
 
@@ -65,9 +65,9 @@ class WorkKind(IntEnum):
     JUDGE = 2
     # The execution that an instance of `job` started has ended well: forget the instance once all has been counted.
     CLOSE = 3
-    # The job is gone: remove what is kept of it.
+    # The job is gone: remove its rows.
     FORGET = 4
-    # All jobs of the workflow `job` are gone: remove the names of its nodes.
+    # All jobs of the workflow `job` are gone: remove the names of its steps.
     FORGET_WORKFLOW = 5
     # Tell the downstream jobs of `job`, a recurring one, that it will not run again.
     GONE = 6
@@ -123,7 +123,7 @@ class Instance:
     succeeded: int = 0
     failed: int = 0
     skipped: int = 0
-    # It was UNMET before it started: what it started counts only where the instance is still known.
+    # The instance was UNMET before it started: its execution counts only where the instance is still known.
     revived: bool = False
     execution: int = 0
     # When the tick fired that began it, in this job or in one before.
@@ -135,7 +135,7 @@ class Instance:
 
     @property
     def opens_ms(self) -> int:
-        """See Work.opens_ms: what this says to the jobs that wait for this one."""
+        """The value that the job's own dependents get as Work.opens_ms."""
         return 0 if self.revived else self.opened_ms
 
     def count(self, outcome: int, change: int) -> None:
@@ -199,8 +199,8 @@ class Work:
     instance: int = 0
     execution: int = 0
     ended: int = Ended.NONE
-    # TELL: when the tick was fired, if it may begin an instance that is not known, else 0. A replay may not, nor
-    # what comes of an instance that had been given up: the instance may have come to its end and been forgotten, and
+    # TELL: when the tick was fired, if it may begin an instance that is not known, else 0. A replay may not, nor the
+    # execution of an instance that had been given up: the instance may have come to its end and been forgotten, and
     # must not run twice.
     opens_ms: int = 0
     # TELL: the downstream job told last, 0 before the first. JUDGE: the instance seen to last.

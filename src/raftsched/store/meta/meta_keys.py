@@ -18,7 +18,8 @@ META_UNVERIFIED_SINCE = b"unverified_since"
 # When the newest leader started u64, from level 2 on.
 META_LEADER_STARTED = b"leader_started"
 META_SHARD_OWNERS = b"shard_owners"
-# With a job's id: cancelled, with more executions than one command could look at; what is not finished is not leased.
+# With a job's id: cancelled, with more executions than one command could look at; its unfinished executions are not
+# leased.
 META_CANCELLING = b"cancelling"
 META_REFUSED = b"refused"
 # With a job's id: its unfinished executions stand in `unfinished` though its profile does not ask for it.
@@ -28,7 +29,7 @@ META_HEIR = b"heir"
 # With the id of a schedule and a job's: the job is paused or catches up, and may need ticks that are long over.
 META_KEEP_TICKS = b"keep_ticks"
 META_STAMPING = b"stamping"
-# Where the removal of what need not be kept goes on; absent between two passes.
+# The position of Reclaim's pass; absent between two passes.
 META_RECLAIM = b"reclaim"
 # The same, for the rows that are removed aside while a pass is at the executions.
 META_RECLAIM_ASIDE = b"reclaim_aside"

@@ -28,7 +28,7 @@ def unpack_membership(value: bytes) -> tuple[int, bytes]:
 
 @dataclass(slots=True)
 class StateRow:
-    """The meta row that says how far the store is, written in the same transaction as what it speaks of."""
+    """The meta row that says how far the store is, written in the same transaction as the entries' changes."""
 
     applied_index: int = 0
     applied_term: int = 0

@@ -34,8 +34,7 @@ def step(context: ApplyContext, deadline: bytes) -> None:
 
 
 def _search(context: ApplyContext, number: int, backfill: BackfillRow, job_key: bytes) -> None:
-    """Passes over the times that have an execution: none of those fired before the first of these times, but for what
-    the job's jitter had it run early."""
+    """Passes over the times that have an execution. None fired before the first time, except by early jitter."""
     ran: set[int] = set()
     execution, searched_ms, passed = backfill.search, backfill.searched_ms, 0
     for _ in range(SEARCH_AT_ONCE):

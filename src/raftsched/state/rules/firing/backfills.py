@@ -14,7 +14,7 @@ _CANCELLED = int(backfill_pb2.BACKFILL_STATE_CANCELLED)
 
 
 def end(context: ApplyContext, number: int, row: BackfillRow, state: int) -> None:
-    """It fires nothing more; what has fired goes on."""
+    """The backfill fires nothing more; its executions go on."""
     if row.state != _RUNNING:
         return
     left = chunks(context, number, keys.MAX_ID)

@@ -29,7 +29,7 @@ _SHARD_NUMBER = keys.DUE_SHARD.stop - 1
 _AFTER_SHARD = slice(keys.DUE_SHARD.stop, None)
 _AFTER_PLACE = slice(keys.DUE_PLACE.stop, None)
 
-# A key, and what it stands for: a kind, and of neighbours how many.
+# A key with its value: a kind and, for neighbours, their number.
 DueRow = tuple[bytes, bytes]
 
 

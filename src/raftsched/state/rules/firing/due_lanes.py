@@ -21,7 +21,7 @@ def look(context: ApplyContext, start: bytes, until_ms: int, limit: int) -> DueL
     """Up to `limit` keys of the shard of the key `start`, from there up to that time. Changes nothing."""
     found, following = due.look(context, start, until_ms, limit)
     job_rows = context.writer.get_each(context.tables.jobs, [key[keys.DUE_JOB] for key in found])
-    # A job that is deleted may have left behind what waits for another attempt.
+    # A deleted job may have left a retry behind.
     found = list(compress(found, job_rows))
     profiles = [job_row[rows.JOB_PROFILE] for job_row in job_rows if job_row]
     lane_of = {profile: context.catalog.profile(profile).lane for profile in set(profiles)}

@@ -89,7 +89,7 @@ def check(
 
 
 def write(context: ApplyContext, plan: Plan, first: int) -> None:
-    """Writes edges, headers and what has been counted already; `first` is the id of the command's first job."""
+    """Writes edges, headers and the outcomes known already; `first` is the id of the command's first job."""
     writer, tables = context.writer, context.tables
     edges: list[bytes] = []
     waits: list[tuple[bytes, bytes]] = []

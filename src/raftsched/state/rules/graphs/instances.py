@@ -1,4 +1,4 @@
-"""One instance of a job that waits for others: counting its upstreams once each, and what its rule says of them."""
+"""One instance of a dependent job: counts each upstream once, and judges the counts by the job's rule."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -22,7 +22,7 @@ _DROP_CANDIDATES = 64
 # An instance that starts writes about so much more than one that is told something.
 _STEPS_TO_START = 5
 _REASON = execution_pb2.SKIP_REASON_UPSTREAM
-# Jobs in any other state do not start by what they wait for.
+# Jobs in any other state are not started by their upstreams.
 _WAITS = (rows.JOB_BLOCKED, rows.JOB_UPSTREAM_FAILED)
 _ENDED_WELL = (ExecutionState.SUCCEEDED, ExecutionState.CANCELLED)
 
@@ -37,7 +37,7 @@ class _Waiting:
 
 
 def tell(context: ApplyContext, downstream: bytes, work: Work) -> int:
-    """Counts how the upstream `work.job` ended, unless that has been counted, and does what follows; the steps taken.
+    """Counts how the upstream `work.job` ended, unless that has been counted, and acts on the verdict; the steps taken.
 
     The newest execution of an upstream is the one that counts.
     """
@@ -221,7 +221,7 @@ def _counts(context: ApplyContext, waiting: _Waiting, instance: bytes) -> Instan
 
 
 def _judge(context: ApplyContext, waiting: _Waiting, instance_ms: int) -> int:
-    """Does what the counts of one instance say; what counts in all instances is looked at in each."""
+    """Acts on the counts of one instance. Outcomes that count in all instances are added to each."""
     if not waiting.wait.recurring:
         counts = _counts(context, waiting, keys.NO_INSTANCE)
         _decide(context, waiting, 0, counts, counts)
@@ -325,7 +325,7 @@ def _mark_unmet(context: ApplyContext, waiting: _Waiting, instance_ms: int, stat
 
 
 def _revive(context: ApplyContext, waiting: _Waiting, instance_ms: int) -> None:
-    """An upstream has succeeded after all: takes back what _mark_unmet said."""
+    """An upstream has succeeded after all: undoes _mark_unmet."""
     if waiting.wait.recurring:
         key = waiting.job_key + keys.pack_id(instance_ms)
         value = context.writer.get(context.tables.skipped, key)
@@ -369,7 +369,7 @@ def _record_skipped(context: ApplyContext, waiting: _Waiting, instance_ms: int, 
 
 
 def _open(context: ApplyContext, waiting: _Waiting, instance_ms: int, opens_ms: int) -> bool:
-    """Begins an instance; not one that may have been dropped already, since what it started might start twice.
+    """Begins an instance; not one that may have been dropped already, whose execution might start twice.
 
     A tick that fired after the drop may begin one all the same, such as one that is caught up with, unless another
     upstream's tick had started it.

@@ -1,4 +1,4 @@
-"""Graphs: whoever waits for a job is told how it ended, in bounded steps from a work list in the store.
+"""Graphs: a job's dependents are told how it ended, in bounded steps from a work list in the store.
 
 Nothing is told within the command that ended the execution: it adds a row to the work list, and each entry carries out
 a bounded part of the list when its commands are done. While something is left, Tick has something to do.
@@ -47,7 +47,7 @@ _OUTCOMES = {
 
 
 def follow(context: ApplyContext, ended: EndedExecutions, status: ExecutionState) -> None:
-    """These executions have ended: notes what is to be told. Returns at once where no job depends on another."""
+    """Notes the ends of these executions for their dependents. Returns at once where no job depends on another."""
     if not context.graph.has_edges:
         return
     job_keys = id_columns.split_ids(groups.jobs(ended.groups))
@@ -122,7 +122,7 @@ def cancelled(context: ApplyContext, job_key: bytes, newest_execution: bytes) ->
 
 
 def removed(context: ApplyContext, job_key: bytes) -> None:
-    """The job is not there any more: what is kept of it goes, in steps."""
+    """Removes a deleted job's rows of the graph, in steps."""
     if not context.graph.has_edges:
         return
     # One that is through was not cancelled.
@@ -250,7 +250,7 @@ def _forget(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
 
 
 def _forget_workflow(context: ApplyContext, key: bytes, work: Work, limit: int) -> int:
-    """Removes names of the nodes of a workflow of which no job is left."""
+    """Removes names of the steps of a workflow of which no job is left."""
     gone = _with_prefix(context, context.tables.workflows, keys.pack_id(work.job), max(limit, 1))
     context.writer.delete_many(context.tables.workflows, gone)
     if len(gone) < max(limit, 1):

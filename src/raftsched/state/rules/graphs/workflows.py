@@ -1,4 +1,4 @@
-"""Workflows: jobs that were created as the nodes of one graph, found by its id and their names in it."""
+"""Workflows: jobs that were created as the steps of one graph, found by its id and their names in it."""
 
 from collections.abc import Sequence
 
@@ -10,7 +10,7 @@ from raftsched.store import id_columns, keys, rows
 
 
 def check(command: command_pb2.CreateJobs) -> None:
-    """Raises InvalidField unless there is no node, or one name for each job."""
+    """Raises InvalidField unless there is no step, or one name for each job."""
     if not command.nodes:
         return
     if len(command.nodes) != len(command.jobs):

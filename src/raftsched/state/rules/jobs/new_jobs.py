@@ -21,7 +21,7 @@ Profiles = Sequence[command_pb2.Profile]
 
 @dataclass(slots=True)
 class InternedSchedule:
-    """A schedule of the request, interned, with what its jobs begin with."""
+    """A schedule of the request, interned, with the first tick of its jobs."""
 
     schedule: Schedule
     # The first tick of a cron schedule after now, if it is known already.

@@ -122,7 +122,7 @@ def start_waiting(context: ApplyContext, job_key: bytes) -> None:
 
 
 def drop_waiting(context: ApplyContext, job_key: bytes, job_row: bytes, reason: int) -> None:
-    """Records what waits in the job's overlap queue as skipped for this reason."""
+    """Records the occurrences in the job's overlap queue as skipped for this reason."""
     for occurrence in overlap_queue.of_job(context, job_key):
         overlap_queue.remove(context, job_key, occurrence.place)
         is_tick = not occurrence.cause
@@ -138,8 +138,7 @@ def _tell_instance(context: ApplyContext, job_key: bytes, occurrence: overlap_qu
 
 
 def policy_changed(context: ApplyContext, job_key: bytes, before: bytes, job_row: bytes) -> None:
-    """Call when a job's row, so far `before`, has come to name another profile: what is unfinished counts under the new
-    policy too."""
+    """Call when a job's row, so far `before`, names another profile: the new policy counts unfinished executions."""
     settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
     matters = settings.tracks_unfinished or settings.overlap == _SKIP
     found, has_more = unfinished.under_way(context, job_key, before) if matters else ([], False)
@@ -202,7 +201,7 @@ def _is_unfinished(context: ApplyContext, execution_key: bytes) -> bool:
 
 
 def _replace(context: ApplyContext, job_key: bytes) -> bool:
-    """Cancels what is unfinished of the job; whether anything was."""
+    """Cancels the job's unfinished executions; returns whether there were any."""
     execution_keys = unfinished.of_job(context, job_key, REPLACE_AT_ONCE)
     execution_keys += [execution_key for execution_key, _ in heirs.inherited(context, job_key)]
     for execution_key in execution_keys:

@@ -30,7 +30,7 @@ def record(
     if (cursor.prev() if found else cursor.last()) and cursor.key()[: keys.ID_BYTES] == job_key:
         before = rows.SkippedRow.unpack(cursor.value())
         last_before_ms = before.last_scheduled_for_ms
-        # A time that the table does not hold may be an earlier schedule's: what ran in between, nobody can tell.
+        # A time that the table does not hold may be an earlier schedule's: nobody can tell which ticks ran in between.
         is_next = (
             timetable.may_tick_at(last_before_ms)
             and timetable.holds(last_before_ms)

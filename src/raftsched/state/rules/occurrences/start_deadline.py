@@ -1,7 +1,7 @@
 """Start deadlines: an occurrence that no worker has taken in time is recorded as skipped and never starts.
 
-Only the first start counts: what waits for another attempt, or lost its lease, has started; what a worker gave back has
-not. A replay, a backfill or a dependency that is met runs however long ago its scheduled time is.
+Only the first start counts: an execution that waits for a retry, or lost its lease, has started; one that a worker gave
+back has not. A replay, a backfill or a dependency that is met runs however long ago its scheduled time is.
 """
 
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""Gaps in a job's history: dead letters stay, what came after them goes, and the way back leads over what is gone.
+"""Gaps in a job's history: dead letters stay, later executions go, and the way back leads over the gap.
 
 An execution knows the one before. Where that is not kept any more but older ones are, a row of extras says which: the
 newest that is left when it is written. It may go later, and may then have such a row in turn.
@@ -16,7 +16,7 @@ _HOPS = 1_000
 def newest_left(context: ApplyContext, job_key: bytes, newest: bytes) -> bytes:
     """The newest execution of a job that is kept, NO_EXECUTION if none is; `newest` is the one that its row names.
 
-    The way there is removed: the row is to name what was found.
+    The way there is removed: the row is to name the result.
     """
     while newest != keys.NO_EXECUTION and context.executions.get(newest) is None:
         gone, newest = newest, beyond_gap(context.writer, job_key, newest)
@@ -62,7 +62,7 @@ class Gaps:
             self._context.writer.put(self._context.tables.extras, key, self._gone[execution_key])
 
     def _left_before(self, job_key: bytes, gone: bytes) -> bytes:
-        """Makes it one row that leads there, or none: what is passed by once need not be passed by again."""
+        """Shortens the way to one row, or none, so that a gap is passed only once."""
         writer, tables = self._context.writer, self._context.tables
         first = at = beyond_gap(writer, job_key, gone)
         passed: list[bytes] = []

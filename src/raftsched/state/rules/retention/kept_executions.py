@@ -1,7 +1,7 @@
 """The oldest execution of a job that is kept, where its newest ones are kept by number.
 
 Executions of a job know the one before, so finding it means going back from the newest. That is done once in a while,
-in bounded steps, and what was found stands with the job: until then up to a fourth more are kept.
+in bounded steps, and the result is stored with the job: until then up to a fourth more are kept.
 """
 
 import struct

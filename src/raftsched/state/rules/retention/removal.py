@@ -116,8 +116,7 @@ def _delete_ranges(context: ApplyContext, table: lmdb._Database, ascending: Sequ
 
 
 def _remove_prefixed(context: ApplyContext, table: lmdb._Database, prefixes: Sequence[bytes]) -> None:
-    """Removes what begins with one of these, which ascend, from a table that has rows for few: one seek for each at
-    most, and none beyond the table's last."""
+    """Removes the rows with these ascending prefixes from a sparse table, with at most one seek for each."""
     found: list[bytes] = []
     cursor = context.writer.cursor(table)
     key = b""
