@@ -1,9 +1,8 @@
-"""The docs name only pages and files that exist, and their prose follows the rules of CONTRIBUTING.md."""
+"""The docs name only pages and files that exist, and prose and comments follow the rules of CONTRIBUTING.md."""
 
 import dataclasses
 import inspect
 import re
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -15,6 +14,7 @@ WIDTH = 120
 # These words are capitalised only at the start of a sentence, a heading or a table cell.
 VAGUE_START = re.compile(r"\b(?:What|Who|Those|Which|Of|As)\s.{0,40}")
 THE_RULE_ITSELF = "What, Who, Those, Which, Of or As."
+COMMENT = re.compile(r'""".*?"""|/\*.*?\*/|(?:#|//) [^\n]*', re.DOTALL)
 PAGE_NAME = re.compile(r"(?:docs/[\w/-]+|[\w/]*[A-Z]{4})\.md\b(?:#[\w-]+)?")
 # The docs tell readers to write these files.
 READERS_FILES = {"mail.py", "send.py"}
@@ -40,14 +40,9 @@ def exists(target: str, origin: Path) -> bool:
     return anchor in {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
-def public_docstrings() -> Iterator[tuple[str, str]]:
-    yield client.__name__, client.__doc__ or ""
-    for name in client.__all__:
-        public = getattr(client, name)
-        yield name, public.__doc__ or ""
-        for attribute, member in inspect.getmembers(public):
-            if not attribute.startswith("_") and (inspect.isfunction(member) or isinstance(member, property)):
-                yield f"{name}.{attribute}", member.__doc__ or ""
+def comments(source: str) -> str:
+    """The comments and docstrings of Python, JavaScript or a proto."""
+    return " ".join(COMMENT.findall(source))
 
 
 def test_the_checks_notice_faults() -> None:
@@ -56,6 +51,13 @@ def test_the_checks_notice_faults() -> None:
     assert not exists("docs/schedules.md#no-such-heading", readme)
     assert not exists("docs/no-such-page.md", readme)
     assert vague_sentences("Jobs wait. What\nis due fires.") == ["What is due fires."]
+    for source in (
+        '"""Jobs wait.\n\nOf each one."""',
+        "x = 1  # Of each one.",
+        "// Of each one.",
+        "/** Of each one. */",
+    ):
+        assert vague_sentences(comments(source))
 
 
 def test_links_lead_to_files_and_headings() -> None:
@@ -104,11 +106,17 @@ def test_pages_are_wrapped() -> None:
 
 
 def test_sentences_start_with_their_subject() -> None:
-    protos = (ROOT / "proto" / "raftsched" / "v1").glob("*.proto")
+    sources = [
+        path
+        for path in PATHS
+        if path.suffix in {".py", ".js", ".proto"}
+        and relative(path).startswith(("src/", "proto/"))
+        and "_pb2" not in path.name
+    ]
+    assert sources
     texts = [
         *((relative(page), prose(page)) for page in PAGES),
-        *((relative(path), path.read_text(encoding="utf-8")) for path in protos),
-        *public_docstrings(),
+        *((relative(path), comments(path.read_text(encoding="utf-8"))) for path in sources),
     ]
     assert [(place, sentence) for place, text in texts for sentence in vague_sentences(text)] == []
 

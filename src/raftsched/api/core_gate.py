@@ -168,7 +168,7 @@ class CoreGate:
 
     @property
     def answered_index(self) -> int:
-        """For answers to mutations: reading at or after it sees them, and everything this node answered before."""
+        """The index for a mutation's answer. A read at or after it sees all that this node has answered."""
         return self._answered_index
 
     async def read(self, look: Callable[[View], T], options: job_pb2.ReadOptions, context: RpcContext) -> T:

@@ -45,7 +45,6 @@ class BackfillPreview:
 
 
 def backfill_value(backfill: backfill_pb2.Backfill) -> Backfill:
-    """From the wire."""
     return Backfill(
         id=backfill.id,
         job_id=backfill.job_id,

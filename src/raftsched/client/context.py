@@ -43,8 +43,8 @@ class ExecutionStopped(Exception):
 class Context:
     """One execution, as its handler sees it.
 
-    An execution may run more than once. `idempotency_key` is the same for every run of the occurrence. `token` grows
-    with every lease, so a store that remembers the highest token can refuse a run that was overtaken.
+    An execution may run more than once. `idempotency_key` is the same for every attempt of the occurrence. `token`
+    grows with every lease, so a store that remembers the highest token can refuse an attempt that was overtaken.
     """
 
     # Defaults of the class, so that creating one, which happens for every execution, sets three attributes.
@@ -110,7 +110,7 @@ class Context:
                     return
                 once.result = await charge_the_card()
 
-        * A block that ends without an error completes the key. Later runs find `done`, and `result` as bytes.
+        * A block that ends without an error completes the key. Later attempts find `done`, and `result` as bytes.
         * `result` takes any value that a handler may return. A value that cannot be kept, such as one over 64 KiB,
           fails the execution for good but still completes the key.
         * After an error or a lost lease, the next run takes the key over. It cannot know how far this run came.
@@ -178,7 +178,7 @@ class Context:
 
     @property
     def trace_headers(self) -> dict[str, str]:
-        """The W3C headers for requests made by this run: of the current span, or else of the creating call."""
+        """The W3C headers for requests made by this attempt: of the current span, or else of the creating call."""
         origin = self._block.trace(self._index)
         if (current := trace_headers()) or origin is None or origin.is_link:
             return current

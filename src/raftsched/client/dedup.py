@@ -20,7 +20,7 @@ T = TypeVar("T")
 # A method of Client with its arguments. It can be pickled, so that a handler's process can send it to the worker.
 ClientCall = Callable[[Client], Coroutine[Any, Any, T]]
 
-# How long a run waits that finds another at work: that one may be about to end.
+# An attempt that finds another at work waits so long: the other may be about to end.
 _BUSY_DELAY = timedelta(seconds=5)
 _TIMEOUT_S = 30.0
 

@@ -24,7 +24,7 @@ STEP_ROWS = 10_000
 CHUNK_ROWS = 2_000
 # The fixed cost of a look, in rows.
 LOOK_ROWS = 20
-# From the beginning of a pass to that of the next.
+# The time from one pass's start to the next.
 PASS_EVERY_S = 0.1
 # A pass starts so much earlier than the last one did: a job that was created late may be due at an earlier time.
 LOOK_BACK_MS = 1_000
@@ -68,7 +68,7 @@ class FireAhead:
 
     @property
     def wait_s(self) -> float:
-        """Until there is more to look at."""
+        """The time until there is more to look at."""
         return 0.0 if self._heads or self._again else max(0.0, self._next_pass_s - self._clock.monotonic())
 
     def has_plenty(self, enough: int) -> bool:

@@ -18,10 +18,9 @@ LEASE_LIMIT = 2_000
 PAYLOAD_BYTES_LIMIT = 16 << 20
 # The most executions that a stream gets at once, whatever its credit: nobody else can run a worker's hoard.
 MAX_FREE_CREDIT = 10_000
-# After a Lease that got nothing although something was ready: another node was quicker.
+# The wait after a Lease that got nothing although something was ready: another node was quicker.
 EMPTY_WAIT_S = 0.005
-# After one that a rate should have let through when another node was quicker. Twice as long after each further one, up
-# to the longest.
+# The wait after a Lease that lost a rate's refill to another node. It doubles each time, up to the longest.
 REFILL_WAIT_S = 0.025
 REFILL_WAIT_MAX_S = 0.4
 # A node's own workers get first pick of the executions that its command made ready. If all nodes asked, every Lease but
@@ -55,7 +54,7 @@ class _Stream:
     asked: int = 0
     # The queue that the next Lease takes from first.
     first_queue: int = 0
-    # By queue, when a rate was to let the next one through when it was asked.
+    # By queue: the time of the rate's next refill, as of the last Lease.
     refills_ms: dict[str, int | None] = field(default_factory=dict)
     not_before_s: float = 0.0
     # The most credit that the stream ever had free, which is its worker's capacity.
@@ -241,7 +240,7 @@ class LeasePump:
         def on_result(_result: Result) -> None:
             if self._streams.get(stream_id) is stream:
                 self._place(stream_id, stream)
-            # Only now: after a failure it is the next review that proposes again.
+            # The flag is cleared after `_place`, so that a failure is proposed again only by the next review.
             stream.is_naming = False
 
         if not stream.is_naming:
@@ -315,7 +314,7 @@ class LeasePump:
         stream.refills_ms = {crew.queue: self._machine.refill_ms(crew.queue, crew.handlers) for crew in stream.crews}
         stream.promised += limit
         self._note_room(stream_id, stream)
-        # In turn, or a queue with an endless backlog would leave nothing to those after it.
+        # Queues come first in turn, or an endless backlog would leave nothing to the queues after it.
         queues = stream.queues[stream.first_queue :] + stream.queues[: stream.first_queue]
         stream.first_queue = (stream.first_queue + 1) % len(queues)
         lease = command_pb2.Lease(
@@ -351,7 +350,7 @@ class LeasePump:
                 continue
             asked_ms, refill_ms = stream.refills_ms.get(crew.queue), self._machine.refill_ms(crew.queue, crew.handlers)
             if refill_ms is not None and asked_ms in (None, refill_ms):
-                # Nobody was quicker. It is the replicated clock that counts, and this node's is ahead of it.
+                # No other node was quicker: the replicated clock counts, and this node's clock is ahead of it.
                 crew.refill_not_before_s = now_s + (refill_ms - self._machine.now_ms) / 1000
                 continue
             crew.refill_wait_s = min(2 * crew.refill_wait_s or REFILL_WAIT_S, REFILL_WAIT_MAX_S)

@@ -1,5 +1,4 @@
-"""After an outage: how many ticks of a schedule are too long over to be worth replicating. Counted in slices, since
-ten years of minutes take seconds."""
+"""Counts the ticks that an outage has made too old to replicate. It works in slices: years take seconds."""
 
 from collections import deque
 from collections.abc import Iterator
@@ -62,7 +61,7 @@ class PassedTicks:
     def jump(
         self, schedule_id: int, schedule: CronSchedule, after_ms: int, now_ms: int, zones: ZoneData
     ) -> Jump | None:
-        """Where the table of a schedule goes on that ends with `after_ms`; None: ask again, it is being counted."""
+        """The jump for a table that ends with `after_ms`; None while its ticks are being counted: ask again."""
         none = Jump(after_ms, 0)
         if now_ms - after_ms <= CATCH_UP_MAX * SECOND_MS or after_ms <= 0:
             self._counts.pop(schedule_id, None)

@@ -79,7 +79,7 @@ class PendingTable:
         return self._first_request <= request < self._next_request
 
     def step(self, now_s: float) -> float | None:
-        """Proposes unanswered commands again, and gives up overdue ones. Returns the monotonic time of the next call."""
+        """Proposes unanswered commands again, and gives up overdue ones. Returns the next call's monotonic time."""
         while self._alarms:
             alarm_s, request = self._alarms[0]
             waiter = self._waiters.get(request)

@@ -27,10 +27,10 @@ MUCH = LIMIT // 2
 LEAST_WAIT_S = 0.005
 # Between two passes: twice as long each time that one has removed nothing.
 PASS_WAIT_S = 10.0
-# Until the next look, when there was nothing to find.
+# The wait after a look that found nothing.
 IDLE_WAIT_S = 2.0
 LONGEST_PASS_WAIT_S = 320.0
-# After a step without a result.
+# The wait after a step without a result.
 FAILED_WAIT_S = 1.0
 
 

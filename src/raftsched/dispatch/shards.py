@@ -32,7 +32,7 @@ def worth_moving(owners: Sequence[int], wanted: Sequence[int], live_nodes: Mappi
 
     Credits move all the time; moving shards after each of them would cost more than it evens out.
     """
-    # That one is gone, or it drains and fires nothing.
+    # An owner is gone, or it drains and fires nothing.
     if set(owners) - set(wanted) or any(owner not in live_nodes for owner in owners):
         return True
     moved = sum(1 for old, new in zip(owners, wanted, strict=True) if old != new)

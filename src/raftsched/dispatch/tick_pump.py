@@ -27,7 +27,7 @@ LOOKS_AT_ONCE = 10_000
 LOOKED_AT = 500
 # Ticks that are replaced are at least so far away, so that all jobs that wait for one are found before.
 REPLACE_MARGIN_MS = 60_000
-# In a millisecond so many jobs are looked at, at the least; replacing one schedule's ticks takes so long at most.
+# The least number of jobs looked at in a millisecond, and the longest time for replacing one schedule's ticks.
 JOBS_PER_MS = 20
 REPLACE_EACH_MS = 50
 # How long until a long search for a tick, which was in vain, is taken up again.
@@ -101,7 +101,7 @@ class TickPump:
         # A schedule that is still in use would have been tried again long ago.
         stale_s = self._clock.monotonic() - FORGET_SEARCH_AFTER_S
         self._searched = {number: search for number, search in self._searched.items() if search[1] > stale_s}
-        # More than can be worked on, since some may have to wait.
+        # More schedules are fetched than can be worked on, since some may have to wait.
         for need in self._machine.schedules_to_extend(now_ms, LOOKED_AT + len(self._searched)):
             self._try(need, now_ms)
         for need in self._machine.schedules_to_replace(self._zones.version, AT_ONCE + len(self._searched)):

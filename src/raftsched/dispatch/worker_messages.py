@@ -189,7 +189,7 @@ def in_parts(command: command_pb2.Command, ops: int) -> list[tuple[command_pb2.C
         for first in range(0, count, at_once):
             last = min(first + at_once, count)
             column = slice(first * ID_BYTES, last * ID_BYTES)
-            # With the blocks before, if there is room: there may be thousands of one execution each.
+            # A block joins the blocks before if there is room: there may be thousands of one execution each.
             part, held = parts.pop() if parts and parts[-1][1] + last - first <= at_once else (command_pb2.Command(), 0)
             part.ack.blocks.add(
                 token=block.token,

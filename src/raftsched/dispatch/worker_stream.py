@@ -306,8 +306,10 @@ class WorkerStream:
             self._submit(part, part_ops, on_result)
 
     def _release(self, command: command_pb2.Command, ops: int) -> None:
-        """Until it is done, whether the stream lasts or not: its worker hears nothing of it, and holds that any
-        heartbeat answered later proves that this arrived."""
+        """Proposes the release until it is done, even after the stream's end.
+
+        The worker gets no answer, and takes any later answered heartbeat as proof that the release arrived.
+        """
 
         def again() -> None:
             self._releasing_again -= 1

@@ -98,7 +98,7 @@ class CronExpression:
     both_days: bool
     # Neither minute nor hour begins with `*`; see raftsched.model.schedule for what this means where clocks change.
     fixed_time: bool
-    # It has six fields.
+    # The expression has six fields.
     has_seconds: bool
     _days_by_shape: dict[tuple[int, int], tuple[int, ...]] = field(default_factory=dict, repr=False)
 

@@ -25,7 +25,7 @@ class Verdict(Enum):
 
     MET = auto()
     NOT_YET = auto()
-    # Not by any of the upstreams that have not ended; only a failed one that succeeds after all may change it.
+    # No unfinished upstream can meet the rule. Only a failed one that succeeds after all may change that.
     NEVER = auto()
 
 
@@ -100,7 +100,7 @@ def _cycle(upstreams: Sequence[Sequence[int]], missing: Sequence[int]) -> list[i
         walk.append(at)
         at = next(upstream for upstream in upstreams[at] if missing[upstream])
     cycle = walk[places[at] :]
-    # From the first in the request, so that the text does not depend on where the walk began.
+    # The cycle starts at its first member in the request, so that the text does not depend on where the walk began.
     first = cycle.index(min(cycle))
     cycle = cycle[first:] + cycle[:first]
     return [*cycle, cycle[0]]

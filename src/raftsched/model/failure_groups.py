@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 GROUP_ID_LENGTH = 12
 LINE_MAX_LENGTH = 200
-# More than is kept, so that the length of an id does not move the cut.
+# More is read than is kept, so that the length of an id does not move the cut.
 _READ_LENGTH = 2 * LINE_MAX_LENGTH
 _BLANKS = " \t\r\n"
 _VARYING = re.compile(

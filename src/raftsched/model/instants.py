@@ -138,7 +138,7 @@ class TickSearch:
         )
 
     def look_back_s(self, after_s: int) -> int:
-        """From where on ticks can have moved beyond `after_s`: all days between are not open, or not always."""
+        """The earliest time whose ticks can have moved beyond `after_s`: no day between is always open."""
         day = after_s // DAY_S
         for _ in range(MOVE_MAX_DAYS):
             from_ms, to_ms = ((day - 1) * DAY_S - _MARGIN_S) * 1000, (day * DAY_S + _MARGIN_S) * 1000

@@ -142,7 +142,7 @@ SESSION_QUEUES_MAX = 64
 SESSION_HANDLERS_MAX = 10_000
 NODE_ID_MAX = 65_535
 
-# More than anybody's workers, and few enough to hold all limits in memory.
+# This is more than any cluster's workers, and few enough to hold all limits in memory.
 LIMITS_MAX = 10_000
 CONCURRENCY_MAX = 1_000_000
 RATE_PER_S_MIN = 0.001
@@ -150,7 +150,7 @@ RATE_PER_S_MAX = 1_000_000
 BURST_MAX = 1_000_000
 # A turn of more executions than that is no turn.
 WEIGHT_MAX = 100
-# With a namespace it is interned under a key of at most 510 bytes, and a character may take four.
+# A concurrency key and its namespace are interned under a key of at most 510 bytes, and a character may take four.
 CONCURRENCY_KEY_MAX_LENGTH = 100
 # The executions of one job among which a command looks for unfinished ones.
 HISTORY_SEARCH_MAX = 1_000

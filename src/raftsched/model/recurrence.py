@@ -49,7 +49,7 @@ class Exclusion:
         self._hours = frozenset(cron.hours)
         self._seconds_of_hour = frozenset(cron.seconds_of_hour)
         self._step_s = 1 if cron.has_seconds else 60
-        # It leaves nothing of the days that it matches.
+        # The exclusion leaves nothing of the days that it matches.
         self.takes_whole_days = len(cron.hours) == 24 and len(cron.seconds_of_hour) * self._step_s == 3600
         self._day = -(1 << 62)
         self._day_matches = False

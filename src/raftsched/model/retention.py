@@ -16,7 +16,7 @@ AUDIT_RECORDS_MAX = 10**12
 
 @dataclass(frozen=True, slots=True)
 class RetentionSettings:
-    """One node's; the leader's count. Raises InvalidField."""
+    """One node's settings; those of the leader count. Raises InvalidField."""
 
     # The age of executions, skipped ranges and closed sessions, from their end; 0: for ever.
     age_ms: int = DEFAULT_AGE_MS
@@ -24,7 +24,7 @@ class RetentionSettings:
     executions: int = 0
     # The age of idempotency keys, from the first request; 0: for ever.
     request_id_age_ms: int = DEFAULT_REQUEST_ID_AGE_MS
-    # More raise an alarm: none is ever dropped. 0: never.
+    # More dead letters raise an alarm: none is ever dropped. 0: never.
     dead_letter_quota: int = DEFAULT_DEAD_LETTER_QUOTA
     # The age of audit records; 0: for ever.
     audit_age_ms: int = DEFAULT_AUDIT_AGE_MS

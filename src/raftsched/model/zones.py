@@ -17,7 +17,7 @@ from raftsched.model.limits import TIME_ZONE_MAX_LENGTH
 
 # Python's datetime cannot convert times of its last year in every zone.
 LAST_YEAR = 9_998
-# It has no day before the year 1, and a search for ticks looks back by more than a year.
+# Python's datetime has no day before the year 1, and a search for ticks looks back by more than a year.
 FIRST_YEAR = 4
 _PROBE_S = 86_400
 _OFFSET = re.compile(r"([+−-]) ?([0-9]{1,2})(?:[:.]?([0-9]{1,2}))?")

@@ -160,7 +160,7 @@ class ClusterClock:
         with self._lock:
             self._is_judged = True
             self._is_trusted = is_trusted
-            # Also after a jump that the others have confirmed: wall_ms alone would never follow it.
+            # This also follows a jump that the others have confirmed, which wall_ms alone never would.
             self._believed_ms = self._clock.wall_ms() + (0.0 if is_trusted else float(offset_ms))
             self._believed_at_s = self._clock.monotonic()
 

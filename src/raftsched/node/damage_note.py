@@ -15,7 +15,7 @@ NAME = "damaged.txt"
 
 def write(data_dir: Path, problem: str) -> None:
     """Raises OSError."""
-    # In place: on a full disk there is an empty note at least, which counts too.
+    # The note is written in place: a full disk leaves at least an empty note, which counts too.
     with (data_dir / NAME).open("w", encoding="utf-8") as file:
         file.write(f"{problem}\n")
         file.flush()

@@ -220,7 +220,7 @@ class Engine:
 
     @property
     def _is_leaderless(self) -> bool:
-        """Not only for the time of an election."""
+        """Whether there has been no leader for longer than an election takes."""
         since_s = self.clock.monotonic() - LEADERLESS_PATIENCE_S
         return self.replica.leader_id is None and self._leaderless_since_s < since_s
 
@@ -305,7 +305,7 @@ class Engine:
 
     def _follow_snapshots(self) -> None:
         if self.machine.applied_index > self._watched_index:
-            # It got there without applying: the state is a snapshot's, and older comparisons say nothing about it.
+            # The state reached this index by a snapshot, so older comparisons say nothing about it.
             self._watched_index = self.machine.applied_index
             self._watch.restarted_from_snapshot()
 
@@ -342,7 +342,7 @@ class Engine:
 
     def _follow_clock(self) -> None:
         self.replica.may_lead = self.clock.may_lead
-        # Until `_judge_clock` has it hand over it goes by the others' clocks, if it knows them.
+        # Until `_judge_clock` makes it hand over, the node goes by the others' clocks, if it knows them.
         self.replica.may_stand_in = self.clock.is_judged
 
     def _judge_clock(self, node_id: int, wall_ms: int) -> None:

@@ -50,7 +50,7 @@ def examine(data_dir: Path) -> Findings:
     Raises OtherFormat: those files are whole, and if all nodes gave them up, nobody could fill them again. OSError.
     """
     log, state = _problem(_read_log, data_dir / LOG), _problem(_read_state, data_dir / STATE)
-    # Where the log is damaged the note is about that.
+    # If the log is damaged, the note is about the log.
     return Findings(log, state or ("" if log else _noted(data_dir)))
 
 
@@ -65,7 +65,7 @@ def set_aside(data_dir: Path, *, everything: bool) -> Repaired:
     folder = data_dir / time.strftime("damaged-%Y%m%dT%H%M%SZ", time.gmtime())
     folder.mkdir(mode=0o700)
     for name in present:
-        # On the same file system: done or not done, whatever happens.
+        # A rename within one file system is atomic.
         (data_dir / name).rename(folder / name)
     for changed in (folder, data_dir):
         sync_folder(changed)

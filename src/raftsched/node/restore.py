@@ -24,7 +24,7 @@ from raftsched.store.records.feed_rows import META_FEED, FeedHead
 # Nodes restored in different periods have different ones, and the last one fills the others.
 _PERIOD_S = 256
 _ENTRIES_A_PERIOD = 1 << 20
-# Where the clock is behind the backup: entries that the old cluster may have written since.
+# For a clock that is behind the backup: room for the entries that the old cluster may have written since.
 _INDEX_LEAP = 1 << 32
 
 
@@ -64,7 +64,7 @@ def restore(backup: Path, data_dir: Path, owner: Identity) -> BackupHeader:
 
 
 def _new_index(old: int) -> int:
-    """Where the new cluster's indexes begin."""
+    """The new cluster's first index."""
     by_time = int(time.time()) // _PERIOD_S * _ENTRIES_A_PERIOD
     return by_time if by_time > old else old + _INDEX_LEAP
 

@@ -224,7 +224,7 @@ class _Pace:
 
 
 def _read(held: HeldView, state: Path, log: RaftLog, pace: _Pace) -> _Found:
-    """In the background. The view of the state is let go before the log is read."""
+    """Runs in the background. The view of the state is let go before the log is read."""
     try:
         digest, rows = content_hash(held.view, pace)
     except DAMAGE as error:

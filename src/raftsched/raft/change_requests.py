@@ -51,7 +51,7 @@ class Waiting:
     # A number for each time that it was put; `request` has the latest.
     questions: list[int] = field(default_factory=list)
     index: int = 0
-    # Why the leader, when it was asked last, would not yet.
+    # The leader's last reason for putting the change off.
     not_yet: RaftschedError | None = None
 
 
@@ -123,7 +123,7 @@ class ChangeRequests:
                 self._end(waiting, waiting.not_yet or (OutcomeUnknown() if waiting.asked else NoQuorum()))
 
     def fail_all(self, error: RaftschedError) -> None:
-        """With `error` where no leader was asked; another may carry out the change yet."""
+        """Fails the requests with `error` if no leader was asked. Otherwise a leader may carry out the change yet."""
         for waiting in list(self._waiting):
             self._end(waiting, OutcomeUnknown() if waiting.asked else error)
 

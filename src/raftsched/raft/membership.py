@@ -69,7 +69,7 @@ class Membership:
         return Membership(dict(sorted(members.items())))
 
     def with_voter(self, node_id: int) -> "Membership":
-        """That learner votes from now on."""
+        """The membership in which this learner votes."""
         return Membership({**self.members, node_id: replace(self.members[node_id], is_voter=True)})
 
     def without(self, node_id: int) -> "Membership":

@@ -43,7 +43,7 @@ class MembershipChanges:
             ask_again_s=config.election_timeout_min_ms / 1000,
             not_ready_s=config.heartbeat_ms / 1000,
         )
-        # On the leader, by who asked and the number of the request: who is told once the entry there is committed.
+        # On the leader, by asking node and request number: the change's entry, and the callback for its commit.
         self._on_committed: dict[tuple[int, int], tuple[int, Callable[[int], None]]] = {}
 
     # --- requests to this node -----------------------------------------------------------------------------------

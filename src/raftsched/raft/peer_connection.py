@@ -36,7 +36,7 @@ _SIZE = struct.Struct(">I")
 
 @dataclass(frozen=True, slots=True)
 class PeerTls:
-    """For connections that others make, and for those that this node makes. Both ends show a certificate."""
+    """The TLS contexts for incoming and outgoing connections. Both ends show a certificate."""
 
     server: ssl.SSLContext
     client: ssl.SSLContext
@@ -78,7 +78,6 @@ class PeerConnection:
                 connected.setsockopt(socket.IPPROTO_TCP, option, value)
 
     def fileno(self) -> int:
-        """For a selector."""
         return self._socket.fileno()
 
     def certifies(self, host: str) -> bool:
@@ -121,7 +120,7 @@ class PeerConnection:
         return left_s
 
     def let_go(self) -> None:
-        """From here on nothing waits."""
+        """Makes the connection non-blocking."""
         self._socket.setblocking(False)
 
     # --- on the core thread -----------------------------------------------------------------------------------------
@@ -161,7 +160,7 @@ class PeerConnection:
                 if not isinstance(self._socket, ssl.SSLSocket) or not self._socket.pending():
                     break
         except (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError):
-            # Not yet.
+            # No more data has arrived yet.
             pass
         messages, at = [], 0
         while len(received) - at >= _SIZE.size:

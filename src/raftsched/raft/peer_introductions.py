@@ -118,7 +118,7 @@ class PeerDoor:
         self._listen = listen
         self._tls = tls
         self._on_caller = on_caller
-        # By a number of each, oldest first. The door and their threads share it; each does one thing to it at a time.
+        # The silent callers by number, oldest first. The door and their threads share the dict, by atomic steps.
         self._strangers: OrderedDict[int, socket.socket] = OrderedDict()
         self._is_over = False
 
@@ -183,7 +183,7 @@ class PeerDoor:
 
 
 def _listener(host: str, port: int) -> socket.socket:
-    """For names that have several addresses the first of IPv4, which callers try too."""
+    """Listens. For a name with several addresses it takes the first of IPv4, which callers try too."""
     if host in ("::", "*", ""):
         if socket.has_dualstack_ipv6():
             return socket.create_server(("::", port), family=socket.AF_INET6, dualstack_ipv6=True)

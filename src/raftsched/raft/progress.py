@@ -13,7 +13,7 @@ RECOVERED = peer_pb2.RECOVERY_STAGE_UNSPECIFIED
 
 
 class Mode(Enum):
-    # Where the logs agree is not known: one message, then wait for the answer.
+    # The point where the logs agree is unknown: one message, then wait for the answer.
     PROBE = "probe"
     # The logs agree: keep sending, a window ahead.
     REPLICATE = "replicate"
@@ -55,7 +55,7 @@ class Progress:
     # command that waits for an entry, by its number in the queue (0: none).
     awaited_index: int = 0
     awaited_command: int = 0
-    # It was given a snapshot and has not caught up since.
+    # The follower was given a snapshot and has not caught up since.
     refill: Refill | None = None
     # The latest time from a message to its answer; and the message being timed, by its last index and its departure.
     round_trip_s: float | None = None

@@ -435,7 +435,7 @@ class Replica:
         due_s = min(due_s, self._recovery.due_s)
         is_waiting = self._reads.barriers or self._queue or self._changes.requests
         if is_waiting or self._snapshots.sender.is_active or self._handover.target is not None:
-            # Their deadlines are coarse; a heartbeat's time is exact enough for all of them.
+            # These deadlines are coarse; a heartbeat's time is exact enough for all of them.
             due_s = min(due_s, now_s + self._config.heartbeat_ms / 1000)
         return max(0.0, due_s - now_s)
 

@@ -227,7 +227,7 @@ class SnapshotSender:
             self._copy = None
 
     def _delete(self, path: Path) -> None:
-        """In the background: that of a large state takes seconds, in which the others would miss their leader."""
+        """Deletes in the background: a large copy takes seconds, in which the others would miss their leader."""
         self._background.submit(partial(path.unlink, missing_ok=True), _deleted)
 
 
@@ -241,7 +241,7 @@ def _make(machine: StateMachine, path: Path) -> Copy:
                 digest.update(data)
                 size += len(data)
     except BaseException:
-        # At once: others need the room.
+        # The file goes at once: others need the room.
         path.unlink(missing_ok=True)
         raise
     return Copy(path, index, term, size, digest.digest())

@@ -44,7 +44,7 @@ class _Members:
 
 @dataclass(slots=True, eq=False)
 class _Link:
-    """To a node that this one talks to. `connection` is there while it does."""
+    """The link to a node that this one calls. `connection` is set while they are connected."""
 
     to: int
     address: tuple[str, int]
@@ -118,7 +118,7 @@ class TcpPeers(PeerTransport):
         self._bell.setblocking(False)
         self._selector.register(self._bell, selectors.EVENT_READ, self._hear_bell)
         self._has_rung = False
-        # On their way from the thread that made them.
+        # Connections on their way from the thread that made them.
         self._arriving: set[PeerConnection] = set()
         self._is_closed = False
 
@@ -203,7 +203,7 @@ class TcpPeers(PeerTransport):
         super().set_release(release)
         for caller in list(self._callers.values()):
             if not release_of(caller.hello).meets(release):
-                # It calls again, and is told why.
+                # The peer calls again, and is told why.
                 self._forget(caller)
 
     def _start(self) -> None:
@@ -298,7 +298,7 @@ class TcpPeers(PeerTransport):
             self.on_refused(link.to, answer.refusal.membership_index)
 
     def _look_at(self, link: _Link) -> None:
-        """There is room to send, or the peer says something, which is a refusal, or it has gone."""
+        """Handles a link's event: room to send, a refusal from the peer, or the peer's end."""
         if link.connection is None:
             return
         try:
@@ -326,7 +326,7 @@ class TcpPeers(PeerTransport):
             self._selector.modify(connection, events, partial(self._look_at, link))
 
     def _lose(self, link: _Link, problem: str) -> None:
-        """And connects anew."""
+        """Drops the connection, and connects anew."""
         logger.info("lost connection to peer", extra={"peer": link.to, "error": problem})
         self._hang_up(link)
         link.dialer.dial(after_s=FIRST_BACKOFF_S)
@@ -435,7 +435,7 @@ class TcpPeers(PeerTransport):
         logger.log(level, "refused a peer: %s", refusal.problem)
         connection.put(peer_pb2.PeerMessage(refusal=refusal))
         with suppress(OSError):
-            # It will ask again.
+            # The caller will ask again.
             connection.send()
         connection.close()
 
@@ -448,7 +448,7 @@ class TcpPeers(PeerTransport):
         except OSError as error:
             logger.debug("peer hung up", extra={"peer": number, "error": str(error)})
             self._forget(caller)
-            # It may have been a guest.
+            # The caller may have been a guest.
             self._follow_members()
             return
         for message in messages:

@@ -27,7 +27,7 @@ def content_hash(view: View, rest: Callable[[], None] = lambda: None) -> tuple[b
         parts: list[bytes] = []
         gathered = found = 0
         for key, value in view.cursor(table):
-            # With their lengths, so that no two contents look the same once they are joined.
+            # The lengths are hashed too, so that no two contents look the same once they are joined.
             parts += (_SIZES.pack(len(key), len(value)), key, value)
             gathered += len(value)
             found += 1

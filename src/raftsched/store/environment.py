@@ -352,7 +352,7 @@ class Store:
         with self._gate:
             self._replacing = True
             self._gate.wait_for(lambda: self._readers == 0)
-        # Until it is open again.
+        # The store counts as closed until it is open again.
         self._closed = True
         try:
             self.abort()
@@ -396,8 +396,7 @@ class Store:
 
 
 def _map_bytes(folder: Path) -> int:
-    """More than the disk holds, and than it will once it is enlarged: nobody is warned before a map is full, and it is
-    on all nodes at the same entry."""
+    """The map exceeds the disk, even an enlarged one: a map fills without warning, on all nodes at one entry."""
     disks = -(-2 * shutil.disk_usage(folder).total // LEAST_MAP_BYTES)
     return min(max(disks, 1) * LEAST_MAP_BYTES, MOST_MAP_BYTES)
 

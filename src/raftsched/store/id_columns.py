@@ -44,7 +44,7 @@ def _pieces(width: int, count: int) -> struct.Struct:
 
 
 def interleave(first: bytes, second: bytes) -> bytes:
-    """From two columns of 8 bytes, one of 16."""
+    """Joins two columns of 8 bytes into one of 16."""
     pairs = array("Q", first + second)
     pairs[0::2], pairs[1::2] = array("Q", first), array("Q", second)
     return pairs.tobytes()

@@ -82,7 +82,7 @@ EXECUTION_JOB = slice(0, 8)
 EXECUTION_PREVIOUS = slice(8, 16)
 EXECUTION_SCHEDULED_FOR = slice(16, 24)
 EXECUTION_CAUSE = 24
-# Its payload stands in execution_payloads, and is not its job's.
+# The execution's payload stands in execution_payloads, and is not its job's.
 OWN_PAYLOAD = 0x40
 # That payload was its job's until an update changed the job's. From level 3 on.
 OLD_PAYLOAD = 0x20

@@ -83,11 +83,11 @@ class Writer:
         return self.entries(table) > 0
 
     def cursor(self, table: lmdb._Database) -> lmdb.Cursor[bytes]:
-        """For reading."""
+        """A cursor, for reading only."""
         return self._store.write.cursor(table)
 
     def view(self) -> View:
-        """For queries on the state so far."""
+        """A view of the state so far."""
         return View(self._store.write, self.tables, self._store.write_deferred)
 
     def defer(self, write: Callable[[], None]) -> None:

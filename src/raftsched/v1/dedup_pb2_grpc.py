@@ -57,8 +57,8 @@ class DedupServiceServicer:
     """
 
     def Claim(self, request, context):
-        """Claims a key. The first run to claim it owns it, and may claim it again. Other runs learn the owner and the result.
-        Fails with FAILED_PRECONDITION when the caller's lease is over, so an overtaken run claims nothing.
+        """Claims a key. The first attempt to claim it owns it, and may claim it again. Other attempts learn the owner and the
+        result. Fails with FAILED_PRECONDITION when the caller's lease is over, so an overtaken attempt claims nothing.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -66,7 +66,7 @@ class DedupServiceServicer:
 
     def Complete(self, request, context):
         """Marks the owner's key as done. Later claims get the result. Safe to repeat. Fails with FAILED_PRECONDITION if
-        another run has claimed the key since, or if the key has expired.
+        another attempt has claimed the key since, or if the key has expired.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -34,12 +34,12 @@ class DedupServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> DedupServiceAsyncStub: ...
     Claim: _grpc.UnaryUnaryMultiCallable[_dedup_pb2.ClaimRequest, _dedup_pb2.ClaimResponse]
-    """Claims a key. The first run to claim it owns it, and may claim it again. Other runs learn the owner and the result.
-    Fails with FAILED_PRECONDITION when the caller's lease is over, so an overtaken run claims nothing.
+    """Claims a key. The first attempt to claim it owns it, and may claim it again. Other attempts learn the owner and the
+    result. Fails with FAILED_PRECONDITION when the caller's lease is over, so an overtaken attempt claims nothing.
     """
     Complete: _grpc.UnaryUnaryMultiCallable[_dedup_pb2.CompleteRequest, _dedup_pb2.CompleteResponse]
     """Marks the owner's key as done. Later claims get the result. Safe to repeat. Fails with FAILED_PRECONDITION if
-    another run has claimed the key since, or if the key has expired.
+    another attempt has claimed the key since, or if the key has expired.
     """
     BulkChangeKeys: _grpc.UnaryUnaryMultiCallable[_dedup_pb2.BulkChangeKeysRequest, _dedup_pb2.BulkChangeKeysResponse]
     """Completes and claims many keys. Each request is answered as by Complete or Claim, and fails alone. Safe to repeat."""
@@ -50,12 +50,12 @@ class DedupServiceAsyncStub(DedupServiceStub):
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     Claim: _aio.UnaryUnaryMultiCallable[_dedup_pb2.ClaimRequest, _dedup_pb2.ClaimResponse]  # type: ignore[assignment]
-    """Claims a key. The first run to claim it owns it, and may claim it again. Other runs learn the owner and the result.
-    Fails with FAILED_PRECONDITION when the caller's lease is over, so an overtaken run claims nothing.
+    """Claims a key. The first attempt to claim it owns it, and may claim it again. Other attempts learn the owner and the
+    result. Fails with FAILED_PRECONDITION when the caller's lease is over, so an overtaken attempt claims nothing.
     """
     Complete: _aio.UnaryUnaryMultiCallable[_dedup_pb2.CompleteRequest, _dedup_pb2.CompleteResponse]  # type: ignore[assignment]
     """Marks the owner's key as done. Later claims get the result. Safe to repeat. Fails with FAILED_PRECONDITION if
-    another run has claimed the key since, or if the key has expired.
+    another attempt has claimed the key since, or if the key has expired.
     """
     BulkChangeKeys: _aio.UnaryUnaryMultiCallable[_dedup_pb2.BulkChangeKeysRequest, _dedup_pb2.BulkChangeKeysResponse]  # type: ignore[assignment]
     """Completes and claims many keys. Each request is answered as by Complete or Claim, and fails alone. Safe to repeat."""
@@ -69,8 +69,8 @@ class DedupServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _dedup_pb2.ClaimRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_dedup_pb2.ClaimResponse, _abc.Awaitable[_dedup_pb2.ClaimResponse]]:
-        """Claims a key. The first run to claim it owns it, and may claim it again. Other runs learn the owner and the result.
-        Fails with FAILED_PRECONDITION when the caller's lease is over, so an overtaken run claims nothing.
+        """Claims a key. The first attempt to claim it owns it, and may claim it again. Other attempts learn the owner and the
+        result. Fails with FAILED_PRECONDITION when the caller's lease is over, so an overtaken attempt claims nothing.
         """
 
     @_abc_1.abstractmethod
@@ -80,7 +80,7 @@ class DedupServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_dedup_pb2.CompleteResponse, _abc.Awaitable[_dedup_pb2.CompleteResponse]]:
         """Marks the owner's key as done. Later claims get the result. Safe to repeat. Fails with FAILED_PRECONDITION if
-        another run has claimed the key since, or if the key has expired.
+        another attempt has claimed the key since, or if the key has expired.
         """
 
     @_abc_1.abstractmethod

@@ -38,7 +38,7 @@ MAX_REQUEST_BYTES = {
     "/raftsched.v1.JobService/BatchCreateJobs": 64 << 20,
     "/raftsched.v1.WorkflowService/CreateWorkflow": 64 << 20,
 }
-# Any other: a job with its payload and labels.
+# The bound of any other request: a job with its payload and labels.
 MAX_OTHER_REQUEST_BYTES = 1 << 20
 PUBLIC_PREFIX = "/raftsched.v1."
 # Operators want to see these codes without asking. The others are the caller's business.
@@ -200,7 +200,7 @@ def _deferring(deserializer: Callable[[bytes], Any] | None, max_bytes: int) -> C
 
 
 def log_refusal(context: RpcContext, method: str, began_s: float, error: RaftschedError) -> None:
-    """In the access log. `began_s`: when the call did, by the monotonic clock."""
+    """Writes a refusal to the access log. `began_s` is the call's start, by the monotonic clock."""
     level = logging.WARNING if error.code in SERVER_FAULTS else logging.INFO
     if isinstance(error, DisksNearlyFull):
         # The node has said so once; a line for each call would take the remaining room.

@@ -16,10 +16,7 @@ def key_of(request: Any) -> str:
 
 
 def once(request: Any, *about: str | int) -> command_pb2.Once | None:
-    """For the command of a call, whose request has no field that is unknown; None without a request_id.
-
-    Raises InvalidField.
-    """
+    """The identity of a call without unknown fields; None without a request_id. Raises InvalidField."""
     if not request.HasField("request_id"):
         return None
     check_request_id(request.request_id)

@@ -57,7 +57,7 @@ def refuse_own_unknown_fields(message: Message, path: str = "") -> None:
 
 
 def _refuse_many_labels(request: Message) -> None:
-    """Before anything copies them: the time that takes grows faster than their number."""
+    """Refuses too many labels before anything copies them: copying takes more than linear time."""
     holders: list[tuple[str, Any]] = [
         (field.name, value) for field, value in request.ListFields() if field.name in ("job", "filter")
     ]

@@ -78,7 +78,7 @@ def check_node_id(node_id: int, field: str = "id") -> None:
 
 
 def check_node_address(address: str, field: str = "address") -> None:
-    """Where everybody reaches a node. Raises InvalidField."""
+    """Checks a node's public address. Raises InvalidField."""
     host, _, port = address.rpartition(":")
     if not _HOST.fullmatch(host) or not (port.isascii() and port.isdigit()) or not 1 <= int(port) <= _PORT_MAX:
         raise InvalidField("must be host:port", field=field)
@@ -87,7 +87,7 @@ def check_node_address(address: str, field: str = "address") -> None:
 
 
 def check_text(text: str, max_length: int, field: str) -> None:
-    """For names that people choose freely; may be empty. Raises InvalidField."""
+    """Checks a freely chosen name, which may be empty. Raises InvalidField."""
     if len(text) > max_length:
         raise InvalidField(
             f"{len(text)} characters are too many; at most {max_length} are allowed", field=field, limit=str(max_length)
@@ -213,7 +213,7 @@ def milliseconds(duration: Duration) -> int:
 
 
 def span_text(span_ms: int) -> str:
-    """For people: in the largest unit that it is a whole number of."""
+    """A duration in words, in the largest unit that divides it."""
     for unit_ms, unit in (
         (limits.YEAR_MS, "year"),
         (limits.DAY_MS, "day"),

@@ -46,12 +46,12 @@ class Backups:
                 version=known.version,
                 level=level_of_copy(copy),
             )
-            # On the loop: the file has just been written, so a piece costs well under a millisecond.
+            # The file has just been written, so a piece costs the loop well under a millisecond.
             for piece in backup_chunks(header, copy):
                 yield piece
         finally:
             try:
-                # On a thread: that of a large state takes seconds, in which this node would hear no worker.
+                # Deleting a large copy takes seconds. It runs on a thread, so that this node still hears its workers.
                 await _to_its_end(lambda: copy.unlink(missing_ok=True))
             finally:
                 self._receiver = ""

@@ -142,10 +142,10 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
 
     async def Backup(self, request: cluster_pb2.BackupRequest, context: RpcContext) -> None:  # type: ignore[override]
         if request.without_quorum:
-            # Also of a node that was never filled to the end: there may be none that knows more.
+            # Even a node that was never filled to the end may answer: no other may know more.
             await self._gate.wait_known(job_pb2.ReadOptions(min_index=self._core.machine.applied_index), context)
         else:
-            # All that any node has confirmed before this call.
+            # The backup holds every change that any node confirmed before this call.
             await self._gate.wait_readable(job_pb2.ReadOptions(linearizable=True), context)
         # Headers go first: gRPC sends no refusal while a first message is taking them along.
         await context.send_initial_metadata(())

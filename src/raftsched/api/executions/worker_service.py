@@ -82,7 +82,7 @@ class WorkerService(worker_pb2_grpc.WorkerServiceServicer):
             async with asyncio.timeout(HELLO_TIMEOUT_S):
                 first = await context.read()
         except TimeoutError:
-            # Not a violation of the protocol: workers take that for an answer and end.
+            # A late hello is no violation of the protocol, which would make the worker end.
             raise HelloTimeout from None
         if first is END_OF_STREAM:
             return

@@ -62,7 +62,7 @@ class JobLifecycle:
                 return job_pb2.UpdateJobResponse(job=stored, index=self._gate.answered_index)
             update = await self._update(stored, request, record.row.scheduled_for_ms)
             if update is None and carried_out_once is None:
-                # Also when it is a repetition that has become this since.
+                # A repeated request ends here too, if the job is already as it asks.
                 return job_pb2.UpdateJobResponse(job=stored, index=self._gate.answered_index)
             if update is None:
                 # The request is recorded, or a late copy of it would undo others' changes.

@@ -246,7 +246,7 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
             else self._first_difference(jobs, conflict.job_ids)
         )
         if difference is None:
-            # Such as the start of an interval, which is not stored.
+            # The difference lies in a value that is not stored, such as the start of an interval.
             return IdempotencyConflict(field="request_id", first_job_id=first_id)
         number, names = difference
         where = ", ".join(names)
@@ -295,7 +295,7 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
 
 
 async def _take_turns(number: int) -> None:
-    """For each of many: lets the event loop do something else now and then."""
+    """Called for each of many items, and lets the event loop do something else now and then."""
     if number % _BULK_TURN == _BULK_TURN - 1:
         await asyncio.sleep(0)
 

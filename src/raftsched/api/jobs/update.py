@@ -145,7 +145,7 @@ def _checked_names(request: job_pb2.UpdateJobRequest) -> list[str]:
 
 
 def _is_same_interval(stored: job_pb2.Job, wanted: job_pb2.Job) -> bool:
-    """Without a start it goes on from where it is. That a cron schedule is the same, the state machine notices."""
+    """An interval without a start keeps its phase. The state machine itself notices an unchanged cron schedule."""
     if stored.WhichOneof("schedule") != "interval" or wanted.WhichOneof("schedule") != "interval":
         return False
     if wanted.interval.HasField("start"):

@@ -19,7 +19,7 @@ AROUND = job_pb2.JITTER_MODE_AROUND
 
 
 def check_window(job: job_pb2.Job, schedule: command_pb2.NewSchedule, now_ms: int) -> None:
-    """For a jitter AROUND the coming ticks of a schedule. Raises InvalidField."""
+    """Checks a jitter AROUND against the schedule's coming ticks. Raises InvalidField."""
     every_ms = command_pb2.Schedule.FromString(schedule.schedule).every_ms
     _check_gap(job, every_ms or _shortest_gap_ms([tick_ms for tick_ms in schedule.ticks_ms if tick_ms > now_ms]))
 

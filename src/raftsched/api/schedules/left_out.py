@@ -67,7 +67,7 @@ def with_left_out(
 
 
 def _over_ms(job: JobRecord) -> int:
-    """From then on nothing is scheduled; of a pause the resumption will tell."""
+    """The time from which nothing is scheduled. A pause's ticks are recorded at the resume."""
     if job.row.state == rows.JOB_CANCELLED:
         return job.row.cancelled_ms
     if job.row.state == rows.JOB_COMPLETED:

@@ -38,7 +38,7 @@ CronKey = tuple[bytes, str, str]
 
 
 def no_calendar(_namespace: str, _name: str) -> bytes | None:
-    """Where none are at hand."""
+    """The FindCalendar of a caller that has no calendars at hand."""
     return None
 
 
@@ -138,7 +138,7 @@ def uses_calendars(jobs: Iterable[job_pb2.Job]) -> bool:
 
 
 def leaves_out(jobs: Iterable[job_pb2.Job]) -> bool:
-    """Then a search for ticks may look at many in vain, for a second or more: not on the event loop."""
+    """Whether ticks are left out. A search for ticks may then take a second, too long for the event loop."""
     return any(job.cron.exclude or job.cron.calendars for job in jobs)
 
 

@@ -90,6 +90,6 @@ def _answer(connection: Connection, nodes: Sequence[NodeStatus], told: str, *mor
         print_json({"nodes": [document(one) for one in nodes]})
         return
     click.echo(told)
-    # Not always whether they are connected: the node that was removed may have answered, which has lost them all.
+    # Connections are not always shown: the answer may come from the removed node, which has lost them all.
     rows = ((one.id, one.address, str(one.role).lower(), *(getattr(one, name) for name in more)) for one in nodes)
     print_table(("node", "address", "role", *more), rows, empty="", title="\nnodes")

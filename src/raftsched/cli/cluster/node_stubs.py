@@ -44,5 +44,5 @@ def cluster_stub(address: str, credentials: grpc.ChannelCredentials | None) -> I
         try:
             yield ClusterServiceStub(channel)
         except grpc.RpcError as failure:
-            # It answers as the asyncio client's error does.
+            # This error has the same methods as the asyncio client's.
             raise from_rpc(cast("grpc.aio.AioRpcError", failure)) from None

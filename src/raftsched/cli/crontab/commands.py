@@ -222,7 +222,7 @@ def _register(client: SyncClient, planned: PlannedJob, *, sync: bool) -> Line:
     try:
         return _line(planned, "registered", client.create_spec(planned.spec))
     except NameTaken:
-        # By another import at the same time.
+        # Another import has created the job meanwhile.
         return _compared(planned, client.get_by_name(planned.name, linearizable=True))
 
 

@@ -98,7 +98,7 @@ def plan(crontab: Crontab, options: ImportOptions) -> tuple[list[PlannedJob], li
 
 
 def next_runs(job: PlannedJob, now_ms: int, count: int) -> list[datetime]:
-    """Its next times, by the same rules as the cluster's."""
+    """The job's next times, by the same rules as the cluster's."""
     ticks_ms = ticks_after(CronSchedule((job.entry.expression,), job.time_zone), now_ms, count=count)
     return [datetime.fromtimestamp(tick_ms / 1000, UTC) for tick_ms in ticks_ms]
 

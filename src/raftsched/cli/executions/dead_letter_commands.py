@@ -92,7 +92,7 @@ def _replay_each(client: SyncClient, letters: Sequence[Execution]) -> tuple[list
             if error.reason not in _REFUSALS or number not in jobs:
                 raise
             reason = error.violations[0].description if error.violations else error.message
-            # All of its job at once: there may be thousands.
+            # All dead letters of the job are judged at once: there may be thousands.
             is_over = _is_over(client, jobs[number])
             refused |= {one: reason for one in waiting if one == number or (is_over and jobs[one] == jobs[number])}
             waiting = [one for one in waiting if one not in refused]

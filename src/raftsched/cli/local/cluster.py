@@ -100,7 +100,7 @@ class LocalCluster:
             answer = self._probe.status(self.addresses[number])
         except RaftschedError:
             return None
-        # It may have been another process that got the port.
+        # Another process may have got the port.
         return answer if answer.cluster_id == self._cluster_id else None
 
     def statuses(self) -> dict[int, ClusterStatus]:

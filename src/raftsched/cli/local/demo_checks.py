@@ -83,7 +83,7 @@ def once_checks(ids: Sequence[int], jobs: Sequence[Job], runs: Sequence[Run]) ->
         Check(
             "once-jobs that the workers wrote down",
             str(len(ids)),
-            # Not a fault: at least once is the promise.
+            # A second attempt is no fault: the promise is at least once.
             _count_and_missing(set(ran), ids) + (f", {again} of them once more after the kill" if again else ""),
             set(ran) == set(ids),
         ),

@@ -75,7 +75,7 @@ class Child:
             self._running().send_signal(signal.SIGTERM)
 
     def wait(self, deadline: float) -> int | None:
-        """Its exit status; None when it still runs at `deadline` (time.monotonic)."""
+        """The child's exit status; None when the child still runs at `deadline` (time.monotonic)."""
         try:
             return self._running().wait(max(0.0, deadline - time.monotonic()))
         except subprocess.TimeoutExpired:
@@ -104,7 +104,7 @@ def end_children(children: Sequence[Child], grace_s: float) -> list[str]:
             child.kill()
             complaints.append(f"{child.name} did not drain within {grace_s:.0f} s and was killed; see {child.log_path}")
         elif status not in (0, -signal.SIGTERM):
-            # By that signal ends who had not begun to listen for it, and had nothing to drain.
+            # A child that SIGTERM ends had not begun to listen for it, and had nothing to drain.
             complaints.append(f"{child.name} ended with {describe_status(status)}; see {child.log_path}")
     return complaints
 

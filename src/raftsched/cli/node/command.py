@@ -142,7 +142,7 @@ def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options
             advice = f"have the other nodes rebuild this one: raftsched repair --data {config.data_dir}, then start it "
             advice += "again (docs/operating/damage.md)"
             if isinstance(error, ImpossibleState):
-                # All nodes that meet it are alike: then their disks are not to blame, and nobody could rebuild them.
+                # If all nodes meet the same fault, their disks are not to blame, and no node could rebuild them.
                 advice += (
                     ". If the other nodes stop with the same error, the cause is not damage: leave all folders "
                     "unchanged"

@@ -153,7 +153,7 @@ def failure_of(error: errors.RaftschedError, nodes: Sequence[str] = ()) -> Failu
             f"execution or stop it (raftsched execution cancel {execution}), then try again"
         )
     if error.request_id and _takes_request_id():
-        # Without it the command is another one each time, and would run a job twice.
+        # Without the request id each repeat is a new command, and would run a job twice.
         advice = advice.replace("repeat the command", f"repeat it with --request-id {error.request_id}")
     return Failure(message, exit_code=exit_code, reason=error.reason, field=error.field, advice=advice)
 

@@ -43,7 +43,7 @@ class _Asked:
         self.request = request
         self.size = request.ByteSize()
         self.deadline_s = deadline_s
-        # Why it has no answer though it was sent with others: it may be carried out all the same.
+        # The error of the joint call that left this create unanswered. The create may be carried out all the same.
         self.error: RaftschedError | None = None
         # None: it is to go by itself.
         self.answer: asyncio.Future[Any] = loop.create_future()

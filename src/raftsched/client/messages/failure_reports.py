@@ -31,8 +31,7 @@ _tracebacks: dict[tuple[int, ...], tuple[str, list[CodeType]]] = {}
 
 
 class Report(NamedTuple):
-    """How a handler ended that did not return. `classes` are the names of its error's class and of those that it
-    derives from; with `snooze` it was no failure."""
+    """The end of a handler that did not return. `classes` names its error's class and bases; `snooze` is no failure."""
 
     error: str
     permanent: bool = False

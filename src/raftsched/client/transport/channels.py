@@ -46,7 +46,7 @@ _LAST_ATTEMPT_S = 1.0
 _SIT_OUT_S = 1.0
 _LONGEST_SIT_OUT_S = 30.0
 _PROBE_S = 0.5
-# More silences than that change nothing; many calls at once soon make thousands, and 2.0**1024 is no number.
+# Silences are counted up to this number: many calls at once soon make thousands, and 2.0**1024 is no number.
 _MOST_SILENCES = 10
 # A connection that has answered no call for so long is replaced when a call on it times out.
 _SUSPECT_AFTER_S = 1.0

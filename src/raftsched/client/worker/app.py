@@ -31,7 +31,7 @@ F = TypeVar("F", bound=Callable[[Any, Any], Any] | Callable[[Any], Any])
 
 # How long the process waits at its end for work that coroutines have given to threads.
 _THREADS_TIMEOUT_S = 2.0
-# And for coroutines that have not ended though they were cancelled.
+# The same wait, for coroutines that have not ended though they were cancelled.
 _TASKS_TIMEOUT_S = 1.0
 # A stopping worker names this many of its running handlers.
 _MOST_NAMED = 5

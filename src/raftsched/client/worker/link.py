@@ -181,7 +181,7 @@ class Link:
             raise SessionOver("the node welcomed another one")
         stream.session = self.session
         self._unanswered = 0
-        # From now on: a node of another cluster among the addresses would end the session for all.
+        # Later streams name this cluster. Otherwise a node of another cluster would end the session for all.
         self._cluster_id = welcome.cluster_id
         fields = {"session": welcome.session, "node": welcome.node, "node_address": stream.address}
         logger.info("connected to node %d, session %d", welcome.node, welcome.session, extra=fields)
@@ -245,7 +245,7 @@ class Link:
             self.failed.set_result(error)
 
     def found_other_cluster(self, stream: NodeStream) -> None:
-        """By mistake among the addresses, or in the place of this worker's: restored from a backup, say."""
+        """Handles a node of another cluster: a wrong address, or a cluster that was restored from a backup."""
         session = self.session
         is_held = session is not None and not session.lapsed
         is_gone = time.monotonic() - self._connected_s > _CLUSTER_GONE_AFTER_S
@@ -295,7 +295,7 @@ class Link:
         self._opened.clear()
         logger.error("session %d is lost: stopping its handlers", session.id, extra={"session": session.id})
         session.end()
-        # They all belong to that session; the first to connect again opens a new one.
+        # All streams belong to that session; the first to connect again opens a new one.
         for stream in self._streams:
             stream.abort()
 
@@ -397,7 +397,7 @@ class Link:
             await asyncio.sleep(max(min(wait_s, session.patience_s), _SHORTEST_SLEEP_S))
 
     def _send_heartbeat(self, session: Session) -> None:
-        """On each stream in turn, so that each proves now and then that it is alive; first on those that are."""
+        """Uses each stream in turn, live ones first, so that each proves now and then that it is alive."""
         streams = [stream for stream in self._streams if stream.usable]
         if self._unanswered >= _MOST_UNANSWERED and time.monotonic() >= session.in_danger_at_s:
             # Pings do not show this: a load balancer answers them for a node that hangs.

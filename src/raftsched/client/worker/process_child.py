@@ -31,7 +31,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """An execution to run. `loggers` comes with the first run of each handler, whose module is imported then."""
+    """An execution to run. `loggers` comes with the first call of each handler, whose module is imported then."""
 
     function: Callable[..., Any]
     batch: bytes
@@ -61,7 +61,7 @@ class Answer:
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """The end of a run. A handler that returned has no report."""
+    """The end of an attempt. A handler that returned has no report."""
 
     report: Report | None = None
     result: bytes = b""
@@ -70,7 +70,7 @@ class Outcome:
 
 
 class _Pipe:
-    """Shares the pipe among a handler's threads. The worker reads it only during a run, and forks must not write."""
+    """Shares the pipe among a handler's threads. The worker reads it only during an attempt; forks must not write."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
@@ -157,7 +157,7 @@ def _outcome(run: Run, pipe: _Pipe) -> Outcome:
     block = Block(worker_pb2.LeaseBatch.FromString(run.batch), received_ms=run.received_ms)
     block.calls = pipe
     context = Context(block, 0, run.started_ms)
-    # A copy, so that context variables do not leak into the next run.
+    # A copy, so that context variables do not leak into the next attempt.
     variables = contextvars.copy_context()
     variables.run(current_execution.set, context)
     try:

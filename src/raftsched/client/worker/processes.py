@@ -183,8 +183,8 @@ class _Child:
 
 def _kill_group(process: BaseProcess) -> None:
     if process.pid is not None:
-        # There is none yet while the process begins, and nothing that it could have started. Once it has ended, all
-        # that is left may be another user's.
+        # A process that is still starting has no group yet, and no children. After its end, the group's remaining
+        # members may be another user's.
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.killpg(process.pid, signal.SIGKILL)
     process.kill()

@@ -39,7 +39,7 @@ _LEAST_STOCK = 128
 _MOST_BLOCKERS = 1_000
 # A handler that goes on for so long after it was stopped is told of.
 _STUCK_AFTER_S = 60.0
-# Where all slots are lost to such handlers for so long, the worker ends: a new process can work again.
+# If such handlers hold all slots for so long, the worker ends: a new process can work again.
 _HOPELESS_AFTER_S = 600.0
 # How long handlers that were told to end may take to do so when the worker closes.
 _CLOSE_TIMEOUT_S = 2.0
@@ -58,7 +58,7 @@ class Running:
 
 
 class EventLoopBlocked(PlainFailure):
-    """The execution's last run has blocked the worker's event loop until its lease was lost."""
+    """The execution's last attempt has blocked the worker's event loop until its lease was lost."""
 
 
 # (execution id, attempt) of the handler that the event loop is running.
@@ -77,7 +77,7 @@ class Watcher(Protocol):
         """Stops and drops everything if the leases have ended while the machine was suspended."""
 
     def all_stuck(self, handlers: str) -> None:
-        """Nothing will begin any more: handlers of these names were stopped, do not end, and hold every slot."""
+        """Whether nothing can begin: handlers of these names were stopped, do not end, and hold every slot."""
 
 
 class _Runner:
@@ -237,7 +237,7 @@ class RunnerPool:
             runner.reported = False
 
     async def wait_idle(self) -> None:
-        """Until nothing runs or waits."""
+        """Waits until no handler runs and no execution waits."""
         await self._idle.wait()
 
     async def close(self) -> None:
@@ -250,7 +250,7 @@ class RunnerPool:
         self._processes.close()
         tasks = [runner.task for runner in self._runners if runner.task is not None]
         for task in tasks:
-            # Only once: the next would end the cleanup that the first has begun.
+            # A task is cancelled only once: a second cancel would end the cleanup that the first has begun.
             if not task.cancelling():
                 task.cancel()
         if tasks:
@@ -425,7 +425,7 @@ class RunnerPool:
     def _failed(self, runner: _Runner, context: Context, error: BaseException, ended_ms: int) -> None:
         block, index = runner.block, runner.index
         if self._closing and isinstance(error, asyncio.CancelledError | GeneratorExit):
-            # Not the handler's doing: the event loop is being shut down. The session gives the execution back.
+            # The handler is not to blame: the event loop is being shut down. The session gives the execution back.
             context.mark_stopped(StopReason.SHUTDOWN)
             return
         report = report_of(error)

@@ -162,7 +162,7 @@ class Session:
         """Begins the leased executions."""
         self.notice_sleep()
         if self.lapsed or not batch.execution_ids:
-            # Not held, so the next heartbeat gives it back.
+            # The lease is not held, so the next heartbeat gives it back.
             return
         block = HeldBlock(
             batch,

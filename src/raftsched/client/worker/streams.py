@@ -151,7 +151,7 @@ class NodeStream:
             self._call.cancel()
 
     async def wait_ended(self) -> None:
-        """Until the present connection is over."""
+        """Waits until the present connection is over."""
         await self._ended.wait()
 
     async def run(self) -> None:
@@ -203,7 +203,7 @@ class NodeStream:
         try:
             # A stream that still connects must not keep the others from opening the session.
             await call.wait_for_connection()
-            # Only now: cancelling the call would not end that wait.
+            # The call is published only now: cancelling it would not end the wait above.
             self._call = call
             await self._shake_hands(call)
             writer = asyncio.create_task(self._write(call))

@@ -128,7 +128,7 @@ def _stop_waiting(context: ApplyContext, number: int, job_row: bytes, job: rows.
     if job.schedule and job.state != rows.JOB_COMPLETED:
         schedule = context.catalog.schedule(job_row[rows.JOB_SCHEDULE])
         context.ticks.use(schedule, -1)
-        # Also while it is paused, where it has such a row.
+        # A paused job may have such a row too.
         is_starved = context.writer.delete(context.tables.starved, keys.starved(job.schedule, number))
         timetable = context.ticks.timetable(schedule)
         tick_number = catch_up.number_beside_table(context, timetable, job_key, job.scheduled_for_ms)

@@ -129,7 +129,7 @@ def _keeps_payload(context: ApplyContext, execution_row: bytes) -> bool:
 def _settle(
     context: ApplyContext, execution_key: bytes, execution_row: bytes, old: rows.ExecutionRow, replayed_as: int
 ) -> None:
-    """It waits no longer."""
+    """Marks the dead letter as no longer waiting."""
     context.executions.put(
         execution_key, rows.changed_execution(execution_row, replayed_as=replayed_as), same_state=True
     )

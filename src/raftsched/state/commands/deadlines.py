@@ -25,7 +25,7 @@ LOOK_AGAIN_MS = 500
 
 
 def next_deadline_ms(context: ApplyContext) -> int | None:
-    """When Tick has something to do; no session, and no run, ends before the floor that a new leader set."""
+    """When Tick has something to do; no session, and no attempt, ends before the floor that a new leader set."""
     times = []
     expiry_ms = _first_ms(context, keys.SESSION_EXPIRY)
     if expiry_ms is not None:

@@ -108,7 +108,7 @@ def _is_over(job_row: bytes) -> bool:
 
 
 def _ended(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> bytes:
-    """Its row, once it stands in no index any more."""
+    """The execution's row, once it stands in no index any more."""
     if execution_row[_STATUS] not in IS_TERMINAL:
         # Behind more executions than were looked at.
         revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)

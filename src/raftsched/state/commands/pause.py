@@ -120,7 +120,7 @@ def _count(context: ApplyContext, job_key: bytes, status: ExecutionState) -> Non
         return
     job_row = context.writer.get(context.tables.jobs, job_key)
     if job_row is None:
-        # It is deleted, and this ran behind a long history.
+        # The job is deleted, and this execution ran behind a long history.
         return
     before = context.writer.get(context.tables.extras, counted)
     failures = 1 + (keys.unpack_small_id(before) if before is not None else 0)

@@ -126,7 +126,7 @@ def _restamp(
         return
     is_paused = job_row[rows.JOB_STATE] == rows.JOB_PAUSED
     if is_paused and context.writer.get(context.tables.starved, job_row[rows.JOB_SCHEDULE] + job_key) is not None:
-        # It has had that tick, and is given its next one with all that have starved.
+        # The job has had that tick, and gets its next one with the other starved jobs.
         return
     # The job's own tick is the bound: a skipped trigger may be later.
     had_ms = max(after_ms, min(last_had_ms(context, job_key, job_row), waits_for_ms - 1))

@@ -217,7 +217,7 @@ def _look_at_executions(context: ApplyContext, rules: _Rules, start: bytes, limi
     for execution_key, execution_row in zip(execution_keys, execution_rows, strict=True):
         job_row = jobs.get(execution_row[rows.EXECUTION_JOB])
         if job_row is None:
-            # Its deletion goes through its history, and removes this as well.
+            # The job's deletion goes through its history, and removes this as well.
             continue
         if not is_finished(execution_row) or not _is_past(
             context, rules, oldest_kept, execution_key, execution_row, job_row
@@ -317,7 +317,7 @@ def _must_wait(
         is_passing = context.level >= levels.LEVEL_3
         before = earlier_row[rows.EXECUTION_PREVIOUS]
         if not count:
-            # Only now, since hardly any execution comes after a dead letter.
+            # This is read only now, since hardly any execution comes after a dead letter.
             before = _passed_until(context, passed, execution_key) or before
     # The next pass looks at the executions behind these.
     context.writer.put(context.tables.extras, passed, execution_key + before)
@@ -325,7 +325,7 @@ def _must_wait(
 
 
 def _passed_until(context: ApplyContext, passed: bytes, execution_key: bytes) -> bytes:
-    """Where the pass before this one ended its search behind this execution; b"" if it did not make one."""
+    """The key at which the last pass ended its search behind this execution; b"" if it made none."""
     value = context.writer.get(context.tables.extras, passed)
     return value[keys.ID_BYTES :] if value is not None and value.startswith(execution_key) else b""
 

@@ -48,13 +48,13 @@ def apply_extend_ticks(context: ApplyContext, command: command_pb2.ExtendTicks) 
     look_at_starved(context, schedule)
     _stamp(context, schedule, STAMP_AT_ONCE)
     if not context.rewind.phase:
-        # Else jobs that the sweep has yet to reach need the ticks since the rewind.
+        # Otherwise jobs that the sweep has yet to reach need the ticks since the rewind.
         _trim(context, schedule)
     return Done()
 
 
 def look_at_starved(context: ApplyContext, schedule: Schedule) -> None:
-    """Its starved jobs may have a next tick now, or will never have one: stamp_some goes through them."""
+    """Has stamp_some visit the schedule's starved jobs, which may have a next tick now, or will never have one."""
     context.writer.put(context.tables.meta, meta_keys.meta_stamping(schedule.id), keys.pack_id(0))
 
 
@@ -84,7 +84,7 @@ def _stamp(context: ApplyContext, schedule: Schedule, limit: int) -> int:
     rest = found.pop()[keys.STARVED_JOB] if len(found) > limit else None
     if found:
         _stamp_jobs(context, schedule, found)
-    # After that, which asks for the starved jobs of a schedule that has ended to be looked at: they have been.
+    # This comes last: the step above asks for a look at an ended schedule's starved jobs, which has just been made.
     if rest is not None:
         writer.put(tables.meta, place, rest)
     else:

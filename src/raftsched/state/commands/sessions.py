@@ -43,7 +43,7 @@ def apply_open_session(context: ApplyContext, command: command_pb2.OpenSession) 
 
 
 def apply_close_session(context: ApplyContext, command: command_pb2.CloseSession) -> Done:
-    """Nothing if it is over already. One that holds very much is over once Tick has ended the rest of its leases."""
+    """Does nothing to a closed session. A session that holds very much is over once Tick has ended its leases."""
     if command.session in context.sessions:
         end(context, command.session, Budget(context.writer), crashed=False)
     return Done()
@@ -80,7 +80,7 @@ def end(context: ApplyContext, session: int, budget: Budget, *, crashed: bool = 
     crashed_with = _crashed_with(context, session) if crashed else 0
     for key in lease_blocks.of_session(context, session):
         if budget.is_spent:
-            # Its worker may still renew it.
+            # The worker may still renew the session.
             context.effects.leases_ended += lost
             _expire_now(context, session)
             return

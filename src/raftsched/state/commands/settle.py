@@ -24,7 +24,7 @@ from raftsched.store.executions.groups import Group
 MAX_EXECUTIONS = 20_000
 
 _STATUS = rows.EXECUTION_STATUS
-# With status and token of that name the event was applied before.
+# One of these states, under the same token, means that the event was applied before.
 _STARTED_BEFORE = {int(ExecutionState.RUNNING), int(ExecutionState.SUCCEEDED)}
 _PENDING = int(ExecutionState.PENDING)
 

@@ -64,7 +64,7 @@ def apply_update_job(context: ApplyContext, command: command_pb2.UpdateJob) -> J
         since = keys.extra(job_key, keys.EXTRA_SCHEDULED_SINCE)
         context.writer.put(context.tables.extras, since, keys.pack_id(settled_ms))
     if was_completed and changes_schedule:
-        # It begins anew.
+        # The count begins anew.
         context.writer.delete(context.tables.extras, keys.extra(job_key, keys.EXTRA_RUNS))
         _take_name(context, job_key, job_row, profile.message.namespace)
     return JobChanged(command.job)
@@ -279,7 +279,7 @@ def _change_profile(
     if changed == job_row:
         return job_row
     is_paced = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_PACED)) is not None
-    # Where catch-up has put it, it stays, as long as the job is one that is caught up with at a pace.
+    # The job stays where catch-up has put it, as long as its policy catches up at a pace.
     paces = profile.message.catch_up == job_pb2.CATCH_UP_POLICY_ALL and profile.message.catch_up_interval_ms > 0
     is_misplaced = not paces if is_paced else _jitter(before) != _jitter(profile)
     moves = not is_rescheduled and job_row[rows.JOB_STATE] == rows.JOB_WAITING and is_misplaced
@@ -349,7 +349,7 @@ def _change_schedule(
             if due_ms <= after_ms:
                 due_ms = next_interval_tick(pending.schedule.every_ms, due_ms, after_ms)
             if pending.schedule.end_ms and due_ms >= pending.schedule.end_ms:
-                # It has come too late for any tick: the job is completed as one whose ticks have run out.
+                # The update has come too late for any tick: the job is completed as one whose ticks have run out.
                 due_ms, state = after_ms, rows.JOB_STARVED
         else:
             first_ms = context.ticks.timetable(pending.schedule).after(after_ms)

@@ -62,7 +62,7 @@ def _read_range(
             return found, total, None
         inside = read if read[-1][0] < end else [(key, value) for key, value in read if key < end]
         totals = list(accumulate((due.count_of(value) for _, value in inside), initial=total))
-        # Without those after the row with which the limit is reached.
+        # The rows after the one that reaches the limit are left out.
         used = min(bisect_left(totals, limit), len(inside))
         found += inside[:used]
         total = totals[used]

@@ -39,7 +39,7 @@ class CrewLanes:
         self._with_views: set[bytes] = set()
 
     def change(self, prefix: bytes, changes: Iterable[tuple[bytes, int]]) -> None:
-        """So many executions more are ready in each of these lanes of a queue, or in each so many fewer."""
+        """Adds ready executions to these lanes of a queue, or removes them from each."""
         queue = self._queues.get(prefix) or self._queues.setdefault(prefix, _Queue())
         if queue.views:
             changes = list(changes)

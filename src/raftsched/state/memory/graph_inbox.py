@@ -24,7 +24,7 @@ class GraphWork:
         return self._next == 1
 
     def add(self, work: Work) -> None:
-        """At the end."""
+        """Appends to the list."""
         self._writer.put(self._table, keys.graph_work(self._next), work.pack())
         self._next += 1
 
@@ -71,7 +71,7 @@ class GraphWork:
         self._writer.delete(self._table, key)
         cursor = self._writer.cursor(self._table)
         if not cursor.set_range(keys.graph_work(1)) or not cursor.key().startswith(keys.NO_JOB):
-            # So that the numbers, too, follow from the store alone.
+            # The numbers start anew, so that they too follow from the store alone.
             self._next = 1
 
     def look_again(self) -> None:

@@ -67,7 +67,7 @@ class Tree:
             prefixes = emptied
 
     def change_open(self, share: bytes, by: int) -> None:
-        """So many executions more, or fewer, are in lanes of that share that are not parked."""
+        """Changes the count of executions in the share's lanes that are not parked."""
         if share in self.open_by_share:
             add_count(self.open_by_share, share, by)
         if share not in self._parked:

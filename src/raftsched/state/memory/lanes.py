@@ -19,8 +19,8 @@ from raftsched.state.memory.lane_trees import PARENT_BYTES, LimitedTree, Tree, a
 from raftsched.state.memory.limits import handler_slot, key_slot
 from raftsched.store.queues import lane_keys
 
-# So many executions of a lane that are ready are plenty: there is no hurry to have more of it. It is more than all
-# nodes together fire for one lane when workers have enough, so that where there is one lane none is ever full.
+# A lane with so many ready executions is full: there is no hurry to fire more of it. The number exceeds all nodes'
+# firing for one lane while workers have enough, so a lane that is alone is never full.
 FULL = 24_000
 # Lanes that such a limit holds back one by one; when there are more, they get a tree of their own.
 MANY = 64
@@ -229,7 +229,7 @@ class Lanes:
     def shut(self, slot: int, until_ms: int | None) -> None:
         """Leaves out all lanes that have been gathered, which the limit at `slot` holds back."""
         self._limited[slot].is_shut = True
-        # Its queues are asked when somebody wants to know: there may be very many.
+        # The limit's queues are looked up on demand: there may be very many.
         self._refill(slot, until_ms, (b"",))
 
     @property
@@ -351,7 +351,7 @@ def _limits_of(lane: bytes) -> list[tuple[int, int]]:
 
 
 def _around(parts: Sequence[bytes], last: bytes, *, inclusive: bool) -> Iterator[tuple[bool, bytes]]:
-    """All of them once, beginning after the last one served, or with it; and whether they come before it by key."""
+    """Yields each part once, from the last one served round, and whether it comes before that one by key."""
     start = bisect_left(parts, last) if inclusive else bisect_right(parts, last)
     for at in range(start, len(parts)):
         yield False, parts[at]

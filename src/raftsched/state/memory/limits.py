@@ -52,7 +52,7 @@ def slot_of_row(key: bytes, row: limit_rows.LimitRow) -> int:
 
 
 def slots_of(profile: Profile) -> tuple[int, ...]:
-    """Everything that an execution counts for."""
+    """The slots that an execution counts for."""
     slots = (_QUEUE | profile.queue, _TENANT | profile.tenant, _HANDLER | profile.handler)
     return (*slots, _KEY | profile.concurrency_key) if profile.concurrency_key else slots
 
@@ -163,7 +163,7 @@ class Limits:
         )
 
     def began(self, profiles: Mapping[int, int], now_ms: int) -> None:
-        """So many executions of these profiles have been leased."""
+        """Counts new leases, by profile."""
         self._count(slots := self._by_slot(profiles), 1)
         rated = {slot for slot in slots if (row := self.find(slot)) is not None and row.rate} if self._limits else ()
         if not rated:
@@ -176,7 +176,7 @@ class Limits:
                     self.put(slot, key, replace(row, content=content, at_ms=now_ms))
 
     def ended(self, profiles: Mapping[int, int]) -> list[int]:
-        """So many executions of these profiles are no longer leased. Returns the slots of limits that have more room.
+        """Counts ended leases, by profile. Returns the slots of limits that have more room.
 
         A mere rate is not among them: every worker would ask it in vain.
         """

@@ -83,7 +83,7 @@ class MixedLanes:
         return [(execution, lane) for lane in lanes if lane.startswith(queue) for execution in self.of(lane)[:1]]
 
     def oldest(self, amounts: Mapping[bytes, int]) -> list[int]:
-        """So many executions of each of these lanes. Raises ImpossibleState when a lane has too few."""
+        """The oldest executions of each of these lanes. Raises ImpossibleState when a lane has too few."""
         ids, found = self._ids, array("Q")
         for lane, amount in amounts.items():
             found += ids[lane][:amount]

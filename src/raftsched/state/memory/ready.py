@@ -288,7 +288,7 @@ class ReadyLanes:
             return turn
 
     def _count(self, queue: bytes, lanes: Iterable[bytes], changes: Collection[int]) -> None:
-        """So many executions more, or fewer, are ready in these lanes of a queue."""
+        """Changes the counts of ready executions in these lanes of a queue."""
         self._crew_lanes.change(queue, zip(lanes, changes, strict=True))
         name = self._catalog.queue_name(lane_keys.lane_queue(queue))
         self.by_queue[name] = self.by_queue.get(name, 0) + sum(changes)

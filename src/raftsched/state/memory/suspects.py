@@ -16,7 +16,7 @@ from raftsched.store.executions.table import Executions
 from raftsched.store.queues import lane_keys
 from raftsched.store.writer import Writer
 
-# The run that decides goes only to a worker that was heard so lately: one that is dead already would prove nothing.
+# The deciding attempt goes only to a worker that was heard so lately: a dead worker would prove nothing.
 HEARD_WITHIN_MS = 1_000
 # The only worker of its kind is not emptied for a suspect while it holds an older lease, which may never end.
 LONG_RUN_MS = 60_000

@@ -35,7 +35,7 @@ class TableRules:
         return meta_rows.TickTableRow.unpack(value) if value is not None else meta_rows.TickTableRow()
 
     def write(self, schedule: Schedule, row: meta_rows.TickTableRow) -> None:
-        """For a schedule in use."""
+        """Stores the versions of a schedule in use."""
         self._writer.put(self._tables.meta, meta_keys.meta_tick_table(schedule.id), row.pack())
         self._note(schedule, row)
 

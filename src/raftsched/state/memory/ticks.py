@@ -278,7 +278,7 @@ class Timetable:
         return self._after[time_ms]
 
     def has_ended(self) -> bool:
-        """For a time without a tick after it: whether there is none, rather than none known yet."""
+        """Whether the schedule has no later tick, rather than none known yet."""
         if self._has_ended is None:
             self._has_ended = self._tables.has_ended(self._whole)
         return self._has_ended
@@ -309,10 +309,7 @@ class Timetable:
         return latest_ms, before_ms, latest_number - number
 
     def back(self, tick_ms: int, steps: int) -> int:
-        """So many ticks before this one, which for cron is in the table.
-
-        The first one before which the table lacks some, when that is later.
-        """
+        """The tick so many before this one, which for cron is in the table. The search stops at a gap in the table."""
         if self._every_ms:
             return tick_ms - steps * self._every_ms
         if (tick_ms, steps) not in self._back:

@@ -100,7 +100,7 @@ def list_skipped(view: View, job: int, *, after_ms: int | None, limit: int) -> P
 
 
 def execution_record(view: View, execution: int, execution_row: bytes, workers: dict[int, str]) -> ExecutionRecord:
-    """From its row. `workers` remembers the names of workers by session."""
+    """Decodes an execution's row. `workers` remembers the names of workers by session."""
     row = rows.ExecutionRow.unpack(execution_row)
     if row.session and row.session not in workers:
         session = view.get(view.tables.sessions, keys.pack_id(row.session))

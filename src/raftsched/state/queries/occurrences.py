@@ -29,7 +29,7 @@ _LOOKED_BACK = 100
 # Executions of other causes stand in an index beside the schedule's chain.
 _OF_SCHEDULE = (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE)
 _SCHEDULED_FOR = rows.EXECUTION_SCHEDULED_FOR
-# At the same time an execution says more than the queue, and that more than a skip.
+# For one scheduled time, an execution says more than the queue, and the queue more than a skip.
 _EXECUTION, _QUEUED, _SKIPPED = range(3)
 
 
@@ -46,7 +46,7 @@ class OccurrenceRecord:
 
 
 class OccurrencePosition(NamedTuple):
-    """Where a page ended: the next has times before this one, and walks along the chain from there (0: nowhere)."""
+    """A page's end. The next page has earlier times, and walks along the chain from there (0: nowhere)."""
 
     before_ms: int
     execution: int

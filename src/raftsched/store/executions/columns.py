@@ -151,7 +151,7 @@ class Segment:
         )
 
     def with_state(self, state: bytes, times: bytes) -> "Segment":
-        """In another state; `times` has a value for each, or one for all."""
+        """The segment in another state; `times` has a value for each, or one for all."""
         return Segment(
             self.first,
             self.count,
@@ -319,7 +319,7 @@ def _join_column(pieces: Sequence[tuple[bytes, int]], width: int) -> bytes:
 
 
 def first(one: Segment) -> int:
-    """To sort by."""
+    """A key for sorting segments."""
     return one.first
 
 

@@ -272,7 +272,7 @@ class Executions(ExecutionReader):
         self.put_groups([columns.of_row(keys.unpack_id(number), row)], same_state=same_state)
 
     def put_many(self, numbers: Sequence[bytes], rows: Sequence[bytes], *, same_state: bool = False) -> None:
-        """In any order; of one that is named twice the last row counts."""
+        """Writes rows in any order. If an execution is named twice, its last row counts."""
         by_id = dict(zip(id_columns.unpack_ids(b"".join(numbers)), rows, strict=True))
         before = self._writer.written_rows
         self.put_groups([columns.of_row(number, by_id[number]) for number in sorted(by_id)], same_state=same_state)

@@ -37,7 +37,7 @@ META_RECLAIM_ASIDE = b"reclaim_aside"
 META_RECLAIMED_UNTIL = b"reclaimed_until"
 # The least age, and whether there is a number of executions, that a profile asks for.
 META_RETENTION = b"retention"
-# Where the search for jobs goes on that wait for a tick which their schedule has no more.
+# The position of the search for jobs that wait for a tick which their schedule has lost.
 META_RESTAMPING = b"restamping"
 # With a schedule's id: its ticks later than this (u64) have changed.
 META_RESTAMP_AFTER = b"restamp_after"

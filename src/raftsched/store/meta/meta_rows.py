@@ -34,7 +34,7 @@ class StateRow:
     applied_term: int = 0
     now_ms: int = 0
     digest: bytes = bytes(16)
-    # No session ends, and no run times out, before this.
+    # No session ends, and no attempt times out, before this.
     session_floor_ms: int = 0
     # The newest id given of each kind; for jobs, executions and sessions also how many there ever were.
     jobs: int = 0

@@ -42,7 +42,7 @@ def repair_lease(context: ApplyContext, key: bytes, value: bytes) -> None:
     for timeout_ms in block.run_timeouts_ms:
         deadline = keys.deadline(keys.RUN_TIMEOUT, block.leased_ms + timeout_ms, *keys.unpack_pair(key))
         context.writer.delete(context.tables.deadlines, deadline)
-        # Also if it was reached: it may have been put off, by the wrong clock, until its worker is heard.
+        # A timeout that was reached moves too: the wrong clock may have put it off until its worker is heard.
         deadline = keys.deadline(keys.RUN_TIMEOUT, leased_ms + timeout_ms, *keys.unpack_pair(key))
         context.writer.put(context.tables.deadlines, deadline, keys.pack_id(timeout_ms))
     if not excess_ms:

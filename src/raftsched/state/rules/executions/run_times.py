@@ -1,6 +1,6 @@
-"""Keeps a worker's clock out of the records: from level 2 on, a run lies between its lease and its report.
+"""Keeps a worker's clock out of the records: from level 2 on, an attempt lies between its lease and its report.
 
-Times outside that span move into it together, so the run keeps the length that its worker measured.
+Times outside that span move into it together, so the attempt keeps the length that its worker measured.
 """
 
 import struct
@@ -29,14 +29,15 @@ def bounded(context: ApplyContext, leased_ms: int, started_ms: int, ended_ms: in
 
 
 def is_reported_late(context: ApplyContext, ended_ms: int) -> bool:
-    """Whether `before_backoff` moves a run that ended then."""
+    """Whether `before_backoff` moves an attempt that ended then."""
     return context.level >= levels.LEVEL_2 and context.now_ms - ended_ms > _LATE_REPORT_MS
 
 
 def before_backoff(context: ApplyContext, execution_row: bytes) -> bytes:
-    """Moves a run that was reported very late up to now, when its backoff begins. The list of attempts keeps its times.
+    """Moves a very late attempt up to now, when its backoff begins. The list of attempts keeps its times.
 
-    The clock may have jumped ahead since the run, and a rewind tells by the row's end which clock a backoff went by.
+    The clock may have jumped ahead since the attempt, and a rewind tells by the row's end which clock a backoff went
+    by.
     """
     ended_ms = rows.number_at(execution_row, rows.EXECUTION_ENDED_MS)
     if not is_reported_late(context, ended_ms):

@@ -1,4 +1,4 @@
-"""Where in the due index a job waits for its next occurrence."""
+"""The place in the due index where a job waits for its next occurrence."""
 
 from collections.abc import Sequence
 
@@ -21,18 +21,18 @@ def key_of(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
 
 
 def put(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
-    """For a job that is to wait for the time in its row."""
+    """Enters a job for the time in its row."""
     kind = rows.DUE_TICK if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE else rows.DUE_FIRST
     due.put(context, key_of(context, job_key, job_row), kind)
 
 
 def remove(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
-    """For a job that waits. Raises ImpossibleState when it is not in the index."""
+    """Removes a waiting job. Raises ImpossibleState when it is not in the index."""
     remove_many(context, [(job_key, job_row)])
 
 
 def remove_many(context: ApplyContext, jobs: Sequence[tuple[bytes, bytes]]) -> None:
-    """For jobs (keys and rows) that wait. Raises ImpossibleState when one is not in the index."""
+    """Removes waiting jobs (keys and rows). Raises ImpossibleState when one is not in the index."""
     removed = due.remove_named(context, [key_of(context, job_key, job_row) for job_key, job_row in jobs])
     if len(removed) != len(jobs):
         named = ", ".join(str(keys.unpack_id(job_key)) for job_key, _ in jobs[:_NAMED_IN_ERROR])
@@ -42,5 +42,5 @@ def remove_many(context: ApplyContext, jobs: Sequence[tuple[bytes, bytes]]) -> N
 
 
 def is_there(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
-    """For a job that waits: while Fire works on it, it is not."""
+    """Whether a waiting job is in the index. It is not while Fire works on it."""
     return due.is_there(context, key_of(context, job_key, job_row))

@@ -141,7 +141,7 @@ def _stamped(job_rows: Sequence[bytes], state: bytes, executions: bytes, tick: b
     """The rows in another state, each with its newest execution and, if given, the tick that all wait for."""
     width, count = rows.JOB.size, len(job_rows)
     if count == 1 or len(job_rows[0]) != width or len(joined := bytearray(b"".join(job_rows))) != width * count:
-        # Some have names or labels, or the job is alone.
+        # Some jobs have names or labels, or the job is alone.
         after = _AFTER_TICK if tick else _AFTER_LAST
         return [
             state + execution_key + tick + job_row[after]

@@ -24,9 +24,9 @@ def fire_job(context: ApplyContext, job_key: bytes) -> None:
 
 
 def fire_jobs(context: ApplyContext, job_keys: Iterable[bytes], budget: Budget) -> int:
-    """For jobs that wait, and whose due rows have been removed since their time has come.
+    """Fires waiting jobs whose due rows have been taken.
 
-    Ends when the budget is spent, after one at least; how many were fired.
+    Stops when the budget is spent, after one job at least, and returns the number fired.
     """
     fired = 0
     # Shared, since finding where a long catch-up begins is the same for all jobs of a schedule.

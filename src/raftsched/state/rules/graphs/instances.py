@@ -453,7 +453,7 @@ def _lacks_an_upstream(context: ApplyContext, waiting: _Waiting, instance_ms: in
 
 
 def _has_ended_well(context: ApplyContext, execution_row: bytes) -> bool:
-    """By the execution itself, or the replay of it that came last."""
+    """Judges by the execution itself, or by its last replay."""
     execution = rows.ExecutionRow.unpack(execution_row)
     while execution.replayed_as:
         found = context.executions.get(keys.pack_id(execution.replayed_as))

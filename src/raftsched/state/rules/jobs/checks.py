@@ -173,7 +173,7 @@ def _check_each(column: Sequence[int], is_right: Callable[[int], bool], problem:
 
 
 def _interval_end_ms(new: command_pb2.NewSchedule) -> int:
-    """From then on an interval does not tick; of a cron schedule its ticks say that."""
+    """The time from which an interval does not tick. A cron schedule's ticks show its end."""
     schedule = command_pb2.Schedule.FromString(new.schedule)
     return schedule.end_ms if schedule.every_ms and schedule.end_ms else keys.MAX_MS
 

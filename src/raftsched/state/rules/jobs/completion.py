@@ -7,7 +7,7 @@ from raftsched.v1 import event_pb2
 
 
 def complete(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
-    """For a recurring job that stands in neither due nor starved; its row as it is then written."""
+    """Completes a recurring job that stands in neither due nor starved, and returns its new row."""
     context.ticks.use(context.catalog.schedule(job_row[rows.JOB_SCHEDULE]), -1)
     catch_up.caught_up(context, job_key, job_row)
     job_row = rows.changed_job(job_row, state=rows.JOB_COMPLETED)

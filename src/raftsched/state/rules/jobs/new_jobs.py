@@ -37,7 +37,7 @@ def tick_table(rules: command_pb2.TickRules, *, is_final: bool = False) -> meta_
 def intern_profiles(
     context: ApplyContext, jobs: JobColumns, command: command_pb2.CreateJobs, profiles: Profiles
 ) -> dict[int, Profile]:
-    """By their numbers in the command, those that jobs have."""
+    """Interns the profiles that jobs use, and returns them by their numbers in the command."""
     used = sorted(set(jobs.profiles))
     return {at: context.catalog.intern_profile(command.profiles[at], profiles[at]) for at in used}
 

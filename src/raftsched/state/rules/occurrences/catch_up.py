@@ -46,7 +46,7 @@ def plan(
         # Later ticks could neither run nor be counted once this one has run.
         fire_ms = timetable.after(tick_ms)
         if fire_ms is not None and fire_ms > until_ms:
-            # It has come, but by its jitter the job is due later: until then it waits for that one.
+            # The tick has come, but its jitter makes the job due later: until then the job waits for that tick.
             return Plan(1 + forgotten, fire_ms - SECOND_MS, number, None, latest_ms, is_cut_off)
     oldest_ms = _oldest_ms(profile, until_ms)
     if latest_ms < oldest_ms or (_never_after_pause(profile) and _was_paused(context, profile, job_key, latest_ms)):

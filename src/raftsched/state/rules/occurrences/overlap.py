@@ -34,9 +34,9 @@ class Start:
     """The fate of an occurrence; `job_row` is the job's row as it is now."""
 
     execution_key: bytes | None
-    # It waits in the job's overlap queue.
+    # The occurrence waits in the job's overlap queue.
     queued: bool
-    # It was recorded as skipped.
+    # The occurrence was recorded as skipped.
     skipped: bool
     job_row: bytes
 

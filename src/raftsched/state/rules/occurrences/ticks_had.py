@@ -27,7 +27,7 @@ def settled_until_ms(context: ApplyContext, job_key: bytes, job_row: bytes) -> i
     if is_starved or job_row[rows.JOB_STATE] == rows.JOB_COMPLETED:
         return scheduled_for_ms
     until_ms = max(now_ms, last_had_ms(context, job_key, job_row))
-    # Not for an interval, whose first tick may be of any time.
+    # An interval is exempt: its first tick may be of any time.
     before_ms = None if schedule.every_ms else context.ticks.timetable(schedule).before(scheduled_for_ms)
     return max(until_ms, before_ms or 0)
 

@@ -91,7 +91,7 @@ def remove(context: ApplyContext, job_key: bytes, execution_key: bytes) -> bool:
 
 
 def track(context: ApplyContext, job_key: bytes) -> None:
-    """From now on, until none of its executions is unfinished, this job is kept track of whatever its profile says."""
+    """Tracks this job, whatever its profile says, until none of its executions is unfinished."""
     if job_key not in context.tracked:
         context.writer.put(context.tables.meta, meta_keys.META_TRACKED + job_key, b"")
         context.tracked.add(job_key)

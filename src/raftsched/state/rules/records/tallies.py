@@ -126,7 +126,7 @@ def stale(context: ApplyContext, execution_ids: Iterable[int]) -> None:
 def _finished(context: ApplyContext, source: Source, outcome: str, length_ms: int, count: int) -> None:
     labels = source.handler, source.queue, outcome
     context.tally.finished.of(labels, context.now_ms).add(count)
-    # A worker that does not tell the start sends 0, so the run seems to have begun in 1970.
+    # A worker that does not tell the start sends 0, so the attempt seems to have begun in 1970.
     if 0 <= length_ms < context.now_ms // 2:
         context.tally.durations.of(labels, context.now_ms).observe(length_ms / 1000, count)
 

@@ -19,7 +19,7 @@ def oldest_kept(context: ApplyContext, job_key: bytes) -> int:
 
 
 class OldestKept:
-    """For one command, which may look at `steps` executions for this."""
+    """Finds jobs' oldest kept executions for one command, which may look at `steps` executions."""
 
     def __init__(self, context: ApplyContext, steps: int) -> None:
         self._context = context
@@ -43,7 +43,7 @@ class OldestKept:
         key = keys.extra(job_key, keys.EXTRA_RETENTION)
         value = self._context.writer.get(self._context.tables.extras, key)
         oldest, seen, position, counted, kept = (0,) * 5
-        # Without the last number, by which a change of the setting is noticed, it was written by an earlier version.
+        # An earlier version's row lacks the last number, by which a change of the setting is noticed.
         if value is not None and len(value) == _ROW.size:
             oldest, seen, position, counted, kept = _ROW.unpack(value)
         if self.is_spent:
