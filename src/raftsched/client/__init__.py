@@ -114,7 +114,7 @@ from raftsched.client.forecasts import (
 from raftsched.client.messages.failure_reports import PlainFailure
 from raftsched.client.messages.filters import DeadLetterFilter, ExecutionFilter, JobFilter
 from raftsched.client.outcomes import PermanentError, RetryAfter, Snooze
-from raftsched.client.queues import Queue, QueueRates
+from raftsched.client.queues import Queue, QueueHistoryStep, QueueOutlook, QueueRates
 from raftsched.client.runs import Run, RunOutcome
 from raftsched.client.schedules import Calendar, CalendarRule, CalendarUse, FoldPolicy, GapPolicy
 from raftsched.client.searches import FailureGroup, Failures, JobOrder
@@ -292,7 +292,9 @@ __all__ = [
     "PermanentError",
     "PlainFailure",
     "Queue",
+    "QueueHistoryStep",
     "QueueNotFound",
+    "QueueOutlook",
     "QueueRates",
     "QueueStatus",
     "RaftschedError",

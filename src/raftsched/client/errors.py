@@ -16,7 +16,7 @@ from raftsched.v1 import job_pb2
 
 # Where gRPC carries google.rpc.Status.
 # The last release that added methods.
-_NEWEST_CALLS = "0.2.0"
+_NEWEST_CALLS = "0.3.0"
 _DETAILS_KEY = "grpc-status-details-bin"
 _EXPRESSIONS = ("expression", "more_expressions", "exclude")
 _NEW_CRON_FORMS = (

@@ -1,7 +1,7 @@
 """A queue, with its counts and rates."""
 
 from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 
 from raftsched.client.messages.fields import optional_time, span_value
 from raftsched.v1 import queue_pb2
@@ -33,6 +33,59 @@ class Queue:
     pause_time: datetime | None
     paused_by: str
     pause_note: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class QueueHistoryStep:
+    """A queue in one step of time. Waits and durations are None if none was measured."""
+
+    start_time: datetime
+    length: timedelta
+    succeeded: int
+    # Attempts that failed or timed out.
+    failed: int
+    # From an execution's due time to its first lease.
+    mean_wait: timedelta | None
+    longest_wait: timedelta | None
+    mean_duration: timedelta | None
+    longest_duration: timedelta | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class QueueOutlook:
+    """A queue's work that is not due yet. A partial count stopped early, so the true number may be larger."""
+
+    # Executions that wait for the end of their backoff.
+    retrying: int
+    # Jobs whose next run lies ahead.
+    scheduled: int
+    retrying_is_partial: bool
+    scheduled_is_partial: bool
+
+
+def history_values(history: queue_pb2.GetQueueHistoryResponse) -> list[QueueHistoryStep]:
+    return [
+        QueueHistoryStep(
+            start_time=step.start_time.ToDatetime(UTC),
+            length=span_value(history.step_length),
+            succeeded=step.succeeded,
+            failed=step.failed,
+            mean_wait=span_value(step.mean_wait) if step.HasField("mean_wait") else None,
+            longest_wait=span_value(step.longest_wait) if step.HasField("longest_wait") else None,
+            mean_duration=span_value(step.mean_duration) if step.HasField("mean_duration") else None,
+            longest_duration=span_value(step.longest_duration) if step.HasField("longest_duration") else None,
+        )
+        for step in history.steps
+    ]
+
+
+def outlook_value(outlook: queue_pb2.GetQueueOutlookResponse) -> QueueOutlook:
+    return QueueOutlook(
+        retrying=outlook.retrying,
+        scheduled=outlook.scheduled,
+        retrying_is_partial=outlook.retrying_is_partial,
+        scheduled_is_partial=outlook.scheduled_is_partial,
+    )
 
 
 def rates_value(rates: queue_pb2.QueueRates) -> QueueRates:

@@ -139,6 +139,8 @@ class SyncClient:
     explain_queue = _blocking(Client.explain_queue)
     queues = _iterating(Client.queues)
     get_queue = _blocking(Client.get_queue)
+    queue_history = _blocking(Client.queue_history)
+    queue_outlook = _blocking(Client.queue_outlook)
     pause_queue = _blocking(Client.pause_queue)
     resume_queue = _blocking(Client.resume_queue)
     workers = _iterating(Client.workers)

@@ -30,6 +30,7 @@ from raftsched.node.outside import Outside
 from raftsched.node.readiness import Readiness
 from raftsched.node.reports import ReportSchedule
 from raftsched.node.status_warnings import warnings_of
+from raftsched.node.timings_pump import TimingsPump
 from raftsched.node.upgrade import Upgrade
 from raftsched.node.verification import Verifications
 from raftsched.node.verify_timer import VerifyTimer
@@ -157,6 +158,7 @@ class Engine:
             alarm_after_s=config.upgrade_alarm_after_ms / 1000,
         )
         self._alerts = AlertPump(config, self.machine, self.submit, self.clock, self.view, self.disk_watch.refusal)
+        self._timings = TimingsPump(self.machine, self.submit, first_batch=first_request)
         self._clock_keeper = ClockKeeper(self.clock, self.machine, self.replica)
         self._reports = ReportSchedule(
             config.node_id, leader=lambda: self.replica.leader_id, send_alone=outside.transport.send_report
@@ -195,6 +197,7 @@ class Engine:
         self._transport.flush()
         waits = [LONGEST_WAIT_S, self._upgrade.step(now_s), self._clock_keeper.step(now_s), self._alerts.step(now_s)]
         waits.append(self._readiness.step(now_s))
+        self._timings.step(now_s, is_draining=self._draining)
         if self.replica.is_leader:
             self._verify_timer.step(now_s)
             waits += self._bulk_pump.step(now_s), self._duties.step(self._live_nodes(now_s))
@@ -274,6 +277,9 @@ class Engine:
             # A lease that an earlier process of this node took may have reached a worker: its heartbeats tell.
             if not self._pending.resolve(request, result) and self._pending.is_of_this_process(request):
                 self._give_back_orphan(result)
+        if effects.results and not self._pending.is_of_this_process(effects.results[-1][0]):
+            # An earlier life of this node may have proposed the timings of this entry.
+            self.machine.tally.timings.take()
         self.lease_pump.applied(own=any(not isinstance(result, Leased) for _, result in effects.results))
         for ended in effects.leases_ended:
             self._listener.lease_ended(ended)

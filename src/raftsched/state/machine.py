@@ -40,7 +40,7 @@ from raftsched.state.results import Effects, Rejected, Result
 from raftsched.state.rules.alerts.immediate import raise_and_resolve
 from raftsched.state.rules.firing import due, due_lanes
 from raftsched.state.rules.graphs import work_list
-from raftsched.state.rules.records import audit, census
+from raftsched.state.rules.records import audit, census, queue_history
 from raftsched.state.rules.requests import pinned_names, request_ids
 from raftsched.store import keys, rows
 from raftsched.store.environment import DAMAGE, Store, View
@@ -134,6 +134,8 @@ class Machine:
             self._apply_command(command, effects)
         if not context.graph.is_empty:
             self._advance_graphs()
+        if context.queues.outcomes:
+            queue_history.count_outcomes(context)
         if context.feed.changes:
             census.follow_changes(context)
             raise_and_resolve(context)

@@ -107,6 +107,7 @@ class Tables:
     feed: lmdb._Database
     alerts: lmdb._Database
     mixed_runs: lmdb._Database
+    queue_history: lmdb._Database
 
 
 TABLE_NAMES = tuple(field.name for field in fields(Tables))

@@ -92,6 +92,64 @@ class GetQueueResponse(_message.Message):
     index: int
     def __init__(self, queue: _Optional[_Union[QueueStatus, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
 
+class GetQueueHistoryRequest(_message.Message):
+    __slots__ = ("name", "read")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    READ_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    read: _job_pb2.ReadOptions
+    def __init__(self, name: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
+
+class GetQueueHistoryResponse(_message.Message):
+    __slots__ = ("steps", "step_length", "index")
+    STEPS_FIELD_NUMBER: _ClassVar[int]
+    STEP_LENGTH_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    steps: _containers.RepeatedCompositeFieldContainer[QueueHistoryStep]
+    step_length: _duration_pb2.Duration
+    index: int
+    def __init__(self, steps: _Optional[_Iterable[_Union[QueueHistoryStep, _Mapping]]] = ..., step_length: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
+
+class QueueHistoryStep(_message.Message):
+    __slots__ = ("start_time", "succeeded", "failed", "mean_wait", "longest_wait", "mean_duration", "longest_duration")
+    START_TIME_FIELD_NUMBER: _ClassVar[int]
+    SUCCEEDED_FIELD_NUMBER: _ClassVar[int]
+    FAILED_FIELD_NUMBER: _ClassVar[int]
+    MEAN_WAIT_FIELD_NUMBER: _ClassVar[int]
+    LONGEST_WAIT_FIELD_NUMBER: _ClassVar[int]
+    MEAN_DURATION_FIELD_NUMBER: _ClassVar[int]
+    LONGEST_DURATION_FIELD_NUMBER: _ClassVar[int]
+    start_time: _timestamp_pb2.Timestamp
+    succeeded: int
+    failed: int
+    mean_wait: _duration_pb2.Duration
+    longest_wait: _duration_pb2.Duration
+    mean_duration: _duration_pb2.Duration
+    longest_duration: _duration_pb2.Duration
+    def __init__(self, start_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., succeeded: _Optional[int] = ..., failed: _Optional[int] = ..., mean_wait: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., longest_wait: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., mean_duration: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., longest_duration: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+
+class GetQueueOutlookRequest(_message.Message):
+    __slots__ = ("name", "read")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    READ_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    read: _job_pb2.ReadOptions
+    def __init__(self, name: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
+
+class GetQueueOutlookResponse(_message.Message):
+    __slots__ = ("retrying", "scheduled", "retrying_is_partial", "scheduled_is_partial", "index")
+    RETRYING_FIELD_NUMBER: _ClassVar[int]
+    SCHEDULED_FIELD_NUMBER: _ClassVar[int]
+    RETRYING_IS_PARTIAL_FIELD_NUMBER: _ClassVar[int]
+    SCHEDULED_IS_PARTIAL_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    retrying: int
+    scheduled: int
+    retrying_is_partial: bool
+    scheduled_is_partial: bool
+    index: int
+    def __init__(self, retrying: _Optional[int] = ..., scheduled: _Optional[int] = ..., retrying_is_partial: _Optional[bool] = ..., scheduled_is_partial: _Optional[bool] = ..., index: _Optional[int] = ...) -> None: ...
+
 class PauseQueueRequest(_message.Message):
     __slots__ = ("name", "note", "request_id")
     NAME_FIELD_NUMBER: _ClassVar[int]

@@ -46,6 +46,16 @@ class QueueServiceStub:
                 request_serializer=raftsched_dot_v1_dot_queue__pb2.GetQueueRequest.SerializeToString,
                 response_deserializer=raftsched_dot_v1_dot_queue__pb2.GetQueueResponse.FromString,
                 _registered_method=True)
+        self.GetQueueHistory = channel.unary_unary(
+                '/raftsched.v1.QueueService/GetQueueHistory',
+                request_serializer=raftsched_dot_v1_dot_queue__pb2.GetQueueHistoryRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_queue__pb2.GetQueueHistoryResponse.FromString,
+                _registered_method=True)
+        self.GetQueueOutlook = channel.unary_unary(
+                '/raftsched.v1.QueueService/GetQueueOutlook',
+                request_serializer=raftsched_dot_v1_dot_queue__pb2.GetQueueOutlookRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_queue__pb2.GetQueueOutlookResponse.FromString,
+                _registered_method=True)
         self.PauseQueue = channel.unary_unary(
                 '/raftsched.v1.QueueService/PauseQueue',
                 request_serializer=raftsched_dot_v1_dot_queue__pb2.PauseQueueRequest.SerializeToString,
@@ -77,6 +87,20 @@ class QueueServiceServicer:
 
     def GetQueue(self, request, context):
         """Fails with NOT_FOUND if nothing names the queue.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetQueueHistory(self, request, context):
+        """Returns a queue's successes, failures, waits and durations of the last 24 hours. Needs level 3. Since 0.3.0.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetQueueOutlook(self, request, context):
+        """Counts a queue's work that is not due yet. Costs up to 0.1 s. Since 0.3.0.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -116,6 +140,16 @@ def add_QueueServiceServicer_to_server(servicer, server):
                     servicer.GetQueue,
                     request_deserializer=raftsched_dot_v1_dot_queue__pb2.GetQueueRequest.FromString,
                     response_serializer=raftsched_dot_v1_dot_queue__pb2.GetQueueResponse.SerializeToString,
+            ),
+            'GetQueueHistory': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetQueueHistory,
+                    request_deserializer=raftsched_dot_v1_dot_queue__pb2.GetQueueHistoryRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_queue__pb2.GetQueueHistoryResponse.SerializeToString,
+            ),
+            'GetQueueOutlook': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetQueueOutlook,
+                    request_deserializer=raftsched_dot_v1_dot_queue__pb2.GetQueueOutlookRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_queue__pb2.GetQueueOutlookResponse.SerializeToString,
             ),
             'PauseQueue': grpc.unary_unary_rpc_method_handler(
                     servicer.PauseQueue,
@@ -189,6 +223,60 @@ class QueueService:
             '/raftsched.v1.QueueService/GetQueue',
             raftsched_dot_v1_dot_queue__pb2.GetQueueRequest.SerializeToString,
             raftsched_dot_v1_dot_queue__pb2.GetQueueResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetQueueHistory(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.QueueService/GetQueueHistory',
+            raftsched_dot_v1_dot_queue__pb2.GetQueueHistoryRequest.SerializeToString,
+            raftsched_dot_v1_dot_queue__pb2.GetQueueHistoryResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetQueueOutlook(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.QueueService/GetQueueOutlook',
+            raftsched_dot_v1_dot_queue__pb2.GetQueueOutlookRequest.SerializeToString,
+            raftsched_dot_v1_dot_queue__pb2.GetQueueOutlookResponse.FromString,
             options,
             channel_credentials,
             insecure,

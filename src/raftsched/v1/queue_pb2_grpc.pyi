@@ -39,6 +39,10 @@ class QueueServiceStub:
     """Lists queues in order of name. A page may be short or empty and still have a next_page_token."""
     GetQueue: _grpc.UnaryUnaryMultiCallable[_queue_pb2.GetQueueRequest, _queue_pb2.GetQueueResponse]
     """Fails with NOT_FOUND if nothing names the queue."""
+    GetQueueHistory: _grpc.UnaryUnaryMultiCallable[_queue_pb2.GetQueueHistoryRequest, _queue_pb2.GetQueueHistoryResponse]
+    """Returns a queue's successes, failures, waits and durations of the last 24 hours. Needs level 3. Since 0.3.0."""
+    GetQueueOutlook: _grpc.UnaryUnaryMultiCallable[_queue_pb2.GetQueueOutlookRequest, _queue_pb2.GetQueueOutlookResponse]
+    """Counts a queue's work that is not due yet. Costs up to 0.1 s. Since 0.3.0."""
     PauseQueue: _grpc.UnaryUnaryMultiCallable[_queue_pb2.PauseQueueRequest, _queue_pb2.PauseQueueResponse]
     """Stops leasing from a queue. Its jobs still fire, and leased executions go on. Safe to repeat; a new note replaces
     the old note. Fails with NOT_FOUND if nothing names the queue.
@@ -59,6 +63,10 @@ class QueueServiceAsyncStub(QueueServiceStub):
     """Lists queues in order of name. A page may be short or empty and still have a next_page_token."""
     GetQueue: _aio.UnaryUnaryMultiCallable[_queue_pb2.GetQueueRequest, _queue_pb2.GetQueueResponse]  # type: ignore[assignment]
     """Fails with NOT_FOUND if nothing names the queue."""
+    GetQueueHistory: _aio.UnaryUnaryMultiCallable[_queue_pb2.GetQueueHistoryRequest, _queue_pb2.GetQueueHistoryResponse]  # type: ignore[assignment]
+    """Returns a queue's successes, failures, waits and durations of the last 24 hours. Needs level 3. Since 0.3.0."""
+    GetQueueOutlook: _aio.UnaryUnaryMultiCallable[_queue_pb2.GetQueueOutlookRequest, _queue_pb2.GetQueueOutlookResponse]  # type: ignore[assignment]
+    """Counts a queue's work that is not due yet. Costs up to 0.1 s. Since 0.3.0."""
     PauseQueue: _aio.UnaryUnaryMultiCallable[_queue_pb2.PauseQueueRequest, _queue_pb2.PauseQueueResponse]  # type: ignore[assignment]
     """Stops leasing from a queue. Its jobs still fire, and leased executions go on. Safe to repeat; a new note replaces
     the old note. Fails with NOT_FOUND if nothing names the queue.
@@ -88,6 +96,22 @@ class QueueServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_queue_pb2.GetQueueResponse, _abc.Awaitable[_queue_pb2.GetQueueResponse]]:
         """Fails with NOT_FOUND if nothing names the queue."""
+
+    @_abc_1.abstractmethod
+    def GetQueueHistory(
+        self,
+        request: _queue_pb2.GetQueueHistoryRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_queue_pb2.GetQueueHistoryResponse, _abc.Awaitable[_queue_pb2.GetQueueHistoryResponse]]:
+        """Returns a queue's successes, failures, waits and durations of the last 24 hours. Needs level 3. Since 0.3.0."""
+
+    @_abc_1.abstractmethod
+    def GetQueueOutlook(
+        self,
+        request: _queue_pb2.GetQueueOutlookRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_queue_pb2.GetQueueOutlookResponse, _abc.Awaitable[_queue_pb2.GetQueueOutlookResponse]]:
+        """Counts a queue's work that is not due yet. Costs up to 0.1 s. Since 0.3.0."""
 
     @_abc_1.abstractmethod
     def PauseQueue(

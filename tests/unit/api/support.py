@@ -213,10 +213,11 @@ class LocalCore:
         block = command_pb2.LeasedBlock(token=leased.token, executions=id_columns.pack_ids(leased.executions))
         self.apply(command_pb2.Command(started=command_pb2.Started(blocks=[block], started_ms=self.now_ms)))
 
-    def succeed(self, leased: Leased) -> None:
+    def succeed(self, leased: Leased, started_ms: int = 0) -> None:
         times = id_columns.pack_ids([self.now_ms] * len(leased.executions))
+        starts = id_columns.pack_ids([started_ms or self.now_ms] * len(leased.executions))
         block = command_pb2.CompletedBlock(
-            token=leased.token, executions=id_columns.pack_ids(leased.executions), started_ms=times, ended_ms=times
+            token=leased.token, executions=id_columns.pack_ids(leased.executions), started_ms=starts, ended_ms=times
         )
         self.apply(command_pb2.Command(ack=command_pb2.Ack(blocks=[block])))
 

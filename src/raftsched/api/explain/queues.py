@@ -33,7 +33,7 @@ def explain_queue(scene: Scene, name: str) -> list[Explanation]:
         return [say("FIRE_BACKLOG", summary, "add workers if this lasts: jobs fire oldest first", "schedule load")]
     if stats.running:
         return [say("RUNNING", f"nothing waits in the queue {name}, with {stats.running:,} running on {workers}")]
-    return [say("IDLE", f"the queue {name} has {workers} and nothing to run")]
+    return [say("IDLE", f"the queue {name} has {workers} and nothing to run right now")]
 
 
 def _examples(scene: Scene, name: str) -> list[ExecutionRecord]:

@@ -50,6 +50,8 @@ ROUTES = (
     Route("POST", "/api/bulk-actions/{id}:cancel", "Bulk.CancelBulkAction"),
     Route("GET", "/api/queues", "Queue.ListQueues"),
     Route("GET", "/api/queues/{name}", "Queue.GetQueue"),
+    Route("GET", "/api/queues/{name}/history", "Queue.GetQueueHistory"),
+    Route("GET", "/api/queues/{name}/outlook", "Queue.GetQueueOutlook"),
     Route("POST", "/api/queues/{name}:pause", "Queue.PauseQueue"),
     Route("POST", "/api/queues/{name}:resume", "Queue.ResumeQueue"),
     Route("GET", "/api/workers", "Queue.ListWorkers"),

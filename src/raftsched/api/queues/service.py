@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable, Sequence
 from heapq import nsmallest
+from itertools import starmap
 
 from raftsched.api.calls.grpc_types import RpcContext
 from raftsched.api.calls.level_wait import require_level
@@ -19,8 +20,12 @@ from raftsched.state.memory.queue_meters import Flow
 from raftsched.state.memory.queues import QueueStats
 from raftsched.state.queries.backlogs import queue_figures
 from raftsched.state.queries.cluster import get_worker
+from raftsched.state.queries.outlook import count_retrying, count_scheduled
 from raftsched.state.queries.pages import PAGE_MAX_BYTES
+from raftsched.state.queries.queue_history import queue_history
 from raftsched.state.queries.queues import list_queues
+from raftsched.store.environment import View
+from raftsched.store.queues.history_rows import STEP_MS, Figures
 from raftsched.v1 import queue_pb2, queue_pb2_grpc
 
 
@@ -58,11 +63,48 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
         check_queue(request.name, "name")
         await self._gate.wait_readable(request.read, context)
         with self._core.store.read() as view:
-            if not self._core.machine.queues.exists(view, request.name):
-                raise QueueNotFound(field="name", queue=request.name)
+            self._check_exists(view, request.name)
             index = view.state().applied_index
         queue = await self._status(request.name, afresh=request.read.linearizable)
         return queue_pb2.GetQueueResponse(queue=queue, index=index)
+
+    async def GetQueueHistory(
+        self, request: queue_pb2.GetQueueHistoryRequest, context: RpcContext
+    ) -> queue_pb2.GetQueueHistoryResponse:
+        check_queue(request.name, "name")
+        await require_level(levels.LEVEL_3, self._gate, context, "name")
+
+        def look(view: View) -> queue_pb2.GetQueueHistoryResponse:
+            steps = queue_history(view, request.name, self._now_ms())
+            # A history outlives the last job of its queue.
+            if not any(map(any, steps.values())):
+                self._check_exists(view, request.name)
+            return queue_pb2.GetQueueHistoryResponse(
+                steps=starmap(_step_message, steps.items()),
+                step_length=duration(STEP_MS),
+                index=view.state().applied_index,
+            )
+
+        return await self._gate.read(look, request.read, context)
+
+    async def GetQueueOutlook(
+        self, request: queue_pb2.GetQueueOutlookRequest, context: RpcContext
+    ) -> queue_pb2.GetQueueOutlookResponse:
+        check_queue(request.name, "name")
+
+        def look(view: View) -> queue_pb2.GetQueueOutlookResponse:
+            self._check_exists(view, request.name)
+            retrying = count_retrying(view, request.name)
+            scheduled = count_scheduled(view, request.name, self._now_ms())
+            return queue_pb2.GetQueueOutlookResponse(
+                retrying=retrying.number,
+                retrying_is_partial=retrying.is_partial,
+                scheduled=scheduled.number,
+                scheduled_is_partial=scheduled.is_partial,
+                index=view.state().applied_index,
+            )
+
+        return await self._gate.read(look, request.read, context)
 
     async def PauseQueue(
         self, request: queue_pb2.PauseQueueRequest, context: RpcContext
@@ -112,6 +154,10 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
                     size_bytes += response.workers[-1].ByteSize()
         return response
 
+    def _check_exists(self, view: View, name: str) -> None:
+        if not self._core.machine.queues.exists(view, name):
+            raise QueueNotFound(field="name", queue=name)
+
     def _now_ms(self) -> int:
         return max(self._wall_ms(), self._core.machine.now_ms)
 
@@ -139,6 +185,18 @@ class QueueService(queue_pb2_grpc.QueueServiceServicer):
                 pause_time=timestamp(pause.paused_ms), paused_by=pause.paused_by, note=pause.note
             ),
         )
+
+
+def _step_message(start_ms: int, one: Figures) -> queue_pb2.QueueHistoryStep:
+    return queue_pb2.QueueHistoryStep(
+        start_time=timestamp(start_ms),
+        succeeded=one.succeeded,
+        failed=one.failed,
+        mean_wait=duration(round(one.wait_sum_ms / one.waits)) if one.waits else None,
+        longest_wait=duration(one.longest_wait_ms) if one.waits else None,
+        mean_duration=duration(round(one.duration_sum_ms / one.durations)) if one.durations else None,
+        longest_duration=duration(one.longest_duration_ms) if one.durations else None,
+    )
 
 
 def rates_message(per_s: Sequence[float]) -> queue_pb2.QueueRates:

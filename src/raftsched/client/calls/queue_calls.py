@@ -6,7 +6,7 @@ from raftsched.client.calls.part import ClientPart
 from raftsched.client.cluster_values import WorkerStatus
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import build
-from raftsched.client.queues import Queue, queue_value
+from raftsched.client.queues import Queue, QueueHistoryStep, QueueOutlook, history_values, outlook_value, queue_value
 from raftsched.v1 import queue_pb2
 
 
@@ -25,6 +25,16 @@ class QueueCalls(ClientPart):
         """The queue with that name. Raises QueueNotFound."""
         request = build(queue_pb2.GetQueueRequest, name=name, read=self._read(linearizable))
         return queue_value((await self._call(lambda stubs: stubs.queues.GetQueue, request)).queue)
+
+    async def queue_history(self, name: str, *, linearizable: bool = False) -> list[QueueHistoryStep]:
+        """The queue's last 24 hours in steps of ten minutes, oldest first. Needs level 3. Raises QueueNotFound."""
+        request = build(queue_pb2.GetQueueHistoryRequest, name=name, read=self._read(linearizable))
+        return history_values(await self._call(lambda stubs: stubs.queues.GetQueueHistory, request))
+
+    async def queue_outlook(self, name: str, *, linearizable: bool = False) -> QueueOutlook:
+        """Counts the queue's retrying executions and scheduled jobs. Raises QueueNotFound."""
+        request = build(queue_pb2.GetQueueOutlookRequest, name=name, read=self._read(linearizable))
+        return outlook_value(await self._call(lambda stubs: stubs.queues.GetQueueOutlook, request))
 
     async def pause_queue(self, name: str, *, note: str = "", request_id: str | None = None) -> Queue:
         """Stops leasing from a queue. Its jobs still fire, and leased executions go on. Raises QueueNotFound."""

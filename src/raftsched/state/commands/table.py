@@ -36,6 +36,7 @@ from raftsched.state.commands.name_handlers import apply_name_handlers
 from raftsched.state.commands.pause import apply_pause_job, apply_resume_job, follow_failures
 from raftsched.state.commands.pause_queue import apply_pause_queue, apply_resume_queue
 from raftsched.state.commands.put_limit import apply_delete_limit, apply_put_limit
+from raftsched.state.commands.record_timings import apply_record_timings
 from raftsched.state.commands.relay_cancel import apply_relay_cancel
 from raftsched.state.commands.restamp import apply_replace_ticks
 from raftsched.state.commands.schedules import apply_extend_ticks
@@ -121,6 +122,7 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
     },
     levels.LEVEL_3: {
         "hold_jobs": succession.apply_hold_jobs,
+        "record_timings": apply_record_timings,
     },
 }
 # Told of executions that have ended, in this order.

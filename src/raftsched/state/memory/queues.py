@@ -15,6 +15,8 @@ from raftsched.store.meta.rewind_rows import RewindRow
 from raftsched.store.queues.queue_rows import QueuePauseRow
 from raftsched.store.writer import Writer
 
+_OUTCOMES = (Flow.SUCCEEDED, Flow.FAILED)
+
 
 class Present(Protocol):
     """The clock and level of the entry that is being applied."""
@@ -60,6 +62,8 @@ class Queues:
         # Kept by queries/backlogs.py, on any thread: its latest count, and the times at which that may be used again.
         self.latest_count: tuple[range, Mapping[str, Backlog]] = range(0), {}
         self.total_rates = Rates()
+        # The successes and failures of the entry that is being applied, by queue and Flow. Empty below level 3.
+        self.outcomes: dict[str, list[int]] = {}
         self._ages: dict[str, ReadyAges] = {}
         self._filled: dict[str, None] = {}
         self._rates: dict[str, Rates] = {}
@@ -149,6 +153,8 @@ class Queues:
             self._rates[name] = Rates()
         self._rates[name].count(flow, count, self._present.now_ms)
         self.total_rates.count(flow, count, self._present.now_ms)
+        if flow in _OUTCOMES and self._present.level >= levels.LEVEL_3:
+            self.outcomes.setdefault(name, [0] * len(Flow))[flow] += count
 
     def count_block(self, flow: Flow, profiles: Mapping[int, int]) -> None:
         """Counts executions that are tallied by the ids of their profiles."""

@@ -1,6 +1,7 @@
 """The counters and histograms of jobs that a node's metrics show. No decision reads them, and a restart resets them."""
 
 from raftsched.model.meters import Meter
+from raftsched.state.memory.timings import Timings
 
 
 class Tally:
@@ -17,3 +18,5 @@ class Tally:
         # By namespace.
         self.leases_lost = Meter(most=8, names=1)
         self.stale_results = Meter(most=8, names=1)
+        # For the history of queues.
+        self.timings = Timings()

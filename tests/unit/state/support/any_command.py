@@ -12,6 +12,7 @@ from raftsched.model.alerts import IMMEDIATE_KINDS
 from raftsched.model.transitions import TERMINAL
 from raftsched.state.results import BulkActionCreated, Done
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.queues import history_rows
 from raftsched.v1 import bulk_pb2, execution_pb2, job_pb2, limit_pb2
 from tests.unit.state.support.alerts import put_channel, put_rule
 from tests.unit.state.support.any_order import QUEUES, AnyOrder
@@ -90,6 +91,13 @@ class AnyCommand(AnyOrder):
     @rule(jobs=st.lists(st.integers(0, 12), max_size=3))
     def hold_jobs(self, jobs: list[int]) -> None:
         self.node.want(Done, command_pb2.HoldJobs(jobs=jobs))
+
+    @precondition(lambda self: self.node.machine.level > 2)
+    @rule(batch=st.integers(1, 3), steps_ago=st.sampled_from([-1, 0, 1, 200]), queue=st.sampled_from(QUEUES))
+    def record_timings(self, batch: int, steps_ago: int, queue: str) -> None:
+        step_ms = history_rows.step_of(self.node.now_ms) - steps_ago * history_rows.STEP_MS
+        figures = [history_rows.Figures(waits=2, wait_sum_ms=30, longest_wait_ms=20).pack()]
+        self.node.want(Done, command_pb2.RecordTimings(batch=batch, step_ms=step_ms, queues=[queue], figures=figures))
 
     @rule(seed=st.integers(0, 20))
     def deploy(self, seed: int) -> None:

@@ -21,7 +21,9 @@ def leased(context: ApplyContext, taken: Sequence[Group]) -> None:
     """Call with the executions as they were before the lease. Only a first lease has a start delay."""
     fresh = [part for one in taken for part in one.never_leased()]
     for (queue, due_ms), count in _due_times(context, fresh).items():
-        context.tally.start_delays.of((queue,), context.now_ms).observe(max(0, context.now_ms - due_ms) / 1000, count)
+        wait_ms = max(0, context.now_ms - due_ms)
+        context.tally.start_delays.of((queue,), context.now_ms).observe(wait_ms / 1000, count)
+        context.tally.timings.waits.observe(queue, context.now_ms, wait_ms, count)
 
 
 def _due_times(context: ApplyContext, fresh: Sequence[Group]) -> Mapping[tuple[str, int], int]:
@@ -129,6 +131,7 @@ def _finished(context: ApplyContext, source: Source, outcome: str, length_ms: in
     # A worker that does not tell the start sends 0, so the attempt seems to have begun in 1970.
     if 0 <= length_ms < context.now_ms // 2:
         context.tally.durations.of(labels, context.now_ms).observe(length_ms / 1000, count)
+        context.tally.timings.durations.observe(source.queue, context.now_ms, length_ms, count)
 
 
 def _namespace(context: ApplyContext, profile_key: bytes) -> str:

@@ -1,0 +1,25 @@
+"""RecordTimings: adds one node's measurements to the history of queues. From level 3 on."""
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import InvalidField
+from raftsched.state.context import ApplyContext
+from raftsched.state.results import Done
+from raftsched.state.rules.records import queue_history
+from raftsched.store.queues import history_rows
+
+MAX_QUEUES = 500
+
+
+def apply_record_timings(context: ApplyContext, command: command_pb2.RecordTimings) -> Done:
+    """Drops a second copy, and a step that is not kept. Raises InvalidField, having written nothing."""
+    if len(command.queues) > MAX_QUEUES:
+        raise InvalidField(f"holds more than {MAX_QUEUES} names", field="queues")
+    if list(map(len, command.figures)) != [history_rows.FIGURES_BYTES] * len(command.queues):
+        raise InvalidField("must hold the figures of each queue", field="figures")
+    batch_key = history_rows.batch_key(command.step_ms, command.batch)
+    is_copy = context.writer.get(context.tables.queue_history, batch_key) is not None
+    if not is_copy and command.step_ms in history_rows.kept_steps(context.now_ms):
+        queue_history.put_new(context, batch_key, b"")
+        for queue, figures in zip(command.queues, command.figures, strict=True):
+            queue_history.add(context, command.step_ms, queue, history_rows.Figures.unpack(figures))
+    return Done()

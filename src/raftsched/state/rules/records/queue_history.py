@@ -1,0 +1,43 @@
+"""Keeps the history of queues. From level 3 on.
+
+Every node counts successes and failures alike, once for each queue and entry, so these are exact. Waits and durations
+cost work for each execution. Only the proposing node measures them, and it brings them in with RecordTimings.
+"""
+
+from raftsched.state.context import ApplyContext
+from raftsched.state.memory.queue_meters import Flow
+from raftsched.store.queues import history_rows
+from raftsched.store.queues.history_rows import Figures
+
+# Each new row removes up to so many old ones, so the table shrinks after a busy day.
+_REMOVED_A_ROW = 8
+
+
+def count_outcomes(context: ApplyContext) -> None:
+    """Call at the end of an entry."""
+    step_ms = history_rows.step_of(context.now_ms)
+    for queue, counts in context.queues.outcomes.items():
+        add(context, step_ms, queue, Figures(counts[Flow.SUCCEEDED], counts[Flow.FAILED]))
+    context.queues.outcomes.clear()
+
+
+def add(context: ApplyContext, step_ms: int, queue: str, figures: Figures) -> None:
+    key = history_rows.figures_key(step_ms, queue)
+    if before := context.writer.get(context.tables.queue_history, key):
+        context.writer.put(context.tables.queue_history, key, Figures.unpack(before).plus(figures).pack())
+    else:
+        put_new(context, key, figures.pack())
+
+
+def put_new(context: ApplyContext, key: bytes, value: bytes) -> None:
+    """Writes a row, and removes some that are too old or too many. A rewind of the clock leaves rows in the future."""
+    writer, table = context.writer, context.tables.queue_history
+    kept, is_full = history_rows.kept_steps(context.now_ms), writer.entries(table) >= history_rows.MAX_ROWS
+    for _ in range(_REMOVED_A_ROW):
+        cursor = writer.cursor(table)
+        is_ahead = cursor.last() and history_rows.step_in(cursor.key()) > context.now_ms
+        if not is_ahead and not (cursor.first() and (is_full or history_rows.step_in(cursor.key()) not in kept)):
+            break
+        writer.delete(table, cursor.key())
+        is_full = False
+    writer.put(table, key, value)

@@ -1,0 +1,74 @@
+"""The table `queue_history`: the figures of each queue, in steps of ten minutes. Kept from level 3 on.
+
+(start of the step u64, digest of the queue's name) -> Figures, u64 each
+(start of the step u64, a zero byte, batch u64) -> nothing: this RecordTimings has been applied
+"""
+
+import struct
+from typing import NamedTuple
+
+from raftsched.model.limits import DAY_MS
+from raftsched.store import keys
+
+STEP_MS = 600_000
+KEPT_MS = DAY_MS
+# Enough for 10,000 queues that are busy all day. With more, the oldest steps go early.
+MAX_ROWS = 1_500_000
+
+_DIGEST_BYTES = 16
+_FIGURES = struct.Struct(">8Q")
+FIGURES_BYTES = _FIGURES.size
+
+
+class Figures(NamedTuple):
+    """One queue in one step. `waits` and `durations` count the measurements behind the sums."""
+
+    succeeded: int = 0
+    failed: int = 0
+    waits: int = 0
+    wait_sum_ms: int = 0
+    longest_wait_ms: int = 0
+    durations: int = 0
+    duration_sum_ms: int = 0
+    longest_duration_ms: int = 0
+
+    @classmethod
+    def unpack(cls, value: bytes | None) -> "Figures":
+        return cls(*_FIGURES.unpack(value)) if value else cls()
+
+    def pack(self) -> bytes:
+        return _FIGURES.pack(*[min(number, keys.MAX_ID) for number in self])
+
+    def plus(self, other: "Figures") -> "Figures":
+        return Figures(
+            self.succeeded + other.succeeded,
+            self.failed + other.failed,
+            self.waits + other.waits,
+            self.wait_sum_ms + other.wait_sum_ms,
+            max(self.longest_wait_ms, other.longest_wait_ms),
+            self.durations + other.durations,
+            self.duration_sum_ms + other.duration_sum_ms,
+            max(self.longest_duration_ms, other.longest_duration_ms),
+        )
+
+
+def step_of(time_ms: int) -> int:
+    """The start of the step that holds a time."""
+    return time_ms - time_ms % STEP_MS
+
+
+def kept_steps(now_ms: int) -> range:
+    """The starts of the steps that overlap the last 24 hours."""
+    return range(max(0, step_of(now_ms) - KEPT_MS), now_ms + 1, STEP_MS)
+
+
+def figures_key(step_ms: int, queue: str) -> bytes:
+    return keys.pack_id(step_ms) + keys.digest_key([queue.encode()])[:_DIGEST_BYTES]
+
+
+def batch_key(step_ms: int, batch: int) -> bytes:
+    return keys.pack_id(step_ms) + b"\0" + keys.pack_id(batch)
+
+
+def step_in(key: bytes) -> int:
+    return keys.unpack_id(key[: keys.ID_BYTES])

@@ -1,0 +1,28 @@
+"""Nodes bring their timings into the history of queues, also under faults."""
+
+from pathlib import Path
+
+from raftsched.store.queues.history_rows import Figures
+from tests.sim.faults.plan import FaultPlan
+from tests.sim.simulation import Settings, Simulation
+
+
+class Summing(Simulation):
+    """Adds up the history at the end."""
+
+    def close(self) -> None:
+        machine = self.nodes[0].live.engine.machine
+        view = machine.view()
+        rows = [Figures.unpack(value) for _, value in view.cursor(view.tables.queue_history)]
+        self.total = Figures(*map(sum, zip(*rows, strict=True)))
+        self.executions = machine.counters.executions
+        super().close()
+
+
+def test_most_waits_are_measured_and_none_twice(tmp_path: Path) -> None:
+    simulation = Summing(1, tmp_path, Settings(fault_s=20, plan=FaultPlan(("crashes", "connections"))))
+    simulation.run()
+    total = simulation.total
+    assert 0 < total.succeeded <= simulation.executions
+    assert total.succeeded / 2 < total.waits <= simulation.executions
+    assert total.succeeded / 2 < total.durations
