@@ -156,7 +156,8 @@ class World:
         for field in message.DESCRIPTOR.fields:
             count = self.random.choice([0, 1, 1, 1, 3] if field.is_repeated else [0, 1, 1])
             if field.message_type is not None and field.message_type.GetOptions().map_entry:
-                getattr(message, field.name).update({self.random.choice(TEXTS): "x"} if count else {})
+                key, value = field.message_type.fields
+                getattr(message, field.name).update({self._value(key): self._value(value)} if count else {})
             elif field.message_type is not None:
                 for _ in range(count):
                     inner = getattr(message, field.name).add() if field.is_repeated else getattr(message, field.name)

@@ -64,6 +64,8 @@ def prune(context: ApplyContext, declared: command_pb2.Declaration) -> None:
         if is_single and _cancel_unbegun(context, job_key, job_row):
             continue
         if _is_series(job_row):
+            if not is_single and len(roots) == 1:
+                _revoke_unbegun(context, unfinished.under_way(context, job_key, job_row)[0])
             update.end_schedule(context, job_key, job_row, _CANCELLED)
         else:
             stop_one_off(context, declared, job_key, job_row)
@@ -138,13 +140,18 @@ def stop_one_off(context: ApplyContext, declared: command_pb2.Declaration, job_k
 def _cancel_unbegun(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     """Cancels the executions that no worker has had, and the job if it has no others. Returns whether the job ended."""
     under_way, has_older = unfinished.under_way(context, job_key, job_row)
-    unbegun = [execution for execution in under_way if unfinished.is_unbegun(execution[1])]
-    if under_way and unbegun == under_way and not has_older and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
+    is_unbegun = all(unfinished.is_unbegun(execution_row) for _, execution_row in under_way)
+    if under_way and is_unbegun and not has_older and job_row[rows.JOB_STATE] != rows.JOB_CANCELLED:
         cancel.cancel_unended(context, cancel.Unended(job_key, job_row, under_way, has_older))
         return True
-    for execution_key, execution_row in unbegun:
-        revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)
+    _revoke_unbegun(context, under_way)
     return False
+
+
+def _revoke_unbegun(context: ApplyContext, under_way: Sequence[unfinished.Execution]) -> None:
+    for execution_key, execution_row in under_way:
+        if unfinished.is_unbegun(execution_row):
+            revoke(context, execution_key, execution_row, worker_pb2.CANCEL_REASON_REQUESTED)
 
 
 def _end_series(context: ApplyContext, job_key: bytes, job_row: bytes, takers: Sequence[bytes]) -> Ended:

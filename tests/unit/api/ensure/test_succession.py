@@ -82,7 +82,15 @@ async def test_a_prune_skips_the_occurrences_that_have_not_begun(api: Api, sdk: 
     assert ((await sdk.get("a")).state, await skips(sdk, "a")) == ("CANCELLED", [("CANCELLED", 2)])
 
 
-@pytest.mark.parametrize("spec", [A, JobSpec("a", name="a", delay=MINUTE), WorkflowSpec("a", [Node("root", A)])])
+@pytest.mark.parametrize(
+    "spec",
+    [
+        A,
+        JobSpec("a", name="a", delay=MINUTE),
+        WorkflowSpec("a", [Node("root", A)]),
+        WorkflowSpec("a", [Node("root", JobSpec("a", delay=MINUTE))]),
+    ],
+)
 async def test_a_prune_cancels_an_execution_that_no_worker_has_had(api: Api, sdk: Client, spec: Any) -> None:
     await outcomes(sdk, [spec])
     api.core.now_ms += 60_000
@@ -202,6 +210,17 @@ async def test_a_name_reaches_the_retries_of_an_earlier_job(api: Api, sdk: Clien
     api.core.fail(leased, permanent=False)
     await getattr(sdk, action)("a")
     assert run_all(api, 600) == []
+
+
+async def test_a_pruned_workflow_finishes_only_the_run_that_has_begun(api: Api, sdk: Client) -> None:
+    await outcomes(sdk, [etl(cron="* * * * *", overlap=OverlapPolicy.ALLOW)])
+    leased = lease(api, 60)
+    api.core.now_ms += 60_000
+    api.core.fire()
+    await outcomes(sdk, [])
+    assert run_all(api) == []
+    api.core.succeed(leased)
+    assert run_all(api) == [("load", 60), ("mail", 60)]
 
 
 async def test_a_filter_by_name_takes_the_executions_of_an_earlier_job(api: Api, sdk: Client) -> None:

@@ -90,7 +90,19 @@ def _to_tell(
     for key, work in own:
         if key in known:
             work.opens_ms = Instance.unpack(known[key]).opens_ms
+    for work in items if status is ExecutionState.CANCELLED else ():
+        if work.instance and _is_dropped_by_prune(context, work):
+            work.opens_ms = 0
     return items
+
+
+def _is_dropped_by_prune(context: ApplyContext, work: Work) -> bool:
+    """Whether a cancelled execution is a pruned root's, and never had a worker. It then begins no run."""
+    if leaving.mark_of(context.writer, keys.pack_id(work.job)) != leaving.PRUNED:
+        return False
+    execution_row = context.executions.get_all([keys.pack_id(work.execution)])[0]
+    is_root = not context.catalog.profile(execution_row[rows.EXECUTION_PROFILE]).depends
+    return is_root and not rows.ExecutionRow.unpack(execution_row).attempt
 
 
 def _to_close(context: ApplyContext, ended: EndedExecutions, job_keys: Sequence[bytes]) -> list[Work]:

@@ -97,7 +97,7 @@ def check_schedule(context: ApplyContext, number: int, new: command_pb2.NewSched
     if not 0 <= schedule.end_ms < MAX_DUE_MS:
         raise InvalidField("is out of range", field=f"{field}.end_ms")
     if schedule.expression:
-        if not new.ticks_ms and not (new.has_ended and context.level >= levels.LEVEL_3):
+        if not new.ticks_ms and not (new.has_ended and new.final and context.level >= levels.LEVEL_3):
             raise InvalidField("never fires", field=f"{field}.expression")
         check_ticks(new.ticks_ms, f"{field}.ticks_ms", after_ms=-1)
         calendars.check_calendars(context, schedule, field)
