@@ -262,6 +262,12 @@ class NotDeadLetter(RaftschedError):
     default_reason = "NOT_DEAD_LETTER"
 
 
+class NoRetryWaiting(RaftschedError):
+    """No retry waits that could be brought forward."""
+
+    default_reason = "NO_RETRY_WAITING"
+
+
 class Unavailable(RaftschedError):
     """No node could be reached."""
 
@@ -380,6 +386,7 @@ _BY_REASON: dict[str, type[RaftschedError]] = {
         QueueNotFound,
         CalendarInUse,
         NotDeadLetter,
+        NoRetryWaiting,
         NoResult,
         WorkflowNotFound,
         DependencyCycle,

@@ -156,6 +156,8 @@ class SyncClient:
     reschedule = _blocking(Client.reschedule)
     get_execution = _blocking(Client.get_execution)
     cancel_execution = _blocking(Client.cancel_execution)
+    retry_execution = _blocking(Client.retry_execution)
+    retry = _blocking(Client.retry)
     executions = _iterating(Client.executions)
     find_executions = _iterating(Client.find_executions)
     failures = _blocking(Client.failures)

@@ -247,6 +247,13 @@ class NotDeadLetter(RaftschedError):
     reason = "NOT_DEAD_LETTER"
 
 
+class NoRetryWaiting(RaftschedError):
+    """No retry waits that could be brought forward."""
+
+    code = Code.FAILED_PRECONDITION
+    reason = "NO_RETRY_WAITING"
+
+
 class IllegalTransition(RaftschedError):
     """The execution's current state does not allow this event."""
 

@@ -118,6 +118,13 @@ class CancelNeedsWorker:
 
 
 @dataclass(frozen=True, slots=True)
+class Retried:
+    """The executions whose backoff or snooze was ended, ascending."""
+
+    executions: Sequence[int]
+
+
+@dataclass(frozen=True, slots=True)
 class Replayed:
     """The new executions, in the request's order."""
 
@@ -246,6 +253,7 @@ Result = (
     | Triggered
     | CancelNeedsWorker
     | Replayed
+    | Retried
     | Fired
     | SessionOpened
     | Leased

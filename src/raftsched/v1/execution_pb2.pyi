@@ -462,6 +462,40 @@ class CancelExecutionResponse(_message.Message):
     index: int
     def __init__(self, execution: _Optional[_Union[Execution, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
 
+class RetryExecutionRequest(_message.Message):
+    __slots__ = ("id", "request_id")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    id: int
+    request_id: str
+    def __init__(self, id: _Optional[int] = ..., request_id: _Optional[str] = ...) -> None: ...
+
+class RetryExecutionResponse(_message.Message):
+    __slots__ = ("execution", "index")
+    EXECUTION_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    execution: Execution
+    index: int
+    def __init__(self, execution: _Optional[_Union[Execution, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
+
+class RetryJobRequest(_message.Message):
+    __slots__ = ("job_id", "job_name", "request_id")
+    JOB_ID_FIELD_NUMBER: _ClassVar[int]
+    JOB_NAME_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    job_id: int
+    job_name: _job_pb2.JobName
+    request_id: str
+    def __init__(self, job_id: _Optional[int] = ..., job_name: _Optional[_Union[_job_pb2.JobName, _Mapping]] = ..., request_id: _Optional[str] = ...) -> None: ...
+
+class RetryJobResponse(_message.Message):
+    __slots__ = ("execution_ids", "index")
+    EXECUTION_IDS_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    execution_ids: _containers.RepeatedScalarFieldContainer[int]
+    index: int
+    def __init__(self, execution_ids: _Optional[_Iterable[int]] = ..., index: _Optional[int] = ...) -> None: ...
+
 class GetResultRequest(_message.Message):
     __slots__ = ("execution_id", "read")
     EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]

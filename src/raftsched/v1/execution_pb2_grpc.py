@@ -60,6 +60,16 @@ class ExecutionServiceStub:
                 request_serializer=raftsched_dot_v1_dot_execution__pb2.CancelExecutionRequest.SerializeToString,
                 response_deserializer=raftsched_dot_v1_dot_execution__pb2.CancelExecutionResponse.FromString,
                 _registered_method=True)
+        self.RetryExecution = channel.unary_unary(
+                '/raftsched.v1.ExecutionService/RetryExecution',
+                request_serializer=raftsched_dot_v1_dot_execution__pb2.RetryExecutionRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_execution__pb2.RetryExecutionResponse.FromString,
+                _registered_method=True)
+        self.RetryJob = channel.unary_unary(
+                '/raftsched.v1.ExecutionService/RetryJob',
+                request_serializer=raftsched_dot_v1_dot_execution__pb2.RetryJobRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_execution__pb2.RetryJobResponse.FromString,
+                _registered_method=True)
         self.GetResult = channel.unary_unary(
                 '/raftsched.v1.ExecutionService/GetResult',
                 request_serializer=raftsched_dot_v1_dot_execution__pb2.GetResultRequest.SerializeToString,
@@ -123,6 +133,21 @@ class ExecutionServiceServicer:
 
     def CancelExecution(self, request, context):
         """Cancels one execution. A running handler is asked to stop; if it does not, its run timeout ends it.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def RetryExecution(self, request, context):
+        """Ends the wait of an execution that is FAILED or SNOOZED: its next attempt is due now. It stays the same execution,
+        with the same idempotency key, and gains no attempt. Any other state gives NO_RETRY_WAITING. Needs level 3.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def RetryJob(self, request, context):
+        """Works like RetryExecution, for every such execution among the newest 1,000 of a job. Needs level 3.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -194,6 +219,16 @@ def add_ExecutionServiceServicer_to_server(servicer, server):
                     servicer.CancelExecution,
                     request_deserializer=raftsched_dot_v1_dot_execution__pb2.CancelExecutionRequest.FromString,
                     response_serializer=raftsched_dot_v1_dot_execution__pb2.CancelExecutionResponse.SerializeToString,
+            ),
+            'RetryExecution': grpc.unary_unary_rpc_method_handler(
+                    servicer.RetryExecution,
+                    request_deserializer=raftsched_dot_v1_dot_execution__pb2.RetryExecutionRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_execution__pb2.RetryExecutionResponse.SerializeToString,
+            ),
+            'RetryJob': grpc.unary_unary_rpc_method_handler(
+                    servicer.RetryJob,
+                    request_deserializer=raftsched_dot_v1_dot_execution__pb2.RetryJobRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_execution__pb2.RetryJobResponse.SerializeToString,
             ),
             'GetResult': grpc.unary_unary_rpc_method_handler(
                     servicer.GetResult,
@@ -357,6 +392,60 @@ class ExecutionService:
             '/raftsched.v1.ExecutionService/CancelExecution',
             raftsched_dot_v1_dot_execution__pb2.CancelExecutionRequest.SerializeToString,
             raftsched_dot_v1_dot_execution__pb2.CancelExecutionResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RetryExecution(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.ExecutionService/RetryExecution',
+            raftsched_dot_v1_dot_execution__pb2.RetryExecutionRequest.SerializeToString,
+            raftsched_dot_v1_dot_execution__pb2.RetryExecutionResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RetryJob(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.ExecutionService/RetryJob',
+            raftsched_dot_v1_dot_execution__pb2.RetryJobRequest.SerializeToString,
+            raftsched_dot_v1_dot_execution__pb2.RetryJobResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -47,6 +47,12 @@ class ExecutionServiceStub:
     """
     CancelExecution: _grpc.UnaryUnaryMultiCallable[_execution_pb2.CancelExecutionRequest, _execution_pb2.CancelExecutionResponse]
     """Cancels one execution. A running handler is asked to stop; if it does not, its run timeout ends it."""
+    RetryExecution: _grpc.UnaryUnaryMultiCallable[_execution_pb2.RetryExecutionRequest, _execution_pb2.RetryExecutionResponse]
+    """Ends the wait of an execution that is FAILED or SNOOZED: its next attempt is due now. It stays the same execution,
+    with the same idempotency key, and gains no attempt. Any other state gives NO_RETRY_WAITING. Needs level 3.
+    """
+    RetryJob: _grpc.UnaryUnaryMultiCallable[_execution_pb2.RetryJobRequest, _execution_pb2.RetryJobResponse]
+    """Works like RetryExecution, for every such execution among the newest 1,000 of a job. Needs level 3."""
     GetResult: _grpc.UnaryUnaryMultiCallable[_execution_pb2.GetResultRequest, _execution_pb2.GetResultResponse]
     """Returns a handler's result, which is empty if it returned none. Fails with FAILED_PRECONDITION unless the execution
     has succeeded.
@@ -85,6 +91,12 @@ class ExecutionServiceAsyncStub(ExecutionServiceStub):
     """
     CancelExecution: _aio.UnaryUnaryMultiCallable[_execution_pb2.CancelExecutionRequest, _execution_pb2.CancelExecutionResponse]  # type: ignore[assignment]
     """Cancels one execution. A running handler is asked to stop; if it does not, its run timeout ends it."""
+    RetryExecution: _aio.UnaryUnaryMultiCallable[_execution_pb2.RetryExecutionRequest, _execution_pb2.RetryExecutionResponse]  # type: ignore[assignment]
+    """Ends the wait of an execution that is FAILED or SNOOZED: its next attempt is due now. It stays the same execution,
+    with the same idempotency key, and gains no attempt. Any other state gives NO_RETRY_WAITING. Needs level 3.
+    """
+    RetryJob: _aio.UnaryUnaryMultiCallable[_execution_pb2.RetryJobRequest, _execution_pb2.RetryJobResponse]  # type: ignore[assignment]
+    """Works like RetryExecution, for every such execution among the newest 1,000 of a job. Needs level 3."""
     GetResult: _aio.UnaryUnaryMultiCallable[_execution_pb2.GetResultRequest, _execution_pb2.GetResultResponse]  # type: ignore[assignment]
     """Returns a handler's result, which is empty if it returned none. Fails with FAILED_PRECONDITION unless the execution
     has succeeded.
@@ -150,6 +162,24 @@ class ExecutionServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_execution_pb2.CancelExecutionResponse, _abc.Awaitable[_execution_pb2.CancelExecutionResponse]]:
         """Cancels one execution. A running handler is asked to stop; if it does not, its run timeout ends it."""
+
+    @_abc_1.abstractmethod
+    def RetryExecution(
+        self,
+        request: _execution_pb2.RetryExecutionRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_execution_pb2.RetryExecutionResponse, _abc.Awaitable[_execution_pb2.RetryExecutionResponse]]:
+        """Ends the wait of an execution that is FAILED or SNOOZED: its next attempt is due now. It stays the same execution,
+        with the same idempotency key, and gains no attempt. Any other state gives NO_RETRY_WAITING. Needs level 3.
+        """
+
+    @_abc_1.abstractmethod
+    def RetryJob(
+        self,
+        request: _execution_pb2.RetryJobRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_execution_pb2.RetryJobResponse, _abc.Awaitable[_execution_pb2.RetryJobResponse]]:
+        """Works like RetryExecution, for every such execution among the newest 1,000 of a job. Needs level 3."""
 
     @_abc_1.abstractmethod
     def GetResult(

@@ -109,6 +109,7 @@ class SimClient(ChangeCalls):
             (self._trigger, 2),
             (self._send_late_copy, 2),
             (self._cancel_execution, 1),
+            (self._retry_execution, 1),
             (self._put_limit, 1),
             (self._change_calendar, 1),
             (self._delete_calendar, 1),

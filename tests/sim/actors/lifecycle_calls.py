@@ -1,4 +1,4 @@
-"""What simulated clients ask of jobs that are there: pause, resume, trigger, cancel one execution."""
+"""What simulated clients ask of jobs that are there: pause, resume, trigger, cancel or retry one execution."""
 
 import asyncio
 import random
@@ -14,6 +14,8 @@ from raftsched.model.errors import (
     ExecutionNotFound,
     JobNotFound,
     JobStateForbids,
+    NodeTooOld,
+    NoRetryWaiting,
     OverlapRefused,
     RaftschedError,
 )
@@ -111,7 +113,7 @@ class LifecycleCalls:
         """It was carried out and may not be refused, unless what it was about is gone."""
         if isinstance(error, JobNotFound | BackfillNotFound) and one.record is not None and one.method != "delete":
             self._check_deleted(one.record)
-        elif isinstance(error, ExecutionNotFound) and one.method == "cancel_execution":
+        elif isinstance(error, ExecutionNotFound) and one.method in ("cancel_execution", "retry_execution"):
             self._check_removed_execution(one.request.id)
         elif self._age_ms(one) < 2 * LATE_WITHIN_MS:
             raise Violation(f"a late copy of {one.method} {one.request.request_id} was refused: {error}") from error
@@ -200,6 +202,24 @@ class LifecycleCalls:
                 return
             if (again.execution_id, again.scheduled_for) != (response.execution_id, response.scheduled_for):
                 raise Violation(f"trigger {request_id} repeated: {again.execution_id}, not {response.execution_id}")
+
+    async def _retry_execution(self) -> None:
+        """Asks for an execution that has failed lately, so that its backoff may not be over yet."""
+        if not (failed := self._ledger.failures[-3:]):
+            return
+        execution, _ = self._rng.choice(failed)
+        self._ledger.retries_asked.add(execution)
+        request = self._named(execution_pb2.RetryExecutionRequest(id=execution))
+        try:
+            response = await self._call("retry_execution", request)
+        except (NoRetryWaiting, NodeTooOld):
+            self._ledger.count("retries refused")
+            return
+        except ExecutionNotFound:
+            self._check_removed_execution(execution)
+            return
+        self._answered(response.index, "retries brought forward")
+        self._may_come_again("retry_execution", request)
 
     async def _cancel_execution(self) -> None:
         """One that has begun lately, so that some of them are under way."""

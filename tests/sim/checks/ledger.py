@@ -119,6 +119,8 @@ class Ledger:
     payloads: dict[int, str] = field(default_factory=dict)
     # Executions that a client wanted cancelled; whether they were at once.
     cancels_asked: set[int] = field(default_factory=set)
+    # Executions whose backoff a client has tried to end.
+    retries_asked: set[int] = field(default_factory=set)
     cancels_confirmed: dict[int, bool] = field(default_factory=dict)
     # (execution, token) -> before which time of the replicated clock no later lease of it may begin to run.
     not_before_ms: dict[tuple[int, int], int] = field(default_factory=dict)

@@ -368,6 +368,6 @@ def _check_runs(ledger: Ledger, executions: dict[int, rows.ExecutionRow]) -> Non
         ):
             raise Violation(f"{run.key} was tried again after an error that is not retried: attempt {run.attempt}")
     for (execution, token), not_before_ms in ledger.not_before_ms.items():
-        for run in runs_of[execution]:
+        for run in runs_of[execution] if execution not in ledger.retries_asked else ():
             if run.token is not None and run.token > token and run.started_ms < not_before_ms:
                 raise Violation(f"execution {execution} was to rest until {not_before_ms}, and ran at {run.started_ms}")

@@ -72,6 +72,10 @@ def _dead_letters(named: command_pb2.ReplayDeadLetters | command_pb2.DiscardDead
     return AuditRecord(changes=arguments(executions=list(id_columns.unpack_ids(named.executions))))
 
 
+def _retry(retry: command_pb2.RetryNow, _store: Store) -> AuditRecord:
+    return AuditRecord(action="job.retry" if retry.job else "", changes=arguments(execution=retry.execution))
+
+
 def _backfill(backfill: command_pb2.CreateBackfill, _store: Store) -> AuditRecord:
     return AuditRecord(changes=arguments(start=timestamp(backfill.start_ms), end=timestamp(backfill.end_ms)))
 
@@ -173,6 +177,7 @@ ACTIONS: dict[str, tuple[str, Describe]] = {
     "change_workflow": ("workflow.pause", _workflow),
     "trigger_workflow": ("workflow.trigger", _workflow),
     "cancel_execution": ("execution.cancel", _showing("execution")),
+    "retry_now": ("execution.retry", _retry),
     "replay_dead_letters": ("dead_letter.replay", _dead_letters),
     "discard_dead_letters": ("dead_letter.discard", _dead_letters),
     "create_backfill": ("backfill.create", _backfill),
@@ -198,6 +203,7 @@ ACTION_NAMES = {
     *(f"workflow.{verb}" for verb in ("resume", "cancel", "delete", "update", "replace")),
     *(f"{kind}.prune" for kind in ("job", "workflow", "calendar", "limit")),
     "job.replace",
+    "job.retry",
     "node.add",
     "node.remove",
     "node.lead",

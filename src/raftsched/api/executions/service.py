@@ -3,7 +3,8 @@
 from collections.abc import Sequence
 
 from raftsched.api.calls.grpc_types import RpcContext
-from raftsched.api.calls.request_ids import once
+from raftsched.api.calls.level_wait import require_level
+from raftsched.api.calls.request_ids import key_of, once
 from raftsched.api.calls.validate import check_id, check_request_id, timestamp_ms
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.executions.listing import DeadLetterListing, ExecutionListing, FailureListing
@@ -19,6 +20,7 @@ from raftsched.api.schedules.left_out import uses_excluding_calendars, with_left
 from raftsched.api.search.paging import Listing, Paging
 from raftsched.api.search.searching import progress
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import ExecutionNotFound, InvalidField, JobNotFound
 from raftsched.model.limits import REPLAY_MAX_EXECUTIONS
 from raftsched.state.queries.executions import (
@@ -32,7 +34,7 @@ from raftsched.state.queries.executions import (
 from raftsched.state.queries.jobs import JobRecord, get_job
 from raftsched.state.queries.occurrences import OccurrencePosition, list_occurrences
 from raftsched.state.queries.waiting import execution_wait_reason
-from raftsched.state.results import CancelNeedsWorker, Replayed
+from raftsched.state.results import CancelNeedsWorker, Replayed, Retried
 from raftsched.store import id_columns, keys
 from raftsched.store.environment import View
 from raftsched.v1 import execution_pb2, execution_pb2_grpc
@@ -163,6 +165,30 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
             command.cancel_execution.dropped_token = result.token if dropped else 0
             command.cancel_execution.begun_token = 0 if dropped else result.token
 
+    async def RetryExecution(
+        self, request: execution_pb2.RetryExecutionRequest, context: RpcContext
+    ) -> execution_pb2.RetryExecutionResponse:
+        check_id(request.id)
+        command = command_pb2.Command(retry_now=command_pb2.RetryNow(execution=request.id, key=_checked_key(request)))
+        await require_level(levels.LEVEL_3, self._gate, context)
+        _, record = await self._gate.submit_and_read(command, lambda view, _: get_execution(view, request.id), context)
+        if record is None:
+            raise ExecutionNotFound(execution_id=str(request.id))
+        return execution_pb2.RetryExecutionResponse(
+            execution=execution_message(record), index=self._gate.answered_index
+        )
+
+    async def RetryJob(
+        self, request: execution_pb2.RetryJobRequest, context: RpcContext
+    ) -> execution_pb2.RetryJobResponse:
+        key = _checked_key(request)
+        naming = await resolve_job(self._gate, request, "job_id", context)
+        await require_level(levels.LEVEL_3, self._gate, context)
+        command = command_pb2.Command(retry_now=command_pb2.RetryNow(job=request.job_id, key=key), naming=naming)
+        retried = await self._gate.submit(command, context)
+        assert isinstance(retried, Retried)
+        return execution_pb2.RetryJobResponse(execution_ids=retried.executions, index=self._gate.answered_index)
+
     async def ReplayDeadLetters(
         self, request: execution_pb2.ReplayDeadLettersRequest, context: RpcContext
     ) -> execution_pb2.ReplayDeadLettersResponse:
@@ -183,6 +209,12 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
         discard = command_pb2.DiscardDeadLetters(executions=id_columns.pack_ids(ids))
         await self._gate.submit(command_pb2.Command(discard_dead_letters=discard), context, ops=len(ids))
         return execution_pb2.DiscardDeadLettersResponse(index=self._gate.answered_index)
+
+
+def _checked_key(request: execution_pb2.RetryExecutionRequest | execution_pb2.RetryJobRequest) -> str:
+    key = key_of(request)
+    check_request_id(key)
+    return key
 
 
 def _dead_letter_ids(

@@ -4,11 +4,13 @@ from raftsched.api.explain.obstacles import missing_service, why_ready_waits
 from raftsched.api.explain.replays import dead_letter_advice
 from raftsched.api.explain.scene import Scene, say
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.durations import format_duration
 from raftsched.model.phrases import counted, rough_span
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, attempts_of
 from raftsched.store import keys, rows
+from raftsched.store.environment import level_of
 from raftsched.v1 import execution_pb2, job_pb2
 from raftsched.v1.explain_pb2 import Explanation
 
@@ -51,13 +53,16 @@ def _running(scene: Scene, record: ExecutionRecord, subject: str) -> Explanation
 def _put_off(scene: Scene, record: ExecutionRecord, settings: command_pb2.Profile, subject: str) -> Explanation:
     row = record.row
     when = f"on {scene.ahead(row.changed_ms)}" if row.changed_ms > scene.now_ms else "now"
+    can_retry = row.changed_ms > scene.now_ms and level_of(scene.view) >= levels.LEVEL_3
+    retry = f"execution retry {record.id}" if can_retry else ""
     if row.status == ExecutionState.SNOOZED:
-        return say("SNOOZED", f"{subject} was put off by its handler, and is due again {when}", until_ms=row.changed_ms)
+        summary = f"{subject} was put off by its handler, and is due again {when}"
+        return say("SNOOZED", summary, retry and "retry it now to end the wait", retry, until_ms=row.changed_ms)
     return say(
         "BACKOFF",
         f"{subject} failed attempt {row.failures} of {settings.max_attempts}: {_error_line(row.error)}",
-        f"the next attempt is due {when}",
-        f"execution get {record.id}",
+        f"the next attempt is due {when}" + (retry and "; if the cause is mended, retry it now"),
+        retry or f"execution get {record.id}",
         until_ms=row.changed_ms,
         error=row.error,
         error_class=_error_class(scene, record),

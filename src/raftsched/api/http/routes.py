@@ -39,6 +39,8 @@ ROUTES = (
     Route("GET", "/api/executions/{execution_id=id}", "Execution.GetExecution"),
     Route("GET", "/api/executions/{execution_id}/result", "Execution.GetResult"),
     Route("POST", "/api/executions/{execution_id=id}:cancel", "Execution.CancelExecution"),
+    Route("POST", "/api/executions/{execution_id=id}:retry", "Execution.RetryExecution"),
+    Route("POST", "/api/jobs/{job_id}:retry", "Execution.RetryJob"),
     Route("GET", "/api/dead-letter", "Execution.ListDeadLetters"),
     Route("POST", "/api/dead-letter:replay", "Execution.ReplayDeadLetters"),
     Route("POST", "/api/dead-letter:discard", "Execution.DiscardDeadLetters"),

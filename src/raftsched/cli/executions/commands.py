@@ -31,7 +31,7 @@ class _Result:
 
 @click.group("execution", epilog=EXIT_CODES_HELP)
 def execution() -> None:
-    """List, inspect and cancel executions.
+    """List, inspect, retry and cancel executions.
 
     Use `raftsched job history` to list the executions of a job.
     """

@@ -1,6 +1,8 @@
 """`raftsched job pause`, `resume` and their like: commands that change a job which is registered already."""
 
+import math
 from datetime import UTC, datetime
+from itertools import islice
 from pathlib import Path
 from zoneinfo import ZoneInfo
 
@@ -13,11 +15,16 @@ from raftsched.cli.jobs.waiting import conclude, wait_option
 from raftsched.cli.printing.answers import print_answer
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import local_time
+from raftsched.cli.reading.input_warnings import print_warnings, warn
 from raftsched.cli.reading.names import chosen_job, job_argument, jobs_argument, shown_job
 from raftsched.cli.reading.values import GIVEN, ZONE
 from raftsched.cli.schedules.options import moment
 from raftsched.cli.search.bulk_options import connects_in_bulk
-from raftsched.client import BulkKind, Job, SyncClient, Triggered
+from raftsched.client import BulkKind, ExecutionState, Job, RaftschedError, SyncClient, Triggered
+
+# A trigger looks for unfinished executions among so many of the newest.
+_LOOKED_AT = 100
+_ENDED = (ExecutionState.SUCCEEDED, ExecutionState.DEAD_LETTER, ExecutionState.CANCELLED)
 
 
 @click.command("pause", epilog=EXIT_CODES_HELP)
@@ -169,7 +176,8 @@ def trigger(
 ) -> None:
     """Run a job now, in addition to its schedule.
 
-    A paused job can be triggered too. The job's overlap policy applies unless you give --ignore-overlap.
+    A paused job can be triggered too. The job's overlap policy applies unless you give --ignore-overlap. The command
+    warns if the new execution comes on top of an unfinished one; `job retry` brings a waiting retry forward instead.
 
     \b
     Examples:
@@ -186,9 +194,32 @@ def trigger(
             refuse_overlap=refuse_overlap,
             request_id=request_id,
         )
+        if not started.skipped:
+            _warn_of_unfinished(connection, client, job, started)
     if not connection.as_json:
         click.echo(f"job {job} {_fate(started)}")
     conclude(connection, started, lambda waiter: waiter.trigger(job, started), wait=wait, namespace=namespace)
+
+
+def _warn_of_unfinished(connection: Connection, client: SyncClient, job: int | str, started: Triggered) -> None:
+    """Names an earlier execution that does the same work, and prefers one that waits for a retry."""
+    try:
+        newest = list(islice(client.executions(job, page_size=_LOOKED_AT), _LOOKED_AT))
+    except RaftschedError as error:
+        # The trigger has succeeded, so the command must not fail.
+        warn(f"the job's other executions could not be read: {error}")
+        return
+    others = [one for one in newest if one.state not in _ENDED and one.id < (started.execution_id or math.inf)]
+    if waiting := next((one for one in others if one.retry_time), None):
+        warn(
+            f"execution {waiting.id} of this job still waits for its retry, so the work may be done twice. To run it"
+            f" once, use `raftsched job retry` in place of a trigger, or `raftsched execution cancel {waiting.id}` now"
+        )
+    elif others:
+        warn(f"execution {others[0].id} of this job has not finished, so the work may be done twice")
+    if not connection.as_json:
+        # A wait may be long, or end with a failure.
+        print_warnings()
 
 
 def _fate(started: Triggered) -> str:

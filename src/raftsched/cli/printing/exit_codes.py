@@ -49,6 +49,7 @@ _EXIT_CODES: tuple[tuple[type[errors.RaftschedError], int], ...] = (
     (errors.OwnedByOther, CONFLICT),
     (errors.BackfillNotFound, NOT_FOUND),
     (errors.NotDeadLetter, CONFLICT),
+    (errors.NoRetryWaiting, CONFLICT),
     (errors.ChannelNotFound, NOT_FOUND),
     (errors.ChannelInUse, CONFLICT),
     (errors.FeedPositionLost, CONFLICT),

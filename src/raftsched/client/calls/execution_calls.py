@@ -7,7 +7,7 @@ from datetime import datetime
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import build, counted_from, extend, set_time
-from raftsched.client.messages.names import pages_of_job
+from raftsched.client.messages.names import key_fields, pages_of_job
 from raftsched.client.values import (
     Execution,
     Occurrence,
@@ -40,6 +40,26 @@ class ExecutionCalls(ClientPart):
         )
         answer = await self._mutate(lambda stubs: stubs.executions.CancelExecution, request)
         return convert.execution_value(answer.execution)
+
+    async def retry_execution(self, execution_id: int, *, request_id: str | None = None) -> Execution:
+        """Brings the next attempt of a FAILED or SNOOZED execution forward to now, and returns the execution.
+
+        The execution keeps its id and its idempotency key, and gains no attempt. Raises NoRetryWaiting in any other
+        state, and ExecutionNotFound.
+        """
+        request = build(execution_pb2.RetryExecutionRequest, id=execution_id, request_id=convert.request_id(request_id))
+        answer = await self._mutate(lambda stubs: stubs.executions.RetryExecution, request)
+        return convert.execution_value(answer.execution)
+
+    async def retry(self, job_id: int | str, *, request_id: str | None = None) -> Sequence[int]:
+        """Works like `retry_execution`, for the job with that id or name. Returns the ids of its retried executions.
+
+        Raises NoRetryWaiting if none of the job's newest 1,000 executions waits for a retry, and JobNotFound.
+        """
+        job = key_fields(job_id, self.namespace, "job_")
+        request = build(execution_pb2.RetryJobRequest, **job, request_id=convert.request_id(request_id))
+        answer = await self._mutate(lambda stubs: stubs.executions.RetryJob, request)
+        return answer.execution_ids[:]
 
     def executions(
         self, job_id: int | str, *, page_size: int = 0, linearizable: bool = False

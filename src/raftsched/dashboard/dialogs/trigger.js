@@ -1,10 +1,13 @@
-// Runs a job now, with its own payload or another, and goes to the new run.
+// Runs a job now, with its own payload or another, and goes to the new run. It warns of an unfinished run.
 
 import { change } from "../api/change.js";
 import { go } from "../lib/route.js";
+import { isWaiting, retryJob, unfinishedRuns } from "../panels/retries.js";
+import { action } from "../ui/action.js";
 import { dataOf, payloadFields } from "../ui/data.js";
-import { ask } from "../ui/dialog.js";
+import { ask, closeDialog } from "../ui/dialog.js";
 import { field } from "../ui/fields.js";
+import { notice } from "../ui/layout.js";
 import { jobName } from "../ui/names.js";
 import { tell } from "../ui/toast.js";
 
@@ -25,11 +28,23 @@ export function askTrigger(job, payload = dataOf(job, "payload")) {
     if (execution_id) go(`runs/${execution_id}`);
   }
   const body = () => [
+    warning(job),
     field("Payload", form, "payload", {
       rows: 8,
       hint: `${payload?.form ?? "Text"}. A change applies to this run only.`,
     }),
     job.overlap && field("If a run is unfinished", form, "overlap", { choices: OVERLAPS }),
   ];
-  ask({ title: `Run ${jobName(job)} now`, verb: "Run now", body, submit });
+  const ready = () => !!(unfinishedRuns(job).data || unfinishedRuns(job).problem);
+  ask({ title: `Run ${jobName(job)} now`, verb: "Run now", body, submit, ready });
+}
+
+/** @param {Api.Job} job */
+function warning(job) {
+  const runs = unfinishedRuns(job).data?.items ?? [];
+  const waiting = runs.find(isWaiting);
+  const twice = "A second run has another idempotency key, so the work may be done twice.";
+  if (!waiting) return runs[0] && notice("warn", `Run ${runs[0].execution_id} has not finished.`, twice);
+  const retry = () => retryJob(job).then(closeDialog);
+  return notice("warn", `Run ${waiting.execution_id} waits for its retry.`, twice, action("Retry now", retry));
 }

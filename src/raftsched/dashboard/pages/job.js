@@ -12,6 +12,7 @@ import { backfills } from "../panels/backfills.js";
 import { comingTicks } from "../panels/coming-ticks.js";
 import { explainJob } from "../panels/explanation.js";
 import { occurrenceHistory, occurrenceRibbon } from "../panels/occurrences.js";
+import { isWaiting, retryJob, unfinishedRuns } from "../panels/retries.js";
 import { settings } from "../panels/settings.js";
 import { action } from "../ui/action.js";
 import { dataCard, dataOf } from "../ui/data.js";
@@ -65,8 +66,10 @@ function actions(job) {
     askPause(name, "The job does not fire until it is resumed. Runs under way go on.", (note) =>
       change("POST /api/jobs/{job_id}:pause", { job_id, note }),
     );
+  const retries = unfinishedRuns(job).data?.items.some(isWaiting);
   return [
-    status !== "CANCELLED" && action("Run now", () => askTrigger(job), { look: "primary" }),
+    retries && action("Retry now", () => retryJob(job), { look: "primary" }),
+    status !== "CANCELLED" && action("Run now", () => askTrigger(job), { look: retries ? undefined : "primary" }),
     status === "PAUSED"
       ? action("Resume", () => change("POST /api/jobs/{job_id}:resume", { job_id }))
       : isOpen && action("Pause", pause),

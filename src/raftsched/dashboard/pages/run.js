@@ -9,6 +9,7 @@ import { go } from "../lib/route.js";
 import { HOUR_MS, MINUTE_MS } from "../lib/time.js";
 import { attempts } from "../panels/attempts.js";
 import { explainRun } from "../panels/explanation.js";
+import { isWaiting, retryRun } from "../panels/retries.js";
 import { action } from "../ui/action.js";
 import { dataCard, dataOf } from "../ui/data.js";
 import { card, columns, facts, heading, link } from "../ui/layout.js";
@@ -72,9 +73,12 @@ function actions(run, job) {
   const execution_ids = [execution_id ?? ""];
   const name = `run ${execution_id}`;
   if (!["SUCCEEDED", "DEAD_LETTER", "CANCELLED"].includes(status ?? "")) {
-    return finalAction("Cancel", name, "A running handler is asked to stop.", () =>
-      change("POST /api/executions/{execution_id}:cancel", { execution_id }),
-    );
+    return [
+      isWaiting(run) && action("Retry now", () => retryRun(run), { look: "primary" }),
+      finalAction("Cancel", name, "A running handler is asked to stop.", () =>
+        change("POST /api/executions/{execution_id}:cancel", { execution_id }),
+      ),
+    ];
   }
   const isUnresolved = status === "DEAD_LETTER" && !run.replayed_as && !run.discarded;
   async function replay() {

@@ -24,5 +24,8 @@ export function action(label, act, { look, about } = {}) {
       button.ariaDisabled = null;
     }
   }
-  return mayChange() && h("button", { class: look, "aria-label": about && `${label} ${about}`, onclick }, label);
+  return (
+    mayChange() &&
+    h("button", { type: "button", class: look, "aria-label": about && `${label} ${about}`, onclick }, label)
+  );
 }

@@ -39,6 +39,7 @@ from raftsched.state.commands.put_limit import apply_delete_limit, apply_put_lim
 from raftsched.state.commands.record_timings import apply_record_timings
 from raftsched.state.commands.relay_cancel import apply_relay_cancel
 from raftsched.state.commands.restamp import apply_replace_ticks
+from raftsched.state.commands.retry_now import apply_retry_now
 from raftsched.state.commands.schedules import apply_extend_ticks
 from raftsched.state.commands.sessions import apply_close_session, apply_open_session, apply_renew
 from raftsched.state.commands.set_level import apply_set_level
@@ -121,6 +122,7 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
         "sweep": sweep.apply_sweep,
     },
     levels.LEVEL_3: {
+        "retry_now": apply_retry_now,
         "hold_jobs": succession.apply_hold_jobs,
         "record_timings": apply_record_timings,
     },

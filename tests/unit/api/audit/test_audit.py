@@ -46,6 +46,8 @@ BY_RAFT = {"AddNode", "RemoveNode", "TransferLeadership"}
 BY_PLAN = {"Apply", "EnsureJob", "EnsureWorkflow", "EnsureCalendar", "EnsureLimit"}
 # The calls whose commands have other names.
 COMMANDS = {
+    "RetryExecution": "retry_now",
+    "RetryJob": "retry_now",
     "CreateJob": "create_jobs",
     "BatchCreateJobs": "create_jobs",
     "BulkCreateJobs": "create_each",

@@ -104,6 +104,7 @@ async def test_a_failure_gives_its_error_and_the_way_on(desk: Desk) -> None:
         desk.core.apply(Command(fail={"failures": [{**failure, "retry_after_ms": wait_ms}]}))
         answer = await why(desk, job, reason)
         assert answer.until == (desk.now + timedelta(seconds=3) if wait_ms else None)
+        assert (answer.command == "raftsched execution retry 1") == bool(wait_ms)
     assert answer.summary.endswith("after 2 attempts: OSError: no route.")
     assert (answer.error, answer.error_class) == (error, "OSError")
     assert answer.command == "raftsched dead-letter replay --like 1"

@@ -181,6 +181,13 @@ class AnyCommand(AnyOrder):
             command.begun_token, command.dropped_token = (token, 0) if begun else (0, token)
         self.node.do(command)
 
+    @precondition(lambda self: self.node.machine.counters.executions)
+    @rule(data=st.data(), by_job=st.booleans(), key=st.sampled_from(["", "a", "b"]))
+    def retry_now(self, data: st.DataObject, by_job: bool, key: str) -> None:
+        counters = self.node.machine.counters
+        number = data.draw(st.integers(1, counters.jobs if by_job else counters.executions))
+        self.node.do(command_pb2.RetryNow(job=by_job * number, execution=(not by_job) * number, key=key))
+
     @rule(scope=st.sampled_from([value for value in limit_pb2.LimitScope.values() if value]), data=st.data())
     def limit(self, scope: int, data: st.DataObject) -> None:
         name = data.draw(st.sampled_from(["a", "t", "h", "slow"]))

@@ -5,7 +5,16 @@ from collections.abc import Sequence
 from raftsched.model.errors import ImpossibleState
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.executions.transitions import RETRY
+from raftsched.state.rules.firing import due
+from raftsched.store import keys, rows
 from raftsched.store.executions import columns
+
+
+def leave_backoff(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
+    """Takes a FAILED or SNOOZED execution out of the due index before its time."""
+    execution, decoded = keys.unpack_id(execution_key), rows.ExecutionRow.unpack(execution_row)
+    if not due.remove(context, keys.due(decoded.job, decoded.changed_ms, execution)):
+        raise ImpossibleState(f"execution {execution} waits for its next attempt but has no due row")
 
 
 def make_retries_ready(context: ApplyContext, executions: Sequence[int]) -> None:

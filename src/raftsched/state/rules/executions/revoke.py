@@ -1,13 +1,11 @@
 """Ends an execution as CANCELLED wherever it is: it leaves its queue or its backoff, or its worker loses the lease."""
 
-from raftsched.model.errors import ImpossibleState
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ended_executions import EndedExecutions
 from raftsched.state.results import LeaseEnded
-from raftsched.state.rules.executions import endings, lease_blocks
+from raftsched.state.rules.executions import endings, lease_blocks, retries
 from raftsched.state.rules.executions.transitions import RETRY, REVOKE
-from raftsched.state.rules.firing import due
 from raftsched.store import keys, rows
 
 _STATUS = rows.EXECUTION_STATUS
@@ -25,9 +23,7 @@ def revoke(context: ApplyContext, execution_key: bytes, execution_row: bytes, re
     if status == ExecutionState.PENDING:
         leave_ready(context, execution_key, execution_row)
     elif status in RETRY:
-        decoded = rows.ExecutionRow.unpack(execution_row)
-        if not due.remove(context, keys.due(decoded.job, decoded.changed_ms, execution)):
-            raise ImpossibleState(f"execution {execution} waits for its next attempt but has no due row")
+        retries.leave_backoff(context, execution_key, execution_row)
     else:
         lease_blocks.remove(context, execution_row[rows.EXECUTION_LEASE], execution_key)
         session, token = keys.unpack_pair(execution_row[rows.EXECUTION_LEASE])

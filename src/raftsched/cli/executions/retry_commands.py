@@ -1,0 +1,59 @@
+"""`raftsched execution retry` and `job retry`: bring a waiting retry forward."""
+
+import click
+
+from raftsched.cli.connection import Connection, connects
+from raftsched.cli.printing.answers import print_answer
+from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
+from raftsched.cli.reading.names import chosen_job, job_argument, namespace_option
+from raftsched.cli.reading.values import GIVEN, WholeNumber
+
+_request_id_option = click.option(
+    "--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: a repeated command brings no later retry forward."
+)
+
+
+@click.command("retry", epilog=EXIT_CODES_HELP)
+@click.argument("execution_id", type=WholeNumber(1))
+@namespace_option
+@_request_id_option
+@connects
+def retry_execution(connection: Connection, execution_id: int, namespace: str, request_id: str | None) -> None:
+    """Start an execution's next attempt now.
+
+    The execution must be FAILED or SNOOZED. It keeps its id and its idempotency key, and gains no attempt. For a dead
+    letter, use `raftsched dead-letter replay`.
+
+    \b
+    Examples:
+      raftsched execution retry 1201
+    """
+    with connection.client(namespace) as client:
+        found = client.retry_execution(execution_id, request_id=request_id)
+    print_answer(connection, found, _line(found.id))
+
+
+@click.command("retry", epilog=EXIT_CODES_HELP)
+@job_argument
+@_request_id_option
+@connects
+def retry_job(
+    connection: Connection, job_id: int | str | None, name: str | None, namespace: str, request_id: str | None
+) -> None:
+    """Start a job's waiting retries now.
+
+    Each FAILED or SNOOZED execution of the job gets its next attempt at once. Unlike `job trigger`, the command adds no
+    execution.
+
+    \b
+    Examples:
+      raftsched job retry 42
+      raftsched job retry nightly
+    """
+    with connection.client(namespace) as client:
+        retried = client.retry(chosen_job(job_id, name), request_id=request_id)
+    print_answer(connection, {"execution_ids": retried}, "\n".join(map(_line, retried)))
+
+
+def _line(execution_id: int) -> str:
+    return f"execution {execution_id} is retried now"

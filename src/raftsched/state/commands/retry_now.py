@@ -1,0 +1,68 @@
+"""RetryNow: executions that wait for their next attempt become ready at once."""
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.errors import ExecutionNotFound, InvalidField, NoRetryWaiting
+from raftsched.model.limits import REQUEST_ID_MAX_LENGTH
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.context import ApplyContext
+from raftsched.state.results import Retried
+from raftsched.state.rules.executions import retries
+from raftsched.state.rules.executions.transitions import RETRY
+from raftsched.state.rules.jobs import lookup as job_lookup
+from raftsched.state.rules.occurrences import unfinished
+from raftsched.state.rules.occurrences.unfinished import Execution
+from raftsched.state.rules.requests import idempotency_keys
+from raftsched.store import id_columns, keys, rows
+
+_INSTEAD = {
+    ExecutionState.PENDING: "is ready already, and waits for a worker",
+    ExecutionState.LEASED: "is with a worker already",
+    ExecutionState.RUNNING: "is running already",
+    ExecutionState.SUCCEEDED: "has succeeded; trigger its job to run it again",
+    ExecutionState.DEAD_LETTER: "is a dead letter; replay it instead",
+    ExecutionState.CANCELLED: "was cancelled; trigger its job to run it again",
+}
+
+
+def apply_retry_now(context: ApplyContext, command: command_pb2.RetryNow) -> Retried:
+    """Raises InvalidField, ExecutionNotFound, JobNotFound or NoRetryWaiting, having written nothing.
+
+    A key that was used before gets its first answer.
+    """
+    if len(command.key) > REQUEST_ID_MAX_LENGTH:
+        raise InvalidField("is too long", field="request_id")
+    about = id_columns.pack_ids((command.job, command.execution))
+    remembered = keys.digest_key((b"retry", b"", about, command.key.encode()))
+    if (known := context.writer.get(context.tables.idempotency, remembered)) is not None:
+        return Retried(id_columns.unpack_ids(known))
+    waiting = [_named(context, command.execution)] if command.execution else _of_job(context, command.job)
+    for execution_key, execution_row in waiting:
+        retries.leave_backoff(context, execution_key, execution_row)
+    executions = sorted(keys.unpack_id(execution_key) for execution_key, _ in waiting)
+    retries.make_retries_ready(context, executions)
+    if command.key:
+        idempotency_keys.put(context, remembered, id_columns.pack_ids(executions))
+    return Retried(executions)
+
+
+def _named(context: ApplyContext, execution: int) -> Execution:
+    execution_key = keys.pack_id(execution)
+    execution_row = context.executions.get(execution_key)
+    if execution_row is None:
+        raise ExecutionNotFound(execution_id=str(execution))
+    state = ExecutionState(execution_row[rows.EXECUTION_STATUS])
+    if state not in RETRY:
+        raise NoRetryWaiting(f"Execution {execution} {_INSTEAD[state]}.", execution_id=str(execution), state=state.name)
+    return execution_key, execution_row
+
+
+def _of_job(context: ApplyContext, job: int) -> list[Execution]:
+    found, has_more = unfinished.under_way(context, *job_lookup.find(context, job))
+    if waiting := [
+        (key, execution_row) for key, execution_row in found if execution_row[rows.EXECUTION_STATUS] in RETRY
+    ]:
+        return waiting
+    if has_more:
+        searched = f"None of the newest {unfinished.MAX_EXECUTIONS:,} executions of job {job}"
+        raise NoRetryWaiting(f"{searched} waits for a retry; name an older execution by its id.", job_id=str(job))
+    raise NoRetryWaiting(f"No execution of job {job} waits for a retry.", job_id=str(job))
