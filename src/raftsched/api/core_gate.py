@@ -159,7 +159,7 @@ class CoreGate:
         self._refuse_if_unfit()
         timeout_s = remaining_s(context)
         try:
-            # The core ends it in time, unless it stops meanwhile.
+            # The core ends the wait in time, unless it stops meanwhile.
             async with asyncio.timeout(timeout_s + ANSWER_MARGIN_S / 2):
                 await ask(timeout_s)
         except TimeoutError:

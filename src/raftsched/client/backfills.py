@@ -29,7 +29,7 @@ class Backfill:
     interval: timedelta
     priority: int
     state: BackfillState
-    # Scheduled times in the range; of these fired by this backfill, and passed over since they had run before.
+    # The scheduled times in the range; then those that this backfill fired, and those passed over as run before.
     total: int
     fired: int
     passed_over: int

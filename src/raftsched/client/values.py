@@ -262,7 +262,7 @@ class Job:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Attempt:
-    """One run of an execution, from its lease on."""
+    """One try at an execution, from its lease on."""
 
     # From 1; a lost lease and a snooze use no attempt, so that the run after them has the same number.
     number: int

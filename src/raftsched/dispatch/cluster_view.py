@@ -94,7 +94,7 @@ class ClusterView:
     is_cut_off: bool = False
     # More dead letters raise an alarm; 0: never.
     dead_letter_quota: int = 0
-    # This node's, while it is nearly full.
+    # This node's disk, while it is nearly full.
     full_disk: DiskView | None = None
     # None: nothing was verified since the node's start.
     verification: VerificationView | None = None

@@ -47,7 +47,7 @@ class FireAhead:
         """Starts the next pass at the oldest row. Call it when nothing is behind, or when the shards have changed."""
         # Lanes that are left to Fire.
         self._left: set[bytes] = set()
-        # The lanes among them that are left to it only because it feeds them.
+        # The lanes that are left to Fire only because it feeds them.
         self._fed: set[bytes] = set()
         # (second, key of the first row not looked at), by shard.
         self._heads: list[tuple[int, bytes]] = []

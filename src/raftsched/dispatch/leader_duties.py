@@ -21,7 +21,7 @@ logger = logging.getLogger(__name__)
 
 TICK_LIMIT = 1_000
 TICK_RETRY_S = 0.02
-# Among all that waited for a leader there may be no room for its announcement: it is made again after so long.
+# Waiting commands may leave no room for the leader's announcement, so it is made again after so long.
 ANNOUNCE_AGAIN_S = 0.05
 # How often shards are shared out anew, and schedules looked at, when something happens anyway, and at least.
 REVIEW_EVERY_S = 0.5

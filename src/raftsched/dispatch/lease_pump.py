@@ -26,7 +26,7 @@ REFILL_WAIT_MAX_S = 0.4
 # A node's own workers get first pick of the executions that its command made ready. If all nodes asked, every Lease but
 # one would be a log entry for nothing.
 OTHERS_FIRST_S = 0.02
-# Unless there is enough for everybody.
+# Other nodes ask at once if so many executions are ready.
 ENOUGH_FOR_ALL = 1_000
 # Streams that may ask for something of a queue, or are reviewed, in one step. The others follow in the next.
 STREAMS_AT_ONCE = 200
@@ -78,7 +78,7 @@ class _Crew:
     with_room: dict[int, _Stream] = field(default_factory=dict)
     # Executions asked for by Lease commands in flight. A command that names several queues counts in full for each.
     asked: int = 0
-    # While something is leasable: from when on this node asks for it.
+    # The time from which this node asks for the leasable executions, if there are any.
     ask_from_s: float | None = None
     # While only a rate's next one can be leased: when it is asked for again, and after how long.
     refill_not_before_s: float = 0.0

@@ -35,7 +35,7 @@ class _Count:
     search: TickSearch
     ticks: Iterator[int]
     counted: int = 0
-    # The newest, one more than a job may catch up with.
+    # The newest ticks, one more than a job may catch up with.
     newest_ms: deque[int] = field(default_factory=lambda: deque(maxlen=CATCH_UP_MAX + 1))
 
 

@@ -116,7 +116,7 @@ class TickPump:
         try:
             self._work_on(need, now_ms)
         except InvalidField as error:
-            # The node that took it knows a zone, say, that this one's tz database does not have.
+            # The node that took the schedule may know a zone that this node's tz database lacks.
             self._searched[need.schedule_id] = (0, self._clock.monotonic() + SEARCH_AGAIN_S)
             logger.error("cannot evaluate schedule %d here: %s", need.schedule_id, error)
 

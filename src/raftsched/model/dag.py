@@ -91,7 +91,7 @@ def ordered(upstreams: Sequence[Sequence[int]], names: Sequence[str], field: str
 
 
 def _cycle(upstreams: Sequence[Sequence[int]], missing: Sequence[int]) -> list[int]:
-    """One among the nodes that cannot be put in order, as each depends on the next; it ends where it begins."""
+    """A cycle among the steps that cannot be put in order. Each depends on the next, and the last is the first."""
     at = next(number for number, count in enumerate(missing) if count)
     places: dict[int, int] = {}
     walk: list[int] = []

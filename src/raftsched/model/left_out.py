@@ -13,7 +13,7 @@ _MARGIN_DAYS = 1
 
 
 def left_out(schedule: CronSchedule, from_ms: int, until_ms: int) -> Iterator[int]:
-    """The ticks from one time on and before another that an excluding calendar has, ascending."""
+    """The ticks of a time range that an excluding calendar covers, ascending."""
     calendars = [use.calendar for use in schedule.calendars if not use.moves]
     bare = replace(schedule, calendars=())
     time_zone = zone(schedule.time_zone)

@@ -46,7 +46,7 @@ PAUSED_QUEUES_MAX = 100_000
 # A job that may fail more often in a row is never paused for it.
 PAUSE_AFTER_FAILURES_MAX = 10_000
 
-# One list in one log entry, below a megabyte; a year of one time every five minutes.
+# The ticks fit in one log entry below a megabyte, and cover a year at one every five minutes.
 BACKFILL_MAX_TICKS = 100_000
 # Each execution of a backfill is a step of its own.
 BACKFILL_INTERVAL_MIN_MS = 100
@@ -57,7 +57,7 @@ LABELS_MAX_COUNT = 32
 LABEL_KEY_MAX_LENGTH = 63
 LABEL_VALUE_MAX_LENGTH = 200
 
-# One decimal digit: lanes of the ready queue.
+# A priority is one decimal digit, since each makes lanes of its own in the ready queue.
 PRIORITY_MAX = 9
 
 # A backoff capped at an hour makes 10,000 attempts last more than a year: that is retrying for ever.
@@ -102,7 +102,7 @@ MAX_LOST_LEASES = 20
 ERROR_MAX_BYTES = 4 * 1024
 RETENTION_AGE_MIN_MS = SECOND_MS
 RETENTION_AGE_MAX_MS = 10 * YEAR_MS
-# Finding the oldest one that is kept takes as many steps.
+# Finding the oldest kept execution takes as many steps.
 RETENTION_EXECUTIONS_MAX = 100_000
 # A claim must outlast any second attempt; beyond a year it would be a database.
 DEDUP_KEY_MAX_LENGTH = 200

@@ -6,7 +6,7 @@ from raftsched.model.errors import InvalidField
 from raftsched.model.limits import DAY_MS, RETENTION_AGE_MAX_MS, RETENTION_AGE_MIN_MS, RETENTION_EXECUTIONS_MAX
 
 DEFAULT_AGE_MS = 30 * DAY_MS
-# A request is repeated within minutes; who repeats it a week later is told as much as anyone needs.
+# A request is repeated within minutes, so a week is ample.
 DEFAULT_REQUEST_ID_AGE_MS = 7 * DAY_MS
 DEFAULT_DEAD_LETTER_QUOTA = 100_000
 DEFAULT_AUDIT_AGE_MS = 365 * DAY_MS

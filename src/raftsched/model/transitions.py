@@ -25,7 +25,7 @@ class ExecutionState(IntEnum):
 class Event(IntEnum):
     """An event in an execution's life. The numbers are stored nowhere."""
 
-    # A worker takes it.
+    # A worker takes the execution.
     LEASE = auto()
     # Its handler has begun.
     START = auto()
@@ -41,7 +41,7 @@ class Event(IntEnum):
     BURY = auto()
     # The worker's session ended, or the lease never reached it.
     LEASE_LOST = auto()
-    # The worker hands it back unrun.
+    # The worker hands the execution back unrun.
     RELEASE = auto()
     # A caller cancels its job; from LEASED only after its worker has dropped it unbegun.
     CANCEL = auto()

@@ -19,7 +19,7 @@ logger = logging.getLogger(__name__)
 # How far a clock may be off before it is not believed. NTP keeps machines within some ms; a report that waited behind
 # a long disk flush looks as late as the flush was long.
 BOUND_MS = 2_000
-# A step from one look to the next, against the monotonic clock, that no slewing clock makes.
+# A jump between two looks, against the monotonic clock. No slewing clock moves so far.
 JUMP_MS = 500
 # Clocks that are set back by more take the replicated clock with them; a smaller step is waited out.
 REWIND_FROM_MS = 30_000
@@ -65,7 +65,7 @@ class ClusterClock:
                 self._set_back_s = now_s
             self._own_lead_ms = lead_ms
             expected_ms = self._expected_ms(now_s)
-            # Alone there is nobody to ask.
+            # A node that is alone has nobody to ask.
             is_steady = abs(own_ms - expected_ms) <= JUMP_MS or self._members == 1
             self._believed_ms = own_ms if is_steady and self._is_trusted else expected_ms
             self._believed_at_s = now_s
@@ -107,7 +107,7 @@ class ClusterClock:
         return self._members == 1 or (self._is_trusted and self._is_judged)
 
     def follow_members(self, members: int, peers: Collection[int]) -> None:
-        """The cluster has so many nodes now, and these of them, which are others, have a say."""
+        """Sets the number of the cluster's nodes, and the other nodes that have a say."""
         with self._lock:
             self._members = members
             for gone in self._reports.keys() - set(peers):
@@ -168,7 +168,7 @@ class ClusterClock:
         """Says why this node does not lead, unless the next reports decide it."""
         ahead_ms = {peer: round(offset) for peer, offset in sorted(self.peer_offsets_ms().items())}
         if 1 + len(ahead_ms) <= self._members // 2:
-            # Too few are here to lead anyway.
+            # Too few nodes are here to lead anyway.
             self._tell_undecided_s = None
         elif self._tell_undecided_s is None:
             self._tell_undecided_s = now_s + REPORT_LIFE_S

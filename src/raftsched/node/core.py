@@ -78,7 +78,7 @@ class Core:
         self._peers = peers
         self._loop = loop
         self._loop_side = loop_side
-        # Bounded by those who post: calls under way, streams' unanswered messages, peers' unread bytes.
+        # The posters bound this queue: calls under way, streams' unanswered messages, peers' unread bytes.
         self._inbox: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
         self._to_loop: list[Callable[[], None]] = []
         self._wait_s = 0.0
@@ -101,7 +101,7 @@ class Core:
         await asyncio.wrap_future(self._opened)
 
     async def stop(self) -> None:
-        """Ends the thread: commits, closes; who still waits is answered with OutcomeUnknown."""
+        """Ends the thread: commits, closes; remaining callers get OutcomeUnknown."""
         self.post(self._stop)
         await asyncio.to_thread(self._thread.join)
 

@@ -23,7 +23,7 @@ class DivergenceWatch:
         self._agrees: dict[int, bool] = {}
 
     def follow_members(self, members: int, peers: Collection[int]) -> None:
-        """The cluster has so many nodes now, and these of them, which are others, have a say."""
+        """Sets the number of the cluster's nodes, and the other nodes that have a say."""
         self._members = members
         for known in (self._ahead, self._agrees):
             for gone in known.keys() - set(peers):

@@ -256,7 +256,7 @@ class Engine:
         self.replica.transfer_leadership(None)
 
     def close(self, *, commit: bool) -> None:
-        """Answers who waits with OutcomeUnknown, closes log and store. `commit` saves replaying the log's end."""
+        """Answers waiting callers with OutcomeUnknown, closes log and store. `commit` saves replaying the log's end."""
         self._closing = True
         self._pending.fail_all(NodeDraining())
         if commit:
@@ -362,7 +362,7 @@ class Engine:
         self._verifications.poll()
         verified = self._verifications.report()
         if verified != self._verified:
-            # The others wait for it.
+            # The other nodes wait for this report.
             self._verified = verified
             self._reports.report_at_once()
         if problem := self._verifications.problem or self.store.damage:

@@ -69,7 +69,7 @@ def set_aside(data_dir: Path, *, everything: bool) -> Repaired:
         (data_dir / name).rename(folder / name)
     for changed in (folder, data_dir):
         sync_folder(changed)
-    # Last: a state that is still there must not be served without it.
+    # The note goes last: a damaged state must not be served without it.
     damage_note.remove(data_dir)
     size = sum(path.stat().st_blocks * 512 for path in folder.rglob("*") if path.is_file())
     return Repaired(folder, present, size, findings)

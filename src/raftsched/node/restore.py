@@ -50,7 +50,8 @@ def restore(backup: Path, data_dir: Path, owner: Identity) -> BackupHeader:
         except lmdb.Error as error:
             raise unusable(staged, error) from error
         sync_folder(staged)
-        # First: the state of nobody would become that of whichever node is started there, also one of the old cluster.
+        # The owner is written first. A state without one would go to any node started there, even one of the old
+        # cluster.
         identity.write(data_dir, owner)
         staged.rename(data_dir / "state")
         sync_folder(data_dir)
@@ -72,7 +73,7 @@ def _new_index(old: int) -> int:
 def _clear(data_dir: Path) -> None:
     """Removes the files of a restore. Raises OSError."""
     identity.remove(data_dir)
-    # Last: as long as it is there no node starts.
+    # The staging folder goes last: no node starts while it is there.
     shutil.rmtree(data_dir / RESTORING)
 
 

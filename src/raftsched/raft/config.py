@@ -21,8 +21,8 @@ class RaftConfig:
     # A follower that hears nothing for a random time between these asks for an election.
     election_timeout_min_ms: int = 1_100
     election_timeout_max_ms: int = 1_800
-    # One whose connection to the leader breaks asks after a random time up to this: a process that was killed need not
-    # be waited for.
+    # A follower whose connection to the leader breaks asks after a random time up to this: a process that was killed
+    # need not be waited for.
     leader_lost_max_ms: int = 300
     # Heartbeats are most of an idle cluster's work, so they are as rare as the election timeout allows.
     heartbeat_ms: int = 350
@@ -45,9 +45,10 @@ class RaftConfig:
     queue_hold_ms: int = 1_000
 
     append_max_bytes: int = 4 * MIB
-    # Sent to one follower in one step: small ones cost some 10 µs each, and the others wait for heartbeats meanwhile.
+    # The most entries sent to one follower in one step: small ones cost some 10 µs each, and the others wait for
+    # heartbeats meanwhile.
     append_max_entries: int = 4_000
-    # Sent to one follower and not answered yet.
+    # The most bytes sent to one follower and not answered yet.
     append_window_bytes: int = 16 * MIB
 
     read_timeout_ms: int = 3_000

@@ -24,7 +24,7 @@ class Forwarding:
         if leader is None or leader not in self._wire.connected:
             dropped = self._queue.drop_older(now_s - self._config.queue_hold_ms / 1000)
             if dropped and not self._has_dropped:
-                # Once for each time without a leader.
+                # This is logged once for each time without a leader.
                 self._has_dropped = True
                 logger.warning("dropping commands, there is no leader", extra={"term": self._consensus.term})
             return

@@ -30,7 +30,7 @@ class LogJournal(Journal):  # type: ignore[misc]
 
     @property
     def has_committed_in_term(self) -> bool:
-        """A leader knows all that was ever committed only once an entry of its own term is."""
+        """A leader knows every committed entry only once an entry of its own term is committed."""
         return self.log.commit_index >= self._opening_index
 
     def stamp(self, kind: bytes, entry: command_pb2.Entry) -> bytes:

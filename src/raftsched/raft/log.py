@@ -378,7 +378,7 @@ class RaftLog:
 
     @property
     def durable_index(self) -> int:
-        """Up to here this log's entries are on disk."""
+        """The last index that is on disk."""
         return self._durable
 
     @property

@@ -9,7 +9,7 @@ from raftsched.model.errors import StoreCorrupt
 from raftsched.raft import log_records as records
 from raftsched.raft.log_records import LogState
 
-# Read in one transaction: while it is open, no page that the log gives up can be used again.
+# The entries read in one transaction: while it is open, no page that the log gives up can be used again.
 SLICE_ENTRIES = 256
 
 

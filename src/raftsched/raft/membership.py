@@ -83,7 +83,7 @@ class MembershipHistory:
     """
 
     def __init__(self, index: int, membership: Membership) -> None:
-        """The one applied last, and its entry. Index 0: it is from this node's settings, no entry holds it yet."""
+        """Takes the last applied membership and its index. Index 0: it comes from this node's settings."""
         self._kept = [(index, membership)]
         self.current = membership
 
@@ -123,6 +123,6 @@ class MembershipHistory:
         return is_changed
 
     def applied(self, index: int) -> None:
-        """The entry there, which holds a membership, is applied."""
+        """Notes that the membership at this index is applied."""
         while len(self._kept) > 1 and self._kept[1][0] <= index:
             del self._kept[0]

@@ -161,7 +161,7 @@ class MembershipChanges:
         return self._change(membership.without(node_id))
 
     def _transfer(self, target: int | None) -> int | None:
-        """None: begun; who asks sees the new leader."""
+        """None: the transfer has begun, and the asking node will see the new leader."""
         if target == self._node_id:
             return self._log.commit_index
         if target is not None and target not in self._roster.membership.members:
@@ -214,7 +214,7 @@ class MembershipChanges:
                 return
 
     def _change(self, membership: Membership) -> int:
-        """Puts it into the log, from where on it counts."""
+        """Puts the membership into the log, where it counts at once."""
         self._consensus.append(self._journal.stamp(MEMBERSHIP, command_pb2.Entry(membership=membership.pack())))
         return self._roster.history.index
 

@@ -140,7 +140,7 @@ class PeerConnection:
                 sent = self._socket.send(self._unsent)
                 del self._unsent[:sent]
         except (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError):
-            # The rest when there is room.
+            # The rest goes when there is room.
             pass
 
     @cached_property

@@ -95,7 +95,7 @@ class PeerDialer:
         return is_welcome
 
     def _tell(self, problem: str) -> None:
-        # Once for each reason: the next try comes soon.
+        # Each reason is logged once: the next try comes soon.
         level = logging.DEBUG if problem == self._told else logging.WARNING
         self._told = problem
         address = f"{self._address[0]}:{self._address[1]}"

@@ -139,7 +139,7 @@ class Replica:
         self._commits.request()
 
     def ask_what_is_committed(self) -> None:
-        """Somebody waits here for more than is applied: the leader is not to leave this node in the dark meanwhile."""
+        """Asks the leader for its commit index, since a reader here waits for more than is applied."""
         if self.leader_id is not None and not self.is_leader:
             self._wire.tell(self.leader_id, forward=peer_pb2.Forward())
 
@@ -177,7 +177,7 @@ class Replica:
 
     @property
     def may_stand_in(self) -> bool:
-        """True lets it ask all the same after a candidate lacked its entries: perhaps nobody else can win."""
+        """True lets this node stand all the same after a candidate lacked its entries: perhaps nobody else can win."""
         return self._elections.may_stand_in
 
     @may_stand_in.setter

@@ -18,8 +18,8 @@ _HASH_BYTES = 1 << 20
 _KEEP_COPY_S = 30.0
 # A copy that could not be made is not tried again sooner: each try reads the whole state, and may fill the disk.
 _AFTER_FAILURE_S = 60.0
-# A copy with which no follower has come further for so long is given up, and the log with it: who stops in the middle
-# each time, for want of room say, and comes back, would have it kept for ever. Writing a large one out takes a while.
+# A copy with which no follower has come further for so long is given up, and the log with it: a follower that keeps
+# failing halfway, for want of room say, would have it kept for ever. Writing a large one out takes a while.
 _HOPELESS_S = 600.0
 
 

@@ -106,7 +106,7 @@ class TcpPeers(PeerTransport):
         self._is_started = False
         self._links: dict[int, _Link] = {}
         self._callers: dict[int, _Caller] = {}
-        # Have something to send since the last `flush`.
+        # The links that have something to send since the last `flush`.
         self._speaking: set[_Link] = set()
         # There was no thread to reach a member; it is tried again when there is nothing else to do.
         self._has_unreached = False
@@ -138,7 +138,7 @@ class TcpPeers(PeerTransport):
         if not self._has_rung:
             self._has_rung = True
             with suppress(OSError):
-                # Closed: nobody waits any more.
+                # The socket may be closed, and then nobody waits any more.
                 self._rope.send(b"\0")
 
     def _on_caller(self, connection: PeerConnection, first: peer_pb2.PeerMessage) -> None:
@@ -225,7 +225,7 @@ class TcpPeers(PeerTransport):
         self._has_rung = False
 
     def _follow_members(self) -> None:
-        """One link to each member and guest, and nobody else is listened to."""
+        """Keeps one link to each member and guest, and listens to nobody else."""
         if not self._is_started:
             return
         for caller in list(self._callers.values()):
@@ -373,7 +373,7 @@ class TcpPeers(PeerTransport):
         logger.info("peer connected to this node", extra={"peer": hello.node})
         connection.put(peer_pb2.PeerMessage(welcome=peer_pb2.Welcome(node=self._node_id, run=self._run)))
         with suppress(OSError):
-            # If it has gone, the selector will tell.
+            # If the caller has gone, the selector will tell.
             connection.send()
 
     def _objection(self, connection: PeerConnection, first: peer_pb2.PeerMessage) -> peer_pb2.Refusal | None:

@@ -110,7 +110,7 @@ class ApplyContext:
         return jobs
 
     def _load_sessions(self) -> dict[int, rows.SessionRow]:
-        """The open ones: each has an expiry."""
+        """Loads the open sessions: each has an expiry."""
         sessions = {}
         cursor = self.writer.cursor(self.tables.deadlines)
         if cursor.set_range(bytes((keys.SESSION_EXPIRY,))):

@@ -73,7 +73,7 @@ class Machine:
     ready_by_queue: Mapping[str, int]
     # The node that dispatches each shard; 0: none yet.
     shard_owners: tuple[int, ...]
-    # The open ones. Other threads may look one up, but not walk through them.
+    # The open sessions. Other threads may look one up, but not walk through them.
     sessions: Mapping[int, rows.SessionRow]
     # How many jobs, executions, dead letters… there are.
     counters: meta_rows.StateRow
@@ -182,7 +182,7 @@ class Machine:
         context.is_own = command.origin == self._node_id and command.request != 0
         context.caller = command.audit.caller
         if command.request and (command.origin, command.request) in context.refusals:
-            # A second copy: its caller has been told.
+            # This is a refused command's second copy: its caller has been told.
             return
         result: Result
         try:
@@ -227,7 +227,7 @@ class Machine:
         """
         context = self._context
         try:
-            # Beside the digest: it is part of this row.
+            # This row bypasses the digest, because it holds the digest.
             self._store.write.put(meta_keys.META_STATE, context.state.pack(), db=context.tables.meta)
             self._store.commit()
         except DAMAGE as error:
@@ -347,7 +347,7 @@ class Machine:
         return self._context.ticks.rules.outdated_count(database)
 
     def count_jobs(self) -> int:
-        """How many there are now; `counters` says how many there ever were."""
+        """The present number of jobs; `counters` says how many there ever were."""
         return self._context.writer.entries(self._context.tables.jobs)
 
     def find_calendar(self, namespace: str, name: str) -> bytes | None:

@@ -174,7 +174,7 @@ class HeldView:
 
     @property
     def is_in_the_way(self) -> bool:
-        """The store waits for it to be closed, to be replaced or closed itself."""
+        """Whether the store waits for this view, in order to be replaced or closed."""
         return self._is_wanted()
 
 

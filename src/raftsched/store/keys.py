@@ -284,7 +284,7 @@ def trigger(job_key: bytes, key: str) -> bytes:
     return digest_key((b"trigger", job_key, key.encode()))
 
 
-# Few distinct ones come again and again.
+# A few distinct values keep coming.
 @lru_cache(maxsize=16_384)
 def content(serialized: bytes) -> bytes:
     """profile_ids, schedule_ids: serialized message -> u32 id."""

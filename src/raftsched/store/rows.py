@@ -86,7 +86,7 @@ EXECUTION_CAUSE = 24
 OWN_PAYLOAD = 0x40
 # That payload was its job's until an update changed the job's. From level 3 on.
 OLD_PAYLOAD = 0x20
-# A caller wants it cancelled and its worker was told: it ends CANCELLED unless it succeeds.
+# A caller wants the execution cancelled and its worker was told: it ends CANCELLED unless it succeeds.
 CANCEL_REQUESTED = 0x80
 CAUSE_BITS = 0x1F
 EXECUTION_PAYLOAD_BYTES = slice(25, 28)

@@ -16,7 +16,7 @@ METADATA_VALUE_MAX_BYTES = 128
 
 
 def status_of(error: RaftschedError) -> status_pb2.Status:
-    """`error` as callers get it. Texts are cut to what fits in gRPC's trailing metadata."""
+    """The status that callers get for `error`. Texts are cut to fit in gRPC's trailing metadata."""
     message = clipped(str(error), MESSAGE_MAX_BYTES)
     info = error_details_pb2.ErrorInfo(reason=error.reason, domain=DOMAIN)
     for key, value in list(error.metadata.items())[:METADATA_MAX_ITEMS]:

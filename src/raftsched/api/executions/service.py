@@ -152,7 +152,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
         )
 
     async def _cancel(self, command: command_pb2.Command, context: RpcContext) -> ExecutionRecord | None:
-        """The execution as it is then."""
+        """Cancels the execution, and returns its new state."""
         execution = command.cancel_execution.execution
         while True:
             result, record = await self._gate.submit_and_read(
@@ -160,7 +160,7 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
             )
             if not isinstance(result, CancelNeedsWorker):
                 return record
-            # Each round is about another lease; who does not answer is taken to have begun.
+            # Each round is about another lease; a worker that does not answer is taken to have begun.
             dropped = await self._core.ask_worker(result.session, result.execution, result.token, DROP_TIMEOUT_S)
             command.cancel_execution.dropped_token = result.token if dropped else 0
             command.cancel_execution.begun_token = 0 if dropped else result.token

@@ -265,7 +265,7 @@ class JobService(JobLifecycle, job_pb2_grpc.JobServiceServicer):
         with self._core.store.read() as view:
             for number, (job, job_id) in enumerate(zip(jobs, first_ids, strict=True)):
                 stored = get_job(view, job_id)
-                # One that has been removed since tells nothing.
+                # A job that has been removed since tells nothing.
                 names = job_difference(job_message(stored), job) if stored is not None else ()
                 if names:
                     return number, names

@@ -29,5 +29,5 @@ class Unstoppable:
     def _ended(self, task: asyncio.Task[Any]) -> None:
         self._tasks.discard(task)
         if not task.cancelled():
-            # Looked at, so that it is not reported as lost when the caller has gone away.
+            # The error is fetched, so that it is not reported as lost when the caller has gone away.
             task.exception()

@@ -57,7 +57,7 @@ def update_command(
     for name in names:
         _copy(request.job, wanted, name)
     if "overlap_limit" not in names and overlap_policy(wanted) != overlap_policy(stored):
-        # Under each policy it counts something else, and a queue has one without being given any.
+        # The limit counts something else under each policy, and QUEUE has a default limit.
         wanted.ClearField("overlap_limit")
     if "concurrency_limit" not in names and not wanted.concurrency_key:
         wanted.ClearField("concurrency_limit")
@@ -166,7 +166,7 @@ def _settings_of(stored: job_pb2.Job) -> job_pb2.Job:
 
 
 def _copy(source: job_pb2.Job, target: job_pb2.Job, name: str) -> None:
-    """One whole field, also if it is unset."""
+    """Copies one whole field, even if it is unset."""
     field = job_pb2.Job.DESCRIPTOR.fields_by_name[name]
     target.ClearField(name)
     value = getattr(source, name)

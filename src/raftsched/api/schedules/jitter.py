@@ -41,5 +41,5 @@ def _check_gap(job: job_pb2.Job, gap_ms: int | None) -> None:
 
 
 def _shortest_gap_ms(ticks_ms: Sequence[int]) -> int | None:
-    """None: there are not two."""
+    """None for fewer than two ticks."""
     return min((after_ms - before_ms for before_ms, after_ms in pairwise(ticks_ms)), default=None)

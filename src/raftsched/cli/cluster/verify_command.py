@@ -103,7 +103,7 @@ def _follow(
     """Asks every node until all have finished, or are not heard of, or time is up."""
     begun_s = now()
     verdicts = [NodeVerdict(node.id, node.address, heard_s=begun_s) for node in nodes]
-    # When all had finished; those that were first to may not know the others' results yet.
+    # The time when all nodes had finished. The first to finish may not know the others' results yet.
     finished_s: float | None = None
     while True:
         for one in verdicts:

@@ -13,7 +13,7 @@ from raftsched.client.errors import RaftschedError
 T = TypeVar("T")
 
 _POLL_S = 0.1
-# One question to one node; a node that is busy for longer is asked again.
+# The timeout of a question to one node; a node that is busy for longer is asked again.
 _PROBE_TIMEOUT_S = 1.0
 # The time that workers get to stop, and then a node to hand its work over and stop.
 STOP_GRACE_S = 20.0

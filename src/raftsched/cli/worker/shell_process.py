@@ -20,7 +20,7 @@ log = logging.getLogger("raftsched.cli.shell_command")
 
 # Errors and logs keep the end of the output, which usually gives the reason for a failure. An error holds 4 KiB.
 OUTPUT_TAIL_BYTES = 3_500
-# Between SIGTERM and SIGKILL when a command must stop.
+# The time between SIGTERM and SIGKILL when a command must stop.
 STOP_GRACE_S = 5.0
 # How long output is waited for after the shell has ended: a daemon it left behind may hold the pipe open for ever.
 _OUTPUT_GRACE_S = 1.0

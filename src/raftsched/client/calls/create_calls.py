@@ -95,7 +95,7 @@ class CreateCalls(ClientPart):
         return await self.create_spec(JobSpec(**fields), request_id=request_id)
 
     async def create_spec(self, spec: JobSpec, *, request_id: str | None = None) -> Job:
-        """Registers one job; as create."""
+        """Registers one job, like `create`."""
         with within("job"):
             job = convert.job_message(spec, self.namespace)
         request = job_pb2.CreateJobRequest(job=job, request_id=convert.request_id(request_id))

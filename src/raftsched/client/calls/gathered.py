@@ -45,7 +45,7 @@ class _Asked:
         self.deadline_s = deadline_s
         # The error of the joint call that left this create unanswered. The create may be carried out all the same.
         self.error: RaftschedError | None = None
-        # None: it is to go by itself.
+        # An answer of None sends the request by itself.
         self.answer: asyncio.Future[Any] = loop.create_future()
 
 
@@ -152,8 +152,7 @@ class _Gathered(ABC):
                 self._send_soon()
 
     async def _carry(self, together: list[_Asked], call: object) -> None:
-        """Has them answered by one message, sent to as many nodes as it takes. Where that fails each goes by itself, if
-        there is time left."""
+        """Sends the requests as one message, to node after node. If that fails, each goes alone while time is left."""
         now_s = asyncio.get_running_loop().time
         error: RaftschedError | None = None
         try:
@@ -173,7 +172,7 @@ class _Gathered(ABC):
                 if asked.answer.done():
                     continue
                 if error is not None and asked.deadline_s - now_s() < PATIENCE_S:
-                    # Each caller's has its own request_id and traceback.
+                    # Each caller's error has its own request_id and traceback.
                     asked.answer.set_exception(copy.copy(error))
                 else:
                     if error is not None and error.retryable:

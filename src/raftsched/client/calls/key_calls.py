@@ -16,11 +16,11 @@ class KeyCalls(ClientPart):
     async def claim_key(
         self, key: str, *, execution_id: int, token: int, namespace: str = "", keep: timedelta | None = None
     ) -> KeyClaim:
-        """Claims a key for one run of an execution. Safe to repeat.
+        """Claims a key for one attempt of an execution. Safe to repeat.
 
-        The first run to claim the key gets `claimed`. If its lease ends before it completes the key, the next run does.
-        The key is kept for `keep` after its last change, 7 days by default. Raises LeaseOver if the calling run was
-        overtaken.
+        The first attempt to claim the key gets `claimed`. If its lease ends before it completes the key, the next
+        attempt does. The key is kept for `keep` after its last change, 7 days by default. Raises LeaseOver if the
+        calling run was overtaken.
         """
         request = build(
             dedup_pb2.ClaimRequest,

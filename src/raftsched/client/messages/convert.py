@@ -371,7 +371,7 @@ def _rule(rule: job_pb2.DependencyRule) -> values.DependencyRule:
 
 
 def _set_retention(message: job_pb2.Retention, retention: values.Retention) -> None:
-    # An empty one is none, and the cluster's defaults count.
+    # An empty message counts as none, and the cluster's defaults count.
     message.SetInParent()
     if retention.max_age is not None:
         set_duration(message.max_age, retention.max_age, "max_age")

@@ -13,7 +13,7 @@ MAX_ERROR_BYTES = 4096
 MAX_CLASSES = 16
 MAX_CLASS_LENGTH = 200
 RUN_TIMEOUT_CLASS = "raftsched.RunTimeout"
-# Innermost frames are told; they say most.
+# The innermost frames are reported, since they say most.
 _MAX_FRAMES = 8
 _MAX_CAUSES = 3
 # Python replaces a StopIteration that leaves a coroutine with a RuntimeError of this text.

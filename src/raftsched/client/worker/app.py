@@ -49,7 +49,7 @@ class WorkerStats:
     stale: int = 0
     # Put off by their handlers; reported to the cluster too.
     snoozed: int = 0
-    # Now.
+    # The executions that wait for a slot now.
     waiting: int = 0
     running: int = 0
 

@@ -44,7 +44,7 @@ _CLUSTER_GONE_AFTER_S = 10.0
 
 
 class Link:
-    """`start` it on the event loop, then `drain` it; `failed` is set if it cannot go on."""
+    """Call `start` on the event loop, then `drain`. `failed` is set if the link cannot go on."""
 
     def __init__(
         self,
@@ -103,7 +103,7 @@ class Link:
         return task
 
     def _task_ended(self, task: asyncio.Task[None]) -> None:
-        """None of them may end by itself: without it the worker would be only half alive."""
+        """No task may end by itself: without it the worker would be only half alive."""
         error = None if task.cancelled() else task.exception()
         if error is not None and not self.failed.done():
             self.failed.set_result(error)

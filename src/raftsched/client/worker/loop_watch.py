@@ -18,7 +18,7 @@ logger = logging.getLogger(__name__)
 _LOOK_EVERY_S = 1.0
 # The least time that the loop gets to show that it turns: the whole machine may have stood still.
 _LEAST_PATIENCE_S = 0.5
-# Innermost frames are told; they say most.
+# The innermost frames are reported, since they say most.
 _MAX_FRAMES = 8
 
 

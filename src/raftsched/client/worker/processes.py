@@ -57,7 +57,7 @@ class HandlerProcesses:
         return len(self._busy) < self._limit
 
     async def run(self, function: Callable[..., Any], context: Context) -> bytes:
-        """Runs the handler; its result, encoded. Raises ReportedFailure with what it raised, or HandlerProcessEnded."""
+        """Runs the handler, and returns its encoded result. Raises ReportedFailure or HandlerProcessEnded."""
         child = self._idle_child() or _Child()
         self._busy[context] = child
         usable = False

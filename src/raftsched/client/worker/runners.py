@@ -93,7 +93,7 @@ class _Runner:
         self.noticed: Context | None = None
         self.noticed_s = 0.0
         self.reported = False
-        # When the newest execution that was stopped here was.
+        # The time at which an execution was last stopped here.
         self.stopped_s = 0.0
         self.task: asyncio.Task[None] | None = None
 
@@ -316,7 +316,7 @@ class RunnerPool:
             logger.error("a runner failed", exc_info=error)
 
     async def _run(self, runner: _Runner) -> None:
-        """One handler after another, until nothing waits. Per execution, this is the hot path of a worker."""
+        """Runs handlers until nothing waits. Per execution, this is the hot path of a worker."""
         waiting, passed_over, processes = self._waiting, self._passed_over, self._processes
         clean, blockers, set_current = self._context, self._blockers, current_execution.set
         task = asyncio.current_task()

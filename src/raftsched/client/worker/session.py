@@ -101,9 +101,9 @@ class Session:
         return self._heartbeat_s + wait_s
 
     def heartbeat(self, route: Route, *, draining: bool = False) -> None:
-        """Sends one, with all that is held."""
+        """Sends a heartbeat that lists all held leases."""
         now_s = time.monotonic()
-        # The answer to one that is older than the session lasts would renew nothing.
+        # The answer to a heartbeat older than the session's lifetime would renew nothing.
         for number in [number for number, sent_s in self._heartbeats.items() if sent_s < now_s - self._ttl_s]:
             del self._heartbeats[number]
         self._heartbeat_sequence += 1
@@ -207,7 +207,7 @@ class Session:
                 begun = False
                 self._book.settle(block, 1)
                 if not cancel.question and cancel.reason == worker_pb2.CANCEL_REASON_REQUESTED:
-                    # If it was cancelled, this changes nothing.
+                    # If the execution was cancelled, this changes nothing.
                     self.give_back(cancel.token, [cancel.execution_id])
             elif begun and not cancel.question:
                 reason = _STOP_REASONS.get(cancel.reason, StopReason.CANCELLED)
@@ -220,7 +220,7 @@ class Session:
             message.cancel_answer.begun = begun
             route.send(message)
             if not begun:
-                # Should nobody cancel it after all, it must not stay with a worker that will not run it.
+                # If the cancel fails after all, the execution must not stay with a worker that will not run it.
                 asyncio.get_running_loop().call_later(
                     _RELEASE_DROPPED_AFTER_S, self.give_back, cancel.token, [cancel.execution_id]
                 )

@@ -99,7 +99,7 @@ def cancel_when_leased(context: ApplyContext, job_key: bytes) -> None:
 
 
 def _cancel_execution(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> None:
-    """Takes it from wherever it waits."""
+    """Takes the execution from wherever it waits."""
     status = execution_row[rows.EXECUTION_STATUS]
     number = keys.unpack_id(execution_key)
     if status == ExecutionState.PENDING:

@@ -34,7 +34,7 @@ def apply_create_each(context: ApplyContext, command: command_pb2.CreateEach) ->
     own = id_columns.split(command.keys, keys.IDEMPOTENCY_BYTES)
     fingerprints = id_columns.split(command.fingerprints, idempotency_keys.FINGERPRINT_BYTES)
     known = idempotency_keys.find_each(context, own)
-    # The first with its key makes the job; others, which repeat or contradict it, find that.
+    # The first create with a key makes the job. Later ones, which repeat or contradict it, find that job.
     new: dict[bytes, int] = {}
     for number, key in enumerate(own):
         if key not in known:

@@ -82,7 +82,7 @@ def _check(place: int, execution_key: bytes, found: dict[bytes, bytes], job_rows
     if replayed_as:
         return
     job_row = job_rows.get(execution_row[rows.EXECUTION_JOB])
-    # One that is gone is being deleted.
+    # A job without a row is being deleted.
     if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         raise IllegalTransition("the job of this execution is cancelled or deleted", field=field, execution=execution)
 

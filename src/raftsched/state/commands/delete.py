@@ -123,7 +123,7 @@ def _ended(context: ApplyContext, execution_key: bytes, execution_row: bytes) ->
 
 
 def _remove_skipped(context: ApplyContext, job_key: bytes) -> int:
-    """How many there were."""
+    """Returns the number of rows removed."""
     cursor = context.writer.cursor(context.tables.skipped)
     found: list[bytes] = []
     if cursor.set_range(job_key):

@@ -102,7 +102,7 @@ def _take_ahead(context: ApplyContext, column: bytes) -> Taken:
 
 
 def _fire_singly(context: ApplyContext, jobs: Sequence[tuple[bytes, bytes, bytes]]) -> int:
-    """Fires jobs one by one as far as one command may; the others are due as before, and this is how many."""
+    """Fires jobs one by one within the command's budget. Returns how many are left, which stay due."""
     jobs = sorted(jobs, key=lambda job: job[0][_DUE_MS])
     fired = fire_singly.fire_jobs(context, [job_key for _, job_key, _ in jobs], Budget(context.writer))
     left = sorted(jobs[fired:])

@@ -21,7 +21,7 @@ def apply_leader_started(context: ApplyContext, command: command_pb2.LeaderStart
 
 
 def apply_membership(context: ApplyContext, content: bytes) -> None:
-    """Raft acts on it; here it is kept, so that it outlives the log and travels with snapshots."""
+    """Stores the membership, which Raft acts on, so that it outlives the log and travels with snapshots."""
     context.membership = context.index, content
     context.writer.put(
         context.tables.meta, meta_keys.META_MEMBERSHIP, meta_rows.pack_membership(context.index, content)

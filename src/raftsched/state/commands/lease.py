@@ -49,7 +49,7 @@ def apply_lease(context: ApplyContext, command: command_pb2.Lease) -> Leased:
             found = _take(context, command, ready, asked, min(command.limit, room))
             if not found:
                 break
-            # If all of it has been ended, the next ones are looked at: a limit may let through one at a time.
+            # If all taken executions were ended, the next ones are looked at: a limit may let through one at a time.
             taken = _startable(context, found)
     if not taken:
         return nothing
@@ -119,7 +119,7 @@ def _fetch(context: ApplyContext, selected: Sequence[IdRange]) -> list[Group]:
 
 
 def _fitting(context: ApplyContext, found: Sequence[Group], payload_bytes_limit: int) -> int:
-    """How many of these, from the first on, have payloads, and upstreams, that together are within the limit."""
+    """How many leading executions have payloads and upstreams that fit within the limit together."""
     fitting = groups.count(found)
     counts = upstreams.count_each(context, found) if upstreams.any_depends(context, found) else []
     if counts:

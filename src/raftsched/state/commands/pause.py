@@ -175,7 +175,7 @@ def remember_tick(context: ApplyContext, job_key: bytes, job_row: bytes, *, wait
 
 
 def _note_resumption(context: ApplyContext, job_key: bytes, job_row: bytes) -> None:
-    """Leaves behind when it was paused, for as long as a missed occurrence is to be judged by that."""
+    """Keeps the pause's times for as long as missed occurrences are judged by them."""
     extra = keys.extra(job_key, keys.EXTRA_PAUSE)
     early_ms = context.catalog.profile(job_row[rows.JOB_PROFILE]).early_by(keys.unpack_id(job_key))
     if keys.unpack_id(job_row[rows.JOB_SCHEDULED_FOR]) > context.now_ms + early_ms:

@@ -26,7 +26,7 @@ from raftsched.store.meta import meta_keys
 class _Moves:
     """Jobs that wait for another tick now, gathered so that neighbours are moved together."""
 
-    # Keys of those that waited in the due index, and their rows of then.
+    # The keys and former rows of the jobs that waited in the due index.
     waited: list[tuple[bytes, bytes]] = field(default_factory=list)
     # The jobs that wait there again, and when they are due.
     jobs: list[int] = field(default_factory=list)

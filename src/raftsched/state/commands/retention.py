@@ -275,7 +275,7 @@ def _corrected_ms(context: ApplyContext, execution_key: bytes, time_ms: int) -> 
 
 
 def _end_ms(context: ApplyContext, execution_key: bytes, execution_row: bytes) -> int:
-    """When it ended: as its worker says, but by no clock that is ahead, nor before it was leased or fired."""
+    """The execution's end as its worker says, but not in the future, nor before its lease or firing."""
     fired_ms, leased_ms, ended_ms = (keys.unpack_id(execution_row[piece]) for piece in (_FIRED, _LEASED, _ENDED))
     if keys.unpack_id(execution_key) <= context.rewind.last_execution:
         times_ms = (fired_ms, leased_ms, ended_ms)

@@ -119,7 +119,7 @@ def apply_release(context: ApplyContext, command: command_pb2.Release) -> Settle
 
 
 def _without_unwanted(context: ApplyContext, held: Sequence[Group]) -> list[Segment]:
-    """Ends those that a caller wanted cancelled; the others."""
+    """Ends the executions that a caller wanted cancelled, and returns the others."""
     kept = []
     for execution_key, execution_row in zip(groups.numbers(held), groups.rows_of(held), strict=True):
         if execution_row[rows.EXECUTION_CAUSE] & rows.CANCEL_REQUESTED:
@@ -231,5 +231,5 @@ def _of_ranges(ranges: Iterable[tuple[int, int]]) -> list[int]:
 
 
 def _end_lease(context: ApplyContext, held: Sequence[Group]) -> None:
-    """Takes executions of one block out of it."""
+    """Takes executions out of their block."""
     lease_blocks.remove(context, held[0].state[columns.LEASE], groups.ids(held), held)

@@ -97,7 +97,7 @@ class LimitedTree(Tree):
         # 0: a handler's.
         self.concurrency_limit = concurrency_limit
         self.is_shut = False
-        # Parked ones too; and how many there are of each queue.
+        # All lanes, parked ones too, and their number by queue.
         self.lanes: set[bytes] = set()
         self.queues: dict[bytes, int] = {}
 

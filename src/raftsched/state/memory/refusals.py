@@ -12,7 +12,7 @@ from raftsched.store.writer import Writer
 
 # Longer than any copy can be on its way: a caller proposes for some seconds, a node may be frozen in between.
 REMEMBERED_MS = 600_000
-# Forgotten with each one that is remembered: more than one, so that their number falls.
+# The old refusals dropped with each new one: more than one, so that their number falls.
 FORGOTTEN_AT_ONCE = 2
 
 

@@ -23,7 +23,7 @@ LONG_RUN_MS = 60_000
 
 
 class Suspects:
-    """False while there is none, which is all that the hot path asks."""
+    """False while there is no suspect, which is all that the hot path asks."""
 
     def __init__(
         self,
@@ -90,7 +90,7 @@ class Suspects:
             ready.unpark_refilled(now_ms)
 
     def hold(self, session: int, suspicion: int, count: int) -> None:
-        """A session holds so many executions of that suspicion more, or fewer."""
+        """Changes the number of executions of that suspicion that a session holds."""
         if not is_suspect(suspicion):
             return
         held = self._held.setdefault(session, {})

@@ -75,7 +75,7 @@ class TableRules:
         return found
 
     def outdated_count(self, database: str) -> int:
-        """How many there are, at most."""
+        """An upper bound on the number of outdated tables."""
         others = (len(found) for other, found in self._by_database.items() if other not in (database, ""))
         return len(self._behind_calendars) + sum(others)
 

@@ -66,7 +66,7 @@ class _Round(Generic[M]):
     """Deals executions among its members, who take turns of as many executions as their weight."""
 
     def __init__(self, members: Iterator[M], used: int = 0) -> None:
-        """`members` begins with the one whose turn it is, of which it has had `used` executions."""
+        """The first of `members` has the turn, and has had `used` executions of it."""
         self._fresh = members
         # The members that had a turn and may have more, the next in turn first.
         self._served: list[M] = []
@@ -299,7 +299,7 @@ class Selector:
         return since, last
 
     def _priority(self, priority: bytes, limit: int) -> _Priority | None:
-        """None when limits hold all of it back."""
+        """None when limits hold the whole priority back."""
         value = self._read_turn(priority)
         last, used = limit_rows.TENANT_TURN.unpack(value) if value is not None else (b"", 0)
         lanes = self.lanes.sole_lanes(priority, last, limit, inclusive=used > 0)

@@ -26,7 +26,7 @@ _STATE_OF_FIRED = {
 
 @dataclass(frozen=True, slots=True)
 class JobRecord:
-    """A job with what its row refers to. `state` is a value of raftsched.v1.JobState; `schedule` None: a one-off."""
+    """A job with its profile and schedule. `state` is a value of raftsched.v1.JobState; `schedule` None: a one-off."""
 
     id: int
     row: rows.JobRow
@@ -34,12 +34,12 @@ class JobRecord:
     profile: command_pb2.Profile
     schedule: command_pb2.Schedule | None
     payload: bytes
-    # While it is paused.
+    # Set while the job is paused.
     paused_ms: int = 0
     pause_note: str = ""
     # Set for a job that depends on others.
     wait: Wait | None = None
-    # 0: it was created in none.
+    # 0 outside a workflow.
     workflow: int = 0
     etag: str = ""
     # The job's approximate size in an answer.

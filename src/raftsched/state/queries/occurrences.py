@@ -162,7 +162,7 @@ class _Walk:
         return self._view.get(self._view.tables.extras, key) is not None
 
     def _skip_link(self, previous: int) -> None:
-        """A link that is told elsewhere, or was told before, is passed with the one that comes after it."""
+        """Passes a link that is listed elsewhere, or was listed before, together with the next link."""
         if self._links:
             self._links[-1] = (self._links[-1][0], previous)
         else:

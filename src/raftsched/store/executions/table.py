@@ -88,7 +88,7 @@ class ExecutionReader:
         return newest
 
     def get_many(self, numbers: Iterable[bytes]) -> list[tuple[bytes, bytes]]:
-        """(key, row) of those that exist, in the order asked for."""
+        """(key, row) of the executions that exist, in the order asked for."""
         asked = list(numbers)
         found = self._reads.get_many(self._rows, asked)
         if len(found) == len(asked):
@@ -276,7 +276,7 @@ class Executions(ExecutionReader):
         by_id = dict(zip(id_columns.unpack_ids(b"".join(numbers)), rows, strict=True))
         before = self._writer.written_rows
         self.put_groups([columns.of_row(number, by_id[number]) for number in sorted(by_id)], same_state=same_state)
-        # Given one by one they are as much work as rows of their own, also where they become columns.
+        # Executions given one by one count as a row each, even where they become columns.
         self._writer.written_rows = max(self._writer.written_rows, before + len(by_id))
 
     def put_groups(self, changed: Sequence[Group], *, same_state: bool = False, ended_by_ms: int = 0) -> None:

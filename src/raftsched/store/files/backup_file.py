@@ -1,4 +1,4 @@
-"""The file that a backup is: who made it and how far it is, then a copy of the store, then a checksum over all.
+"""The layout of a backup file: a header, a copy of the store, and a checksum over both.
 
 Line 1: "raftsched backup 1". Line 2: the header, as JSON. Then `size` bytes, an LMDB file as Store.copy_to writes it.
 Then 32 bytes: SHA-256 over everything before them.

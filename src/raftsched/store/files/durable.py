@@ -14,7 +14,7 @@ def sync_folder(folder: Path) -> None:
 
 
 def make_folder(folder: Path) -> None:
-    """Makes it, and those above it that are missing, for this user only. Raises OSError."""
+    """Makes the folder and its missing parents, for this user only. Raises OSError."""
     missing = [one for one in (folder, *folder.parents) if not one.exists()]
     # Payloads are nobody else's business.
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -45,7 +45,7 @@ class StateRow:
     namespaces: int = 0
     queues: int = 0
     tenants: int = 0
-    # How many there are now.
+    # The present numbers of dead letters and leased executions.
     dead_letters: int = 0
     leased: int = 0
     jobs_cancelled: int = 0

@@ -1,6 +1,6 @@
 """Lease blocks: which executions a session holds under which token, until they are settled or lost.
 
-A block tells how many of its executions have which profile: what is leased under each limit follows from the blocks.
+A block tells how many of its executions have which profile: the count under each limit follows from the blocks.
 """
 
 from collections.abc import Mapping, Sequence
@@ -76,7 +76,7 @@ def remove(context: ApplyContext, key: bytes, executions: bytes, found: Sequence
     context.writer.delete(context.tables.leases, key)
     for timeout_ms in block.run_timeouts_ms:
         deadline = keys.deadline(keys.RUN_TIMEOUT, block.leased_ms + timeout_ms, session, token)
-        # Already gone if it has been reached.
+        # The deadline is already gone if it has been reached.
         context.writer.delete(context.tables.deadlines, deadline)
 
 

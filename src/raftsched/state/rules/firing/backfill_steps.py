@@ -54,7 +54,7 @@ def _search(context: ApplyContext, number: int, backfill: BackfillRow, job_key: 
         )
         if not execution:
             break
-    # Reading them is as much work as writing.
+    # Reading these executions is as much work as writing.
     context.writer.written_rows += len(ran)
     passed += pass_over(context, number, ran)
     backfill = replace(backfill, search=execution, searched_ms=searched_ms, passed_over=backfill.passed_over + passed)

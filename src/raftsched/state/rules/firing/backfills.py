@@ -73,7 +73,7 @@ def chunks(context: ApplyContext, number: int, limit: int) -> list[tuple[bytes, 
 
 
 def pass_over(context: ApplyContext, number: int, ticks_ms: set[int]) -> int:
-    """Takes these times out of a backfill's list, as far as they are in it; how many were."""
+    """Takes these times out of a backfill's list, and returns how many were in it."""
     writer, table = context.writer, context.tables.backfills
     prefix = ticks_of(number)
     gone = 0

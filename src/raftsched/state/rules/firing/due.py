@@ -122,7 +122,7 @@ def remove(context: ApplyContext, key: bytes) -> bool:
 
 
 def remove_named(context: ApplyContext, named: Iterable[bytes]) -> dict[bytes, bytes]:
-    """Removes those of these keys that are in the index; the kind of each."""
+    """Removes the given keys that are in the index, and returns the kind of each."""
     found: dict[bytes, bytes] = {}
     wanted, at = sorted(set(named)), 0
     cursor = context.writer.cursor(context.tables.due)
@@ -133,7 +133,7 @@ def remove_named(context: ApplyContext, named: Iterable[bytes]) -> dict[bytes, b
             continue
         due_key, value = row
         count, start = count_of(value), 0
-        # Between its first and its last key the index has no others.
+        # The index has no other key between a row's first and last.
         end = bisect_right(wanted, _key_at(due_key, count - 1), lo=at)
         context.writer.delete(context.tables.due, due_key)
         for key in wanted[at:end]:
@@ -228,7 +228,7 @@ def look(context: ApplyContext, start: bytes, until_ms: int, limit: int) -> tupl
 
 
 def stands_for(row: DueRow) -> list[bytes]:
-    """The keys of all that share this row."""
+    """The keys of all jobs that share this row."""
     key, value = row
     if len(value) == 1:
         return [key]
@@ -282,7 +282,7 @@ def count_of(value: bytes) -> int:
 
 
 def cut(context: ApplyContext, row: DueRow, surplus: int) -> DueRow:
-    """The row without its last ones, which are due as before."""
+    """The row without its last jobs, which are due as before."""
     key, value = row
     count = value[rows.DUE_COUNT] - surplus
     _put_part(context, row, count, count + surplus)

@@ -43,7 +43,7 @@ class DueJobs:
         return [(label, self.some(chosen)) for label, chosen in grouped(labels, numbers)]
 
     def some(self, numbers: Sequence[int]) -> "DueJobs":
-        """The jobs with these numbers, the first being 0. Free when that is all in their order."""
+        """The jobs with these numbers, the first being 0. Costs nothing for all jobs in their order."""
         if numbers == range(len(self)):
             return self
         if len(numbers) > 1:

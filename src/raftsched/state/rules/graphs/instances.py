@@ -179,7 +179,7 @@ def judge(context: ApplyContext, job_key: bytes, after_ms: int, limit: int) -> t
         _judge(context, waiting, time_ms)
     if found:
         return _STEPS_TO_START * len(found), found[-1]
-    # Perhaps while it was paused.
+    # The last recurring upstream may have gone during the pause.
     _end_if_none_recurs(context, waiting)
     return 1, None
 
@@ -207,7 +207,7 @@ def close(context: ApplyContext, job_key: bytes, instance_ms: int) -> int:
 
 
 def _load(context: ApplyContext, job_key: bytes) -> _Waiting | None:
-    """None when it is not there any more, or is cancelled."""
+    """None when the job is gone or cancelled."""
     value = context.writer.get(context.tables.waits, job_key)
     job_row = context.writer.get(context.tables.jobs, job_key)
     if value is None or job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:

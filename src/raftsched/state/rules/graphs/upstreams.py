@@ -9,7 +9,7 @@ from raftsched.store.executions.groups import Group, jobs, scheduled_times_ms, t
 from raftsched.store.jobs.graph_rows import WAIT_RECURRING, Ended, pack_outcome, unpack_outcome, upstreams_of
 from raftsched.v1 import worker_pb2
 
-# Looked up for one lease: more would hold up everything else that waits for its turn.
+# The most upstreams looked up for one lease: more would hold up the commands behind it.
 MAX_AT_ONCE = 5_000
 # The size of one upstream in a message to a worker, its name included.
 BYTES_EACH = 64

@@ -137,7 +137,7 @@ def removed(context: ApplyContext, job_key: bytes) -> None:
     """Removes a deleted job's rows of the graph, in steps."""
     if not context.graph.has_edges:
         return
-    # One that is through was not cancelled.
+    # A completed job was never cancelled, so its dependents have not been told yet.
     _will_not_run_again(context, job_key)
     context.graph.add(Work(WorkKind.FORGET, keys.unpack_id(job_key)))
 

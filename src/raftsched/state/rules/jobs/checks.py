@@ -38,7 +38,7 @@ def check_profile(number: int, data: bytes) -> command_pb2.Profile:
         raise
 
 
-# Few distinct ones come again and again, and to check one costs as much as to create a job.
+# A few distinct values keep coming, and checking one costs as much as creating a job.
 @lru_cache(maxsize=16_384)
 def _valid_profile(data: bytes) -> command_pb2.Profile:
     """Raises InvalidField, its field empty or with a dot before it."""

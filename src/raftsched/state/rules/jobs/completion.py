@@ -1,4 +1,4 @@
-"""A recurring job that is through: it waits for nothing any more, and its name is free."""
+"""Completes a recurring job: it waits for nothing any more, and its name is free."""
 
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.occurrences import catch_up

@@ -24,9 +24,9 @@ class Plan:
     passed_last_ms: int
     # The number of the first passed tick, if the tick table no longer holds it and it had to be looked up.
     number: int | None
-    # The one that runs; None: none of those that are due.
+    # The tick that runs; None if no due tick does.
     fire_ms: int | None
-    # The latest that is due.
+    # The latest due tick.
     latest_ms: int
     # The table ends too early to tell which runs: it is decided once there are more ticks.
     is_cut_off: bool
@@ -55,8 +55,8 @@ def plan(
         fire_ms = timetable.first_from(tick_ms, oldest_ms)
     passed, passed_last_ms = 0, tick_ms
     if fire_ms is None and is_cut_off and timetable.holds(latest_ms):
-        # The last one known is passed over with those that follow it: by its number they are counted, wherever the
-        # table goes on.
+        # The last known tick is passed over with the ticks after it. Its number counts them, wherever the table goes
+        # on.
         passed, passed_last_ms = missed, before_ms
         if missed > 1 and before_ms == tick_ms:
             # The table has forgotten all between.

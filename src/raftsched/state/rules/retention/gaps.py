@@ -57,7 +57,7 @@ class Gaps:
             self._open[execution_key] = keys.extra_gap(job_key, execution_key)
 
     def write(self) -> None:
-        """Once for all."""
+        """Writes all gaps at once."""
         for execution_key, key in self._open.items():
             self._context.writer.put(self._context.tables.extras, key, self._gone[execution_key])
 

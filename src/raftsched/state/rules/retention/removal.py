@@ -68,7 +68,7 @@ def remove_closed_jobs(context: ApplyContext, jobs: Mapping[bytes, bytes], last_
     if context.writer.has_rows(context.tables.backfills):
         for job_key in job_keys:
             if backfills.forget_some(context, job_key, BACKFILLS_AT_ONCE) == BACKFILLS_AT_ONCE:
-                # The others go as those of a deleted job do.
+                # The remaining rows go like those of a deleted job.
                 rest = keys.deadline(keys.DELETION, context.now_ms, keys.unpack_id(job_key))
                 context.writer.put(context.tables.deadlines, rest, keys.NO_EXECUTION)
     for job_key in job_keys:
