@@ -84,7 +84,6 @@ def _click_type(field: Field) -> Any:
     least, most = field.setting.written
     kinds = {
         int: WholeNumber(least, most),
-        float: click.FloatRange(least, most),
         timedelta: DURATION,
         str: GIVEN if least else str,
         tuple: str,

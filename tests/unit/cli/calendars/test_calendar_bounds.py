@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from raftsched.cli.calendars import ics_rules
 from raftsched.cli.calendars.ics import read_ics
 from raftsched.cli.printing.output import document
-from tests.unit.cli.calendars.test_calendar_file import ics, read
+from tests.unit.cli.calendars.samples import ics, read
 
 CELLS = (
     *("2030-12-24", "24.12.2030", "01/02/2030", "Dec 25, 2030", "9999-12-31", "0001-01-01 00:00", "12:00", "24:00"),

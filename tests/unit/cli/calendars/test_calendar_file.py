@@ -1,32 +1,15 @@
 """Calendar files as text, CSV and iCalendar give the days that their authors meant, or a message with the cause."""
 
 from datetime import UTC, date, datetime
-from typing import Any
 
 import pytest
 
-from raftsched.cli.calendars.content import CalendarContent
 from raftsched.cli.calendars.file import parse_calendar
 from raftsched.cli.calendars.ics import read_ics
 from raftsched.cli.calendars.text import TextOptions
-from raftsched.model.zones import zone
+from tests.unit.cli.calendars.samples import ics, read
 
 CHRISTMAS = {date(2030, 12, day) for day in (24, 25, 26)}
-
-
-def read(text: str, encoding: str = "utf-8", **options: Any) -> CalendarContent:
-    return parse_calendar(text.encode(encoding), TextOptions(zone("Europe/Berlin"), **options))
-
-
-def ics(*events: str) -> str:
-    """Each event is given as its properties, with blanks between them."""
-    return "\n".join(
-        (
-            "BEGIN:VCALENDAR",
-            *(f"BEGIN:VEVENT UID:a {event} END:VEVENT".replace(" ", "\n") for event in events),
-            "END:VCALENDAR",
-        )
-    )
 
 
 @pytest.mark.parametrize(
