@@ -38,3 +38,13 @@ async def resize(_context: Context) -> None:
 async def reindex(_context: Context) -> None:
     """Runs until it is cancelled."""
     await asyncio.Event().wait()
+
+
+@app.handler("stock.import")
+async def import_stock(context: Context) -> dict[str, int]:
+    """Fails halfway, and goes on from there."""
+    if context.last_progress:
+        return {"resumed_at": context.last_progress.value}
+    print("<b>row 60</b> is \x1b[31mbroken")
+    context.progress(60, total=120, message="<i>importing</i>")
+    raise ValueError("bad row")

@@ -44,6 +44,24 @@ def test_a_newcomer_finds_a_failure_and_runs_it_again(visitor: Visitor, shop: Sh
     visitor.sees("this run only", within=visitor.card("Payload"))
 
 
+def test_a_run_shows_its_output_and_is_retried_now(visitor: Visitor, shop: Shop, name: str) -> None:
+    job = shop.job(name, handler="stock.import", retry={"max_attempts": 2, "initial_backoff": "1h"})
+    run = shop.run_of(job, "FAILED")
+    visitor.open(shop.url, f"runs/{run}")
+    visitor.sees("<b>row 60</b> is \\x1b[31mbroken", within=visitor.card("Attempts"))
+    visitor.sees("60 of 120", "50 %", "<i>importing</i>", within=visitor.card("Progress"))
+    visitor.sees("Retry now")
+    visitor.inspect()
+
+    visitor.open(shop.url, f"jobs/{job}")
+    visitor.press("Run now")
+    visitor.sees(f"Run {run} waits for its retry", within=visitor.dialog)
+    visitor.inspect()
+    visitor.press("Retry now", visitor.dialog)
+    visitor.sees('"resumed_at": 60', within=visitor.card("Result"))
+    assert len(shop.get(f"jobs/{job}/executions")["items"]) == 1
+
+
 def test_a_job_is_run_paused_backfilled_and_deleted(visitor: Visitor, shop: Shop, name: str) -> None:
     job = shop.job(name, queue=name, cron_expr=f"0 {quiet_hour()} * * *")
     visitor.open(shop.url, f"jobs/{job}")

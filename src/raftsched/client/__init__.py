@@ -115,6 +115,7 @@ from raftsched.client.forecasts import (
 from raftsched.client.messages.failure_reports import PlainFailure
 from raftsched.client.messages.filters import DeadLetterFilter, ExecutionFilter, JobFilter
 from raftsched.client.outcomes import PermanentError, RetryAfter, Snooze
+from raftsched.client.progress import Progress
 from raftsched.client.queues import Queue, QueueHistoryStep, QueueOutlook, QueueRates
 from raftsched.client.runs import Run, RunOutcome
 from raftsched.client.schedules import Calendar, CalendarRule, CalendarUse, FoldPolicy, GapPolicy
@@ -293,6 +294,7 @@ __all__ = [
     "OwnedByOther",
     "PermanentError",
     "PlainFailure",
+    "Progress",
     "Queue",
     "QueueHistoryStep",
     "QueueNotFound",

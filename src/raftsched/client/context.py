@@ -11,6 +11,8 @@ from raftsched.client.async_client import Client
 from raftsched.client.dedup import Calls, Dedup
 from raftsched.client.messages.fields import enum_value
 from raftsched.client.messages.lease_block import Block
+from raftsched.client.notes import Notes
+from raftsched.client.progress import Progress, progress_report, progress_value
 from raftsched.client.tracing import trace_headers
 from raftsched.client.values import Upstream, UpstreamState
 from raftsched.v1 import worker_pb2
@@ -51,6 +53,8 @@ class Context:
     # Why the worker has stopped this execution; None while it may go on.
     stop_reason: StopReason | None = None
     _event: threading.Event | None = None
+    # Output and progress, once there are any; for the worker's own use.
+    notes: Notes | None = None
 
     def __init__(self, block: Block, index: int, started_ms: int) -> None:
         self._block = block
@@ -127,6 +131,31 @@ class Context:
             token=self.token,
             keep=keep,
         )
+
+    def progress(self, value: Any, total: float | None = None, message: str = "") -> None:
+        """Reports how far this execution has come, for people and for its next attempt.
+
+            context.progress(done, total=len(rows), message="importing")
+            context.progress({"cursor": page.next})
+
+        `value` is any JSON value of up to 4 KiB. A number with a `total` shows as a bar. The call never waits, and any
+        kind of handler may make it as often as it likes: the worker sends the latest report once a second, and when
+        the attempt ends. Raises InvalidField.
+        """
+        self.open_notes().set_progress(progress_report(value, total, message))
+
+    @property
+    def last_progress(self) -> Progress | None:
+        """The last progress of this execution's earlier attempts; None if they reported none.
+
+        The last second of a worker that died may be missing, so the work after this point may have been done in part.
+        """
+        report = self._block.batch.progress.get(self.execution_id)
+        return progress_value(report) if report is not None else None
+
+    def open_notes(self) -> Notes:
+        """For the worker's own use. Threads that call it at the same time get the same notes."""
+        return self.notes or vars(self).setdefault("notes", Notes())
 
     @property
     def upstreams(self) -> tuple[Upstream, ...]:

@@ -13,6 +13,7 @@ from raftsched.client.policies import JitterMode as JitterMode
 from raftsched.client.policies import OverlapPolicy as OverlapPolicy
 from raftsched.client.policies import Retention as Retention
 from raftsched.client.policies import RetryPolicy as RetryPolicy
+from raftsched.client.progress import Progress
 from raftsched.client.runs import Run
 from raftsched.client.schedules import CalendarUse, FoldPolicy, GapPolicy
 
@@ -275,6 +276,8 @@ class Attempt:
     error_class: str
     # The fencing token of its lease.
     token: int = field(default=0, compare=False)
+    # The end of what the handler logged and printed. A success has none, unless it is a shell job's.
+    output: str = field(default="", compare=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -319,6 +322,8 @@ class Execution:
     change_time: datetime | None = field(default=None, compare=False)
     # In the answer of get_execution: the payload that a trigger gave it in place of the job's.
     payload: bytes | None = field(default=None, compare=False)
+    # In the answer of get_execution: the last progress that any attempt has reported.
+    progress: Progress | None = field(default=None, compare=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

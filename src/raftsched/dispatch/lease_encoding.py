@@ -31,6 +31,10 @@ def lease_batch(leased: Leased) -> worker_pb2.LeaseBatch:
         for upstream in upstreams:
             add = listed.executions.add if upstream.execution else listed.others.add
             add(node=upstream.node, job_id=upstream.job, execution_id=upstream.execution, state=upstream.state)
+    for execution, row in leased.progress.items():
+        batch.progress[execution].CopyFrom(
+            worker_pb2.ProgressReport(value=row.value, total=row.total, message=row.message)
+        )
     return batch
 
 

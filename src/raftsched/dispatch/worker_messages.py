@@ -4,14 +4,17 @@ from collections.abc import Iterable, Sequence
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
-from raftsched.model.errors import ProtocolViolation
+from raftsched.model.errors import InvalidField, ProtocolViolation
 from raftsched.model.limits import (
     BACKOFF_MAX_MS,
     ERROR_CLASS_MAX_LENGTH,
     ERROR_CLASSES_MAX_COUNT,
     ERROR_MAX_BYTES,
+    OUTPUT_MAX_BYTES,
+    PROGRESS_MESSAGE_MAX_LENGTH,
     RESULT_MAX_BYTES,
 )
+from raftsched.state.commands.keep_notes import MAX_NOTES, check_note
 from raftsched.store.executions import similar_texts
 from raftsched.store.id_columns import pack_ids
 from raftsched.store.keys import ID_BYTES
@@ -208,6 +211,23 @@ def in_parts(command: command_pb2.Command, ops: int) -> list[tuple[command_pb2.C
 def _error_classes(failure: worker_pb2.Failure) -> list[str]:
     names = [failure.error_class, *failure.error_bases[: ERROR_CLASSES_MAX_COUNT - 1]]
     return [name[:ERROR_CLASS_MAX_LENGTH] for name in names if name]
+
+
+def note_commands(notes: Sequence[worker_pb2.Note], field: str, level: int) -> list[tuple[command_pb2.Command, int]]:
+    """The commands, each with its number of operations. Cuts texts to size. Raises ProtocolViolation."""
+    if not notes or level < levels.LEVEL_3:
+        return []
+    _check_items(len(notes), field)
+    for number, note in enumerate(notes):
+        note.output = note.output.encode()[-OUTPUT_MAX_BYTES:].decode(errors="ignore")
+        if note.HasField("progress"):
+            note.progress.message = note.progress.message[:PROGRESS_MESSAGE_MAX_LENGTH]
+        try:
+            check_note(note, f"{field}[{number}]")
+        except InvalidField as error:
+            raise ProtocolViolation(error.message, field=error.field) from error
+    parts = [notes[first : first + MAX_NOTES] for first in range(0, len(notes), MAX_NOTES)]
+    return [(command_pb2.Command(keep_notes=command_pb2.KeepNotes(notes=part)), len(part)) for part in parts]
 
 
 def started_command(started: worker_pb2.Started) -> tuple[command_pb2.Command, int]:

@@ -16,6 +16,7 @@ from raftsched.dispatch.worker_hub import WorkerHub, cancel_message
 from raftsched.dispatch.worker_messages import (
     ack_commands,
     fail_commands,
+    note_commands,
     release_command,
     renew_command,
     started_command,
@@ -202,7 +203,9 @@ class WorkerStream:
         await self._room.wait()
         kind = message.WhichOneof("message")
         if kind == "ack":
-            self._settle(ack_commands(message.ack), message.ack.sequence)
+            notes = note_commands(message.ack.notes, "ack.notes", self._core.level)
+            ends = ack_commands(message.ack) if message.ack.leases or not notes else []
+            self._settle(notes + ends, message.ack.sequence)
             if execution_log.isEnabledFor(logging.DEBUG):
                 for completed in message.ack.leases:
                     self._log_executions("acknowledged", completed.token, completed.execution_ids)
@@ -210,7 +213,8 @@ class WorkerStream:
             change = self._withdraw if message.credit.withdraw else self._credit
             change(message.credit.total)
         elif kind == "fail":
-            self._settle(fail_commands(message.fail, self._core.level), message.fail.sequence)
+            notes = note_commands(message.fail.notes, "fail.notes", self._core.level)
+            self._settle(notes + fail_commands(message.fail, self._core.level), message.fail.sequence)
             self._failure_log.add(self.session, self.worker, message.fail.failures)
         elif kind == "heartbeat":
             self._heartbeat(message.heartbeat)

@@ -100,6 +100,11 @@ TIME_ZONE_MAX_LENGTH = 64
 MAX_LOST_LEASES = 20
 # An error message is for people; a stack trace fits, a core dump does not.
 ERROR_MAX_BYTES = 4 * 1024
+# The end of an attempt's output: about a hundred lines.
+OUTPUT_MAX_BYTES = 8 * 1024
+# A storage service's cursor fits several times.
+PROGRESS_MAX_BYTES = 4 * 1024
+PROGRESS_MESSAGE_MAX_LENGTH = 500
 RETENTION_AGE_MIN_MS = SECOND_MS
 RETENTION_AGE_MAX_MS = 10 * YEAR_MS
 # Finding the oldest kept execution takes as many steps.

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import RaftschedError
+from raftsched.store.executions.note_rows import ProgressRow
 from raftsched.store.queues.limit_rows import LimitRow
 from raftsched.v1 import worker_pb2
 from raftsched.v1.worker_pb2 import UpstreamState
@@ -176,6 +177,8 @@ class Leased:
     # The profiles by their ids: the store may have lost them by the time that the block is sent.
     settings: Mapping[int, command_pb2.Profile] = field(default_factory=dict)
     traces: Sequence[worker_pb2.TraceContext] = ()
+    # By execution, for those whose earlier attempts reported any.
+    progress: Mapping[int, ProgressRow] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

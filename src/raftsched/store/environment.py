@@ -108,6 +108,8 @@ class Tables:
     alerts: lmdb._Database
     mixed_runs: lmdb._Database
     queue_history: lmdb._Database
+    outputs: lmdb._Database
+    progress: lmdb._Database
 
 
 TABLE_NAMES = tuple(field.name for field in fields(Tables))

@@ -110,6 +110,8 @@ def report_message(batch: list[Result], sequence: int) -> worker_pb2.WorkerMessa
                 snooze=result.snoozes,
                 error_class=result.error_class,
             )
+            note = message.fail.notes.add(token=result.held.token, execution_id=result.held.execution, output="a line")
+            note.progress.value = str(result.held.token).encode()
     return message
 
 

@@ -1,9 +1,12 @@
 """Handlers that the tests run in processes: they must be found by the name of their module."""
 
 import asyncio
+import contextvars
+import logging
 import os
 import signal
 import subprocess
+import threading
 import time
 from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
@@ -103,3 +106,34 @@ class NeedsTwo(Exception):
 
 def raise_unpicklable(_context: Context) -> None:
     raise NeedsTwo(1, 2)
+
+
+def talk_and_end(context: Context, payload: bytes) -> None:
+    """Prints, logs and reports progress. The payload says how it ends."""
+    print("printed by", context.execution_id)
+    logging.getLogger("shop").warning("logged by %d", context.execution_id)
+    context.progress(context.execution_id)
+    if payload == b"crash":
+        os._exit(3)
+    if payload == b"fail":
+        raise ValueError("no")
+
+
+_next_began = threading.Event()
+_left_behind: list[threading.Thread] = []
+
+
+def leave_a_talker_behind(context: Context, _payload: bytes) -> None:
+    """The first call starts a thread that talks during the second call."""
+    if _left_behind:
+        _next_began.set()
+        _left_behind.pop().join()
+        print("my own line")
+        raise ValueError("no")
+
+    def talk() -> None:
+        _next_began.wait()
+        talk_and_end(context, b"")
+
+    _left_behind.append(threading.Thread(target=contextvars.copy_context().run, args=(talk,)))
+    _left_behind[0].start()

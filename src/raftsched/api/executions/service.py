@@ -12,6 +12,7 @@ from raftsched.api.jobs.messages import (
     attempt_message,
     execution_message,
     occurrence_message,
+    progress_message,
     skipped_message,
 )
 from raftsched.api.jobs.names import resolve_job
@@ -28,7 +29,9 @@ from raftsched.state.queries.executions import (
     attempts_of,
     get_execution,
     get_result,
+    last_progress,
     list_skipped,
+    output_of,
     own_payload,
 )
 from raftsched.state.queries.jobs import JobRecord, get_job
@@ -58,7 +61,10 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
             if record is None:
                 raise ExecutionNotFound(execution_id=str(request.id))
             execution = self._explained(view, record)
-            execution.attempts.extend(map(attempt_message, attempts_of(view, record)))
+            for attempt in attempts_of(view, record):
+                execution.attempts.append(attempt_message(attempt, output_of(view, record.id, attempt.token)))
+            if (reported := last_progress(view, record.id)) is not None:
+                execution.progress.CopyFrom(progress_message(reported))
             return execution_pb2.GetExecutionResponse(
                 execution=execution, payload=own_payload(view, record), index=_index(view)
             )

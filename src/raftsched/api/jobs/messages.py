@@ -17,6 +17,7 @@ from raftsched.state.queries.search.steps import Found
 from raftsched.state.queries.workflows import NodeRecord
 from raftsched.store import id_columns, rows
 from raftsched.store.executions import attempt_rows
+from raftsched.store.executions.note_rows import ProgressRow
 from raftsched.v1 import execution_pb2, job_pb2, workflow_pb2
 
 _WAITS_TO_RUN_AGAIN = (ExecutionState.FAILED, ExecutionState.SNOOZED)
@@ -160,7 +161,13 @@ def execution_message(record: ExecutionRecord) -> execution_pb2.Execution:
     )
 
 
-def attempt_message(row: attempt_rows.AttemptRow) -> execution_pb2.Attempt:
+def progress_message(row: ProgressRow) -> execution_pb2.Progress:
+    return execution_pb2.Progress(
+        value=row.value, total=row.total, message=row.message, attempt=row.attempt, report_time=timestamp(row.time_ms)
+    )
+
+
+def attempt_message(row: attempt_rows.AttemptRow, output: str) -> execution_pb2.Attempt:
     return execution_pb2.Attempt(
         number=row.number,
         worker=row.worker,
@@ -171,6 +178,7 @@ def attempt_message(row: attempt_rows.AttemptRow) -> execution_pb2.Attempt:
         error=row.error,
         error_class=row.error_class,
         token=row.token,
+        output=output,
     )
 
 

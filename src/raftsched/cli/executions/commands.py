@@ -1,6 +1,8 @@
 """`raftsched execution`: shows one execution with its attempts."""
 
+import json
 import sys
+import textwrap
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import islice
@@ -11,12 +13,21 @@ import click
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.jobs.waiting import Waiter
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
-from raftsched.cli.printing.output import harmless, print_facts, print_json, print_table, shortened
+from raftsched.cli.printing.output import harmless, local_time, print_facts, print_json, print_table, shortened
 from raftsched.cli.printing.progress import progress
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.reading.values import WholeNumber
 from raftsched.cli.search.bulk_options import connects_in_bulk
-from raftsched.client import Attempt, AttemptOutcome, BulkKind, Execution, ExecutionState, SkippedOccurrence, SyncClient
+from raftsched.client import (
+    Attempt,
+    AttemptOutcome,
+    BulkKind,
+    Execution,
+    ExecutionState,
+    Progress,
+    SkippedOccurrence,
+    SyncClient,
+)
 from raftsched.model.failure_groups import main_line
 
 # Occurrences that are looked at for those that were skipped.
@@ -43,7 +54,7 @@ def execution() -> None:
 def get(connection: Connection, execution_id: int) -> None:
     """Show an execution and its latest attempts.
 
-    Each attempt is listed with its worker, times and outcome.
+    Each attempt is listed with its worker, times and outcome. The output of failed attempts and of shell jobs follows.
 
     \b
     Examples:
@@ -63,6 +74,11 @@ def get(connection: Connection, execution_id: int) -> None:
             empty="",
             title="\nattempts",
         )
+    for attempt in found.attempts:
+        if attempt.output:
+            click.echo(f"\noutput of attempt {attempt.number}")
+            # The indent keeps a handler's lines from passing for this command's.
+            click.echo(textwrap.indent(harmless(attempt.output).removesuffix("\n"), "  "))
 
 
 @execution.command("result", epilog=EXIT_CODES_HELP)
@@ -125,6 +141,7 @@ def _facts(found: Execution) -> list[tuple[str, Any]]:
         ("handler", found.handler),
         ("state", found.state),
         ("waits", found.wait_reason),
+        ("progress", found.progress and _progress_text(found.progress)),
         ("cancel requested", "yes" if found.cancel_requested else None),
         ("cause", found.cause),
         ("scheduled for", found.scheduled_for),
@@ -142,6 +159,17 @@ def _facts(found: Execution) -> list[tuple[str, Any]]:
         ("failure group", found.failure_group),
         ("last error", found.error),
     ]
+
+
+def _progress_text(reported: Progress) -> str:
+    """For example "30 of 120 (25 %), importing (attempt 1, 2026-01-31 09:00:00 UTC)"."""
+    value, total = reported.value, reported.total
+    text = value if isinstance(value, str) else "" if value is None else json.dumps(value, ensure_ascii=False)
+    if total:
+        share = f" ({100 * value // total:.0f} %)" if isinstance(value, int | float) and 0 <= value <= total else ""
+        text += f" of {total}{share}"
+    origin = f"attempt {reported.attempt}" + (f", {local_time(reported.report_time)}" if reported.report_time else "")
+    return f"{', '.join(filter(None, (text, reported.message)))} ({origin})"
 
 
 def _attempt_row(attempt: Attempt) -> tuple[Any, ...]:

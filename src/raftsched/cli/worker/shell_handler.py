@@ -4,6 +4,7 @@ The payload is a JSON object: `command` (required), and `stdin` (text), `env` (v
 worker runs as).
 """
 
+import codecs
 import json
 import logging
 from dataclasses import dataclass, field
@@ -70,8 +71,16 @@ async def run_shell(context: Context, payload: bytes) -> bytes:
         "RAFTSCHED_TOKEN": str(context.token),
         "RAFTSCHED_IDEMPOTENCY_KEY": context.idempotency_key,
     }
+    notes, decode = context.open_notes(), codecs.getincrementaldecoder("utf-8")("replace").decode
+    notes.keeps_output_on_success = True
     try:
-        end = await run_command(shell.command, account=account, stdin=shell.stdin, environment=environment)
+        end = await run_command(
+            shell.command,
+            account=account,
+            stdin=shell.stdin,
+            environment=environment,
+            on_output=lambda chunk: notes.write(decode(chunk, not chunk)),
+        )
     except OSError as error:
         raise PlainFailure(f"the command could not be started: {error}") from error
     about |= {"status": end.status, "output_bytes": end.output_bytes}

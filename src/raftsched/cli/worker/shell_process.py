@@ -10,7 +10,7 @@ import os
 import pwd
 import signal
 import tempfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import IO, Self
 
@@ -118,13 +118,18 @@ def is_known_user(name: str) -> bool:
 
 
 async def run_command(
-    command: str, *, account: Account, stdin: str = "", environment: Mapping[str, str] | None = None
+    command: str,
+    *,
+    account: Account,
+    stdin: str = "",
+    environment: Mapping[str, str] | None = None,
+    on_output: Callable[[bytes], None] = lambda _chunk: None,
 ) -> CommandEnd:
     """Runs `command` with `$SHELL -c` and waits for its end.
 
     `environment` is laid over cron's own: SHELL, PATH, HOME may be changed, LOGNAME and USER may not. When the
     calling task is cancelled the command's whole process group gets SIGTERM, then after STOP_GRACE_S SIGKILL.
-    Raises OSError when it cannot be started.
+    `on_output` gets the output as it comes, and b"" at its end. Raises OSError when the command cannot be started.
     """
     variables = {"SHELL": _DEFAULT_SHELL, "PATH": DEFAULT_PATH, "HOME": account.home}
     variables.update(environment or {})
@@ -133,7 +138,7 @@ async def run_command(
     has_home = await asyncio.to_thread(os.path.isdir, home)
     place = contextlib.nullcontext(home) if has_home else _empty_folder(account)
     switch = account.uid != os.geteuid()
-    with place as folder, _Output() as output, _input_file(stdin) as given:
+    with place as folder, _Output(on_output) as output, _input_file(stdin) as given:
         process = await asyncio.create_subprocess_exec(
             variables["SHELL"],
             "-c",
@@ -165,7 +170,8 @@ class _Output:
     Not asyncio's own pipe: with that, Process.wait returns only when the last writer, maybe a daemon, has closed it.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, on_output: Callable[[bytes], None]) -> None:
+        self._on_output = on_output
         self._read_end, self.write_end = os.pipe()
         self.tail = bytearray()
         self.seen = 0
@@ -195,6 +201,7 @@ class _Output:
             asyncio.get_running_loop().remove_reader(self._read_end)
             os.close(self._read_end)
             self.ended.set()
+        self._on_output(chunk)
         self.seen += len(chunk)
         self.tail += chunk
         del self.tail[:-MAX_RESULT_BYTES]

@@ -23,6 +23,7 @@ from raftsched.client.messages.fields import (
     within,
 )
 from raftsched.client.messages.plain_settings import plain_settings, set_plain_settings
+from raftsched.client.progress import Progress, progress_value
 from raftsched.client.runs import run_value
 from raftsched.client.schedules import CalendarRule, CalendarUse, FoldPolicy, GapPolicy
 from raftsched.v1 import cluster_pb2, dedup_pb2, execution_pb2, job_pb2, limit_pb2, workflow_pb2
@@ -193,7 +194,12 @@ def execution_value(execution: execution_pb2.Execution) -> values.Execution:
         change_time=optional_time(execution, "change_time"),
         discarded=execution.discarded,
         attempts=tuple(map(_attempt, execution.attempts)),
+        progress=_progress(execution.progress) if execution.HasField("progress") else None,
     )
+
+
+def _progress(progress: execution_pb2.Progress) -> Progress:
+    return progress_value(progress, attempt=progress.attempt, report_time=optional_time(progress, "report_time"))
 
 
 def _attempt(attempt: execution_pb2.Attempt) -> values.Attempt:
@@ -209,6 +215,7 @@ def _attempt(attempt: execution_pb2.Attempt) -> values.Attempt:
         error=attempt.error,
         error_class=attempt.error_class,
         token=attempt.token,
+        output=attempt.output,
     )
 
 

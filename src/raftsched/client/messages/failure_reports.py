@@ -1,6 +1,8 @@
 """Turns a handler's exception into a report: its text and traceback in at most 4 KiB, and its effect on retries."""
 
+import re
 import traceback
+from collections.abc import Sequence
 from datetime import timedelta
 from functools import lru_cache
 from types import CodeType, TracebackType
@@ -13,8 +15,15 @@ MAX_ERROR_BYTES = 4096
 MAX_CLASSES = 16
 MAX_CLASS_LENGTH = 200
 RUN_TIMEOUT_CLASS = "raftsched.RunTimeout"
-# The innermost frames are reported, since they say most.
-_MAX_FRAMES = 8
+_MAX_FRAMES = 10
+# A long traceback shows so many of its innermost frames, and of the application's innermost frames.
+_INNERMOST_FRAMES = 3
+_APPLICATION_FRAMES = 5
+_FRAME_BYTES = 600
+# A long message leaves the rest of the room to the frames.
+_LEAST_HEADING_BYTES = 1024
+_LIBRARY_FOLDER = re.compile(r".*/(?:site|dist)-packages/[^/]+")
+_STANDARD_LIBRARY = (traceback.__file__.rpartition("/")[0] + "/", "<frozen ")
 _MAX_CAUSES = 3
 # Python replaces a StopIteration that leaves a coroutine with a RuntimeError of this text.
 REPLACED_STOP_ITERATION = "coroutine raised StopIteration"
@@ -127,7 +136,10 @@ def describe(error: BaseException) -> str:
 
 def _with_frames(error: BaseException) -> str:
     lines, frames = _heading(error).rstrip().removeprefix(_SPAWNED_PREFIX), _frames(error.__traceback__)
-    return f"{lines}\n{frames}" if frames else lines
+    if not frames:
+        return lines
+    room_bytes = max(MAX_ERROR_BYTES - len(frames.encode(errors="replace")) - 1, _LEAST_HEADING_BYTES)
+    return f"{cut(lines, room_bytes)}\n{frames}"
 
 
 def _heading(error: BaseException) -> str:
@@ -161,16 +173,16 @@ def users_traceback(error: BaseException) -> TracebackType | None:
     return trace
 
 
-def cut(text: str) -> str:
-    """The text's first 4 KiB in UTF-8."""
+def cut(text: str, size_bytes: int = MAX_ERROR_BYTES) -> str:
+    """The text's first bytes in UTF-8."""
     if text.isascii():
-        return text[:MAX_ERROR_BYTES]
+        return text[:size_bytes]
     # The text goes through bytes: a file name, say, may hold characters that UTF-8 cannot.
-    return text.encode(errors="replace")[:MAX_ERROR_BYTES].decode(errors="ignore")
+    return text.encode(errors="replace")[:size_bytes].decode(errors="ignore")
 
 
 def _frames(trace: TracebackType | None) -> str:
-    """The user's innermost frames. Formatting them parses their source, so the text is remembered."""
+    """The user's most telling frames. Formatting them parses their source, so the text is remembered."""
     places: list[int] = []
     step = trace
     while step is not None:
@@ -181,6 +193,48 @@ def _frames(trace: TracebackType | None) -> str:
         if len(_tracebacks) >= _MAX_REMEMBERED:
             _tracebacks.clear()
         frames = [frame for frame in traceback.extract_tb(trace) if not frame.filename.startswith(_OWN_FOLDER)]
-        text = "".join(traceback.format_list(frames[-_MAX_FRAMES:])).rstrip()
+        text = _formatted(frames)
         known = _tracebacks[tuple(places)] = text, [frame.f_code for frame, _ in traceback.walk_tb(trace)]
     return known[0]
+
+
+def _formatted(frames: Sequence[traceback.FrameSummary]) -> str:
+    """Shows the most wanted frames that fit beside a message, in their order, and counts the others."""
+    shown: dict[int, str] = {}
+    room_bytes = MAX_ERROR_BYTES - _LEAST_HEADING_BYTES - _MAX_FRAMES * len(_left_out(1_000))
+    for place in _most_wanted(frames)[:_MAX_FRAMES]:
+        text = cut("".join(traceback.format_list([frames[place]])), _FRAME_BYTES).rstrip() + "\n"
+        if len(text.encode()) <= room_bytes:
+            shown[place] = text
+            room_bytes -= len(text.encode())
+    lines: list[str] = []
+    following = 0
+    for place in (*sorted(shown), len(frames)):
+        lines += _left_out(place - following), shown.get(place, "")
+        following = place + 1
+    return "".join(lines).rstrip()
+
+
+def _left_out(count: int) -> str:
+    return f"  [{count} more {'frame' if count == 1 else 'frames'}]\n" if count else ""
+
+
+def _most_wanted(frames: Sequence[traceback.FrameSummary]) -> list[int]:
+    """The places of all frames: the handler's and the raising one first, then the application's, then inner ones.
+
+    The application is the handler's own package, and all code outside the installed libraries.
+    """
+    if not frames:
+        return []
+    inside_out = range(len(frames) - 1, -1, -1)
+    own_libraries = ("", _library_of(frames[0].filename))
+    own = [place for place in inside_out if _library_of(frames[place].filename) in own_libraries]
+    wanted = (0, inside_out[0], *own[:_APPLICATION_FRAMES], *inside_out[:_INNERMOST_FRAMES], *own[-2:], *inside_out)
+    return list(dict.fromkeys(wanted))
+
+
+def _library_of(filename: str) -> str:
+    """The folder of the installed package or standard library that holds a file; empty for any other file."""
+    if installed := _LIBRARY_FOLDER.match(filename):
+        return installed[0]
+    return _STANDARD_LIBRARY[0] if filename.startswith(_STANDARD_LIBRARY) else ""

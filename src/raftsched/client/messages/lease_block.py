@@ -72,6 +72,7 @@ class Block:
             payloads=[self.payloads[index]] if self.payloads else [],
             traces=[trace] if (trace := self.trace(index)) else [],
             upstreams=[found for found in batch.upstreams if found.execution_id == self.ids[index]],
+            progress={self.ids[index]: report} if (report := batch.progress.get(self.ids[index])) else {},
         )
 
     def upstreams(self, index: int) -> Sequence[worker_pb2.UpstreamExecution]:

@@ -20,6 +20,7 @@ from raftsched.client.worker.handlers import HandlerRegistry
 from raftsched.client.worker.link import Link
 from raftsched.client.worker.logs import default_logging, name_executions_in_logs, print_at_once
 from raftsched.client.worker.orphans import reap_orphans
+from raftsched.client.worker.output import copy_logs, copy_prints, keeping_output
 from raftsched.client.worker.processes import imports_parents_main
 from raftsched.client.worker.signals import on_stop_signals
 from raftsched.client.worker.tasks import leave_tasks_behind, run_despite_exits
@@ -78,6 +79,8 @@ class Worker:
         prefetch_limit: The most executions to ask for in advance. The worker asks only for as many as its handlers can
             begin within half a second.
         credentials: TLS credentials. Without them, connections are not encrypted.
+        keep_output: Whether a failed attempt keeps the end of what its handler logged and printed. Everybody who may
+            read jobs may read that text.
 
     The attributes may be changed until the worker serves. Raises InvalidField, as `serve` does.
     """
@@ -93,6 +96,7 @@ class Worker:
         grace: timedelta = timedelta(seconds=30),
         prefetch_limit: int = 4096,
         credentials: grpc.ChannelCredentials | None = None,
+        keep_output: bool = True,
     ) -> None:
         self.addresses = chosen_addresses(addresses)
         self.queues = queues
@@ -103,6 +107,7 @@ class Worker:
         self.prefetch_limit = prefetch_limit
         self._check_settings()
         self.credentials = credentials
+        self.keep_output = keep_output
         self._handlers = HandlerRegistry()
         self._link: Link | None = None
         # The event loop, while the worker serves.
@@ -222,16 +227,21 @@ class Worker:
             raise RuntimeError("this worker serves already")
         self._check_settings()
         self._loop = asyncio.get_running_loop()
-        link = self._link = Link(
-            self.addresses,
-            name=self.name,
-            queues=self.queues,
-            handlers=self._handlers,
-            concurrency=self.concurrency,
-            processes=self.processes or os.cpu_count() or 1,
-            prefetch_limit=self.prefetch_limit,
-            credentials=self.credentials,
-        )
+        if self.keep_output:
+            copy_prints()
+            copy_logs()
+        # Handlers run in copies of the context in which the link is made.
+        with keeping_output(self.keep_output):
+            link = self._link = Link(
+                self.addresses,
+                name=self.name,
+                queues=self.queues,
+                handlers=self._handlers,
+                concurrency=self.concurrency,
+                processes=self.processes or os.cpu_count() or 1,
+                prefetch_limit=self.prefetch_limit,
+                credentials=self.credentials,
+            )
         name_executions_in_logs()
         reaper = asyncio.create_task(reap_orphans())
         taken_signals = contextlib.ExitStack()

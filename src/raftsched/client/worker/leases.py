@@ -22,6 +22,11 @@ class ResultSink(Protocol):
 
     def failed(self, block: "HeldBlock", execution_id: int, started_ms: int, ended_ms: int, report: Report) -> None: ...
 
+    def noted(self, note: worker_pb2.Note, *, precedes_failure: bool) -> None: ...
+
+    @property
+    def is_backed_up(self) -> bool: ...
+
 
 class HeldBlock(Block):
     """A block this worker holds: its executions begin in order, and end in any."""
@@ -59,6 +64,12 @@ class HeldBlock(Block):
     def unbegun(self) -> list[int]:
         """Indexes of the executions that wait for a handler slot."""
         return [index for index in range(self.next, self.count) if index not in self.dropped]
+
+    def send_note(self, index: int, note: worker_pb2.Note | None, *, precedes_failure: bool = False) -> None:
+        """Sends the note, if there is one, in the name of the execution at that index."""
+        if note is not None:
+            note.token, note.execution_id = self.token, self.ids[index]
+            self.outbox.noted(note, precedes_failure=precedes_failure)
 
 
 class LeaseBook:

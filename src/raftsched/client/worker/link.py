@@ -16,10 +16,11 @@ from raftsched.client.worker.credit import CreditPolicy, lump, spread
 from raftsched.client.worker.handlers import HandlerRegistry
 from raftsched.client.worker.loop_watch import LoopWatch
 from raftsched.client.worker.outbox import OutboxCounts, Route
-from raftsched.client.worker.runners import RunnerPool, Running
+from raftsched.client.worker.runners import RunnerPool
 from raftsched.client.worker.session import Session
 from raftsched.client.worker.stalls import StallWatch
 from raftsched.client.worker.streams import NodeStream, SessionOver
+from raftsched.client.worker.watcher import Running
 from raftsched.v1 import worker_pb2
 
 logger = logging.getLogger(__name__)

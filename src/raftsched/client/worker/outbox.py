@@ -55,7 +55,7 @@ class _Sent:
     message: worker_pb2.WorkerMessage
     blocks: list[tuple[HeldBlock, int]]
     executions: int
-    # Counts results and error texts only. The credit bounds the rest.
+    # Counts results, error texts and notes only. The credit bounds the rest.
     size_bytes: int
     route: Route | None = None
     sent_s: float = 0.0
@@ -104,6 +104,8 @@ class Outbox:
         self._error_bytes = 0
         # The block, execution id, start, end and report of each.
         self._failures: list[tuple[HeldBlock, int, int, int, Report]] = []
+        self._ack_notes: list[worker_pb2.Note] = []
+        self._fail_notes: list[worker_pb2.Note] = []
         self._sent: dict[int, _Sent] = {}
         # Messages that wait for a stream, or for room in the window.
         self._waiting: deque[_Sent] = deque()
@@ -122,7 +124,7 @@ class Outbox:
     async def wait_confirmed(self) -> None:
         """Sends the gathered results, and returns when everything is confirmed."""
         self.flush()
-        while self.unconfirmed:
+        while self._sent or self._waiting:
             self._confirmed = asyncio.get_running_loop().create_future()
             await self._confirmed
 
@@ -155,6 +157,21 @@ class Outbox:
         ):
             self.flush()
 
+    def noted(self, note: worker_pb2.Note, *, precedes_failure: bool) -> None:
+        """Takes output or progress. An attempt's last note must share a message with its outcome, which comes next."""
+        if self._closed:
+            return
+        if max(self._result_bytes, self._error_bytes) >= _FLUSH_AT_BYTES:
+            self.flush()
+        if precedes_failure:
+            self._fail_notes.append(note)
+            self._error_bytes += note.ByteSize()
+        else:
+            self._ack_notes.append(note)
+            self._result_bytes += note.ByteSize()
+        if self._timer is None:
+            self._start_timer()
+
     def flush(self) -> None:
         """Sends the gathered results."""
         if self._timer is not None:
@@ -162,7 +179,7 @@ class Outbox:
             self._timer = None
         if self._closed:
             return
-        if self._dirty:
+        if self._dirty or self._ack_notes:
             self._send_new(self._take_completed())
         if self._failures:
             self._send_new(self._take_failures())
@@ -194,7 +211,7 @@ class Outbox:
         if self._waiting:
             self._send_waiting()
             self._on_flush()
-        if self._confirmed is not None and not self.unconfirmed and not self._confirmed.done():
+        if self._confirmed is not None and not (self._sent or self._waiting or self._confirmed.done()):
             self._confirmed.set_result(None)
 
     def route_lost(self, route: Route) -> None:
@@ -225,6 +242,8 @@ class Outbox:
         forgotten = self.pending + self.unconfirmed
         self._dirty.clear()
         self._failures.clear()
+        self._ack_notes.clear()
+        self._fail_notes.clear()
         self._sent.clear()
         self._waiting.clear()
         self._waiting_bytes = self.pending = self.unconfirmed = 0
@@ -267,6 +286,9 @@ class Outbox:
             blocks.append((block, count))
             executions += count
         self._dirty.clear()
+        if self._ack_notes:
+            message.ack.notes.extend(self._ack_notes)
+            self._ack_notes.clear()
         self.counts.succeeded += executions
         return _Sent(message, blocks, executions, self._result_bytes)
 
@@ -285,6 +307,8 @@ class Outbox:
                 _kind_fields(report.classes, report.permanent, report.retry_after_ms, report.snooze)
             )
             snoozed += report.snooze
+        message.fail.notes.extend(self._fail_notes)
+        self._fail_notes.clear()
         blocks = Counter([failed[0] for failed in self._failures])
         self._failures.clear()
         self.counts.snoozed += snoozed

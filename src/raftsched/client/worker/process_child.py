@@ -1,6 +1,6 @@
 """The inside of a handler's process, and the messages on its pipe to the worker.
 
-The worker sends a Run. The process sends any number of Logged and Question messages, then one Outcome.
+The worker sends a Run. The process sends any number of Logged, Noted and Question messages, then one Outcome.
 """
 
 import contextvars
@@ -21,8 +21,10 @@ from raftsched.client.dedup import ClientCall
 from raftsched.client.messages.failure_reports import Report, report_of
 from raftsched.client.messages.lease_block import Block
 from raftsched.client.messages.results import encode_result
+from raftsched.client.notes import MAX_OUTPUT_BYTES, Notes
 from raftsched.client.worker.logs import current_execution, flush_output, print_at_once
-from raftsched.client.worker.process_logs import Forwarder, Logged, LoggerSetting
+from raftsched.client.worker.output import copy_prints, keeping_output
+from raftsched.client.worker.process_logs import Author, Forwarder, Logged, LoggerSetting, author_of
 from raftsched.client.worker.signals import ignore_stop_signals
 from raftsched.v1 import worker_pb2
 
@@ -40,6 +42,14 @@ class Run:
     loggers: Sequence[LoggerSetting]
     # Makes the attempt's span the current one; None while traces are off.
     join_trace: Callable[[], None] | None
+
+
+@dataclass(frozen=True, slots=True)
+class Noted:
+    """Printed text, or progress. The worker gathers both, because this process may be killed at any moment."""
+
+    author: Author | None
+    content: str | worker_pb2.ProgressReport
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +103,7 @@ class _Pipe:
             self._running = False
             self._connection.send(outcome)
 
-    def send(self, message: Logged | Question) -> bool:
+    def send(self, message: Logged | Noted | Question) -> bool:
         """Returns False if the worker is not listening."""
         if self.in_fork:
             return False
@@ -124,6 +134,20 @@ class _Pipe:
         except StopIteration as returned:
             return cast(T, returned.value)
         raise RuntimeError("a call in a handler's process must not suspend")
+
+
+class _PipedNotes(Notes):
+    """Passes an attempt's notes on to the worker."""
+
+    def __init__(self, pipe: _Pipe, author: Author | None) -> None:
+        self._pipe = pipe
+        self._author = author
+
+    def write(self, text: str) -> None:
+        self._pipe.send(Noted(self._author, text[-MAX_OUTPUT_BYTES - 1 :]))
+
+    def set_progress(self, progress: worker_pb2.ProgressReport) -> None:
+        self._pipe.send(Noted(self._author, progress))
 
 
 def serve(connection: Connection) -> None:
@@ -157,8 +181,11 @@ def _outcome(run: Run, pipe: _Pipe) -> Outcome:
     block = Block(worker_pb2.LeaseBatch.FromString(run.batch), received_ms=run.received_ms)
     block.calls = pipe
     context = Context(block, 0, run.started_ms)
-    # A copy, so that context variables do not leak into the next attempt.
-    variables = contextvars.copy_context()
+    context.notes = _PipedNotes(pipe, author_of(context))
+    copy_prints()
+    with keeping_output(True):
+        # A copy, so that context variables do not leak into the next attempt.
+        variables = contextvars.copy_context()
     variables.run(current_execution.set, context)
     try:
         if run.join_trace is not None:

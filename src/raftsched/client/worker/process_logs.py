@@ -6,7 +6,15 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from raftsched.client.worker.logs import add_execution_fields, all_loggers, console_handler
+from raftsched.client.context import Context
+from raftsched.client.worker.logs import add_execution_fields, all_loggers, console_handler, current_execution
+
+# An execution's id and the token of its lease.
+Author = tuple[int, int]
+
+
+def author_of(context: Context | None) -> Author | None:
+    return (context.execution_id, context.token) if context is not None else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,6 +40,8 @@ class Logged:
     """A log record's attributes as plain values: the worker may be unable to unpickle the handler's own objects."""
 
     attributes: dict[str, Any]
+    # The attempt in whose context it was logged. A thread may outlast the attempt that started it.
+    author: Author | None
 
     def write(self) -> None:
         """Passes the record to this process's log handlers."""
@@ -66,7 +76,7 @@ class Forwarder(logging.Handler):
                 # Structured loggers leave rendering to the formatter.
                 event = {name: value for name, value in record.msg.items() if name != "exc_info"}
                 attributes["msg"] = _plain(event | ({"exception": record.exc_text} if record.exc_text else {}))
-            if not self._send(Logged(attributes)):
+            if not self._send(Logged(attributes, author_of(current_execution.get()))):
                 self._console.handle(record)
         except Exception:  # noqa: BLE001 - logging reports its own errors and never raises them
             self.handleError(record)

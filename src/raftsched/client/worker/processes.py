@@ -16,8 +16,9 @@ from raftsched.client import tracing
 from raftsched.client.context import Context
 from raftsched.client.messages.failure_reports import PlainFailure, ReportedFailure
 from raftsched.client.worker.logs import flush_output
-from raftsched.client.worker.process_child import Answer, Outcome, Question, Run, serve
-from raftsched.client.worker.process_logs import Logged, logger_settings
+from raftsched.client.worker.output import keep_output, keeping_output
+from raftsched.client.worker.process_child import Answer, Noted, Outcome, Question, Run, serve
+from raftsched.client.worker.process_logs import Logged, author_of, logger_settings
 from raftsched.client.worker.signals import stop_signals_blocked
 from raftsched.client.worker.threads import DaemonThreads
 
@@ -112,17 +113,17 @@ class _Child:
         try:
             connection.send(Run(function, batch, block.received_ms, context.started_ms, loggers, tracing.hand_over()))
             while not isinstance(message := self._receive(connection), Outcome):
-                if isinstance(message, Logged):
-                    message.write()
-                else:
+                if isinstance(message, Question):
                     connection.send(_answer(message, context))
+                else:
+                    _take(message, context)
         except (EOFError, OSError):
             raise HandlerProcessEnded(self._last_words()) from None
         if message.began:
             self._handlers_run.add(context.handler)
         return message
 
-    def _receive(self, connection: Connection) -> Logged | Question | Outcome:
+    def _receive(self, connection: Connection) -> Logged | Noted | Question | Outcome:
         """Raises EOFError when the process has ended."""
         process = self._process
         if process is not None:
@@ -132,7 +133,7 @@ class _Child:
                 pass
             if not connection.poll():
                 raise EOFError
-        message: Logged | Question | Outcome = connection.recv()
+        message: Logged | Noted | Question | Outcome = connection.recv()
         return message
 
     @property
@@ -188,6 +189,18 @@ def _kill_group(process: BaseProcess) -> None:
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.killpg(process.pid, signal.SIGKILL)
     process.kill()
+
+
+def _take(message: Logged | Noted, context: Context) -> None:
+    """Every record reaches the worker's log, but only the attempt's own messages reach its notes."""
+    is_own = message.author == author_of(context)
+    if isinstance(message, Logged):
+        with contextlib.nullcontext() if is_own else keeping_output(False):
+            message.write()
+    elif is_own and isinstance(message.content, str):
+        keep_output(message.content)
+    elif is_own and not isinstance(message.content, str):
+        context.open_notes().set_progress(message.content)
 
 
 def _answer(question: Question, context: Context) -> Answer:

@@ -12,8 +12,6 @@ import logging
 import time
 from collections import deque
 from collections.abc import Sequence
-from dataclasses import dataclass
-from typing import Protocol
 
 from raftsched.client import tracing
 from raftsched.client.context import Context, StopReason, log_fields
@@ -24,6 +22,7 @@ from raftsched.client.worker.leases import HeldBlock, Released
 from raftsched.client.worker.logs import FailureLog, current_execution
 from raftsched.client.worker.processes import HandlerProcesses
 from raftsched.client.worker.threads import DaemonThreads
+from raftsched.client.worker.watcher import Running, Watcher
 
 logger = logging.getLogger(__name__)
 
@@ -48,36 +47,12 @@ _CLOSE_TIMEOUT_S = 2.0
 ASYNC, INLINE, THREAD, PROCESS = Mode.ASYNC, Mode.INLINE, Mode.THREAD, Mode.PROCESS
 
 
-@dataclass(frozen=True, slots=True)
-class Running:
-    """An execution whose handler has begun and not ended; `started_ms` by the wall clock."""
-
-    block: HeldBlock
-    index: int
-    started_ms: int
-
-
 class EventLoopBlocked(PlainFailure):
     """The execution's last attempt has blocked the worker's event loop until its lease was lost."""
 
 
 # (execution id, attempt) of the handler that the event loop is running.
 OnLoop = tuple[int, int]
-
-
-class Watcher(Protocol):
-    """Hears about handlers that run for long."""
-
-    @property
-    def started_after_s(self) -> float: ...
-
-    def report_started(self, running: Sequence[Running]) -> None: ...
-
-    def notice_sleep(self) -> None:
-        """Stops and drops everything if the leases have ended while the machine was suspended."""
-
-    def all_stuck(self, handlers: str) -> None:
-        """Whether nothing can begin: handlers of these names were stopped, do not end, and hold every slot."""
 
 
 class _Runner:
@@ -267,6 +242,8 @@ class RunnerPool:
             return False
         runner.stopped_s = time.monotonic()
         context.mark_stopped(reason)
+        # Now, because a thread may never end.
+        _send_notes(runner, context)
         if runner.mode is Mode.ASYNC and runner.task is not None:
             runner.task.cancel()
         elif runner.mode is PROCESS:
@@ -375,9 +352,13 @@ class RunnerPool:
             self.finished += 1
             if context.stop_reason is None or context.stop_reason is StopReason.CANCELLED:
                 if error is None:
+                    if (notes := context.notes) is not None:
+                        block.send_note(index, notes.take_final(with_output=notes.keeps_output_on_success))
                     block.outbox.succeeded(block, block.ids[index], started_ms, ended_ms, result)
                 else:
                     self._failed(runner, context, error, ended_ms)
+            else:
+                _send_notes(runner, context)
             if error is not None:
                 # The traceback refers to this frame: the cycle would keep the handler's variables alive.
                 closed, error = isinstance(error, GeneratorExit), None
@@ -429,6 +410,7 @@ class RunnerPool:
             context.mark_stopped(StopReason.SHUTDOWN)
             return
         report = report_of(error)
+        _send_notes(runner, context, with_output=not report.snooze, precedes_failure=True)
         # Before the log, which may raise: filters and the error's text are the user's.
         block.outbox.failed(block, block.ids[index], context.started_ms, ended_ms, report)
         self._failure_log.add(block.kind(index).handler, context, error, report)
@@ -450,6 +432,8 @@ class RunnerPool:
                 if now_s - runner.stopped_s >= _STUCK_AFTER_S:
                     stuck.append(runner)
                 continue
+            if context.notes is not None and not runner.block.outbox.is_backed_up:
+                runner.block.send_note(runner.index, context.notes.take_interim(now_s))
             if runner.noticed is not context:
                 runner.noticed, runner.noticed_s, runner.reported = context, now_s, False
             long = now_s - runner.noticed_s >= self._watcher.started_after_s
@@ -481,8 +465,15 @@ class RunnerPool:
         block, index = runner.block, runner.index
         # The cluster does the same by its own clock; whichever is first counts.
         report = Report(f"run timeout of {timeout_ms} ms exceeded", classes=(RUN_TIMEOUT_CLASS,))
+        _send_notes(runner, context, precedes_failure=True)
         block.outbox.failed(block, block.ids[index], context.started_ms, _wall_ms(), report)
         self._stop(runner, context, StopReason.RUN_TIMEOUT)
+
+
+def _send_notes(runner: _Runner, context: Context, *, with_output: bool = True, precedes_failure: bool = False) -> None:
+    if context.notes is not None:
+        note = context.notes.take_final(with_output=with_output)
+        runner.block.send_note(runner.index, note, precedes_failure=precedes_failure)
 
 
 def _wall_ms() -> int:

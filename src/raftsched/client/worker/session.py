@@ -10,8 +10,9 @@ from raftsched.client.dedup import HandlerCalls
 from raftsched.client.worker.handlers import HandlerRegistry
 from raftsched.client.worker.leases import HeldBlock, LeaseBook, release_messages
 from raftsched.client.worker.outbox import ChooseRoute, Outbox, OutboxCounts, Route
-from raftsched.client.worker.runners import RunnerPool, Running
+from raftsched.client.worker.runners import RunnerPool
 from raftsched.client.worker.sleep import SleepMeter
+from raftsched.client.worker.watcher import Running
 from raftsched.v1 import worker_pb2
 
 logger = logging.getLogger(__name__)

@@ -9,6 +9,7 @@ import { go } from "../lib/route.js";
 import { HOUR_MS, MINUTE_MS } from "../lib/time.js";
 import { attempts } from "../panels/attempts.js";
 import { explainRun } from "../panels/explanation.js";
+import { progress } from "../panels/progress.js";
 import { isWaiting, retryRun } from "../panels/retries.js";
 import { action } from "../ui/action.js";
 import { dataCard, dataOf } from "../ui/data.js";
@@ -32,16 +33,20 @@ export function runPage(execution_id) {
         actions: actions(run, job.data),
       }),
       explainRun(execution_id),
-      columns(attempts(run), [
-        run.status === "SUCCEEDED" &&
-          loaded(read("GET /api/executions/{execution_id}/result", { execution_id }, { everyMs: HOUR_MS }), (answer) =>
-            dataCard("Result", dataOf(answer, "result")),
-          ),
-        details(run),
-        ownPayload
-          ? dataCard("Payload", ownPayload, "Given to this run only.")
-          : loaded(job, (owner) => dataCard("Payload", dataOf(owner, "payload"), "The job's current payload.")),
-      ]),
+      columns(
+        [progress(run), attempts(run)],
+        [
+          run.status === "SUCCEEDED" &&
+            loaded(
+              read("GET /api/executions/{execution_id}/result", { execution_id }, { everyMs: HOUR_MS }),
+              (answer) => dataCard("Result", dataOf(answer, "result")),
+            ),
+          details(run),
+          ownPayload
+            ? dataCard("Payload", ownPayload, "Given to this run only.")
+            : loaded(job, (owner) => dataCard("Payload", dataOf(owner, "payload"), "The job's current payload.")),
+        ],
+      ),
     ];
   });
 }

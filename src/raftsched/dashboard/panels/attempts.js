@@ -3,7 +3,7 @@
 import { h } from "../lib/dom.js";
 import { plural } from "../lib/format.js";
 import { duration, moment, ms, now } from "../lib/time.js";
-import { block } from "../ui/data.js";
+import { block, visible } from "../ui/data.js";
 import { card, code, empty } from "../ui/layout.js";
 import { errorLine } from "../ui/names.js";
 import { badge, look } from "../ui/status.js";
@@ -21,6 +21,7 @@ export function attempts(run) {
   /** @param {number} timeMs */
   const x = (timeMs) => `${((timeMs - firstMs) / (lengthMs || 1)) * 100}%`;
   const lastFailure = all.findLast(({ error }) => error);
+  const lastOutput = all.findLast(({ output }) => output);
   return card(
     "Attempts",
     `${duration(lengthMs)} from first to last`,
@@ -49,11 +50,29 @@ export function attempts(run) {
             `Worker ${attempt.worker || "unknown"}`,
             attempt.token && [" · fencing token ", code(attempt.token)],
           ),
-          error && h("details", { open: attempt === lastFailure }, h("summary", {}, errorLine(error)), block(error)),
+          error &&
+            h(
+              "details",
+              { open: attempt === lastFailure },
+              h("summary", {}, errorLine(visible(error))),
+              block(visible(error)),
+            ),
+          attempt.output &&
+            h("details", { open: attempt === lastOutput }, h("summary", {}, "Output"), tail(attempt.output)),
         );
       }),
     ),
   );
+}
+
+/**
+ * Shows output from its end, where the reason for a failure usually stands.
+ * @param {string} output
+ */
+function tail(output) {
+  /** @param {HTMLElement} element */
+  const mounted = (element) => element.scrollTo(0, element.scrollHeight);
+  return h("pre", { tabindex: 0, mounted }, visible(output));
 }
 
 /** @param {Api.Execution} run */

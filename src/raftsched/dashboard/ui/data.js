@@ -6,7 +6,7 @@ import { card } from "./layout.js";
 
 /** @typedef {{text: string, form: "JSON" | "Text" | "Base64"}} Data */
 
-/** @param {object} owner @param {"payload" | "result"} name @returns {Data | undefined} */
+/** @param {object} owner @param {"payload" | "result" | "value"} name @returns {Data | undefined} */
 export function dataOf(owner, name) {
   const [json, text, base64] = ["", "_text", "_base64"].map((suffix) => Reflect.get(owner, name + suffix));
   if (text !== undefined) return { text, form: "Text" };
@@ -27,6 +27,16 @@ export function payloadFields(text, original) {
   }
   return { payload_text: text };
 }
+
+/**
+ * Shows control characters, and those that reorder text, as escapes. Tabs and line ends stay.
+ * @param {string} text
+ */
+export const visible = (text) =>
+  text.replaceAll("\r\n", "\n").replace(/(?![\t\n])[\p{Cc}\u202a-\u202e\u2066-\u2069]/gu, (found) => {
+    const code = found.charCodeAt(0).toString(16);
+    return code.length > 2 ? `\\u${code}` : `\\x${code.padStart(2, "0")}`;
+  });
 
 /** @param {string} text */
 export const block = (text) => h("pre", { tabindex: 0 }, text);

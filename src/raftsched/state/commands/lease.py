@@ -13,7 +13,7 @@ from raftsched.state.commands.cancel import end_as_cancelled
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.ready import ReadyLanes
 from raftsched.state.results import Leased
-from raftsched.state.rules.executions import failures, lease_blocks
+from raftsched.state.rules.executions import failures, lease_blocks, notes
 from raftsched.state.rules.executions.transitions import LEASE
 from raftsched.state.rules.graphs import upstreams
 from raftsched.state.rules.occurrences import start_deadline
@@ -170,16 +170,18 @@ def _told(context: ApplyContext, session: int, taken: Sequence[Group]) -> Leased
     heads = groups.head_column(taken)
     failure_counts = [*chain.from_iterable([one.failure_counts() for one in taken])]
     depends = upstreams.any_depends(context, taken)
+    executions = id_columns.unpack_ids(groups.ids(taken))
     return Leased(
         session=session,
         token=context.token,
-        executions=id_columns.unpack_ids(groups.ids(taken)),
+        executions=executions,
         jobs=id_columns.unpack_ids(groups.jobs(taken)),
         scheduled_for_ms=groups.scheduled_times_ms(heads),
         attempts=[count + 1 for count in failure_counts] if any(failure_counts) else [1] * len(failure_counts),
         profiles=groups.profile_ids(heads),
         settings={profile.id: profile.message for profile in context.catalog.by_id(groups.tally(taken))},
         traces=traces.of_block(context, taken),
+        progress=notes.progress_of(context, executions),
         payloads=_payloads(context, taken) if groups.have_payloads(taken) else (),
         upstreams=upstreams.of_executions(context, taken) if depends else (),
     )

@@ -30,6 +30,7 @@ from raftsched.state.commands.dead_letters import apply_discard_dead_letters, ap
 from raftsched.state.commands.delete import apply_delete_job
 from raftsched.state.commands.fail import apply_fail
 from raftsched.state.commands.fire import apply_fire
+from raftsched.state.commands.keep_notes import apply_keep_notes
 from raftsched.state.commands.leadership import apply_assign_shards, apply_leader_started
 from raftsched.state.commands.lease import apply_lease
 from raftsched.state.commands.name_handlers import apply_name_handlers
@@ -123,6 +124,7 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
     },
     levels.LEVEL_3: {
         "retry_now": apply_retry_now,
+        "keep_notes": apply_keep_notes,
         "hold_jobs": succession.apply_hold_jobs,
         "record_timings": apply_record_timings,
     },

@@ -13,6 +13,7 @@ from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions import attempt_rows, shared_attempts
 from raftsched.store.executions.index import change_ms
+from raftsched.store.executions.note_rows import ProgressRow
 from raftsched.store.executions.table import ExecutionReader
 from raftsched.v1 import execution_pb2
 
@@ -63,6 +64,16 @@ def attempts_of(view: View, record: ExecutionRecord) -> list[attempt_rows.Attemp
         )
         found.append(replace(newest, token=row.token))
     return found
+
+
+def output_of(view: View, execution: int, token: int) -> str:
+    """The kept output of the attempt with that token."""
+    return (view.get(view.tables.outputs, keys.attempt(keys.pack_id(execution), token)) or b"").decode()
+
+
+def last_progress(view: View, execution: int) -> ProgressRow | None:
+    row = view.get(view.tables.progress, keys.pack_id(execution))
+    return ProgressRow.unpack(row) if row is not None else None
 
 
 def get_result(view: View, execution: int) -> bytes:

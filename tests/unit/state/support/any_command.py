@@ -235,6 +235,16 @@ class AnyCommand(AnyOrder):
             )
         self.node.do(command)
 
+    @precondition(lambda self: self.blocks)
+    @rule(data=st.data(), output=st.sampled_from(["", "a line"]), sequence=st.integers(0, 3))
+    def keep_notes(self, data: st.DataObject, output: str, sequence: int) -> None:
+        block = data.draw(st.sampled_from(self.blocks))
+        command = command_pb2.KeepNotes()
+        for execution in block.executions[:5]:
+            progress = {"value": b"1", "sequence": sequence} if sequence else None
+            command.notes.add(token=block.token, execution_id=execution, output=output, progress=progress)
+        self.node.do(command)
+
     @rule(key=st.sampled_from(["x", "y"]), data=st.data())
     def claim(self, key: str, data: st.DataObject) -> None:
         token = data.draw(st.sampled_from([block.token for block in self.blocks] or [1]))
@@ -269,6 +279,11 @@ class AnyCommand(AnyOrder):
         self.series = {job: series for job, series in self.series.items() if job in there}
 
     # --- what must hold ---
+
+    @invariant()
+    def notes_go_with_their_executions(self) -> None:
+        noted = {key[: keys.ID_BYTES] for name in ("outputs", "progress") for key, _ in self.node.table(name)}
+        assert not noted or noted <= dict(self.node.table("executions")).keys()
 
     @invariant()
     def every_tick_fired_once_or_is_recorded_as_skipped(self) -> None:

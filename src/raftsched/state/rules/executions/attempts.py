@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.records import tallies
 from raftsched.store import keys, rows
+from raftsched.store.environment import Table
 from raftsched.store.executions import attempt_rows, columns, shared_attempts
 from raftsched.store.executions.attempt_rows import MAX_ATTEMPTS
 from raftsched.store.executions.table import is_kept_in_columns
@@ -63,20 +64,20 @@ def record_failed(context: ApplyContext, failed: Sequence[columns.Segment], outc
 
 def _put(context: ApplyContext, execution_key: bytes, attempt: attempt_rows.AttemptRow) -> None:
     context.writer.put(context.tables.attempts, keys.attempt(execution_key, attempt.token), attempt.pack())
-    for key in _kept(context, execution_key)[:-MAX_ATTEMPTS]:
-        context.writer.delete(context.tables.attempts, key)
+    drop_oldest(context, context.tables.attempts, execution_key, keep=MAX_ATTEMPTS)
 
 
-def _kept(context: ApplyContext, execution_key: bytes) -> list[bytes]:
-    """Keys of the execution's attempts, oldest first."""
+def drop_oldest(context: ApplyContext, table: Table, execution_key: bytes, *, keep: int) -> None:
+    """Leaves an execution only its newest rows, in a table that has a row for each attempt."""
     found = []
-    cursor = context.writer.cursor(context.tables.attempts)
+    cursor = context.writer.cursor(table)
     if cursor.set_range(execution_key):
         for key in cursor.iternext(values=False):
             if not key.startswith(execution_key):
                 break
             found.append(key)
-    return found
+    for key in found[:-keep]:
+        context.writer.delete(table, key)
 
 
 def _worker(context: ApplyContext, session: int) -> str:

@@ -24,13 +24,14 @@ _EXTRAS = tuple(bytes((kind,)) for kind in range(1, keys.EXTRA_LAST + 1) if kind
 
 
 def remove_executions(context: ApplyContext, execution_keys: Sequence[bytes], execution_rows: Sequence[bytes]) -> None:
-    """Executions that have ended, in order of id, with their rows: attempts, results and payloads of their own go too.
+    """Executions that have ended, in order of id, with their rows. Attempts, notes, results and own payloads go too.
 
     An execution that comes after one of them names it as the one before: there a history ends, or has a gap (gaps.py).
     """
     context.catalog.marks.user_left()
     context.executions.delete(execution_keys)
-    for table in (context.tables.attempts, context.tables.results, context.tables.execution_payloads):
+    tables = context.tables
+    for table in (tables.attempts, tables.results, tables.execution_payloads, tables.outputs, tables.progress):
         _remove_prefixed(context, table, execution_keys)
     shared_attempts.forget(context.writer, execution_keys)
     traces.forget(context, trace_rows.OF_EXECUTION, execution_keys)

@@ -1,0 +1,29 @@
+// The last progress that a run's handler has reported.
+
+import { meter } from "../charts/meter.js";
+import { h } from "../lib/dom.js";
+import { block, dataOf, visible } from "../ui/data.js";
+import { card } from "../ui/layout.js";
+import { look } from "../ui/status.js";
+import { at } from "../ui/times.js";
+
+/** @param {Api.Execution} run */
+export function progress({ progress: reported, status }) {
+  if (!reported) return undefined;
+  const { value, total, message, attempt, report_time } = reported;
+  const isCount = typeof value === "number";
+  const text = typeof value === "string" ? value : dataOf(reported, "value")?.text;
+  const count = isCount && [value, total].filter((one, place) => one || !place).map((one) => one.toLocaleString("en"));
+  return card(
+    "Progress",
+    isCount && total > 0 && `${Math.floor((100 * value) / total)} %`,
+    h(
+      "div.stack.tight",
+      {},
+      count ? h("strong", {}, count.join(" of ")) : text && block(visible(text)),
+      isCount && total > 0 && meter("Progress", value / total, look(status).tone),
+      message && h("p", {}, visible(message)),
+      h("p.detail", {}, `Reported by attempt ${attempt}, `, at(report_time)),
+    ),
+  );
+}

@@ -1,0 +1,46 @@
+"""KeepNotes: stores the output and progress of attempts. A note that comes too late is dropped without an error."""
+
+import math
+
+from raftsched.internal.v1 import command_pb2
+from raftsched.model import limits
+from raftsched.model.errors import InvalidField
+from raftsched.state.context import ApplyContext
+from raftsched.state.results import Settled
+from raftsched.state.rules.executions import notes
+from raftsched.store import keys
+from raftsched.v1 import worker_pb2
+
+# More would make a log entry of several MiB.
+MAX_NOTES = 200
+
+
+def apply_keep_notes(context: ApplyContext, command: command_pb2.KeepNotes) -> Settled:
+    """Raises InvalidField, having written nothing."""
+    if len(command.notes) > MAX_NOTES:
+        raise InvalidField(f"holds {len(command.notes)} notes; at most {MAX_NOTES} fit in a command", field="notes")
+    for place, note in enumerate(command.notes):
+        check_note(note, f"notes[{place}]")
+    asked = [keys.pack_id(note.execution_id) for note in command.notes]
+    found = dict(context.executions.get_many(asked))
+    for execution_key, note in zip(asked, command.notes, strict=True):
+        if (execution_row := found.get(execution_key)) is None or not note.token:
+            continue
+        if note.output:
+            notes.keep_output(context, execution_key, execution_row, note.token, note.output)
+        if note.HasField("progress"):
+            notes.keep_progress(context, execution_key, execution_row, note.token, note.progress)
+    return Settled(())
+
+
+def check_note(note: worker_pb2.Note, field: str) -> None:
+    """Raises InvalidField."""
+    for name, size, most in (
+        ("output", len(note.output.encode()), limits.OUTPUT_MAX_BYTES),
+        ("progress.value", len(note.progress.value), limits.PROGRESS_MAX_BYTES),
+        ("progress.message", len(note.progress.message), limits.PROGRESS_MESSAGE_MAX_LENGTH),
+    ):
+        if size > most:
+            raise InvalidField(f"has a length of {size:,}; at most {most:,} is right", field=f"{field}.{name}")
+    if not 0 <= note.progress.total < math.inf:
+        raise InvalidField("must be a finite number from 0 on", field=f"{field}.progress.total")

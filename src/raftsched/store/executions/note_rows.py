@@ -1,0 +1,36 @@
+"""The rows that keep handlers' output and progress. From level 3 on.
+
+outputs: (execution u64, token u64) -> utf-8
+progress: execution u64 -> token u64, sequence u64, attempt u16, time_ms u64, total f64, message (u16 length, utf-8),
+    then the value
+"""
+
+import struct
+from typing import NamedTuple
+
+from raftsched.store.rows import TEXT_LENGTH, pack_text
+
+_HEAD = struct.Struct(">QQHQd")
+
+
+class ProgressRow(NamedTuple):
+    """An execution's last progress, decoded."""
+
+    token: int
+    sequence: int
+    attempt: int
+    time_ms: int
+    total: float
+    message: str
+    value: bytes
+
+    @classmethod
+    def unpack(cls, row: bytes) -> "ProgressRow":
+        token, sequence, attempt, time_ms, total = _HEAD.unpack_from(row)
+        start = _HEAD.size + TEXT_LENGTH.size
+        end = start + TEXT_LENGTH.unpack_from(row, _HEAD.size)[0]
+        return cls(token, sequence, attempt, time_ms, total, row[start:end].decode(), row[end:])
+
+    def pack(self) -> bytes:
+        head = _HEAD.pack(self.token, self.sequence, self.attempt, self.time_ms, self.total)
+        return head + pack_text(self.message) + self.value
