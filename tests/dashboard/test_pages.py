@@ -12,7 +12,7 @@ from tests.dashboard.visitor import Visitor
 pytestmark = pytest.mark.cluster
 
 VIEWS = {
-    "": ["No worker", "with a peak of", "ConnectionRefusedError", "worker-1"],
+    "": ["No worker serves the queue exports", "dead letters.", "with a peak of", "ConnectionRefusedError", "worker-1"],
     "failures": ["the mail relay turned away message *", "5 dead letters"],
     "alerts": ["tax-export", "stuck-exports"],
     "jobs?handler=billing.invoice": ["nightly-invoices", "Daily at 02:30, with exceptions"],
@@ -23,6 +23,7 @@ VIEWS = {
     "calendars": ["bank-holidays", "America/New_York", "30 2 * * *"],
     "queues": ["exports", "No worker"],
     "queues/exports": ["No worker is connected", "1 run"],
+    "queues/mail": ["Retrying", "Scheduled", "attempts failed since", "The latest mean"],
     "workers": ["worker-1", "5 handlers"],
     "limits": ["1 of 1, full", "50/s"],
     "nodes": ["Leader", "Serving"],
@@ -35,6 +36,15 @@ def test_every_page(visitor: Visitor, shop: Shop) -> None:
         visitor.open(shop.url, view)
         visitor.sees(*texts)
         visitor.inspect()
+
+
+@pytest.mark.parametrize("screen", ["desktop"])
+def test_the_overview_leads_to_the_failing_step(visitor: Visitor, shop: Shop) -> None:
+    visitor.open(shop.url)
+    problem = visitor.card("Problems").locator(".notice", has_text="The step warehouse / clean-returns has failed")
+    visitor.sees("Since", "column return_reason is missing", within=problem)
+    problem.get_by_role("link").click()
+    visitor.sees("Dead letter", within=visitor.heading)
 
 
 def test_a_job_shows_the_settings_that_the_node_lists(visitor: Visitor, shop: Shop, name: str) -> None:

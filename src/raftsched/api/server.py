@@ -189,7 +189,7 @@ def _public_services(core: Core, wall_ms: Callable[[], int], alerts: AlertSettin
         _service(apply_pb2_grpc.add_ApplyServiceServicer_to_server, ApplyService(gate, wall_ms)),
         _service(workflow_pb2_grpc.add_WorkflowServiceServicer_to_server, WorkflowService(gate, wall_ms)),
         _service(calendar_pb2_grpc.add_CalendarServiceServicer_to_server, CalendarService(gate)),
-        _service(cluster_pb2_grpc.add_ClusterServiceServicer_to_server, ClusterService(gate)),
+        _service(cluster_pb2_grpc.add_ClusterServiceServicer_to_server, ClusterService(gate, wall_ms)),
         _service(audit_pb2_grpc.add_AuditServiceServicer_to_server, AuditService(gate)),
         _service(explain_pb2_grpc.add_ExplainServiceServicer_to_server, ExplainService(gate, wall_ms)),
         _service(forecast_pb2_grpc.add_ForecastServiceServicer_to_server, ForecastService(gate, wall_ms)),

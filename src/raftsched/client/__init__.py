@@ -112,6 +112,7 @@ from raftsched.client.forecasts import (
     ScheduleMarkKind,
     SchedulePreview,
 )
+from raftsched.client.health import ClusterHealth, HealthProblem, HealthProblemKind, Verdict
 from raftsched.client.messages.failure_reports import PlainFailure
 from raftsched.client.messages.filters import DeadLetterFilter, ExecutionFilter, JobFilter
 from raftsched.client.outcomes import PermanentError, RetryAfter, Snooze
@@ -209,6 +210,7 @@ __all__ = [
     "Client",
     "ClientClosed",
     "ClockChange",
+    "ClusterHealth",
     "ClusterStatus",
     "ComparedTick",
     "Context",
@@ -245,6 +247,8 @@ __all__ = [
     "ForkedWhileOpen",
     "GapPolicy",
     "HandlersStuck",
+    "HealthProblem",
+    "HealthProblemKind",
     "IdempotencyConflict",
     "InvalidField",
     "JitterMode",
@@ -324,6 +328,7 @@ __all__ = [
     "UnknownNode",
     "Upstream",
     "UpstreamState",
+    "Verdict",
     "WaitTimeout",
     "Worker",
     "WorkerStats",

@@ -215,6 +215,7 @@ class SyncClient:
     calendars = _iterating(Client.calendars)
     delete_calendar = _blocking(Client.delete_calendar)
     status = _blocking(Client.status)
+    health = _blocking(Client.health)
     add_node = _blocking(Client.add_node)
     remove_node = _blocking(Client.remove_node)
     transfer_leadership = _blocking(Client.transfer_leadership)

@@ -19,6 +19,10 @@ class PeerView:
     match_index: int
     is_voter: bool = True
     http_url: str = ""
+    # The raftsched.v1.NodeHealth in the peer's latest report; 0 if it tells none.
+    health: int = 0
+    # The peer has sent no report for some seconds.
+    is_silent: bool = False
 
 
 @dataclass(frozen=True, slots=True)

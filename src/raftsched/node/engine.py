@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from raftsched.dispatch.bulk_pump import BulkPump
-from raftsched.dispatch.cluster_view import ClusterView, PeerView
+from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.dispatch.fire_pump import FirePump
 from raftsched.dispatch.leader_duties import LeaderDuties
 from raftsched.dispatch.lease_pump import LeasePump
@@ -27,6 +27,7 @@ from raftsched.node.disk_watch import DiskWatch
 from raftsched.node.divergence import DivergenceWatch
 from raftsched.node.live_peers import LivePeers
 from raftsched.node.outside import Outside
+from raftsched.node.peer_notes import PeerNotes
 from raftsched.node.readiness import Readiness
 from raftsched.node.reports import ReportSchedule
 from raftsched.node.status_warnings import warnings_of
@@ -77,7 +78,7 @@ class Engine:
         self._watch = DivergenceWatch(members=len(config.peers))
         self._watched_index = 0
         self._peers = LivePeers()
-        self._http_urls = {config.node_id: config.http.url}
+        self._notes = PeerNotes(config.node_id, config.http.url, self.clock.monotonic())
         # The result of this node's last verification.
         self._verified: report_pb2.Verified | None = None
         self._was_leader = False
@@ -230,7 +231,7 @@ class Engine:
     def _on_report(self, node_id: int, data: bytes) -> None:
         """Takes in a peer's report about itself."""
         report = report_pb2.NodeReport.FromString(data)
-        self._http_urls[node_id] = report.http_url
+        self._notes.reported(node_id, report, self.clock.monotonic())
         if node_id not in self.replica.membership.voters:
             # A learner's report counts for no majority, and a node that is behind cannot dispatch.
             return
@@ -343,6 +344,7 @@ class Engine:
             wall_ms=self.clock.own_wall_ms,
             verified=self._verified,
             http_url=self._config.http.url if self.machine.level >= LEVEL_2 else "",
+            health=self.health if self.machine.level >= LEVEL_2 else 0,
             little_room=self.disk_watch.little_room,
         ).SerializeToString()
 
@@ -400,8 +402,6 @@ class Engine:
     def view(self) -> ClusterView:
         """This node's current view of the cluster."""
         replica, machine = self.replica, self.machine
-        connected = replica.connected_ids
-        matches = replica.match_indexes if replica.is_leader else {}
         return ClusterView(
             node_id=self._config.node_id,
             leader_id=replica.leader_id,
@@ -412,17 +412,7 @@ class Engine:
             first_log_index=replica.first_log_index,
             digest=machine.digest.hex(),
             now_ms=machine.now_ms,
-            peers=tuple(
-                PeerView(
-                    node_id=node_id,
-                    address=member.address,
-                    connected=node_id == self._config.node_id or node_id in connected,
-                    match_index=matches.get(node_id, 0),
-                    is_voter=member.is_voter,
-                    http_url=self._http_urls.get(node_id, ""),
-                )
-                for node_id, member in replica.membership.members.items()
-            ),
+            peers=self._notes.views(replica, self.clock.monotonic()),
             health=self.health,
             cluster_id=self._config.cluster_id,
             version=VERSION,

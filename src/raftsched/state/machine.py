@@ -278,6 +278,10 @@ class Machine:
         """See MixedLanes.heads."""
         return self._context.ready.mixed_heads(queue, most)
 
+    def ready_lanes(self, queue: str) -> Mapping[str, Collection[bytes]]:
+        """See CrewLanes.by_handler."""
+        return self._context.ready.lanes_by_handler(queue)
+
     def ready_in(self, lane: bytes) -> int:
         """Executions that are ready in a lane."""
         return self._context.ready.count(lane)

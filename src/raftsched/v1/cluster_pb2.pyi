@@ -12,6 +12,25 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class Verdict(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    VERDICT_UNSPECIFIED: _ClassVar[Verdict]
+    VERDICT_HEALTHY: _ClassVar[Verdict]
+    VERDICT_UNHEALTHY: _ClassVar[Verdict]
+    VERDICT_UNKNOWN: _ClassVar[Verdict]
+
+class HealthProblemKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    HEALTH_PROBLEM_KIND_UNSPECIFIED: _ClassVar[HealthProblemKind]
+    HEALTH_PROBLEM_KIND_NODE: _ClassVar[HealthProblemKind]
+    HEALTH_PROBLEM_KIND_ALARM: _ClassVar[HealthProblemKind]
+    HEALTH_PROBLEM_KIND_CHANNEL: _ClassVar[HealthProblemKind]
+    HEALTH_PROBLEM_KIND_NO_WORKER: _ClassVar[HealthProblemKind]
+    HEALTH_PROBLEM_KIND_NO_HANDLER: _ClassVar[HealthProblemKind]
+    HEALTH_PROBLEM_KIND_FAILING: _ClassVar[HealthProblemKind]
+    HEALTH_PROBLEM_KIND_DEAD_LETTERS: _ClassVar[HealthProblemKind]
+    HEALTH_PROBLEM_KIND_ALERT: _ClassVar[HealthProblemKind]
+
 class AlarmKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     ALARM_KIND_UNSPECIFIED: _ClassVar[AlarmKind]
@@ -48,6 +67,19 @@ class VerificationState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     VERIFICATION_STATE_DIFFERS: _ClassVar[VerificationState]
     VERIFICATION_STATE_DAMAGED: _ClassVar[VerificationState]
     VERIFICATION_STATE_CANCELLED: _ClassVar[VerificationState]
+VERDICT_UNSPECIFIED: Verdict
+VERDICT_HEALTHY: Verdict
+VERDICT_UNHEALTHY: Verdict
+VERDICT_UNKNOWN: Verdict
+HEALTH_PROBLEM_KIND_UNSPECIFIED: HealthProblemKind
+HEALTH_PROBLEM_KIND_NODE: HealthProblemKind
+HEALTH_PROBLEM_KIND_ALARM: HealthProblemKind
+HEALTH_PROBLEM_KIND_CHANNEL: HealthProblemKind
+HEALTH_PROBLEM_KIND_NO_WORKER: HealthProblemKind
+HEALTH_PROBLEM_KIND_NO_HANDLER: HealthProblemKind
+HEALTH_PROBLEM_KIND_FAILING: HealthProblemKind
+HEALTH_PROBLEM_KIND_DEAD_LETTERS: HealthProblemKind
+HEALTH_PROBLEM_KIND_ALERT: HealthProblemKind
 ALARM_KIND_UNSPECIFIED: AlarmKind
 ALARM_KIND_DEAD_LETTERS: AlarmKind
 ALARM_KIND_DISK: AlarmKind
@@ -145,6 +177,62 @@ class GetStatusResponse(_message.Message):
     clock_set_back_by: _duration_pb2.Duration
     waits_for: _containers.RepeatedScalarFieldContainer[int]
     def __init__(self, node: _Optional[int] = ..., leader: _Optional[int] = ..., has_quorum: _Optional[bool] = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., first_log_index: _Optional[int] = ..., state_digest: _Optional[str] = ..., replicated_clock: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., version: _Optional[str] = ..., nodes: _Optional[_Iterable[_Union[Node, _Mapping]]] = ..., shard_owners: _Optional[_Iterable[int]] = ..., queues: _Optional[_Iterable[_Union[Queue, _Mapping]]] = ..., workers: _Optional[_Iterable[_Union[Worker, _Mapping]]] = ..., jobs: _Optional[int] = ..., executions: _Optional[int] = ..., dead_letters: _Optional[int] = ..., oldest_due_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., health: _Optional[_Union[NodeHealth, str]] = ..., cluster_id: _Optional[str] = ..., time_zone_database: _Optional[str] = ..., alarms: _Optional[_Iterable[_Union[Alarm, _Mapping]]] = ..., kept: _Optional[_Union[Kept, _Mapping]] = ..., level: _Optional[int] = ..., highest_level: _Optional[int] = ..., level_held_back_by: _Optional[_Iterable[str]] = ..., warnings: _Optional[_Iterable[str]] = ..., clock_ahead: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., clock_set_back_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., clock_set_back_by: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., waits_for: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class GetHealthRequest(_message.Message):
+    __slots__ = ("read",)
+    READ_FIELD_NUMBER: _ClassVar[int]
+    read: _job_pb2.ReadOptions
+    def __init__(self, read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
+
+class GetHealthResponse(_message.Message):
+    __slots__ = ("verdict", "summary", "problems", "index")
+    VERDICT_FIELD_NUMBER: _ClassVar[int]
+    SUMMARY_FIELD_NUMBER: _ClassVar[int]
+    PROBLEMS_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    verdict: Verdict
+    summary: str
+    problems: _containers.RepeatedCompositeFieldContainer[HealthProblem]
+    index: int
+    def __init__(self, verdict: _Optional[_Union[Verdict, str]] = ..., summary: _Optional[str] = ..., problems: _Optional[_Iterable[_Union[HealthProblem, _Mapping]]] = ..., index: _Optional[int] = ...) -> None: ...
+
+class HealthProblem(_message.Message):
+    __slots__ = ("kind", "severe", "summary", "next_step", "command", "since_time", "may_be_older", "node", "queue", "handler", "job_id", "execution_id", "workflow_id", "workflow_name", "step", "channel", "error")
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    SEVERE_FIELD_NUMBER: _ClassVar[int]
+    SUMMARY_FIELD_NUMBER: _ClassVar[int]
+    NEXT_STEP_FIELD_NUMBER: _ClassVar[int]
+    COMMAND_FIELD_NUMBER: _ClassVar[int]
+    SINCE_TIME_FIELD_NUMBER: _ClassVar[int]
+    MAY_BE_OLDER_FIELD_NUMBER: _ClassVar[int]
+    NODE_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
+    HANDLER_FIELD_NUMBER: _ClassVar[int]
+    JOB_ID_FIELD_NUMBER: _ClassVar[int]
+    EXECUTION_ID_FIELD_NUMBER: _ClassVar[int]
+    WORKFLOW_ID_FIELD_NUMBER: _ClassVar[int]
+    WORKFLOW_NAME_FIELD_NUMBER: _ClassVar[int]
+    STEP_FIELD_NUMBER: _ClassVar[int]
+    CHANNEL_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    kind: HealthProblemKind
+    severe: bool
+    summary: str
+    next_step: str
+    command: str
+    since_time: _timestamp_pb2.Timestamp
+    may_be_older: bool
+    node: int
+    queue: str
+    handler: str
+    job_id: int
+    execution_id: int
+    workflow_id: int
+    workflow_name: str
+    step: str
+    channel: str
+    error: str
+    def __init__(self, kind: _Optional[_Union[HealthProblemKind, str]] = ..., severe: _Optional[bool] = ..., summary: _Optional[str] = ..., next_step: _Optional[str] = ..., command: _Optional[str] = ..., since_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., may_be_older: _Optional[bool] = ..., node: _Optional[int] = ..., queue: _Optional[str] = ..., handler: _Optional[str] = ..., job_id: _Optional[int] = ..., execution_id: _Optional[int] = ..., workflow_id: _Optional[int] = ..., workflow_name: _Optional[str] = ..., step: _Optional[str] = ..., channel: _Optional[str] = ..., error: _Optional[str] = ...) -> None: ...
 
 class Alarm(_message.Message):
     __slots__ = ("kind", "message")

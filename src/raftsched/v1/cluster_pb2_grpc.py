@@ -39,6 +39,11 @@ class ClusterServiceStub:
                 request_serializer=raftsched_dot_v1_dot_cluster__pb2.GetStatusRequest.SerializeToString,
                 response_deserializer=raftsched_dot_v1_dot_cluster__pb2.GetStatusResponse.FromString,
                 _registered_method=True)
+        self.GetHealth = channel.unary_unary(
+                '/raftsched.v1.ClusterService/GetHealth',
+                request_serializer=raftsched_dot_v1_dot_cluster__pb2.GetHealthRequest.SerializeToString,
+                response_deserializer=raftsched_dot_v1_dot_cluster__pb2.GetHealthResponse.FromString,
+                _registered_method=True)
         self.StartVerification = channel.unary_unary(
                 '/raftsched.v1.ClusterService/StartVerification',
                 request_serializer=raftsched_dot_v1_dot_cluster__pb2.StartVerificationRequest.SerializeToString,
@@ -76,6 +81,13 @@ class ClusterServiceServicer:
 
     def GetStatus(self, request, context):
         """Returns this node's view of the cluster. Each node answers for itself.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetHealth(self, request, context):
+        """Judges the nodes and the work, and names each problem with its next step. It needs no alert rule. Since 0.3.0.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -131,6 +143,11 @@ def add_ClusterServiceServicer_to_server(servicer, server):
                     servicer.GetStatus,
                     request_deserializer=raftsched_dot_v1_dot_cluster__pb2.GetStatusRequest.FromString,
                     response_serializer=raftsched_dot_v1_dot_cluster__pb2.GetStatusResponse.SerializeToString,
+            ),
+            'GetHealth': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetHealth,
+                    request_deserializer=raftsched_dot_v1_dot_cluster__pb2.GetHealthRequest.FromString,
+                    response_serializer=raftsched_dot_v1_dot_cluster__pb2.GetHealthResponse.SerializeToString,
             ),
             'StartVerification': grpc.unary_unary_rpc_method_handler(
                     servicer.StartVerification,
@@ -190,6 +207,33 @@ class ClusterService:
             '/raftsched.v1.ClusterService/GetStatus',
             raftsched_dot_v1_dot_cluster__pb2.GetStatusRequest.SerializeToString,
             raftsched_dot_v1_dot_cluster__pb2.GetStatusResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetHealth(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/raftsched.v1.ClusterService/GetHealth',
+            raftsched_dot_v1_dot_cluster__pb2.GetHealthRequest.SerializeToString,
+            raftsched_dot_v1_dot_cluster__pb2.GetHealthResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -33,6 +33,8 @@ class ClusterServiceStub:
     def __new__(cls, channel: _aio.Channel) -> ClusterServiceAsyncStub: ...
     GetStatus: _grpc.UnaryUnaryMultiCallable[_cluster_pb2.GetStatusRequest, _cluster_pb2.GetStatusResponse]
     """Returns this node's view of the cluster. Each node answers for itself."""
+    GetHealth: _grpc.UnaryUnaryMultiCallable[_cluster_pb2.GetHealthRequest, _cluster_pb2.GetHealthResponse]
+    """Judges the nodes and the work, and names each problem with its next step. It needs no alert rule. Since 0.3.0."""
     StartVerification: _grpc.UnaryUnaryMultiCallable[_cluster_pb2.StartVerificationRequest, _cluster_pb2.StartVerificationResponse]
     """Makes every node search its whole state and log for damage while it works. Returns once this node has begun."""
     GetVerification: _grpc.UnaryUnaryMultiCallable[_cluster_pb2.GetVerificationRequest, _cluster_pb2.GetVerificationResponse]
@@ -53,6 +55,8 @@ class ClusterServiceAsyncStub(ClusterServiceStub):
     def __init__(self, channel: _aio.Channel) -> None: ...
     GetStatus: _aio.UnaryUnaryMultiCallable[_cluster_pb2.GetStatusRequest, _cluster_pb2.GetStatusResponse]  # type: ignore[assignment]
     """Returns this node's view of the cluster. Each node answers for itself."""
+    GetHealth: _aio.UnaryUnaryMultiCallable[_cluster_pb2.GetHealthRequest, _cluster_pb2.GetHealthResponse]  # type: ignore[assignment]
+    """Judges the nodes and the work, and names each problem with its next step. It needs no alert rule. Since 0.3.0."""
     StartVerification: _aio.UnaryUnaryMultiCallable[_cluster_pb2.StartVerificationRequest, _cluster_pb2.StartVerificationResponse]  # type: ignore[assignment]
     """Makes every node search its whole state and log for damage while it works. Returns once this node has begun."""
     GetVerification: _aio.UnaryUnaryMultiCallable[_cluster_pb2.GetVerificationRequest, _cluster_pb2.GetVerificationResponse]  # type: ignore[assignment]
@@ -76,6 +80,14 @@ class ClusterServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_cluster_pb2.GetStatusResponse, _abc.Awaitable[_cluster_pb2.GetStatusResponse]]:
         """Returns this node's view of the cluster. Each node answers for itself."""
+
+    @_abc_1.abstractmethod
+    def GetHealth(
+        self,
+        request: _cluster_pb2.GetHealthRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_cluster_pb2.GetHealthResponse, _abc.Awaitable[_cluster_pb2.GetHealthResponse]]:
+        """Judges the nodes and the work, and names each problem with its next step. It needs no alert rule. Since 0.3.0."""
 
     @_abc_1.abstractmethod
     def StartVerification(

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import aclosing
 from heapq import nlargest
 from itertools import chain, islice
@@ -13,6 +13,7 @@ from raftsched.api.calls.validate import check_node_address, check_node_id
 from raftsched.api.cluster.backup import Backups
 from raftsched.api.cluster.membership import change_member, transfer
 from raftsched.api.core_gate import SERVES_NOTHING, CoreGate
+from raftsched.api.health.verdict import Judge
 from raftsched.api.jobs.messages import optional_duration, optional_timestamp, timestamp
 from raftsched.dispatch.cluster_view import ClusterView, DiskView
 from raftsched.internal.v1 import command_pb2
@@ -35,21 +36,35 @@ BACKUP_UNREAD_S = 60.0
 class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
     """One per server. Answers also while the node serves nothing else, so that operators can see why."""
 
-    def __init__(self, gate: CoreGate) -> None:
+    def __init__(self, gate: CoreGate, wall_ms: Callable[[], int]) -> None:
         self._gate = gate
         self._core = gate.core
         self._backups = Backups(gate.core)
+        self._judge = Judge(gate.core, wall_ms)
 
     async def GetStatus(
         self, request: cluster_pb2.GetStatusRequest, context: RpcContext
     ) -> cluster_pb2.GetStatusResponse:
+        known = await self._known(request, context)
+        # Counting ten thousand workers' leases takes seconds. It runs on a thread, so that the node still hears them.
+        return await asyncio.to_thread(self._status, known)
+
+    async def GetHealth(
+        self, request: cluster_pb2.GetHealthRequest, context: RpcContext
+    ) -> cluster_pb2.GetHealthResponse:
+        known = await self._known(request, context)
+        return await self._judge.verdict(
+            known, self._alarms(known, self._core.machine.counters.dead_letters), request.read
+        )
+
+    async def _known(
+        self, request: cluster_pb2.GetStatusRequest | cluster_pb2.GetHealthRequest, context: RpcContext
+    ) -> ClusterView:
         # A node that serves nothing has nothing newer to wait for, and operators look for just such nodes.
         if request.HasField("read") and self._core.health not in SERVES_NOTHING:
             wait = self._gate.wait_readable if request.read.linearizable else self._gate.wait_known
             await wait(request.read, context)
-        known = await self._core.status()
-        # Counting ten thousand workers' leases takes seconds. It runs on a thread, so that the node still hears them.
-        return await asyncio.to_thread(self._status, known)
+        return await self._core.status()
 
     def _status(self, known: ClusterView) -> cluster_pb2.GetStatusResponse:
         machine = self._core.machine
@@ -91,16 +106,7 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
             warnings=known.warnings,
             waits_for=known.waits_for,
             time_zone_database=database_version(),
-            alarms=[
-                *_dead_letter_alarm(now.dead_letters, known.dead_letter_quota),
-                *_disk_alarm(known.node_id, known.full_disk),
-                *(cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_CLOCK, message=text) for text in known.clock.alarms),
-                *_refusal_alarm(self._core.refusal_of_work()),
-                *(
-                    cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_NODE_BEHIND, message=text)
-                    for text in known.level.alarms
-                ),
-            ],
+            alarms=self._alarms(known, now.dead_letters),
             kept=cluster_pb2.Kept(
                 skipped_ranges=beside.skipped_ranges,
                 attempts=beside.attempts,
@@ -109,6 +115,15 @@ class ClusterService(cluster_pb2_grpc.ClusterServiceServicer):
                 sessions=beside.sessions,
             ),
         )
+
+    def _alarms(self, known: ClusterView, dead_letters: int) -> list[cluster_pb2.Alarm]:
+        return [
+            *_dead_letter_alarm(dead_letters, known.dead_letter_quota),
+            *_disk_alarm(known.node_id, known.full_disk),
+            *(cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_CLOCK, message=text) for text in known.clock.alarms),
+            *_refusal_alarm(self._core.refusal_of_work()),
+            *(cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_NODE_BEHIND, message=text) for text in known.level.alarms),
+        ]
 
     async def StartVerification(
         self, _request: cluster_pb2.StartVerificationRequest, context: RpcContext

@@ -99,6 +99,7 @@ ROUTES = (
     Route("POST", "/api/dedup-keys:complete", "Dedup.Complete"),
     Route("POST", "/api/dedup-keys:bulk-change", "Dedup.BulkChangeKeys"),
     Route("GET", "/api/status", "Cluster.GetStatus"),
+    Route("GET", "/api/health", "Cluster.GetHealth"),
     Route("POST", "/api/verification", "Cluster.StartVerification"),
     Route("GET", "/api/verification", "Cluster.GetVerification"),
     BACKUP,

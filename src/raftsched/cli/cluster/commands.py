@@ -7,11 +7,22 @@ from typing import Any
 import click
 import grpc
 
+from raftsched.cli.cluster.verdict import ask_health, health_facts
 from raftsched.cli.connection import Connection
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, UNAVAILABLE
 from raftsched.cli.printing.output import document, print_facts, print_json, print_table
 from raftsched.cli.printing.watching import connects_and_watches
-from raftsched.client import Alarm, AlarmKind, ClusterStatus, Kept, NodeHealth, NodeRole, SyncClient
+from raftsched.client import (
+    Alarm,
+    AlarmKind,
+    ClusterHealth,
+    ClusterStatus,
+    Kept,
+    NodeHealth,
+    NodeRole,
+    SyncClient,
+    Verdict,
+)
 from raftsched.client.errors import RaftschedError, Unavailable
 
 # The fields of a status that are about the answering node.
@@ -50,10 +61,10 @@ def cluster() -> None:
 @cluster.command("status", epilog=EXIT_CODES_HELP)
 @connects_and_watches
 def status(connection: Connection) -> None:
-    """Show the nodes, the leader, queues, workers and counts.
+    """Show the cluster's problems, nodes, queues, workers and counts.
 
     Each node reports its own state. The exit code is 1 if a node is down or not SERVING. It is 5 if no node answers or
-    the cluster has no quorum.
+    the cluster has no quorum. Problems of the work, such as failing jobs, do not change it.
 
     \b
     Examples:
@@ -66,17 +77,22 @@ def status(connection: Connection) -> None:
     # The status of the answering node that knows most.
     best = max((one.status for one in answers if one.status), key=_knowledge, default=first)
     best = _with_level_facts(best, answers)
+    unwell = [one.id for one in answers if one.status is None or one.status.health != NodeHealth.SERVING]
+    health = _health(answers, unwell, connection.credentials())
     if connection.as_json:
         of_cluster = _cluster_document(best) | {
             "alarms": document(_alarms(best, answers)),
             "warnings": _warnings(answers),
+            "verdict": health.verdict,
+            "summary": health.summary,
+            "problems": document(health.problems),
         }
         print_json({"cluster": of_cluster, "nodes": [_node_document(one) for one in answers]})
     else:
-        _print_status(best, answers)
+        _print_status(best, answers, health)
     if not best.has_quorum:
         raise SystemExit(UNAVAILABLE)
-    if any(one.status is None or one.status.health != NodeHealth.SERVING for one in answers):
+    if unwell:
         raise SystemExit(1)
 
 
@@ -92,6 +108,16 @@ def ask_nodes(known: ClusterStatus, credentials: grpc.ChannelCredentials | None)
                 silent = isinstance(error, Unavailable)
                 answers.append(NodeAnswer(one.id, one.address, None, "does not answer" if silent else error.message))
     return answers
+
+
+def _health(answers: list[NodeAnswer], unwell: list[int], credentials: grpc.ChannelCredentials | None) -> ClusterHealth:
+    """Asks serving nodes first. The verdict's node may not know yet of a fault that this command has met."""
+    ranks = {one.address: (one.id not in unwell, _knowledge(one.status)) for one in answers if one.status is not None}
+    with SyncClient([one.address for one in answers], timeout_s=_NODE_TIMEOUT_S, credentials=credentials) as client:
+        health = ask_health(client, sorted(ranks, key=ranks.__getitem__, reverse=True))
+    if unwell and health.verdict == Verdict.HEALTHY:
+        return replace(health, verdict=Verdict.UNKNOWN, summary=f"The work is in order, but see node {unwell[0]}.")
+    return health
 
 
 def _knowledge(status: ClusterStatus) -> tuple[bool, bool, int]:
@@ -127,13 +153,14 @@ def _node_document(one: NodeAnswer) -> dict[str, Any]:
     return {"id": one.id, "address": one.address, "error": one.error, "status": document(one.status)}
 
 
-def _print_status(best: ClusterStatus, answers: list[NodeAnswer]) -> None:
+def _print_status(best: ClusterStatus, answers: list[NodeAnswer], health: ClusterHealth) -> None:
     clock = best.replicated_clock
     due = best.oldest_due_time
     behind = clock - due if clock and due and due < clock else None
     print_facts(
         [
             ("cluster", best.cluster_id),
+            *health_facts(health),
             ("leader", f"node {best.leader}, term {best.term}" if best.leader else "none"),
             ("quorum", _quorum_text(best)),
             ("level", best.level),

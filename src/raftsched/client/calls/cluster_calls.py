@@ -4,6 +4,7 @@ from collections.abc import Sequence
 
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.cluster_values import ClusterStatus, NodeStatus
+from raftsched.client.health import ClusterHealth, health_value
 from raftsched.client.messages import convert
 from raftsched.client.messages.fields import build
 from raftsched.v1 import cluster_pb2, job_pb2
@@ -20,6 +21,14 @@ class ClusterCalls(ClientPart):
             lambda stubs: stubs.cluster.GetStatus, request, timeout_s=self._timeout_s, address=address
         )
         return convert.status_value(answer)
+
+    async def health(self, address: str | None = None, *, linearizable: bool = False) -> ClusterHealth:
+        """Judges the nodes and the work, and names each problem with its next step. `address` is as for `status`."""
+        request = build(cluster_pb2.GetHealthRequest, read=job_pb2.ReadOptions(linearizable=linearizable))
+        answer = await self._pool.call(
+            lambda stubs: stubs.cluster.GetHealth, request, timeout_s=self._timeout_s, address=address
+        )
+        return health_value(answer)
 
     async def add_node(self, node_id: int, address: str, *, request_id: str | None = None) -> Sequence[NodeStatus]:
         """Adds a node to the cluster; returns its nodes. The new one is a learner until it has caught up.

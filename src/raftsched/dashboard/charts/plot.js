@@ -16,15 +16,16 @@ export function ceiling(value) {
 /**
  * @param {string} summary the chart in words @param {number} top the value at the upper edge
  * @param {string[]} labels spread evenly along the bottom @param {import("../lib/dom.js").Child} marks
+ * @param {{tone?: import("../ui/layout.js").Tone, format?: (value: number) => string}} [look]
  */
-export function plot(summary, top, labels, marks) {
+export function plot(summary, top, labels, marks, { tone = "busy", format = roughly } = {}) {
   return h(
-    "div.plot.busy",
-    { role: "img", "aria-label": summary },
+    "div.plot",
+    { class: tone, role: "img", "aria-label": summary },
     h(
       "div.values",
       {},
-      [top, top / 2, 0].map((value) => h("span", {}, roughly(value))),
+      [top, top / 2, 0].map((value) => h("span", {}, format(value))),
     ),
     h(
       "svg",

@@ -1,37 +1,69 @@
-// The verdict at the top of the overview: healthy, or each problem with its next step.
+// The node's verdict at the top of the overview: healthy, or each problem with its next step.
 
-import { members, openAlerts, status } from "../api/cluster.js";
+import { members, status } from "../api/cluster.js";
+import { read } from "../api/readings.js";
 import { h } from "../lib/dom.js";
-import { plural, sentence, sum } from "../lib/format.js";
+import { sentence } from "../lib/format.js";
 import { href, route } from "../lib/route.js";
-import { code, link, notice, prose } from "../ui/layout.js";
+import { moment, relative } from "../lib/time.js";
+import { link, notice, prose } from "../ui/layout.js";
 import { errorLine } from "../ui/names.js";
-import { look } from "../ui/status.js";
 import { ago } from "../ui/times.js";
 
-const SHOWN_ALERTS = 3;
-/** @type {Record<string, string>} the alert that takes over from each alarm of the status, with a next step */
-const ALERT_OF_ALARM = { DEAD_LETTERS: "TOO_MANY_DEAD_LETTERS", DISK: "DISK_FULL" };
+/** @type {Record<string, string>} the page for a problem that names no run, job or queue */
+const PAGES = {
+  NODE: "nodes",
+  ALARM: "alerts",
+  CHANNEL: "alerts",
+  NO_WORKER: "queues",
+  NO_HANDLER: "queues",
+  FAILING: "failures",
+  DEAD_LETTERS: "failures",
+  ALERT: "alerts",
+};
 
 export function health() {
-  const { data: seen, problem } = status();
-  const { data, pending, problem: unread } = openAlerts();
-  if (!seen || problem || pending) return undefined;
-  const alerts = data?.items ?? [];
-  const problems = [
-    ...nodeProblems(seen, alerts),
-    unread && notice("warn", "Alerts cannot be read", sentence(unread.message)),
-    ...alerts.slice(0, SHOWN_ALERTS).map(alertNotice),
-    alerts.length > SHOWN_ALERTS && link("Show all alerts", "alerts"),
-    unserved(
-      seen.queues.filter(
-        ({ name, ready, workers }) => ready && !workers && !alerts.some(({ queue }) => queue === name),
-      ),
-    ),
-  ].filter(Boolean);
-  if (problems.length || seen.health !== "SERVING") return h("div.stack.tight", {}, problems);
-  const detail = `${plural(seen.nodes.length, "node")} connected, ${plural(seen.jobs, "job")} registered, no open alerts.`;
-  return notice("good", "The cluster is healthy", detail);
+  const { data, problem } = read("GET /api/health", {});
+  // The frame of the page reports an outage.
+  if (status().problem) return undefined;
+  if (problem) {
+    const reason = problem.status === 404 ? "Only nodes of release 0.3.0 or later judge it." : problem.message;
+    return unknown(sentence(reason));
+  }
+  if (!data) return undefined;
+  if (data.problems.length) {
+    return h("section.stack.tight", { "aria-label": "Problems" }, data.problems.map(problemNotice));
+  }
+  if (data.verdict !== "HEALTHY") return unknown(data.summary);
+  // A member of an earlier release tells its health to this page, but not to the judging node.
+  const unwell = members().find(({ own }) => own && own.health !== "SERVING");
+  return unwell
+    ? unknown(`The work is in order, but see node ${unwell.id}.`)
+    : notice("good", "The cluster is healthy", data.summary);
+}
+
+/** @param {string} reason */
+const unknown = (reason) => notice("plain", "The cluster's health is not known", reason);
+
+/** @param {Api.HealthProblem} problem */
+function problemNotice({ kind, severe, summary, next_step, since_time, may_be_older, error, ...about }) {
+  const path =
+    (about.execution_id && `runs/${about.execution_id}`) ||
+    (about.job_id && `jobs/${about.job_id}`) ||
+    (about.queue && `queues/${about.queue}`) ||
+    (about.node ? "nodes" : PAGES[kind ?? ""]);
+  const since =
+    since_time && `Since ${moment(since_time)} (${relative(since_time)})${may_be_older ? " or earlier" : ""}. `;
+  // Other problems have a page that does the work of their command.
+  const step =
+    about.command && (kind === "ALARM" || kind === "ALERT")
+      ? next_step.replace(/\.$/, () => `: \`${about.command}\``)
+      : next_step;
+  return notice(severe ? "bad" : "warn", path ? link(summary, path) : summary, [
+    error && h("span.clamped", {}, error),
+    since,
+    prose(step),
+  ]);
 }
 
 /** @param {Api.Alert} alert */
@@ -58,45 +90,3 @@ const nextStep = (step) => prose(step.replace(/: (raftsched [^`]+)$/, ": `$1`"))
 
 /** @param {string} path */
 const inspect = (path) => h("a.button", { href: href(path) }, "Inspect");
-
-/**
- * Reports the problems that have no alert yet.
- * @param {Api.GetStatusResponse} seen @param {Api.Alert[]} alerts
- */
-function nodeProblems(seen, alerts) {
-  const unwell = members().filter(
-    ({ id, health }) =>
-      id !== seen.node && health !== "SERVING" && health !== "CONNECTED" && !alerts.some(({ node }) => node === id),
-  );
-  const step = seen.has_quorum
-    ? "Jobs still run. Check the node's process and network before another node fails."
-    : "No job fires until a majority of the nodes is back.";
-  const alarms = seen.alarms.filter(
-    (alarm) => !alerts.some(({ kind }) => kind === (ALERT_OF_ALARM[alarm.kind ?? ""] ?? alarm.kind)),
-  );
-  return [
-    ...unwell.map(({ id, health }) =>
-      notice("bad", `Node ${id}: ${look(health).label.toLowerCase()}`, step, inspect("nodes")),
-    ),
-    ...alarms.map(({ message }) => notice("bad", prose(sentence(message)))),
-  ];
-}
-
-/** @param {Api.Queue[]} queues */
-function unserved(queues) {
-  if (!queues.length) return undefined;
-  const [{ name }, ...others] = queues;
-  return notice(
-    "warn",
-    `No worker serves the queue ${name}${others.length ? ` and ${plural(others.length, "other")}` : ""}`,
-    [
-      `${plural(
-        sum(queues, ({ ready }) => ready),
-        "run",
-      )} waiting. Start a worker with `,
-      code(`--queue ${name}`),
-      ".",
-    ],
-    inspect(`queues/${name}`),
-  );
-}

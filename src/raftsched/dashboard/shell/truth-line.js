@@ -1,12 +1,14 @@
-// The truth line says how far the page can be trusted: its log entry, the nodes that confirm it, and their digests.
+// The truth line says how far the page can be trusted. On Nodes it adds the log entry and compares the digests.
 
 import { access } from "../api/change.js";
 import { members, status } from "../api/cluster.js";
 import { live, toggleFrozen } from "../api/live.js";
 import { h } from "../lib/dom.js";
-import { count } from "../lib/format.js";
-import { href } from "../lib/route.js";
+import { count, plural } from "../lib/format.js";
+import { href, route } from "../lib/route.js";
 import { clock } from "../lib/time.js";
+
+const DIFFER = "DIGESTS DIFFER";
 
 export function truthLine() {
   const { data, problem, readMs } = status();
@@ -24,7 +26,9 @@ export function truthLine() {
       ? h(
           "a.dot",
           { class: tone, href: href("nodes") },
-          `Node ${data.node} as of entry ${count(data.applied_index)} · ${confirmation(data, all)} · ${digests(all)}`,
+          route().path === "nodes"
+            ? `Node ${data.node} as of entry ${count(data.applied_index)} · ${confirmation(data, all)} · ${digests(all)}`
+            : `Data from node ${data.node} · ${presence(data, all)}`,
         )
       : h("span", {}, "Connecting…"),
     h(
@@ -36,6 +40,13 @@ export function truthLine() {
       h("button", { onclick: toggleFrozen }, live.frozen ? "Go live" : "Freeze"),
     ),
   );
+}
+
+/** @param {Api.GetStatusResponse} seen @param {ReturnType<typeof members>} all */
+function presence(seen, all) {
+  if (!seen.has_quorum) return "no quorum";
+  if (digests(all) === DIFFER) return "THE NODES' DATA DIFFERS";
+  return `${all.filter(({ connected }) => connected).length} of ${plural(all.length, "node")} connected`;
 }
 
 /** @param {Api.GetStatusResponse} seen @param {ReturnType<typeof members>} all */
@@ -59,7 +70,7 @@ function digests(all) {
   const answers = all.flatMap(({ own }) => own ?? []);
   const groups = [...Map.groupBy(answers, ({ applied_index }) => applied_index).values()];
   const differ = groups.some((group) => group.some(({ state_digest }) => state_digest !== group[0].state_digest));
-  if (differ || answers.some(({ health }) => health === "DIVERGED")) return "DIGESTS DIFFER";
+  if (differ || answers.some(({ health }) => health === "DIVERGED")) return DIFFER;
   const equal = Math.max(...groups.map(({ length }) => length));
   return equal > 1 ? `${equal === all.length ? "all" : equal} digests equal` : "no divergence reported";
 }

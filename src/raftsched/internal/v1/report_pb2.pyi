@@ -6,7 +6,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class NodeReport(_message.Message):
-    __slots__ = ("applied_index", "state_digest", "worker_credit", "wall_ms", "verified", "little_room", "http_url")
+    __slots__ = ("applied_index", "state_digest", "worker_credit", "wall_ms", "verified", "little_room", "http_url", "health")
     APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
     STATE_DIGEST_FIELD_NUMBER: _ClassVar[int]
     WORKER_CREDIT_FIELD_NUMBER: _ClassVar[int]
@@ -14,6 +14,7 @@ class NodeReport(_message.Message):
     VERIFIED_FIELD_NUMBER: _ClassVar[int]
     LITTLE_ROOM_FIELD_NUMBER: _ClassVar[int]
     HTTP_URL_FIELD_NUMBER: _ClassVar[int]
+    HEALTH_FIELD_NUMBER: _ClassVar[int]
     applied_index: int
     state_digest: bytes
     worker_credit: int
@@ -21,7 +22,8 @@ class NodeReport(_message.Message):
     verified: Verified
     little_room: int
     http_url: str
-    def __init__(self, applied_index: _Optional[int] = ..., state_digest: _Optional[bytes] = ..., worker_credit: _Optional[int] = ..., wall_ms: _Optional[int] = ..., verified: _Optional[_Union[Verified, _Mapping]] = ..., little_room: _Optional[int] = ..., http_url: _Optional[str] = ...) -> None: ...
+    health: int
+    def __init__(self, applied_index: _Optional[int] = ..., state_digest: _Optional[bytes] = ..., worker_credit: _Optional[int] = ..., wall_ms: _Optional[int] = ..., verified: _Optional[_Union[Verified, _Mapping]] = ..., little_room: _Optional[int] = ..., http_url: _Optional[str] = ..., health: _Optional[int] = ...) -> None: ...
 
 class Verified(_message.Message):
     __slots__ = ("index", "content_hash")

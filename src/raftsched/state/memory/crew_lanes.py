@@ -5,7 +5,7 @@ so that a lease never walks past a backlog that it cannot take. Such a view is o
 later leases the same.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import compress
 
 from raftsched.model.handler_sets import HandlerSet
@@ -64,6 +64,11 @@ class CrewLanes:
     def has_ready(self, prefix: bytes) -> bool:
         """Whether anything is ready in a queue, parked or not."""
         return prefix in self._queues
+
+    def by_handler(self, prefix: bytes) -> Mapping[str, Collection[bytes]]:
+        """The lanes of a queue in which something is ready. Any thread, which must copy a set before it walks it."""
+        queue = self._queues.get(prefix)
+        return queue.lanes.copy() if queue is not None else {}
 
     def seen_by(self, prefix: bytes, handlers: HandlerSet) -> Lanes:
         """The lanes from which workers with these handlers lease a queue's executions."""

@@ -252,6 +252,9 @@ class ReadyLanes:
     def counts(self, lanes: Iterable[bytes]) -> Iterator[int]:
         return self._lanes.counts(lanes)
 
+    def lanes_by_handler(self, queue: str) -> Mapping[str, Collection[bytes]]:
+        return self._crew_lanes.by_handler(self._queues.get(queue, b""))
+
     def mixed_heads(self, queue: bytes, most: int) -> list[tuple[int, bytes]]:
         return self._mixed.heads(queue, most)
 

@@ -52,3 +52,29 @@ def test_the_alarms_of_all_nodes_are_shown_and_what_they_share_once(address: str
     told = [alarm["message"] for alarm in json.loads(result.stdout)["cluster"]["alarms"]]
     assert told == ["many dead letters", "disk of node 1", "disk of node 2"]
     assert CliRunner().invoke(main, arguments).stdout.count("ALARM") == 3
+
+
+def test_nodes_of_an_earlier_release_give_no_verdict(address: str) -> None:
+    result = CliRunner().invoke(main, ["cluster", "status", "--node", address])
+    assert (result.exit_code, "UNKNOWN: Only nodes of release 0.3.0" in result.stdout) == (0, True)
+
+
+class JudgingNode(Node):
+    def GetHealth(
+        self, _request: cluster_pb2.GetHealthRequest, _context: grpc.ServicerContext
+    ) -> cluster_pb2.GetHealthResponse:
+        problem = cluster_pb2.HealthProblem(summary="The job a has failed.", next_step="Read it.", error="\x1b[2Jboom")
+        return cluster_pb2.GetHealthResponse(verdict=cluster_pb2.VERDICT_UNHEALTHY, problems=[problem])
+
+
+def test_a_newer_follower_gives_the_verdict_and_failing_work_leaves_the_exit_code() -> None:
+    nodes: list[Node] = []
+    nodes += [Node(1, nodes), JudgingNode(2, nodes)]
+    arguments = ["cluster", "status", "--node", nodes[0].address]
+    text, as_json = (CliRunner().invoke(main, [*arguments, *more]) for more in ([], ["--json"]))
+    for node in nodes:
+        node.stop()
+    assert (text.exit_code, as_json.exit_code) == (0, 0)
+    assert "PROBLEM The job a has failed. error: \\x1b[2Jboom next: Read it." in " ".join(text.stdout.split())
+    cluster = json.loads(as_json.stdout)["cluster"]
+    assert (cluster["verdict"], len(cluster["problems"])) == ("UNHEALTHY", 1)

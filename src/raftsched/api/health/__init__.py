@@ -1,0 +1,1 @@
+"""The verdict on the cluster's health: the conditions that count as problems, and their words."""

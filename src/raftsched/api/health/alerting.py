@@ -1,0 +1,120 @@
+"""The problems that alerting knows of: alarms, open alerts, and channels that fail."""
+
+from collections.abc import Sequence
+from itertools import chain, islice, takewhile
+
+from raftsched.api.explain.scene import named
+from raftsched.api.health.problems import first_few, problem
+from raftsched.model.alert_words import add_words
+from raftsched.model.alerts import ms_of
+from raftsched.model.phrases import sentence
+from raftsched.store.environment import View
+from raftsched.store.records import alert_rows
+from raftsched.v1 import alert_pb2, cluster_pb2
+from raftsched.v1.alert_pb2 import Alert, AlertDelivery
+from raftsched.v1.cluster_pb2 import HealthProblem
+
+MAX_ALERTS = 2_000
+# A channel is judged by so many of its newest messages, and as many of the oldest that are pending.
+_MESSAGES = 20
+# The alert that takes over from each alarm of the status.
+_ALERT_OF_ALARM: dict[int, int] = {
+    cluster_pb2.ALARM_KIND_DEAD_LETTERS: alert_pb2.ALERT_KIND_TOO_MANY_DEAD_LETTERS,
+    cluster_pb2.ALARM_KIND_DISK: alert_pb2.ALERT_KIND_DISK_FULL,
+    cluster_pb2.ALARM_KIND_NO_NEW_WORK: alert_pb2.ALERT_KIND_NO_NEW_WORK,
+    cluster_pb2.ALARM_KIND_NODE_BEHIND: alert_pb2.ALERT_KIND_NODE_BEHIND,
+    cluster_pb2.ALARM_KIND_CLOCK: alert_pb2.ALERT_KIND_CLOCK,
+}
+
+
+def open_alarms(view: View) -> list[Alert]:
+    found = (Alert.FromString(value) for _, value in alert_rows.walk(view, alert_rows.OPEN))
+    return [add_words(alert) for alert in takewhile(lambda alert: not alert.rule, found)]
+
+
+def alarm_problems(
+    node: int, of_status: Sequence[cluster_pb2.Alarm], recorded: Sequence[Alert], told: Sequence[HealthProblem]
+) -> list[HealthProblem]:
+    """Names each alarm once. Alarms about a node or a queue give way to the problems in `told`, which say more."""
+    subjects = {(alert.kind, alert.node) for alert in recorded}
+    nodes = {one.node for one in told if one.kind == cluster_pb2.HEALTH_PROBLEM_KIND_NODE}
+    unserved = (cluster_pb2.HEALTH_PROBLEM_KIND_NO_WORKER, cluster_pb2.HEALTH_PROBLEM_KIND_NO_HANDLER)
+    queues = {one.queue for one in told if one.kind in unserved and one.queue}
+    alerts = []
+    for alarm in of_status:
+        kind, about = _ALERT_OF_ALARM[alarm.kind], node if alarm.kind == cluster_pb2.ALARM_KIND_DISK else 0
+        if (kind, about) not in subjects:
+            alerts.append(
+                add_words(Alert(kind=alert_pb2.AlertKind.Name(kind), node=about, message=sentence(alarm.message)))
+            )
+    for alert in recorded:
+        if alert.queue not in queues and not (alert.kind == alert_pb2.ALERT_KIND_NODE_DOWN and alert.node in nodes):
+            alerts.append(alert)
+    return first_few(alerts, lambda alert: _of_alert("ALARM", alert), "alarms", "alert list")
+
+
+def rule_problems(view: View) -> list[HealthProblem]:
+    """Shows the newest open alert of each rule, newest first."""
+    newest = (Alert.FromString(value) for _, value in islice(alert_rows.walk_back(view, alert_rows.OPEN), MAX_ALERTS))
+    by_rule: dict[tuple[str, str], list[Alert]] = {}
+    for alert in takewhile(lambda alert: alert.rule, newest):
+        by_rule.setdefault((alert.namespace, alert.rule), []).append(alert)
+    is_partial = sum(map(len, by_rule.values())) == MAX_ALERTS
+
+    def describe(alerts: list[Alert]) -> HealthProblem:
+        found = _of_alert("ALERT", add_words(alerts[0]))
+        if len(alerts) > 1:
+            amount = f"{'at least ' if is_partial else ''}{len(alerts):,}"
+            found.summary += f" The rule {alerts[0].rule} has {amount} open alerts."
+        return found
+
+    return first_few(list(by_rule.values()), describe, "rules with open alerts", "alert list")
+
+
+def _of_alert(kind: str, alert: Alert) -> HealthProblem:
+    next_step, _, command = alert.next_step.partition(": raftsched ")
+    return problem(
+        kind,
+        alert.message,
+        sentence(next_step),
+        command,
+        since_ms=ms_of(alert.raise_time),
+        severe=not alert.rule,
+        node=alert.node,
+        queue=alert.queue,
+        job_id=alert.job_id,
+        execution_id=alert.execution_id,
+        error=alert.error,
+    )
+
+
+def channel_problems(view: View) -> list[HealthProblem]:
+    names = [key.removeprefix(alert_rows.CHANNELS).decode() for key, _ in alert_rows.walk(view, alert_rows.CHANNELS)]
+    failing = [found for name in names if (found := _of_channel(view, name))]
+    return first_few(failing, lambda found: found, "alert channels that fail", "alert channel list")
+
+
+def _of_channel(view: View, name: str) -> HealthProblem | None:
+    prefix = alert_rows.deliveries_of(name)
+    pending = (key.removeprefix(alert_rows.OUTBOX) for key, _ in alert_rows.walk(view, alert_rows.OUTBOX + prefix))
+    oldest = view.get_many(view.tables.alerts, list(islice(pending, _MESSAGES)))
+    values = dict(chain(oldest, islice(alert_rows.walk_back(view, prefix), _MESSAGES)))
+    deliveries = [AlertDelivery.FromString(value) for value in values.values()]
+    attempts = sorted(
+        ((ms_of(attempt.time), one.number, attempt.error) for one in deliveries for attempt in one.attempts),
+        reverse=True,
+    )
+    errors = list(takewhile(lambda attempt: attempt[2], attempts))
+    if not errors:
+        return None
+    has_seen_all = len(deliveries) < _MESSAGES and len(attempts) == sum(one.attempt_count for one in deliveries)
+    return problem(
+        "CHANNEL",
+        f"The alert channel {name} is failing, so its receiver may miss alerts.",
+        "Mend the receiver or the channel's address, then send a test.",
+        named("alert channel test", name),
+        since_ms=errors[-1][0],
+        may_be_older=len(errors) == len(attempts) and not has_seen_all,
+        channel=name,
+        error=errors[0][2],
+    )

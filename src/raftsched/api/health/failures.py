@@ -1,0 +1,102 @@
+"""The problems of work that fails: failing jobs, alone or with their like, and dead letters."""
+
+from collections.abc import Sequence
+
+from raftsched.api.health.problems import first_few, problem
+from raftsched.model.phrases import counted
+from raftsched.state.queries.failing import Failing, FailingJob, streak_of
+from raftsched.state.queries.failures import error_of
+from raftsched.state.queries.jobs import DEFAULT_NAME, get_profile
+from raftsched.state.queries.workflows import node_name
+from raftsched.store import keys, rows
+from raftsched.store.environment import View
+from raftsched.store.executions.index import change_ms
+from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs.declarations import get_declaration
+from raftsched.v1.cluster_pb2 import HealthProblem
+
+# More jobs that are alike make one problem.
+_MOST_NAMED = 3
+
+
+def failing_problems(view: View, failing: Failing) -> list[HealthProblem]:
+    """Recurring steps come first, then recurring jobs, so that a flood of one-offs does not hide them."""
+    alike: dict[tuple[str, str, str, bool], list[FailingJob]] = {}
+    for job in sorted(failing.jobs, key=_rank, reverse=True):
+        profile = get_profile(view, job.latest[1][rows.EXECUTION_PROFILE])
+        alike.setdefault((profile.namespace, profile.handler, _step(view, job), job.is_recurring), []).append(job)
+    causes = [
+        cause for jobs in alike.values() for cause in ([jobs] if len(jobs) > _MOST_NAMED else [[job] for job in jobs])
+    ]
+    return first_few(
+        causes, lambda jobs: _describe(view, jobs, failing.is_partial), "jobs or handlers that fail", "failures"
+    )
+
+
+def dead_letter_problems(view: View) -> list[HealthProblem]:
+    if not (count := view.entries(view.tables.dead_letters)):
+        return []
+    summary = (
+        f"{counted(count, 'run')} failed for good, and {'is a dead letter' if count == 1 else 'are dead letters'}."
+    )
+    return [problem("DEAD_LETTERS", summary, "Fix the cause, then replay or discard.", "failures --namespace '*'")]
+
+
+def _rank(job: FailingJob) -> tuple[bool, bool, int, int]:
+    execution, execution_row = job.latest
+    return job.is_recurring, bool(job.workflow), change_ms(execution_row), execution
+
+
+def _describe(view: View, jobs: Sequence[FailingJob], is_partial: bool) -> HealthProblem:
+    first, (execution, execution_row) = jobs[0], jobs[0].latest
+    profile = get_profile(view, execution_row[rows.EXECUTION_PROFILE])
+    step, workflow = _step(view, first), _workflow_name(view, first)
+    place = "" if profile.namespace == DEFAULT_NAME else f" in the namespace {profile.namespace}"
+    is_dead = any(job.has_dead_letter for job in jobs)
+    if len(jobs) > 1:
+        amount, since_ms = f"{'At least ' if is_partial else ''}{len(jobs):,}", min(job.since_ms for job in jobs)
+        subject = f"steps named {step}" if step else f"jobs of the handler {profile.handler}"
+        summary = f"{amount} {subject}{place} have failed."
+    else:
+        failed, since_ms, is_partial = streak_of(view, first)
+        if failed > 1:
+            predicate = f"has failed in {'at least ' if is_partial else ''}{failed:,} runs in a row"
+        else:
+            predicate = "has failed" if is_dead else "has failed, and is being retried"
+        subject = (
+            f"The step {workflow or f'workflow {first.workflow}'} / {step}"
+            if step
+            else _job(view, first.id, profile.handler)
+        )
+        summary = f"{subject}{place} {predicate}."
+    return problem(
+        "FAILING",
+        summary,
+        "Read the latest error, fix the cause, then replay." if is_dead else "Read the latest error; retries go on.",
+        f"execution get {execution}",
+        since_ms=since_ms,
+        may_be_older=is_partial,
+        severe=is_dead,
+        queue=profile.queue,
+        handler=profile.handler,
+        job_id=first.id,
+        execution_id=execution,
+        workflow_id=first.workflow,
+        workflow_name=workflow,
+        step=step,
+        error=error_of(execution_row),
+    )
+
+
+def _job(view: View, job: int, handler: str) -> str:
+    name = rows.job_name(view.get(view.tables.jobs, keys.pack_id(job)) or b"")
+    return f"The job {name}" if name else f"Job {job} ({handler})"
+
+
+def _step(view: View, job: FailingJob) -> str:
+    return node_name(view, job.workflow, job.id - job.workflow) if job.workflow else ""
+
+
+def _workflow_name(view: View, job: FailingJob) -> str:
+    declared = get_declaration(view, declared_keys.workflow_name(job.workflow))
+    return declared.name if declared is not None else ""

@@ -1,0 +1,47 @@
+"""The problems of the cluster's members, as the answering node sees them."""
+
+from collections.abc import Iterator
+
+from raftsched.api.health.problems import problem
+from raftsched.dispatch.cluster_view import ClusterView, PeerView
+from raftsched.v1 import cluster_pb2
+from raftsched.v1.cluster_pb2 import HealthProblem
+
+_WAIT = "Wait for it, and stop no other node meanwhile."
+# The end of the summary, and the next step.
+_WORDS: dict[int, tuple[str, str]] = {
+    cluster_pb2.NODE_HEALTH_NO_QUORUM: (
+        "knows no leader with a majority",
+        "Start the nodes that are down, and check the network between them.",
+    ),
+    cluster_pb2.NODE_HEALTH_DRAINING: ("is stopping", "Start it again before you stop another node."),
+    cluster_pb2.NODE_HEALTH_DIVERGED: ("has damaged data", "Stop it, and rebuild it with `raftsched repair`."),
+    cluster_pb2.NODE_HEALTH_NOT_A_MEMBER: ("is no member of the cluster", "Add it, or ask another node."),
+    cluster_pb2.NODE_HEALTH_JOINING: ("has a new disk, and still lacks data", _WAIT),
+    cluster_pb2.NODE_HEALTH_BEHIND: ("is behind the leader", _WAIT),
+    cluster_pb2.NODE_HEALTH_STALLED: ("has stalled", "Check its disk and its log."),
+}
+_MAY_PASS = (cluster_pb2.NODE_HEALTH_DRAINING, cluster_pb2.NODE_HEALTH_JOINING, cluster_pb2.NODE_HEALTH_BEHIND)
+_CHECK = "Check its process, its log and the network before another node fails."
+
+
+def node_problems(known: ClusterView) -> Iterator[HealthProblem]:
+    """The answering node comes first. A node that serves nothing, or is no member, knows nothing of the others."""
+    if known.health != cluster_pb2.NODE_HEALTH_SERVING:
+        yield _unwell(known.node_id, known.health)
+    if known.health in (*_MAY_PASS, cluster_pb2.NODE_HEALTH_SERVING, cluster_pb2.NODE_HEALTH_NO_QUORUM):
+        for peer in known.peers:
+            if peer.node_id != known.node_id and (found := _of_peer(peer, known.node_id)):
+                yield found
+
+
+def _of_peer(peer: PeerView, asker: int) -> HealthProblem | None:
+    if not peer.connected or peer.is_silent:
+        summary = f"Node {peer.node_id} at {peer.address} does not answer node {asker}."
+        return problem("NODE", summary, _CHECK, node=peer.node_id)
+    return _unwell(peer.node_id, peer.health) if peer.health in _WORDS else None
+
+
+def _unwell(node: int, health: int) -> HealthProblem:
+    condition, next_step = _WORDS[health]
+    return problem("NODE", f"Node {node} {condition}.", next_step, node=node, severe=health not in _MAY_PASS)

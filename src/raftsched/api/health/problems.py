@@ -1,0 +1,40 @@
+"""Builds the problems of a verdict, and bounds their number."""
+
+from collections.abc import Callable, Sequence
+from typing import Any, TypeVar
+
+from raftsched.api.jobs.messages import optional_timestamp
+from raftsched.model.failure_groups import LINE_MAX_LENGTH, main_line
+from raftsched.v1.cluster_pb2 import HealthProblem
+
+T = TypeVar("T")
+
+MOST_OF_A_KIND = 5
+
+
+def problem(
+    kind: str, summary: str, next_step: str, command: str = "", *, since_ms: int = 0, error: str = "", **fields: Any
+) -> HealthProblem:
+    """`kind` names a HealthProblemKind without its prefix, and `command` follows "raftsched". Severe by default."""
+    return HealthProblem(
+        kind=f"HEALTH_PROBLEM_KIND_{kind}",
+        summary=summary,
+        next_step=next_step,
+        command=command and f"raftsched {command}",
+        since_time=optional_timestamp(since_ms or None),
+        error=main_line(error)[:LINE_MAX_LENGTH],
+        **{"severe": True} | fields,
+    )
+
+
+def first_few(
+    causes: Sequence[T], describe: Callable[[T], HealthProblem], noun: str, command: str
+) -> list[HealthProblem]:
+    """Describes the first causes, and adds one problem for the rest. `noun` is the plural for causes of this kind."""
+    if len(causes) <= MOST_OF_A_KIND:
+        return list(map(describe, causes))
+    shown = list(map(describe, causes[: MOST_OF_A_KIND - 1]))
+    summary = f"There are {len(causes) - len(shown):,} more {noun}."
+    rest = HealthProblem(kind=shown[0].kind, summary=summary, next_step="List them.", command=f"raftsched {command}")
+    rest.severe = shown[-1].severe
+    return [*shown, rest]

@@ -1,0 +1,90 @@
+"""Makes the one verdict on the cluster's health, which the dashboard and `cluster status` both show."""
+
+import asyncio
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+
+from raftsched.api.health import alerting
+from raftsched.api.health.failures import dead_letter_problems, failing_problems
+from raftsched.api.health.nodes import node_problems
+from raftsched.api.health.unserved import unserved_problems
+from raftsched.api.ports import Core
+from raftsched.dispatch.cluster_view import ClusterView
+from raftsched.model.phrases import counted
+from raftsched.state.queries.backlogs import queue_figures
+from raftsched.state.queries.failing import failing_jobs
+from raftsched.v1 import cluster_pb2, job_pb2
+from raftsched.v1.alert_pb2 import Alert
+from raftsched.v1.cluster_pb2 import GetHealthResponse, HealthProblem
+
+# A look of more work, in about microseconds, is used again for a while.
+COSTLY_WORK = 10_000
+REUSED_MS = 5_000
+
+
+class _Look(NamedTuple):
+    """The findings in the replicated state. With `is_partial`, a search stopped early."""
+
+    problems: list[HealthProblem]
+    alarms: list[Alert]
+    is_partial: bool
+    applied_index: int
+    reused_ms: range
+
+
+class Judge:
+    """One per server."""
+
+    def __init__(self, core: Core, wall_ms: Callable[[], int]) -> None:
+        self._core = core
+        self._wall_ms = wall_ms
+        self._looking = asyncio.Lock()
+        self._latest = _Look([], [], is_partial=True, applied_index=0, reused_ms=range(0))
+
+    async def verdict(
+        self, known: ClusterView, alarms: Sequence[cluster_pb2.Alarm], read: job_pb2.ReadOptions
+    ) -> GetHealthResponse:
+        """A node that does not serve says nothing of the work, since its state may be old."""
+        problems = list(node_problems(known))
+        if known.health != cluster_pb2.NODE_HEALTH_SERVING:
+            summary = f"Node {known.node_id} is not serving, so it cannot judge the work."
+            return GetHealthResponse(
+                verdict="VERDICT_UNHEALTHY", summary=summary, problems=problems, index=known.applied_index
+            )
+        async with self._looking:
+            now_ms = max(self._wall_ms(), known.now_ms)
+            if now_ms not in self._latest.reused_ms or read.linearizable or self._latest.applied_index < read.min_index:
+                self._latest = await asyncio.to_thread(self._look, now_ms)
+            look = self._latest
+        problems += alerting.alarm_problems(known.node_id, alarms, look.alarms, told=problems + look.problems)
+        problems += look.problems
+        if problems:
+            verdict, summary = "UNHEALTHY", "The cluster needs attention."
+        elif look.is_partial:
+            verdict, summary = (
+                "UNKNOWN",
+                "No problem was found, but there were too many runs or queues to check them all.",
+            )
+        else:
+            nodes = counted(len(known.peers), "node")
+            verdict, summary = "HEALTHY", f"{nodes} connected, no failing runs, no dead letters and no open alerts."
+        return GetHealthResponse(
+            verdict=f"VERDICT_{verdict}", summary=summary, problems=problems, index=look.applied_index
+        )
+
+    def _look(self, now_ms: int) -> _Look:
+        machine = self._core.machine
+        with self._core.store.read() as view:
+            failing = failing_jobs(view, now_ms)
+            unserved, is_partial = unserved_problems(machine, queue_figures(view, machine.queues, now_ms), now_ms)
+            problems = [
+                *alerting.channel_problems(view),
+                *failing_problems(view, failing),
+                *unserved,
+                *dead_letter_problems(view),
+                *alerting.rule_problems(view),
+            ]
+            is_partial |= failing.is_partial
+            work = failing.work + 3 * len(machine.queues.ready_since_ms) + view.entries(view.tables.alerts)
+            reused_ms = range(now_ms, now_ms + REUSED_MS * (is_partial or work > COSTLY_WORK))
+            return _Look(problems, alerting.open_alarms(view), is_partial, view.state().applied_index, reused_ms)

@@ -1,0 +1,96 @@
+"""The verdict on the cluster's health, with its problems."""
+
+from dataclasses import dataclass
+from datetime import datetime
+from enum import StrEnum
+
+from raftsched.client.messages.fields import enum_value, optional_time
+from raftsched.v1 import cluster_pb2
+
+
+class Verdict(StrEnum):
+    """UNKNOWN means that no problem was found, but that the search stopped early."""
+
+    UNSPECIFIED = "UNSPECIFIED"
+    HEALTHY = "HEALTHY"
+    UNHEALTHY = "UNHEALTHY"
+    UNKNOWN = "UNKNOWN"
+
+
+class HealthProblemKind(StrEnum):
+    """The subject of a problem."""
+
+    UNSPECIFIED = "UNSPECIFIED"
+    NODE = "NODE"
+    ALARM = "ALARM"
+    CHANNEL = "CHANNEL"
+    NO_WORKER = "NO_WORKER"
+    NO_HANDLER = "NO_HANDLER"
+    FAILING = "FAILING"
+    DEAD_LETTERS = "DEAD_LETTERS"
+    ALERT = "ALERT"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HealthProblem:
+    """The fields from `node` on are set where they apply. For many jobs, they describe the latest failure."""
+
+    kind: HealthProblemKind
+    # False for a problem that may pass by itself, such as a retry.
+    severe: bool
+    summary: str
+    next_step: str
+    # A command line that takes the next step or shows more; may be empty.
+    command: str
+    since_time: datetime | None
+    # The search stopped at since_time.
+    may_be_older: bool
+    node: int | None
+    queue: str
+    handler: str
+    job_id: int | None
+    execution_id: int | None
+    workflow_id: int | None
+    workflow_name: str
+    step: str
+    channel: str
+    error: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterHealth:
+    """The verdict on the nodes and the work. A kind of problem has at most five entries."""
+
+    verdict: Verdict
+    summary: str
+    problems: tuple[HealthProblem, ...]
+
+
+def health_value(health: cluster_pb2.GetHealthResponse) -> ClusterHealth:
+    return ClusterHealth(
+        verdict=enum_value(Verdict, cluster_pb2.Verdict.Name, health.verdict, "VERDICT_"),
+        summary=health.summary,
+        problems=tuple(map(_problem_value, health.problems)),
+    )
+
+
+def _problem_value(one: cluster_pb2.HealthProblem) -> HealthProblem:
+    return HealthProblem(
+        kind=enum_value(HealthProblemKind, cluster_pb2.HealthProblemKind.Name, one.kind, "HEALTH_PROBLEM_KIND_"),
+        severe=one.severe,
+        summary=one.summary,
+        next_step=one.next_step,
+        command=one.command,
+        since_time=optional_time(one, "since_time"),
+        may_be_older=one.may_be_older,
+        node=one.node or None,
+        queue=one.queue,
+        handler=one.handler,
+        job_id=one.job_id or None,
+        execution_id=one.execution_id or None,
+        workflow_id=one.workflow_id or None,
+        workflow_name=one.workflow_name,
+        step=one.step,
+        channel=one.channel,
+        error=one.error,
+    )

@@ -1,0 +1,139 @@
+"""Finds the jobs that are failing, among the newest failures. The index passes any number of successes unread.
+
+A job is failing while an execution that has failed is still being tried. A dead letter that nobody has replayed or
+discarded counts too: until the job succeeds again, or for a day if the job runs once.
+"""
+
+from dataclasses import dataclass
+from itertools import islice
+from typing import NamedTuple
+
+from raftsched.model.limits import DAY_MS
+from raftsched.model.transitions import ExecutionState
+from raftsched.state.queries.jobs import get_profile
+from raftsched.state.queries.search.executions import chain, newest_first
+from raftsched.state.queries.search.steps import Found, take
+from raftsched.store import keys, rows
+from raftsched.store.environment import View
+from raftsched.store.executions.index import change_ms
+from raftsched.store.jobs.graph_rows import WAIT_RECURRING
+from raftsched.v1.execution_pb2 import ExecutionFilter
+
+# Each of three searches takes so many executions, for so much work in about microseconds.
+MAX_FOUND = 2_000
+MAX_WORK = 30_000
+_FOUND_WORK = 20
+# The links of a job's history that are read in search of a later success, and of the first failure in a row.
+_RECOVERY_LINKS = 10
+MAX_STREAK_LINKS = 1_000
+
+
+@dataclass(slots=True)
+class FailingJob:
+    """`latest` is the job's newest failed execution. `workflow` is 0 for a job that is no step."""
+
+    id: int
+    latest: Found
+    is_recurring: bool
+    workflow: int
+    since_ms: int
+    has_dead_letter: bool
+
+
+class Failing(NamedTuple):
+    """With `is_partial`, older failures were left unread. `work` is in about microseconds."""
+
+    jobs: list[FailingJob]
+    is_partial: bool
+    work: int
+
+
+class Streak(NamedTuple):
+    """A job's failed executions since its last success. With `is_partial`, there may be more."""
+
+    executions: int
+    since_ms: int
+    is_partial: bool
+
+
+def failing_jobs(view: View, now_ms: int) -> Failing:
+    dead, waiting, under_way = (
+        take(newest_first(view, wanted, view.state().executions, only_failed=True), limit=MAX_FOUND, max_cost=MAX_WORK)
+        for wanted in (
+            ExecutionFilter(states=["EXECUTION_STATE_DEAD_LETTER"], unresolved=True),
+            ExecutionFilter(states=["EXECUTION_STATE_FAILED"]),
+            ExecutionFilter(states=[f"EXECUTION_STATE_{state}" for state in ("PENDING", "LEASED", "RUNNING")]),
+        )
+    )
+    found = sorted(dead.items + waiting.items + under_way.items, reverse=True)
+    jobs: dict[int, FailingJob | None] = {}
+    for execution, execution_row in filter(lambda one: _has_failed(one[1]), found):
+        job = rows.number_at(execution_row, rows.EXECUTION_JOB)
+        if (known := jobs.get(job)) is not None:
+            known.has_dead_letter |= _is_dead(execution_row)
+        elif job not in jobs or not _is_dead(execution_row):
+            jobs[job] = _if_failing(view, job, (execution, execution_row), now_ms)
+    # A large backlog ends the third search early, with or without failures. A retry that fails shows in the second.
+    is_partial = dead.next is not None or waiting.next is not None or len(under_way.items) == MAX_FOUND
+    work = dead.examined + waiting.examined + under_way.examined + _FOUND_WORK * len(found)
+    return Failing([job for job in jobs.values() if job is not None], is_partial, work)
+
+
+def streak_of(view: View, job: FailingJob) -> Streak:
+    """Counts back from the job's latest failure. An execution that retention has removed ends the count."""
+    executions, since_ms = 0, job.since_ms
+    for links, (_, execution_row, _) in enumerate(chain(view, job.id, job.latest[0])):
+        if execution_row is None or execution_row[rows.EXECUTION_STATUS] == ExecutionState.SUCCEEDED:
+            break
+        if links == MAX_STREAK_LINKS:
+            return Streak(executions, since_ms, is_partial=True)
+        if _has_failed(execution_row):
+            executions, since_ms = executions + 1, min(since_ms, _began_ms(execution_row))
+    return Streak(executions, since_ms, is_partial=False)
+
+
+def _if_failing(view: View, job: int, failed: Found, now_ms: int) -> FailingJob | None:
+    job_key, (execution, execution_row) = keys.pack_id(job), failed
+    job_row = view.get(view.tables.jobs, job_key)
+    if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
+        return None
+    is_recurring, is_dead = _is_recurring(view, job_key, job_row), _is_dead(execution_row)
+    if is_dead and not is_recurring and change_ms(execution_row) < now_ms - DAY_MS:
+        return None
+    if is_dead and _has_recovered(view, job, job_row, execution):
+        return None
+    workflow = int.from_bytes(view.get(view.tables.extras, keys.extra(job_key, keys.EXTRA_WORKFLOW)) or b"")
+    return FailingJob(job, failed, is_recurring, workflow, _began_ms(execution_row), is_dead)
+
+
+def _is_recurring(view: View, job_key: bytes, job_row: bytes) -> bool:
+    if not get_profile(view, job_row[rows.JOB_PROFILE]).dependency_rule:
+        return job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE
+    wait = view.get(view.tables.waits, job_key)
+    return wait is not None and bool(wait[WAIT_RECURRING])
+
+
+def _has_recovered(view: View, job: int, job_row: bytes, dead_letter: int) -> bool:
+    """Whether the job has succeeded since. A dead letter that lies far back is no news of the job either."""
+    if (newest := rows.number_at(job_row, rows.JOB_LAST_EXECUTION)) == dead_letter:
+        return False
+    for link, execution_row, _ in islice(chain(view, job, newest), _RECOVERY_LINKS):
+        if link <= dead_letter:
+            return False
+        # Retention removes no failure that is still open.
+        if execution_row is None or execution_row[rows.EXECUTION_STATUS] == ExecutionState.SUCCEEDED:
+            break
+    return True
+
+
+def _is_dead(execution_row: bytes) -> bool:
+    return execution_row[rows.EXECUTION_STATUS] == ExecutionState.DEAD_LETTER
+
+
+def _has_failed(execution_row: bytes) -> bool:
+    return _is_dead(execution_row) or any(execution_row[rows.EXECUTION_FAILURES])
+
+
+def _began_ms(execution_row: bytes) -> int:
+    """The start of the first attempt that failed."""
+    return rows.number_at(execution_row, rows.EXECUTION_FIRST_BEGAN_MS) or change_ms(execution_row)

@@ -1,0 +1,208 @@
+"""The verdict on the cluster's health, through the client."""
+
+from dataclasses import replace
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+
+from raftsched.api.health import verdict
+from raftsched.api.health.nodes import node_problems
+from raftsched.client import Client, HealthProblem, JobSpec, Node, RetryPolicy, Verdict, WorkflowSpec
+from raftsched.dispatch.cluster_view import DiskView, PeerView
+from raftsched.internal.v1 import alerting_pb2, command_pb2
+from raftsched.internal.v1.command_pb2 import Command
+from raftsched.model import levels
+from raftsched.state.queries import failing
+from raftsched.v1 import alert_pb2, cluster_pb2
+from tests.unit.api.desk import Desk
+from tests.unit.api.support import running_api
+
+HOUR = timedelta(hours=1)
+
+
+async def problems(desk: Desk, kind: str = "") -> list[HealthProblem]:
+    health = await desk.client.health(linearizable=True)
+    assert health.verdict == (Verdict.UNHEALTHY if health.problems else Verdict.HEALTHY)
+    assert all(one.next_step for one in health.problems)
+    return [one for one in health.problems if kind in ("", one.kind)]
+
+
+async def summaries(desk: Desk, kind: str = "") -> list[str]:
+    return [one.summary for one in await problems(desk, kind)]
+
+
+async def test_work_that_succeeds_or_waits_its_turn_is_healthy(desk: Desk) -> None:
+    await desk.create()
+    desk.core.succeed(desk.lease_after(seconds=0))
+    await desk.ready()
+    await desk.create(queue="later", delay=HOUR)
+    assert await problems(desk) == []
+
+
+async def test_a_failing_step_is_named_with_its_first_failure_among_other_failures(desk: Desk) -> None:
+    steps = [Node("fetch", JobSpec("etl", every=HOUR)), Node("prices", JobSpec("etl"), depends_on=["fetch"])]
+    await desk.client.ensure_workflow(WorkflowSpec("daily-import", steps))
+    failed_at = []
+    for tick in range(4):
+        desk.core.succeed(desk.lease_after(hours=1))
+        second = desk.lease_after(seconds=0)
+        (desk.core.fail if tick else desk.core.succeed)(second)
+        failed_at.append(desk.now)
+    for handler in "abcdef":
+        await desk.client.create_many([JobSpec(handler)] * 5)
+    desk.core.fail(desk.lease_after(seconds=1))
+
+    step, alike, *_, rest, dead = await problems(desk)
+    assert step.summary == "The step daily-import / prices has failed in 3 runs in a row."
+    assert (step.since_time, step.may_be_older, step.error) == (failed_at[1], False, "no such host")
+    assert (step.workflow_name, step.step, step.execution_id) == ("daily-import", "prices", second.executions[0])
+    assert alike.summary == "5 jobs of the handler f have failed."
+    assert rest.summary == "There are 3 more jobs or handlers that fail."
+    assert dead.summary == "33 runs failed for good, and are dead letters."
+
+
+async def test_a_job_stops_failing_with_a_success_but_its_dead_letter_stays(desk: Desk) -> None:
+    await desk.create(name="nightly", every=HOUR)
+    dead = desk.lease_after(hours=1)
+    desk.core.fail(dead)
+    assert await summaries(desk, "FAILING") == ["The job nightly has failed."]
+    desk.core.succeed(desk.lease_after(hours=1))
+    assert await summaries(desk) == ["1 run failed for good, and is a dead letter."]
+    await desk.client.discard(list(dead.executions))
+    assert await problems(desk) == []
+
+
+async def test_a_retry_is_a_problem_until_it_succeeds(desk: Desk) -> None:
+    job = await desk.create(retry=RetryPolicy(max_attempts=3))
+    desk.core.fail(desk.lease_after(seconds=0), permanent=False)
+    (waiting,) = await problems(desk)
+    assert (waiting.summary, waiting.severe) == (f"Job {job} (h) has failed, and is being retried.", False)
+    again = desk.lease_after(minutes=5)
+    assert await problems(desk) == [waiting]
+    desk.core.succeed(again)
+    assert await problems(desk) == []
+
+
+async def test_an_old_one_off_is_only_a_dead_letter(desk: Desk) -> None:
+    await desk.create()
+    desk.core.fail(desk.lease_after(seconds=0))
+    desk.advance(days=2)
+    assert [one.kind for one in await problems(desk)] == ["DEAD_LETTERS"]
+
+
+async def test_missing_workers_and_handlers_count_unless_the_queue_is_paused(desk: Desk) -> None:
+    began = desk.now
+    await desk.client.create_many([JobSpec("send"), *[JobSpec("digest")] * 30, JobSpec("h", queue="exports")])
+    desk.fire_after(seconds=0)
+    session = desk.core.open_session()
+    desk.core.apply(Command(name_handlers=command_pb2.NameHandlers(session=session, handlers=["send"])))
+    desk.advance(seconds=3)
+    no_worker, no_handler = await problems(desk)
+    assert no_worker.summary == "No worker serves the queue exports, which has 1 run waiting."
+    assert no_worker.since_time == began
+    assert no_handler.summary == "No worker of the queue default has the handler digest, which has 30 runs waiting."
+    await desk.client.pause_queue("exports")
+    desk.core.open_session()
+    assert await problems(desk) == []
+
+
+async def test_a_channel_fails_until_a_message_gets_through(desk: Desk) -> None:
+    channel = alert_pb2.AlertChannel(name="ops", email="ops@example.com")
+    desk.core.apply(Command(put_alert_channel=alerting_pb2.PutAlertChannel(channel=channel)))
+    for number in range(1, 31):
+        desk.core.apply(Command(test_alert_channel=alerting_pb2.TestAlertChannel(name="ops", message_id=f"m{number}")))
+    assert await problems(desk) == []
+
+    def attempt(number: int, error: str) -> None:
+        record = alerting_pb2.RecordDelivery(
+            channel="ops", number=1, message_id="m1", attempt=number, error=error, retry_after_ms=1_000
+        )
+        desk.core.apply(Command(record_delivery=record))
+        desk.advance(seconds=1)
+
+    began = desk.now
+    attempt(1, "refused")
+    attempt(2, "HTTP 500")
+    (problem,) = await problems(desk)
+    assert (problem.kind, problem.channel, problem.error, problem.since_time) == ("CHANNEL", "ops", "HTTP 500", began)
+    attempt(3, "")
+    assert await problems(desk) == []
+
+
+async def test_a_rule_shows_its_newest_alert_and_their_number(desk: Desk) -> None:
+    rule = alert_pb2.AlertRule(namespace="default", name="dead", kind=alert_pb2.ALERT_KIND_DEAD_LETTER)
+    desk.core.apply(Command(put_alert_rule=alerting_pb2.PutAlertRule(rule=rule.SerializeToString())))
+    for name in ("first", "second"):
+        await desk.create(name=name)
+        desk.core.fail(desk.lease_after(seconds=1))
+    (summary,) = await summaries(desk, "ALERT")
+    assert "second" in summary
+    assert summary.endswith("The rule dead has 2 open alerts.")
+
+
+async def test_an_alarm_is_named_once(desk: Desk) -> None:
+    await desk.create(delay=HOUR)
+    desk.core.full_disk = DiskView(room=1 << 20, reserve=1 << 30)
+    assert (await summaries(desk))[0].startswith("The disk of node 1 has room for 1 MiB")
+    alarm = alert_pb2.Alert(kind=alert_pb2.ALERT_KIND_DISK_FULL, node=1, message="Recorded.")
+    report = alerting_pb2.ReportAlerts(seen_index=desk.core.machine.applied_index, seen_term=1, raised=[alarm])
+    desk.core.apply(Command(report_alerts=report))
+    assert await summaries(desk) == ["Recorded."]
+
+
+async def test_a_node_that_does_not_serve_does_not_judge_the_work(desk: Desk) -> None:
+    await desk.ready()
+    desk.core.health = cluster_pb2.NODE_HEALTH_DIVERGED
+    assert await summaries(desk) == ["Node 1 has damaged data."]
+
+
+async def test_members_that_are_away_silent_or_behind_are_problems(desk: Desk) -> None:
+    well = PeerView(2, "b:1", connected=True, match_index=0, health=cluster_pb2.NODE_HEALTH_SERVING)
+    peers = (
+        well,
+        replace(well, node_id=3, health=0),
+        replace(well, node_id=4, connected=False),
+        replace(well, node_id=5, is_silent=True),
+        replace(well, node_id=6, health=cluster_pb2.NODE_HEALTH_BEHIND),
+    )
+    found = node_problems(replace(await desk.core.status(), peers=peers))
+    assert [(one.node, one.severe) for one in found] == [(4, True), (5, True), (6, False)]
+
+
+async def test_a_search_that_stops_early_says_so(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(failing, "MAX_FOUND", 5)
+    monkeypatch.setattr(failing, "MAX_STREAK_LINKS", 2)
+    await desk.client.create_many([JobSpec("many")] * 20)
+    desk.core.fail(desk.lease_after(seconds=0))
+    assert await summaries(desk, "FAILING") == ["At least 5 jobs of the handler many have failed."]
+    await desk.create(name="hourly", every=HOUR)
+    for _ in range(3):
+        desk.core.fail(desk.lease_after(hours=1))
+    hourly = (await problems(desk))[0]
+    assert (hourly.summary, hourly.may_be_older) == ("The job hourly has failed in at least 2 runs in a row.", True)
+
+
+async def test_a_costly_verdict_is_used_again_for_a_while(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(verdict, "COSTLY_WORK", -1)
+    assert await problems(desk) == []
+    await desk.ready()
+    desk.core.machine.commit()
+    assert (await desk.client.health()).verdict == Verdict.HEALTHY
+    desk.advance(milliseconds=verdict.REUSED_MS)
+    assert (await desk.client.health()).verdict == Verdict.UNHEALTHY
+
+
+@pytest.mark.parametrize(("level", "expected"), [(levels.LEVEL_1, Verdict.UNKNOWN), (levels.LEVEL_2, Verdict.HEALTHY)])
+async def test_many_successes_hide_nothing_at_earlier_levels(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, level: int, expected: Verdict
+) -> None:
+    monkeypatch.setattr(failing, "MAX_WORK", 50)
+    async with running_api(tmp_path, level=level) as api, Client([api.address]) as client:
+        desk = Desk(client, api.core)
+        await client.create_many([JobSpec("h", run_at=desk.now)] * 900)
+        api.core.succeed(desk.lease_after(seconds=0))
+        assert (await client.health(linearizable=True)).verdict == expected
+        await desk.create(run_at=desk.now)
+        api.core.fail(desk.lease_after(seconds=0))
+        assert [one.kind for one in await problems(desk)] == ["FAILING", "DEAD_LETTERS"]
