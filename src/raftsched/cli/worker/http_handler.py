@@ -23,6 +23,11 @@ NO_ANSWER_CLASS = "http.NoAnswer"
 # Below the two seconds after which gunicorn closes an idle connection. A request that meets the close costs an attempt.
 _KEEP_IDLE_S = 1.0
 _CONNECT_S = 10.0
+# Far above the limits of web servers and proxies. A refused answer would have the work done again.
+_MAX_HEADER_BYTES = 4 << 20
+_MAX_HEADERS = 10_000
+# Statuses below 500 that mean "not now", with or without Retry-After.
+_NOT_NOW = (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_EARLY, HTTPStatus.TOO_MANY_REQUESTS)
 
 
 class HttpHandler:
@@ -41,6 +46,9 @@ class HttpHandler:
             cookie_jar=aiohttp.DummyCookieJar(),
             headers=self._headers,
             timeout=aiohttp.ClientTimeout(connect=_CONNECT_S),
+            max_line_size=_MAX_HEADER_BYTES,
+            max_field_size=_MAX_HEADER_BYTES,
+            max_headers=_MAX_HEADERS,
         ) as self._session:
             yield
 
@@ -106,9 +114,10 @@ def _report_of(response: aiohttp.ClientResponse, body: bytes) -> Report:
     if status < HTTPStatus.BAD_REQUEST and "Location" in response.headers:
         detail = f"redirects are not followed; this one leads to {response.headers['Location'].partition('?')[0]}"
     heading = f"HTTP {status} {response.reason or ''}".rstrip()
+    may_pass = status >= HTTPStatus.INTERNAL_SERVER_ERROR or status in _NOT_NOW or "Retry-After" in response.headers
     return Report(
         cut(f"{heading}: {detail}" if detail else heading),
-        permanent=status < HTTPStatus.INTERNAL_SERVER_ERROR and "Retry-After" not in response.headers,
+        permanent=not may_pass,
         classes=(f"http.Status{status}", f"http.Status{status // 100}xx"),
         retry_after_ms=delay_ms,
     )

@@ -94,11 +94,18 @@ def test_a_long_answer_still_completes_the_execution(client: SyncClient) -> None
     assert client.get_result(run(client, {"body": "x" * 200_000}).id) == b"x" * 65_536
 
 
+@pytest.mark.parametrize("headers", [{"Set-Cookie": "a" * 100_000}, {f"X-{number}": "a" for number in range(1_000)}])
+def test_long_and_many_headers_are_an_answer(client: SyncClient, headers: dict[str, str]) -> None:
+    execution = run(client, {"headers": headers})
+    assert (execution.state, execution.attempt) == (ExecutionState.SUCCEEDED, 1)
+
+
 @pytest.mark.parametrize(
     ("order", "error_class"),
     [
         ({"status": 503}, "http.Status503"),
         ({"status": 429, "headers": {"Retry-After": "soon"}}, "http.Status429"),
+        *(({"status": status}, f"http.Status{status}") for status in (408, 425, 429)),
         ({"hang_up": True}, "http.NoAnswer"),
         ({"body": "cut", "headers": {"Content-Length": "100"}}, "http.NoAnswer"),
     ],
