@@ -19,7 +19,10 @@ class Spans:
     def __init__(self, *, exports: bool) -> None:
         self.exports = exports
         if exports and isinstance(trace.get_tracer_provider(), trace.ProxyTracerProvider):
-            _export_over_otlp()
+            # An application with a provider of its own needs only OpenTelemetry's API.
+            from raftsched.client.span_export import configured_provider
+
+            trace.set_tracer_provider(configured_provider())
         self._tracer = trace.get_tracer("raftsched")
 
     def headers(self) -> dict[str, str]:
@@ -86,14 +89,3 @@ def _record(span: trace.Span, error: BaseException) -> None:
     span.add_event(
         "exception", {"exception.type": name, "exception.message": message, "exception.stacktrace": report.error}
     )
-
-
-def _export_over_otlp() -> None:
-    # An application with a provider of its own needs only the API.
-    from opentelemetry.exporter.otlp.proto.grpc.trace_exporter import OTLPSpanExporter
-    from opentelemetry.sdk.trace import TracerProvider
-    from opentelemetry.sdk.trace.export import BatchSpanProcessor
-
-    provider = TracerProvider()
-    provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter()))
-    trace.set_tracer_provider(provider)

@@ -14,8 +14,9 @@ spans: "Spans | None" = None
 def enable_tracing(*, export: bool = False) -> None:
     """Traces the changing calls of all clients, and every attempt of all workers, in this process.
 
-    Spans go to the global tracer provider. With `export`, a process without a provider gets one that sends spans over
-    OTLP/gRPC, as the OTEL_* variables say. Raises ImportError unless raftsched is installed with its extra `otel`.
+    Spans go to the global tracer provider. With `export`, a process without a provider gets one that exports spans as
+    the OTEL_* variables say, by default over OTLP/gRPC. A variable that cannot be obeyed is logged as a warning.
+    Raises ImportError unless raftsched is installed with its extra `otel`.
     """
     global spans
     try:

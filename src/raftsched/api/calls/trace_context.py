@@ -4,8 +4,10 @@ import re
 
 from raftsched.api.calls.grpc_types import RpcContext
 
-# Later versions may add fields. An id of only zeros is invalid.
-_TRACEPARENT = re.compile(r"(?!ff)[0-9a-f]{2}-((?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-[0-9a-f]{2})(-.*)?")
+# An id of only zeros is invalid.
+_FIELDS = r"(?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-[0-9a-f]{2}"
+# Only versions after 00 may add fields.
+_TRACEPARENT = re.compile(rf"(?!ff|00-{_FIELDS}-)[0-9a-f]{{2}}-({_FIELDS})(-.*)?")
 _TRACESTATE = re.compile(r"[ -~]{0,512}")
 
 

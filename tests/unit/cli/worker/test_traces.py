@@ -84,9 +84,10 @@ def test_a_trace_leads_from_the_caller_through_each_attempt_into_the_handler(
         (f"00-{IDS}", "a=b, c=d", f"00-{IDS}|a=b, c=d"),
         (f"01-{IDS}-more", "a=" + "b" * 600, f"00-{IDS}|"),
         (f"00-{'0' * 32}-{'2b' * 8}-01", "a=b", "|"),
+        (f"00-{IDS}-more", "a=b", "|"),
         ("hello", "a=b", "|"),
     ],
-    ids=["valid", "later version", "zeros", "nonsense"],
+    ids=["valid", "later version", "zeros", "extra field", "nonsense"],
 )
 def test_a_worker_without_traces_passes_a_valid_context_on(
     cli: CommandLine, parent: str, state: str, seen: str
