@@ -1,4 +1,4 @@
-"""The steps around every call of every service: admission, unknown fields, errors into statuses, the access log."""
+"""The steps around every call of every service: admission, unknown fields, catching up, statuses, the access log."""
 
 import asyncio
 import inspect
@@ -13,6 +13,7 @@ import grpc
 from google.protobuf.message import DecodeError
 from grpc_status import rpc_status
 
+from raftsched.api.calls.catching_up import call_caught_up
 from raftsched.api.calls.errors import status_of
 from raftsched.api.calls.grpc_types import Handler, Interceptor, RpcContext
 from raftsched.api.calls.unknown_fields import check_on_arrival
@@ -99,7 +100,7 @@ class CallInterceptor(Interceptor):
                         return await behaviour(request, context)
                     with self.meters.timed(method), _Admission(self):
                         check_on_arrival(request)
-                        return await behaviour(request, context)
+                        return await call_caught_up(behaviour, request, context)
 
             wrapped = call
         deserializer = handler.request_deserializer
