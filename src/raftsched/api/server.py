@@ -130,7 +130,8 @@ class ApiServer:
         self._server = grpc.aio.server(
             interceptors=[self.interceptor], options=SERVER_OPTIONS, maximum_concurrent_rpcs=MAX_RPCS
         )
-        self.services = (*_public_services(core, wall_ms, alerts or AlertSettings()), *services)
+        self.gate = CoreGate(core)
+        self.services = (*_public_services(self.gate, wall_ms, alerts or AlertSettings()), *services)
         by_name = cast("grpc.aio.Server", _FoundByName(self._server))
         for service in self.services:
             service.add_to(by_name)
@@ -181,8 +182,7 @@ class ApiServer:
         await self._server.stop(grace_s)
 
 
-def _public_services(core: Core, wall_ms: Callable[[], int], alerts: AlertSettings) -> tuple[Service, ...]:
-    gate = CoreGate(core)
+def _public_services(gate: CoreGate, wall_ms: Callable[[], int], alerts: AlertSettings) -> tuple[Service, ...]:
     return (
         _service(job_pb2_grpc.add_JobServiceServicer_to_server, JobService(gate, wall_ms)),
         _service(execution_pb2_grpc.add_ExecutionServiceServicer_to_server, ExecutionService(gate)),

@@ -145,24 +145,25 @@ def typed_connection(context: click.Context) -> Connection:
 
 
 def connects(function: Callable[..., None]) -> Callable[..., None]:
-    """Works like `connects_to_read`, and keeps the command's changes to the namespace that --namespace names."""
+    """Works like `connects_to_read`, and refuses an empty --namespace, which would send a change to "default"."""
 
     @functools.wraps(function)
     def within_namespace(connection: Connection, **options: Any) -> None:
-        context = click.get_current_context()
-        if (namespace := scope.given_namespace(context)) and (ids := list(scope.given_ids(context))):
-            with connection.client() as client:
-                scope.require_within(client, namespace, ids)
+        scope.given_namespace(click.get_current_context())
         function(connection, **options)
 
     return connects_to_read(within_namespace)
 
 
 def connects_to_read(function: Callable[..., None]) -> Callable[..., None]:
-    """For a command: adds the options and hands them over as its first argument, a Connection."""
+    """For a command: adds the options and hands them over as its first argument, a Connection. Settles ids."""
 
     @functools.wraps(function)
     def with_connection(*, nodes: tuple[str, ...], timeout_ms: int | None, as_json: bool, **options: Any) -> None:
-        function(chosen_connection(nodes, timeout_ms, as_json), **options)
+        connection, context = chosen_connection(nodes, timeout_ms, as_json), click.get_current_context()
+        if scope.needs_settling(context):
+            with connection.client(scope.given_namespace(context)) as client:
+                options |= scope.settled(client, context)
+        function(connection, **options)
 
     return connection_options(with_connection)

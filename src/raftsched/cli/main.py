@@ -9,7 +9,8 @@ from raftsched.cli.connection import Connection, connection_options, tls_files
 from raftsched.cli.help_sections import MainGroup
 from raftsched.cli.printing.exit_codes import EXIT_CODES_TABLE
 from raftsched.cli.reading.input_warnings import print_warnings
-from raftsched.cli.reading.values import HomePath
+from raftsched.cli.reading.values import HomePath, Word
+from raftsched.model.id_or_name import BY
 
 _PATH = HomePath(path_type=Path)
 
@@ -35,6 +36,12 @@ _PATH = HomePath(path_type=Path)
     envvar="RAFTSCHED_TLS_AUTHORITY",
     help="PEM file with the authority that signed the nodes' certificates.",
 )
+@click.option(
+    "--by",
+    type=Word(BY),
+    envvar="RAFTSCHED_BY",
+    help="Take digits that stand for a job or workflow as its id, or as its name.",
+)
 @click.pass_context
 def main(
     context: click.Context,
@@ -44,6 +51,7 @@ def main(
     tls_certificate: Path | None,
     tls_key: Path | None,
     tls_authority: Path | None,
+    by: str | None,  # noqa: ARG001
 ) -> None:
     """A distributed job scheduler that needs no database, broker or ZooKeeper beside it.
 

@@ -53,6 +53,7 @@ COMMENTS = {
     'raftsched.v1.AttemptOutcome.ATTEMPT_OUTCOME_UNSPECIFIED': 'The attempt has not ended.',
     'raftsched.v1.AttemptOutcome.ATTEMPT_OUTCOME_SNOOZED': 'The handler asked to run again later. This uses no attempt.',
     'raftsched.v1.GetExecutionResponse.payload': "The payload that a trigger gave this execution. Unset if it runs with its job's payload.",
+    'raftsched.v1.GetExecutionResponse.content_type': 'The media type of the payload that this execution runs with.',
     'raftsched.v1.ListExecutionsRequest.job_id': '0 for the executions of all jobs. `filter` must then be present, even if it is empty.',
     'raftsched.v1.ListExecutionsRequest.page_size': '1–1,000; 100 when 0.',
     'raftsched.v1.SkipReason.SKIP_REASON_START_DEADLINE': 'The occurrence did not start in time.',

@@ -616,20 +616,24 @@ class ResumeJobResponse(_message.Message):
     def __init__(self, job: _Optional[_Union[Job, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
 
 class TriggerJobRequest(_message.Message):
-    __slots__ = ("id", "payload", "ignore_overlap", "refuse_overlap", "request_id", "name")
+    __slots__ = ("id", "payload", "ignore_overlap", "refuse_overlap", "request_id", "name", "content_type", "derived_content_type")
     ID_FIELD_NUMBER: _ClassVar[int]
     PAYLOAD_FIELD_NUMBER: _ClassVar[int]
     IGNORE_OVERLAP_FIELD_NUMBER: _ClassVar[int]
     REFUSE_OVERLAP_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
+    CONTENT_TYPE_FIELD_NUMBER: _ClassVar[int]
+    DERIVED_CONTENT_TYPE_FIELD_NUMBER: _ClassVar[int]
     id: int
     payload: bytes
     ignore_overlap: bool
     refuse_overlap: bool
     request_id: str
     name: JobName
-    def __init__(self, id: _Optional[int] = ..., payload: _Optional[bytes] = ..., ignore_overlap: _Optional[bool] = ..., refuse_overlap: _Optional[bool] = ..., request_id: _Optional[str] = ..., name: _Optional[_Union[JobName, _Mapping]] = ...) -> None: ...
+    content_type: str
+    derived_content_type: str
+    def __init__(self, id: _Optional[int] = ..., payload: _Optional[bytes] = ..., ignore_overlap: _Optional[bool] = ..., refuse_overlap: _Optional[bool] = ..., request_id: _Optional[str] = ..., name: _Optional[_Union[JobName, _Mapping]] = ..., content_type: _Optional[str] = ..., derived_content_type: _Optional[str] = ...) -> None: ...
 
 class TriggerJobResponse(_message.Message):
     __slots__ = ("execution_id", "scheduled_for", "skipped", "index")

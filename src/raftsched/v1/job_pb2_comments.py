@@ -157,6 +157,8 @@ COMMENTS = {
     'raftsched.v1.TriggerJobRequest.refuse_overlap': 'Fails with FAILED_PRECONDITION, instead of recording a skip, when the overlap policy forbids the run.',
     'raftsched.v1.TriggerJobRequest.request_id': 'The same id starts one execution, however often it is sent.',
     'raftsched.v1.TriggerJobRequest.name': 'Finds the job by its name instead of its id.',
+    'raftsched.v1.TriggerJobRequest.content_type': "The media type of `payload`. Default: the job's, unless `derived_content_type` contradicts it.",
+    'raftsched.v1.TriggerJobRequest.derived_content_type': "The type that follows from the form in which the caller gave `payload`: JSON or plain text. A job's type that suits the payload is more exact, and stays.",
     'raftsched.v1.TriggerJobResponse.execution_id': "0 when the occurrence was recorded as skipped, or waits in the job's overlap queue.",
     'raftsched.v1.RescheduleJobRequest.request_id': 'See PauseJobRequest.request_id.',
     'raftsched.v1.RescheduleJobRequest.name': 'Finds the job by its name instead of its id.',

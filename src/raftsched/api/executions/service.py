@@ -66,7 +66,10 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
             if (reported := last_progress(view, record.id)) is not None:
                 execution.progress.CopyFrom(progress_message(reported))
             return execution_pb2.GetExecutionResponse(
-                execution=execution, payload=own_payload(view, record), index=_index(view)
+                execution=execution,
+                payload=own_payload(view, record),
+                content_type=record.profile.content_type,
+                index=_index(view),
             )
 
     async def ListExecutions(

@@ -10,8 +10,8 @@ from aiohttp import web
 from aiohttp.http import HttpProcessingError
 
 from raftsched.api.http.mapping import json_text
-from raftsched.api.http.mapping.shapes import is_json
 from raftsched.api.http.problems import Problem, problem_of_error
+from raftsched.model.content_types import is_json
 from raftsched.model.errors import TooManyRequests
 
 # Room for the largest payload with every character escaped, and for the largest batch in base64.
@@ -63,8 +63,8 @@ class Bodies:
 
 def parse_body(body: bytes) -> Any:
     """An empty body stands for an empty object. Raises Problem."""
-    if len(body) > MAX_VALUES and sum(map(body.count, (b",", b"[", b"{"))) > MAX_VALUES:
-        raise Problem("BODY_TOO_LARGE", f"The body has more than {MAX_VALUES:,} commas and brackets; send it in parts.")
+    if len(body) > MAX_VALUES and json_text.has_more_values(body, MAX_VALUES):
+        raise Problem("BODY_TOO_LARGE", f"The body has more than {MAX_VALUES:,} values; send it in parts.")
     try:
         return json_text.parse(body.removeprefix(codecs.BOM_UTF8) or b"{}")
     except ValueError as error:

@@ -20,8 +20,10 @@ from raftsched.api.jobs.partial_updates import PARTS
 from raftsched.v1 import job_pb2
 
 
-def request_message(route: Route, request: web.Request, variables: Mapping[str, str], body: bytes) -> Any:
-    """Raises Problem."""
+def request_message(
+    route: Route, request: web.Request, variables: Mapping[str, str], path_id: int | None, body: bytes
+) -> Any:
+    """`path_id` is None unless the path names a job or workflow by id. Raises Problem."""
     message: Any = GetMessageClass(route.method.input_type)()
     document = parse_body(body)
     if document and not route.has_body:
@@ -33,7 +35,7 @@ def request_message(route: Route, request: web.Request, variables: Mapping[str, 
             scope.refuse_empty_namespace(request.query)
         _read_query(message, route, request)
         for name, text in variables.items():
-            if name != route.id_or_name or is_id(text):
+            if name != route.id_or_name or path_id is not None:
                 set_path(message, route.variables[name], text, (name,))
             elif route.name_field:
                 named = {"namespace": request.query.get("namespace"), "name": text}
@@ -65,10 +67,6 @@ def locate(problem: Problem, route: Route, request: web.Request, body: bytes) ->
         problem.place = place_of(route.method.input_type, problem.field, parse_body(body))
 
 
-def is_id(text: str) -> bool:
-    return re.fullmatch(r"(job_)?[0-9]+", text) is not None
-
-
 def wanted_etags(request: web.Request) -> list[str]:
     """The tags of If-Match; none if any will do. Proxies that compress an answer mark its tag as weak."""
     header = request.headers.get("If-Match", "*")
@@ -76,7 +74,7 @@ def wanted_etags(request: web.Request) -> list[str]:
 
 
 def _read_query(message: Any, route: Route, request: web.Request) -> None:
-    parameters = [*request.query.items()]
+    parameters = [(name, text) for name, text in request.query.items() if name != "by" or not route.id_or_name]
     path = keys_of(message.DESCRIPTOR).get("namespace")
     if "namespace" in request.query and "namespace" not in route.parameters and (path or route.id_or_name):
         # The namespace belongs to a name in the path, so calls with a body take it from the URL too.

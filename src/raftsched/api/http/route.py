@@ -57,8 +57,13 @@ class Route:
 
     @cached_property
     def pattern(self) -> re.Pattern[str]:
-        """Matches a path that is still percent-encoded, so that names may hold slashes and colons."""
-        return re.compile(_VARIABLE.sub(r"(?P<\1>[^/:]+)", self.template) + "/?")
+        """Matches a path that is still percent-encoded, so that names may hold slashes. Proxies decode colons."""
+        return re.compile(_VARIABLE.sub(r"(?P<\1>[^/]+)", self.template) + "/?")
+
+    def matches_without_colons(self, raw_path: str) -> bool:
+        """Whether the path is this route's without taking a colon for a part of a name."""
+        match = self.pattern.fullmatch(raw_path)
+        return match is not None and ":" not in "".join(match.groups())
 
     @cached_property
     def variables(self) -> Mapping[str, tuple[Field, ...]]:

@@ -1,5 +1,6 @@
 """The REST table: the verb and path of every RPC."""
 
+import re
 from urllib.parse import unquote
 
 from raftsched.api.http.problems import Problem
@@ -8,7 +9,6 @@ from raftsched.api.http.route import Route
 GET_JOB = Route("GET", "/api/jobs/{job_id=id}", "Job.GetJob")
 LIST_EXECUTIONS = Route("GET", "/api/jobs/{job_id}/executions", "Execution.ListExecutions")
 ALL_EXECUTIONS = Route("GET", "/api/executions", "Execution.ListExecutions", name="ListAllExecutions")
-GET_WORKFLOW_RUN = Route("GET", "/api/workflows/{workflow_id=id}/run", "Workflow.GetWorkflowRun")
 BACKUP = Route("GET", "/api/backup", "Cluster.Backup", role="write")
 EVENTS = Route("GET", "/api/events", "Event.WatchEvents")
 
@@ -60,7 +60,7 @@ ROUTES = (
     Route("GET", "/api/workflows", "Workflow.ListWorkflows"),
     Route("POST", "/api/workflows", "Workflow.CreateWorkflow", creates="/api/workflows/{workflow_id}"),
     Route("GET", "/api/workflows/{workflow_id=id}", "Workflow.GetWorkflow"),
-    GET_WORKFLOW_RUN,
+    Route("GET", "/api/workflows/{workflow_id=id}/run", "Workflow.GetWorkflowRun"),
     Route("GET", "/api/workflows/{workflow_id=id}/runs", "Workflow.ListWorkflowRuns"),
     Route("DELETE", "/api/workflows/{workflow_id=id}", "Workflow.CancelWorkflow"),
     Route("POST", "/api/workflows/{workflow_id=id}:pause", "Workflow.PauseWorkflow"),
@@ -114,13 +114,28 @@ EXCLUDED = {"Worker.Connect": "A worker's session is a stream in both directions
 
 def find_route(verb: str, raw_path: str) -> tuple[Route, dict[str, str]]:
     """Returns the route and the values of its variables. Raises Problem."""
-    allowed = []
     for route in ROUTES:
-        if match := route.pattern.fullmatch(raw_path):
-            if route.verb == verb or (verb == "HEAD" and route.verb == "GET" and not route.method.server_streaming):
-                return route, {name: unquote(text) for name, text in match.groupdict().items()}
-            allowed.append(route.verb)
+        takes_verb = route.verb == verb or (
+            verb == "HEAD" and route.verb == "GET" and not route.method.server_streaming
+        )
+        if takes_verb and (match := route.pattern.fullmatch(raw_path)):
+            return route, {name: unquote(text) for name, text in match.groupdict().items()}
+    allowed = _plain_verbs(raw_path)
     raise method_not_allowed(allowed) if allowed else path_not_found()
+
+
+def refuse_other_verb(route: Route, raw_path: str) -> None:
+    """Raises Problem for a call such as GET /api/jobs/1:pause. Call it once no job has turned out to have that name."""
+    if route.matches_without_colons(raw_path):
+        return
+    if allowed := _plain_verbs(raw_path):
+        raise method_not_allowed(allowed)
+    if re.search(r"/[0-9]+:[a-z-]+$", raw_path):
+        raise path_not_found()
+
+
+def _plain_verbs(raw_path: str) -> list[str]:
+    return [route.verb for route in ROUTES if route.matches_without_colons(raw_path)]
 
 
 def path_not_found() -> Problem:

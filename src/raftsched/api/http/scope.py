@@ -3,11 +3,9 @@
 from collections.abc import Mapping
 from typing import Any
 
-from raftsched.api.http.calls import CallContext, LocalCalls
 from raftsched.api.http.mapping.reading import read_into
-from raftsched.api.http.problems import Problem, invalid
-from raftsched.api.http.routes import GET_JOB, GET_WORKFLOW_RUN
-from raftsched.v1 import bulk_pb2, job_pb2, workflow_pb2
+from raftsched.api.http.problems import invalid
+from raftsched.v1 import bulk_pb2
 
 _WITH_FILTER = (bulk_pb2.CreateBulkActionRequest, bulk_pb2.PreviewBulkActionRequest)
 _EMPTY = "is empty; give a value, or leave it out"
@@ -28,23 +26,3 @@ def refuse_empty_namespace(query: Mapping[str, str]) -> None:
     """Raises Problem. An empty namespace usually comes from a variable that was not set."""
     if query.get("namespace") == "":
         raise invalid(("namespace",), _EMPTY)
-
-
-async def require_within(calls: LocalCalls, context: CallContext, namespace: str, variable: str, number: int) -> None:
-    """Raises Problem if the path's `job_id` or `workflow_id` is of another namespace."""
-    read = job_pb2.ReadOptions(linearizable=True)
-    try:
-        if variable == "job_id":
-            found = (await calls.call(GET_JOB.method, job_pb2.GetJobRequest(id=number, read=read), context)).job
-        else:
-            request = workflow_pb2.GetWorkflowRunRequest(id=number, page_size=1, read=read)
-            found = (await calls.call(GET_WORKFLOW_RUN.method, request, context)).workflow
-    except Problem as problem:
-        # The call itself answers for an unknown id: it may be the repetition of a delete.
-        if problem.reason in ("JOB_NOT_FOUND", "WORKFLOW_NOT_FOUND"):
-            return
-        raise
-    if found.namespace != namespace:
-        refusal = invalid(("namespace",), f"contradicts the id {number}, which is in the namespace {found.namespace}")
-        refusal.source = "parameter"
-        raise refusal

@@ -55,7 +55,7 @@ class HttpServer:
         self._core = core
         self._listener = listener
         self._access = Access(config.http, grpc_needs_certificates=config.tls is not None)
-        self._transcoder = Transcoder(LocalCalls(grpc_server), self._access)
+        self._transcoder = Transcoder(LocalCalls(grpc_server), grpc_server.gate, self._access)
         self._metrics = Metrics(core, grpc_server.interceptor.meters, certificate_expiries(config))
         self._runner = web.AppRunner(self._application(), handler_cancellation=True, shutdown_timeout=LAST_ANSWERS_S)
         self._accepting: asyncio.Server | None = None
@@ -142,8 +142,11 @@ class HttpServer:
             return web.json_response({"status": "SERVING"})
         return problem_of_error(_NOT_READY.get(health, NoQuorum)()).response()
 
-    async def _scrape(self, _request: web.Request) -> web.Response:
-        return web.Response(body=await self._metrics.scrape(), headers={"Content-Type": CONTENT_TYPE})
+    async def _scrape(self, request: web.Request) -> web.Response:
+        # Prometheus and the agents that work like it send this header.
+        repeats = "X-Prometheus-Scrape-Timeout-Seconds" in request.headers
+        scraper = (request.remote, request.headers.get("User-Agent"), request.query_string) if repeats else None
+        return web.Response(body=await self._metrics.scrape(scraper), headers={"Content-Type": CONTENT_TYPE})
 
     async def _own_access(self, request: web.Request) -> web.Response:
         return web.json_response({"role": self._access.role_of(request), "tokens": self._access.has_tokens})

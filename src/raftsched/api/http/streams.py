@@ -14,7 +14,8 @@ from raftsched.api.http.mapping.writing import document_of
 from raftsched.api.http.problems import Problem
 from raftsched.api.http.routes import BACKUP, EVENTS
 from raftsched.model.errors import TooManyRequests
-from raftsched.v1 import event_pb2
+from raftsched.store.files.backup_file import stated_bytes
+from raftsched.v1 import cluster_pb2, event_pb2
 
 # Streams never end, so they must leave connections for calls.
 MAX_EVENT_STREAMS = MAX_CONNECTIONS // 2
@@ -45,7 +46,14 @@ async def send_backup(
     """Raises Problem before the first byte. A later failure breaks the connection, so that the download fails."""
     disposition = 'attachment; filename="raftsched.backup"'
     stream = _Stream(request, {"Content-Type": "application/octet-stream", "Content-Disposition": disposition})
-    context.receiver = lambda piece: stream.send(piece.data)
+
+    async def send_piece(piece: cluster_pb2.BackupResponse) -> None:
+        if not stream.response.prepared:
+            # HTTP/1.0, which nginx speaks to its servers, has no other way to tell a broken connection from the end.
+            stream.response.content_length = stated_bytes(piece.data)
+        await stream.send(piece.data)
+
+    context.receiver = send_piece
     try:
         await calls.call(BACKUP.method, message, context)
     except Problem:

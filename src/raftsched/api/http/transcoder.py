@@ -10,7 +10,8 @@ from typing import Any, TypeVar
 from aiohttp import web
 
 from raftsched.api.calls.interceptor import MAX_REQUEST_BYTES
-from raftsched.api.http import bodies, scope
+from raftsched.api.core_gate import CoreGate
+from raftsched.api.http import bodies, links
 from raftsched.api.http.access import Access
 from raftsched.api.http.calls import LocalCalls, context_of, grpc_path
 from raftsched.api.http.jobs import JobCalls
@@ -18,10 +19,11 @@ from raftsched.api.http.mapping import json_text
 from raftsched.api.http.mapping.reading import set_path
 from raftsched.api.http.mapping.writing import document_of
 from raftsched.api.http.problems import Problem
-from raftsched.api.http.requests import is_id, locate, request_message, wanted_etags
+from raftsched.api.http.requests import locate, request_message, wanted_etags
 from raftsched.api.http.route import Route
-from raftsched.api.http.routes import BACKUP, EVENTS, GET_JOB, find_route
+from raftsched.api.http.routes import BACKUP, EVENTS, GET_JOB, find_route, refuse_other_verb
 from raftsched.api.http.streams import EventStreams, send_backup
+from raftsched.api.http.subject import id_in_path
 from raftsched.v1 import job_pb2
 
 T = TypeVar("T")
@@ -33,7 +35,8 @@ THREAD_FROM_BYTES = 4096
 class Transcoder:
     """One per server."""
 
-    def __init__(self, calls: LocalCalls, access: Access) -> None:
+    def __init__(self, calls: LocalCalls, gate: CoreGate, access: Access) -> None:
+        self._gate = gate
         self._calls = calls
         self._access = access
         self._bodies = bodies.Bodies()
@@ -57,6 +60,8 @@ class Transcoder:
             try:
                 return await self._serve(route, request, variables, body)
             except Problem as problem:
+                if problem.status == 404:
+                    refuse_other_verb(route, request.rel_url.raw_path)
                 if problem.field:
                     await _convert(self._reader, len(body), partial(locate, problem, route, request, body))
                 raise
@@ -66,14 +71,12 @@ class Transcoder:
     ) -> web.StreamResponse:
         context = context_of(request, self._access.role_of(request) if self._access.has_tokens else "")
         jobs = JobCalls(self._calls, context)
-        message = await _convert(self._reader, len(body), partial(request_message, route, request, variables, body))
-        subject, namespace = variables.get(route.id_or_name, ""), request.query.get("namespace")
-        if namespace and is_id(subject) and route.verb != "GET":
-            await scope.require_within(
-                self._calls, context, namespace, route.id_or_name, int(subject.removeprefix("job_"))
-            )
-        if job := variables.get("job_id"):
-            await _settle_job(jobs, job, route, request, message)
+        word = variables.get(route.id_or_name)
+        path_id = await id_in_path(self._gate, context, route, request, word) if word else None
+        build = partial(request_message, route, request, variables, path_id, body)
+        message = await _convert(self._reader, len(body), build)
+        if word and route.id_or_name == "job_id":
+            await _settle_job(jobs, word if path_id is None else path_id, route, request, message)
         if route is BACKUP:
             return await send_backup(self._calls, request, message, context)
         if route is EVENTS:
@@ -98,13 +101,13 @@ class Transcoder:
             self._under_way.remove(identity)
 
 
-async def _settle_job(jobs: JobCalls, job: str, route: Route, request: web.Request, message: Any) -> None:
+async def _settle_job(jobs: JobCalls, job: int | str, route: Route, request: web.Request, message: Any) -> None:
     """Looks up the job that the path names, and checks If-Match."""
     etags = wanted_etags(request)
     if route.name_field and not etags:
         return
-    if is_id(job):
-        job_id = int(job.removeprefix("job_"))
+    if isinstance(job, int):
+        job_id = job
     else:
         read = message.read if route.takes("read") else job_pb2.ReadOptions(linearizable=True)
         job_id = await jobs.id_of(request.query.get("namespace", ""), job, read)
@@ -125,10 +128,10 @@ def _response(route: Route, request: web.Request, answer: Any, recent: Sequence[
         document["recent_executions"] = [*map(document_of, recent)]
     headers = {}
     if route.creates:
-        headers["Location"] = route.creates.format_map(document)
+        headers["Location"] = links.outside(request, route.creates.format_map(document))
     if etag := document.get("etag"):
         headers["ETag"] = f'"{etag}"'
     if (cursor := document.get("next_cursor")) and not route.has_body:
-        headers["Link"] = f'<{request.rel_url.update_query(cursor=cursor)}>; rel="next"'
+        headers["Link"] = f'<{links.next_page(request, cursor)}>; rel="next"'
     body = json_text.serialize(document, split_depth=2 if answer.ByteSize() >= THREAD_FROM_BYTES else 0)
     return web.Response(status=route.status, body=body + b"\n", content_type="application/json", headers=headers)

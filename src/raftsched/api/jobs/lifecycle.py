@@ -10,6 +10,7 @@ from raftsched.api.core_gate import CoreGate
 from raftsched.api.jobs.convert import future_or_now_ms
 from raftsched.api.jobs.messages import job_message, timestamp
 from raftsched.api.jobs.names import resolve_job
+from raftsched.api.jobs.trigger_types import content_type_of
 from raftsched.api.jobs.update import update_command
 from raftsched.api.ports import Core
 from raftsched.api.schedules.recurrence import calendars_for, leaves_out
@@ -115,6 +116,7 @@ class JobLifecycle:
         trigger = command_pb2.TriggerJob(
             job=request.id,
             payload=request.payload if request.HasField("payload") else None,
+            content_type=await content_type_of(self._gate, request, context),
             ignore_overlap=request.ignore_overlap,
             refuse_overlap=request.refuse_overlap,
             key=key_of(request),

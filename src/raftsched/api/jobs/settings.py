@@ -12,14 +12,13 @@ from raftsched.api.calls.canonical import canonical_bytes
 from raftsched.api.jobs.occurrence_settings import set_occurrences
 from raftsched.api.jobs.setting_table import set_from_table
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import content_types, limits
 from raftsched.model.errors import InvalidField
 from raftsched.model.job_settings import SETTINGS, JobKind
 from raftsched.v1 import job_pb2
 
 DEFAULT_NAMESPACE = "default"
 DEFAULT_QUEUE = "default"
-DEFAULT_CONTENT_TYPE = "application/octet-stream"
 DEFAULT_TIME_ZONE = "UTC"
 
 # The fields of Job that go into the profile whole. Jobs with different dependencies may share one.
@@ -65,7 +64,7 @@ def profile_bytes(settings: JobSettings) -> bytes:
             setattr(job, name, value)
     namespace = job.namespace or DEFAULT_NAMESPACE
     queue = job.queue or DEFAULT_QUEUE
-    content_type = job.content_type or DEFAULT_CONTENT_TYPE
+    content_type = job.content_type or content_types.UNKNOWN
     validate.check_namespace(namespace)
     validate.check_handler(job.handler)
     validate.check_queue(queue)

@@ -155,6 +155,7 @@ def reschedule(
     type=click.Path(path_type=Path, dir_okay=False, allow_dash=True),
     help="File with the payload; - reads standard input.",
 )
+@click.option("--content-type", default="", metavar="TYPE", help="Media type of that payload.  [default: the job's]")
 @click.option("--ignore-overlap", is_flag=True, help="Run even if the job has unfinished executions.")
 @click.option(
     "--refuse-overlap", is_flag=True, help="Fail instead of recording a skip if the overlap policy forbids the run."
@@ -169,6 +170,7 @@ def trigger(
     namespace: str,
     payload: str | None,
     payload_file: Path | None,
+    content_type: str,
     ignore_overlap: bool,
     refuse_overlap: bool,
     request_id: str | None,
@@ -190,6 +192,7 @@ def trigger(
         started = client.trigger(
             chosen_job(job_id, name),
             payload=given,
+            content_type=content_type,
             ignore_overlap=ignore_overlap,
             refuse_overlap=refuse_overlap,
             request_id=request_id,

@@ -12,7 +12,7 @@ from click.shell_completion import CompletionItem
 
 from raftsched.cli.connection import typed_connection, warnings_shown
 from raftsched.cli.printing.exit_codes import Failure
-from raftsched.cli.reading.scope import OneValue
+from raftsched.cli.reading.scope import Digits, OneValue
 from raftsched.cli.reading.values import GIVEN, WholeNumber
 from raftsched.client import RaftschedError, SyncClient
 from raftsched.client.messages.filters import ALL_NAMESPACES
@@ -53,10 +53,15 @@ class Name(click.types.StringParamType):
 
 
 class IdOrName(Name):
-    """Digits are an id, and anything else is a name."""
+    """Digits may be an id, and anything else is a name. scope.py settles the digits once there is a connection."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        return _ID.convert(value, param, ctx) if re.fullmatch(r"\s*[0-9]+\s*", str(value)) else GIVEN(value)
+        by = ctx.find_root().params.get("by") if ctx else None
+        if isinstance(value, Digits):
+            return value
+        if by == "name" or not re.fullmatch(r"\s*[0-9]+\s*", str(value)):
+            return GIVEN(value)
+        return Digits(_ID.convert(value, param, ctx), str(value).strip())
 
 
 def _job_names(client: SyncClient, text: str) -> Iterable[str | None]:
@@ -81,7 +86,7 @@ namespace_option = click.option(
     "--namespace", cls=OneValue, default="", help="Namespace to work in.  [default: default]"
 )
 name_option = click.option(
-    "--name", cls=OneValue, type=GIVEN, help="Name of the job, in place of JOB; needed if it is all digits."
+    "--name", cls=OneValue, type=GIVEN, help="Name of the job, in place of JOB; never taken for an id."
 )
 
 

@@ -8,14 +8,41 @@ import click
 from click.core import ParameterSource
 
 from raftsched.cli.printing.exit_codes import USAGE, Failure
-from raftsched.client import ExecutionNotFound, JobNotFound, SyncClient, WorkflowNotFound
+from raftsched.client import ExecutionNotFound, JobNotFound, NodeTooOld, SyncClient, WorkflowNotFound
 from raftsched.client.messages.filters import ALL_NAMESPACES
+from raftsched.model.errors import InvalidField
+from raftsched.model.id_or_name import Candidates
 
-_LOOK_UP: dict[str, Callable[[SyncClient, int], Any]] = {
+_LOOK_UP: dict[str, Callable[[SyncClient, Any], Any]] = {
     "job": lambda client, job: client.get(job, linearizable=True),
     "workflow": lambda client, workflow: client.get_workflow(workflow, linearizable=True),
     "execution": lambda client, execution: client.get_execution(execution, linearizable=True),
 }
+# The commands that change a job or workflow. Without --namespace, all others take digits for an id unseen.
+_CHANGES = (
+    "cancel",
+    "create",
+    "delete",
+    "discard",
+    "pause",
+    "put",
+    "replay",
+    "reschedule",
+    "resume",
+    "trigger",
+    "update",
+)
+
+
+class Digits(int):
+    """An id as it was typed, since `word` may be a name too."""
+
+    word: str
+
+    def __new__(cls, number: int, word: str = "") -> "Digits":
+        digits = super().__new__(cls, number)
+        digits.word = word
+        return digits
 
 
 class OneValue(click.Option):
@@ -52,19 +79,59 @@ def given_namespace(context: click.Context) -> str:
     return "" if namespace == ALL_NAMESPACES else str(namespace)
 
 
-def given_ids(context: click.Context) -> Iterator[tuple[str, int]]:
-    """The kind and id of each job, workflow or execution in the command's arguments, such as `job_id`."""
-    for argument in context.command.params:
-        if isinstance(argument, click.Argument) and (kind := str(argument.name).partition("_id")[0]) in _LOOK_UP:
-            given = context.params[str(argument.name)]
-            yield from ((kind, one) for one in (given if argument.nargs < 0 else [given]) if isinstance(one, int))
+def needs_settling(context: click.Context) -> bool:
+    """Whether an id on the command line has to be looked up before the command runs."""
+    may_be_name = context.command.name in _CHANGES and not context.find_root().params.get("by")
+    has_namespace = bool(context.params.get("namespace") and given_namespace(context))
+    return any(has_namespace or (may_be_name and kind != "execution") for _, kind in _parameters_with_ids(context))
 
 
-def require_within(client: SyncClient, namespace: str, ids: Iterable[tuple[str, int]]) -> None:
-    """Raises Failure for an id of another namespace. The command itself answers for an unknown id."""
-    for kind, number in ids:
-        with suppress(JobNotFound, WorkflowNotFound, ExecutionNotFound):
-            # Nodes of 0.1.0 do not tell an execution's namespace.
-            if (found := _LOOK_UP[kind](client, number).namespace) not in ("", namespace):
-                message = f"{kind} {number} is in the namespace {found}, not in {namespace}"
-                raise Failure(message, exit_code=USAGE, field="namespace")
+def settled(client: SyncClient, context: click.Context) -> dict[str, Any]:
+    """The parameters that hold ids, with a name in place of digits that are a name in the given namespace.
+
+    `client` works in the command's namespace. Raises Failure for digits that could mean two things, and for an id of
+    another namespace. The command itself answers for an unknown id.
+    """
+    namespace, by = given_namespace(context), context.find_root().params.get("by")
+
+    def settle(parameter: str, kind: str, given: Any) -> Any:
+        if not isinstance(given, int):
+            return given
+        word = given.word if isinstance(given, Digits) and not by else ""
+        named = _look_up(client, kind, word) if word else None
+        # A job may depend on a job of another namespace.
+        is_bound = namespace and (named or parameter != "depends_on")
+        numbered = _look_up(client, kind, int(given)) if is_bound else None
+        # Nodes of 0.1.0 do not tell an execution's namespace.
+        found = Candidates(
+            kind, word, given, (numbered.namespace or None) if numbered else None, named.id if named else 0
+        )
+        try:
+            return word if found.means_name(namespace, "raftsched --by ") else int(given)
+        except InvalidField as error:
+            raise Failure(error.message, exit_code=USAGE, field=error.field) from None
+
+    values = {}
+    for name, kind in _parameters_with_ids(context):
+        given = context.params[name]
+        is_many = isinstance(given, tuple)
+        values[name] = tuple(settle(name, kind, one) for one in given) if is_many else settle(name, kind, given)
+    return values
+
+
+def _parameters_with_ids(context: click.Context) -> Iterator[tuple[str, str]]:
+    """The name of each parameter that holds an id, and the id's kind."""
+    for parameter in context.command.params:
+        name = str(parameter.name)
+        kind = name.partition("_id")[0] if isinstance(parameter, click.Argument) else ""
+        kind = parameter.type.name if parameter.type.name in _LOOK_UP else kind
+        given = context.params.get(name)
+        if kind in _LOOK_UP and any(isinstance(one, int) for one in (given if isinstance(given, tuple) else [given])):
+            yield name, kind
+
+
+def _look_up(client: SyncClient, kind: str, key: int | str) -> Any:
+    # Workflows have no names on nodes of 0.1.0.
+    with suppress(JobNotFound, WorkflowNotFound, ExecutionNotFound, NodeTooOld):
+        return _LOOK_UP[kind](client, key)
+    return None

@@ -104,8 +104,11 @@ class JobCalls(ClientPart):
         ignore_overlap: bool = False,
         refuse_overlap: bool = False,
         request_id: str | None = None,
+        content_type: str = "",
     ) -> Triggered:
         """Runs a job now, outside its schedule. A `payload` replaces the job's for this execution (see JobSpec).
+
+        The payload has the job's content type if that suits it, and else the type of its form. `content_type` sets it.
 
         A run that the overlap policy forbids is recorded as skipped. With `refuse_overlap` it raises OverlapRefused
         instead, and with `ignore_overlap` it starts anyway. One `request_id` starts one execution, however often it is
@@ -115,10 +118,11 @@ class JobCalls(ClientPart):
             job_pb2.TriggerJobRequest,
             ignore_overlap=ignore_overlap,
             refuse_overlap=refuse_overlap,
+            content_type=content_type,
             request_id=convert.request_id(request_id),
         )
         if payload is not None:
-            request.payload = convert.payload_bytes(payload)
+            request.payload, request.derived_content_type = convert.encode_payload(payload)
         answer = await self._change_job(job_id, lambda stubs: stubs.jobs.TriggerJob, request)
         return convert.triggered_value(answer)
 

@@ -44,7 +44,7 @@ def job_message(spec: values.JobSpec, namespace: str, *, needs_schedule: bool = 
 def set_own_parts(job: job_pb2.Job, spec: values.JobSpec) -> None:
     """Sets the payload, name and labels. Raises InvalidField."""
     if spec.payload is not None:
-        job.payload, content_type = _encode_payload(spec.payload)
+        job.payload, content_type = encode_payload(spec.payload)
         if not spec.content_type:
             job.content_type = content_type
     if spec.name is not None:
@@ -225,11 +225,6 @@ def triggered_value(answer: job_pb2.TriggerJobResponse) -> values.Triggered:
     )
 
 
-def payload_bytes(payload: Any) -> bytes:
-    """Encodes a payload like that of a JobSpec. Raises InvalidField."""
-    return _encode_payload(payload)[0]
-
-
 def skipped_value(skipped: execution_pb2.SkippedOccurrence) -> values.SkippedOccurrence:
     return values.SkippedOccurrence(
         scheduled_for=time_value(skipped.scheduled_for),
@@ -403,7 +398,8 @@ def _set_retry(message: job_pb2.RetryPolicy, retry: values.RetryPolicy) -> None:
     extend(message, "non_retryable_errors", retry.non_retryable_errors)
 
 
-def _encode_payload(payload: Any) -> tuple[bytes, str]:
+def encode_payload(payload: Any) -> tuple[bytes, str]:
+    """The bytes, and the content type that follows from the value's form. Raises InvalidField."""
     if payload is None:
         return b"", ""
     if isinstance(payload, bytes | bytearray | memoryview):

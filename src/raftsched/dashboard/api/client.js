@@ -88,13 +88,14 @@ function encode(endpoint, request) {
   const [method, template] = endpoint.split(" ");
   const path = template.replace(/{(\w+)}/g, (_, name) => encodeURIComponent(Reflect.get(request, name)));
   const fields = Object.entries(request).filter(([name]) => !template.includes(`{${name}}`));
-  if (method !== "GET" && method !== "DELETE")
-    return { method, path, body: JSON.stringify(Object.fromEntries(fields)) };
-  const query = new URLSearchParams();
-  for (const [name, value] of fields) {
+  const hasBody = method !== "GET" && method !== "DELETE";
+  // A change always names its job or workflow by id, and another may have those digits as its name.
+  const query = new URLSearchParams(method !== "GET" && /{(job|workflow)_id}/.test(template) ? { by: "id" } : {});
+  for (const [name, value] of hasBody ? [] : fields) {
     for (const item of [value].flat()) if (item) query.append(name, item);
   }
-  return { method, path: query.size ? `${path}?${query}` : path };
+  const body = hasBody ? JSON.stringify(Object.fromEntries(fields)) : undefined;
+  return { method, path: query.size ? `${path}?${query}` : path, body };
 }
 
 /**

@@ -23,6 +23,7 @@ export function askTrigger(job, payload = dataOf(job, "payload")) {
       ignore_overlap: !!form.overlap,
       refuse_overlap: !form.overlap,
       ...(isOwn ? {} : payloadFields(form.payload, payload)),
+      ...(!isOwn && payload?.type && payload.type !== job.content_type && { content_type: payload.type }),
     });
     tell(execution_id ? `Started run ${execution_id}.` : "The run waits for the previous run to finish.");
     if (execution_id) go(`runs/${execution_id}`);

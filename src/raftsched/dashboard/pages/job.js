@@ -6,7 +6,7 @@ import { askEdit } from "../dialogs/edit-job.js";
 import { finalAction } from "../dialogs/final.js";
 import { askPause } from "../dialogs/pause.js";
 import { askTrigger } from "../dialogs/trigger.js";
-import { go } from "../lib/route.js";
+import { go, route } from "../lib/route.js";
 import { auditList } from "../panels/audit.js";
 import { backfills } from "../panels/backfills.js";
 import { comingTicks } from "../panels/coming-ticks.js";
@@ -26,7 +26,8 @@ const STILL_TO_RUN = ["SCHEDULED", "BLOCKED", "UPSTREAM_FAILED", "PAUSED"];
 
 /** @param {string} id */
 export function jobPage(id) {
-  return loadedPage(`Job ${id}`, read("GET /api/jobs/{job_id}", { job_id: id }), (job) => {
+  const { namespace } = route().query;
+  return loadedPage(`Job ${id}`, read("GET /api/jobs/{job_id}", { job_id: id, namespace }), (job) => {
     const { job_id } = job;
     const recurs = job.type === "recurring";
     const audit = read("GET /api/audit", { job_id, limit: 5 }, { everyMs: 9000, pages: 5 });

@@ -28,13 +28,13 @@ export const nodeCounts = ({ counts }) =>
 
 /** @param {string} workflow_id */
 export function workflowPage(workflow_id) {
-  const { tick, node, view } = route().query;
+  const { tick, node, view, namespace } = route().query;
   const reading = read(
     "GET /api/workflows/{workflow_id}/run",
-    { workflow_id, scheduled_for: tick },
+    { workflow_id, namespace, scheduled_for: tick },
     { all: true, typed: true },
   );
-  const runs = read("GET /api/workflows/{workflow_id}/runs", { workflow_id, limit: 40 }, { pages: 2 });
+  const runs = read("GET /api/workflows/{workflow_id}/runs", { workflow_id, namespace, limit: 40 }, { pages: 2 });
   return loadedPage(`Workflow ${workflow_id}`, reading, ({ workflow, run, nodes }) => {
     if (!workflow) return undefined;
     const selected = nodes.find(({ name }) => name === node) ?? nodes.find(({ status }) => status === "FAILED");

@@ -4,14 +4,15 @@ import { Problem } from "../api/client.js";
 import { h } from "../lib/dom.js";
 import { card } from "./layout.js";
 
-/** @typedef {{text: string, form: "JSON" | "Text" | "Base64"}} Data */
+/** @typedef {{text: string, form: "JSON" | "Text" | "Base64", type?: string}} Data */
 
 /** @param {object} owner @param {"payload" | "result" | "value"} name @returns {Data | undefined} */
 export function dataOf(owner, name) {
   const [json, text, base64] = ["", "_text", "_base64"].map((suffix) => Reflect.get(owner, name + suffix));
-  if (text !== undefined) return { text, form: "Text" };
-  if (base64 !== undefined) return { text: base64, form: "Base64" };
-  return json === null || json === undefined ? undefined : { text: JSON.stringify(json, null, 2), form: "JSON" };
+  const type = Reflect.get(owner, "content_type");
+  if (text !== undefined) return { text, form: "Text", type };
+  if (base64 !== undefined) return { text: base64, form: "Base64", type };
+  return json === null || json === undefined ? undefined : { text: JSON.stringify(json, null, 2), form: "JSON", type };
 }
 
 /**

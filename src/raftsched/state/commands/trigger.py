@@ -1,10 +1,12 @@
 """TriggerJob: an execution of a job now, beside its schedule, under its overlap policy."""
 
 from raftsched.internal.v1 import command_pb2
+from raftsched.model import levels
 from raftsched.model.errors import IdempotencyConflict, InvalidField, JobStateForbids, OverlapRefused
-from raftsched.model.limits import PAYLOAD_MAX_BYTES, REQUEST_ID_MAX_LENGTH
+from raftsched.model.limits import CONTENT_TYPE_MAX_LENGTH, PAYLOAD_MAX_BYTES, REQUEST_ID_MAX_LENGTH
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import Triggered
+from raftsched.state.rules.executions import payload_types
 from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.jobs import retired
 from raftsched.state.rules.occurrences import overlap
@@ -42,6 +44,7 @@ def apply_trigger_job(context: ApplyContext, command: command_pb2.TriggerJob) ->
     retired.refuse_new_work(context, job_key)
     if command.refuse_overlap and not command.ignore_overlap and overlap.is_refused(context, job_key, job_row):
         raise OverlapRefused(job=str(command.job))
+    profile = _profile_of_payload(context, job_row, command)
     scheduled_for_ms = free_time_ms(context, job_key, job_row, context.now_ms)
     started = overlap.start(
         context,
@@ -49,6 +52,7 @@ def apply_trigger_job(context: ApplyContext, command: command_pb2.TriggerJob) ->
         job_row,
         scheduled_for_ms,
         execution_pb2.EXECUTION_CAUSE_TRIGGER,
+        profile=profile,
         payload=command.payload if command.HasField("payload") else None,
         ignore_overlap=command.ignore_overlap,
     )
@@ -62,6 +66,19 @@ def apply_trigger_job(context: ApplyContext, command: command_pb2.TriggerJob) ->
         row = rows.TRIGGERED.pack(fingerprint, execution, scheduled_for_ms, started.skipped)
         idempotency_keys.put(context, remembered, row)
     return Triggered(execution, scheduled_for_ms, skipped=started.skipped)
+
+
+def _profile_of_payload(context: ApplyContext, job_row: bytes, command: command_pb2.TriggerJob) -> bytes | None:
+    """A profile that keeps the payload's content type, even if the job is updated while the occurrence is queued."""
+    if context.level < levels.LEVEL_3 or not command.HasField("payload"):
+        return None
+    if len(command.content_type) > CONTENT_TYPE_MAX_LENGTH:
+        raise InvalidField("is too long", field="content_type")
+    of_job = job_row[rows.JOB_PROFILE]
+    if command.content_type in ("", context.catalog.profile(of_job).message.content_type):
+        return of_job
+    context.catalog.check_room([payload_types.serialized_with(context, of_job, command.content_type)])
+    return payload_types.retyped(context, of_job, command.content_type)
 
 
 def _fingerprint(command: command_pb2.TriggerJob) -> bytes:

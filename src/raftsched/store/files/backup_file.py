@@ -71,6 +71,13 @@ def backup_chunks(header: BackupHeader, copy: Path) -> Iterator[bytes]:
     yield checksum.digest()
 
 
+def stated_bytes(first_piece: bytes) -> int | None:
+    """The size of the whole file that starts with this piece of `backup_chunks`; None for any other data."""
+    if not first_piece.startswith(MAGIC):
+        return None
+    return len(first_piece) + BackupHeader(**json.loads(first_piece.removeprefix(MAGIC))).size + CHECKSUM_BYTES
+
+
 def read_backup(path: Path, take: Callable[[bytes], object] = lambda _data: None) -> BackupHeader:
     """Checks a backup file from beginning to end and hands the copy of the store to `take`, in pieces.
 

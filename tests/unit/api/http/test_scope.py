@@ -57,3 +57,43 @@ async def test_a_change_keeps_to_the_namespace_of_its_url(http: Http, sdk: Clien
     await http.ok(f"POST /api/workflows/{workflow.id}:pause?namespace=default")
     for _ in range(2):
         await http.ok(f"POST /api/jobs/{job.id}:delete?namespace=default", idempotency_key="once")
+
+
+@pytest.mark.parametrize("kind", ["jobs", "workflows"])
+async def test_a_name_that_looks_like_an_id_never_changes_another(http: Http, kind: str) -> None:
+    async def create(namespace: str, name: str) -> None:
+        job = NIGHTLY | {"namespace": namespace}
+        wanted = job if kind == "jobs" else {"namespace": namespace, "nodes": [{"name": "a", "job": job}]}
+        await http.ok(f"POST /api/{kind}:ensure", wanted | {"name": name})
+
+    async def reached(line: str) -> str:
+        answer = await http.send(line.replace(" ", f" /api/{kind}/"))
+        if answer.status != 200:
+            return answer.json["reason"]
+        return answer.json.get("job_id") or answer.json["id"]
+
+    for namespace, name in (
+        ("default", "a"),
+        ("orders", "1"),
+        ("default", "001"),
+        ("orders", "2"),
+        ("default", "job_1"),
+    ):
+        await create(namespace, name)
+    for line, expected in {
+        "GET 1?namespace=orders": "2",
+        "POST 1:pause?namespace=orders": "2",
+        "POST 1:pause?namespace=orders&by=id": "INVALID_FIELD",
+        "GET 3?namespace=orders": "INVALID_FIELD",
+        "GET 2?namespace=orders": "INVALID_FIELD",
+        "GET 2?namespace=orders&by=name": "4",
+        "GET 2?namespace=orders&by=id": "2",
+        "DELETE 001": "INVALID_FIELD",
+        "DELETE job_1": "INVALID_FIELD",
+        "POST 001:pause?by=name": "3",
+        "POST job_1:pause?by=id": "1",
+        "POST 1:resume": "1",
+        "GET a?by=id": "INVALID_FIELD",
+        "GET 1?by=luck": "INVALID_FIELD",
+    }.items():
+        assert await reached(line) == expected, line

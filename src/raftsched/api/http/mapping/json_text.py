@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Any, NoReturn
 
 MAX_DEPTH = 200
+_COUNTED_AT_ONCE_BYTES = 1 << 16
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +28,20 @@ def parse(data: bytes) -> Any:
     if data.count(b"[") + data.count(b"{") > MAX_DEPTH and _depth(value) > MAX_DEPTH:
         raise too_deep
     return value
+
+
+def has_more_values(data: bytes, most: int) -> bool:
+    """Counts the commas and opening brackets outside strings, without building any value."""
+    count, in_string, escape = 0, 0, b""
+    for start in range(0, len(data), _COUNTED_AT_ONCE_BYTES):
+        piece = (escape + data[start : start + _COUNTED_AT_ONCE_BYTES]).replace(b"\\\\", b"")
+        escape = b"\\" if piece.endswith(b"\\") else b""
+        parts = piece.replace(b'\\"', b"").split(b'"')
+        count += sum(map(b"".join(parts[in_string::2]).count, (b",", b"[", b"{")))
+        if count > most:
+            return True
+        in_string = (in_string + len(parts) - 1) % 2
+    return False
 
 
 def serialize(value: Any, *, split_depth: int = 0) -> bytes:

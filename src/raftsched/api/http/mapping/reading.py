@@ -6,8 +6,9 @@ from typing import Any
 
 from raftsched.api.http.mapping import json_text
 from raftsched.api.http.mapping.scalars import BASE64, TEXT, Field, Scalar, scalar_of
-from raftsched.api.http.mapping.shapes import JOB_TYPES, is_bytes, is_json, keys_of, map_value, shape_of
+from raftsched.api.http.mapping.shapes import JOB_TYPES, is_bytes, keys_of, map_value, shape_of
 from raftsched.api.http.problems import Place, invalid
+from raftsched.model import content_types
 
 # The services have lower limits. This bound only keeps "{}," from growing into a message a million times.
 MAX_OBJECTS_IN_LIST = 100_000
@@ -45,7 +46,10 @@ def read_into(message: Any, document: Any, place: Place = ()) -> None:
         read_into(getattr(message, name), part, place)
     if is_job:
         _check_type(message, document.get("type"), (*place, "type"))
-        _settle_content_type(message, document, place)
+        derived = _derived_content_type(message, document, place)
+        message.content_type = message.content_type or derived
+    elif message_type.name == "TriggerJobRequest" and (derived := _derived_content_type(message, document, place)):
+        message.derived_content_type = derived
 
 
 def set_path(message: Any, path: tuple[Field, ...], value: Any, place: Place) -> None:
@@ -131,10 +135,9 @@ def _check_type(job: Any, given: Any, place: Place) -> None:
         raise invalid(place, f"a {given} job needs {needs}" + (f", not {schedule}" if schedule else ""))
 
 
-def _settle_content_type(job: Any, document: Mapping[str, Any], place: Place) -> None:
-    if document.get("payload") is not None:
-        job.content_type = job.content_type or "application/json"
-        if not is_json(job.content_type):
-            raise invalid((*place, "payload"), "is only for JSON content types; use payload_text or payload_base64")
-    elif document.get("payload_text") is not None:
-        job.content_type = job.content_type or "text/plain; charset=utf-8"
+def _derived_content_type(message: Any, document: Mapping[str, Any], place: Place) -> str:
+    if document.get("payload") is None:
+        return "" if document.get("payload_text") is None else content_types.TEXT
+    if message.content_type and not content_types.is_json(message.content_type):
+        raise invalid((*place, "payload"), "is only for JSON content types; use payload_text or payload_base64")
+    return content_types.JSON

@@ -36,7 +36,7 @@ _SHORTCUTS = {
     },
 }
 # Fields that the transcoder derives from the rest of the request.
-_HIDDEN = {"UpdateJobRequest.update_mask"}
+_HIDDEN = {"UpdateJobRequest.update_mask", "TriggerJobRequest.derived_content_type"}
 
 # A job's `type`, by the field that holds its schedule.
 JOB_TYPES = {
@@ -101,11 +101,6 @@ def map_value(field: Field) -> Field | None:
     """The field that describes the values of a map; None if `field` is no map."""
     is_map = field.message_type and field.message_type.GetOptions().map_entry
     return field.message_type.fields_by_name["value"] if is_map else None
-
-
-def is_json(content_type: str) -> bool:
-    media_type = content_type.partition(";")[0].strip().lower()
-    return media_type == "application/json" or media_type.endswith("+json")
 
 
 def place_of(message_type: Any, path: str, document: Any) -> Place:

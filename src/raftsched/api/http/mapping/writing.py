@@ -7,8 +7,9 @@ from typing import Any
 
 from raftsched.api.http.mapping import json_text
 from raftsched.api.http.mapping.scalars import BASE64, Field, scalar_of
-from raftsched.api.http.mapping.shapes import JOB_TYPES, is_bytes, is_json, map_value, place_of, shape_of
+from raftsched.api.http.mapping.shapes import JOB_TYPES, is_bytes, map_value, place_of, shape_of
 from raftsched.api.http.problems import problem_of_status
+from raftsched.model.content_types import is_json
 from raftsched.v1 import event_pb2, job_pb2
 
 _Getter = Callable[[Any], Any]

@@ -14,6 +14,7 @@ from raftsched.api.http.openapi.schemas import Schema, Schemas, described, recor
 from raftsched.api.http.route import Route
 from raftsched.api.http.routes import BACKUP, EVENTS, EXCLUDED, ROUTES
 from raftsched.model.errors import Code
+from raftsched.model.id_or_name import BY
 from raftsched.version import VERSION
 
 _TEXT = {"type": "string"}
@@ -78,6 +79,8 @@ def _url_parameters(route: Route, requests: Schemas) -> Iterator[Schema]:
             yield _parameter("path", name, "An id or a name.", _TEXT | {"examples": ["1"]})
         else:
             yield _parameter("path", name, field_description(field), requests.of_field(field))
+    if route.id_or_name:
+        yield _parameter("query", "by", "Says whether digits in the path are an id or a name.", _TEXT | {"enum": [*BY]})
     if route.id_or_name and "namespace" not in route.parameters:
         yield _parameter("query", "namespace", 'The namespace of the name in the path; "default" when empty.')
     for name, field in route.parameters.items():

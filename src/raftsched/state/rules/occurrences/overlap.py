@@ -10,6 +10,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
 from raftsched.state.memory.ended_executions import EndedExecutions
+from raftsched.state.rules.executions import payload_types
 from raftsched.state.rules.executions.revoke import revoke
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.state.rules.firing.spawn import spawn
@@ -222,6 +223,8 @@ def _spawn(
 ) -> tuple[bytes, bytes]:
     before = job_row[rows.JOB_LAST_EXECUTION]
     was_unfinished = settings.overlap == _SKIP and _is_unfinished(context, before)
+    if profile is not None and context.level >= levels.LEVEL_3:
+        profile = payload_types.at_start(context, job_row, cause, profile)
     execution_key, job_row = spawn(context, job_key, job_row, scheduled_for_ms, cause, profile=profile)
     if payload is not None:
         give_payload(context, execution_key, payload)

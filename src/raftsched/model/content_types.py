@@ -1,0 +1,28 @@
+"""The media types of payloads."""
+
+import json
+
+JSON = "application/json"
+TEXT = "text/plain; charset=utf-8"
+UNKNOWN = "application/octet-stream"
+
+
+def is_json(content_type: str) -> bool:
+    media_type = content_type.partition(";")[0].strip().lower()
+    return media_type == JSON or media_type.endswith("+json")
+
+
+def suiting(of_job: str, derived: str, payload: bytes) -> str:
+    """The type of a payload that stands in for a job's. The job's type is more exact, so it stays if it can be true."""
+    if is_json(derived):
+        return of_job if is_json(of_job) else derived
+    suits = _parses(payload) if is_json(of_job) else of_job != UNKNOWN
+    return of_job if suits else derived
+
+
+def _parses(payload: bytes) -> bool:
+    try:
+        json.loads(payload, parse_int=str)
+    except (ValueError, RecursionError):
+        return False
+    return True

@@ -1,0 +1,27 @@
+"""Digits on the command line reach the job that was meant, or none."""
+
+from tests.unit.cli.conftest import CommandLine
+
+
+def test_a_name_of_digits_never_reaches_another_job(cli: CommandLine) -> None:
+    def create(*options: str) -> int:
+        return cli.document("job", "create", "h", "--cron", "@yearly", "--queue", "digits", *options)["id"]
+
+    other = create()
+    word = f"00{other}"
+    order, twin = create("--name", word, "--namespace", "digits"), create("--name", word)
+    assert cli.document("job", "get", word, "--namespace", "digits")["id"] == order
+    assert cli.document("job", "pause", word, "--namespace", "digits")["id"] == order
+    for line, field in (
+        (f"job cancel {word}", "by"),
+        (f"job get {word} --namespace default", "by"),
+        (f"job create h --depends-on {word}", "by"),
+        (f"job get {other} --namespace digits", "namespace"),
+        (f"backfill list {other} --namespace digits", "namespace"),
+        (f"execution list --job {other} --namespace digits", "namespace"),
+    ):
+        code, error = cli.failure(*line.split())
+        assert (code, error["field"]) == (2, field), line
+    assert cli.document("job", "get", word)["id"] == other
+    assert cli.document("--by", "id", "job", "cancel", word)["id"] == other
+    assert cli.document("--by", "name", "job", "cancel", word)["id"] == twin
