@@ -1,9 +1,12 @@
 # Alert rules for Prometheus. Each cluster needs a scrape job of its own, whose name begins with "raftsched".
+#
+# A restart must not silence an alert. A rule about a node therefore takes that node's last values. A rule about the
+# state takes the last values only while no node serves, which the absence of raftsched_jobs shows.
 groups:
   - name: raftsched-cluster
     rules:
       - alert: RaftschedNoLeader
-        expr: raftsched_has_leader == 0
+        expr: last_over_time(raftsched_has_leader[10m]) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -38,7 +41,11 @@ groups:
           description: "Look for slow disks, overloaded machines and lost packets."
 
       - alert: RaftschedSlowDisk
-        expr: histogram_quantile(0.99, rate(raftsched_log_fsync_seconds_bucket[5m])) > 0.1
+        expr: |
+          (
+            histogram_quantile(0.99, rate(raftsched_log_fsync_seconds_bucket[5m])) >= 0
+            or histogram_quantile(0.99, rate(raftsched_log_fsync_seconds_bucket[15m]))
+          ) > 0.1
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -46,7 +53,8 @@ groups:
           description: "Give the data folder a faster disk, or a disk of its own."
 
       - alert: RaftschedDiskFillingUp
-        expr: predict_linear(raftsched_disk_room_bytes[1h], 4 * 3600) < raftsched_disk_reserve_bytes
+        expr: |
+          predict_linear(raftsched_disk_room_bytes[1h], 4 * 3600) < last_over_time(raftsched_disk_reserve_bytes[10m])
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -54,7 +62,7 @@ groups:
           description: "Add space or shorten retention; see docs/operating/full-disks.md."
 
       - alert: RaftschedDiskFull
-        expr: raftsched_disk_room_bytes < raftsched_disk_reserve_bytes
+        expr: last_over_time(raftsched_disk_room_bytes[10m]) < last_over_time(raftsched_disk_reserve_bytes[10m])
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -63,8 +71,12 @@ groups:
 
       - alert: RaftschedFailedCalls
         expr: |
-          sum by (job) (rate(raftsched_rpcs_total{code=~"INTERNAL|UNAVAILABLE|RESOURCE_EXHAUSTED|DEADLINE_EXCEEDED"}[5m]))
-          / sum by (job) (rate(raftsched_rpcs_total[5m])) > 0.01
+          (
+            sum by (job) (rate(raftsched_rpcs_total{code=~"INTERNAL|UNAVAILABLE|RESOURCE_EXHAUSTED|DEADLINE_EXCEEDED"}[5m]))
+            / sum by (job) (rate(raftsched_rpcs_total[5m])) >= 0
+            or sum by (job) (rate(raftsched_rpcs_total{code=~"INTERNAL|UNAVAILABLE|RESOURCE_EXHAUSTED|DEADLINE_EXCEEDED"}[15m]))
+            / sum by (job) (rate(raftsched_rpcs_total[15m]))
+          ) > 0.01
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -72,14 +84,14 @@ groups:
           description: "Read the reasons in the nodes' logs."
 
       - alert: RaftschedDiverged
-        expr: raftsched_diverged == 1
+        expr: last_over_time(raftsched_diverged[10m]) == 1
         labels: {severity: critical}
         annotations:
           summary: "The state of {{ $labels.instance }} is damaged."
           description: "Stop the node and run `raftsched repair`; see docs/operating/damage.md."
 
       - alert: RaftschedClockOff
-        expr: abs(raftsched_clock_offset_seconds) > 1
+        expr: abs(last_over_time(raftsched_clock_offset_seconds[10m])) > 1
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -87,7 +99,7 @@ groups:
           description: "Check NTP on that machine; see docs/operating/clocks.md."
 
       - alert: RaftschedCertificateExpiring
-        expr: raftsched_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        expr: last_over_time(raftsched_certificate_expiry_timestamp_seconds[10m]) - time() < 14 * 86400
         labels: {severity: warning}
         annotations:
           summary: "The {{ $labels.use }} certificate of {{ $labels.instance }} expires within 14 days."
@@ -97,8 +109,14 @@ groups:
     rules:
       - alert: RaftschedQueueStalled
         expr: |
-          min by (job, queue) (raftsched_queue_oldest_ready_seconds) > 60
-          unless on (job, queue) raftsched_queue_paused
+          (
+            min by (job, queue) (raftsched_queue_oldest_ready_seconds)
+            or min by (job, queue) (last_over_time(raftsched_queue_oldest_ready_seconds[10m]))
+            unless on (job) raftsched_jobs
+          ) > 60
+          unless on (job, queue) (
+            raftsched_queue_paused or last_over_time(raftsched_queue_paused[10m]) unless on (job) raftsched_jobs
+          )
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -107,9 +125,19 @@ groups:
 
       - alert: RaftschedQueueWithoutWorkers
         expr: |
-          min by (job, queue) (raftsched_queue_ready) > 0
-          and max by (job, queue) (raftsched_queue_workers) == 0
-          unless on (job, queue) raftsched_queue_paused
+          (
+            min by (job, queue) (raftsched_queue_ready)
+            or min by (job, queue) (last_over_time(raftsched_queue_ready[10m]))
+            unless on (job) raftsched_jobs
+          ) > 0
+          and (
+            max by (job, queue) (raftsched_queue_workers)
+            or max by (job, queue) (last_over_time(raftsched_queue_workers[10m]))
+            unless on (job) raftsched_jobs
+          ) == 0
+          unless on (job, queue) (
+            raftsched_queue_paused or last_over_time(raftsched_queue_paused[10m]) unless on (job) raftsched_jobs
+          )
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -117,7 +145,12 @@ groups:
           description: "Start a worker with `--queue {{ $labels.queue }}`."
 
       - alert: RaftschedFiringLate
-        expr: min by (job) (raftsched_fire_behind_seconds) > 5
+        expr: |
+          (
+            min by (job) (raftsched_fire_behind_seconds)
+            or min by (job) (last_over_time(raftsched_fire_behind_seconds[10m]))
+            unless on (job) raftsched_jobs
+          ) > 5
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -127,7 +160,9 @@ groups:
       - alert: RaftschedRunsMissed
         expr: |
           time() - max by (job, namespace, reason) (
-            raftsched_last_occurrence_timestamp_seconds{reason=~"overlap|catch_up|start_deadline|upstream"}
+            max_over_time(
+              raftsched_last_occurrence_timestamp_seconds{reason=~"overlap|catch_up|start_deadline|upstream"}[15m]
+            )
           ) < 900
         labels: {severity: warning}
         annotations:
@@ -135,15 +170,25 @@ groups:
           description: "Find the jobs in the dashboard; see docs/missed-and-overlapping-runs.md."
 
       - alert: RaftschedNewDeadLetters
+        # The stored count shows the dead letters of a node that died before its next scrape.
         expr: |
-          time() - max by (job, namespace) (raftsched_last_occurrence_timestamp_seconds{outcome="dead_letter"}) < 900
+          time() - max by (job, namespace) (
+            max_over_time(raftsched_last_occurrence_timestamp_seconds{outcome="dead_letter"}[15m])
+          ) < 900
+          or max by (job, namespace) (last_over_time(raftsched_dead_letters{namespace!="other"}[10m]))
+          > max by (job, namespace) (max_over_time(raftsched_dead_letters[10m] offset 15m))
         labels: {severity: warning}
         annotations:
           summary: "Executions in the namespace {{ $labels.namespace }} have failed for good."
           description: "Run `raftsched dead-letter list`."
 
       - alert: RaftschedJobSilent
-        expr: time() - max by (job, namespace, name, job_id) (raftsched_job_awaited_run_timestamp_seconds) > 3600
+        expr: |
+          time() - (
+            max by (job, namespace, name, job_id) (raftsched_job_awaited_run_timestamp_seconds)
+            or max by (job, namespace, name, job_id) (last_over_time(raftsched_job_awaited_run_timestamp_seconds[10m]))
+            unless on (job) raftsched_jobs
+          ) > 3600
         labels: {severity: critical}
         annotations:
           summary: "The job {{ or $labels.name $labels.job_id }} was due over an hour ago and has not succeeded."

@@ -99,10 +99,11 @@ def promtool(*arguments: str, given: bytes = b"") -> None:
     assert done.returncode == 0, (done.stdout + done.stderr).decode()
 
 
-def test_promtool_passes_the_configuration_and_a_test_of_every_rule() -> None:
+@pytest.mark.parametrize("tests", ["alerts_test.yml", "restarts_test.yml"])
+def test_promtool_passes_the_configuration_and_a_test_of_every_rule(tests: str) -> None:
     promtool("check", "config", "prometheus.yml")
-    promtool("test", "rules", "alerts_test.yml")
-    tested = re.findall(r"- name: (\w+)", (MONITORING / "alerts_test.yml").read_text())
+    promtool("test", "rules", tests)
+    tested = re.findall(r"- name: (\w+)", (MONITORING / tests).read_text())
     assert re.findall(r"- alert: (\w+)", (MONITORING / "alerts.yml").read_text()) == tested
 
 

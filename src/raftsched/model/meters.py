@@ -1,7 +1,7 @@
 """Counters and histograms with a bounded number of label sets. One thread writes a meter; any thread may read it."""
 
 from bisect import bisect_left
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 # Stands for all names beyond a bound.
 OTHER = "other"
@@ -16,13 +16,13 @@ Labels = tuple[str, ...]
 class Series:
     """The observations of one label set. `buckets` has a count for each bound, and one for larger values."""
 
-    __slots__ = ("bounds", "buckets", "last_ms", "sum")
+    __slots__ = ("bounds", "buckets", "first_ms", "last_ms", "sum")
 
     def __init__(self, bounds: Sequence[float] = (), last_ms: int = 0) -> None:
         self.bounds = bounds
         self.buckets = [0] * (len(bounds) + 1)
         self.sum = 0.0
-        self.last_ms = last_ms
+        self.first_ms = self.last_ms = last_ms
 
     def add(self, count: int = 1) -> None:
         self.buckets[-1] += count
@@ -54,3 +54,7 @@ class Meter:
 
     def read(self, now_ms: int) -> dict[Labels, Series]:
         return {labels: one for labels, one in self._series.copy().items() if abs(now_ms - one.last_ms) < IDLE_MS}
+
+
+# `Meter.read`, or a function that stands in for it.
+Reader = Callable[[Meter, int], dict[Labels, Series]]

@@ -8,7 +8,7 @@ from prometheus_client.core import Metric
 
 from raftsched.api.metrics.families import counters, histograms
 from raftsched.model.errors import Code, RaftschedError
-from raftsched.model.meters import Labels, Meter, Series
+from raftsched.model.meters import Labels, Meter, Reader, Series
 
 # These series exist from the start, so that rate() sees the first failures too.
 _CODES = ("OK", "CANCELLED", *(code.name for code in Code))
@@ -36,7 +36,7 @@ class CallMeters:
             self._by_code[code,].add()
             self._durations.of((method.rpartition("/")[2], code), int(now_s * 1000)).observe(now_s - began_s)
 
-    def collect(self) -> Iterator[Metric]:
+    def collect(self, read: Reader = Meter.read) -> Iterator[Metric]:
         yield counters("rpcs_total", "Answered calls.", ["code"], self._by_code)
-        durations = self._durations.read(int(monotonic() * 1000))
+        durations = read(self._durations, int(monotonic() * 1000))
         yield histograms("rpc_seconds", "The time until a call was answered.", ["method", "code"], durations)

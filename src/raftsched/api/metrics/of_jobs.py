@@ -7,7 +7,7 @@ from itertools import chain
 from prometheus_client.core import Metric
 
 from raftsched.api.metrics.families import counters, gauge, gauges, histograms, largest
-from raftsched.model.meters import OTHER, Labels
+from raftsched.model.meters import OTHER, Labels, Reader
 from raftsched.state.memory.limits import Limits
 from raftsched.state.memory.queues import QueueStats
 from raftsched.state.memory.tally import Tally
@@ -26,9 +26,10 @@ MOST_JOBS = 35
 _OVERDUE_AFTER_MS = 60_000
 
 
-def events(tally: Tally, now_ms: int) -> Iterator[Metric]:
+def events(tally: Tally, now_ms: int, read: Reader) -> Iterator[Metric]:
     by_outcome, occurrences = ["namespace", "outcome", "reason"], tally.occurrences.read(now_ms)
-    yield counters("occurrences_total", "Occurrences that have ended or were skipped.", by_outcome, occurrences)
+    counted = read(tally.occurrences, now_ms)
+    yield counters("occurrences_total", "Occurrences that have ended or were skipped.", by_outcome, counted)
     yield gauges(
         "last_occurrence_timestamp_seconds",
         "The time of the latest skip or dead letter.",
@@ -43,7 +44,7 @@ def events(tally: Tally, now_ms: int) -> Iterator[Metric]:
         (counters, "leases_lost_total", "Executions that lost their worker.", ["namespace"], tally.leases_lost),
         (counters, "stale_results_total", "Results refused for an old token.", ["namespace"], tally.stale_results),
     ):
-        yield build(name, text, labels, meter.read(now_ms))
+        yield build(name, text, labels, read(meter, now_ms))
 
 
 def queues(figures: QueueFigures, view: View) -> Iterator[Metric]:

@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass
 
 from prometheus_client import PROCESS_COLLECTOR, generate_latest
@@ -10,8 +10,10 @@ from prometheus_client.core import Metric
 
 from raftsched.api.metrics import of_jobs, of_node
 from raftsched.api.metrics.calls import CallMeters
+from raftsched.api.metrics.scrapers import Scrapers
 from raftsched.api.ports import Core
 from raftsched.model.errors import RaftschedError
+from raftsched.model.meters import Meter, Reader
 from raftsched.node.certificates import CertificateExpiry
 from raftsched.node.vitals import Vitals
 from raftsched.state.machine import Machine
@@ -33,11 +35,13 @@ class Metrics:
         self._calls = calls
         self._certificates = certificates
         self._turn = asyncio.Lock()
+        self._scrapers = Scrapers()
 
-    async def scrape(self) -> bytes:
+    async def scrape(self, scraper: Hashable | None = None) -> bytes:
+        """`scraper` tells apart the servers that scrape again and again. Any other caller gets the present values."""
         async with self._turn:
-            core = self._core
-            scrape = Scrape(await core.vitals(), core.machine, core.store, self._calls, self._certificates)
+            core, read = self._core, Meter.read if scraper is None else self._scrapers.of(scraper).read
+            scrape = Scrape(await core.vitals(), core.machine, core.store, self._calls, self._certificates, read)
             return await asyncio.to_thread(generate_latest, scrape)
 
 
@@ -50,14 +54,15 @@ class Scrape:
     store: Store
     calls: CallMeters
     certificates: Sequence[CertificateExpiry]
+    read: Reader = Meter.read
 
     def collect(self) -> Iterator[Metric]:
         yield from of_node.consensus(self.vitals)
         yield from of_node.disk(self.vitals, self.store)
         yield from of_node.setup(self.vitals, self.certificates)
-        yield from self.calls.collect()
+        yield from self.calls.collect(self.read)
         yield from PROCESS_COLLECTOR.collect()
-        yield from of_jobs.events(self.machine.tally, self.vitals.now_ms)
+        yield from of_jobs.events(self.machine.tally, self.vitals.now_ms, self.read)
         # The stale state of a node that is cut off would raise alerts about a healthy cluster.
         if self.vitals.view.health == cluster_pb2.NODE_HEALTH_SERVING:
             yield from self._of_state(self.vitals.now_ms)

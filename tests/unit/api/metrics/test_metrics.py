@@ -10,9 +10,10 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from raftsched.api.metrics.calls import CallMeters
 from raftsched.api.metrics.scrape import Scrape
+from raftsched.api.metrics.scrapers import NEW_MS, Scrapers
 from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.internal.v1 import command_pb2
-from raftsched.model.meters import DISK_BOUNDS_S, IDLE_MS, Series
+from raftsched.model.meters import DISK_BOUNDS_S, IDLE_MS, Meter, Reader, Series
 from raftsched.node.certificates import CertificateExpiry
 from raftsched.node.disk_watch import DiskReading
 from raftsched.node.vitals import Vitals
@@ -29,20 +30,25 @@ def node(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Node]:
     node.machine.close()
 
 
-def text_of(node: Node, calls: CallMeters | None = None, health: int = cluster_pb2.NODE_HEALTH_SERVING) -> str:
+def text_of(
+    node: Node,
+    calls: CallMeters | None = None,
+    health: int = cluster_pb2.NODE_HEALTH_SERVING,
+    read: Reader = Meter.read,
+) -> str:
     node.machine.commit()
     view = ClusterView(1, 1, True, 1, 1, 1, 1, "", node.now_ms, (), health, "test", "0")
     trips = dict.fromkeys(range(2, 8), 0.1)
     vitals = Vitals(view, node.now_ms, 1, 0, Series(DISK_BOUNDS_S), trips, DiskReading(3, 2, 1), False, 0)
     certificates = [CertificateExpiry(use, ROOT, 0) for use in ("node", "authority", "http")]
-    return generate_latest(Scrape(vitals, node.machine, node.store, calls or CallMeters(), certificates)).decode()
+    return generate_latest(Scrape(vitals, node.machine, node.store, calls or CallMeters(), certificates, read)).decode()
 
 
-def values(node: Node, name: str) -> dict[str, float]:
+def values(node: Node, name: str, read: Reader = Meter.read) -> dict[str, float]:
     """By the values of the labels, in the order of the labels' names."""
     return {
         " ".join(filter(None, sample.labels.values())): sample.value
-        for family in text_string_to_metric_families(text_of(node))
+        for family in text_string_to_metric_families(text_of(node, read=read))
         for sample in family.samples
         if sample.name == f"raftsched_{name}"
     }
@@ -175,3 +181,18 @@ def test_a_missed_start_deadline_counts_once(node: Node, by_lease: bool) -> None
         assert not node.lease(node.open_session()).executions
     node.tick()
     assert values(node, "occurrences_total") == {"default skipped start_deadline": 3}
+
+
+@pytest.mark.parametrize("name", ["occurrences_total", "executions_finished_total", "start_delay_seconds_count"])
+def test_each_server_sees_a_new_series_rise_from_zero(node: Node, name: str) -> None:
+    scrapers = Scrapers()
+
+    def scraped(server: str) -> list[float]:
+        return list(values(node, name, scrapers.of(server).read).values())
+
+    assert scraped("early") == []
+    leased = node.run(node.open_session(), 200)
+    node.fail(leased.token, leased.executions, permanent=True)
+    assert [scraped(server) for server in ("early", "fresh", "early", "fresh")] == [[0], [0], [200], [200]]
+    node.advance(NEW_MS + 1)
+    assert scraped("late") == [200]
