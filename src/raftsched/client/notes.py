@@ -44,9 +44,11 @@ class Notes:
         if progress is None and not output:
             return None
         note = worker_pb2.Note(output=output, progress=progress)
-        if progress is not None:
+        if progress is not self._taken_progress:
             self._taken_progress = progress
-            note.progress.sequence = self._sequence = self._sequence + 1
+            self._sequence += 1
+        if progress is not None:
+            note.progress.sequence = self._sequence
         return note
 
 

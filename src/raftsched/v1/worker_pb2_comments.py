@@ -65,7 +65,7 @@ COMMENTS = {
     'raftsched.v1.ProgressReport.value': 'JSON of up to 4 KiB: a count, a cursor, or anything else that tells how far the handler has come.',
     'raftsched.v1.ProgressReport.total': 'The number that `value` counts up to; 0 if it is unknown.',
     'raftsched.v1.ProgressReport.message': 'For people; cut to 500 characters.',
-    'raftsched.v1.ProgressReport.sequence': 'Ascending within a lease. A report never replaces another with a higher number.',
+    'raftsched.v1.ProgressReport.sequence': "Counts a lease's reports from 1, so that a late or repeated report changes nothing. 0 always replaces.",
     'raftsched.v1.Confirm': 'A quorum has stored the Ack or Fail with this sequence. The node answers within 5 s; after 6 s without an answer, send the message again through another node.',
     'raftsched.v1.Confirm.stale_execution_ids': 'Executions of that message that were not accepted, because another lease or a cancel came first.',
     'raftsched.v1.Confirm.retry': 'The node could not get an answer in time: send it again, here or through another node.',

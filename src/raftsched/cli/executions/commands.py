@@ -141,7 +141,7 @@ def _facts(found: Execution) -> list[tuple[str, Any]]:
         ("handler", found.handler),
         ("state", found.state),
         ("waits", found.wait_reason),
-        ("progress", found.progress and _progress_text(found.progress)),
+        ("progress", found.progress and progress_text(found.progress)),
         ("cancel requested", "yes" if found.cancel_requested else None),
         ("cause", found.cause),
         ("scheduled for", found.scheduled_for),
@@ -161,7 +161,7 @@ def _facts(found: Execution) -> list[tuple[str, Any]]:
     ]
 
 
-def _progress_text(reported: Progress) -> str:
+def progress_text(reported: Progress) -> str:
     """For example "30 of 120 (25 %), importing (attempt 1, 2026-01-31 09:00:00 UTC)"."""
     value, total = reported.value, reported.total
     text = value if isinstance(value, str) else "" if value is None else json.dumps(value, ensure_ascii=False)

@@ -1,14 +1,29 @@
-"""`execution get` shows output as text, against a real node."""
+"""`execution get` shows output and progress as text."""
 
 import json
 
 import pytest
 
+from raftsched.cli.executions.commands import progress_text
+from raftsched.cli.printing.output import cell
+from raftsched.client import Progress
 from tests.unit.cli.conftest import SHELL_QUEUE, CommandLine
 
-pytestmark = pytest.mark.cluster
+
+@pytest.mark.parametrize(
+    ("reported", "text"),
+    [
+        (Progress(value=30, total=120, message="importing", attempt=2), "30 of 120 (25 %), importing (attempt 2)"),
+        (Progress(value=0, attempt=1), "0 (attempt 1)"),
+        (Progress(value={"cursor": "é"}, attempt=1), '{"cursor": "é"} (attempt 1)'),
+        (Progress(value=None, message="\x1b[2J", attempt=1), "\\x1b[2J (attempt 1)"),
+    ],
+)
+def test_progress_is_one_harmless_line(reported: Progress, text: str) -> None:
+    assert cell(progress_text(reported)).plain == text
 
 
+@pytest.mark.cluster
 def test_a_shell_job_keeps_its_output_on_success_and_it_steers_no_terminal(cli: CommandLine) -> None:
     payload = json.dumps({"command": r"printf 'one\n\033[2Jtwo\n'"})
     job = cli.document("job", "create", "shell.run", "--queue", SHELL_QUEUE, "--payload", payload)["id"]

@@ -30,6 +30,7 @@ def test_the_next_lease_carries_the_last_progress(node: Node) -> None:
     assert not first.progress
     note(node, first.token, b"5", sequence=2)
     note(node, first.token, b"4", sequence=1)
+    note(node, first.token, b"3", sequence=2)
     node.do(CloseSession(session=session))
     batch = lease_batch(node.lease(node.open_session()))
     assert dict(batch.progress) == {1: ProgressReport(value=b"5", total=9, message="é")}

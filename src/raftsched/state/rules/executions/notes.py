@@ -30,7 +30,8 @@ def keep_progress(
     if rows.number_at(execution_row, rows.EXECUTION_TOKEN) != token or execution_row[rows.EXECUTION_STATUS] not in FAIL:
         return
     stored = context.writer.get(context.tables.progress, execution_key)
-    if stored is not None and (known := ProgressRow.unpack(stored)).token == token and known.sequence > report.sequence:
+    known = ProgressRow.unpack(stored) if stored is not None else None
+    if known is not None and known.token == token and 0 < report.sequence <= known.sequence:
         return
     attempt = rows.number_at(execution_row, rows.EXECUTION_ATTEMPT)
     row = ProgressRow(token, report.sequence, attempt, context.now_ms, report.total, report.message, report.value)
