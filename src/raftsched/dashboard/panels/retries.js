@@ -5,15 +5,19 @@ import { read } from "../api/readings.js";
 import { go } from "../lib/route.js";
 import { tell } from "../ui/toast.js";
 
+// The node searches a long history for some 30 ms.
+const SEARCH_EVERY_MS = 3000;
+
 /** @param {Api.Execution} run */
 export const isWaiting = ({ status }) => status === "FAILED" || status === "SNOOZED";
 
 /** @param {Api.Job} job */
 export const unfinishedRuns = ({ job_id }) =>
-  read("GET /api/jobs/{job_id}/executions", {
-    job_id,
-    statuses: ["PENDING", "LEASED", "RUNNING", "FAILED", "SNOOZED"],
-  });
+  read(
+    "GET /api/jobs/{job_id}/executions",
+    { job_id, statuses: ["PENDING", "LEASED", "RUNNING", "FAILED", "SNOOZED"] },
+    { everyMs: SEARCH_EVERY_MS },
+  );
 
 /** @param {Api.Execution} run */
 export async function retryRun({ execution_id }) {

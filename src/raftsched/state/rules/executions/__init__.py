@@ -1,1 +1,1 @@
-"""An execution from its lease to its end: attempts, failures, retries and cancels."""
+"""An execution from its lease to its end: attempts and their notes, failures, retries and cancels."""
