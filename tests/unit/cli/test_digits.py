@@ -14,6 +14,7 @@ def test_a_name_of_digits_never_reaches_another_job(cli: CommandLine) -> None:
     assert cli.document("job", "pause", word, "--namespace", "digits")["id"] == order
     for line, field in (
         (f"job cancel {word}", "by"),
+        (f"job retry {word}", "by"),
         (f"job get {word} --namespace default", "by"),
         (f"job create h --depends-on {word}", "by"),
         (f"job get {other} --namespace digits", "namespace"),

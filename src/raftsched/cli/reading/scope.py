@@ -18,20 +18,8 @@ _LOOK_UP: dict[str, Callable[[SyncClient, Any], Any]] = {
     "workflow": lambda client, workflow: client.get_workflow(workflow, linearizable=True),
     "execution": lambda client, execution: client.get_execution(execution, linearizable=True),
 }
-# The commands that change a job or workflow. Without --namespace, all others take digits for an id unseen.
-_CHANGES = (
-    "cancel",
-    "create",
-    "delete",
-    "discard",
-    "pause",
-    "put",
-    "replay",
-    "reschedule",
-    "resume",
-    "trigger",
-    "update",
-)
+# These commands only read. Without --namespace they take digits for an id unseen, so they need no quorum.
+_READS = ("audit", "compare", "events", "failures", "get", "history", "list", "occurrences", "preview", "why")
 
 
 class Digits(int):
@@ -81,7 +69,7 @@ def given_namespace(context: click.Context) -> str:
 
 def needs_settling(context: click.Context) -> bool:
     """Whether an id on the command line has to be looked up before the command runs."""
-    may_be_name = context.command.name in _CHANGES and not context.find_root().params.get("by")
+    may_be_name = context.command.name not in _READS and not context.find_root().params.get("by")
     has_namespace = bool(context.params.get("namespace") and given_namespace(context))
     return any(has_namespace or (may_be_name and kind != "execution") for _, kind in _parameters_with_ids(context))
 
