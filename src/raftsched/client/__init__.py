@@ -120,7 +120,7 @@ from raftsched.client.progress import Progress
 from raftsched.client.queues import Queue, QueueHistoryStep, QueueOutlook, QueueRates
 from raftsched.client.runs import Run, RunOutcome
 from raftsched.client.schedules import Calendar, CalendarRule, CalendarUse, FoldPolicy, GapPolicy
-from raftsched.client.searches import FailureGroup, Failures, JobOrder
+from raftsched.client.searches import FailedStep, FailureGroup, Failures, JobOrder
 from raftsched.client.sync import SyncClient
 from raftsched.client.tracing import enable_tracing
 from raftsched.client.values import (
@@ -238,6 +238,7 @@ __all__ = [
     "ExecutionStopped",
     "ExplainReason",
     "Explanation",
+    "FailedStep",
     "FailureGroup",
     "Failures",
     "FeedPositionLost",

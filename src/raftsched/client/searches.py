@@ -1,6 +1,6 @@
 """The order of a search for jobs, and the groups that a search for failures finds."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from enum import StrEnum
 
@@ -17,6 +17,18 @@ class JobOrder(StrEnum):
     OLDEST = "OLDEST"
     NEWEST = "NEWEST"
     NEXT_RUN = "NEXT_RUN"  # jobs without a next run come last
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FailedStep:
+    """A workflow's step in a FailureGroup."""
+
+    workflow_id: int
+    # Empty for a workflow without a name.
+    workflow_name: str
+    step: str
+    # The tick of the step's newest execution in the group.
+    scheduled_for: datetime = field(compare=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -37,6 +49,7 @@ class FailureGroup:
     example: Execution
     # Up to 10.
     handlers: tuple[str, ...]
+    steps: tuple[FailedStep, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,4 +71,13 @@ def group_value(group: execution_pb2.FailureGroup) -> FailureGroup:
         last_time=time_value(group.last_time),
         example=convert.execution_value(group.example),
         handlers=tuple(group.handlers),
+        steps=tuple(
+            FailedStep(
+                workflow_id=one.workflow_id,
+                workflow_name=one.workflow_name,
+                step=one.step,
+                scheduled_for=time_value(one.scheduled_for),
+            )
+            for one in group.steps
+        ),
     )

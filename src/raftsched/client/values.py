@@ -236,6 +236,9 @@ class Job:
     rule: DependencyRule = DependencyRule.UNSPECIFIED
     # None for a job outside a workflow.
     workflow_id: int | None = None
+    # The name of that workflow, if it has one, and the name of the job's step in it.
+    workflow_name: str = field(default="", compare=False)
+    step: str = field(default="", compare=False)
     # While PAUSED: why, and since when.
     pause_note: str = ""
     pause_time: datetime | None = None
@@ -312,6 +315,10 @@ class Execution:
     # The reason why it stays PENDING, such as "no worker serves the queue mail"; empty while it waits for its turn.
     wait_reason: str = field(default="", compare=False)
     job_name: str = field(default="", compare=False)
+    # For a workflow's step: the workflow, its name if it has one, and the step's name.
+    workflow_id: int | None = field(default=None, compare=False)
+    workflow_name: str = field(default="", compare=False)
+    step: str = field(default="", compare=False)
     namespace: str = field(default="", compare=False)
     handler: str = field(default="", compare=False)
     queue: str = field(default="", compare=False)

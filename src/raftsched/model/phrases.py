@@ -28,6 +28,11 @@ def sentence(text: str) -> str:
     return text[:1].upper() + text[1:].removesuffix(".") + "." if text else ""
 
 
+def step_title(workflow: int | None, workflow_name: str, step: str) -> str:
+    """Returns "daily-import / prices", or "workflow 12 / prices"; empty without a step."""
+    return step and f"{workflow_name or f'workflow {workflow}'} / {step}"
+
+
 def time_of_day(wall_s: int) -> str:
     """Returns "02:30", with seconds if there are any."""
     return f"{wall_s // 3600 % 24:02}:{wall_s // 60 % 60:02}:{wall_s % 60:02}".removesuffix(":00")

@@ -18,13 +18,15 @@ from raftsched.state.queries.executions import ExecutionRecord, execution_record
 from raftsched.state.queries.failures import failure_of
 from raftsched.state.queries.jobs import DEFAULT_NAME, get_profile, interned_id
 from raftsched.state.queries.search import executions
-from raftsched.state.queries.search.matchers import FAILURE_COST
+from raftsched.state.queries.search.matchers import FAILURE_COST, LOOKUP_COST
+from raftsched.state.queries.step_names import step_name
 from raftsched.store import keys, rows
 from raftsched.store.environment import Store, View
 from raftsched.store.executions import index as execution_index
 from raftsched.v1 import execution_pb2
 
 MAX_GROUP_HANDLERS = 10
+MAX_GROUP_STEPS = 10
 
 
 class ExecutionListing:
@@ -115,7 +117,7 @@ class FailureListing:
             lambda view, position: executions.newest_first(view, wanted, position, only_failed=True),
             self._count,
             limit=self._paging.limit,
-            match_cost=FAILURE_COST,
+            match_cost=FAILURE_COST + LOOKUP_COST,
         )
         following = await page.fill(store, self._paging.position or state.executions) or None
         for group, times_ms in self._groups.values():
@@ -145,7 +147,20 @@ class FailureListing:
         handler = get_profile(view, execution_row[rows.EXECUTION_PROFILE]).handler
         if len(group.handlers) < MAX_GROUP_HANDLERS and handler not in group.handlers:
             group.handlers.append(handler)
+        if len(group.steps) < MAX_GROUP_STEPS:
+            _add_step(view, group, execution_row)
         return group if is_new else None
+
+
+def _add_step(view: View, group: execution_pb2.FailureGroup, execution_row: bytes) -> None:
+    found = step_name(view, rows.number_at(execution_row, rows.EXECUTION_JOB))
+    if found is not None and not any(
+        (one.workflow_id, one.step) == (found.workflow, found.step) for one in group.steps
+    ):
+        tick = timestamp(rows.ExecutionRow.unpack(execution_row).scheduled_for_ms)
+        group.steps.add(
+            workflow_id=found.workflow, workflow_name=found.workflow_name, step=found.step, scheduled_for=tick
+        )
 
 
 def _last_execution(view: View, job: int) -> int:

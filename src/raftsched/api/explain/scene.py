@@ -12,6 +12,7 @@ from raftsched.state.memory.catalog import Profile, decode_profile
 from raftsched.state.memory.queues import QueueStats
 from raftsched.state.queries.backlogs import queue_figures
 from raftsched.state.queries.executions import get_execution
+from raftsched.state.queries.step_names import step_name
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.v1.explain_pb2 import ExplainReason, Explanation
@@ -53,6 +54,8 @@ class Scene:
         """Returns "job 12 (nightly)"."""
         job_row = self.view.get(self.view.tables.jobs, keys.pack_id(job))
         name = rows.JobRow.unpack(job_row).name if job_row is not None else "removed"
+        if not name and (step := step_name(self.view, job)):
+            name = step.title
         return f"job {job} ({name})" if name else f"job {job}"
 
     def job_state(self, job: int) -> int | None:

@@ -14,6 +14,7 @@ from raftsched.state.queries.executions import ExecutionRecord, SkippedRecord
 from raftsched.state.queries.jobs import JobRecord
 from raftsched.state.queries.occurrences import OccurrenceRecord
 from raftsched.state.queries.search.steps import Found
+from raftsched.state.queries.step_names import StepName
 from raftsched.state.queries.workflows import NodeRecord
 from raftsched.store import id_columns, rows
 from raftsched.store.executions import attempt_rows
@@ -21,6 +22,7 @@ from raftsched.store.executions.note_rows import ProgressRow
 from raftsched.v1 import execution_pb2, job_pb2, workflow_pb2
 
 _WAITS_TO_RUN_AGAIN = (ExecutionState.FAILED, ExecutionState.SNOOZED)
+_NO_STEP = StepName(0, "", "")
 
 
 def timestamp(time_ms: int) -> Timestamp:
@@ -86,6 +88,8 @@ def job_message(record: JobRecord) -> job_pb2.Job:
         workflow_id=record.workflow,
     )
     job.MergeFromString(_settings(profile.SerializeToString()))
+    if record.step is not None:
+        job.workflow_name, job.step = record.step.workflow_name, record.step.step
     if record.wait is not None:
         job.dependencies.job_ids.extend(id_columns.unpack_ids(record.wait.upstreams))
         job.dependencies.rule = cast("job_pb2.DependencyRule", record.wait.rule)
@@ -131,7 +135,7 @@ def node_message(record: NodeRecord) -> workflow_pb2.WorkflowNode:
 
 
 def execution_message(record: ExecutionRecord) -> execution_pb2.Execution:
-    row = record.row
+    row, step = record.row, record.step or _NO_STEP
     return execution_pb2.Execution(
         id=record.id,
         job_id=row.job,
@@ -152,6 +156,9 @@ def execution_message(record: ExecutionRecord) -> execution_pb2.Execution:
         cause=cast("execution_pb2.ExecutionCause", row.cause or execution_pb2.EXECUTION_CAUSE_SCHEDULE),
         cancel_requested=row.cancel_requested,
         job_name=record.job_name,
+        workflow_id=step.workflow,
+        workflow_name=step.workflow_name,
+        step=step.step,
         namespace=record.profile.namespace,
         handler=record.profile.handler,
         queue=record.profile.queue,

@@ -36,6 +36,8 @@ EXAMPLES = 10
 MOST_LISTED = 100
 
 _OUTPUT_ONLY = ("id", "state", "changed", "refused", "refusals", "progress", "caller", "create_time", "end_time")
+# A node of an earlier release would match other items without them.
+_FILTERS_OF_LEVEL_3 = ("recurring", "search_steps")
 _HELD = "a worker held an execution of the job"
 # The state keeps only a refusal's reason, so these words may change without a new level.
 _REFUSED_BECAUSE = {
@@ -190,7 +192,11 @@ def _checked(given: bulk_pb2.BulkAction) -> bulk_pb2.BulkAction:
         filters.check_job_filter(action.jobs)
         filters.check_execution_filter(action.executions)
         _check_states(action)
-    narrowing = {field.name for field, _ in getattr(action, side).ListFields()} - {"namespace", "unresolved"}
+    narrowing = {field.name for field, _ in getattr(action, side).ListFields()} - {
+        "namespace",
+        "unresolved",
+        "search_steps",
+    }
     if not narrowing and not action.all:
         raise InvalidField("must be set to act on everything; or else give a filter", field="action.all")
     check_text(action.note, limits.PAUSE_NOTE_MAX_LENGTH, "action.note")
@@ -209,6 +215,9 @@ def _check_states(action: bulk_pb2.BulkAction) -> None:
 
 
 def _resolve(view: View, action: bulk_pb2.BulkAction) -> None:
+    for field, _ in getattr(action, _side(action)).ListFields():
+        if field.name in _FILTERS_OF_LEVEL_3:
+            levels.require(levels.LEVEL_3, level_of(view), field=f"action.{_side(action)}.{field.name}")
     with _naming_fields_of(action):
         if action.kind in ON_EXECUTIONS:
             action.executions.CopyFrom(filters.resolved_execution_filter(view, action.executions))

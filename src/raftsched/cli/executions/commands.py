@@ -15,6 +15,7 @@ from raftsched.cli.jobs.waiting import Waiter
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import harmless, local_time, print_facts, print_json, print_table, shortened
 from raftsched.cli.printing.progress import progress
+from raftsched.cli.printing.step_names import step_of
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.reading.values import WholeNumber
 from raftsched.cli.search.bulk_options import connects_in_bulk
@@ -138,6 +139,7 @@ def _facts(found: Execution) -> list[tuple[str, Any]]:
         ("id", found.id),
         ("job", found.job_id),
         ("job name", found.job_name),
+        ("step", step_of(found)),
         ("handler", found.handler),
         ("state", found.state),
         ("waits", found.wait_reason),

@@ -7,13 +7,15 @@ import click
 from raftsched.cli.connection import Connection
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import harmless, print_facts, print_json, print_table
+from raftsched.cli.printing.step_names import step_of
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.reading.names import JOB
 from raftsched.cli.reading.values import WholeNumber
 from raftsched.cli.search.filter_options import as_options, dead_letter_filter_options
 from raftsched.cli.search.list_commands import search_progress
-from raftsched.client import Execution, ExecutionState, Failures
+from raftsched.client import Execution, ExecutionState, FailureGroup, Failures
 from raftsched.client.messages.filters import DeadLetterFilter
+from raftsched.model.failure_groups import LINE_MAX_LENGTH, main_line
 
 _FAILED = (ExecutionState.FAILED, ExecutionState.DEAD_LETTER)
 
@@ -85,6 +87,7 @@ def _print_failure(one: Execution) -> None:
     print_facts(
         [
             ("job", f"{one.job_name} ({one.job_id})" if one.job_name else one.job_id),
+            ("step", step_of(one)),
             ("execution", one.id),
             ("state", one.state),
             ("scheduled for", one.scheduled_for),
@@ -101,8 +104,9 @@ def _print_failure(one: Execution) -> None:
 
 
 def _print_groups(found: Failures, limit: int, title: str) -> None:
+    has_steps = any(group.steps for group in found.groups[:limit])
     print_table(
-        ("group", "dead", "retrying", "first", "last", "handlers", "error"),
+        ("group", "dead", "retrying", "first", "last", "handlers", *["steps"] * has_steps, "error"),
         (
             (
                 group.id,
@@ -111,7 +115,8 @@ def _print_groups(found: Failures, limit: int, title: str) -> None:
                 group.first_time,
                 group.last_time,
                 group.handlers,
-                ": ".join(filter(None, (group.error_class, group.pattern))),
+                *[tuple(map(step_of, group.steps))] * has_steps,
+                _cause(group),
             )
             for group in found.groups[:limit]
         ),
@@ -123,6 +128,13 @@ def _print_groups(found: Failures, limit: int, title: str) -> None:
     if not found.complete:
         counted = sum(group.count for group in found.groups)
         click.echo(f"only the newest {counted:,} failures were counted: see --count-up-to")
+
+
+def _cause(group: FailureGroup) -> str:
+    """A single failure needs no pattern, which would hide its numbers."""
+    if group.count == 1 and group.example.error:
+        return main_line(group.example.error)[:LINE_MAX_LENGTH]
+    return ": ".join(filter(None, (group.error_class, group.pattern)))
 
 
 def _command(connection: Connection, *words: str) -> str:

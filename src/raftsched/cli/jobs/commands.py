@@ -15,6 +15,7 @@ from raftsched.cli.jobs.spec import job_spec, read_payload
 from raftsched.cli.jobs.waiting import conclude, wait_option
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, failure_of
 from raftsched.cli.printing.output import local_time, print_facts, print_json, print_table
+from raftsched.cli.printing.step_names import step_of
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.reading.names import JOB, chosen_job, job_argument, jobs_argument, namespace_option
 from raftsched.cli.reading.values import GIVEN, PAIR, WholeNumber, any_of
@@ -209,6 +210,7 @@ def job_facts(job: Job) -> list[tuple[str, Any]]:
         ("depends on", job.depends_on),
         ("rule", job.rule if job.depends_on else None),
         ("workflow", job.workflow_id),
+        ("step", step_of(job)),
         ("next run", job.next_run_time),
         *setting_facts(job),
         ("labels", job.labels),

@@ -45,9 +45,14 @@ def _option(flag: str, metavar: str | None, text: str, **settings: Any) -> tuple
     }
 
 
+def _switch(flag: str, text: str) -> tuple[str, dict[str, Any]]:
+    return flag, {"is_flag": True, "help": text}
+
+
 _SHARED: Options = {
     "namespace": _option("--namespace", None, "Namespace to work in, or '*' for all.  [default: default]", type=str),
     "name_contains": _option("--search", None, "Match a part of the job's name, in upper or lower case."),
+    "search_steps": _switch("--search-steps", "Let --search match 'workflow / step' too. The list commands always do."),
     "handler": _option("--handler", None, "Match this handler."),
     "queue": _option("--queue", None, "Match this queue.", type=QUEUE),
     "labels": _option("--label", "KEY=VALUE", "Match this label; repeat to require several.", type=PAIR, multiple=True),
@@ -55,6 +60,7 @@ _SHARED: Options = {
 _JOBS: Options = {
     **_SHARED,
     "state": _option("--state", None, "Match jobs in this state.", type=_JobStateWord(any_of(JobState).choices)),
+    "recurring": _switch("--recurring", "Match jobs with a cron or an interval, and jobs that follow them."),
     "last_outcome": _option(
         "--last",
         None,
@@ -102,6 +108,9 @@ def as_options(where: Mapping[str, Any]) -> list[str]:
     words: list[str] = []
     for name, value in where.items():
         flag, _ = _DEAD_LETTERS[name]
+        if value is True:
+            words.append(flag)
+            continue
         for text in map("=".join, value.items()) if name == "labels" else [str(document(value))]:
             words += (flag, text)
     return words
@@ -112,6 +121,8 @@ def _with_options(function: Command, options: Options) -> Command:
     def with_filter(*arguments: Any, **named: Any) -> None:
         given = {name: value for name in options if (value := named.pop(name))}
         zone = given.pop("tz", None)
+        if "search_steps" in given and "name_contains" not in given:
+            raise click.UsageError("--search-steps goes with --search")
         function(*arguments, where={name: _value(name, value, zone) for name, value in given.items()}, **named)
 
     command: Command = with_filter

@@ -14,6 +14,7 @@ from raftsched.cli.connection import Connection
 from raftsched.cli.printing.answers import Show, print_list
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import print_table, shortened
+from raftsched.cli.printing.step_names import step_of
 from raftsched.cli.printing.watching import connects_and_watches
 from raftsched.cli.reading.values import WholeNumber, any_of
 from raftsched.cli.schedules.options import schedule_summary
@@ -54,6 +55,7 @@ def list_jobs(connection: Connection, where: JobFilter, sort: str, limit: int) -
     \b
     Examples:
       raftsched job list --search invoice
+      raftsched job list --recurring
       raftsched job list --last failed --sort newest
       raftsched job list --label team=billing --sort next_run --limit 1000 --json
     """
@@ -124,7 +126,9 @@ def search_progress(connection: Connection) -> Iterator[Callable[[float], None]]
 
 
 def _first(connection: Connection, limit: int, search: Callable[..., Iterator[Any]], **arguments: Any) -> list[Any]:
-    """Fetches one item beyond the limit, to tell whether there are more."""
+    """Fetches one item beyond the limit, to tell whether there are more. A list always searches steps too."""
+    if "name_contains" in arguments:
+        arguments["search_steps"] = True
     with search_progress(connection) as show:
         found = search(page_size=min(limit + 1, PAGE_SIZE_MAX), linearizable=True, on_progress=show, **arguments)
         return list(islice(found, min(limit + 1, sys.maxsize)))
@@ -146,7 +150,7 @@ def _job_row(job: Job) -> dict[str, Any]:
     return {
         "id": job.id,
         "state": job.state,
-        "name": job.name or None,
+        "name": job.name or step_of(job) or None,
         "last outcome": last and last.outcome,
         "history": "".join(_MARKS.get(run.outcome, ".") for run in reversed(job.recent_runs)) or None,
         "last run": last and (last.start_time or last.scheduled_for),
@@ -164,7 +168,7 @@ def _execution_row(one: Execution) -> dict[str, Any]:
         ended = datetime.now(UTC)
     return {
         "execution": one.id,
-        "job": one.job_name or one.job_id,
+        "job": one.job_name or step_of(one) or one.job_id,
         "state": one.state,
         "started": started,
         "took": max(ended - started, timedelta()) if started and ended else None,
@@ -186,7 +190,7 @@ def _dead_letter_row(one: DeadLetter) -> dict[str, Any]:
     return {
         "execution": one.execution.id,
         "job": one.execution.job_id,
-        "name": one.job_name,
+        "name": one.job_name or step_of(one.execution),
         "handler": one.handler,
         "attempts": one.execution.attempt,
         "dead since": one.dead_time,

@@ -31,7 +31,7 @@ Searched = TypeVar(
     execution_pb2.ListDeadLettersResponse,
     execution_pb2.ListFailureGroupsResponse,
 )
-_MAX_HANDLERS = 10
+_MAX_NAMED = 10
 
 
 class SearchCalls(ClientPart):
@@ -52,6 +52,8 @@ class SearchCalls(ClientPart):
         order: JobOrder = JobOrder.OLDEST,
         recent_runs: int = 0,
         on_progress: OnProgress | None = None,
+        recurring: bool = False,
+        search_steps: bool = False,
     ) -> AsyncIterator[Job]:
         """The jobs that match all given filters; see JobFilter. Pages are fetched as they are consumed.
 
@@ -65,6 +67,8 @@ class SearchCalls(ClientPart):
             queue=queue,
             name_contains=name_contains,
             last_outcome=last_outcome,
+            recurring=recurring,
+            search_steps=search_steps,
         )
         request = build(
             job_pb2.ListJobsRequest,
@@ -184,5 +188,6 @@ def _sum(newer: FailureGroup, older: FailureGroup) -> FailureGroup:
         dead_letters=newer.dead_letters + older.dead_letters,
         first_time=min(newer.first_time, older.first_time),
         last_time=max(newer.last_time, older.last_time),
-        handlers=tuple(dict.fromkeys(newer.handlers + older.handlers))[:_MAX_HANDLERS],
+        handlers=tuple(dict.fromkeys(newer.handlers + older.handlers))[:_MAX_NAMED],
+        steps=tuple(dict.fromkeys(newer.steps + older.steps))[:_MAX_NAMED],
     )

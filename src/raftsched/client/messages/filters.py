@@ -22,6 +22,8 @@ class _SharedFilter(TypedDict, total=False):
     labels: Mapping[str, str] | None
     # A part of the job's name, in upper or lower case.
     name_contains: str
+    # `name_contains` also looks at "workflow / step" of workflows' steps.
+    search_steps: bool
 
 
 class JobFilter(_SharedFilter, total=False):
@@ -32,6 +34,8 @@ class JobFilter(_SharedFilter, total=False):
     state: JobState | None
     # The state of the job's newest execution, or several to choose from.
     last_outcome: States | None
+    # Only jobs with a cron or an interval, and jobs that follow them.
+    recurring: bool
 
 
 class FailureConditions(_SharedFilter, total=False):

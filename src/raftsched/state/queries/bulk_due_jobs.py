@@ -40,7 +40,7 @@ def newest_first(view: View, action: bulk_pb2.BulkAction, newest_job: int) -> It
     """The jobs that still wait, or have fired since the count. A position is the newest job still to be looked at."""
     wanted, due = action.executions, action.due_jobs
     due_ms, alike = due.due_time.ToMilliseconds(), job_pb2.JobFilter(labels=wanted.labels)
-    for field in ("namespace", "queue", "handler", "name_contains"):
+    for field in ("namespace", "queue", "handler", "name_contains", "search_steps"):
         setattr(alike, field, getattr(wanted, field))
     named = ExecutionMatcher(view, wanted).jobs
     for position, cost, found in jobs.by_id(view, alike, min(newest_job, due.last_job_id) + 1, newest_first=True):

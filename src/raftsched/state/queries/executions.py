@@ -9,6 +9,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.failures import failure_of
 from raftsched.state.queries.jobs import get_profile
 from raftsched.state.queries.pages import Page
+from raftsched.state.queries.step_names import StepName, step_name
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions import attempt_rows, shared_attempts
@@ -36,6 +37,7 @@ class ExecutionRecord:
     profile: command_pb2.Profile
     failure: FailureGroup | None
     change_ms: int
+    step: StepName | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,6 +129,7 @@ def execution_record(view: View, execution: int, execution_row: bytes, workers: 
         profile=get_profile(view, execution_row[rows.EXECUTION_PROFILE]),
         failure=failure_of(view, execution, execution_row),
         change_ms=change_ms(execution_row),
+        step=step_name(view, row.job),
     )
 
 

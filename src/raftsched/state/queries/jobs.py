@@ -6,6 +6,7 @@ from functools import lru_cache
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import StoreCorrupt, UnknownName
 from raftsched.model.transitions import ExecutionState
+from raftsched.state.queries.step_names import StepName, step_name
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions.table import ExecutionReader
@@ -13,7 +14,7 @@ from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs import names as job_names
 from raftsched.store.jobs.declarations import draining
 from raftsched.store.jobs.etag import etag_of
-from raftsched.store.jobs.graph_rows import Wait
+from raftsched.store.jobs.graph_rows import WAIT_RECURRING, Wait
 from raftsched.store.meta import sweep_rows
 from raftsched.v1 import apply_pb2, job_pb2
 
@@ -45,6 +46,7 @@ class JobRecord:
     # The job's approximate size in an answer.
     size_bytes: int = 0
     last_execution_row: bytes | None = None
+    step: StepName | None = None
 
     @property
     def waits(self) -> bool:
@@ -94,6 +96,14 @@ def derived_state(view: View, job_row: bytes) -> int:
     return _STATE_OF_FIRED.get(status, job_pb2.JOB_STATE_ACTIVE)
 
 
+def is_recurring(view: View, job_key: bytes, job_row: bytes) -> bool:
+    """Whether the job has a cron or an interval, or follows a job that has one."""
+    if job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE:
+        return True
+    wait = view.get(view.tables.waits, job_key)
+    return wait is not None and bool(wait[WAIT_RECURRING])
+
+
 def get_profile(view: View, profile: bytes) -> command_pb2.Profile:
     """The profile with this key. Shared between callers: not to be changed."""
     return _decoded_profile(_profile_row(view, profile)[rows.PROFILE.size :])
@@ -132,6 +142,7 @@ def job_record(view: View, job: int, job_row: bytes) -> JobRecord:
         note,
         wait,
         keys.unpack_id(workflow) if workflow is not None else 0,
+        step=step_name(view, job) if workflow is not None else None,
         last_execution_row=last_execution_row(view, job_row),
         etag=etag_of(job_row, payload, schedule.every_ms if schedule is not None else 0),
         size_bytes=len(job_row) + len(payload) + shared_bytes + (len(wait.upstreams) if wait is not None else 0),

@@ -2,10 +2,11 @@
 
 from typing import NamedTuple
 
+from raftsched.model.phrases import step_title
 from raftsched.store import keys
-from raftsched.store.environment import Reader
+from raftsched.store.environment import Reader, View
 from raftsched.store.jobs import declared_keys
-from raftsched.store.jobs.declarations import get_declaration
+from raftsched.store.jobs.declarations import get_declaration, workflow_size
 
 
 class StepName(NamedTuple):
@@ -17,8 +18,7 @@ class StepName(NamedTuple):
 
     @property
     def title(self) -> str:
-        """Both names, as in "daily-import / prices" or "workflow 12 / prices"."""
-        return f"{self.workflow_name or f'workflow {self.workflow}'} / {self.step}"
+        return step_title(*self)
 
 
 def step_name(reader: Reader, job: int) -> StepName | None:
@@ -32,3 +32,14 @@ def step_name(reader: Reader, job: int) -> StepName | None:
         return None
     named = get_declaration(reader, declared_keys.workflow_name(workflow))
     return StepName(workflow, named.name if named is not None else "", step.decode())
+
+
+def jobs_between_workflows(view: View, job: int) -> range:
+    """Ids of jobs that are no steps, from the end of the last workflow that begins up to `job` to the next workflow."""
+    cursor = view.cursor(view.tables.workflows)
+    has_next = cursor.set_range(keys.pack_id(job + 1))
+    end = keys.unpack_id(cursor.key()[: keys.ID_BYTES]) if has_next else keys.MAX_ID
+    if not (cursor.prev() if has_next else cursor.last()):
+        return range(end)
+    workflow = keys.unpack_id(cursor.key()[: keys.ID_BYTES])
+    return range(workflow + (workflow_size(view, workflow) or 0), end)

@@ -20,7 +20,7 @@ def by_id(view: View, wanted: job_pb2.JobFilter, after_id: int, *, newest_first:
     """Starts beyond `after_id`: 0 for all jobs, or MAX_ID with `newest_first`."""
     matcher = JobMatcher(view, wanted)
     for job_key, job_row in rows_beyond(view.cursor(view.tables.jobs), keys.pack_id(after_id), backwards=newest_first):
-        if matcher.matches(job_row):
+        if matcher.matches(job_key, job_row):
             job = keys.unpack_id(job_key)
             yield Step(job + 1 if newest_first else job - 1, matcher.take_cost(), (job, job_row))
         elif matcher.cost >= STEP_COST:
@@ -50,8 +50,9 @@ def due_span_ms(view: View) -> tuple[int, int]:
 def _waiting(view: View, matcher: JobMatcher, after: tuple[int, int]) -> Iterator[Step[tuple[int, int]]]:
     for due_ms, job in merge(*(_due_in(view, shard, after) for shard in range(keys.SHARDS))):
         matcher.cost += LOOKUP_COST
-        job_row = view.get(view.tables.jobs, keys.pack_id(job))
-        if job_row is not None and matcher.matches(job_row):
+        job_key = keys.pack_id(job)
+        job_row = view.get(view.tables.jobs, job_key)
+        if job_row is not None and matcher.matches(job_key, job_row):
             yield Step((due_ms, job - 1), matcher.take_cost(), (job, job_row))
         elif matcher.cost >= STEP_COST:
             yield Step((due_ms, job), matcher.take_cost())

@@ -4,7 +4,8 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.failures import error_of, failure_of
-from raftsched.state.queries.jobs import derived_state, get_profile, jobs_of_name, last_execution_row
+from raftsched.state.queries.jobs import derived_state, get_profile, is_recurring, jobs_of_name, last_execution_row
+from raftsched.state.queries.step_names import jobs_between_workflows, step_name
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions import columns as execution_columns
@@ -35,6 +36,9 @@ class _Matcher:
         self._names = {field: name for field in ("namespace", "queue", "handler") if (name := getattr(wanted, field))}
         self._profiles: dict[bytes, bool] = {}
         self._name_part = _folded(wanted.name_contains)
+        self._step_part = _tight(self._name_part) if wanted.search_steps else ""
+        # Most jobs are no steps, and their neighbours are ruled out without a lookup.
+        self._no_steps = range(0)
         self._labels = dict(wanted.labels)
         self._packed_labels = [rows.pack_job_tail("", [pair]) for pair in self._labels.items()]
         self._needs_tail = bool(self._name_part or self._labels)
@@ -52,17 +56,26 @@ class _Matcher:
             self._profiles[profile] = known
         return known
 
-    def _tail_matches(self, job_row: bytes) -> bool:
+    def _tail_matches(self, job_key: bytes, job_row: bytes) -> bool:
         """Checks the name and the labels."""
         for packed in self._packed_labels:
             if packed not in job_row:
                 return False
-        if self._name_part and self._name_part not in _folded(rows.job_name(job_row)):
+        is_misnamed = self._name_part and self._name_part not in _folded(rows.job_name(job_row))
+        if is_misnamed and not (self._step_part and self._step_matches(keys.unpack_id(job_key))):
             return False
         if not self._labels:
             return True
         self.cost += LOOKUP_COST
         return self._labels.items() <= rows.JobRow.unpack(job_row).labels.items()
+
+    def _step_matches(self, job: int) -> bool:
+        if job in self._no_steps:
+            return False
+        self.cost += 2 * DECODE_COST
+        if (step := step_name(self._view, job)) is None:
+            self._no_steps = jobs_between_workflows(self._view, job)
+        return step is not None and self._step_part in _tight(_folded(step.title))
 
 
 class JobMatcher(_Matcher):
@@ -70,15 +83,21 @@ class JobMatcher(_Matcher):
         super().__init__(view, wanted)
         self._state = wanted.state
         self._last_outcomes = frozenset(wanted.last_outcomes)
+        self._only_recurring = wanted.recurring
 
-    def matches(self, job_row: bytes) -> bool:
+    def matches(self, job_key: bytes, job_row: bytes) -> bool:
         self.cost += 1
         return (
-            (not self._needs_tail or self._tail_matches(job_row))
+            (not self._needs_tail or self._tail_matches(job_key, job_row))
             and (not self._names or self._profile_matches(job_row[rows.JOB_PROFILE]))
+            and (not self._only_recurring or self._recurs(job_key, job_row))
             and (not self._state or self._state_matches(job_row))
             and (not self._last_outcomes or self._outcome_matches(job_row))
         )
+
+    def _recurs(self, job_key: bytes, job_row: bytes) -> bool:
+        self.cost += LOOKUP_COST
+        return is_recurring(self._view, job_key, job_row)
 
     def _state_matches(self, job_row: bytes) -> bool:
         if job_row[rows.JOB_STATE] == rows.JOB_FIRED:
@@ -149,7 +168,7 @@ class ExecutionMatcher(_Matcher):
     def _job_matches(self, job_key: bytes) -> bool:
         self.cost += LOOKUP_COST
         job_row = self._view.get(self._view.tables.jobs, job_key)
-        return job_row is not None and self._tail_matches(job_row)
+        return job_row is not None and self._tail_matches(job_key, job_row)
 
     def _error_matches(self, execution: int, execution_row: bytes) -> bool:
         if self._error_part:
@@ -171,6 +190,11 @@ class ExecutionMatcher(_Matcher):
 
 def _folded(text: str) -> str:
     return text.lower() if text.isascii() else text.translate(_FOLDED)
+
+
+def _tight(text: str) -> str:
+    """People type "import / prices" with and without the spaces."""
+    return text.replace(" /", "/").replace("/ ", "/")
 
 
 def _bound_ms(bound: Timestamp) -> int:
