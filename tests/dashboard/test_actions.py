@@ -77,7 +77,7 @@ def test_a_job_is_run_paused_backfilled_and_deleted(visitor: Visitor, shop: Shop
     visitor.fill("Reason", "stocktaking")
     visitor.confirm("Pause")
     assert shop.get(f"jobs/{job}")["pause_note"] == "stocktaking"
-    visitor.sees("dashboard (unverified)", "stocktaking", within=visitor.card("Changes"))
+    visitor.sees("dashboard (stated)", "stocktaking", within=visitor.card("Changes"))
     visitor.sees("Paused", within=visitor.heading)
     visitor.press("Resume")
     visitor.sees("Scheduled", within=visitor.heading)
@@ -218,17 +218,17 @@ def test_the_finder_steps_through_matching_nodes(visitor: Visitor, shop: Shop, n
     shop.workflow(name, {"fetch": [], **{f"shard-{number}": ["fetch"] for number in range(30, 0, -1)}})
     visitor.open(shop.url, f"workflows/{name}")
     graph = visitor.card("Graph")
-    finder = graph.get_by_label("Find a node")
+    finder = graph.get_by_label("Find a step")
     finder.fill("SHARD-3")
     for node, position in (("shard-3", 1), ("shard-30", 2), ("shard-3", 1)):
         expect(graph.get_by_role("status")).to_have_text(f"{position} of 2")
         graph.evaluate("card => card.scrollIntoView()")
         expect(graph.get_by_role("option", name=f"{node}:", selected=True)).to_be_in_viewport()
         finder.press("Enter")
-    visitor.card("Node shard-30").get_by_role("link", name="fetch").click()
-    expect(visitor.card("Node fetch")).to_be_visible()
+    visitor.card("Step shard-30").get_by_role("link", name="fetch").click()
+    expect(visitor.card("Step fetch")).to_be_visible()
     finder.fill("no such node")
-    visitor.sees("0 nodes found", within=graph)
+    visitor.sees("0 steps found", within=graph)
     visitor.inspect()
 
 
@@ -243,11 +243,11 @@ def test_a_workflow_is_run_paused_and_cancelled(visitor: Visitor, shop: Shop, na
     visitor.main.get_by_role("option", name="store: Succeeded").click()
     node = next(node for node in shop.get(f"workflows/{name}/run")["nodes"] if node["name"] == "store")
     newer, older = shop.get(f"jobs/{node['job_id']}/executions")["items"]
-    visitor.sees(f"Run {newer['execution_id']}", within=visitor.card("Node store"))
+    visitor.sees(f"Run {newer['execution_id']}", within=visitor.card("Step store"))
     visitor.press("Fit to screen")
     visitor.sees("Actual size")
     succeeded.first.click()
-    visitor.sees(f"Run {older['execution_id']}", within=visitor.card("Node store"))
+    visitor.sees(f"Run {older['execution_id']}", within=visitor.card("Step store"))
 
     visitor.press("Pause")
     visitor.confirm("Pause")

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from playwright.sync_api import Browser, Page
 
+from raftsched.model.durations import format_duration
 from tests.dashboard.shop import Shop
 from tests.waiting import DEADLINE_S
 
@@ -87,3 +88,17 @@ def test_any_reordering_keeps_the_focused_element(page: Page) -> None:
         return orders.map((order) => (draw(order), document.activeElement.textContent === "a" && list.textContent));
     }"""
     assert page.evaluate(script, orders) == orders
+
+
+def test_each_thing_has_one_word_and_one_format(call: Call) -> None:
+    assert [call("lib/format", "rate", per_s) for per_s in (0, 7 / 60, 1_234.5)] == ["0/s", "0.12/s", "1,235/s"]
+    assert call("lib/time", "duration", 124_000) == format_duration(124_000)
+    own = "of job 1 (execution 2) failed: execution 4 is lost"
+    assert call("lib/format", "inRunWords", f"Execution 3 {own}") == f"Run 3 {own}"
+    assert call("lib/format", "inRunWords", "The backlog of 12 executions waits.") == "The backlog of 12 runs waits."
+    group = {
+        "error_class": "a.b.PermanentError",
+        "example": {"error": "a.b.PermanentError: gateway answered 502\n in f"},
+    }
+    assert call("ui/names", "className", group["error_class"]) == "PermanentError"
+    assert call("ui/names", "latestMessage", group) == "gateway answered 502"

@@ -13,10 +13,10 @@ pytestmark = pytest.mark.cluster
 
 VIEWS = {
     "": ["No worker serves the queue exports", "dead letters.", "with a peak of", "ConnectionRefusedError", "worker-1"],
-    "failures": ["the mail relay turned away message *", "5 dead letters"],
+    "failures": ["the mail relay turned away message 70416", "5 dead letters"],
     "alerts": ["tax-export", "stuck-exports"],
     "jobs?handler=billing.invoice": ["nightly-invoices", "Daily at 02:30, with exceptions"],
-    "jobs/nightly-invoices": ["Your time (Asia/Tokyo)", "Clock change", "deploy (unverified)", "wholesale", "priority"],
+    "jobs/nightly-invoices": ["Your time (Asia/Tokyo)", "Clock change", "deploy (stated)", "wholesale", "priority"],
     "runs?status=dead_letter&q=receipt": ["receipt-70412", "turned away message 70412"],
     "workflows": ["warehouse", "1 failed"],
     "workflows/warehouse": ["Upstream failed", "column return_reason is missing"],
@@ -50,7 +50,7 @@ def test_the_overview_leads_to_the_failing_step(visitor: Visitor, shop: Shop) ->
 def test_a_job_shows_the_settings_that_the_node_lists(visitor: Visitor, shop: Shop, name: str) -> None:
     shop.job(name, run_at=from_now(days=9), tenant="20s", run_timeout="420s")
     visitor.open(shop.url, f"jobs/{name}")
-    visitor.sees("Run timeout", "7 min", "Tenant", "20s", within=visitor.card("Settings"))
+    visitor.sees("Run timeout", "7m", "Tenant", "20s", within=visitor.card("Settings"))
 
 
 def test_a_job_says_why_it_did_not_run(visitor: Visitor, shop: Shop, name: str) -> None:
@@ -93,7 +93,7 @@ def test_the_keyboard_reaches_search_ribbon_and_graph(visitor: Visitor, shop: Sh
     nodes = visitor.main.get_by_role("option")
     nodes.first.focus()
     keys.press("End")
-    visitor.sees("forecast", "refund-rate", within=visitor.card("Node publish"))
+    visitor.sees("forecast", "refund-rate", within=visitor.card("Step publish"))
 
     keys.type("/NIGHTLY-inv")
     expect(visitor.row("")).to_have_count(1)
@@ -132,5 +132,5 @@ def test_the_overview_estimates_the_end_of_a_backlog(visitor: Visitor, shop: Sho
     shop.call("PUT", "limits/QUEUE/images", rate_per_s=5)
     shop.call("POST", "jobs:batch-create", jobs=[{"handler": "images.resize", "queue": "images", "delay": "0s"}] * 900)
     visitor.open(shop.url)
-    visitor.sees(re.compile(r"Draining at \d+/\w+, empty in about \d"), within=visitor.card("Backlog"))
+    visitor.sees(re.compile(r"Draining at [\d.]+/s, empty in about \d"), within=visitor.card("Backlog"))
     shop.call("POST", "bulk-actions", kind="DELETE_JOBS", jobs={"queue": "images"})

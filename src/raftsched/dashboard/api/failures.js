@@ -11,6 +11,12 @@ export function mergedGroups(parts) {
       count: sum(same, ({ count }) => count),
       dead_letters: sum(same, ({ dead_letters }) => dead_letters),
       first_time: iso(Math.min(...same.map(({ first_time }) => ms(first_time ?? 0)))),
+      steps: [
+        ...Map.groupBy(
+          same.flatMap(({ steps }) => steps),
+          (one) => `${one.workflow_id} ${one.step}`,
+        ).values(),
+      ].map(([newest]) => newest),
       handlers: [...new Set(same.flatMap(({ handlers }) => handlers))],
     }))
     .sort((one, other) => other.count - one.count);

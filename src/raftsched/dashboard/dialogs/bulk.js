@@ -85,6 +85,7 @@ function conditions({ jobs, executions }) {
 
 /** @param {unknown} value */
 function shown(value) {
+  if (value === true) return "Yes";
   if (Array.isArray(value)) return value.map(words).join(" or ");
   return value instanceof Object
     ? Object.entries(value)

@@ -5,8 +5,12 @@ import { action } from "../ui/action.js";
 import { ask } from "../ui/dialog.js";
 
 /** @param {string} verb @param {string} subject @param {string} effect @param {() => Promise<unknown>} submit */
-export function finalAction(verb, subject, effect, submit) {
+export function finalQuestion(verb, subject, effect, submit) {
   const body = () => h("p", {}, `${effect} This cannot be undone.`);
-  const question = { title: `${verb} ${subject}?`, verb: `Yes, ${verb.toLowerCase()}`, final: true, body, submit };
-  return action(verb, () => ask(question), { look: "bad", about: subject });
+  return { title: `${verb} ${subject}?`, verb: `Yes, ${verb.toLowerCase()}`, final: true, body, submit };
+}
+
+/** @param {string} verb @param {string} subject @param {string} effect @param {() => Promise<unknown>} submit */
+export function finalAction(verb, subject, effect, submit) {
+  return action(verb, () => ask(finalQuestion(verb, subject, effect, submit)), { look: "bad", about: subject });
 }

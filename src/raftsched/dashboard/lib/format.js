@@ -14,8 +14,19 @@ export const plural = (value, noun) => `${count(value)} ${noun}${value === 1 ? "
 
 /** @param {number} perSecond */
 export function rate(perSecond) {
-  return perSecond > 0 && perSecond < 1 ? `${Math.ceil(perSecond * 60)}/min` : `${count(Math.round(perSecond))}/s`;
+  return `${perSecond < 1 ? Number(perSecond.toPrecision(2)) : count(Math.round(perSecond))}/s`;
 }
+
+// Code, names in brackets, quoted notes and the error after a colon are users' texts.
+const EXECUTION_WORD =
+  /`[^`]*`|\([^)]*\)|".*"|: .*|(?<![\w./-])(?:[Ee]xecution(?= \d)|(?<=\d |such |the )execution(?=s?(?:[ ,]|\.?$)))/gs;
+
+/**
+ * Says "run" where a node's sentence says "execution".
+ * @param {string} text
+ */
+export const inRunWords = (text) =>
+  text.replace(EXECUTION_WORD, (found) => ({ Execution: "Run", execution: "run" })[found] ?? found);
 
 /** @param {string} text */
 export const capitalized = (text) => text.charAt(0).toUpperCase() + text.slice(1);

@@ -13,7 +13,7 @@ export const SYSTEM_ZONE = new Intl.DateTimeFormat().resolvedOptions().timeZone?
 const UNITS = [
   ["d", DAY_MS],
   ["h", HOUR_MS],
-  ["min", MINUTE_MS],
+  ["m", MINUTE_MS],
   ["s", 1000],
 ];
 /** @type {Map<string, Intl.DateTimeFormat>} */
@@ -88,18 +88,21 @@ export function day(instant, zone = readerZone()) {
 /** @param {Instant} instant */
 export const moment = (instant, zone = readerZone()) => `${day(instant, zone)}, ${clock(instant, zone)}`;
 
-/** @param {number} lengthMs @param {number} units the number of units to show, from the largest */
+/**
+ * Writes "2m4s", like the nodes' sentences and the command line.
+ * @param {number} lengthMs @param {number} units the number of units to show, from the largest
+ */
 export function duration(lengthMs, units = 2) {
-  if (lengthMs < 1) return "< 1 ms";
-  if (lengthMs < 1000) return `${Math.round(lengthMs)} ms`;
-  if (lengthMs < 10_000 && units > 1) return `${Math.round(lengthMs / 100) / 10} s`;
+  if (lengthMs < 1) return "<1ms";
+  if (lengthMs < 1000) return `${Math.round(lengthMs)}ms`;
+  if (lengthMs < 10_000 && units > 1) return `${Math.round(lengthMs / 100) / 10}s`;
   const parts = [];
   let left = lengthMs;
   for (const [name, size] of UNITS.filter(([, size]) => size <= lengthMs).slice(0, units)) {
-    if (left >= size) parts.push(`${Math.floor(left / size)} ${name}`);
+    if (left >= size) parts.push(`${Math.floor(left / size)}${name}`);
     left %= size;
   }
-  return parts.join(" ");
+  return parts.join("");
 }
 
 /** @param {Instant} instant */

@@ -10,6 +10,7 @@ import { bulkProgress } from "../panels/bulk-actions.js";
 import { chip, exact, filters, period, search, since } from "../ui/filters.js";
 import { empty, heading, link, notice, sheet } from "../ui/layout.js";
 import { age, loaded } from "../ui/loaded.js";
+import { className, graphLink, latestMessage, stepName } from "../ui/names.js";
 import { ago } from "../ui/times.js";
 
 const SHOWN_GROUPS = 100;
@@ -49,11 +50,21 @@ export function failuresPage() {
 }
 
 /** @param {Api.FailureGroup} group @param {import("../dialogs/bulk.js").Selection} selection */
-function groupCard(
-  { id, error_class, pattern, count: total, dead_letters, first_time, last_time, handlers, example },
-  selection,
-) {
-  const title = error_class || "Error";
+function groupCard(group, selection) {
+  const {
+    id,
+    error_class,
+    pattern,
+    count: total,
+    dead_letters,
+    first_time,
+    last_time,
+    handlers,
+    steps,
+    example,
+  } = group;
+  const title = className(error_class);
+  const message = latestMessage(group);
   const about = `${title}: ${pattern}`;
   return h(
     "article.card",
@@ -64,7 +75,7 @@ function groupCard(
       h(
         "div.row",
         {},
-        h("h2", {}, title),
+        h("h2", { title: error_class }, title),
         dead_letters > 0 && h("span.badge.bad", {}, plural(dead_letters, "dead letter")),
         total > dead_letters && h("span.badge.warn", {}, `${count(total - dead_letters)} retrying`),
       ),
@@ -77,11 +88,25 @@ function groupCard(
         ],
       ),
     ),
-    pattern && h("pre", {}, pattern),
+    message && h("pre", {}, message),
+    total > 1 && pattern !== message && h("p.detail", {}, `The latest of ${count(total)} like “${pattern}”`),
+    steps.length > 0 &&
+      h(
+        "div.row.links",
+        {},
+        steps.map((step) => graphLink(step, stepName(step))),
+      ),
     h(
       "div.row.spread",
       {},
-      h("span.muted", {}, `In ${handlers.join(", ")} · first `, ago(first_time), ", latest ", ago(last_time)),
+      h(
+        "span.muted",
+        {},
+        `${handlers.length > 1 ? "Handlers" : "Handler"} ${handlers.join(", ")} · first `,
+        ago(first_time),
+        ", latest ",
+        ago(last_time),
+      ),
       h(
         "div.row.links",
         {},

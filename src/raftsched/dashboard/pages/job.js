@@ -3,7 +3,7 @@
 import { change } from "../api/change.js";
 import { read } from "../api/readings.js";
 import { askEdit } from "../dialogs/edit-job.js";
-import { finalAction } from "../dialogs/final.js";
+import { endJob } from "../dialogs/end-job.js";
 import { askPause } from "../dialogs/pause.js";
 import { askTrigger } from "../dialogs/trigger.js";
 import { go, route } from "../lib/route.js";
@@ -18,7 +18,7 @@ import { action } from "../ui/action.js";
 import { dataCard, dataOf } from "../ui/data.js";
 import { card, columns, empty, heading, link } from "../ui/layout.js";
 import { loaded, loadedPage } from "../ui/loaded.js";
-import { jobName, scheduleName } from "../ui/names.js";
+import { graphLink, jobName, scheduleName } from "../ui/names.js";
 import { badge } from "../ui/status.js";
 import { tell } from "../ui/toast.js";
 
@@ -40,7 +40,7 @@ export function jobPage(id) {
       heading(jobName(job), {
         parent: link("Jobs", "jobs"),
         badge: badge(job.status),
-        detail: [scheduleName(job), job.cron && ` · ${job.cron.time_zone}`],
+        detail: [scheduleName(job), job.cron && ` · ${job.cron.time_zone}`, job.step && [" · ", graphLink(job)]],
         actions: actions(job),
       }),
       explainJob(job_id),
@@ -76,10 +76,10 @@ function actions(job) {
       : isOpen && action("Pause", pause),
     isOpen && action("Edit", () => askEdit(job)),
     (isOpen || status === "ACTIVE") &&
-      finalAction("Cancel", name, "The job never runs again, and its history stays.", () =>
+      endJob("Cancel", job, "The job never runs again, and its history stays.", () =>
         change("DELETE /api/jobs/{job_id}", { job_id }),
       ),
-    finalAction("Delete", name, "The job and its history are removed.", async () => {
+    endJob("Delete", job, "The job and its history are removed.", async () => {
       await change("POST /api/jobs/{job_id}:delete", { job_id });
       tell(`Deleted ${name}.`);
       go("jobs");

@@ -8,13 +8,14 @@ import { bulkAction } from "../dialogs/bulk.js";
 import { h } from "../lib/dom.js";
 import { count } from "../lib/format.js";
 import { href, route } from "../lib/route.js";
+import { isPhone } from "../lib/screen.js";
 import { bulkProgress } from "../panels/bulk-actions.js";
-import { chip, chosen, exact, filter, filters, search } from "../ui/filters.js";
+import { byName, chip, chosen, exact, filter, filters, search } from "../ui/filters.js";
 import { empty, heading, link, NOTHING, prose, sheet } from "../ui/layout.js";
 import { PAGE_SIZE, paged } from "../ui/loaded.js";
-import { inNamespace, jobName, scheduleName } from "../ui/names.js";
+import { graphLink, inNamespace, jobName, scheduleName } from "../ui/names.js";
 import { badge, runStatus } from "../ui/status.js";
-import { table, twoLines } from "../ui/table.js";
+import { briefTable, table, twoLines } from "../ui/table.js";
 import { ago } from "../ui/times.js";
 
 const STATUSES = {
@@ -35,6 +36,7 @@ const OUTCOMES = {
   FAILED: "Last run is retrying",
   SUCCEEDED: "Last run succeeded",
 };
+const JOB_KINDS = { "": "Any schedule", recurring: "Recurring only" };
 const ORDERS = { "": "Oldest first", NEWEST: "Newest first", NEXT_RUN: "Next run first" };
 
 export const NO_JOBS = empty(
@@ -46,7 +48,8 @@ export function jobsPage() {
   const { q, namespace, handler, queue, label, cursor } = route().query;
   const outcome = chosen("outcome", OUTCOMES);
   const where = {
-    name_contains: q?.trim() || undefined,
+    ...byName(),
+    recurring: chosen("kind", JOB_KINDS) && true,
     namespace,
     handler,
     queue,
@@ -80,7 +83,8 @@ export function jobsPage() {
         ],
     }),
     filters(
-      search("Search by name or id"),
+      search("Search by name, workflow, step or id"),
+      filter("Schedule", "kind", { choices: JOB_KINDS }),
       filter("Status", "status", { choices: STATUSES }),
       filter("Last run", "outcome", { choices: OUTCOMES }),
       exact("handler"),
@@ -95,25 +99,44 @@ export function jobsPage() {
   ];
 }
 
+/**
+ * Tells whether a job's status adds nothing to its last and next run.
+ * @param {Api.Job} job
+ */
+const hasPlainStatus = ({ status }) => ["SCHEDULED", "ACTIVE", "SUCCEEDED", "DEAD_LETTER"].includes(status ?? "");
+
 /** @param {Api.Job[]} jobs */
 function jobTable(jobs) {
+  if (isPhone())
+    return briefTable(
+      jobs,
+      ({ job_id }) => job_id,
+      (job) => ({
+        name: link(jobName(job), `jobs/${job.job_id}`),
+        status: badge(
+          job.last_run && hasPlainStatus(job)
+            ? runStatus({ status: job.last_run.outcome, attempt: job.last_run.attempt })
+            : job.status,
+        ),
+        detail: [job.namespace !== "default" && `${job.namespace} · `, scheduleName(job)],
+        time: job.next_run_at
+          ? ago(job.next_run_at)
+          : job.last_run && ago(job.last_run.end_time ?? job.last_run.scheduled_for),
+      }),
+    );
   return table(jobs, ({ job_id }) => job_id, [
     [
       "Job",
       (job) =>
-        twoLines(
-          link(jobName(job), `jobs/${job.job_id}`),
-          inNamespace(job.namespace, job.name ? job.handler : `in ${job.queue}`),
-        ),
+        twoLines(link(jobName(job), `jobs/${job.job_id}`), [
+          inNamespace(job.namespace, job.name || job.step ? job.handler : `in ${job.queue}`),
+          job.step && [" · ", graphLink(job)],
+        ]),
     ],
     ["Schedule", (job) => twoLines(scheduleName(job), job.cron?.time_zone)],
     ["Recent", ({ recent_runs }) => smallRibbon(recent_runs)],
     ["Last run", ({ last_run }) => (last_run ? lastRun(last_run) : NOTHING)],
-    [
-      "Next run",
-      ({ status, next_run_at }) =>
-        ["SCHEDULED", "ACTIVE", "SUCCEEDED", "DEAD_LETTER"].includes(status ?? "") ? ago(next_run_at) : badge(status),
-    ],
+    ["Next run", (job) => (hasPlainStatus(job) ? ago(job.next_run_at) : badge(job.status))],
   ]);
 }
 

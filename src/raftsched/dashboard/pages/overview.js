@@ -12,6 +12,7 @@ import { loadAhead } from "../panels/load-ahead.js";
 import { queueTable } from "../panels/queue-table.js";
 import { card, empty, heading, link, sheet } from "../ui/layout.js";
 import { loaded } from "../ui/loaded.js";
+import { className, latestMessage, runName } from "../ui/names.js";
 import { table, twoLines } from "../ui/table.js";
 import { ago } from "../ui/times.js";
 import { NO_JOBS } from "./jobs.js";
@@ -101,8 +102,11 @@ function failing() {
       ? table(items.slice(0, ROWS), ({ id }) => id, [
           [
             "Cause",
-            ({ error_class, pattern, example }) =>
-              twoLines(link(error_class || "Error", `runs/${example?.execution_id}`), h("span.clamped", {}, pattern)),
+            (group) =>
+              twoLines(
+                link(className(group.error_class), `runs/${group.example?.execution_id}`),
+                h("span.clamped", {}, latestMessage(group)),
+              ),
           ],
           ["Runs", (group) => `${count(group.count)}${next_cursor ? "+" : ""}`, "number"],
           ["Latest", ({ last_time }) => ago(last_time), "number"],
@@ -117,7 +121,7 @@ function running(total) {
   return loaded(read("GET /api/executions", { statuses: ["LEASED", "RUNNING"], limit: ROWS }, RARELY), ({ items }) =>
     items.length
       ? table(items, (run) => run.execution_id, [
-          ["Run", (run) => link(run.job_name || run.handler, `runs/${run.execution_id}`)],
+          ["Run", (run) => link(runName(run), `runs/${run.execution_id}`)],
           ["Worker", (run) => run.worker],
           ["Since", (run) => clock(run.start_time ?? run.lease_time ?? now()), "number"],
         ])

@@ -15,7 +15,7 @@ import { action } from "../ui/action.js";
 import { dataCard, dataOf } from "../ui/data.js";
 import { card, columns, facts, heading, link } from "../ui/layout.js";
 import { loaded, loadedPage } from "../ui/loaded.js";
-import { jobLink, queueLink, runLink } from "../ui/names.js";
+import { graphLink, jobLink, queueLink, runLink } from "../ui/names.js";
 import { badge, runStatus } from "../ui/status.js";
 import { at } from "../ui/times.js";
 import { tell } from "../ui/toast.js";
@@ -30,6 +30,7 @@ export function runPage(execution_id) {
       heading(title, {
         parent: [link("Jobs", "jobs"), "/", jobLink(run)],
         badge: badge(runStatus(run)),
+        detail: graphLink(run, "Show this tick in the graph"),
         actions: actions(run, job.data),
       }),
       explainRun(execution_id),

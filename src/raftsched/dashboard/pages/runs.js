@@ -1,4 +1,4 @@
-// The executions of all jobs, newest first.
+// The runs of all jobs, newest first.
 
 import { read } from "../api/readings.js";
 import { bulkAction } from "../dialogs/bulk.js";
@@ -6,7 +6,7 @@ import { words } from "../lib/format.js";
 import { route } from "../lib/route.js";
 import { bulkProgress } from "../panels/bulk-actions.js";
 import { runTable } from "../panels/run-table.js";
-import { chip, chosen, exact, filter, filters, period, search, since } from "../ui/filters.js";
+import { byName, chip, chosen, exact, filter, filters, period, search, since } from "../ui/filters.js";
 import { empty, heading, link, sheet } from "../ui/layout.js";
 import { PAGE_SIZE, paged } from "../ui/loaded.js";
 
@@ -26,7 +26,7 @@ export function runsPage() {
   const { q, namespace, handler, queue, cause, cursor } = route().query;
   const kind = chosen("status", STATUSES);
   const executions = {
-    name_contains: q?.trim() || undefined,
+    ...byName(),
     namespace,
     handler,
     queue,
@@ -44,7 +44,7 @@ export function runsPage() {
       actions: areUnfinished && bulkAction("Cancel all that match", "CANCEL_EXECUTIONS", { executions }),
     }),
     filters(
-      search("Search by job name or run id"),
+      search("Search by job, workflow, step or run id"),
       filter("Status", "status", { choices: CHOICES }),
       period(),
       exact("handler"),

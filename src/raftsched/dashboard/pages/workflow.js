@@ -9,6 +9,7 @@ import { askPause } from "../dialogs/pause.js";
 import { h } from "../lib/dom.js";
 import { count, plural, words } from "../lib/format.js";
 import { hrefWith, refine, route } from "../lib/route.js";
+import { isPhone } from "../lib/screen.js";
 import { moment } from "../lib/time.js";
 import { nodeFinder } from "../panels/node-finder.js";
 import { runLength } from "../panels/run-table.js";
@@ -38,10 +39,10 @@ export function workflowPage(workflow_id) {
   return loadedPage(`Workflow ${workflow_id}`, reading, ({ workflow, run, nodes }) => {
     if (!workflow) return undefined;
     const selected = nodes.find(({ name }) => name === node) ?? nodes.find(({ status }) => status === "FAILED");
-    const whole = view === "whole";
+    const whole = view ? view === "whole" : isPhone();
     const zoom = h(
       "button",
-      { onclick: () => refine({ view: whole ? "" : "whole" }) },
+      { onclick: () => refine({ view: whole ? "actual" : "whole" }) },
       whole ? "Actual size" : "Fit to screen",
     );
     return [
@@ -92,7 +93,7 @@ function cell(run, shown) {
 /** @param {Api.NodeRun} node */
 function nodeCard({ name, job_id, handler, depends_on, rule, status, execution, skip_reason }) {
   return card(
-    `Node ${name}`,
+    `Step ${name}`,
     badge(status),
     facts({
       Error: execution?.error && code(errorLine(execution.error)),
@@ -121,14 +122,14 @@ function actions(workflow) {
   const mayGoOn = status === "COMPLETED" && workflow.last_run?.counts?.some((one) => one.status === "UPSTREAM_FAILED");
   const isOpen = mayGoOn || (status !== "COMPLETED" && status !== "CANCELLED");
   const pause = () =>
-    askPause(name, "No further node fires. Runs under way go on.", (note) =>
+    askPause(name, "No further step fires. Runs under way go on.", (note) =>
       change("POST /api/workflows/{workflow_id}:pause", { workflow_id, note }),
     );
   const trigger = () =>
     ask({
       title: `Run ${name} now`,
       verb: "Run now",
-      body: () => h("p", {}, `This starts a run of ${plural(workflow.node_count, "node")}.`),
+      body: () => h("p", {}, `This starts a run of ${plural(workflow.node_count, "step")}.`),
       submit: async () => {
         await change("POST /api/workflows/{workflow_id}:trigger", { workflow_id });
         refine({ tick: undefined });
@@ -140,7 +141,7 @@ function actions(workflow) {
       ? action("Resume", () => change("POST /api/workflows/{workflow_id}:resume", { workflow_id }))
       : isOpen && action("Pause", pause),
     isOpen &&
-      finalAction("Cancel", name, "Every node and its unfinished runs are cancelled.", () =>
+      finalAction("Cancel", name, "Every step and its unfinished runs are cancelled.", () =>
         change("DELETE /api/workflows/{workflow_id}", { workflow_id }),
       ),
   ];

@@ -3,12 +3,13 @@
 import { read } from "../api/readings.js";
 import { plural } from "../lib/format.js";
 import { route } from "../lib/route.js";
+import { isPhone } from "../lib/screen.js";
 import { exact, filters, search } from "../ui/filters.js";
 import { empty, heading, link, NOTHING, prose, sheet } from "../ui/layout.js";
 import { PAGE_SIZE, paged } from "../ui/loaded.js";
 import { inNamespace, scheduleName, workflowName } from "../ui/names.js";
 import { badge } from "../ui/status.js";
-import { table, twoLines } from "../ui/table.js";
+import { briefTable, table, twoLines } from "../ui/table.js";
 import { ago } from "../ui/times.js";
 import { nodeCounts } from "./workflow.js";
 
@@ -24,24 +25,42 @@ export function workflowsPage() {
     filters(search("Search by name"), exact("namespace")),
     sheet(
       paged(reading, empty("No workflows found", prose("Register one with the SDK or `raftsched apply`.")), (items) =>
-        table(items, ({ id }) => id, [
-          [
-            "Workflow",
-            (one) =>
-              twoLines(
-                link(workflowName(one), `workflows/${one.id}`),
-                inNamespace(one.namespace, plural(one.node_count, "node")),
-              ),
-          ],
-          ["Status", ({ status }) => badge(status)],
-          ["Schedule", (one) => twoLines(scheduleName(one), one.cron?.time_zone)],
-          [
-            "Last run",
-            ({ last_run }) => (last_run ? twoLines(badge(last_run.status), nodeCounts(last_run)) : NOTHING),
-            "wide",
-          ],
-          ["Next run", ({ next_run_at }) => ago(next_run_at)],
-        ]),
+        isPhone()
+          ? briefTable(
+              items,
+              ({ id }) => id,
+              (one) => ({
+                name: link(workflowName(one), `workflows/${one.id}`),
+                status: badge(
+                  one.last_run && one.status !== "PAUSED" && one.status !== "CANCELLED"
+                    ? one.last_run.status
+                    : one.status,
+                ),
+                detail: inNamespace(
+                  one.namespace,
+                  one.last_run ? nodeCounts(one.last_run) : plural(one.node_count, "step"),
+                ),
+                time: one.next_run_at && ago(one.next_run_at),
+              }),
+            )
+          : table(items, ({ id }) => id, [
+              [
+                "Workflow",
+                (one) =>
+                  twoLines(
+                    link(workflowName(one), `workflows/${one.id}`),
+                    inNamespace(one.namespace, plural(one.node_count, "step")),
+                  ),
+              ],
+              ["Status", ({ status }) => badge(status)],
+              ["Schedule", (one) => twoLines(scheduleName(one), one.cron?.time_zone)],
+              [
+                "Last run",
+                ({ last_run }) => (last_run ? twoLines(badge(last_run.status), nodeCounts(last_run)) : NOTHING),
+                "wide",
+              ],
+              ["Next run", ({ next_run_at }) => ago(next_run_at)],
+            ]),
       ),
     ),
   ];

@@ -10,13 +10,13 @@ export function nodeFinder(names) {
   const found = matches(names, q);
   const position = found.indexOf(node);
   const tally =
-    position < 0 ? `${plural(found.length, "node")} found` : `${count(position + 1)} of ${count(found.length)}`;
+    position < 0 ? `${plural(found.length, "step")} found` : `${count(position + 1)} of ${count(found.length)}`;
   return [
     h("span", { role: "status" }, q.trim() && h("span.badge", { class: found.length ? "busy" : "warn" }, tally)),
     h("input", {
       type: "search",
-      "aria-label": "Find a node",
-      placeholder: "Find a node",
+      "aria-label": "Find a step",
+      placeholder: "Find a step",
       title: "Enter selects the next match",
       value: q,
       /** @param {{target: HTMLInputElement}} event */

@@ -2,12 +2,13 @@
 
 import { h } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
+import { isPhone } from "../lib/screen.js";
 import { duration, ms, now } from "../lib/time.js";
 import { link } from "../ui/layout.js";
-import { errorLine, inNamespace } from "../ui/names.js";
+import { errorLine, graphLink, inNamespace, runName } from "../ui/names.js";
 import { badge, runStatus } from "../ui/status.js";
-import { table, twoLines } from "../ui/table.js";
-import { at } from "../ui/times.js";
+import { briefTable, table, twoLines } from "../ui/table.js";
+import { ago, at } from "../ui/times.js";
 
 /** @param {Api.Execution} run */
 export function runLength({ status, lease_time, start_time, end_time }) {
@@ -25,14 +26,25 @@ export function runNote(run) {
 
 /** @param {Api.Execution[]} runs */
 export function runTable(runs) {
+  if (isPhone())
+    return briefTable(
+      runs,
+      (run) => run.execution_id,
+      (run) => ({
+        name: link(runName(run), `runs/${run.execution_id}`),
+        status: badge(runStatus(run)),
+        detail: inNamespace(run.namespace, runNote(run) || `Run ${run.execution_id}`),
+        time: ago(run.scheduled_for),
+      }),
+    );
   return table(runs, (run) => run.execution_id, [
     [
       "Run",
       (run) =>
-        twoLines(
-          link(run.job_name || run.handler, `runs/${run.execution_id}`),
+        twoLines(link(runName(run), `runs/${run.execution_id}`), [
           inNamespace(run.namespace, `Run ${run.execution_id}`),
-        ),
+          run.step && [" · ", graphLink(run)],
+        ]),
     ],
     ["Status", (run) => twoLines(badge(runStatus(run)), h("span.clamped", {}, runNote(run))), "wide"],
     ["Scheduled for", (run) => at(run.scheduled_for)],

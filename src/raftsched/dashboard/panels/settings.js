@@ -39,7 +39,7 @@ export function settings(job) {
         retry.max_attempts > 1 &&
         joined(
           words(retry.backoff ?? "EXPONENTIAL"),
-          `${span(retry.initial_backoff) || "0 s"} to ${span(retry.max_backoff)}`,
+          `${span(retry.initial_backoff) || "0s"} to ${span(retry.max_backoff)}`,
         ),
       "Never retried": retry?.non_retryable_errors.join(", "),
       "Concurrency key": job.concurrency_key && `${job.concurrency_key}, ${job.concurrency_limit} at once`,

@@ -1,5 +1,6 @@
 // Controls that narrow a list. Their values live in the address.
 
+import { status } from "../api/cluster.js";
 import { h } from "../lib/dom.js";
 import { words } from "../lib/format.js";
 import { refine, route } from "../lib/route.js";
@@ -18,6 +19,15 @@ export function filter(label, name, options = {}) {
 
 /** @param {string} label */
 export const search = (label) => filter(label, "q", { type: "search", "aria-keyshortcuts": "/" });
+
+// Below this level a bulk action cannot search steps, and a list must show the items that its buttons take.
+const STEPS_LEVEL = 3;
+
+/** Returns the conditions of a search by name, which finds workflows' steps too. */
+export function byName() {
+  const text = route().query.q?.trim();
+  return text ? { name_contains: text, search_steps: (status().data?.level ?? STEPS_LEVEL) >= STEPS_LEVEL } : {};
+}
 
 /**
  * Shows a parameter that a link has set, and lets the reader remove it.

@@ -1,6 +1,7 @@
 // The boxes that pages are made of.
 
 import { h } from "../lib/dom.js";
+import { inRunWords } from "../lib/format.js";
 import { href } from "../lib/route.js";
 import { icon } from "./icon.js";
 
@@ -73,9 +74,12 @@ export const link = (text, path, query) => h("a", { href: href(path, query) }, t
 export const code = (text) => h("code", {}, text);
 
 /**
- * Shows the `commands` in a sentence as code.
+ * Shows a node's sentence in the page's words, with its `commands` as code.
  * @param {string} text
  */
-export const prose = (text) => text.split(/`([^`]+)`/).map((part, at) => (at % 2 ? code(part) : part));
+export const prose = (text) =>
+  inRunWords(text)
+    .split(/`([^`]+)`/)
+    .map((part, at) => (at % 2 ? code(part) : part));
 
 export const NOTHING = h("span.muted", {}, "–");

@@ -1,19 +1,41 @@
 // Names and links for the things that many pages mention.
 
 import { cronWords } from "../lib/cron-words.js";
-import { plural, words } from "../lib/format.js";
+import { plural } from "../lib/format.js";
 import { duration, durationMs } from "../lib/time.js";
 import { code, link } from "./layout.js";
 
+/** @typedef {{workflow_id?: string | null, workflow_name?: string, step?: string, scheduled_for?: string | null}} Step */
+
+/**
+ * Returns "daily-import / prices", or "" outside a workflow.
+ * @param {Step} subject
+ */
+export const stepName = ({ workflow_id, workflow_name, step }) =>
+  step ? `${workflow_name || `workflow ${workflow_id}`} / ${step}` : "";
+
+/**
+ * Links to a step in its workflow's graph: at the tick of a run, or else at the newest.
+ * @param {Step} subject
+ */
+export const graphLink = ({ workflow_id, step, scheduled_for }, text = "Graph") =>
+  step && link(text, `workflows/${workflow_id}`, { tick: scheduled_for ?? undefined, node: step });
+
 /** @param {Api.Job} job */
-export const jobName = ({ name, handler, job_id }) => name || `${handler} #${job_id}`;
+export const jobName = (job) => job.name || stepName(job) || `${job.handler} #${job.job_id}`;
+
+/** @param {Api.Execution} run */
+export const runName = (run) => run.job_name || stepName(run) || run.handler;
 
 /** @param {Api.Workflow} workflow */
 export const workflowName = ({ name, first_node, id }) => name || `${first_node} #${id}`;
 
-/** @param {{job_id: string | null, job_name?: string, handler?: string}} subject */
-export const jobLink = ({ job_id, job_name, handler }) =>
-  link(job_name || `${handler || "Job"} #${job_id}`, `jobs/${job_id}`);
+/** @param {Step & {job_id: string | null, job_name?: string, handler?: string}} subject */
+export const jobLink = (subject) =>
+  link(
+    subject.job_name || stepName(subject) || `${subject.handler || "Job"} #${subject.job_id}`,
+    `jobs/${subject.job_id}`,
+  );
 
 /** @param {string | null} id */
 export const runLink = (id) => link(`Run ${id}`, `runs/${id}`);
@@ -27,12 +49,38 @@ export const inNamespace = (namespace, text) => (namespace === "default" ? text 
 /** @param {Api.Caller | null} caller */
 export function callerName(caller) {
   if (!caller?.name) return "Anonymous";
-  if (caller.proof === "STATED") return `${caller.name} (unverified)`;
-  return `${caller.name} ${words(caller.proof ?? "").toLowerCase()}${caller.stated_name && `, as ${caller.stated_name}`}`;
+  if (caller.proof === "STATED") return `${caller.name} (stated)`;
+  const proven = caller.proof === "TOKEN" ? `token ${caller.name}` : caller.name;
+  return caller.stated_name ? `${caller.stated_name} (stated, with ${proven})` : proven;
 }
 
-/** @param {string} error */
-export const errorLine = (error) => error.trim().split("\n")[0];
+/**
+ * Returns an error's class without its module.
+ * @param {string} errorClass
+ */
+export const className = (errorClass) => errorClass.split(".").at(-1) || "Error";
+
+/**
+ * Returns the first line, with a short class name. If that line only introduces output, the last line is added.
+ * @param {string} error
+ */
+export function errorLine(error) {
+  const [first, ...rest] = error
+    .trim()
+    .split("\n")
+    .map((line) => line.trim());
+  const line = first.endsWith(":") && rest.length ? `${first} ${rest.at(-1)}` : first;
+  return line.replace(/^(?:\w+\.)+(?=[A-Z]\w*: )/, "");
+}
+
+/**
+ * Returns the message of a group's newest failure, without its class.
+ * @param {Api.FailureGroup} group
+ */
+export function latestMessage({ error_class, example, pattern }) {
+  const [line, prefix] = [errorLine(example?.error ?? ""), `${className(error_class)}: `];
+  return (line.startsWith(prefix) ? line.slice(prefix.length) : line) || pattern;
+}
 
 /** @param {Pick<Api.Job, "cron" | "interval"> & Partial<Pick<Api.Job, "depends_on">>} schedule */
 export function scheduleName({ cron, interval, depends_on }) {

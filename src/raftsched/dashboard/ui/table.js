@@ -36,6 +36,27 @@ export function table(rows, key, wanted) {
 }
 
 /**
+ * A long list on a phone. Each row has two lines, which are cut off at the edge.
+ * @template T @param {T[]} rows @param {(row: T) => unknown} key
+ * @param {(row: T) => {name: Child, status: Child, detail: Child, time: Child}} brief
+ */
+export function briefTable(rows, key, brief) {
+  /** @param {T} row */
+  function line(row) {
+    const { name, status, detail, time } = brief(row);
+    return h(
+      "tr",
+      { key: key(row) },
+      h("td", {}, name),
+      h("td", {}, status),
+      h("td.detail", {}, detail),
+      h("td.detail", {}, time),
+    );
+  }
+  return h("div.table.brief", {}, h("table", {}, h("tbody", {}, rows.map(line))));
+}
+
+/**
  * The content of a cell with a second, quieter line.
  * @param {Child} first @param {Child} second
  */

@@ -1,0 +1,60 @@
+"""Lists name steps, find them, and fit a phone; the pages use one word for each thing."""
+
+import re
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.dashboard.shop import Shop
+from tests.dashboard.visitor import Visitor
+
+pytestmark = pytest.mark.cluster
+
+STEP = "warehouse / clean-returns"
+
+
+def test_a_failed_step_has_its_name_and_leads_to_its_tick(visitor: Visitor, shop: Shop) -> None:
+    visitor.open(shop.url, "failures?q=return_reason")
+    visitor.sees(STEP, "column return_reason is missing")
+    visitor.open(shop.url, "jobs?q=clean-returns")
+    visitor.sees(STEP)
+    visitor.open(shop.url, "runs?q=warehouse&status=dead_letter")
+    visitor.main.get_by_role("link", name=STEP).click()
+    visitor.sees(STEP, within=visitor.heading)
+    visitor.sees(re.compile(r"Run \d+ of job \d+ \(warehouse"))
+    visitor.heading.get_by_role("link", name="graph").click()
+    expect(visitor.page).to_have_url(re.compile("tick="))
+    visitor.sees("Failed", within=visitor.card("Step clean-returns"))
+
+
+@pytest.mark.parametrize("screen", ["desktop"])
+def test_recurring_jobs_are_listed_alone(visitor: Visitor, shop: Shop) -> None:
+    visitor.open(shop.url, "jobs?q=re")
+    visitor.sees("receipt-70412")
+    visitor.main.get_by_label("Schedule").select_option("Recurring only")
+    expect(visitor.row("receipt")).to_have_count(0)
+    visitor.sees("refresh-prices", "warehouse / revenue")
+
+
+@pytest.mark.parametrize("screen", ["phone"])
+def test_rows_and_graph_fit_a_phone(visitor: Visitor, shop: Shop) -> None:
+    for view in ("runs", "jobs", "workflows"):
+        visitor.open(shop.url, view)
+        expect(visitor.row("").first).to_be_visible()
+        assert visitor.row("").evaluate_all("(rows) => Math.max(...rows.map((row) => row.offsetHeight))") < 70, view
+    visitor.open(shop.url, "workflows/warehouse")
+    graph = visitor.main.locator(".graph")
+    assert graph.evaluate("(box) => box.scrollWidth <= box.clientWidth && box.scrollHeight <= box.clientHeight")
+    expect(graph.locator("text", has_text="export-customers")).to_be_visible()
+
+
+@pytest.mark.parametrize("screen", ["desktop"])
+def test_cancel_on_a_running_job_offers_to_cancel_the_run(visitor: Visitor, shop: Shop, name: str) -> None:
+    job = shop.job(name, "search.reindex")
+    run = shop.run_of(job, "RUNNING")
+    visitor.open(shop.url, f"jobs/{job}")
+    visitor.press(f"Cancel {name}")
+    expect(visitor.dialog.get_by_role("button", name="Yes, cancel")).to_be_disabled()
+    visitor.inspect()
+    visitor.confirm(f"Cancel run {run}")
+    visitor.sees("Cancelled", within=visitor.heading)
