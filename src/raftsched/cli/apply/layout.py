@@ -186,8 +186,8 @@ FILE = table(
         "namespace": TEXT.about("The namespace of the application and its resources."),
         "jobs": resources(Shape(table(_SHARED, required=["handler"]).schema, _job)),
         "workflows": resources(table(_WORKFLOW, required=["nodes"])),
-        "calendars": resources(table(_CALENDAR)),
-        "limits": table({scope: resources(table(fields)) for scope, fields in _SCOPES.items()}),
+        "calendars": resources(table(_CALENDAR), can_run=False),
+        "limits": table({scope: resources(table(fields), can_run=False) for scope, fields in _SCOPES.items()}),
     }
 )
 

@@ -97,23 +97,34 @@ def by_name(shape: Shape) -> Shape:
     )
 
 
-def resources(shape: Shape) -> Shape:
-    """Resources by name. A key that begins with "x-" is a template or a note, unless its table repeats it as `name`."""
+def resources(shape: Shape, *, can_run: bool = True) -> Shape:
+    """Resources by name. A key that begins with "x-" may be a template, unless its table repeats it as `name`.
+
+    A doubtful table is refused if its kind `can_run`: ignoring the table could prune a job named x-ray, and applying
+    it could start a template.
+    """
+    telling_keys = shape.schema.get("required") or shape.schema["properties"]
 
     def convert(value: Any, place: Place) -> dict[str, Any]:
         found = {}
         for name, item in _entries(value).items():
             here, has_anchor = (*place, name), isinstance(item, Shared) and item.has_anchor
+            holds_anchors = isinstance(item, Shared) and item.holds_anchors
             if not name.startswith("x-"):
                 found[name] = shape.read(item, here)
-                if has_anchor and name.startswith((".", "_")):
-                    warn_at(here)("is applied under this name; begin the name of a template with x-")
+                if name.startswith(("//", "#")) or (has_anchor and name.startswith((".", "_", "X-", "x_"))):
+                    advice = "begin the name of a template with x-" if has_anchor else "quoted text is no comment"
+                    warn_at(here)(f"is applied under this name; {advice}")
             elif isinstance(item, dict) and item.get("name") == name:
                 found[name] = shape.read(_without(item, "name"), here)
-            elif isinstance(item, dict) and not has_anchor:
-                # Ignoring the table could prune a job named x-ray, and applying it could start a template.
+            elif not isinstance(item, dict) or has_anchor or (holds_anchors and item.keys().isdisjoint(telling_keys)):
+                continue
+            elif can_run or holds_anchors:
                 advice = f"move a template to the top of the file; to apply it, add the key name with the value {name}"
-                raise Misfit(here, f"begins with x-, but has no YAML anchor; {advice}")
+                raise Misfit(here, f"begins with x-, but has no YAML anchor of its own; {advice}")
+            else:
+                found[name] = shape.read(item, here)
+                warn_at(here)("is applied under this name; move a template to the top of the file")
         return found
 
     return Shape({**by_name(shape).schema, "patternProperties": {"^x-": {}}}, convert)
@@ -121,7 +132,7 @@ def resources(shape: Shape) -> Shape:
 
 def _without(entries: dict[str, Any], key: str) -> dict[str, Any]:
     rest = {name: item for name, item in entries.items() if name != key}
-    return Shared(rest, has_anchor=False, inherited=entries.inherited) if isinstance(entries, Shared) else rest
+    return Shared(rest, entries.inherited) if isinstance(entries, Shared) else rest
 
 
 def whole(least: int = 0, most: int | None = None) -> Shape:

@@ -23,11 +23,19 @@ class Absent:
 class Shared(dict[str, Any]):
     """A YAML mapping that gives values to other mappings, or takes values from them."""
 
-    __slots__ = ("has_anchor", "inherited")
+    __slots__ = ("has_anchor", "holds_anchors", "inherited")
 
-    def __init__(self, entries: dict[str, Any], *, has_anchor: bool, inherited: tuple[str, ...]) -> None:
+    def __init__(
+        self,
+        entries: dict[str, Any],
+        inherited: tuple[str, ...],
+        *,
+        has_anchor: bool = False,
+        holds_anchors: bool = False,
+    ) -> None:
         super().__init__(entries)
-        # The mapping itself has an anchor, or a value within it has.
         self.has_anchor = has_anchor
+        # A value within the mapping has an anchor.
+        self.holds_anchors = holds_anchors
         # The keys that only `<<` has brought.
         self.inherited = inherited

@@ -28,6 +28,8 @@ _COMPLETE = re.compile(r"[\d.]+[a-z]*|true|false|null", re.IGNORECASE)
 _TIGHT_LINE = re.compile(rf"\n *+({_TIGHT_KEY})")
 _TIGHT_ITEM = re.compile(r"\n *+(-[^\s\d.-])")
 _FOREIGN_COMMENT = re.compile(r"\s(?://|/\*)\s")
+# A pattern of paths, such as /* or /*.html, is a key.
+_COMMENTED_KEY = re.compile(r"//|;|/\*+[\s\w]")
 
 
 def _events(text: str) -> Iterator[Any]:
@@ -117,7 +119,9 @@ class _Builder:
             value = self._mapping(event, place)
         self._weight += 1
         if event.anchor:
-            self.anchors[event.anchor] = value, self._weight - weight_before
+            # An alias gets the values, but not the anchors that mark a template.
+            aliased = Shared(value, value.inherited) if isinstance(value, Shared) else value
+            self.anchors[event.anchor] = aliased, self._weight - weight_before
             self._anchors_seen += 1
         return value
 
@@ -142,17 +146,18 @@ class _Builder:
                 if not isinstance(source, dict):
                     raise Unreadable("<< merges mappings only", line)
                 merged = source | merged
-        has_anchor = bool(start.anchor) or self._anchors_seen > anchors_before
-        if not (has_anchor or merged):
+        holds_anchors = self._anchors_seen > anchors_before
+        if not (start.anchor or holds_anchors or merged):
             return own
-        return Shared(merged | own, has_anchor=has_anchor, inherited=tuple(key for key in merged if key not in own))
+        inherited = tuple(key for key in merged if key not in own)
+        return Shared(merged | own, inherited, has_anchor=bool(start.anchor), holds_anchors=holds_anchors)
 
     def _key(self, event: Any, place: Place) -> str:
         key, line = self.value(event, place, None), event.start_mark.line + 1
         self._weight -= 1
         if not isinstance(key, str):
             raise Unreadable(f"a key must be text; {_QUOTES}", line)
-        if isinstance(key, Unquoted) and key.startswith(("//", "/*", ";")):
+        if isinstance(key, Unquoted) and _COMMENTED_KEY.match(key):
             raise Unreadable(f"{key[:60]!r} is no comment in YAML; begin a comment with #, or quote the key", line)
         return key
 

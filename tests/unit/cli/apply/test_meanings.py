@@ -185,3 +185,29 @@ def test_advice_fits_the_value_and_the_format() -> None:
 def test_cron_may_be_a_list() -> None:
     (job,) = quietly("jobs: {a: {handler: h, cron: ['0 7 * * *', '15 19 * * *'], more_crons: ['@monthly']}}")
     assert (job.cron, job.more_crons) == ("0 7 * * *", ("15 19 * * *", "@monthly"))
+
+
+@pytest.mark.parametrize(
+    "job", ["*daily", "{handler: h, every: 1d, queue: &scans q}", "{<<: *daily, retry: &twice {max_attempts: 2}}"]
+)
+def test_a_job_is_not_dropped_for_an_anchor_that_is_not_its_own(job: str) -> None:
+    assert "add the key name" in refusal(f"x-daily: &daily {{handler: h, every: 1d}}\njobs: {{x-ray: {job}}}")
+
+
+@pytest.mark.parametrize(
+    ("text", "name"),
+    [
+        ("calendars: {x-mas: {dates: [2031-12-25]}}", "x-mas"),
+        ("limits: {queue: {x-large: {concurrency: 2}}}", "x-large"),
+        ("jobs: {X-base: &base {handler: h, every: 1d}}", "X-base"),
+        ('{"jobs": {"//wipe": {"handler": "h", "every": "1d"}}}', "//wipe"),
+    ],
+)
+def test_a_resource_with_a_doubtful_name_is_applied_with_a_warning(text: str, name: str) -> None:
+    (resource,), (warning,) = read(text)
+    assert resource.name == name
+    assert "is applied under this name" in warning
+
+
+def test_a_pattern_of_paths_is_no_comment() -> None:
+    assert quietly(JOB + "    payload: {/*: a, /*.html: b}")[0].payload == {"/*": "a", "/*.html": "b"}
