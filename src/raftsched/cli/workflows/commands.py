@@ -14,7 +14,7 @@ from raftsched.cli.reading.input_warnings import warn_about_weekdays
 from raftsched.cli.reading.names import namespace_option, workflow_argument
 from raftsched.cli.reading.text_files import read_file
 from raftsched.cli.reading.values import GIVEN
-from raftsched.cli.workflows.file import TooManyNodes, parse_workflow
+from raftsched.cli.workflows.file import BadField, parse_workflow
 from raftsched.cli.workflows.views import get, history, list_workflows
 from raftsched.client import Ensured, Workflow, WorkflowInfo, WorkflowSpec
 
@@ -61,8 +61,9 @@ def create(
     """
     try:
         nodes = parse_workflow(read_file(file, _MAX_FILE_MIB))
-    except TooManyNodes as error:
-        report(Failure(str(error), exit_code=USAGE, reason="INVALID_FIELD", field="nodes"), as_json=connection.as_json)
+    except BadField as error:
+        failure = Failure(f"{file}: {error}", exit_code=USAGE, reason="INVALID_FIELD", field=error.field)
+        report(failure, as_json=connection.as_json)
     except ValueError as error:
         raise click.BadParameter(f"{file}: {error}", param_hint="'FILE'") from None
     warn_about_weekdays(

@@ -38,11 +38,12 @@ _NODES = list_of(
 )
 
 
-class TooManyNodes(ValueError):
-    """The file holds more steps than the cluster would accept."""
+class BadField(ValueError):
+    """A field of the file holds a value that the cluster would not accept."""
 
-    def __init__(self) -> None:
-        super().__init__(f"a workflow has at most {WORKFLOW_MAX_NODES:,} nodes; split this one")
+    def __init__(self, field: str, message: str) -> None:
+        super().__init__(f"{field}: {message}")
+        self.field = field
 
 
 def parse_workflow(text: str | bytes) -> list[Node]:
@@ -58,7 +59,7 @@ def parse_workflow(text: str | bytes) -> list[Node]:
     try:
         return list(_NODES.read(nodes, ("nodes",)))
     except Misfit as error:
-        raise ValueError(f"{path_of(error.place)}: {error}") from None
+        raise BadField(path_of(error.place), str(error)) from None
 
 
 def _document(text: str) -> Any:
@@ -77,5 +78,5 @@ def _document(text: str) -> Any:
 def _within_node_limit(outline: Outline) -> Outline:
     for place, line in outline:
         if place == ["nodes", WORKFLOW_MAX_NODES]:
-            raise TooManyNodes
+            raise BadField("nodes", f"a workflow has at most {WORKFLOW_MAX_NODES:,} nodes; split this one")
         yield place, line

@@ -2,10 +2,13 @@ import dataclasses
 import json
 import re
 from datetime import timedelta
+from pathlib import Path
 from typing import Any
 
 import pytest
+from click.testing import CliRunner
 
+from raftsched.cli.main import main
 from raftsched.cli.workflows.file import parse_workflow
 from raftsched.client import (
     Backoff,
@@ -159,3 +162,14 @@ def test_deep_brackets_and_repeated_keys_are_refused() -> None:
         parse_workflow("[" * 200_000)
     with pytest.raises(ValueError, match="'depends_on' has two values"):
         parse_workflow('{"nodes": [{"depends_on": ["a"], "depends_on": ["b"]}]}')
+
+
+@pytest.mark.parametrize(
+    ("setting", "field"), [({"priority": 10}, "priority"), ({"retry": {"multiplier": 0.5}}, "retry.multiplier")]
+)
+def test_a_value_out_of_range_is_a_json_error_with_its_field(setting: Any, field: str, tmp_path: Path) -> None:
+    file = tmp_path / "flow.json"
+    file.write_text(json.dumps({"nodes": [{"name": "a", "job": {"handler": "h", **setting}}]}))
+    result = CliRunner().invoke(main, ("workflow", "create", str(file), "--json"))
+    error = json.loads(result.stderr)["error"]
+    assert (result.exit_code, error["reason"], error["field"]) == (2, "INVALID_FIELD", f"nodes[0].job.{field}")
