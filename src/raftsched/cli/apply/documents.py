@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from raftsched.cli.apply import json_reader, toml_reader, yaml_reader
-from raftsched.cli.apply.outline import Outline, Place, Unreadable, check_bounds, line_of, refuse_fence
+from raftsched.cli.apply.outline import Outline, Place, Unreadable, check_bounds, check_undecoded, line_of, refuse_fence
 from raftsched.cli.reading.text_files import decoded, has_undecoded, read_file, with_unix_line_ends, without_undecoded
 
 _MAX_FILE_MIB = 64
@@ -45,10 +45,7 @@ class Document:
 
 def read_documents(file: Path) -> list[Document]:
     """The suffix tells the format; without a known suffix the content does. Raises Unreadable."""
-    try:
-        text = with_unix_line_ends(decoded(read_file(file, _MAX_FILE_MIB)))
-    except ValueError as error:
-        raise Unreadable(str(error)) from None
+    text = _text(file)
     try:
         documents = _documents(file, _legible(text))
     except Unreadable as error:
@@ -61,21 +58,36 @@ def read_documents(file: Path) -> list[Document]:
     return documents
 
 
+def _text(file: Path) -> str:
+    try:
+        content = read_file(file, _MAX_FILE_MIB)
+    except ValueError as error:
+        raise Unreadable(str(error)) from None
+    check_undecoded(content, lambda text: check_bounds(_formats(file, text)[0].outline(text)))
+    return with_unix_line_ends(decoded(content))
+
+
+def _formats(file: Path, text: str) -> list[Format]:
+    """The formats to try, in this order."""
+    named = _FORMATS.get(file.suffix.lower())
+    last = named or (TOML if toml_reader.looks_like_toml(text) else YAML)
+    # YAML takes most of JSON, but not its escapes for emoji. Text that is no JSON may still be YAML.
+    return [JSON, last] if named in (None, YAML) and json_reader.looks_like_json(text) else [last]
+
+
 def _documents(file: Path, text: str) -> list[Document]:
     def parse(kind: Format) -> list[Document]:
         found = enumerate(kind.documents(text))
         return [Document(str(file), text, kind, number, content) for number, content in found if content]
 
     refuse_fence(text)
-    kind = _FORMATS.get(file.suffix.lower())
-    if kind in (None, YAML) and json_reader.looks_like_json(text):
-        # YAML takes most of JSON, but not its escapes for emoji. Text that is no JSON may still be YAML.
-        check_bounds(JSON.outline(text))
+    *guesses, last = _formats(file, text)
+    for kind in guesses:
+        check_bounds(kind.outline(text))
         with suppress(Unreadable):
-            return parse(JSON)
-    kind = kind or (TOML if toml_reader.looks_like_toml(text) else YAML)
-    check_bounds(kind.outline(text))
-    return parse(kind)
+            return parse(kind)
+    check_bounds(last.outline(text))
+    return parse(last)
 
 
 def _legible(text: str) -> str:

@@ -3,9 +3,10 @@
 Each format's reader yields the outline without keeping any value, so a huge file costs no memory.
 """
 
+import codecs
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 # The keys and list positions that lead to a value.
 Place = tuple[str | int, ...]
@@ -16,6 +17,9 @@ MAX_DEPTH = 64
 # One command takes 100,000 resources, and a payload of 256 KiB has room for 131,072 items.
 MAX_ENTRIES = 200_000
 MAX_VALUES = 2_500_000
+# The text of a smaller file needs little memory, even at four bytes a character.
+_LARGE_BYTES = 8 << 20
+_TO_ASCII = bytes(range(128)) + b"x" * 128
 
 
 class Unreadable(ValueError):
@@ -26,6 +30,26 @@ class Unreadable(ValueError):
         self.line = line
 
 
+class PastBound(Unreadable):
+    """A file holds too many values, or nests them too deeply."""
+
+
+def check_undecoded(content: bytes, check: Callable[[str], object]) -> None:
+    """Lets `check` raise PastBound before a large file is decoded, since one emoji makes a text four times as large.
+
+    `check` gets a text of the same structure, with a letter for each byte beyond ASCII.
+    """
+    if len(content) < _LARGE_BYTES or content.isascii() or b"\0" in content:
+        return
+    try:
+        check(content.removeprefix(codecs.BOM_UTF8).translate(_TO_ASCII).decode("ascii"))
+    except PastBound:
+        raise
+    except Unreadable:
+        # Only the real text can name other faults rightly.
+        return
+
+
 def refuse_fence(text: str) -> None:
     """Raises Unreadable for a text that was copied from Markdown with the lines around it."""
     if re.match(r"\s*+(```|~~~)", text):
@@ -33,18 +57,18 @@ def refuse_fence(text: str) -> None:
 
 
 def check_bounds(outline: Outline, max_depth: int = MAX_DEPTH) -> None:
-    """Raises Unreadable at the first value that is past a bound."""
+    """Raises PastBound at the first value that is past a bound."""
     entries = [0] * (max_depth + 2)
     for number, (place, line) in enumerate(outline):
         depth = len(place)
         if depth > max_depth:
-            raise Unreadable(f"values are nested more than {max_depth} deep, the limit", line)
+            raise PastBound(f"values are nested more than {max_depth} deep, the limit", line)
         entries[depth] += 1
         entries[depth + 1] = 0
         if entries[depth] > MAX_ENTRIES:
-            raise Unreadable(f"a list or table has more than {MAX_ENTRIES:,} entries, the limit", line)
+            raise PastBound(f"a list or table has more than {MAX_ENTRIES:,} entries, the limit", line)
         if number >= MAX_VALUES:
-            raise Unreadable(f"the file has more than {MAX_VALUES:,} values, the limit; split it", line)
+            raise PastBound(f"the file has more than {MAX_VALUES:,} values, the limit; split it", line)
 
 
 def line_of(outline: Outline, document: int, wanted: Place) -> int:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Any
 
-from raftsched.cli.apply.outline import MAX_DEPTH, Outline, Unreadable, with_lines
+from raftsched.cli.apply.outline import MAX_DEPTH, Outline, PastBound, Unreadable, with_lines
 
 # tomllib needs almost a kilobyte for each table that a header or a dotted key names.
 MAX_TABLES = 500_000
@@ -54,7 +54,7 @@ def outline(text: str) -> Outline:
                 tables += is_header or rest > 0
                 yield place, line
             if tables > MAX_TABLES:
-                raise Unreadable(f"the file names more than {MAX_TABLES:,} tables, the limit; split it", line)
+                raise PastBound(f"the file names more than {MAX_TABLES:,} tables, the limit; split it", line)
         else:
             if place and isinstance(place[-1], int):
                 place[-1] += 1

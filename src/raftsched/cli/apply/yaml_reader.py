@@ -7,7 +7,7 @@ from typing import Any
 
 import yaml
 
-from raftsched.cli.apply.outline import MAX_DEPTH, MAX_VALUES, Outline, Place, Unreadable, path_of
+from raftsched.cli.apply.outline import MAX_DEPTH, MAX_VALUES, Outline, PastBound, Place, Unreadable, path_of
 from raftsched.cli.apply.written import Absent, Shared, Unquoted
 from raftsched.cli.reading.input_warnings import warn
 
@@ -38,7 +38,7 @@ def _events(text: str) -> Iterator[Any]:
     except yaml.MarkedYAMLError as error:
         line = error.problem_mark.line + 1 if error.problem_mark else 0
         if "nesting depth" in str(error.problem):
-            raise Unreadable(f"values are nested more than {MAX_DEPTH} deep, the limit", line) from None
+            raise PastBound(f"values are nested more than {MAX_DEPTH} deep, the limit", line) from None
         raise Unreadable(f"not YAML: {error.problem}{_advice(text, line)}", line) from None
     except yaml.YAMLError as error:
         raise Unreadable(f"not YAML: {' '.join(str(error).split())}") from None

@@ -19,7 +19,7 @@ from raftsched.cli.workflows.views import get, history, list_workflows
 from raftsched.client import Ensured, Workflow, WorkflowInfo, WorkflowSpec
 
 # A request holds 16 MiB; indentation and escapes make its JSON larger.
-_MAX_FILE_MIB = 128
+_MAX_FILE_MIB = 80
 
 
 @click.group("workflow", commands=[list_workflows, get, history], epilog=EXIT_CODES_HELP)

@@ -4,7 +4,7 @@ from typing import Any
 
 from raftsched.cli.apply import json_reader
 from raftsched.cli.apply.layout import EDGES, JOB_FIELDS, job_spec
-from raftsched.cli.apply.outline import Outline, Place, Unreadable, check_bounds, path_of, refuse_fence
+from raftsched.cli.apply.outline import Outline, Place, Unreadable, check_bounds, check_undecoded, path_of, refuse_fence
 from raftsched.cli.apply.shapes import TEXT, Misfit, Shape, list_of, table
 from raftsched.cli.reading.text_files import decoded, has_undecoded, with_unix_line_ends
 from raftsched.cli.reading.values import parse_zone
@@ -52,7 +52,13 @@ def parse_workflow(text: str | bytes) -> list[Node]:
     Durations are written as "5m", times in ISO 8601, as "now" or "in 5m", calendars as "NAME" or "NAME:next-open-day".
     Raises ValueError, saying where.
     """
-    document = _document(with_unix_line_ends(decoded(text)) if isinstance(text, bytes) else text)
+    try:
+        if isinstance(text, bytes):
+            check_undecoded(text, _check_bounds)
+            text = with_unix_line_ends(decoded(text))
+        document = _document(text)
+    except Unreadable as error:
+        raise ValueError(f"line {error.line}: {error}" if error.line else str(error)) from None
     nodes = document.get("nodes") if isinstance(document, dict) else None
     if not isinstance(nodes, list) or len(document) != 1:
         raise ValueError('must be an object with "nodes", a list, and nothing else')
@@ -67,12 +73,13 @@ def _document(text: str) -> Any:
         raise ValueError("the file is not valid UTF-8; save it as UTF-8")
     if not text.strip():
         raise ValueError("the file is empty")
-    try:
-        refuse_fence(text)
-        check_bounds(_within_node_limit(json_reader.outline(text)), _MAX_DEPTH)
-        return json_reader.parse(text, is_typed=True)
-    except Unreadable as error:
-        raise ValueError(f"line {error.line}: {error}" if error.line else str(error)) from None
+    refuse_fence(text)
+    _check_bounds(text)
+    return json_reader.parse(text, is_typed=True)
+
+
+def _check_bounds(text: str) -> None:
+    check_bounds(_within_node_limit(json_reader.outline(text)), _MAX_DEPTH)
 
 
 def _within_node_limit(outline: Outline) -> Outline:

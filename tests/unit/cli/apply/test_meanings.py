@@ -1,13 +1,16 @@
 """Files mean what their writers meant: templates, shared defaults, zeros, dates, advice and the dry run."""
 
 import json
+import tracemalloc
 from datetime import UTC, date, datetime, timedelta
+from pathlib import Path
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from raftsched.api.jobs.convert import create_jobs_command
+from raftsched.cli.apply.documents import read_documents
 from raftsched.cli.apply.understood import understood
 from raftsched.cli.jobs.settings import FIELDS, Field
 from raftsched.cli.workflows.file import parse_workflow
@@ -211,3 +214,18 @@ def test_a_resource_with_a_doubtful_name_is_applied_with_a_warning(text: str, na
 
 def test_a_pattern_of_paths_is_no_comment() -> None:
     assert quietly(JOB + "    payload: {/*: a, /*.html: b}")[0].payload == {"/*": "a", "/*.html": "b"}
+
+
+def test_an_emoji_does_not_multiply_the_memory_of_a_file_past_a_bound(tmp_path: Path) -> None:
+    content = '{"a": "🚀",\r\n"b": '.encode() + b"[" * (9 << 20)
+    (file := tmp_path / "deep.json").write_bytes(content)
+    for refuse in (lambda: read_documents(file), lambda: parse_workflow(content)):
+        tracemalloc.start()
+        try:
+            with pytest.raises(ValueError, match="nested more than"):
+                refuse()
+            peak_bytes = tracemalloc.get_traced_memory()[1]
+        finally:
+            tracemalloc.stop()
+        # Reading reserves the 64 MiB of the limit, without touching them.
+        assert peak_bytes < 65 << 20
