@@ -18,6 +18,7 @@ from raftsched.cli.reading.dates import MONTH, STAMP
 
 _JUDGED_CELLS = 200_000
 _FEW_VALUES = 3
+_SOME_VALUES = 6
 # A listing of all working days covers five days of seven.
 _DAILY_SHARE = 0.6
 # Holidays with names of their own do not follow each other for longer than this.
@@ -93,6 +94,8 @@ class _Column:
     @property
     def is_text(self) -> bool:
         """Tells whether the title announces names or remarks."""
+        if self.title.startswith("is "):
+            return False
         has_words = all(len(value.encode()) > _ANSWER_BYTES for value in self.days)
         return bool(_TEXT_TITLE.search(self.title) or (has_words and _HOLIDAY_TITLE.fullmatch(self.title)))
 
@@ -122,7 +125,7 @@ def doubts(table: Table, spans: dict[int, tuple[date, date]], *, has_ends: bool)
             if "" in column.days:
                 advice = f"{advice}; --where {shlex.quote(f'{column.label}!=')} takes the rows with any value"
             found.append(Doubt(f"{holds}, so it perhaps marks only some rows as closed: {advice}", grave=True))
-        elif column.has_few_values and (_KIND_TITLE.search(column.title) or not column.title) and table.delimited:
+        elif table.delimited and _may_be_kind(column, beside_names):
             found.append(Doubt(f"{holds}, and every row counts as closed; choose with {where}", grave=False))
     return found
 
@@ -208,7 +211,10 @@ def _is_mark(column: _Column, beside_names: bool, daily_days: int, table: Table)
         if "" in column.days or (len(commonest) * 4 > column.rows and _stretches(commonest) > 1):
             return True
     if not column.has_few_values:
-        return False
+        # Two or three rows have no room for a value to repeat.
+        return (
+            column.rows <= _FEW_VALUES and column.has_codes and table.delimited and not (column.is_text or beside_names)
+        )
     if not table.delimited:
         return column.has_codes
     if _OTHER_FLAG_TITLE.search(column.title):
@@ -222,6 +228,17 @@ def _is_mark(column: _Column, beside_names: bool, daily_days: int, table: Table)
     if _KIND_TITLE.search(column.title):
         return bool(daily_days) and not beside_names
     return bool(column.title) or not beside_names
+
+
+def _may_be_kind(column: _Column, beside_names: bool) -> bool:
+    """Tells whether a column that is no mark still sorts the rows into a few groups, of which one may be open."""
+    if column.has_few_values and (_KIND_TITLE.search(column.title) or not column.title):
+        return True
+    if "" in column.days or _OTHER_FLAG_TITLE.search(column.title):
+        return False
+    if beside_names:
+        return len(column.days) <= min(_SOME_VALUES, column.rows / 2)
+    return column.has_few_values and not column.is_text and not _comes_yearly(column)
 
 
 def _stretches(days: Iterable[date]) -> int:
@@ -238,11 +255,15 @@ def _names_occasions(column: _Column) -> bool:
     """Tells whether each value belongs to one time of the year, as the name of a holiday does."""
     if "" in column.days or not all(map(_is_one_season, column.days.values())):
         return False
-    if all(max(days).year > min(days).year and _stretches(days) > 1 for days in column.days.values()):
+    if _comes_yearly(column):
         return True
     # A value that changes from one day to the next may as well mark the first open day.
     values = {day.toordinal(): value for value, days in column.days.items() for day in days}
     return all(values.get(day + 1, value) == value for day, value in values.items())
+
+
+def _comes_yearly(column: _Column) -> bool:
+    return all(max(days).year > min(days).year and _stretches(days) > 1 for days in column.days.values())
 
 
 def _is_one_season(days: Collection[date]) -> bool:

@@ -189,3 +189,23 @@ def test_an_implausible_share_gets_a_warning(tmp_path: Path) -> None:
     assert "warning" not in warnings("--where", "是否放假=2")
     assert share_warning((), read("2031-01-01 00:00Z/2032-01-01 00:00Z").windows) is not None
     assert share_warning(read("2031-07-01/2031-08-31").days, ()) is None
+
+
+@pytest.mark.parametrize("text", [table("date,off", RUN[:2], "2/0"), table("date,is_week_off", RUN, "ano/ne/ne")])
+def test_a_mark_in_a_very_short_table_is_noticed(text: str) -> None:
+    with pytest.raises(ValueError, match="marks only some rows"):
+        read(text)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        table("date,name,note", APART, "Aa,zárva/Bb,nyitva/Cc,zárva/Dd,zárva"),
+        table("datum,status", ("2031-01-01", "2031-03-04", "2031-03-05"), "stängt/öppet/öppet"),
+        "date,name,status\n"
+        + "".join(f"{day},Feast {day:%B},{('stängt', 'öppet', 'halv', 'jour')[day.month % 4]}\n" for day in YEAR[::31]),
+    ],
+)
+def test_a_column_that_groups_the_rows_gets_at_least_a_warning(text: str) -> None:
+    (warning,) = read(text).warnings
+    assert "every row counts as closed; choose with --where" in warning
