@@ -212,9 +212,8 @@ def _is_mark(column: _Column, beside_names: bool, daily_days: int, table: Table)
             return True
     if not column.has_few_values:
         # Two or three rows have no room for a value to repeat.
-        return (
-            column.rows <= _FEW_VALUES and column.has_codes and table.delimited and not (column.is_text or beside_names)
-        )
+        is_flag = column.rows <= _FEW_VALUES and column.has_codes and "0" in column.days
+        return is_flag and table.delimited and not (column.is_text or beside_names)
     if not table.delimited:
         return column.has_codes
     if _OTHER_FLAG_TITLE.search(column.title):

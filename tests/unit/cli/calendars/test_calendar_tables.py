@@ -110,6 +110,7 @@ def test_other_lists_of_open_days_are_noticed(text: str) -> None:
         ("", ("2031-01-01", "2031-01-23", "2031-01-24"), "元旦/春节/春节"),
         ("Datum,Feiertag", RUN, "Maifeiertag/Brückentage/Brückentage"),
         ("date,name,type", ("2031-04-13", "2031-05-01", "2031-06-01"), "Easter,church/May,public/Whitsun,church"),
+        ("日期,星期", RUN, "四/五/六"),
         ("date,rok", APART, "2030-31/2030-31/2030-31/2031-32"),
         ("start,end,days", RUN, "2031-05-01,1/2031-05-03,2/2031-05-03,1"),
     ],
