@@ -83,7 +83,7 @@ export function jobsPage() {
         ],
     }),
     filters(
-      search("Search by name, workflow, step or id"),
+      search("Search by name, step or id"),
       filter("Schedule", "kind", { choices: JOB_KINDS }),
       filter("Status", "status", { choices: STATUSES }),
       filter("Last run", "outcome", { choices: OUTCOMES }),

@@ -1,4 +1,4 @@
-// The runs of all jobs, newest first.
+// The executions of all jobs, newest first.
 
 import { read } from "../api/readings.js";
 import { bulkAction } from "../dialogs/bulk.js";
@@ -40,7 +40,7 @@ export function runsPage() {
   const id = /^#?(\d+)$/.exec(q ?? "")?.[1];
   return [
     heading("Runs", {
-      detail: "The executions of all jobs, newest first",
+      detail: "The runs of all jobs, newest first",
       actions: areUnfinished && bulkAction("Cancel all that match", "CANCEL_EXECUTIONS", { executions }),
     }),
     filters(

@@ -69,7 +69,7 @@ export function workflowPage(workflow_id) {
         [run && at(run.scheduled_for), nodes.length > FEW_NODES && nodeFinder(nodes.map(({ name }) => name)), zoom],
         graph(nodes, { selected: selected?.name, select, whole }),
       ),
-      selected && nodeCard(selected),
+      selected && nodeCard(selected, workflow),
     ];
   });
 }
@@ -90,14 +90,15 @@ function cell(run, shown) {
   };
 }
 
-/** @param {Api.NodeRun} node */
-function nodeCard({ name, job_id, handler, depends_on, rule, status, execution, skip_reason }) {
+/** @param {Api.NodeRun} node @param {Api.Workflow} workflow */
+function nodeCard({ name, job_id, handler, depends_on, rule, status, execution, skip_reason }, workflow) {
   return card(
     `Step ${name}`,
     badge(status),
     facts({
       Error: execution?.error && code(errorLine(execution.error)),
-      Job: jobLink({ job_id, handler }),
+      Job: jobLink({ job_id, workflow_id: workflow.id, workflow_name: workflow.name, step: name }),
+      Handler: handler,
       Run: execution && runLink(execution.execution_id),
       Worker: execution?.worker,
       Duration: execution && runLength(execution),
