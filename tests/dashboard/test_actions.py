@@ -232,7 +232,7 @@ def test_the_finder_steps_through_matching_nodes(visitor: Visitor, shop: Shop, n
     visitor.inspect()
 
 
-def test_a_workflow_is_run_paused_and_cancelled(visitor: Visitor, shop: Shop, name: str) -> None:
+def test_a_workflow_is_run_paused_and_cancelled(visitor: Visitor, shop: Shop, name: str, screen: str) -> None:
     shop.workflow(name, {"fetch": [], "store": ["fetch"]})
     visitor.open(shop.url, f"workflows/{name}")
     succeeded = visitor.card("Runs").get_by_role("link", name="2 succeeded")
@@ -244,8 +244,10 @@ def test_a_workflow_is_run_paused_and_cancelled(visitor: Visitor, shop: Shop, na
     node = next(node for node in shop.get(f"workflows/{name}/run")["nodes"] if node["name"] == "store")
     newer, older = shop.get(f"jobs/{node['job_id']}/executions")["items"]
     visitor.sees(f"Run {newer['execution_id']}", within=visitor.card("Step store"))
-    visitor.press("Fit to screen")
-    visitor.sees("Actual size")
+    # A phone begins with the graph fitted.
+    offered, other = ("Actual size", "Fit to screen") if screen == "phone" else ("Fit to screen", "Actual size")
+    visitor.press(offered)
+    visitor.sees(other)
     succeeded.first.click()
     visitor.sees(f"Run {older['execution_id']}", within=visitor.card("Step store"))
 
