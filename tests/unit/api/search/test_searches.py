@@ -3,32 +3,16 @@
 import asyncio
 import shlex
 from collections.abc import AsyncIterator
-from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
 
 from raftsched.api.search import searching
 from raftsched.client import Client, ExecutionState, JobOrder, JobSpec, RaftschedError, RetryPolicy, RunOutcome
-from raftsched.internal.v1 import command_pb2
 from raftsched.v1 import execution_pb2
-from tests.unit.api.support import START_MS, Api
+from tests.unit.api.search.support import MINUTE, START, fail_next
+from tests.unit.api.support import Api
 from tests.unit.cli.conftest import CommandLine
-
-START, MINUTE = datetime.fromtimestamp(START_MS / 1000, UTC), timedelta(minutes=1)
-
-
-def fail_next(api: Api, error_class: str, text: str, *, permanent: bool = True) -> None:
-    leased = api.core.lease(api.core.open_session(), limit=1)
-    command = command_pb2.Command()
-    command.fail.failures.add(
-        token=leased.token,
-        execution=leased.executions[0],
-        error=f"{error_class}: {text}\n  in run",
-        error_classes=[error_class],
-        permanent=permanent,
-    )
-    api.core.apply(command)
 
 
 @pytest.fixture(params=[1, searching.PAGE_MAX_COST], ids=["tiny pages", "whole pages"])
