@@ -1,7 +1,6 @@
 """Fills a request message from JSON. Every function raises Problem with the place of the first wrong value."""
 
 from collections.abc import Iterable, Mapping
-from difflib import get_close_matches
 from typing import Any
 
 from raftsched.api.http.mapping import json_text
@@ -9,6 +8,7 @@ from raftsched.api.http.mapping.scalars import BASE64, TEXT, Field, Scalar, scal
 from raftsched.api.http.mapping.shapes import JOB_TYPES, is_bytes, keys_of, map_value, shape_of
 from raftsched.api.http.problems import Place, invalid
 from raftsched.model import content_types
+from raftsched.model.spelling import meant_keys
 
 # The services have lower limits. This bound only keeps "{}," from growing into a message a million times.
 MAX_OBJECTS_IN_LIST = 100_000
@@ -77,7 +77,7 @@ def set_path(message: Any, path: tuple[Field, ...], value: Any, place: Place) ->
 
 
 def unknown_key(key: str, known: Iterable[str]) -> str:
-    if similar := get_close_matches(key[:60], known, 1):
+    if similar := meant_keys(key, known):
         return f"is not known; did you mean {similar[0]}?"
     return f"is not known; the choices are {', '.join(known) or 'none'}"
 
