@@ -3,6 +3,7 @@
 A stored job shows neither its delays nor its interval's start. Its declaration keeps them as they were requested.
 """
 
+from collections.abc import Iterable
 from dataclasses import replace
 from functools import cached_property
 
@@ -11,7 +12,7 @@ from raftsched.api.ensure import differences
 from raftsched.api.ensure.plans import Ground
 from raftsched.api.jobs import delays
 from raftsched.api.jobs.convert import CommandBuilder, refuse_output_fields
-from raftsched.api.jobs.messages import job_message
+from raftsched.api.jobs.messages import job_message, timestamp
 from raftsched.api.jobs.settings import job_settings, profile_bytes
 from raftsched.api.jobs.update import update_command
 from raftsched.api.schedules.recurrence import schedule_of_cron
@@ -53,6 +54,18 @@ def asks_for_another_run(
     run_ms = job.run_at.ToMilliseconds()
     is_known = before == asked_times(job) or (stored is not None and stored.row.scheduled_for_ms == run_ms)
     return recurs(job) or (run_ms > now_ms and not is_known)
+
+
+def missed_ticks(stored: Iterable[JobRecord], now_ms: int) -> list[apply_pb2.FieldDifference]:
+    """The notice of the ticks that paused jobs would catch up with, and that another schedule drops."""
+    owed_ms = [
+        job.row.scheduled_for_ms
+        for job in stored
+        if job.schedule and job.paused_ms and job.profile.catch_up != job_pb2.CATCH_UP_POLICY_NONE
+    ]
+    if not owed_ms or min(owed_ms) > now_ms:
+        return []
+    return [differences.difference("missed_ticks", f"since {timestamp(min(owed_ms)).ToJsonString()}", "skipped")]
 
 
 class Comparison:

@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 
 from raftsched.api.ensure import differences
-from raftsched.api.ensure.comparison import Comparison, asked_times, asks_for_another_run, recurs
+from raftsched.api.ensure.comparison import Comparison, asked_times, asks_for_another_run, missed_ticks, recurs
 from raftsched.api.ensure.plans import Ground, Plan, Upstream
 from raftsched.api.ensure.upstreams import Upstreams, find_upstreams, require_existing
 from raftsched.api.jobs.convert import CommandBuilder
@@ -89,6 +89,7 @@ def _compare(plan: Plan, stored: JobRecord, upstreams: Upstreams, ground: Ground
     )
     plan.result.differences.extend(one for one in compared.differences if one.field not in old)
     plan.result.differences.extend(differences.between(old, new))
+    plan.result.differences.extend(missed_ticks([stored], ground.now_ms) if compared.changes_schedule else ())
     # An interrupted apply may have left the job held.
     is_held = leaving.mark_of(ground.view, keys.pack_id(stored.id)) == leaving.HELD
     if old != new or is_held or _changes_kind(stored, job, ground) or compared.ends_schedule(ground):

@@ -4,7 +4,7 @@ import copy
 from collections.abc import Mapping, Sequence
 
 from raftsched.api.ensure import differences
-from raftsched.api.ensure.comparison import Comparison, asked_times, asks_for_another_run, recurs
+from raftsched.api.ensure.comparison import Comparison, asked_times, asks_for_another_run, missed_ticks, recurs
 from raftsched.api.ensure.jobs import holds_name, rule_text
 from raftsched.api.ensure.plans import Ground, Plan, Upstream, within
 from raftsched.api.workflows.convert import check_graph, create_workflow_command
@@ -119,7 +119,7 @@ def _compare(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ground:
                 if not one.field.startswith(("dependencies.", "namespace"))
             ]
         plan.result.paused |= job.row.state in rows.PAUSED_STATES
-    plan.result.differences.extend(reshaped + settings)
+    plan.result.differences.extend(_lost_ticks(plan, nodes, stored, ground) + reshaped + settings)
     changed = {number: one for number, one in compared.items() if one.differences}
     # Roots share their ticks only if their schedules change together.
     rescheduled = {one.changes_schedule for one in compared.values() if recurs(one.job)}
@@ -132,6 +132,19 @@ def _compare(plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ground:
     for number, one in changed.items():
         with within(f"nodes[{number}].job"):
             plan.change.updates.append(one.update(ground.find_calendar))
+
+
+def _lost_ticks(
+    plan: Plan, nodes: Nodes, stored: Mapping[str, NodeRecord], ground: Ground
+) -> list[apply_pb2.FieldDifference]:
+    """Compares the roots whatever their names, since all of them share one schedule."""
+    notice = missed_ticks(filter(None, (_live_job(stored, name) for name in stored)), ground.now_ms)
+    root, number = _recurring_root(stored), next((at for at, node in enumerate(nodes) if not node.depends_on), None)
+    if not notice or root is None or number is None:
+        return []
+    with within(f"nodes[{number}].job"):
+        compared = Comparison(root, nodes[number].job, plan.times_before(root.id - plan.declared.id), ground.now_ms)
+    return notice if compared.changes_schedule else []
 
 
 def _shape(rule: int, namespace: str, name: str, has_schedule: bool) -> dict[str, str]:

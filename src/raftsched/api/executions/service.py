@@ -190,11 +190,11 @@ class ExecutionService(execution_pb2_grpc.ExecutionServiceServicer):
     async def RetryJob(
         self, request: execution_pb2.RetryJobRequest, context: RpcContext
     ) -> execution_pb2.RetryJobResponse:
-        key = _checked_key(request)
+        key, by_name = _checked_key(request), request.HasField("job_name")
         naming = await resolve_job(self._gate, request, "job_id", context)
         await require_level(levels.LEVEL_3, self._gate, context)
-        command = command_pb2.Command(retry_now=command_pb2.RetryNow(job=request.job_id, key=key), naming=naming)
-        retried = await self._gate.submit(command, context)
+        retry = command_pb2.RetryNow(job=request.job_id, key=key, by_name=by_name)
+        retried = await self._gate.submit(command_pb2.Command(retry_now=retry, naming=naming), context)
         assert isinstance(retried, Retried)
         return execution_pb2.RetryJobResponse(execution_ids=retried.executions, index=self._gate.answered_index)
 

@@ -6,7 +6,7 @@ from raftsched.api.explain.executions import explain_execution
 from raftsched.api.explain.obstacles import missing_service
 from raftsched.api.explain.occurrences import explain_marks, explain_occurrence
 from raftsched.api.explain.scene import Scene, pause_words, reason_of, say, withdraw
-from raftsched.api.explain.upstreams import failed_upstreams, open_instance_ms, unfinished_upstreams
+from raftsched.api.explain.upstreams import current_instance_ms, failed_upstreams, unfinished_upstreams
 from raftsched.api.schedules.preview import registered_plan, runs_left
 from raftsched.model.phrases import caller_name, counted, rough_span
 from raftsched.model.transitions import TERMINAL, ExecutionState
@@ -80,7 +80,7 @@ def explain_state(scene: Scene, job: JobRecord) -> list[Explanation]:
             summary = f"{name} waits for the leader to compute its next tick"
             found = say("AWAITING_TICKS", summary, "if this lasts, check that its calendars leave any day open")
         case rows.JOB_BLOCKED:
-            found = unfinished_upstreams(scene, job, open_instance_ms(scene, job))
+            found = unfinished_upstreams(scene, job, current_instance_ms(scene, job))
         case rows.JOB_UPSTREAM_FAILED:
             found = failed_upstreams(scene, job, 0, f"{name} cannot run")
         case _:

@@ -4,10 +4,15 @@ from raftsched.api.explain.replays import may_succeed
 from raftsched.api.explain.scene import MOST_BLOCKING, Scene, say
 from raftsched.model.dag import Rule
 from raftsched.model.phrases import listed
-from raftsched.state.queries.jobs import JobRecord
+from raftsched.state.queries.jobs import JobRecord, get_job
+from raftsched.state.queries.occurrences import OccurrencePosition, list_occurrences
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs.graph_rows import Ended, Instance, InstanceState, Outcome
 from raftsched.v1.explain_pb2 import Explanation
+
+# The upstreams among which one is looked for that may still end.
+_MOST_SEARCHED = 200
+_TICKING = (rows.JOB_WAITING, rows.JOB_STARVED, rows.JOB_PAUSED)
 
 
 def open_instance_ms(scene: Scene, job: JobRecord, before_ms: int = keys.MAX_MS) -> int:
@@ -21,8 +26,24 @@ def open_instance_ms(scene: Scene, job: JobRecord, before_ms: int = keys.MAX_MS)
     return keys.unpack_id(instance) if value and Instance.unpack(value).state == InstanceState.OPEN else 0
 
 
+def current_instance_ms(scene: Scene, job: JobRecord) -> int:
+    """Works like open_instance_ms, but leaves out an instance that is stranded behind a later run."""
+    instance_ms, last_row = open_instance_ms(scene, job), job.last_execution_row
+    is_passed = last_row is not None and 0 < instance_ms < rows.number_at(last_row, rows.EXECUTION_SCHEDULED_FOR)
+    return 0 if is_passed and _absent_roots(scene, job, instance_ms) else instance_ms
+
+
 def unfinished_upstreams(scene: Scene, job: JobRecord, instance_ms: int) -> Explanation:
     """`instance_ms` is 0 for a job that runs once, and for the next run of a recurring job."""
+    if instance_ms and (absent := _absent_roots(scene, job, instance_ms)):
+        cause = f"{scene.jobs(absent)} {'has' if len(absent) == 1 else 'have'} no run at that time"
+        return say(
+            "UPSTREAM_FAILED",
+            f"{scene.job(job.id)} has no run for {scene.at(instance_ms)} because {cause}",
+            "all upstreams must run for the same time, as they do after `workflow trigger` or a backfill of each",
+            f"job occurrences {absent[0]}",
+            blocking_job_ids=absent[:MOST_BLOCKING],
+        )
     outcomes = _outcomes(scene, job, instance_ms)
     waiting = [upstream for upstream, outcome in outcomes.items() if outcome.ended == Ended.NONE] or list(outcomes)
     run = f" the run of {scene.at(instance_ms)}" if instance_ms else ""
@@ -58,6 +79,34 @@ def failed_upstreams(scene: Scene, job: JobRecord, instance_ms: int, subject: st
         blocking_job_ids=blocking,
         blocking_execution_ids=executions[:MOST_BLOCKING],
     )
+
+
+def _absent_roots(scene: Scene, job: JobRecord, instance_ms: int) -> list[int]:
+    """The jobs with a schedule that an instance waits for in vain. Empty while any upstream may still end."""
+    absent: list[int] = []
+    waiting, seen = [job], {job.id}
+    while waiting:
+        one = waiting.pop()
+        if len(seen) > _MOST_SEARCHED or (one is not job and _has_run(scene, one, instance_ms)):
+            return []
+        if one.wait is None:
+            if one.schedule is None or (one.row.state in _TICKING and one.row.scheduled_for_ms <= instance_ms):
+                return []
+            absent.append(one.id)
+            continue
+        lacking = [key for key, outcome in _outcomes(scene, one, instance_ms).items() if outcome.ended == Ended.NONE]
+        if not lacking or not one.wait.recurring or one.row.state == rows.JOB_HELD:
+            return []
+        waiting += filter(None, (get_job(scene.view, upstream) for upstream in lacking if upstream not in seen))
+        seen.update(lacking)
+    return sorted(absent)
+
+
+def _has_run(scene: Scene, job: JobRecord, time_ms: int) -> bool:
+    """Whether the job has an execution for that time, or one that is queued. Also true if that is hard to tell."""
+    position = OccurrencePosition(time_ms + 1, job.row.last_execution if job.wait is None else 0)
+    page = list_occurrences(scene.view, job.id, start_ms=time_ms, position=position, limit=1)
+    return any(not one.skipped for one in page.items) if page.items else page.next is not None
 
 
 def _rule(job: JobRecord) -> str:

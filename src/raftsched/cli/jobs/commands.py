@@ -168,7 +168,7 @@ def history(connection: Connection, job_id: int | str | None, name: str | None, 
     """Show a job's latest executions and skipped ticks.
 
     The newest come first. Skipped ticks are listed with their reason, back to the oldest execution shown. Use
-    `raftsched job occurrences` to look further back.
+    `raftsched job occurrences` to look further back. A name also finds the executions of its replaced and pruned jobs.
 
     \b
     Examples:
@@ -176,8 +176,11 @@ def history(connection: Connection, job_id: int | str | None, name: str | None, 
       raftsched job history nightly --limit 200 --json
     """
     with connection.client(namespace) as client:
-        found = client.get(chosen_job(job_id, name), linearizable=True)
+        chosen = chosen_job(job_id, name)
+        found = client.get(chosen, linearizable=True)
         executions = list(islice(client.executions(found.id, linearizable=True), limit))
+        if isinstance(chosen, str) and len(executions) < limit:
+            executions = list(islice(client.find_executions(job=chosen, linearizable=True), limit))
         skipped = newest_skipped(client, found.id, executions, limit)
     if connection.as_json:
         print_json({"job_id": found.id, "executions": executions, "skipped": skipped})

@@ -876,14 +876,16 @@ class CancelExecution(_message.Message):
     def __init__(self, execution: _Optional[int] = ..., dropped_token: _Optional[int] = ..., begun_token: _Optional[int] = ...) -> None: ...
 
 class RetryNow(_message.Message):
-    __slots__ = ("execution", "job", "key")
+    __slots__ = ("execution", "job", "key", "by_name")
     EXECUTION_FIELD_NUMBER: _ClassVar[int]
     JOB_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
+    BY_NAME_FIELD_NUMBER: _ClassVar[int]
     execution: int
     job: int
     key: str
-    def __init__(self, execution: _Optional[int] = ..., job: _Optional[int] = ..., key: _Optional[str] = ...) -> None: ...
+    by_name: bool
+    def __init__(self, execution: _Optional[int] = ..., job: _Optional[int] = ..., key: _Optional[str] = ..., by_name: _Optional[bool] = ...) -> None: ...
 
 class TriggerJob(_message.Message):
     __slots__ = ("job", "payload", "ignore_overlap", "refuse_overlap", "key", "content_type")
@@ -1035,7 +1037,7 @@ class TriggerWorkflow(_message.Message):
     def __init__(self, workflow: _Optional[_Union[WorkflowKey, _Mapping]] = ..., ignore_overlap: _Optional[bool] = ..., key: _Optional[str] = ...) -> None: ...
 
 class Walk(_message.Message):
-    __slots__ = ("action", "first", "count", "note", "token", "position", "has_waited", "declaration", "is_replaced", "drops_unbegun")
+    __slots__ = ("action", "first", "count", "note", "token", "position", "has_waited", "declaration", "drops_unbegun")
     ACTION_FIELD_NUMBER: _ClassVar[int]
     FIRST_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
@@ -1044,7 +1046,6 @@ class Walk(_message.Message):
     POSITION_FIELD_NUMBER: _ClassVar[int]
     HAS_WAITED_FIELD_NUMBER: _ClassVar[int]
     DECLARATION_FIELD_NUMBER: _ClassVar[int]
-    IS_REPLACED_FIELD_NUMBER: _ClassVar[int]
     DROPS_UNBEGUN_FIELD_NUMBER: _ClassVar[int]
     action: WalkAction
     first: int
@@ -1054,9 +1055,8 @@ class Walk(_message.Message):
     position: int
     has_waited: bool
     declaration: bytes
-    is_replaced: bool
     drops_unbegun: bool
-    def __init__(self, action: _Optional[_Union[WalkAction, str]] = ..., first: _Optional[int] = ..., count: _Optional[int] = ..., note: _Optional[str] = ..., token: _Optional[int] = ..., position: _Optional[int] = ..., has_waited: _Optional[bool] = ..., declaration: _Optional[bytes] = ..., is_replaced: _Optional[bool] = ..., drops_unbegun: _Optional[bool] = ...) -> None: ...
+    def __init__(self, action: _Optional[_Union[WalkAction, str]] = ..., first: _Optional[int] = ..., count: _Optional[int] = ..., note: _Optional[str] = ..., token: _Optional[int] = ..., position: _Optional[int] = ..., has_waited: _Optional[bool] = ..., declaration: _Optional[bytes] = ..., drops_unbegun: _Optional[bool] = ...) -> None: ...
 
 class RescheduleJob(_message.Message):
     __slots__ = ("job", "due_ms")

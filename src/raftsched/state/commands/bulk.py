@@ -18,7 +18,7 @@ from raftsched.state.commands.cancel import apply_cancel_job
 from raftsched.state.commands.cancel_execution import apply_cancel_execution
 from raftsched.state.commands.dead_letters import apply_discard_dead_letters, apply_replay_dead_letters
 from raftsched.state.commands.delete import apply_delete_job
-from raftsched.state.commands.pause import apply_pause_job, apply_resume_job
+from raftsched.state.commands.pause import pause_job, resume_job
 from raftsched.state.context import ApplyContext
 from raftsched.state.results import BulkActionCreated, CancelNeedsWorker, Done
 from raftsched.state.rules.firing import overdue_runs
@@ -187,11 +187,11 @@ def _cancel_execution(context: ApplyContext, action: bulk_pb2.BulkAction, execut
 
 
 def _pause(context: ApplyContext, action: bulk_pb2.BulkAction, job: int) -> None:
-    apply_pause_job(context, command_pb2.PauseJob(job=job, note=action.note))
+    pause_job(context, command_pb2.PauseJob(job=job, note=action.note))
 
 
 def _resume(context: ApplyContext, _action: bulk_pb2.BulkAction, job: int) -> None:
-    apply_resume_job(context, command_pb2.ResumeJob(job=job))
+    resume_job(context, command_pb2.ResumeJob(job=job))
 
 
 def _cancel_job(context: ApplyContext, _action: bulk_pb2.BulkAction, job: int) -> None:

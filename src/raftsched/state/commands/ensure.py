@@ -119,7 +119,7 @@ def _begin_after(
 def _pause(context: ApplyContext, change: command_pb2.Ensure, created: Sequence[int]) -> None:
     for paused in change.pauses:
         if _state(context, created[paused.job]) != rows.JOB_COMPLETED:
-            pause.apply_pause_job(context, command_pb2.PauseJob(job=created[paused.job], note=paused.note))
+            pause.pause_job(context, command_pb2.PauseJob(job=created[paused.job], note=paused.note))
 
 
 def _complete_ended(context: ApplyContext, change: command_pb2.Ensure, created: Sequence[int]) -> None:

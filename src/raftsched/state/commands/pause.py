@@ -16,6 +16,7 @@ from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.jobs import retired
 from raftsched.state.rules.occurrences import catch_up, overlap, overlap_queue
 from raftsched.store import keys, rows
+from raftsched.store.jobs import namesakes
 from raftsched.store.jobs.graph_rows import Work, WorkKind
 from raftsched.v1 import event_pb2
 
@@ -24,6 +25,28 @@ _OVER = (rows.JOB_CANCELLED, rows.JOB_COMPLETED)
 
 
 def apply_pause_job(context: ApplyContext, command: command_pb2.PauseJob) -> JobChanged:
+    """Works like pause_job. The pause of a step also holds the runs that its replaced workflows have left."""
+    changed = pause_job(context, command)
+    for job_key, job_row in _earlier_steps(context, command.job):
+        if is_pausable(context, job_row):
+            _pause(context, job_key, job_row, command.note)
+    return changed
+
+
+def apply_resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChanged:
+    """Works like resume_job. A step's pause has outlasted replacements, so it ends for the replaced steps too."""
+    changed = resume_job(context, command)
+    for job_key, job_row in _earlier_steps(context, command.job):
+        if job_row[rows.JOB_STATE] == rows.JOB_HELD:
+            resume_job(context, command_pb2.ResumeJob(job=keys.unpack_id(job_key)))
+    return changed
+
+
+def _earlier_steps(context: ApplyContext, job: int) -> list[tuple[bytes, bytes]]:
+    return context.writer.get_many(context.tables.jobs, [*map(keys.pack_id, namesakes.of_step(context.writer, job))])
+
+
+def pause_job(context: ApplyContext, command: command_pb2.PauseJob) -> JobChanged:
     """Raises InvalidField, JobNotFound or JobStateForbids, having written nothing.
 
     If the job is paused already, a new note replaces the old.
@@ -52,7 +75,7 @@ def _has_queue(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
     return job_row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED and bool(overlap_queue.of_job(context, job_key, 1))
 
 
-def apply_resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChanged:
+def resume_job(context: ApplyContext, command: command_pb2.ResumeJob) -> JobChanged:
     """Raises JobNotFound or JobStateForbids, having written nothing. Nothing if the job is not paused.
 
     Fire decides which missed occurrences run.

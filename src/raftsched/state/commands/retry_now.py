@@ -8,6 +8,7 @@ from raftsched.state.context import ApplyContext
 from raftsched.state.results import Retried
 from raftsched.state.rules.executions import retries
 from raftsched.state.rules.executions.transitions import RETRY
+from raftsched.state.rules.jobs import declarations
 from raftsched.state.rules.jobs import lookup as job_lookup
 from raftsched.state.rules.occurrences import unfinished
 from raftsched.state.rules.occurrences.unfinished import Execution
@@ -35,7 +36,11 @@ def apply_retry_now(context: ApplyContext, command: command_pb2.RetryNow) -> Ret
     remembered = keys.digest_key((b"retry", b"", about, command.key.encode()))
     if (known := context.writer.get(context.tables.idempotency, remembered)) is not None:
         return Retried(id_columns.unpack_ids(known))
-    waiting = [_named(context, command.execution)] if command.execution else _of_job(context, command.job)
+    waiting = (
+        [_named(context, command.execution)]
+        if command.execution
+        else _of_job(context, command.job, by_name=command.by_name)
+    )
     for execution_key, execution_row in waiting:
         retries.leave_backoff(context, execution_key, execution_row)
     executions = sorted(keys.unpack_id(execution_key) for execution_key, _ in waiting)
@@ -56,8 +61,11 @@ def _named(context: ApplyContext, execution: int) -> Execution:
     return execution_key, execution_row
 
 
-def _of_job(context: ApplyContext, job: int) -> list[Execution]:
-    found, has_more = unfinished.under_way(context, *job_lookup.find(context, job))
+def _of_job(context: ApplyContext, job: int, *, by_name: bool) -> list[Execution]:
+    named = job_lookup.find(context, job)
+    found, has_more = unfinished.under_way(context, *named)
+    for earlier in declarations.earlier_jobs(context, *named).items() if by_name else ():
+        found += unfinished.under_way(context, *earlier)[0]
     if waiting := [
         (key, execution_row) for key, execution_row in found if execution_row[rows.EXECUTION_STATUS] in RETRY
     ]:

@@ -4,7 +4,7 @@ A pruned job starts nothing more. A replaced job hands the work that it has not 
 rest as skipped. Both finish their runs under way, and a drain then cancels them (walks.py).
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from raftsched.internal.v1 import command_pb2
@@ -20,6 +20,7 @@ from raftsched.state.rules.occurrences import catch_up, heirs, overlap, overlap_
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import declared_keys, leaving
 from raftsched.store.jobs.declarations import draining, workflow_size
+from raftsched.store.jobs.namesakes import steps_of
 from raftsched.v1 import apply_pb2, execution_pb2, job_pb2, worker_pb2
 
 HOLD_MAX_JOBS = 1_000
@@ -51,12 +52,25 @@ def apply_hold_jobs(context: ApplyContext, command: command_pb2.HoldJobs) -> Don
 
 
 def prune(context: ApplyContext, declared: command_pb2.Declaration) -> None:
-    """Lets no further run of the declared jobs begin."""
-    jobs = _jobs(context, declared)
+    """Lets no further run of the name begin, neither of the declared jobs nor of the jobs that they have replaced."""
+    is_single, name = declared.kind == apply_pb2.RESOURCE_KIND_JOB, declared_keys.key_of(declared)
+    earlier = [first for first in draining(context.writer, name) if first != declared.id]
+    if jobs := _jobs(context, declared.id, declared.count):
+        walks.drain(context, declared, drops_unbegun=_stop(context, declared, jobs))
+        if not is_single:
+            context.writer.put(context.tables.declared, declared_keys.pruned(name), keys.pack_id(declared.id))
+    for first in earlier:
+        _stop(context, declared, _jobs(context, first, 1 if is_single else workflow_size(context.writer, first) or 0))
+
+
+def _stop(context: ApplyContext, declared: command_pb2.Declaration, jobs: Mapping[bytes, bytes]) -> bool:
+    """Prunes one holder of the name. Returns whether it is a workflow whose unbegun root executions may all go."""
     is_single = declared.kind == apply_pb2.RESOURCE_KIND_JOB
-    roots = {key for key, job_row in jobs.items() if not context.catalog.profile(job_row[rows.JOB_PROFILE]).depends}
+    roots = {key: row for key, row in jobs.items() if not context.catalog.profile(row[rows.JOB_PROFILE]).depends}
+    unbegun, has_others = ({}, True) if is_single else _unbegun_runs(context, roots)
     for job_key, job_row in jobs.items():
         retired.mark(context, job_key, leaving.PRUNED)
+        retired.wake_drain(context, job_key)
         # The later steps of a workflow work for runs that are under way.
         if is_single or job_key in roots:
             backfills.cancel_running(context, job_key)
@@ -64,21 +78,53 @@ def prune(context: ApplyContext, declared: command_pb2.Declaration) -> None:
         if is_single and _cancel_unbegun(context, job_key, job_row):
             continue
         if _is_series(job_row):
-            if not is_single and len(roots) == 1:
-                _revoke_unbegun(context, unfinished.under_way(context, job_key, job_row)[0])
+            _revoke_unbegun(context, unbegun.get(job_key, ()))
             update.end_schedule(context, job_key, job_row, _CANCELLED)
         else:
             stop_one_off(context, declared, job_key, job_row)
-    if jobs:
-        walks.drain(context, declared, is_replaced=False, drops_unbegun=not is_single and len(roots) == 1)
-    if jobs and not is_single:
-        pruned = declared_keys.pruned(declared_keys.key_of(declared))
-        context.writer.put(context.tables.declared, pruned, keys.pack_id(declared.id))
+    return not has_others
+
+
+def _unbegun_runs(
+    context: ApplyContext, roots: Mapping[bytes, bytes]
+) -> tuple[dict[bytes, list[unfinished.Execution]], bool]:
+    """By root, the executions of runs that no worker has begun. Also whether a run that has begun needs other ones."""
+    recurs = any(job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE for job_row in roots.values())
+
+    def run_of(execution_row: bytes) -> int:
+        return rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR) if recurs else 0
+
+    waiting = {
+        job_key: [one for one in unfinished.under_way(context, job_key, job_row)[0] if unfinished.is_unbegun(one[1])]
+        for job_key, job_row in roots.items()
+    }
+    runs = {run_of(execution_row) for found in waiting.values() for _, execution_row in found}
+    begun = {
+        run_of(execution_row)
+        for job_row in (roots.values() if runs and len(roots) > 1 else ())
+        for execution_row in _history(context, job_row, min(runs))
+        if not unfinished.is_unbegun(execution_row)
+    }
+    dropped = {job_key: [one for one in found if run_of(one[1]) not in begun] for job_key, found in waiting.items()}
+    return dropped, not runs.isdisjoint(begun)
+
+
+def _history(context: ApplyContext, job_row: bytes, since_ms: int) -> Iterator[bytes]:
+    """The rows of a job's newest executions, back to the first tick before that time."""
+    execution_key = job_row[rows.JOB_LAST_EXECUTION]
+    for _ in range(unfinished.MAX_EXECUTIONS):
+        if (execution_row := context.executions.get(execution_key)) is None:
+            return
+        is_tick = rows.cause_of(execution_row) in (0, execution_pb2.EXECUTION_CAUSE_SCHEDULE)
+        if is_tick and rows.number_at(execution_row, rows.EXECUTION_SCHEDULED_FOR) < since_ms:
+            return
+        yield execution_row
+        execution_key = execution_row[rows.EXECUTION_PREVIOUS]
 
 
 def replace(context: ApplyContext, declared: command_pb2.Declaration, created: Sequence[int]) -> list[Ended]:
     """Retires the declared jobs in favour of the created ones, which have their pauses already."""
-    jobs = _jobs(context, declared)
+    jobs = _jobs(context, declared.id, declared.count)
     is_single = declared.kind == apply_pb2.RESOURCE_KIND_JOB
     successors = _nodes(context, declared, created[0])
     namesakes = {key: successors.get(name) for name, key in _nodes(context, declared, declared.id).items()}
@@ -98,7 +144,7 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
         takers = [key for key in new_roots if key == namesake or not (ended or key in taken)]
         ended.append(_end_series(context, job_key, job_row, takers))
     if jobs:
-        walks.drain(context, declared, is_replaced=True)
+        walks.drain(context, declared)
     earlier = [_nodes(context, declared, first) for first in draining(context.writer, declared_keys.key_of(declared))]
     for name, job_key in successors.items() if earlier else ():
         heirs.link(context, job_key, [nodes[name] for nodes in earlier if name in nodes])
@@ -108,8 +154,8 @@ def replace(context: ApplyContext, declared: command_pb2.Declaration, created: S
     return ended
 
 
-def _jobs(context: ApplyContext, declared: command_pb2.Declaration) -> dict[bytes, bytes]:
-    return dict(context.writer.get_many(context.tables.jobs, id_columns.pack_id_range(declared.id, declared.count)))
+def _jobs(context: ApplyContext, first: int, count: int) -> dict[bytes, bytes]:
+    return dict(context.writer.get_many(context.tables.jobs, id_columns.pack_id_range(first, count)))
 
 
 def _row(context: ApplyContext, job_key: bytes) -> bytes:
@@ -120,9 +166,7 @@ def _nodes(context: ApplyContext, declared: command_pb2.Declaration, first: int)
     """The keys of one holder's jobs, by their names in its workflow. A single job has the empty name."""
     if declared.kind == apply_pb2.RESOURCE_KIND_JOB:
         return {b"": keys.pack_id(first)}
-    places = {keys.workflow_node(first, at): first + at for at in range(workflow_size(context.writer, first) or 0)}
-    found = context.writer.get_many(context.tables.workflows, places)
-    return {name: keys.pack_id(places[place]) for place, name in found}
+    return {name: keys.pack_id(job) for name, job in steps_of(context.writer, first).items()}
 
 
 def _is_series(job_row: bytes) -> bool:
@@ -134,7 +178,7 @@ def stop_one_off(context: ApplyContext, declared: command_pb2.Declaration, job_k
     state = job_row[rows.JOB_STATE]
     is_single = declared.kind == apply_pb2.RESOURCE_KIND_JOB
     if state == rows.JOB_WAITING or (is_single and pause.is_pausable(context, job_row)):
-        pause.apply_pause_job(context, command_pb2.PauseJob(job=keys.unpack_id(job_key), note=_NOTE))
+        pause.pause_job(context, command_pb2.PauseJob(job=keys.unpack_id(job_key), note=_NOTE))
 
 
 def _cancel_unbegun(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:

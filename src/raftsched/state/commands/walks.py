@@ -35,9 +35,7 @@ def begin(context: ApplyContext, action: command_pb2.WalkAction, first: int, cou
         _queue(context, walk)
 
 
-def drain(
-    context: ApplyContext, declared: command_pb2.Declaration, *, is_replaced: bool, drops_unbegun: bool = False
-) -> None:
+def drain(context: ApplyContext, declared: command_pb2.Declaration, *, drops_unbegun: bool = False) -> None:
     """Starts the drain of the declared jobs, which their name reaches until it ends. From level 3 on."""
     walk = command_pb2.Walk(
         action=command_pb2.WALK_ACTION_DRAIN,
@@ -45,7 +43,6 @@ def drain(
         count=declared.count,
         token=context.token,
         declaration=declared_keys.key_of(declared),
-        is_replaced=is_replaced,
         drops_unbegun=drops_unbegun,
     )
     context.writer.put(context.tables.declared, _draining(walk), b"")
@@ -98,10 +95,10 @@ def _act(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes, job_row:
     job, state = keys.unpack_id(job_key), job_row[rows.JOB_STATE]
     if walk.action == command_pb2.WALK_ACTION_PAUSE:
         if pause.is_pausable(context, job_row) or state in rows.PAUSED_STATES:
-            pause.apply_pause_job(context, command_pb2.PauseJob(job=job, note=walk.note))
+            pause.pause_job(context, command_pb2.PauseJob(job=job, note=walk.note))
     elif walk.action == command_pb2.WALK_ACTION_RESUME:
         if state == rows.JOB_HELD or (state == rows.JOB_PAUSED and not leaving.is_retired(context.writer, job_key)):
-            pause.apply_resume_job(context, command_pb2.ResumeJob(job=job))
+            pause.resume_job(context, command_pb2.ResumeJob(job=job))
     elif walk.action == command_pb2.WALK_ACTION_RELEASE:
         if state == rows.JOB_BLOCKED:
             context.graph.add(Work(WorkKind.JUDGE, job))
@@ -136,7 +133,7 @@ def _parks(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes, job_ro
     under_way, _ = unfinished.under_way(context, job_key, job_row)
     if walk.drops_unbegun and not context.catalog.profile(job_row[rows.JOB_PROFILE]).depends:
         under_way = [execution for execution in under_way if not unfinished.is_unbegun(execution[1])]
-    if not under_way and not (walk.is_replaced and _owes_runs(context, job_key, job_row)):
+    if not under_way and not _owes_runs(context, job_key, job_row):
         return False
     place = _parking(under_way[0][1]) if under_way else declared_keys.awaited(job_key)
     if context.writer.get(context.tables.declared, place) is not None:
@@ -150,7 +147,9 @@ def _parks(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes, job_ro
 
 
 def _owes_runs(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
-    """Whether the job has a backfill to finish, or is a paused step that a run has reached."""
+    """Whether a replaced job has a backfill to finish, or is a paused step that a run has reached."""
+    if leaving.mark_of(context.writer, job_key) != leaving.REPLACED:
+        return False
     if job_row[rows.JOB_STATE] == rows.JOB_HELD:
         return bool(holds.workflow_of(context, job_key)) and handover.has_unstarted(context, job_key)
     return job_row[rows.JOB_STATE] != rows.JOB_CANCELLED and bool(backfills.running(context, job_key))

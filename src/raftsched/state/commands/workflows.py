@@ -10,7 +10,7 @@ from raftsched.state.rules.jobs import declarations, retired
 from raftsched.state.rules.occurrences import overlap
 from raftsched.state.rules.requests import idempotency_keys
 from raftsched.store import id_columns, keys, rows
-from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs import declared_keys, namesakes
 from raftsched.store.jobs.declarations import draining, find_workflow, is_changing, workflow_size
 from raftsched.v1 import execution_pb2
 from raftsched.v1.apply_pb2 import RESOURCE_KIND_WORKFLOW
@@ -35,6 +35,9 @@ def apply_change_workflow(context: ApplyContext, command: command_pb2.ChangeWork
     name = declared_keys.declaration(RESOURCE_KIND_WORKFLOW, command.workflow.namespace, command.workflow.name)
     # A name also means the replaced workflows that still have runs under way.
     earlier = [first for first in draining(context.writer, name) if first != workflow]
+    if not command.workflow.name and command.action in (command_pb2.WALK_ACTION_PAUSE, command_pb2.WALK_ACTION_RESUME):
+        # Pauses carry over to the successor, so its id reaches them too.
+        earlier = namesakes.of_workflow(context.writer, workflow)
     if command.action == command_pb2.WALK_ACTION_DELETE:
         # A name alone is left of a one-off workflow that retention has removed.
         if command.workflow.name:

@@ -6,17 +6,17 @@ from functools import lru_cache
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import StoreCorrupt, UnknownName
 from raftsched.model.transitions import ExecutionState
+from raftsched.state.queries.audit import holders_of
 from raftsched.state.queries.step_names import StepName, step_name
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions.table import ExecutionReader
-from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs import leaving, namesakes
 from raftsched.store.jobs import names as job_names
-from raftsched.store.jobs.declarations import draining
 from raftsched.store.jobs.etag import etag_of
 from raftsched.store.jobs.graph_rows import WAIT_RECURRING, Wait
 from raftsched.store.meta import sweep_rows
-from raftsched.v1 import apply_pb2, job_pb2
+from raftsched.v1 import job_pb2
 
 _STATE_OF_FIRED = {
     ExecutionState.SUCCEEDED: job_pb2.JOB_STATE_SUCCEEDED,
@@ -67,11 +67,11 @@ def find_job_by_name(view: View, namespace: str, name: str) -> JobRecord | None:
 
 
 def jobs_of_name(view: View, namespace: str, name: str) -> set[int]:
-    """The newest job that took this name, and the replaced and pruned jobs of the name that still have work."""
+    """The newest job that took this name, and the replaced and pruned jobs of the name that are still kept."""
     namespace = namespace or DEFAULT_NAME
-    earlier = draining(view, declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, namespace, name))
-    newest = job_names.holder(view, namespace, name)
-    return {*earlier, keys.unpack_id(newest)} if newest is not None else set(earlier)
+    newest = int.from_bytes(job_names.holder(view, namespace, name) or b"")
+    retired = (job for job in holders_of(view, namespace, name) if leaving.is_retired(view, keys.pack_id(job)))
+    return {newest, *retired, *namesakes.of_job(view, namespace, name, newest)} - {0}
 
 
 def derived_state(view: View, job_row: bytes) -> int:

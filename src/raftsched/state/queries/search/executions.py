@@ -1,7 +1,9 @@
 """Walks through the executions that match a filter: those of all jobs, those of one job, or the dead letters."""
 
+import heapq
 from collections.abc import Iterator
 from itertools import islice
+from operator import attrgetter
 
 from raftsched.model.errors import StoreCorrupt
 from raftsched.state.queries.search.matchers import LOOKUP_COST, ExecutionMatcher
@@ -24,15 +26,21 @@ def newest_first(
     view: View, wanted: ExecutionFilter, newest_id: int, *, only_failed: bool = False
 ) -> Iterator[Step[int]]:
     """Starts at `newest_id`, which need not exist. With `only_failed`, executions that never failed may be left out."""
-    if wanted.job_id and (link := _link_until(view, wanted.job_id, newest_id)) is not None:
-        return of_job(view, wanted, link)
-    return _Search(view, ExecutionMatcher(view, wanted, needs_error=only_failed)).walk(newest_id)
+    matcher = ExecutionMatcher(view, wanted, needs_error=only_failed)
+    links = {job: _link_until(view, job, newest_id) for job in matcher.jobs or ()}
+    if not links or None in links.values():
+        return _Search(view, matcher).walk(newest_id)
+    walks = [_along(view, matcher, job, link) for job, link in links.items() if link]
+    return heapq.merge(*walks, key=attrgetter("position"), reverse=True)
 
 
 def of_job(view: View, wanted: ExecutionFilter, link: int) -> Iterator[Step[int]]:
     """Follows the history of the filter's job, starting at one of its executions."""
-    matcher = ExecutionMatcher(view, wanted)
-    for execution, execution_row, previous in chain(view, wanted.job_id, link):
+    return _along(view, ExecutionMatcher(view, wanted), wanted.job_id, link)
+
+
+def _along(view: View, matcher: ExecutionMatcher, job: int, link: int) -> Iterator[Step[int]]:
+    for execution, execution_row, previous in chain(view, job, link):
         matcher.cost += LOOKUP_COST
         if execution_row is not None and matcher.matches(execution, execution_row):
             yield Step(execution, matcher.take_cost(), (execution, execution_row))

@@ -9,8 +9,8 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.state.context import ApplyContext
 from raftsched.store import keys, rows
-from raftsched.store.jobs import declared_keys
-from raftsched.store.jobs.declarations import draining, get_declaration, with_prefix
+from raftsched.store.jobs import declared_keys, namesakes
+from raftsched.store.jobs.declarations import get_declaration, with_prefix
 from raftsched.v1 import apply_pb2
 
 # Removed one-offs that are remembered without an owner. An owner's one-offs are remembered until it prunes them.
@@ -93,8 +93,9 @@ def earlier_jobs(context: ApplyContext, job_key: bytes, job_row: bytes) -> dict[
     """The keys and rows of the other jobs of this job's name that are being drained."""
     if job_row[rows.JOB_NAME_BYTES] == rows.NO_NAME:
         return {}
-    found = map(keys.pack_id, draining(context.writer, _key_of_job(context, job_row)))
-    return dict(context.writer.get_many(context.tables.jobs, [key for key in found if key != job_key]))
+    namespace = context.catalog.profile(job_row[rows.JOB_PROFILE]).message.namespace
+    found = namesakes.of_job(context.writer, namespace, rows.JobRow.unpack(job_row).name, keys.unpack_id(job_key))
+    return dict(context.writer.get_many(context.tables.jobs, [*map(keys.pack_id, found)]))
 
 
 def _outlive(context: ApplyContext, declared: command_pb2.Declaration) -> None:

@@ -12,6 +12,7 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.executions.transitions import IS_TERMINAL
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs import leaving
 from raftsched.store.jobs.declarations import graph_work, with_prefix
 from raftsched.store.jobs.graph_rows import (
     EDGES_RECURRING,
@@ -59,11 +60,18 @@ class Readers:
         if not self._applies or execution_row[rows.EXECUTION_STATUS] != _SUCCEEDED:
             return False
         if execution_key not in self._needed:
-            self._needed[execution_key] = self._search(execution_key, execution_row)
+            jobs = self._with_successors(execution_row[rows.EXECUTION_JOB])
+            self._needed[execution_key] = any(self._search(job, execution_key, execution_row) for job in jobs)
         return self._needed[execution_key]
 
-    def _search(self, execution_key: bytes, execution_row: bytes) -> bool:
-        writer, tables, job_key = self._context.writer, self._context.tables, execution_row[rows.EXECUTION_JOB]
+    def _with_successors(self, job_key: bytes) -> Iterator[bytes]:
+        """The last runs of a replaced job count as its successor's, so these have readers too."""
+        while job_key:
+            yield job_key
+            job_key = leaving.successor_of(self._context.writer, job_key)
+
+    def _search(self, job_key: bytes, execution_key: bytes, execution_row: bytes) -> bool:
+        writer, tables = self._context.writer, self._context.tables
         place = keys.extra(job_key, keys.EXTRA_READERS) + execution_key
         mark = writer.get(tables.edges, keys.edges_of(job_key))
         if (first := writer.get(tables.extras, place)) is not None:

@@ -1,0 +1,37 @@
+"""The replaced and pruned jobs that still have work, found from the job that has taken their place."""
+
+from raftsched.store import keys
+from raftsched.store.environment import View
+from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs.declarations import draining, get_declaration, workflow_size
+from raftsched.store.writer import Writer
+from raftsched.v1 import apply_pb2
+
+
+def of_job(reader: View | Writer, namespace: str, name: str, job: int) -> list[int]:
+    """The other single jobs of a name that are being drained, and the earlier steps of the job that has the name."""
+    singles = draining(reader, declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, namespace, name))
+    return [other for other in singles if other != job] + of_step(reader, job)
+
+
+def of_step(reader: View | Writer, job: int) -> list[int]:
+    """The steps of the same name in the earlier workflows. Empty for a job outside any workflow."""
+    workflow = int.from_bytes(
+        reader.get(reader.tables.extras, keys.extra(keys.pack_id(job), keys.EXTRA_WORKFLOW)) or b""
+    )
+    if not workflow:
+        return []
+    name = reader.get(reader.tables.workflows, keys.workflow_node(workflow, job - workflow)) or b""
+    return [steps[name] for first in of_workflow(reader, workflow) if name in (steps := steps_of(reader, first))]
+
+
+def of_workflow(reader: View | Writer, workflow: int) -> list[int]:
+    """The workflows that had this one's name before it, and are being drained."""
+    named = get_declaration(reader, declared_keys.workflow_name(workflow))
+    return [first for first in draining(reader, declared_keys.key_of(named)) if first < workflow] if named else []
+
+
+def steps_of(reader: View | Writer, workflow: int) -> dict[bytes, int]:
+    """The ids of a workflow's jobs, by their names in it."""
+    places = {keys.workflow_node(workflow, at): workflow + at for at in range(workflow_size(reader, workflow) or 0)}
+    return {name: places[place] for place, name in reader.get_many(reader.tables.workflows, places)}

@@ -1,0 +1,185 @@
+"""The replaced jobs and workflows of a name stay within the reach of commands, prunes, searches and retention."""
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from raftsched.client import CatchUpPolicy, Client, DependencyRule, JobSpec, Node, OverlapPolicy, WorkflowSpec
+from raftsched.internal.v1 import command_pb2
+from tests.unit.api.ensure.ensure_support import (
+    MINUTE,
+    START,
+    declared_rows,
+    differences,
+    etl,
+    expire,
+    follower,
+    lease,
+    outcomes,
+    run_all,
+)
+from tests.unit.api.support import Api
+
+A = JobSpec("a", name="a", cron="* * * * *")
+INDEX = Node("index", JobSpec("index"), depends_on=["mail"])
+ALL_DONE = DependencyRule.ALL_DONE
+
+
+def flow(*more: Node) -> WorkflowSpec:
+    """Its steps have names of their own."""
+    return WorkflowSpec("w", [Node("a", A), Node("b", JobSpec("b", name="b"), depends_on=["a"]), *more])
+
+
+WIDER = flow(Node("c", JobSpec("c"), depends_on=["b"]))
+
+
+@pytest.mark.parametrize(("kind", "key"), [("_workflow", "w"), ("_workflow", 3), ("", "b"), ("", 4)])
+@pytest.mark.parametrize("pauses_first", [False, True])
+async def test_a_pause_and_its_end_reach_the_run_of_a_replaced_workflow(
+    api: Api, sdk: Client, kind: str, key: int | str, pauses_first: bool
+) -> None:
+    await outcomes(sdk, [flow()])
+    leased = lease(api, 60)
+    if pauses_first:
+        await getattr(sdk, f"pause{kind}")("w" if kind else "b")
+    await outcomes(sdk, [WIDER])
+    if not pauses_first:
+        await getattr(sdk, f"pause{kind}")(key)
+    api.core.succeed(leased)
+    assert run_all(api) == []
+    await getattr(sdk, f"resume{kind}")(key)
+    assert run_all(api) == [("b", 60)]
+    assert (await sdk.get_workflow(1)).state == "CANCELLED"
+
+
+@pytest.mark.parametrize(
+    "specs", [([flow()], [WIDER]), ([A, follower("b", "a")], [A, follower("b", "a", rule=ALL_DONE)])]
+)
+@pytest.mark.parametrize(("action", "ran"), [("cancel", []), ("delete", []), ("retry", [("b", 60)])])
+async def test_a_name_reaches_the_retry_of_a_replaced_job_or_step(
+    api: Api, sdk: Client, specs: Any, action: str, ran: list[tuple[str, int]]
+) -> None:
+    await outcomes(sdk, specs[0])
+    api.core.succeed(lease(api, 60))
+    api.core.fail(lease(api), permanent=False)
+    await outcomes(sdk, specs[1])
+    assert [one.job_id async for one in sdk.find_executions(job="b")] == [2]
+    await getattr(sdk, action)("b")
+    assert run_all(api) == ran
+    assert (await sdk.get(2)).state == "CANCELLED"
+
+
+@pytest.mark.parametrize("owed", ["backfill", "queue", "pause"])
+async def test_a_prune_stops_the_replaced_workflow_too(api: Api, sdk: Client, owed: str) -> None:
+    root = {"cron": "* * * * *", "overlap": OverlapPolicy.QUEUE}
+    await outcomes(sdk, [etl(**root)])
+    leased = lease(api, 60)
+    if owed == "backfill":
+        await sdk.create_backfill(1, START - 3 * MINUTE, START - MINUTE)
+    elif owed == "queue":
+        lease(api, 60)
+    else:
+        await sdk.pause(2)
+    for specs in ([etl(INDEX, **root)], []):
+        await outcomes(sdk, specs)
+    api.core.succeed(leased)
+    ran = []
+    for _ in range(3):
+        api.core.apply(command_pb2.Command(tick=command_pb2.Tick(limit=100)))
+        ran += run_all(api, 2)
+    assert ran == ([] if owed == "pause" else [("load", 60), ("mail", 60)])
+    assert (await sdk.get_workflow(1)).state == "CANCELLED"
+    expire(api)
+    assert declared_rows(api) == 0
+
+
+@pytest.mark.parametrize("root", [{"cron": "* * * * *", "overlap": OverlapPolicy.ALLOW}, {"delay": MINUTE}])
+@pytest.mark.parametrize("begun", ["", "leased", "succeeded"])
+async def test_a_pruned_workflow_with_two_roots_finishes_only_a_run_that_has_begun(
+    api: Api, sdk: Client, root: dict[str, Any], begun: str
+) -> None:
+    roots = [Node(name, JobSpec(name, **root)) for name in ("r", "s")]
+    await outcomes(sdk, [WorkflowSpec("w", [*roots, Node("j", JobSpec("j"), depends_on=["r", "s"], rule=ALL_DONE)])])
+    api.core.now_ms += 60_000
+    api.core.fire()
+    leased = api.core.lease(api.core.open_session(), limit=1) if begun else None
+    if leased and begun == "succeeded":
+        api.core.succeed(leased)
+    api.core.now_ms += 60_000
+    api.core.fire()
+    await outcomes(sdk, [])
+    if leased and begun == "leased":
+        api.core.succeed(leased)
+    ran = run_all(api)
+    assert len(ran) == (2 if begun else 0)
+    assert all(time_s == 60 for _, time_s in ran if "cron" in root)
+    assert (await sdk.get_workflow(1)).last_run.state == ("SUCCEEDED" if begun and "delay" in root else "CANCELLED")
+
+
+async def test_the_last_result_of_a_replaced_job_stays_for_the_new_follower(api: Api, sdk: Client) -> None:
+    await outcomes(sdk, [A, follower("b", "a"), follower("c", "b")])
+    api.core.succeed(lease(api, 60))
+    leased = lease(api)
+    await outcomes(sdk, [A, follower("b", "a", rule=ALL_DONE), follower("c", "b")])
+    for name in ("a", "c"):
+        await sdk.pause(name)
+    api.core.succeed(leased)
+    expire(api)
+    assert (await sdk.get_execution(leased.executions[0])).state == "SUCCEEDED"
+    await sdk.resume("c")
+    assert run_all(api) == [("c", 60)]
+    for _ in range(2):
+        expire(api)
+    assert [one async for one in sdk.find_executions(handler="b")] == []
+
+
+async def test_a_name_finds_the_history_of_its_replaced_and_pruned_jobs(api: Api, sdk: Client) -> None:
+    await sdk.create("b", name="b")
+    run_all(api)
+    await sdk.delete("b")
+    for specs in ([A, follower("b", "a")], [A, follower("b", "a", rule=ALL_DONE)], [A], [A, follower("b", "a")]):
+        await outcomes(sdk, specs)
+        run_all(api, 60, failing={"b"})
+    assert [one.job_id async for one in sdk.find_executions(job="b", page_size=1)] == [5, 4, 3]
+    assert [one.execution.job_id async for one in sdk.dead_letters(job="b")] == [3, 4, 5]
+
+
+@pytest.mark.parametrize("way", ["job", "update", "replacement", "renamed root"])
+@pytest.mark.parametrize(
+    ("cron", "policy", "is_lost"),
+    [("*/2 * * * *", "ALL", True), ("*/2 * * * *", "NONE", False), ("* * * * *", "ALL", False)],
+)
+async def test_an_apply_says_that_a_new_schedule_drops_the_ticks_of_a_pause(
+    api: Api, sdk: Client, way: str, cron: str, policy: str, is_lost: bool
+) -> None:
+    old = replace(A, catch_up=CatchUpPolicy[policy])
+    new = replace(old, cron=cron)
+    await outcomes(sdk, [old if way == "job" else WorkflowSpec("w", [Node("a", old)])])
+    await sdk.pause("a")
+    api.core.now_ms += 190_000
+    nodes = [Node("z" if way == "renamed root" else "a", new)]
+    nodes += [Node("b", JobSpec("b"), depends_on=["a"])] if way == "replacement" else []
+    (result,) = await sdk.apply([new if way == "job" else WorkflowSpec("w", nodes)], application="shop")
+    assert differences(result).get("missed_ticks") == (("since 2027-01-15T08:01:00Z", "skipped") if is_lost else None)
+
+
+async def test_why_does_not_wait_for_a_root_that_was_not_triggered(api: Api, sdk: Client) -> None:
+    roots = [Node(name, JobSpec(name, cron="* * * * *")) for name in ("r", "s")]
+    later = [Node("m", JobSpec("m"), depends_on=["s"]), Node("j", JobSpec("j"), depends_on=["r", "m"])]
+    await sdk.create_workflow([*roots, *later])
+    await sdk.trigger(1)
+    run_all(api)
+    answer = await sdk.explain(4)
+    assert (answer.reason, answer.blocking_job_ids) == ("UPSTREAM_FAILED", (2,))
+    assert "job 2 has no run at that time" in answer.summary
+    api.core.now_ms += 60_000
+    api.core.fire()
+    worker = api.core.open_session()
+    api.core.succeed(api.core.lease(worker, limit=1))
+    api.core.machine.commit()
+    assert "no run" not in (await sdk.explain(4)).summary
+    run_all(api)
+    answer = await sdk.explain(4)
+    assert answer.reason == "UPSTREAM_UNFINISHED"
+    assert "the run of" not in answer.summary
