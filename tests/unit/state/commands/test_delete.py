@@ -13,8 +13,19 @@ from tests.unit.state.support.machines import ALL_SHARDS, MINUTE_MS, START_MS, N
 ALLOW = job_pb2.OVERLAP_POLICY_ALLOW
 QUEUE = job_pb2.OVERLAP_POLICY_QUEUE
 ALL = job_pb2.CATCH_UP_POLICY_ALL
-# What is interned is kept; sessions are no job's.
-NOT_OF_JOBS = {"feed", "schedules", "schedule_ids", "profiles", "profile_ids", "interned", "ticks", "meta", "sessions"}
+# Interned rows stay. Sessions and the history of queues belong to no job.
+NOT_OF_JOBS = {
+    "feed",
+    "schedules",
+    "schedule_ids",
+    "profiles",
+    "profile_ids",
+    "interned",
+    "ticks",
+    "meta",
+    "sessions",
+    "queue_history",
+}
 
 
 def delete(job: int) -> command_pb2.DeleteJob:

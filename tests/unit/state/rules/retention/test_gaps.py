@@ -20,7 +20,18 @@ from tests.unit.state.support.searches import all_pages
 
 ALLOW = job_pb2.OVERLAP_POLICY_ALLOW
 TICKS = minutely(5_000)
-NOT_OF_JOBS = {"feed", "schedules", "schedule_ids", "profiles", "profile_ids", "interned", "ticks", "meta", "sessions"}
+NOT_OF_JOBS = {
+    "feed",
+    "schedules",
+    "schedule_ids",
+    "profiles",
+    "profile_ids",
+    "interned",
+    "ticks",
+    "meta",
+    "sessions",
+    "queue_history",
+}
 
 
 @pytest.fixture
