@@ -21,6 +21,10 @@ class Receiver(ThreadingHTTPServer):
         self.secret = new_webhook_secret()
         self.answers: list[int] = []
         self.usual_answer = 204
+        # Headers of every answer.
+        self.headers: dict[str, str] = {}
+        # The target and the Proxy-Authorization of each request: the receiver can also stand in for a proxy.
+        self.targets: list[tuple[str, str | None]] = []
         # The webhook-id of each request, and the accepted messages by their ids.
         self.requests: list[str] = []
         self.accepted: dict[str, Any] = {}
@@ -38,12 +42,13 @@ class _Handler(BaseHTTPRequestHandler):
         message = Webhook(self.server.secret).verify(body, dict(self.headers))
         status = self.server.answers.pop(0) if self.server.answers else self.server.usual_answer
         self.server.requests.append(self.headers["webhook-id"])
+        self.server.targets.append((self.path, self.headers["Proxy-Authorization"]))
         if status < 300:
             self.server.accepted[self.headers["webhook-id"]] = message
         self.send_response(status)
         self.send_header("Location", f"{self.server.origin}/hooks/moved")
-        if status == 429:
-            self.send_header("Retry-After", "120")
+        for name, value in self.server.headers.items():
+            self.send_header(name, value)
         self.end_headers()
 
     def log_message(self, *_: Any, **__: Any) -> None:

@@ -3,7 +3,7 @@
 import base64
 import secrets
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from enum import StrEnum
 
@@ -32,6 +32,26 @@ class AlertKind(StrEnum):
     NODE_BEHIND = "NODE_BEHIND"
     CLOCK = "CLOCK"
     NO_QUORUM = "NO_QUORUM"
+
+
+class AlertEnd(StrEnum):
+    """The reason for an alert's end, where that is not the end of its cause."""
+
+    UNSPECIFIED = "UNSPECIFIED"
+    JOB_SUCCEEDED = "JOB_SUCCEEDED"
+    JOB_ENDED = "JOB_ENDED"
+    UNWATCHED = "UNWATCHED"
+
+
+class ChannelState(StrEnum):
+    """A THROTTLED channel obeys Retry-After. A STOPPED one sends nothing until a test arrives or it is put again."""
+
+    UNSPECIFIED = "UNSPECIFIED"
+    UNTRIED = "UNTRIED"
+    WORKING = "WORKING"
+    FAILING = "FAILING"
+    THROTTLED = "THROTTLED"
+    STOPPED = "STOPPED"
 
 
 class DeliveryState(StrEnum):
@@ -66,6 +86,11 @@ class Alert:
     skip_reason: SkipReason | None
     failures: int
     error: str
+    # Set if the job is a step of a workflow. A workflow may have no name.
+    workflow_id: int | None = None
+    workflow_name: str = ""
+    step_name: str = ""
+    end: AlertEnd | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +111,19 @@ class AlertRule:
 
 
 @dataclass(frozen=True, slots=True)
+class ChannelHealth:
+    """The outcome of a channel's latest attempts: `failures` of them have failed in a row, from `since_time` on."""
+
+    state: ChannelState
+    attempt_time: datetime | None
+    error: str
+    failures: int
+    since_time: datetime | None
+    # The whole channel waits until this time.
+    retry_time: datetime | None
+
+
+@dataclass(frozen=True, slots=True)
 class AlertChannel:
     """A webhook or an e-mail address. `url` holds only the scheme, host and port."""
 
@@ -93,6 +131,8 @@ class AlertChannel:
     url: str
     email: str
     cluster_alarms: bool
+    # Only in lists, and not part of a comparison.
+    health: ChannelHealth | None = field(default=None, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,6 +193,10 @@ def alert_value(message: alert_pb2.Alert) -> Alert:
         skip_reason=skip_reason_value(message.skip_reason) if message.skip_reason else None,
         failures=message.failures,
         error=message.error,
+        workflow_id=message.workflow_id or None,
+        workflow_name=message.workflow_name,
+        step_name=message.step_name,
+        end=enum_value(AlertEnd, alert_pb2.AlertEnd.Name, message.end, "ALERT_END_") if message.end else None,
     )
 
 
@@ -173,7 +217,19 @@ def rule_value(message: alert_pb2.AlertRule) -> AlertRule:
 
 
 def channel_value(message: alert_pb2.AlertChannel) -> AlertChannel:
-    return AlertChannel(message.name, message.url, message.email, message.cluster_alarms)
+    health = _health_value(message.health) if message.HasField("health") else None
+    return AlertChannel(message.name, message.url, message.email, message.cluster_alarms, health)
+
+
+def _health_value(message: alert_pb2.ChannelHealth) -> ChannelHealth:
+    return ChannelHealth(
+        state=enum_value(ChannelState, alert_pb2.ChannelState.Name, message.state, "CHANNEL_STATE_"),
+        attempt_time=optional_time(message, "attempt_time"),
+        error=message.error,
+        failures=message.failures,
+        since_time=optional_time(message, "since_time"),
+        retry_time=optional_time(message, "retry_time"),
+    )
 
 
 def delivery_value(message: alert_pb2.AlertDelivery) -> AlertDelivery:

@@ -33,6 +33,22 @@ class AlertKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ALERT_KIND_CLOCK: _ClassVar[AlertKind]
     ALERT_KIND_NO_QUORUM: _ClassVar[AlertKind]
 
+class AlertEnd(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    ALERT_END_UNSPECIFIED: _ClassVar[AlertEnd]
+    ALERT_END_JOB_SUCCEEDED: _ClassVar[AlertEnd]
+    ALERT_END_JOB_ENDED: _ClassVar[AlertEnd]
+    ALERT_END_UNWATCHED: _ClassVar[AlertEnd]
+
+class ChannelState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    CHANNEL_STATE_UNSPECIFIED: _ClassVar[ChannelState]
+    CHANNEL_STATE_UNTRIED: _ClassVar[ChannelState]
+    CHANNEL_STATE_WORKING: _ClassVar[ChannelState]
+    CHANNEL_STATE_FAILING: _ClassVar[ChannelState]
+    CHANNEL_STATE_THROTTLED: _ClassVar[ChannelState]
+    CHANNEL_STATE_STOPPED: _ClassVar[ChannelState]
+
 class DeliveryState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     DELIVERY_STATE_UNSPECIFIED: _ClassVar[DeliveryState]
@@ -56,13 +72,23 @@ ALERT_KIND_NODE_DOWN: AlertKind
 ALERT_KIND_NODE_BEHIND: AlertKind
 ALERT_KIND_CLOCK: AlertKind
 ALERT_KIND_NO_QUORUM: AlertKind
+ALERT_END_UNSPECIFIED: AlertEnd
+ALERT_END_JOB_SUCCEEDED: AlertEnd
+ALERT_END_JOB_ENDED: AlertEnd
+ALERT_END_UNWATCHED: AlertEnd
+CHANNEL_STATE_UNSPECIFIED: ChannelState
+CHANNEL_STATE_UNTRIED: ChannelState
+CHANNEL_STATE_WORKING: ChannelState
+CHANNEL_STATE_FAILING: ChannelState
+CHANNEL_STATE_THROTTLED: ChannelState
+CHANNEL_STATE_STOPPED: ChannelState
 DELIVERY_STATE_UNSPECIFIED: DeliveryState
 DELIVERY_STATE_PENDING: DeliveryState
 DELIVERY_STATE_DELIVERED: DeliveryState
 DELIVERY_STATE_FAILED: DeliveryState
 
 class Alert(_message.Message):
-    __slots__ = ("id", "kind", "message", "next_step", "raise_time", "resolve_time", "namespace", "rule", "job_id", "job_name", "execution_id", "queue", "handler", "node", "since_time", "skip_reason", "failures", "error")
+    __slots__ = ("id", "kind", "message", "next_step", "raise_time", "resolve_time", "namespace", "rule", "job_id", "job_name", "execution_id", "queue", "handler", "node", "since_time", "skip_reason", "failures", "error", "workflow_id", "workflow_name", "step_name", "end")
     ID_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
@@ -81,6 +107,10 @@ class Alert(_message.Message):
     SKIP_REASON_FIELD_NUMBER: _ClassVar[int]
     FAILURES_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
+    WORKFLOW_ID_FIELD_NUMBER: _ClassVar[int]
+    WORKFLOW_NAME_FIELD_NUMBER: _ClassVar[int]
+    STEP_NAME_FIELD_NUMBER: _ClassVar[int]
+    END_FIELD_NUMBER: _ClassVar[int]
     id: int
     kind: AlertKind
     message: str
@@ -99,7 +129,11 @@ class Alert(_message.Message):
     skip_reason: _execution_pb2.SkipReason
     failures: int
     error: str
-    def __init__(self, id: _Optional[int] = ..., kind: _Optional[_Union[AlertKind, str]] = ..., message: _Optional[str] = ..., next_step: _Optional[str] = ..., raise_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., resolve_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., namespace: _Optional[str] = ..., rule: _Optional[str] = ..., job_id: _Optional[int] = ..., job_name: _Optional[str] = ..., execution_id: _Optional[int] = ..., queue: _Optional[str] = ..., handler: _Optional[str] = ..., node: _Optional[int] = ..., since_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., skip_reason: _Optional[_Union[_execution_pb2.SkipReason, str]] = ..., failures: _Optional[int] = ..., error: _Optional[str] = ...) -> None: ...
+    workflow_id: int
+    workflow_name: str
+    step_name: str
+    end: AlertEnd
+    def __init__(self, id: _Optional[int] = ..., kind: _Optional[_Union[AlertKind, str]] = ..., message: _Optional[str] = ..., next_step: _Optional[str] = ..., raise_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., resolve_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., namespace: _Optional[str] = ..., rule: _Optional[str] = ..., job_id: _Optional[int] = ..., job_name: _Optional[str] = ..., execution_id: _Optional[int] = ..., queue: _Optional[str] = ..., handler: _Optional[str] = ..., node: _Optional[int] = ..., since_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., skip_reason: _Optional[_Union[_execution_pb2.SkipReason, str]] = ..., failures: _Optional[int] = ..., error: _Optional[str] = ..., workflow_id: _Optional[int] = ..., workflow_name: _Optional[str] = ..., step_name: _Optional[str] = ..., end: _Optional[_Union[AlertEnd, str]] = ...) -> None: ...
 
 class AlertRule(_message.Message):
     __slots__ = ("namespace", "name", "kind", "job_id", "job_name", "labels", "queue", "handler", "threshold", "failures", "skip_reasons", "channels")
@@ -137,18 +171,38 @@ class AlertRule(_message.Message):
     def __init__(self, namespace: _Optional[str] = ..., name: _Optional[str] = ..., kind: _Optional[_Union[AlertKind, str]] = ..., job_id: _Optional[int] = ..., job_name: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., queue: _Optional[str] = ..., handler: _Optional[str] = ..., threshold: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., failures: _Optional[int] = ..., skip_reasons: _Optional[_Iterable[_Union[_execution_pb2.SkipReason, str]]] = ..., channels: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AlertChannel(_message.Message):
-    __slots__ = ("name", "url", "secret", "email", "cluster_alarms")
+    __slots__ = ("name", "url", "secret", "email", "cluster_alarms", "health")
     NAME_FIELD_NUMBER: _ClassVar[int]
     URL_FIELD_NUMBER: _ClassVar[int]
     SECRET_FIELD_NUMBER: _ClassVar[int]
     EMAIL_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ALARMS_FIELD_NUMBER: _ClassVar[int]
+    HEALTH_FIELD_NUMBER: _ClassVar[int]
     name: str
     url: str
     secret: str
     email: str
     cluster_alarms: bool
-    def __init__(self, name: _Optional[str] = ..., url: _Optional[str] = ..., secret: _Optional[str] = ..., email: _Optional[str] = ..., cluster_alarms: _Optional[bool] = ...) -> None: ...
+    health: ChannelHealth
+    def __init__(self, name: _Optional[str] = ..., url: _Optional[str] = ..., secret: _Optional[str] = ..., email: _Optional[str] = ..., cluster_alarms: _Optional[bool] = ..., health: _Optional[_Union[ChannelHealth, _Mapping]] = ...) -> None: ...
+
+class ChannelHealth(_message.Message):
+    __slots__ = ("state", "attempt_time", "error", "failures", "since_time", "retry_time", "refused_number")
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    ATTEMPT_TIME_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    FAILURES_FIELD_NUMBER: _ClassVar[int]
+    SINCE_TIME_FIELD_NUMBER: _ClassVar[int]
+    RETRY_TIME_FIELD_NUMBER: _ClassVar[int]
+    REFUSED_NUMBER_FIELD_NUMBER: _ClassVar[int]
+    state: ChannelState
+    attempt_time: _timestamp_pb2.Timestamp
+    error: str
+    failures: int
+    since_time: _timestamp_pb2.Timestamp
+    retry_time: _timestamp_pb2.Timestamp
+    refused_number: int
+    def __init__(self, state: _Optional[_Union[ChannelState, str]] = ..., attempt_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., error: _Optional[str] = ..., failures: _Optional[int] = ..., since_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., retry_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., refused_number: _Optional[int] = ...) -> None: ...
 
 class AlertDelivery(_message.Message):
     __slots__ = ("channel", "number", "message_id", "type", "alert", "state", "create_time", "attempt_count", "attempts", "retry_time")

@@ -117,14 +117,15 @@ class AlertServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def PutAlertChannel(self, request, context):
-        """Creates or replaces a channel. The node's settings must allow its address.
+        """Creates or replaces a channel. The node's settings must allow its address. A channel that waits or is stopped
+        sends again.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListAlertChannels(self, request, context):
-        """Lists channels by name, without their secrets.
+        """Lists channels by name, with their health and without their secrets.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -138,7 +139,8 @@ class AlertServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def TestAlertChannel(self, request, context):
-        """Queues a test message, which gets one attempt. ListAlertDeliveries shows the outcome.
+        """Queues a test message, which gets one attempt. ListAlertDeliveries shows the outcome. If the message
+        arrives, a stopped channel sends again.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -44,13 +44,17 @@ class AlertServiceStub:
     DeleteAlertRule: _grpc.UnaryUnaryMultiCallable[_alert_pb2.DeleteAlertRuleRequest, _alert_pb2.DeleteAlertRuleResponse]
     """Deletes a rule and resolves its open alerts. Safe to repeat."""
     PutAlertChannel: _grpc.UnaryUnaryMultiCallable[_alert_pb2.PutAlertChannelRequest, _alert_pb2.PutAlertChannelResponse]
-    """Creates or replaces a channel. The node's settings must allow its address."""
+    """Creates or replaces a channel. The node's settings must allow its address. A channel that waits or is stopped
+    sends again.
+    """
     ListAlertChannels: _grpc.UnaryUnaryMultiCallable[_alert_pb2.ListAlertChannelsRequest, _alert_pb2.ListAlertChannelsResponse]
-    """Lists channels by name, without their secrets."""
+    """Lists channels by name, with their health and without their secrets."""
     DeleteAlertChannel: _grpc.UnaryUnaryMultiCallable[_alert_pb2.DeleteAlertChannelRequest, _alert_pb2.DeleteAlertChannelResponse]
     """Deletes a channel that no rule names, with its deliveries. Safe to repeat."""
     TestAlertChannel: _grpc.UnaryUnaryMultiCallable[_alert_pb2.TestAlertChannelRequest, _alert_pb2.TestAlertChannelResponse]
-    """Queues a test message, which gets one attempt. ListAlertDeliveries shows the outcome."""
+    """Queues a test message, which gets one attempt. ListAlertDeliveries shows the outcome. If the message
+    arrives, a stopped channel sends again.
+    """
     ListAlertDeliveries: _grpc.UnaryUnaryMultiCallable[_alert_pb2.ListAlertDeliveriesRequest, _alert_pb2.ListAlertDeliveriesResponse]
     """Lists a channel's last 5,000 deliveries, newest first."""
 
@@ -70,13 +74,17 @@ class AlertServiceAsyncStub(AlertServiceStub):
     DeleteAlertRule: _aio.UnaryUnaryMultiCallable[_alert_pb2.DeleteAlertRuleRequest, _alert_pb2.DeleteAlertRuleResponse]  # type: ignore[assignment]
     """Deletes a rule and resolves its open alerts. Safe to repeat."""
     PutAlertChannel: _aio.UnaryUnaryMultiCallable[_alert_pb2.PutAlertChannelRequest, _alert_pb2.PutAlertChannelResponse]  # type: ignore[assignment]
-    """Creates or replaces a channel. The node's settings must allow its address."""
+    """Creates or replaces a channel. The node's settings must allow its address. A channel that waits or is stopped
+    sends again.
+    """
     ListAlertChannels: _aio.UnaryUnaryMultiCallable[_alert_pb2.ListAlertChannelsRequest, _alert_pb2.ListAlertChannelsResponse]  # type: ignore[assignment]
-    """Lists channels by name, without their secrets."""
+    """Lists channels by name, with their health and without their secrets."""
     DeleteAlertChannel: _aio.UnaryUnaryMultiCallable[_alert_pb2.DeleteAlertChannelRequest, _alert_pb2.DeleteAlertChannelResponse]  # type: ignore[assignment]
     """Deletes a channel that no rule names, with its deliveries. Safe to repeat."""
     TestAlertChannel: _aio.UnaryUnaryMultiCallable[_alert_pb2.TestAlertChannelRequest, _alert_pb2.TestAlertChannelResponse]  # type: ignore[assignment]
-    """Queues a test message, which gets one attempt. ListAlertDeliveries shows the outcome."""
+    """Queues a test message, which gets one attempt. ListAlertDeliveries shows the outcome. If the message
+    arrives, a stopped channel sends again.
+    """
     ListAlertDeliveries: _aio.UnaryUnaryMultiCallable[_alert_pb2.ListAlertDeliveriesRequest, _alert_pb2.ListAlertDeliveriesResponse]  # type: ignore[assignment]
     """Lists a channel's last 5,000 deliveries, newest first."""
 
@@ -123,7 +131,9 @@ class AlertServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _alert_pb2.PutAlertChannelRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_alert_pb2.PutAlertChannelResponse, _abc.Awaitable[_alert_pb2.PutAlertChannelResponse]]:
-        """Creates or replaces a channel. The node's settings must allow its address."""
+        """Creates or replaces a channel. The node's settings must allow its address. A channel that waits or is stopped
+        sends again.
+        """
 
     @_abc_1.abstractmethod
     def ListAlertChannels(
@@ -131,7 +141,7 @@ class AlertServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _alert_pb2.ListAlertChannelsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_alert_pb2.ListAlertChannelsResponse, _abc.Awaitable[_alert_pb2.ListAlertChannelsResponse]]:
-        """Lists channels by name, without their secrets."""
+        """Lists channels by name, with their health and without their secrets."""
 
     @_abc_1.abstractmethod
     def DeleteAlertChannel(
@@ -147,7 +157,9 @@ class AlertServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _alert_pb2.TestAlertChannelRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_alert_pb2.TestAlertChannelResponse, _abc.Awaitable[_alert_pb2.TestAlertChannelResponse]]:
-        """Queues a test message, which gets one attempt. ListAlertDeliveries shows the outcome."""
+        """Queues a test message, which gets one attempt. ListAlertDeliveries shows the outcome. If the message
+        arrives, a stopped channel sends again.
+        """
 
     @_abc_1.abstractmethod
     def ListAlertDeliveries(

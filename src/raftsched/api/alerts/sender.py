@@ -4,41 +4,33 @@ import asyncio
 import base64
 import hmac
 import json
-import smtplib
 import ssl
 import time
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
-from datetime import UTC
+from collections.abc import Mapping
+from datetime import UTC, datetime
 from email.message import EmailMessage
 from email.utils import format_datetime
 from functools import cached_property
-from typing import NamedTuple
+from http import HTTPStatus
 
 import aiohttp
 
 from raftsched.api.alerts.checks import signing_key
+from raftsched.api.alerts.mail import Dialogue
+from raftsched.api.alerts.outcome import Outcome, Verdict
 from raftsched.api.http.mapping.writing import document_of
-from raftsched.model import alerts
+from raftsched.model import alerts, http_answers
 from raftsched.model.errors import InvalidField
+from raftsched.model.limits import DAY_MS
 from raftsched.node.alerts.settings import AlertSettings, SmtpSettings
-from raftsched.raft.peer_connection import split_address
 from raftsched.v1.alert_pb2 import AlertChannel, AlertDelivery
 from raftsched.version import VERSION
 
 TIMEOUT_S = 15.0
-_MAIL_THREADS = 4
 _IN_WORDS = ("message", "next_step")
-_LONGEST_RETRY_AFTER_S = 3_600
-
-
-class Outcome(NamedTuple):
-    """An attempt's result. The error is listed, so it never holds a URL's path or the body of an answer."""
-
-    error: str = ""
-    # The least wait that the receiver asked for.
-    retry_after_s: int = 0
-    is_final: bool = False
+_LONGEST_RETRY_AFTER_MS = DAY_MS
+# Standard Webhooks also asks senders to slow down for a gateway's errors.
+_NOT_NOW = (*http_answers.NOT_NOW, HTTPStatus.BAD_GATEWAY, HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.GATEWAY_TIMEOUT)
 
 
 class Sender:
@@ -47,34 +39,34 @@ class Sender:
     def __init__(self, settings: AlertSettings, cluster_id: str) -> None:
         self._settings = settings
         self._cluster_id = cluster_id
-        # A slow mail server must not take the threads that serve reads.
-        self._mail_threads = ThreadPoolExecutor(_MAIL_THREADS, "raftsched-mail")
-
-    def close(self) -> None:
-        self._mail_threads.shutdown(wait=False, cancel_futures=True)
 
     async def send(self, channel: AlertChannel, delivery: AlertDelivery) -> Outcome:
         try:
             if channel.url:
                 return await self._post(channel, delivery)
             smtp = self._settings.server_for(channel.email)
-            letter = self._letter(smtp, channel.email, delivery)
-            await asyncio.get_running_loop().run_in_executor(self._mail_threads, self._mail, smtp, letter)
+            tls = None if smtp.security == "none" else await asyncio.to_thread(lambda: self._tls)
+            return await Dialogue(smtp, tls).send(self._letter(smtp, channel.email, delivery))
         except TimeoutError:
-            return Outcome(f"no answer within {TIMEOUT_S:g} seconds")
+            problem = f"no answer within {TIMEOUT_S:g} seconds"
+        except aiohttp.ClientHttpProxyError as error:
+            problem = f"the proxy answers HTTP {error.status}"
         except aiohttp.ClientConnectorError as error:
-            return Outcome(f"cannot connect: {error.__cause__ or type(error).__name__}")
+            target = " to the proxy" if isinstance(error, aiohttp.ClientProxyConnectionError) else ""
+            problem = f"cannot connect{target}: {error.__cause__ or type(error).__name__}"
         except aiohttp.ClientError as error:
-            return Outcome(f"no valid answer: {type(error).__name__}")
+            problem = f"no valid answer: {type(error).__name__}"
         except (InvalidField, OSError, UnicodeError) as error:
-            return Outcome(str(error) or type(error).__name__)
-        return Outcome()
+            problem = str(error) or type(error).__name__
+        return Outcome(Verdict.FAILED, problem)
 
     @cached_property
     def _tls(self) -> ssl.SSLContext:
         """Takes tens of milliseconds the first time, so ask for it on a thread."""
         context = ssl.create_default_context()
         if self._settings.authority is not None:
+            # From Python 3.13 on, the default refuses an authority without the extension keyUsage.
+            context.verify_flags &= ~ssl.VERIFY_X509_STRICT
             context.load_verify_locations(self._settings.authority)
         return context
 
@@ -104,13 +96,20 @@ class Sender:
             "webhook-timestamp": sent_s,
             "webhook-signature": "v1," + base64.b64encode(signature).decode(),
         }
-        tls = await asyncio.to_thread(lambda: self._tls) if url.scheme == "https" else True
+        proxy = self._settings.proxy_for(url)
+        uses_tls = "https" in (url.scheme, proxy and proxy.scheme)
+        tls = await asyncio.to_thread(lambda: self._tls) if uses_tls else True
         async with (
             asyncio.timeout(TIMEOUT_S),
-            aiohttp.ClientSession(auto_decompress=False) as session,
-            session.post(url, data=body, headers=headers, allow_redirects=False, ssl=tls) as answer,
+            aiohttp.ClientSession(
+                auto_decompress=False,
+                max_line_size=http_answers.HEADER_MAX_BYTES,
+                max_field_size=http_answers.HEADER_MAX_BYTES,
+                max_headers=http_answers.HEADERS_MAX,
+            ) as session,
+            session.post(url, data=body, headers=headers, allow_redirects=False, ssl=tls, proxy=proxy) as answer,
         ):
-            return _outcome_of(answer.status, answer.headers.get("Retry-After", ""))
+            return _outcome_of(answer.status, answer.headers)
 
     def _letter(self, smtp: SmtpSettings, address: str, delivery: AlertDelivery) -> EmailMessage:
         letter = EmailMessage()
@@ -128,30 +127,13 @@ class Sender:
         letter.set_content("\n\n".join(paragraphs), cte="quoted-printable")
         return letter
 
-    def _mail(self, smtp: SmtpSettings, letter: EmailMessage) -> None:
-        """Raises OSError, which includes SMTPException."""
-        host, port = split_address(smtp.server)
-        # Without a name for its greeting, smtplib would look this machine up in the DNS.
-        greeting = smtp.sender.partition("@")[2]
-        if smtp.security == "tls":
-            connection: smtplib.SMTP = smtplib.SMTP_SSL(host, port, greeting, timeout=TIMEOUT_S, context=self._tls)
-        else:
-            connection = smtplib.SMTP(host, port, greeting, timeout=TIMEOUT_S)
-        with closing(connection):
-            if smtp.security == "starttls":
-                connection.starttls(context=self._tls)
-            if smtp.user:
-                connection.login(smtp.user, smtp.password)
-            connection.send_message(letter)
-            # The server has accepted the message, so a failed goodbye must not send it again.
-            with suppress(OSError):
-                connection.quit()
 
-
-def _outcome_of(status: int, retry_after: str) -> Outcome:
+def _outcome_of(status: int, headers: Mapping[str, str]) -> Outcome:
     if 200 <= status < 300:
         return Outcome()
-    if 300 <= status < 400:
-        return Outcome(f"HTTP {status}: redirects are not followed; give the channel the final URL")
-    asked_s = int(retry_after[:9]) if retry_after.isdecimal() else 0
-    return Outcome(f"HTTP {status}", min(asked_s, _LONGEST_RETRY_AFTER_S), is_final=status == 410)
+    if status == HTTPStatus.GONE:
+        return Outcome(Verdict.CHANNEL_REFUSED, f"HTTP {status}")
+    advice = ": redirects are not followed; give the channel the final URL" if 300 <= status < 400 else ""
+    asked_ms = min(http_answers.retry_after_ms(headers, datetime.now(UTC)), _LONGEST_RETRY_AFTER_MS)
+    verdict = Verdict.NOT_NOW if asked_ms or status in _NOT_NOW else Verdict.FAILED
+    return Outcome(verdict, f"HTTP {status}{advice}", asked_ms)

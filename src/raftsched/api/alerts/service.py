@@ -2,6 +2,7 @@
 
 import secrets
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any, TypeVar
 
 from raftsched.api.alerts.checks import check_channel, checked_rule, without_secrets
@@ -17,7 +18,7 @@ from raftsched.model import alerts, levels
 from raftsched.model.alert_words import add_words
 from raftsched.model.errors import ChannelNotFound
 from raftsched.node.alerts.settings import AlertSettings
-from raftsched.state.queries.alerts import decode_delivery, get_channel, page_of
+from raftsched.state.queries.alerts import channel_health, decode_delivery, get_channel, page_of
 from raftsched.state.queries.jobs import DEFAULT_NAME
 from raftsched.store import keys
 from raftsched.store.environment import View
@@ -48,7 +49,7 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
                 return alert_rows.walk_back(view, alert_rows.RESOLVED, paging.position or keys.MAX_ID)
             return alert_rows.walk(view, alert_rows.OPEN, keys.pack_id(paging.position or 0))
 
-        def decode(value: bytes) -> Alert | None:
+        def decode(_view: View, value: bytes) -> Alert | None:
             alert = Alert.FromString(value)
             return add_words(alert) if _matches(request, alert) else None
 
@@ -76,7 +77,9 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
     ) -> alert_pb2.ListAlertRulesResponse:
         validate.check_namespace(request.namespace or DEFAULT_NAME)
         prefix = alert_rows.rule(request.namespace, "") if request.namespace else alert_rows.RULES
-        found, token, index = await self._page_by_name(request, context, prefix, AlertRule.FromString)
+        found, token, index = await self._page_by_name(
+            request, context, prefix, lambda _view, value: AlertRule.FromString(value)
+        )
         return alert_pb2.ListAlertRulesResponse(rules=found, next_page_token=token, index=index)
 
     async def DeleteAlertRule(
@@ -93,6 +96,7 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
     ) -> alert_pb2.PutAlertChannelResponse:
         check_channel(request.channel, self._settings)
         put = alerting_pb2.PutAlertChannel(channel=request.channel)
+        put.channel.ClearField("health")
         command = Command(put_alert_channel=put, once=once(request, "alert channel", request.channel.name))
         index = await self._change(command, context)
         return alert_pb2.PutAlertChannelResponse(channel=without_secrets(request.channel), index=index)
@@ -100,9 +104,7 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
     async def ListAlertChannels(
         self, request: alert_pb2.ListAlertChannelsRequest, context: RpcContext
     ) -> alert_pb2.ListAlertChannelsResponse:
-        found, token, index = await self._page_by_name(
-            request, context, alert_rows.CHANNELS, lambda value: without_secrets(AlertChannel.FromString(value))
-        )
+        found, token, index = await self._page_by_name(request, context, alert_rows.CHANNELS, _listed_channel)
         return alert_pb2.ListAlertChannelsResponse(channels=found, next_page_token=token, index=index)
 
     async def DeleteAlertChannel(
@@ -135,7 +137,7 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
                 raise ChannelNotFound(f"There is no alert channel named {request.channel!r}.", field="channel")
             return alert_rows.walk_back(view, prefix, paging.position or keys.MAX_ID)
 
-        found, last, index = await self._page(request, context, walk, decode_delivery)
+        found, last, index = await self._page(request, context, walk, lambda _view, value: decode_delivery(value))
         token = paging.token(alert_rows.number_of(last) if last else None)
         return alert_pb2.ListAlertDeliveriesResponse(deliveries=found, next_page_token=token, index=index)
 
@@ -146,18 +148,18 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
         return self._gate.answered_index
 
     async def _page(
-        self, request: Any, context: RpcContext, walk: Callable[[View], Rows], decode: Callable[[bytes], T | None]
+        self, request: Any, context: RpcContext, walk: Callable[[View], Rows], decode: Callable[[View, bytes], T | None]
     ) -> tuple[list[T], bytes, int]:
         """A page's items, the key of the last one if more follow, and the index."""
         limit = page_size(request.page_size)
 
         def look(view: View) -> tuple[list[T], bytes, int]:
-            return *page_of(walk(view), decode, limit), view.state().applied_index
+            return *page_of(walk(view), partial(decode, view), limit), view.state().applied_index
 
         return await self._gate.read(look, request.read, context)
 
     async def _page_by_name(
-        self, request: Any, context: RpcContext, prefix: bytes, decode: Callable[[bytes], T]
+        self, request: Any, context: RpcContext, prefix: bytes, decode: Callable[[View, bytes], T]
     ) -> tuple[list[T], str, int]:
         """A page's items, its next token, and the index."""
         after = decode_text_token(request.page_token, Listing.ALERTS, prefix).encode()
@@ -165,6 +167,12 @@ class AlertService(alert_pb2_grpc.AlertServiceServicer):
             request, context, lambda view: alert_rows.walk(view, prefix, after), decode
         )
         return found, encode_text_token(Listing.ALERTS, prefix, last[len(prefix) :].decode()) if last else "", index
+
+
+def _listed_channel(view: View, value: bytes) -> AlertChannel:
+    channel = without_secrets(AlertChannel.FromString(value))
+    channel.health.CopyFrom(channel_health(view, channel.name))
+    return channel
 
 
 def _matches(request: alert_pb2.ListAlertsRequest, alert: Alert) -> bool:

@@ -18,6 +18,8 @@ from raftsched.client import (
     AlertDelivery,
     AlertKind,
     AlertRule,
+    ChannelHealth,
+    ChannelState,
     DeliveryState,
     SkipReason,
     new_webhook_secret,
@@ -237,7 +239,7 @@ def put_channel(
 @_limit_option
 @connects
 def list_channels(connection: Connection, limit: int) -> None:
-    """List the channels, without their secrets.
+    """List the channels with their states, without their secrets.
 
     \b
     Examples:
@@ -267,6 +269,8 @@ def delete_channel(connection: Connection, name: str) -> None:
 @connects
 def send_test(connection: Connection, name: str) -> None:
     """Send a test message, and wait for the outcome.
+
+    If the message arrives, a stopped channel sends again.
 
     \b
     Examples:
@@ -329,8 +333,30 @@ def _watched(one: AlertRule) -> str:
 
 
 def _print_channels(found: Sequence[AlertChannel]) -> None:
-    rows = [(one.name, one.email or f"{one.url}/…", "yes" if one.cluster_alarms else "no") for one in found]
-    print_table(("name", "address", "cluster alarms"), rows, empty="there are no channels")
+    rows = [
+        (
+            one.name,
+            one.email or f"{one.url}/…",
+            "yes" if one.cluster_alarms else "no",
+            one.health.state if one.health else "",
+        )
+        for one in found
+    ]
+    print_table(("name", "address", "cluster alarms", "state"), rows, empty="there are no channels")
+    for one in found:
+        if one.health and one.health.error:
+            click.echo(harmless(_trouble(one.name, one.health)))
+
+
+def _trouble(name: str, health: ChannelHealth) -> str:
+    since = f" since {local_time(health.since_time)}" if health.since_time else ""
+    if health.state == ChannelState.STOPPED:
+        outlook = f"Its messages wait. Fix the cause, then start it again: raftsched alert channel test {name}"
+    elif health.retry_time:
+        outlook = f"Its messages wait until {local_time(health.retry_time)}."
+    else:
+        outlook = f"See its messages: raftsched alert channel history {name}"
+    return f"\nThe channel {name} has delivered nothing{since}: {health.error}\n  {outlook}"
 
 
 def _print_deliveries(found: Sequence[AlertDelivery]) -> None:

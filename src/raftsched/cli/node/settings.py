@@ -237,7 +237,8 @@ def _retention(key: str, value: Any, folder: Path) -> dict[str, Any]:
 
 def _alerts(key: str, value: Any, folder: Path) -> dict[str, Any]:
     readers: dict[str, _Reader] = {"allow_webhooks": _texts, "allow_emails": _texts, "authority": _path, "smtp": _smtp}
-    settings = _parts(key, value, folder, readers | {"queue_stalled_after": _duration, "certificate_notice": _duration})
+    readers |= {"proxy": _text, "queue_stalled_after": _duration, "certificate_notice": _duration}
+    settings = _parts(key, value, folder, readers)
     if "authority" in settings and not settings["authority"].is_file():
         raise ValueError(f"{key}.authority: there is no file {settings['authority']}")
     settings["allow_emails"] = tuple(settings.get("allow_emails", ()))

@@ -127,6 +127,8 @@ class AlertCalls(ClientPart):
     ) -> AlertChannel:
         """Creates or replaces a channel. The nodes' settings must allow its address. Safe to repeat.
 
+        A channel that waits or is stopped sends again.
+
         Args:
             url, secret: A webhook, and the secret that signs its messages; `new_webhook_secret` makes one.
             email: An address to write to instead.
@@ -139,7 +141,7 @@ class AlertCalls(ClientPart):
         return channel_value((await self._mutate(lambda stubs: stubs.alerts.PutAlertChannel, request)).channel)
 
     def alert_channels(self, *, page_size: int = 0, linearizable: bool = False) -> AsyncIterator[AlertChannel]:
-        """The channels in order of name, without their secrets."""
+        """The channels in order of name, with their health and without their secrets."""
         request = build(alert_pb2.ListAlertChannelsRequest, page_size=page_size)
         pages = self._pages(lambda stubs: stubs.alerts.ListAlertChannels, request, linearizable)
         return self._items(pages, lambda page: map(channel_value, page.channels))
@@ -152,7 +154,8 @@ class AlertCalls(ClientPart):
     async def test_alert_channel(self, name: str, *, request_id: str | None = None) -> AlertDelivery:
         """Sends a test message, and returns its delivery once that is DELIVERED or FAILED.
 
-        Raises ChannelNotFound, and DeadlineExceeded if earlier messages hold the test up.
+        If the message arrives, a stopped channel sends again. Raises ChannelNotFound, and DeadlineExceeded if earlier
+        messages or a slow mail server hold the test up.
         """
         request = build(alert_pb2.TestAlertChannelRequest, name=name, request_id=convert.request_id(request_id))
         queued = await self._mutate(lambda stubs: stubs.alerts.TestAlertChannel, request)

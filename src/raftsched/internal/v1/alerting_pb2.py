@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from raftsched.v1 import alert_pb2 as raftsched_dot_v1_dot_alert__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n$raftsched/internal/v1/alerting.proto\x12\x15raftsched.internal.v1\x1a\x18raftsched/v1/alert.proto\"\x1c\n\x0cPutAlertRule\x12\x0c\n\x04rule\x18\x01 \x01(\x0c\"2\n\x0f\x44\x65leteAlertRule\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\">\n\x0fPutAlertChannel\x12+\n\x07\x63hannel\x18\x01 \x01(\x0b\x32\x1a.raftsched.v1.AlertChannel\"\"\n\x12\x44\x65leteAlertChannel\x12\x0c\n\x04name\x18\x01 \x01(\t\"4\n\x10TestAlertChannel\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x12\n\nmessage_id\x18\x02 \x01(\t\"l\n\x0cReportAlerts\x12\x12\n\nseen_index\x18\x01 \x01(\x04\x12\x11\n\tseen_term\x18\x02 \x01(\x04\x12#\n\x06raised\x18\x03 \x03(\x0b\x32\x13.raftsched.v1.Alert\x12\x10\n\x08resolved\x18\x04 \x03(\x04\"\x8b\x01\n\x0eRecordDelivery\x12\x0f\n\x07\x63hannel\x18\x01 \x01(\t\x12\x0e\n\x06number\x18\x02 \x01(\x04\x12\x12\n\nmessage_id\x18\x03 \x01(\t\x12\x0f\n\x07\x61ttempt\x18\x04 \x01(\r\x12\x0c\n\x04node\x18\x05 \x01(\r\x12\r\n\x05\x65rror\x18\x06 \x01(\t\x12\x16\n\x0eretry_after_ms\x18\x07 \x01(\rb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n$raftsched/internal/v1/alerting.proto\x12\x15raftsched.internal.v1\x1a\x18raftsched/v1/alert.proto\"\x1c\n\x0cPutAlertRule\x12\x0c\n\x04rule\x18\x01 \x01(\x0c\"2\n\x0f\x44\x65leteAlertRule\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\">\n\x0fPutAlertChannel\x12+\n\x07\x63hannel\x18\x01 \x01(\x0b\x32\x1a.raftsched.v1.AlertChannel\"\"\n\x12\x44\x65leteAlertChannel\x12\x0c\n\x04name\x18\x01 \x01(\t\"4\n\x10TestAlertChannel\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x12\n\nmessage_id\x18\x02 \x01(\t\"l\n\x0cReportAlerts\x12\x12\n\nseen_index\x18\x01 \x01(\x04\x12\x11\n\tseen_term\x18\x02 \x01(\x04\x12#\n\x06raised\x18\x03 \x03(\x0b\x32\x13.raftsched.v1.Alert\x12\x10\n\x08resolved\x18\x04 \x03(\x04\"\xef\x01\n\x0eRecordDelivery\x12\x0f\n\x07\x63hannel\x18\x01 \x01(\t\x12\x0e\n\x06number\x18\x02 \x01(\x04\x12\x12\n\nmessage_id\x18\x03 \x01(\t\x12\x0f\n\x07\x61ttempt\x18\x04 \x01(\r\x12\x0c\n\x04node\x18\x05 \x01(\r\x12\r\n\x05\x65rror\x18\x06 \x01(\t\x12\x16\n\x0eretry_after_ms\x18\x07 \x01(\r\x12\x31\n\rchannel_state\x18\x08 \x01(\x0e\x32\x1a.raftsched.v1.ChannelState\x12\x17\n\x0f\x63hannel_wait_ms\x18\t \x01(\r\x12\x16\n\x0e\x63hannel_digest\x18\n \x01(\x0c\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -45,5 +45,5 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_REPORTALERTS']._serialized_start=325
   _globals['_REPORTALERTS']._serialized_end=433
   _globals['_RECORDDELIVERY']._serialized_start=436
-  _globals['_RECORDDELIVERY']._serialized_end=575
+  _globals['_RECORDDELIVERY']._serialized_end=675
 # @@protoc_insertion_point(module_scope)

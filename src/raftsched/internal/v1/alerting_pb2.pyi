@@ -54,7 +54,7 @@ class ReportAlerts(_message.Message):
     def __init__(self, seen_index: _Optional[int] = ..., seen_term: _Optional[int] = ..., raised: _Optional[_Iterable[_Union[_alert_pb2.Alert, _Mapping]]] = ..., resolved: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class RecordDelivery(_message.Message):
-    __slots__ = ("channel", "number", "message_id", "attempt", "node", "error", "retry_after_ms")
+    __slots__ = ("channel", "number", "message_id", "attempt", "node", "error", "retry_after_ms", "channel_state", "channel_wait_ms", "channel_digest")
     CHANNEL_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_ID_FIELD_NUMBER: _ClassVar[int]
@@ -62,6 +62,9 @@ class RecordDelivery(_message.Message):
     NODE_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
     RETRY_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
+    CHANNEL_STATE_FIELD_NUMBER: _ClassVar[int]
+    CHANNEL_WAIT_MS_FIELD_NUMBER: _ClassVar[int]
+    CHANNEL_DIGEST_FIELD_NUMBER: _ClassVar[int]
     channel: str
     number: int
     message_id: str
@@ -69,4 +72,7 @@ class RecordDelivery(_message.Message):
     node: int
     error: str
     retry_after_ms: int
-    def __init__(self, channel: _Optional[str] = ..., number: _Optional[int] = ..., message_id: _Optional[str] = ..., attempt: _Optional[int] = ..., node: _Optional[int] = ..., error: _Optional[str] = ..., retry_after_ms: _Optional[int] = ...) -> None: ...
+    channel_state: _alert_pb2.ChannelState
+    channel_wait_ms: int
+    channel_digest: bytes
+    def __init__(self, channel: _Optional[str] = ..., number: _Optional[int] = ..., message_id: _Optional[str] = ..., attempt: _Optional[int] = ..., node: _Optional[int] = ..., error: _Optional[str] = ..., retry_after_ms: _Optional[int] = ..., channel_state: _Optional[_Union[_alert_pb2.ChannelState, str]] = ..., channel_wait_ms: _Optional[int] = ..., channel_digest: _Optional[bytes] = ...) -> None: ...

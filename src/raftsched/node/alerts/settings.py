@@ -4,6 +4,7 @@ import re
 from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import unquote
+from urllib.request import getproxies, proxy_bypass
 
 from yarl import URL
 
@@ -12,6 +13,7 @@ from raftsched.model.limits import DAY_MS
 
 SMTP_SECURITY = ("starttls", "tls", "none")
 URL_MAX_LENGTH = 2_048
+NO_PROXY = "none"
 _DOMAIN = r"[A-Za-z0-9-]{1,63}(?:\.[A-Za-z0-9-]{1,63}){0,8}"
 # Without % and !, which some mail servers read as a route to another domain.
 _EMAIL = re.compile(rf"(?=.{{3,254}}$)[A-Za-z0-9_+'=-]+(?:\.[A-Za-z0-9_+'=-]+)*@{_DOMAIN}")
@@ -31,6 +33,18 @@ def parse_url(text: str, field_name: str) -> URL:
     # A receiver might resolve these to a path outside the allowed one.
     if ".." in re.split(r"[/\\;]", unquote(url.path)):
         raise InvalidField('must not have ".." in its path', field=field_name)
+    return url
+
+
+def _parse_proxy(text: str, field_name: str) -> URL:
+    """Raises InvalidField, without repeating the URL: it may hold a password."""
+    wrong = InvalidField("must be the URL of an HTTP proxy, such as http://proxy.example.com:3128", field=field_name)
+    try:
+        url = URL(text if "://" in text else f"http://{text}")
+        if url.scheme not in ("http", "https") or not url.host or not url.port or " " in text or url.path != "/":
+            raise wrong
+    except ValueError:
+        raise wrong from None
     return url
 
 
@@ -71,6 +85,8 @@ class AlertSettings:
     smtp: SmtpSettings | None = None
     # A PEM file of authorities to trust beside the system's.
     authority: Path | None = None
+    # The proxy for webhooks, or NO_PROXY. Empty: HTTP_PROXY and HTTPS_PROXY decide.
+    proxy: str = field(default="", repr=False, kw_only=True)
     # 0: never.
     queue_stalled_after_ms: int = 300_000
     certificate_notice_ms: int = 14 * DAY_MS
@@ -81,6 +97,8 @@ class AlertSettings:
                 raise InvalidField("takes the beginnings of URLs, without * or a query", field="alerts.allow_webhooks")
         for text in self.allow_emails:
             check_email("anybody" + text if text.startswith("@") else text, "alerts.allow_emails")
+        if self.proxy not in ("", NO_PROXY):
+            _parse_proxy(self.proxy, "alerts.proxy")
         if self.allow_emails and self.smtp is None:
             raise InvalidField("needs a mail server in [alerts.smtp]", field="alerts.allow_emails")
 
@@ -92,6 +110,13 @@ class AlertSettings:
             if is_same_server and f"{url.raw_path}/".startswith(allowed.raw_path.rstrip("/") + "/"):
                 return url
         raise InvalidField(_not_allowed(str(url.origin()), "allow_webhooks"), field="channel.url")
+
+    def proxy_for(self, url: URL) -> URL | None:
+        """The proxy through which to post, unless the variable NO_PROXY names the host. Raises InvalidField."""
+        text = self.proxy or getproxies().get(url.scheme)
+        if not text or text == NO_PROXY or proxy_bypass(f"{url.raw_host}:{url.port}"):
+            return None
+        return _parse_proxy(text, "alerts.proxy" if self.proxy else f"{url.scheme.upper()}_PROXY")
 
     def server_for(self, address: str) -> SmtpSettings:
         """Raises InvalidField unless this node may write to the address."""

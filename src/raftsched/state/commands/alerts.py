@@ -11,7 +11,7 @@ from raftsched.model.errors import ChannelInUse, ChannelNotFound, InvalidField, 
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.alerts import Rule, rules_of_job
 from raftsched.state.results import Done
-from raftsched.state.rules.alerts import ledger
+from raftsched.state.rules.alerts import channel_health, ledger
 from raftsched.store import keys, rows
 from raftsched.store.records import alert_rows
 from raftsched.v1 import alert_pb2
@@ -79,6 +79,8 @@ def apply_put_channel(context: ApplyContext, command: alerting_pb2.PutAlertChann
     if before != channel:
         channels[channel.name] = channel
         context.writer.put(context.tables.alerts, alert_rows.channel(channel.name), channel.SerializeToString())
+    has_changed = before is None or alert_rows.channel_digest(before) != alert_rows.channel_digest(channel)
+    channel_health.note_put(context, channel.name, has_changed=has_changed)
     if channel.cluster_alarms and not (before and before.cluster_alarms):
         for alarm in context.alerts.alarms.values():
             ledger.post_alert(context, channel.name, alarm, alerts.RAISED)
@@ -94,6 +96,7 @@ def apply_delete_channel(context: ApplyContext, command: alerting_pb2.DeleteAler
         user = book.rules[min(users)].message
         raise ChannelInUse(f"The rule {user.name} in {user.namespace} uses the channel; change or delete it first.")
     del book.channels[name]
+    channel_health.forget(context, name)
     context.writer.delete(context.tables.alerts, alert_rows.channel(name))
     for prefix in (alert_rows.deliveries_of(name), alert_rows.OUTBOX + alert_rows.deliveries_of(name)):
         if gone := [key for key, _ in alert_rows.walk(context.writer, prefix)]:
@@ -165,4 +168,5 @@ def apply_record_delivery(context: ApplyContext, command: alerting_pb2.RecordDel
         delivery.ClearField("retry_time")
         delivery.state = alert_pb2.DELIVERY_STATE_FAILED if error else alert_pb2.DELIVERY_STATE_DELIVERED
     ledger.save_delivery(context, delivery)
+    channel_health.note_attempt(context, command, delivery)
     return Done()

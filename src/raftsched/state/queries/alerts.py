@@ -2,14 +2,18 @@
 
 from collections.abc import Callable, Iterator
 from itertools import islice
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from raftsched.model.alert_words import add_words
+from raftsched.model.alerts import ms_of
 from raftsched.store.environment import View
 from raftsched.store.records import alert_rows
-from raftsched.v1.alert_pb2 import AlertChannel, AlertDelivery
+from raftsched.v1 import alert_pb2
+from raftsched.v1.alert_pb2 import Alert, AlertChannel, AlertDelivery, ChannelHealth
 
 T = TypeVar("T")
+_MESSAGES_FOR_HEALTH = 25
+_SUBJECT_OF_TESTS = alert_rows.subject_digest(Alert())
 
 
 def page_of(
@@ -39,25 +43,51 @@ def channels_with_messages(view: View) -> list[str]:
     return [name for name in names if any(alert_rows.walk(view, alert_rows.OUTBOX + alert_rows.deliveries_of(name)))]
 
 
-def due_deliveries(view: View, channel: str, now_ms: int, limit: int) -> tuple[list[AlertDelivery], int | None]:
-    """A channel's oldest messages that are due, and the time of its next retry.
+def channel_health(view: View, name: str) -> ChannelHealth:
+    """Level 2 stores no health, so the channel's newest messages stand in until it has some."""
+    if value := view.get(view.tables.alerts, alert_rows.health(name)):
+        return ChannelHealth.FromString(value)
+    newest = islice(alert_rows.walk_back(view, alert_rows.deliveries_of(name)), _MESSAGES_FOR_HEALTH)
+    attempts = (attempt for _, value in newest for attempt in AlertDelivery.FromString(value).attempts)
+    last = max(attempts, key=lambda attempt: ms_of(attempt.time), default=None)
+    if last is None:
+        return ChannelHealth(state=alert_pb2.CHANNEL_STATE_UNTRIED)
+    state = alert_pb2.CHANNEL_STATE_FAILING if last.error else alert_pb2.CHANNEL_STATE_WORKING
+    return ChannelHealth(state=state, attempt_time=last.time, error=last.error)
 
-    A message waits for earlier ones about the same subject, so an alert's end never overtakes its beginning.
-    """
+
+class Due(NamedTuple):
+    """A channel's oldest messages that are due, and the time of its next retry."""
+
+    deliveries: list[AlertDelivery]
+    retry_ms: int | None
+    health: ChannelHealth
+    # The whole channel waits or is stopped, so only tests are due.
+    is_held: bool
+
+
+def due_deliveries(view: View, channel: str, now_ms: int, limit: int) -> Due:
+    """A message waits for earlier ones about the same subject, so an alert's end never overtakes its beginning."""
+    state_ms = view.state().now_ms
+
+    def waits(tried_ms: int, retry_ms: int) -> bool:
+        # An attempt in the future was timed by a clock that has been set back since.
+        return now_ms < retry_ms and tried_ms <= state_ms
+
+    health = channel_health(view, channel)
+    retries_ms = [ms_of(health.retry_time)] if waits(ms_of(health.attempt_time), ms_of(health.retry_time)) else []
+    is_held = bool(retries_ms) or health.state == alert_pb2.CHANNEL_STATE_STOPPED
     due: list[AlertDelivery] = []
     subjects: set[bytes] = set()
-    retries_ms = []
-    state_ms = view.state().now_ms
     for key, value in alert_rows.walk(view, alert_rows.OUTBOX + alert_rows.deliveries_of(channel)):
         subject, tried_ms, retry_ms = alert_rows.WAITING.unpack(value)
-        if subject in subjects:
+        if subject in subjects or (is_held and subject != _SUBJECT_OF_TESTS):
             continue
         subjects.add(subject)
-        # An attempt in the future was timed by a clock that has been set back since.
-        if now_ms < retry_ms and tried_ms <= state_ms:
+        if waits(tried_ms, retry_ms):
             retries_ms.append(retry_ms)
         elif row := view.get(view.tables.alerts, key.removeprefix(alert_rows.OUTBOX)):
             due.append(decode_delivery(row))
             if len(due) == limit:
                 break
-    return due, min(retries_ms, default=None)
+    return Due(due, min(retries_ms, default=None), health, is_held)

@@ -4,8 +4,10 @@ import struct
 from collections.abc import Iterator
 from itertools import takewhile
 
+from raftsched.model.alerts import subject_of
 from raftsched.store import keys
 from raftsched.store.executions.table import Reads
+from raftsched.v1.alert_pb2 import Alert, AlertChannel
 
 # The number of alerts ever raised, and the index of the last report or change of a rule, u64 each.
 RAISED = b"n"
@@ -16,6 +18,8 @@ RULES = b"r"
 WINDOWS = b"w"
 # (name) -> AlertChannel
 CHANNELS = b"c"
+# (the name of a channel) -> ChannelHealth. From level 3 on.
+HEALTH = b"h"
 # (place u64) -> Alert. The place is the id, with the top bit set unless the alert is a cluster alarm.
 OPEN = b"o"
 # (number u64, in order of resolution) -> Alert
@@ -28,7 +32,8 @@ OUTBOX = b"p"
 # The start of a rule's window, the alerts raised in it, and the last time that a window filled up.
 WINDOW = struct.Struct(">QIQ")
 # A digest of the alert's subject, and the times of the last and the next attempt; both are 0 before the first.
-WAITING = struct.Struct(">8sQQ")
+SUBJECT_BYTES = 8
+WAITING = struct.Struct(f">{SUBJECT_BYTES}sQQ")
 
 
 def rule(namespace: str, name: str) -> bytes:
@@ -37,6 +42,18 @@ def rule(namespace: str, name: str) -> bytes:
 
 def channel(name: str) -> bytes:
     return CHANNELS + name.encode()
+
+
+def health(name: str) -> bytes:
+    return HEALTH + name.encode()
+
+
+def channel_digest(message: AlertChannel) -> bytes:
+    return keys.digest_key(part.encode() for part in (message.url, message.secret, message.email))
+
+
+def subject_digest(alert: Alert) -> bytes:
+    return keys.digest_key(str(part).encode() for part in subject_of(alert))[:SUBJECT_BYTES]
 
 
 def open_alert(number: int, *, is_alarm: bool) -> bytes:

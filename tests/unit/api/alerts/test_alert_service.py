@@ -5,7 +5,6 @@ import email
 import email.policy
 import ssl
 from collections.abc import AsyncIterator, Iterator
-from contextlib import closing
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
@@ -14,7 +13,8 @@ import pytest
 from aiosmtpd.smtp import SMTP, AuthResult, Envelope, LoginPassword
 
 from raftsched.api.alerts import courier
-from raftsched.api.alerts.sender import Outcome, Sender
+from raftsched.api.alerts.outcome import Outcome
+from raftsched.api.alerts.sender import Sender
 from raftsched.api.server import ApiServer
 from raftsched.client import AlertDelivery, AlertKind, ChannelNotFound, Client, InvalidField
 from raftsched.internal.v1 import command_pb2
@@ -89,13 +89,13 @@ async def test_a_message_is_retried_under_one_id_and_holds_up_only_its_own_end(
 ) -> None:
     bury(core, "a", "b")
     await client.discard([1])
-    receiver.answers = [429]
+    receiver.answers = [500]
     first, other, end = await deliver(core, client, 2, receiver.url)
     assert (first.state, other.state, end.attempt_count) == ("PENDING", "DELIVERED", 0)
-    assert first.retry_time == first.create_time + timedelta(seconds=120)
-    core.now_ms += 120_000
+    assert first.retry_time == first.create_time + timedelta(seconds=1)
+    core.now_ms += 1_000
     first, _, _ = await deliver(core, client, 4, receiver.url)
-    assert [attempt.error for attempt in first.attempts] == ["HTTP 429", ""]
+    assert [attempt.error for attempt in first.attempts] == ["HTTP 500", ""]
     assert receiver.requests == [one.message_id for one in (first, other, first, end)]
     raised, resolved = (receiver.accepted[one.message_id] for one in (first, end))
     assert raised["text"] == "[test] Alert: Job a has a dead letter."
@@ -217,8 +217,8 @@ async def test_an_alert_arrives_by_e_mail(tmp_path: Path, security: str) -> None
     delivery = alert_pb2.AlertDelivery(message_id="msg_1", type="alert.raised", alert=alert)
 
     async def send(address: str, authority: Path | None = folder / "certificate.pem") -> Outcome:
-        with closing(Sender(AlertSettings((), ("@example.test",), smtp, authority), "test")) as sender:
-            return await sender.send(alert_pb2.AlertChannel(email=address), delivery)
+        sender = Sender(AlertSettings((), ("@example.test",), smtp, authority), "test")
+        return await sender.send(alert_pb2.AlertChannel(email=address), delivery)
 
     async with server:
         assert "allow_emails" in (await send("ops@other.test")).error

@@ -97,7 +97,7 @@ def save_delivery(context: ApplyContext, delivery: AlertDelivery) -> None:
     key = alert_rows.delivery(delivery.channel, delivery.number)
     writer.put(table, key, delivery.SerializeToString())
     if delivery.state == alert_pb2.DELIVERY_STATE_PENDING:
-        subject = keys.digest_key(str(part).encode() for part in alerts.subject_of(delivery.alert))
+        subject = alert_rows.subject_digest(delivery.alert)
         tried_ms = context.now_ms if delivery.attempt_count else 0
         waiting = alert_rows.WAITING.pack(subject, tried_ms, alerts.ms_of(delivery.retry_time))
         writer.put(table, alert_rows.OUTBOX + key, waiting)

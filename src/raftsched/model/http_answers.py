@@ -1,0 +1,37 @@
+"""The reading of another server's HTTP answer, which HTTP handlers and webhooks share."""
+
+from collections.abc import Mapping
+from datetime import UTC, datetime
+from email.utils import parsedate_to_datetime
+from http import HTTPStatus
+
+from raftsched.model.limits import BACKOFF_MAX_MS
+
+# Far above the limits of web servers and proxies. A refused answer would have the request sent again.
+HEADER_MAX_BYTES = 4 << 20
+HEADERS_MAX = 10_000
+# Statuses below 500 that mean "not now", with or without Retry-After.
+NOT_NOW = (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_EARLY, HTTPStatus.TOO_MANY_REQUESTS)
+
+
+def retry_after_ms(headers: Mapping[str, str], now: datetime) -> int:
+    """The delay that Retry-After asks for (RFC 9110, 10.2.3); 0 if the header is missing or unreadable.
+
+    A date counts from the answer's Date, so that a server with a wrong clock is understood.
+    """
+    text = headers.get("Retry-After", "").strip()
+    if text.isascii() and text.replace(".", "", 1).isdigit():
+        delay_s = float(text)
+    elif until := _date(text):
+        delay_s = (until - (_date(headers.get("Date", "")) or now)).total_seconds()
+    else:
+        return 0
+    return round(min(max(1, delay_s * 1000), BACKOFF_MAX_MS))
+
+
+def _date(text: str) -> datetime | None:
+    try:
+        moment = parsedate_to_datetime(text)
+    except (ValueError, OverflowError):
+        return None
+    return moment if moment.tzinfo else moment.replace(tzinfo=UTC)

@@ -1,0 +1,68 @@
+"""Keeps the health of each channel, which makes all its messages wait or stop together. From level 3 on."""
+
+from raftsched.internal.v1.alerting_pb2 import RecordDelivery
+from raftsched.model import alerts, levels
+from raftsched.state.context import ApplyContext
+from raftsched.state.rules.alerts import ledger
+from raftsched.store.records import alert_rows
+from raftsched.v1 import alert_pb2
+from raftsched.v1.alert_pb2 import AlertDelivery, ChannelHealth
+
+_HOLDING = (alert_pb2.CHANNEL_STATE_THROTTLED, alert_pb2.CHANNEL_STATE_STOPPED)
+_MOST_FAILURES = (1 << 32) - 1
+
+
+def note_attempt(context: ApplyContext, record: RecordDelivery, delivery: AlertDelivery) -> None:
+    """Follows the delivery's last attempt. A stopped channel stays so until a message arrives."""
+    if context.level < levels.LEVEL_3 or not record.channel_state:
+        return
+    before, attempt = _load(context, record.channel), delivery.attempts[-1]
+    health = ChannelHealth(state=record.channel_state, attempt_time=attempt.time, error=attempt.error)
+    if record.channel_digest != alert_rows.channel_digest(context.alerts.channels[record.channel]):
+        if health.state == alert_pb2.CHANNEL_STATE_STOPPED:
+            _send_again(context, record.channel, delivery.number)
+        return
+    if not attempt.error:
+        _send_again(context, record.channel, before.refused_number)
+    else:
+        health.failures = min(before.failures + 1, _MOST_FAILURES)
+        health.since_time.CopyFrom(before.since_time if before.failures else attempt.time)
+        if before.state == alert_pb2.CHANNEL_STATE_STOPPED:
+            health.state, health.refused_number = before.state, before.refused_number
+        elif health.state == alert_pb2.CHANNEL_STATE_STOPPED:
+            health.refused_number = delivery.number
+        elif record.channel_wait_ms:
+            health.retry_time.CopyFrom(alerts.stamp(context.now_ms + record.channel_wait_ms))
+    _save(context, record.channel, health)
+
+
+def note_put(context: ApplyContext, name: str, *, has_changed: bool) -> None:
+    """A put ends a wait or a stop. A put that changes nothing does not hide that a channel fails."""
+    if context.level < levels.LEVEL_3:
+        return
+    before = _load(context, name)
+    if has_changed or before.state in _HOLDING:
+        _send_again(context, name, before.refused_number)
+        _save(context, name, ChannelHealth(state=alert_pb2.CHANNEL_STATE_UNTRIED))
+
+
+def forget(context: ApplyContext, name: str) -> None:
+    if context.level >= levels.LEVEL_3:
+        context.writer.delete(context.tables.alerts, alert_rows.health(name))
+
+
+def _send_again(context: ApplyContext, name: str, number: int) -> None:
+    if value := context.writer.get(context.tables.alerts, alert_rows.delivery(name, number)):
+        delivery = AlertDelivery.FromString(value)
+        if delivery.type != alerts.TEST:
+            delivery.state = alert_pb2.DELIVERY_STATE_PENDING
+            ledger.save_delivery(context, delivery)
+
+
+def _load(context: ApplyContext, name: str) -> ChannelHealth:
+    return ChannelHealth.FromString(context.writer.get(context.tables.alerts, alert_rows.health(name)) or b"")
+
+
+def _save(context: ApplyContext, name: str, health: ChannelHealth) -> None:
+    context.writer.put(context.tables.alerts, alert_rows.health(name), health.SerializeToString())
+    context.alerts.outbox_version += 1
