@@ -25,6 +25,11 @@ _OF_JOBS: dict[int, tuple[str, str]] = {
     ),
     alert_pb2.ALERT_KIND_SKIPPED: ("skipped an occurrence ({reason})", _SEE_HISTORY),
 }
+_ENDS: dict[int, str] = {
+    alert_pb2.ALERT_END_JOB_SUCCEEDED: "A later run has succeeded, but dead letters still wait.",
+    alert_pb2.ALERT_END_JOB_ENDED: "The alert ends because the job was cancelled, deleted or replaced.",
+    alert_pb2.ALERT_END_UNWATCHED: "The alert ends only because the rule no longer watches as before.",
+}
 _MAKE_ROOM = "Make room on the disks of all nodes, or delete jobs that are no longer needed."
 _NEXT_STEPS_OF_ALARMS: dict[int, str] = {
     alert_pb2.ALERT_KIND_QUEUE_STALLED: "Ask why: raftsched why --queue {queue}",
@@ -46,7 +51,8 @@ def add_words(alert: alert_pb2.Alert) -> alert_pb2.Alert:
         alert.next_step = step.format(queue=shlex.quote(alert.queue), node=alert.node)
     elif not alert.job_id:
         alert.message = f"More jobs breach the rule {alert.rule} than can be reported one by one."
-        alert.next_step = "Look for a common cause: raftsched alert list"
+        listing = "dead-letter list" if alert.kind == alert_pb2.ALERT_KIND_DEAD_LETTER else "alert list"
+        alert.next_step = f"Look for a common cause: raftsched {listing}"
     else:
         span_s = max(1, (ms_of(alert.raise_time) - ms_of(alert.since_time)) // 1000)
         facts = {
@@ -57,7 +63,14 @@ def add_words(alert: alert_pb2.Alert) -> alert_pb2.Alert:
             "reason": execution_pb2.SkipReason.Name(alert.skip_reason).removeprefix("SKIP_REASON_").lower(),
         }
         breach, step = _OF_JOBS[alert.kind]
-        job = alert.job_name or f"{alert.job_id} ({alert.handler})"
-        alert.message = f"Job {job} {breach.format_map(facts)}."
+        alert.message = f"{_subject(alert)} {breach.format_map(facts)}."
         alert.next_step = step.format_map(facts)
+    if alert.end in _ENDS:
+        alert.message += f" {_ENDS[alert.end]}"
     return alert
+
+
+def _subject(alert: alert_pb2.Alert) -> str:
+    if alert.step_name:
+        return f"Step {alert.step_name} of the workflow {alert.workflow_name or alert.workflow_id}"
+    return f"Job {alert.job_name or f'{alert.job_id} ({alert.handler})'}"

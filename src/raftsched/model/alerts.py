@@ -37,6 +37,7 @@ IMMEDIATE_KINDS = (
     alert_pb2.ALERT_KIND_DEAD_LETTER,
     alert_pb2.ALERT_KIND_SKIPPED,
 )
+FAILURE_KINDS = (alert_pb2.ALERT_KIND_REPEATED_FAILURES, alert_pb2.ALERT_KIND_DEAD_LETTER)
 # These breaches begin when nothing happens, so the leader looks for them.
 TIMED_KINDS = (alert_pb2.ALERT_KIND_NEVER_STARTED, alert_pb2.ALERT_KIND_RUNS_TOO_LONG, alert_pb2.ALERT_KIND_SILENT)
 UNWANTED_SKIPS = (

@@ -10,7 +10,8 @@ from raftsched.model import alerts, levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.machine import Machine
 from raftsched.state.memory.alerts import Rule
-from raftsched.store import keys, rows
+from raftsched.store import id_columns, keys, rows
+from raftsched.store.jobs.graph_rows import Wait
 from raftsched.v1 import alert_pb2
 from tests.sim.world.node import SimNode
 from tests.unit.state.support.alerts import put_channel, put_rule
@@ -51,6 +52,10 @@ class AlertRules:
 def _is_met(machine: Machine, rule: Rule, until_ms: int) -> bool:
     view = machine.view()
     for job_key, job_row in view.cursor(view.tables.jobs):
+        is_untold = not rule.filled_ms and keys.unpack_id(job_key) not in rule.open
+        watches_turns = rule.message.kind != alert_pb2.ALERT_KIND_RUNS_TOO_LONG
+        if is_untold and watches_turns and _has_lost_its_turn(machine, job_key, until_ms):
+            return False
         if job_row[rows.JOB_STATE] != rows.JOB_FIRED:
             continue
         last = rows.ExecutionRow.unpack(machine._context.executions.get_all([job_row[rows.JOB_LAST_EXECUTION]])[0])
@@ -64,3 +69,19 @@ def _is_met(machine: Machine, rule: Rule, until_ms: int) -> bool:
         if is_dead and not rule.filled_ms and is_open != (rule.message.kind == alert_pb2.ALERT_KIND_SILENT):
             return False
     return True
+
+
+def _has_lost_its_turn(machine: Machine, job_key: bytes, until_ms: int) -> bool:
+    """Whether a one-off has never run, and cannot run after upstreams that were all due by then."""
+    view = machine.view()
+    job = rows.JobRow.unpack(view.get(view.tables.jobs, job_key) or b"")
+    if job.state != rows.JOB_UPSTREAM_FAILED or job.last_execution or job.created_ms > until_ms:
+        return False
+    wait = Wait.unpack(view.get(view.tables.waits, job_key) or b"")
+    if wait.recurring or machine.profile(job.profile).namespace != "default":
+        return False
+    upstreams = view.get_many(view.tables.jobs, id_columns.split_ids(wait.upstreams))
+    return all(
+        view.get(view.tables.waits, key) is None and rows.number_at(job_row, rows.JOB_SCHEDULED_FOR) <= until_ms
+        for key, job_row in upstreams
+    )

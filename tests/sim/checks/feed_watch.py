@@ -6,7 +6,9 @@ from raftsched.model import alerts, levels
 from raftsched.model.alerts import Subject
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.machine import Machine
+from raftsched.state.queries.step_names import step_name
 from raftsched.store import id_columns, keys, rows
+from raftsched.store.executions.table import ExecutionReader
 from raftsched.store.records import alert_rows, feed_rows
 from raftsched.v1 import alert_pb2, event_pb2
 from tests.sim.world.timeline import Violation
@@ -66,9 +68,14 @@ class FeedWatch:
         if event_type == event_pb2.EVENT_TYPE_ALERT_RESOLVED:
             if self._open.pop(subject, None) != alert.id:
                 raise Violation(f"alert {alert.id} was resolved but not open")
+            if machine.level >= levels.LEVEL_3 and alert.kind == alert_pb2.ALERT_KIND_DEAD_LETTER and not alert.end:
+                _check_all_clear(machine, alert)
             if machine.alerts.rule_of(alert) is None:
                 self._breaches = {breach for breach in self._breaches if breach[0].rule != alert.rule}
             return
+        names = step_name(machine.view(), alert.job_id)
+        if machine.level >= levels.LEVEL_3 and names and (alert.workflow_id, alert.step_name) != names[::2]:
+            raise Violation(f"alert {alert.id} does not name the step {names}")
         if subject in self._open:
             raise Violation(f"alert {alert.id} repeats the open alert {self._open[subject]}")
         self._open[subject] = alert.id
@@ -79,3 +86,16 @@ class FeedWatch:
             if breach in self._breaches and not machine.rewind.epoch:
                 raise Violation(f"alert {alert.id} reports a breach again after its end: {breach}")
             self._breaches.add(breach)
+
+
+def _check_all_clear(machine: Machine, alert: alert_pb2.Alert) -> None:
+    """An alert that ends with its cause leaves no dead letter of its time behind, unless a new alert has taken over."""
+    rule, view = machine.alerts.rule_of(alert), machine.view()
+    if rule is None or not alert.job_id or machine.rewind.epoch or rule.open.keys() & {0, alert.job_id}:
+        return
+    for key in view.cursor(view.tables.dead_letters).iternext(values=False):
+        _, dead_ms, execution = keys.unpack_dead_letter(key)
+        (execution_row,) = ExecutionReader(view).get_all([keys.pack_id(execution)])
+        is_of_job = keys.unpack_id(execution_row[rows.EXECUTION_JOB]) == alert.job_id
+        if is_of_job and alerts.ms_of(alert.raise_time) < dead_ms < alerts.ms_of(alert.resolve_time):
+            raise Violation(f"alert {alert.id} was resolved while the dead letter {execution} waits")

@@ -21,7 +21,7 @@ class Verdict(Enum):
 _STATES = {
     Verdict.DELIVERED: alert_pb2.CHANNEL_STATE_WORKING,
     Verdict.CHANNEL_REFUSED: alert_pb2.CHANNEL_STATE_STOPPED,
-    Verdict.UNSENT: alert_pb2.CHANNEL_STATE_UNSPECIFIED,
+    Verdict.UNSENT: alert_pb2.CHANNEL_STATE_UNTRIED,
 }
 
 

@@ -1,22 +1,30 @@
 """The problems that alerting knows of: alarms, open alerts, and channels that fail."""
 
 from collections.abc import Sequence
-from itertools import chain, islice, takewhile
+from itertools import islice, takewhile
 
 from raftsched.api.explain.scene import named
 from raftsched.api.health.problems import first_few, problem
 from raftsched.model.alert_words import add_words
 from raftsched.model.alerts import ms_of
 from raftsched.model.phrases import sentence
+from raftsched.state.queries.alerts import channel_health
 from raftsched.store.environment import View
 from raftsched.store.records import alert_rows
 from raftsched.v1 import alert_pb2, cluster_pb2
-from raftsched.v1.alert_pb2 import Alert, AlertDelivery
+from raftsched.v1.alert_pb2 import Alert
 from raftsched.v1.cluster_pb2 import HealthProblem
 
 MAX_ALERTS = 2_000
-# A channel is judged by so many of its newest messages, and as many of the oldest that are pending.
-_MESSAGES = 20
+_MEND = "Mend the receiver or the channel's address, then send a test."
+_OF_CHANNELS: dict[int, tuple[str, str]] = {
+    alert_pb2.CHANNEL_STATE_FAILING: ("is failing, so its receiver may miss alerts", _MEND),
+    alert_pb2.CHANNEL_STATE_THROTTLED: (
+        "waits as its receiver has asked, so alerts arrive late",
+        "Check the receiver's limits.",
+    ),
+    alert_pb2.CHANNEL_STATE_STOPPED: ("is stopped, so its receiver gets no alerts", _MEND),
+}
 # The alert that takes over from each alarm of the status.
 _ALERT_OF_ALARM: dict[int, int] = {
     cluster_pb2.ALARM_KIND_DEAD_LETTERS: alert_pb2.ALERT_KIND_TOO_MANY_DEAD_LETTERS,
@@ -95,26 +103,19 @@ def channel_problems(view: View) -> list[HealthProblem]:
 
 
 def _of_channel(view: View, name: str) -> HealthProblem | None:
-    prefix = alert_rows.deliveries_of(name)
-    pending = (key.removeprefix(alert_rows.OUTBOX) for key, _ in alert_rows.walk(view, alert_rows.OUTBOX + prefix))
-    oldest = view.get_many(view.tables.alerts, list(islice(pending, _MESSAGES)))
-    values = dict(chain(oldest, islice(alert_rows.walk_back(view, prefix), _MESSAGES)))
-    deliveries = [AlertDelivery.FromString(value) for value in values.values()]
-    attempts = sorted(
-        ((ms_of(attempt.time), one.number, attempt.error) for one in deliveries for attempt in one.attempts),
-        reverse=True,
-    )
-    errors = list(takewhile(lambda attempt: attempt[2], attempts))
-    if not errors:
+    health = channel_health(view, name)
+    if not health.error:
         return None
-    has_seen_all = len(deliveries) < _MESSAGES and len(attempts) == sum(one.attempt_count for one in deliveries)
+    trouble, next_step = _OF_CHANNELS.get(health.state, _OF_CHANNELS[alert_pb2.CHANNEL_STATE_FAILING])
     return problem(
         "CHANNEL",
-        f"The alert channel {name} is failing, so its receiver may miss alerts.",
-        "Mend the receiver or the channel's address, then send a test.",
-        named("alert channel test", name),
-        since_ms=errors[-1][0],
-        may_be_older=len(errors) == len(attempts) and not has_seen_all,
+        f"The alert channel {name} {trouble}.",
+        next_step,
+        "alert channel list"
+        if health.state == alert_pb2.CHANNEL_STATE_THROTTLED
+        else named("alert channel test", name),
+        since_ms=ms_of(health.since_time),
+        may_be_older=not health.failures,
         channel=name,
-        error=errors[0][2],
+        error=health.error,
     )

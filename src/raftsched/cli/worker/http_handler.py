@@ -5,7 +5,6 @@ import logging
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime
-from email.utils import parsedate_to_datetime
 from http import HTTPStatus
 from urllib.parse import quote
 
@@ -14,7 +13,7 @@ import aiohttp
 from raftsched.client import Context
 from raftsched.client.messages.failure_reports import Report, ReportedFailure, cut
 from raftsched.client.messages.results import MAX_RESULT_BYTES
-from raftsched.model.limits import BACKOFF_MAX_MS
+from raftsched.model.http_answers import HEADER_MAX_BYTES, HEADERS_MAX, NOT_NOW, retry_after_ms
 from raftsched.version import VERSION
 
 log = logging.getLogger("raftsched.cli.http_handler")
@@ -23,11 +22,6 @@ NO_ANSWER_CLASS = "http.NoAnswer"
 # Below the two seconds after which gunicorn closes an idle connection. A request that meets the close costs an attempt.
 _KEEP_IDLE_S = 1.0
 _CONNECT_S = 10.0
-# Far above the limits of web servers and proxies. A refused answer would have the work done again.
-_MAX_HEADER_BYTES = 4 << 20
-_MAX_HEADERS = 10_000
-# Statuses below 500 that mean "not now", with or without Retry-After.
-_NOT_NOW = (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_EARLY, HTTPStatus.TOO_MANY_REQUESTS)
 
 
 class HttpHandler:
@@ -46,9 +40,9 @@ class HttpHandler:
             cookie_jar=aiohttp.DummyCookieJar(),
             headers=self._headers,
             timeout=aiohttp.ClientTimeout(connect=_CONNECT_S),
-            max_line_size=_MAX_HEADER_BYTES,
-            max_field_size=_MAX_HEADER_BYTES,
-            max_headers=_MAX_HEADERS,
+            max_line_size=HEADER_MAX_BYTES,
+            max_field_size=HEADER_MAX_BYTES,
+            max_headers=HEADERS_MAX,
         ) as self._session:
             yield
 
@@ -114,33 +108,10 @@ def _report_of(response: aiohttp.ClientResponse, body: bytes) -> Report:
     if status < HTTPStatus.BAD_REQUEST and "Location" in response.headers:
         detail = f"redirects are not followed; this one leads to {response.headers['Location'].partition('?')[0]}"
     heading = f"HTTP {status} {response.reason or ''}".rstrip()
-    may_pass = status >= HTTPStatus.INTERNAL_SERVER_ERROR or status in _NOT_NOW or "Retry-After" in response.headers
+    may_pass = status >= HTTPStatus.INTERNAL_SERVER_ERROR or status in NOT_NOW or "Retry-After" in response.headers
     return Report(
         cut(f"{heading}: {detail}" if detail else heading),
         permanent=not may_pass,
         classes=(f"http.Status{status}", f"http.Status{status // 100}xx"),
         retry_after_ms=delay_ms,
     )
-
-
-def retry_after_ms(headers: Mapping[str, str], now: datetime) -> int:
-    """The delay that Retry-After asks for (RFC 9110, 10.2.3); 0 if the header is missing or unreadable.
-
-    A date counts from the answer's Date, so that a server with a wrong clock is understood.
-    """
-    text = headers.get("Retry-After", "").strip()
-    if text.isascii() and text.replace(".", "", 1).isdigit():
-        delay_s = float(text)
-    elif until := _date(text):
-        delay_s = (until - (_date(headers.get("Date", "")) or now)).total_seconds()
-    else:
-        return 0
-    return round(min(max(1, delay_s * 1000), BACKOFF_MAX_MS))
-
-
-def _date(text: str) -> datetime | None:
-    try:
-        moment = parsedate_to_datetime(text)
-    except (ValueError, OverflowError):
-        return None
-    return moment if moment.tzinfo else moment.replace(tzinfo=UTC)

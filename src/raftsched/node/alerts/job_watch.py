@@ -20,6 +20,7 @@ from raftsched.state.queries.overdue import OverdueSearch, Since
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs import names as job_names
 from raftsched.store.records import feed_rows
+from raftsched.v1.alert_pb2 import ALERT_KIND_RUNS_TOO_LONG
 
 # Work is counted in jobs passed over, of about 2 µs each. Timers, changes and the pass each get this much a step.
 STEP_WORK = 600
@@ -153,7 +154,10 @@ class JobWatch:
         for rule in rules:
             message, alert = rule.message, rule.open.get(job)
             before = Since(alerts.ms_of(alert.since_time), alert.execution_id) if alert else known.get(message.kind)
-            since = known[message.kind] = search.since(message.kind, before)
+            since = known[message.kind] = search.since(message.kind, before, is_open=alert is not None)
+            if search.awaits_upstreams and message.kind != ALERT_KIND_RUNS_TOO_LONG:
+                # The feed names only the upstream that changes. No breach that begins later is due before this look.
+                next_looks_ms.append(now_ms + (alerts.WINDOW_MS if alert else rule.threshold_ms))
             # A new leader's clock may be a little behind, which must not end a breach.
             judged_ms = max(now_ms, before.time_ms + rule.threshold_ms) if alert and before else now_ms
             if since is None or judged_ms < since.time_ms + rule.threshold_ms:

@@ -1,6 +1,6 @@
 """Runs a node's watches, and proposes their findings, one report at a time."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from itertools import islice
 
 from raftsched.dispatch.cluster_view import ClusterView
@@ -10,12 +10,11 @@ from raftsched.internal.v1.alerting_pb2 import ReportAlerts
 from raftsched.model import alerts, levels
 from raftsched.node.alerts.alarm_watch import AlarmWatch
 from raftsched.node.alerts.job_watch import JobWatch
+from raftsched.node.alerts.summary_watch import SummaryWatch
 from raftsched.node.certificates import certificate_expiries
 from raftsched.node.config import NodeConfig
 from raftsched.state.machine import Machine
-from raftsched.state.memory.alerts import AlertBook
 from raftsched.state.results import Result
-from raftsched.store import keys
 from raftsched.v1 import cluster_pb2
 
 # The engine steps at least once a second, so the pump adds no wake-ups to an idle node.
@@ -46,8 +45,8 @@ class AlertPump:
         self._step_at_s = self._alarms_at_s = 0.0
         self._is_busy = self._is_reporting = False
         self._alarms = AlarmWatch(machine, self._settings, self._certificates)
-        self._jobs = JobWatch(machine)
-        # The circumstances for which the two watches were made.
+        self._jobs, self._summaries = JobWatch(machine), SummaryWatch(machine)
+        # The circumstances for which the watches were made.
         self._alarms_term = 0
         self._jobs_basis: tuple[object, ...] = ()
 
@@ -76,7 +75,7 @@ class AlertPump:
             self._alarms_at_s = now_s + LOOK_EVERY_S
             self._alarms.look(view, report, takes_work=self._refusal() is None, now_ms=now_ms, now_s=now_s)
             if leads:
-                report.resolved.extend(islice(ended_summaries(machine.alerts, now_ms), _SUMMARIES_A_REPORT))
+                report.resolved.extend(islice(self._summaries.ended(now_ms), _SUMMARIES_A_REPORT))
         if findings := len(report.raised) + len(report.resolved):
             self._is_reporting = True
             self._submit(command_pb2.Command(report_alerts=report), findings, self._on_result)
@@ -87,18 +86,8 @@ class AlertPump:
             self._alarms_term, self._alarms = term, AlarmWatch(machine, self._settings, self._certificates)
         basis = (term, machine.alerts, machine.alerts.timed_rules_version, machine.rewind.epoch, machine.rewind.phase)
         if basis != self._jobs_basis:
-            self._jobs_basis, self._jobs = basis, JobWatch(machine)
+            self._jobs_basis, self._jobs, self._summaries = basis, JobWatch(machine), SummaryWatch(machine)
 
     def _on_result(self, _result: Result) -> None:
         """The watches compare with the state again, so a report that failed needs no retry of its own."""
         self._is_reporting = False
-
-
-def ended_summaries(book: AlertBook, now_ms: int) -> Iterator[int]:
-    """A summary is over when the alerts before it are, and a whole window has passed without filling up."""
-    for summary in book.by_job.get(keys.NO_JOB, {}).values():
-        rule = book.rule_of(summary)
-        if rule is None or book.is_full(rule, now_ms) or abs(now_ms - rule.filled_ms) < 2 * alerts.WINDOW_MS:
-            continue
-        if next(iter(rule.open.values())) is summary:
-            yield summary.id

@@ -62,7 +62,7 @@ def apply_delete_rule(context: ApplyContext, command: alerting_pb2.DeleteAlertRu
 
 def _remove_rule(context: ApplyContext, rule: Rule) -> None:
     for alert in list(rule.open.values()):
-        ledger.resolve(context, alert)
+        ledger.resolve(context, alert, alert_pb2.ALERT_END_UNWATCHED)
     context.alerts.remove_rule(rule)
     context.writer.delete(context.tables.alerts, rule.key)
     context.writer.delete(context.tables.alerts, alert_rows.WINDOWS + rule.key)

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+from raftsched.model.transitions import ExecutionState
 from raftsched.state.memory.catalog import Catalog
 from raftsched.store import keys, rows
 from raftsched.store.executions.table import ExecutionReader, Reads, beyond_gap
@@ -22,6 +23,11 @@ def newest_first(reads: Reads, job_key: bytes, newest: int, limit: int) -> Itera
             number = execution.previous
         else:
             number = keys.unpack_id(beyond_gap(reads, job_key, execution_key))
+
+
+def is_fresh_success(execution: rows.ExecutionRow) -> bool:
+    """Whether the job has got over its earlier dead letters. The success of a replay says nothing about the others."""
+    return execution.status == ExecutionState.SUCCEEDED and execution.cause != execution_pb2.EXECUTION_CAUSE_REPLAY
 
 
 def due_ms(catalog: Catalog, execution: rows.ExecutionRow) -> int:

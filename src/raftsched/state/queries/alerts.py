@@ -1,7 +1,7 @@
 """Reads of alerts, channels and deliveries."""
 
 from collections.abc import Callable, Iterator
-from itertools import islice
+from itertools import chain, islice, takewhile
 from typing import NamedTuple, TypeVar
 
 from raftsched.model.alert_words import add_words
@@ -12,7 +12,7 @@ from raftsched.v1 import alert_pb2
 from raftsched.v1.alert_pb2 import Alert, AlertChannel, AlertDelivery, ChannelHealth
 
 T = TypeVar("T")
-_MESSAGES_FOR_HEALTH = 25
+_MESSAGES_FOR_HEALTH = 20
 _SUBJECT_OF_TESTS = alert_rows.subject_digest(Alert())
 
 
@@ -44,16 +44,22 @@ def channels_with_messages(view: View) -> list[str]:
 
 
 def channel_health(view: View, name: str) -> ChannelHealth:
-    """Level 2 stores no health, so the channel's newest messages stand in until it has some."""
+    """Level 2 stores no health. The newest messages and the oldest pending ones then stand in, without `failures`."""
     if value := view.get(view.tables.alerts, alert_rows.health(name)):
         return ChannelHealth.FromString(value)
-    newest = islice(alert_rows.walk_back(view, alert_rows.deliveries_of(name)), _MESSAGES_FOR_HEALTH)
-    attempts = (attempt for _, value in newest for attempt in AlertDelivery.FromString(value).attempts)
-    last = max(attempts, key=lambda attempt: ms_of(attempt.time), default=None)
-    if last is None:
-        return ChannelHealth(state=alert_pb2.CHANNEL_STATE_UNTRIED)
-    state = alert_pb2.CHANNEL_STATE_FAILING if last.error else alert_pb2.CHANNEL_STATE_WORKING
-    return ChannelHealth(state=state, attempt_time=last.time, error=last.error)
+    prefix = alert_rows.deliveries_of(name)
+    pending = (key.removeprefix(alert_rows.OUTBOX) for key, _ in alert_rows.walk(view, alert_rows.OUTBOX + prefix))
+    oldest = view.get_many(view.tables.alerts, list(islice(pending, _MESSAGES_FOR_HEALTH)))
+    values = dict(chain(oldest, islice(alert_rows.walk_back(view, prefix), _MESSAGES_FOR_HEALTH)))
+    attempts = [attempt for key in sorted(values) for attempt in AlertDelivery.FromString(values[key]).attempts]
+    attempts.sort(key=lambda attempt: ms_of(attempt.time))
+    failed = list(takewhile(lambda attempt: attempt.error, reversed(attempts)))
+    if failed:
+        state, last = alert_pb2.CHANNEL_STATE_FAILING, failed[0]
+        return ChannelHealth(state=state, attempt_time=last.time, error=last.error, since_time=failed[-1].time)
+    if attempts:
+        return ChannelHealth(state=alert_pb2.CHANNEL_STATE_WORKING, attempt_time=attempts[-1].time)
+    return ChannelHealth(state=alert_pb2.CHANNEL_STATE_UNTRIED)
 
 
 class Due(NamedTuple):

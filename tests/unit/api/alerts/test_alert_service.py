@@ -4,7 +4,6 @@ import asyncio
 import email
 import email.policy
 import ssl
-from collections.abc import AsyncIterator, Iterator
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
@@ -15,73 +14,14 @@ from aiosmtpd.smtp import SMTP, AuthResult, Envelope, LoginPassword
 from raftsched.api.alerts import courier
 from raftsched.api.alerts.outcome import Outcome
 from raftsched.api.alerts.sender import Sender
-from raftsched.api.server import ApiServer
-from raftsched.client import AlertDelivery, AlertKind, ChannelNotFound, Client, InvalidField
-from raftsched.internal.v1 import command_pb2
+from raftsched.client import AlertKind, ChannelNotFound, Client, InvalidField
 from raftsched.model import errors
 from raftsched.node.alerts.settings import AlertSettings, SmtpSettings
 from raftsched.v1 import alert_pb2
+from tests.unit.api.alerts.support import bury, deliver
 from tests.unit.api.support import LocalCore
 from tests.unit.raft.callers import make_certificate
-from tests.unit.state.support.machines import create_command, wrapped
-from tests.waiting import eventually
-from tests.webhook_receiver import Receiver, receiving
-
-
-@pytest.fixture
-def receiver() -> Iterator[Receiver]:
-    with receiving() as receiver:
-        yield receiver
-
-
-@pytest.fixture
-def core(tmp_path: Path) -> Iterator[LocalCore]:
-    core = LocalCore(tmp_path)
-    yield core
-    core.machine.close()
-
-
-@pytest.fixture
-async def client(core: LocalCore, receiver: Receiver) -> AsyncIterator[Client]:
-    """A client of a node that has the channel "ops", and a rule for dead letters."""
-    server = ApiServer(core, listen="127.0.0.1:0", alerts=AlertSettings((f"{receiver.origin}/hooks",)))
-    try:
-        async with Client([f"127.0.0.1:{await server.start()}"]) as client:
-            await client.put_alert_channel("ops", url=receiver.url, secret=receiver.secret)
-            await client.put_alert_rule("dead", AlertKind.DEAD_LETTER, channels=["ops"])
-            yield client
-    finally:
-        await server.drain(0)
-
-
-def bury(core: LocalCore, *names: str) -> None:
-    core.apply(wrapped(create_command(len(names), names=names)))
-    core.fire()
-    leased, fail = core.lease(core.open_session()), command_pb2.Fail()
-    for execution in leased.executions:
-        fail.failures.add(token=leased.token, execution=execution, error="boom", permanent=True)
-    core.apply(wrapped(fail))
-    core.machine.commit()
-
-
-async def deliver(core: LocalCore, client: Client, attempts: int, *allowed: str) -> list[AlertDelivery]:
-    """Runs a new leader's courier until so many attempts are on record. Returns the deliveries, oldest first."""
-    sender = Sender(AlertSettings(allowed), "test")
-    task = asyncio.create_task(
-        courier.Courier(core, sender, node_id=1, leads=lambda: True, wall_ms=lambda: core.now_ms).run()
-    )
-    found: list[AlertDelivery] = []
-
-    async def are_on_record() -> bool:
-        found[:] = [one async for one in client.alert_deliveries("ops", linearizable=True)]
-        return sum(one.attempt_count for one in found) >= attempts
-
-    try:
-        await eventually(are_on_record, f"{attempts} attempts are on record")
-        return found[::-1]
-    finally:
-        task.cancel()
-        await asyncio.wait([task])
+from tests.webhook_receiver import Receiver
 
 
 async def test_a_message_is_retried_under_one_id_and_holds_up_only_its_own_end(

@@ -11,7 +11,7 @@ from raftsched.model.errors import ChannelInUse, ChannelNotFound, JobNotFound
 from raftsched.model.limits import DAY_MS
 from raftsched.node.alerts import job_watch
 from raftsched.node.alerts.job_watch import JobWatch
-from raftsched.node.alerts.pump import ended_summaries
+from raftsched.node.alerts.summary_watch import SummaryWatch
 from raftsched.state.memory import feed
 from raftsched.store import keys
 from raftsched.store.records import alert_rows
@@ -25,7 +25,7 @@ from raftsched.v1.alert_pb2 import (
     ALERT_KIND_SKIPPED,
     ALERT_KIND_STARTS_LATE,
 )
-from tests.unit.state.support.alerts import THRESHOLD_MS, put_channel, put_rule, story
+from tests.unit.state.support.alerts import THRESHOLD_MS, fail_all, look, new_report, put_channel, put_rule, story
 from tests.unit.state.support.call_counts import calls_of
 from tests.unit.state.support.machines import MINUTE_MS, Node, cancel_command, replayed
 from tests.unit.state.support.retention import succeed_all
@@ -37,28 +37,6 @@ HOUR_MS = 60 * MINUTE_MS
 @pytest.fixture
 def session(node: Node) -> int:
     return node.open_session(ttl_ms=DAY_MS)
-
-
-def fail_all(node: Node, session: int) -> None:
-    node.fire()
-    leased = node.lease(session)
-    node.fail(leased.token, leased.executions, permanent=True)
-
-
-def new_report(node: Node) -> alerting_pb2.ReportAlerts:
-    return alerting_pb2.ReportAlerts(seen_index=node.machine.applied_index, seen_term=1)
-
-
-def look(node: Node, watch: JobWatch | None = None, after_ms: int = 0) -> list[str]:
-    """Lets the leader's watch, or that of a new leader, do all its work."""
-    node.advance(after_ms)
-    watch = watch or JobWatch(node.machine)
-    for _ in range(200):
-        report = new_report(node)
-        if not watch.step(node.now_ms, report):
-            return story(node)
-        node.do(report)
-    raise AssertionError("the watch never rests")
 
 
 @pytest.mark.parametrize(
@@ -245,10 +223,11 @@ def test_a_flood_of_breaches_becomes_one_summary_at_a_bounded_cost(node: Node, s
     assert calls_of(lambda: node.lease(session)) < unwatched + 500, "far less than a call for each of 1,000"
     assert story(node)[alerts.RAISED_PER_WINDOW :] == ["+0"]
     book, later_ms = node.machine.alerts, node.now_ms + 2 * alerts.WINDOW_MS
-    assert not list(ended_summaries(book, later_ms))
+    summaries = SummaryWatch(node.machine)
+    assert not list(summaries.ended(later_ms))
     node.ack(first.token, first.executions)
-    assert not list(ended_summaries(book, later_ms - 1))
-    assert list(ended_summaries(book, later_ms)) == list(book.open) == [alerts.RAISED_PER_WINDOW + 1]
+    assert not list(summaries.ended(later_ms - 1))
+    assert list(summaries.ended(later_ms)) == list(book.open) == [alerts.RAISED_PER_WINDOW + 1]
 
 
 def test_a_flood_of_timed_breaches_is_found_in_steps_and_capped(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:

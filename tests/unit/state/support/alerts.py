@@ -6,6 +6,7 @@ from typing import Any
 from raftsched.api.alerts.checks import checked_rule
 from raftsched.internal.v1 import alerting_pb2
 from raftsched.model import alerts
+from raftsched.node.alerts.job_watch import JobWatch
 from raftsched.state.queries.feed import FeedFilter, read_batch
 from raftsched.v1 import alert_pb2, event_pb2
 from tests.unit.state.support.machines import Node
@@ -30,3 +31,25 @@ def story(node: Node) -> list[str]:
     events = read_batch(node.machine.view(), 0, FeedFilter(frozenset(_SIGNS))).events
     assert all(event.alert.message and event.alert.next_step for event in events)
     return [f"{_SIGNS[event.type]}{event.alert.job_id}" for event in events]
+
+
+def fail_all(node: Node, session: int) -> None:
+    node.fire()
+    leased = node.lease(session)
+    node.fail(leased.token, leased.executions, permanent=True)
+
+
+def new_report(node: Node) -> alerting_pb2.ReportAlerts:
+    return alerting_pb2.ReportAlerts(seen_index=node.machine.applied_index, seen_term=1)
+
+
+def look(node: Node, watch: JobWatch | None = None, after_ms: int = 0) -> list[str]:
+    """Lets the leader's watch, or that of a new leader, do all its work."""
+    node.advance(after_ms)
+    watch = watch or JobWatch(node.machine)
+    for _ in range(200):
+        report = new_report(node)
+        if not watch.step(node.now_ms, report):
+            return story(node)
+        node.do(report)
+    raise AssertionError("the watch never rests")

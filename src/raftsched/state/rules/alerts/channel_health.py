@@ -14,11 +14,12 @@ _MOST_FAILURES = (1 << 32) - 1
 
 def note_attempt(context: ApplyContext, record: RecordDelivery, delivery: AlertDelivery) -> None:
     """Follows the delivery's last attempt. A stopped channel stays so until a message arrives."""
-    if context.level < levels.LEVEL_3 or not record.channel_state:
+    if context.level < levels.LEVEL_3 or record.channel_state == alert_pb2.CHANNEL_STATE_UNTRIED:
         return
     before, attempt = _load(context, record.channel), delivery.attempts[-1]
-    health = ChannelHealth(state=record.channel_state, attempt_time=attempt.time, error=attempt.error)
-    if record.channel_digest != alert_rows.channel_digest(context.alerts.channels[record.channel]):
+    plain = alert_pb2.CHANNEL_STATE_FAILING if attempt.error else alert_pb2.CHANNEL_STATE_WORKING
+    health = ChannelHealth(state=record.channel_state or plain, attempt_time=attempt.time, error=attempt.error)
+    if record.channel_digest not in (b"", alert_rows.channel_digest(context.alerts.channels[record.channel])):
         if health.state == alert_pb2.CHANNEL_STATE_STOPPED:
             _send_again(context, record.channel, delivery.number)
         return

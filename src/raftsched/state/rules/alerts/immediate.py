@@ -8,19 +8,23 @@ from collections.abc import Iterator
 from itertools import takewhile
 from typing import cast
 
-from raftsched.model import alerts
+from raftsched.model import alerts, levels
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory import job_history
 from raftsched.state.memory.alerts import Rule, RuleGroup, rules_of_job
 from raftsched.state.memory.feed import Change
 from raftsched.state.rules.alerts import ledger
+from raftsched.state.rules.alerts.standing import standing_failure
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions import columns
 from raftsched.store.executions.columns import Segment
 from raftsched.store.executions.groups import scheduled_times_ms
 from raftsched.v1 import event_pb2, execution_pb2
 from raftsched.v1.alert_pb2 import (
+    ALERT_END_JOB_ENDED,
+    ALERT_END_JOB_SUCCEEDED,
+    ALERT_END_UNWATCHED,
     ALERT_KIND_DEAD_LETTER,
     ALERT_KIND_REPEATED_FAILURES,
     ALERT_KIND_SKIPPED,
@@ -136,18 +140,43 @@ def _resolve_what_is_over(context: ApplyContext, change: Change) -> None:
             continue
         for offset, job_key in enumerate(job_keys):
             for alert in list(by_job.get(job_key, {}).values()):
-                if _is_over(context, alert, change, one, offset):
-                    ledger.resolve(context, alert)
+                _resolve_if_over(context, alert, change, one, offset)
 
 
-def _is_over(context: ApplyContext, alert: Alert, change: Change, one: Segment | None, offset: int) -> bool:
+def _resolve_if_over(context: ApplyContext, alert: Alert, change: Change, one: Segment | None, offset: int) -> None:
     rule = context.alerts.rule_of(alert)
     job_row = context.writer.get(context.tables.jobs, keys.pack_id(alert.job_id))
     if rule is None or job_row is None or change.type in _JOB_ENDS:
-        return True
-    if one is None:
+        ledger.resolve(context, alert, ALERT_END_JOB_ENDED)
+    elif one is None:
         # An update may have taken the job out of the rule.
-        return rule not in rules_of_job(context.alerts.groups([alert.kind], change.source), alert.job_id, job_row)
+        if rule not in rules_of_job(context.alerts.groups([alert.kind], change.source), alert.job_id, job_row):
+            ledger.resolve(context, alert, ALERT_END_UNWATCHED)
+    elif not _may_be_over(context, rule, alert, job_row, change, one, offset):
+        return
+    elif context.level >= levels.LEVEL_3 and alert.kind in alerts.FAILURE_KINDS:
+        _resolve_failures(context, alert, job_row, _execution(one, offset))
+    else:
+        ledger.resolve(context, alert)
+
+
+def _resolve_failures(context: ApplyContext, alert: Alert, job_row: bytes, ended: rows.ExecutionRow) -> None:
+    """A run has succeeded or was dealt with. Other runs of the job may keep the alert open."""
+    if ended.status == ExecutionState.SUCCEEDED and alert.kind == ALERT_KIND_REPEATED_FAILURES:
+        ledger.resolve(context, alert)
+    elif job_history.is_fresh_success(ended):
+        ledger.resolve(context, alert, ALERT_END_JOB_SUCCEEDED)
+    elif ended.status == ExecutionState.SUCCEEDED:
+        return
+    elif found := standing_failure(context.writer, alert, job_row):
+        ledger.point_at(context, alert, found[0], found[1].error)
+    else:
+        ledger.resolve(context, alert)
+
+
+def _may_be_over(
+    context: ApplyContext, rule: Rule, alert: Alert, job_row: bytes, change: Change, one: Segment, offset: int
+) -> bool:
     was_last = job_row[rows.JOB_STATE] in _FIRES_NO_MORE
     if alert.kind == ALERT_KIND_STARTS_LATE and change.type == _LEASED:
         delay_ms = _start_delay_ms(context, job_row, one, offset)

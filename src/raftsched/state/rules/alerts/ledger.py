@@ -1,8 +1,9 @@
 """Raises and resolves alerts. Each step writes its row, its event and its messages together, so it happens once."""
 
-from raftsched.model import alerts
+from raftsched.model import alerts, levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.alerts import Rule
+from raftsched.state.queries.step_names import step_name
 from raftsched.store import keys, rows
 from raftsched.store.records import alert_rows
 from raftsched.v1 import alert_pb2, event_pb2
@@ -25,6 +26,8 @@ def raise_breach(context: ApplyContext, rule: Rule, job: int, job_row: bytes, fa
         alert.CopyFrom(facts)
         alert.job_id, alert.job_name = job, rows.JobRow.unpack(job_row).name
         _, alert.queue, alert.handler = context.catalog.profile(job_row[rows.JOB_PROFILE]).source
+        if context.level >= levels.LEVEL_3 and (names := step_name(context.writer, job)):
+            alert.workflow_id, alert.workflow_name, alert.step_name = names
     alert.kind, alert.namespace, alert.rule = rule.message.kind, rule.message.namespace, rule.message.name
     _open(context, alert)
 
@@ -49,8 +52,17 @@ def _open(context: ApplyContext, alert: Alert) -> None:
     _announce(context, alert, event_pb2.EVENT_TYPE_ALERT_RAISED, alerts.RAISED)
 
 
-def resolve(context: ApplyContext, alert: Alert) -> None:
+def point_at(context: ApplyContext, alert: Alert, execution: int, error: str) -> None:
+    """Lets an open alert name another execution, without an event."""
+    alert.execution_id, alert.error = execution, error[: alerts.ERROR_MAX_LENGTH]
+    key = alert_rows.open_alert(alert.id, is_alarm=False)
+    context.writer.put(context.tables.alerts, key, alert.SerializeToString())
+
+
+def resolve(context: ApplyContext, alert: Alert, end: alert_pb2.AlertEnd = alert_pb2.ALERT_END_UNSPECIFIED) -> None:
     """Moves an open alert to the history."""
+    if context.level >= levels.LEVEL_3:
+        alert.end = end
     writer, table = context.writer, context.tables.alerts
     context.alerts.remove(alert)
     alert.resolve_time.CopyFrom(alerts.stamp(context.now_ms))

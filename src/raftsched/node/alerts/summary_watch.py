@@ -1,0 +1,81 @@
+"""The leader's search for summary alerts that no longer stand for any job."""
+
+from collections.abc import Iterator
+
+from raftsched.model import alerts
+from raftsched.state.machine import Machine
+from raftsched.state.memory import job_history
+from raftsched.state.memory.alerts import AlertBook, Rule, rules_of_job
+from raftsched.store import keys, rows
+from raftsched.store.executions.table import ExecutionReader
+from raftsched.v1.alert_pb2 import Alert
+
+LETTERS_A_LOOK = 200
+_RUNS_FOR_SUCCESS = 16
+# JobWatch looks at a job that found no room again after a window.
+_SECOND_LOOK_MS = alerts.WINDOW_MS + 10_000
+
+
+class SummaryWatch:
+    """Made anew with the JobWatch, and asked about once a second."""
+
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+        # By the summary's id: since when its rule has had room, and the dead letter at which the search goes on.
+        self._calm_since_ms: dict[int, int] = {}
+        self._places: dict[int, bytes] = {}
+        self._letters_left = 0
+
+    def ended(self, now_ms: int) -> Iterator[int]:
+        """The ids of the summaries that are over."""
+        calm = list(_calm_summaries(self._machine.alerts, now_ms))
+        self._calm_since_ms = {one.id: self._calm_since_ms.get(one.id, now_ms) for _, one in calm}
+        self._places = {one.id: self._places[one.id] for _, one in calm if one.id in self._places}
+        self._letters_left = LETTERS_A_LOOK
+        for rule, summary in calm:
+            if summary.kind in alerts.TIMED_KINDS and now_ms - self._calm_since_ms[summary.id] < _SECOND_LOOK_MS:
+                continue
+            if summary.kind not in alerts.FAILURE_KINDS or not self._may_have_letters(rule, summary):
+                yield summary.id
+
+    def _may_have_letters(self, rule: Rule, summary: Alert) -> bool:
+        """Goes on through the dead letters since the summary was raised, and halts at the first that it stands for."""
+        view = self._machine.view()
+        namespace = view.get(view.tables.interned, keys.interned(keys.NAMESPACE, summary.namespace))
+        if namespace is None:
+            return False
+        first = keys.dead_letter(keys.unpack_small_id(namespace), alerts.ms_of(summary.raise_time), 0)
+        cursor = view.cursor(view.tables.dead_letters)
+        for key in cursor.iternext(values=False) if cursor.set_range(self._places.get(summary.id, first)) else ():
+            if not key.startswith(namespace):
+                break
+            self._places[summary.id] = key
+            if not self._letters_left or self._is_untold(rule, keys.unpack_dead_letter(key)[2]):
+                return True
+            self._letters_left -= 1
+        return False
+
+    def _is_untold(self, rule: Rule, number: int) -> bool:
+        """Whether a dead letter breaches the rule, and its job has neither an alert nor a later success."""
+        machine, view = self._machine, self._machine.view()
+        letter = rows.ExecutionRow.unpack(ExecutionReader(view).get_all([keys.pack_id(number)])[0])
+        job_key = keys.pack_id(letter.job)
+        job_row = view.get(view.tables.jobs, job_key)
+        if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED or letter.job in rule.open:
+            return False
+        groups = machine.alerts.groups([rule.message.kind], machine.catalog.profile(job_row[rows.JOB_PROFILE]).source)
+        if letter.failures < rule.message.failures or rule not in rules_of_job(groups, letter.job, job_row):
+            return False
+        newest = rows.number_at(job_row, rows.JOB_LAST_EXECUTION)
+        recent = job_history.newest_first(view, job_key, newest, _RUNS_FOR_SUCCESS)
+        return not any(later > number and job_history.is_fresh_success(execution) for later, execution in recent)
+
+
+def _calm_summaries(book: AlertBook, now_ms: int) -> Iterator[tuple[Rule, Alert]]:
+    """The summaries whose earlier alerts are over, and whose rules have gone a whole window without filling up."""
+    for summary in book.by_job.get(keys.NO_JOB, {}).values():
+        rule = book.rule_of(summary)
+        if rule is None or book.is_full(rule, now_ms) or abs(now_ms - rule.filled_ms) < 2 * alerts.WINDOW_MS:
+            continue
+        if next(iter(rule.open.values())) is summary:
+            yield rule, summary

@@ -1,0 +1,37 @@
+"""Finds the failure that keeps a job's alert open after another has been dealt with. From level 3 on."""
+
+from raftsched.model import alerts
+from raftsched.model.limits import REPLAY_MAX_EXECUTIONS
+from raftsched.model.transitions import TERMINAL, ExecutionState
+from raftsched.state.memory import job_history
+from raftsched.store import keys, rows
+from raftsched.store.executions.table import Reads
+from raftsched.v1 import alert_pb2
+from raftsched.v1.alert_pb2 import Alert
+
+# The search passes more executions than one command can settle, and ends early after so many successes.
+MOST_EXAMINED = 2 * REPLAY_MAX_EXECUTIONS
+MOST_SUCCESSES = 16
+
+
+def standing_failure(reads: Reads, alert: Alert, job_row: bytes) -> tuple[int, rows.ExecutionRow] | None:
+    """Searches back from the job's newest execution, and then on from the alert's own, or from further back."""
+    raised_ms, successes = alerts.ms_of(alert.raise_time), 0
+    below = keys.MAX_ID
+    for newest in (rows.number_at(job_row, rows.JOB_LAST_EXECUTION), alert.execution_id):
+        start = min(newest, below)
+        for below, execution in job_history.newest_first(reads, keys.pack_id(alert.job_id), start, MOST_EXAMINED):
+            # A run may fail for good after a newer run has succeeded.
+            if _stands(alert, execution) and (not successes or execution.changed_ms >= raised_ms):
+                return below, execution
+            successes += job_history.is_fresh_success(execution)
+            if successes == MOST_SUCCESSES:
+                return None
+    return None
+
+
+def _stands(alert: Alert, execution: rows.ExecutionRow) -> bool:
+    if execution.status == ExecutionState.DEAD_LETTER:
+        return not execution.replayed_as
+    is_retried = bool(execution.failures) and execution.status not in TERMINAL
+    return is_retried and alert.kind == alert_pb2.ALERT_KIND_REPEATED_FAILURES
