@@ -6,9 +6,9 @@ from raftsched.model import alerts, levels
 from raftsched.model.alerts import Subject
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.machine import Machine
-from raftsched.state.queries.step_names import step_name
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.executions.table import ExecutionReader
+from raftsched.store.jobs.step_names import step_name
 from raftsched.store.records import alert_rows, feed_rows
 from raftsched.v1 import alert_pb2, event_pb2
 from tests.sim.world.timeline import Violation

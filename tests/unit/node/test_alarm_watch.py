@@ -75,7 +75,8 @@ def test_the_documented_settings_are_read(tmp_path: Path) -> None:
     settings = settings_of(tmp_path, re.findall(r"```toml\n(.*?)```", page, re.DOTALL)[-1])
     smtp = SmtpSettings("mail.example.com:587", "raftsched@example.com", "starttls", "raftsched", "sesame")
     emails = ("ann@example.org", "@example.com")
-    assert settings == AlertSettings(("https://example.com/hooks",), emails, smtp, tmp_path / "company-ca.pem")
+    authority, proxy = tmp_path / "company-ca.pem", "http://proxy.example.com:3128"
+    assert settings == AlertSettings(("https://example.com/hooks",), emails, smtp, authority, proxy=proxy)
     assert "sesame" not in repr(settings)
 
 

@@ -1,25 +1,33 @@
 // Open and resolved alerts, the rules that raise them, and the channels that deliver them.
 
+import { change } from "../api/change.js";
 import { read } from "../api/readings.js";
 import { h } from "../lib/dom.js";
-import { listed, words } from "../lib/format.js";
-import { route } from "../lib/route.js";
-import { duration, durationMs, ms } from "../lib/time.js";
-import { alertNotice } from "../panels/health.js";
+import { listed, plural, words } from "../lib/format.js";
+import { duration, durationMs, moment, ms } from "../lib/time.js";
+import { alertGroups } from "../panels/alert-groups.js";
+import { action } from "../ui/action.js";
 import { card, columns, empty, heading, link, NOTHING, notice, prose } from "../ui/layout.js";
-import { loaded, paged } from "../ui/loaded.js";
+import { loaded } from "../ui/loaded.js";
 import { inNamespace } from "../ui/names.js";
 import { badge } from "../ui/status.js";
 import { table, twoLines } from "../ui/table.js";
 import { ago } from "../ui/times.js";
+import { tell } from "../ui/toast.js";
 
 const RARELY = { everyMs: 9000 };
+const SHOWN_TROUBLES = 3;
 
 export function alertsPage() {
-  const open = read("GET /api/alerts", { cursor: route().query.cursor, limit: 25 });
+  const open = read("GET /api/alerts", { limit: 1000 }, { all: true });
+  const allChannels = read("GET /api/alert-channels", { limit: 1000 });
+  const troubled = allChannels.data?.items.filter(({ health }) => health?.error) ?? [];
   return [
     heading("Alerts", { detail: "The cluster's alarms, and jobs that breach a rule" }),
-    paged(open, notice("good", "No open alerts"), (alerts) => h("div.stack.tight", {}, alerts.map(alertNotice))),
+    troubled.length > 0 && h("div.stack.tight", {}, troubles(troubled)),
+    loaded(open, ({ items }) =>
+      items.length ? card("Open", plural(items.length, "alert"), alertGroups(items)) : notice("good", "No open alerts"),
+    ),
     card(
       "Recently resolved",
       undefined,
@@ -34,7 +42,7 @@ export function alertsPage() {
       card(
         "Channels",
         undefined,
-        loaded(read("GET /api/alert-channels", { limit: 100 }, RARELY), ({ items }) => channels(items)),
+        loaded(allChannels, ({ items }) => channels(items)),
       ),
     ),
   ];
@@ -99,12 +107,38 @@ function channels(all) {
 }
 
 /** @param {Api.AlertChannel} channel */
-function delivery({ name }) {
-  const recent = read("GET /api/alert-channels/{name}/deliveries", { name, limit: 25 }, { everyMs: 30_000 }).data
-    ?.items;
-  // New messages may wait behind one that fails, and only that one has the reason.
-  const last = recent?.find(({ attempts }) => attempts.length) ?? recent?.[0];
-  if (!last) return NOTHING;
-  const error = last.attempts.at(-1)?.error;
-  return twoLines(badge(error && last.status === "PENDING" ? "RETRYING" : last.status), error || ago(last.create_time));
+function delivery({ health }) {
+  return health ? twoLines(badge(health.status), health.attempt_time && ago(health.attempt_time)) : NOTHING;
+}
+
+/** @param {Api.AlertChannel[]} troubled */
+function troubles(troubled) {
+  const more = troubled.length - SHOWN_TROUBLES;
+  return [
+    troubled.slice(0, SHOWN_TROUBLES).map(({ name, health }) => health && trouble(name, health)),
+    more > 0 && h("p.muted", {}, `And ${plural(more, "other channel")}; see Channels below.`),
+  ];
+}
+
+/** @param {string} name @param {Api.ChannelHealth} health */
+function trouble(name, { status, error, since_time, retry_time }) {
+  const since = since_time && ["First failure ", ago(since_time), ". "];
+  const detail = [h("span.clamped", {}, error), since];
+  if (status === "THROTTLED" && retry_time) {
+    return notice("warn", `The channel ${name} waits`, [
+      detail,
+      `Its receiver wants nothing before ${moment(retry_time)}.`,
+    ]);
+  }
+  async function sendTest() {
+    await change("POST /api/alert-channels/{name}:test", { name });
+    tell("The test message is on its way.");
+  }
+  const isStopped = status === "STOPPED";
+  return notice(
+    "bad",
+    `The channel ${name} is ${isStopped ? "stopped" : "failing"}`,
+    [detail, isStopped ? "Its messages wait until a test arrives." : "Its messages are tried again."],
+    action("Send a test", sendTest, { about: `to ${name}` }),
+  );
 }

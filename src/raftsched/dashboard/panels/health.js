@@ -4,11 +4,8 @@ import { members, status } from "../api/cluster.js";
 import { read } from "../api/readings.js";
 import { h } from "../lib/dom.js";
 import { sentence } from "../lib/format.js";
-import { href, route } from "../lib/route.js";
 import { moment, relative } from "../lib/time.js";
 import { link, notice, prose } from "../ui/layout.js";
-import { errorLine } from "../ui/names.js";
-import { ago } from "../ui/times.js";
 
 /** @type {Record<string, string>} the page for a problem that names no run, job or queue */
 const PAGES = {
@@ -65,28 +62,3 @@ function problemNotice({ kind, severe, summary, next_step, since_time, may_be_ol
     prose(step),
   ]);
 }
-
-/** @param {Api.Alert} alert */
-export function alertNotice({ message, next_step, rule, execution_id, job_id, queue, node, raise_time, error }) {
-  const path =
-    (execution_id && `runs/${execution_id}`) ||
-    (job_id && `jobs/${job_id}`) ||
-    (queue && `queues/${queue}`) ||
-    (node ? "nodes" : "");
-  return notice(
-    rule ? "warn" : "bad",
-    message,
-    [
-      error && h("span.clamped", {}, errorLine(error)),
-      nextStep(next_step),
-      raise_time && h("span.detail.origin", {}, "Raised ", ago(raise_time), rule && ` by the rule ${rule}`),
-    ],
-    path && path !== route().path && inspect(path),
-  );
-}
-
-/** @param {string} step advice that may end with a command */
-const nextStep = (step) => prose(step.replace(/: (raftsched [^`]+)$/, ": `$1`"));
-
-/** @param {string} path */
-const inspect = (path) => h("a.button", { href: href(path) }, "Inspect");

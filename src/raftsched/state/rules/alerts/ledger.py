@@ -3,8 +3,8 @@
 from raftsched.model import alerts, levels
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.alerts import Rule
-from raftsched.state.queries.step_names import step_name
 from raftsched.store import keys, rows
+from raftsched.store.jobs.step_names import step_name
 from raftsched.store.records import alert_rows
 from raftsched.v1 import alert_pb2, event_pb2
 from raftsched.v1.alert_pb2 import Alert, AlertDelivery

@@ -1,0 +1,82 @@
+// The open alerts, one line for each rule and cause. A line opens to show its alerts.
+
+import { h } from "../lib/dom.js";
+import { count, plural, words } from "../lib/format.js";
+import { code, link, prose } from "../ui/layout.js";
+import { errorLine, inNamespace } from "../ui/names.js";
+import { ago } from "../ui/times.js";
+
+const SHOWN = 25;
+
+/**
+ * Shows the cluster's alarms first, and then the group with the newest alert.
+ * @param {Api.Alert[]} alerts in the API's order: alarms and other alerts, each oldest first
+ */
+export function alertGroups(alerts) {
+  /** @type {Map<string, Api.Alert[]>} */
+  const groups = new Map();
+  const newest = alerts.toReversed();
+  for (const alert of [...newest.filter(({ rule }) => !rule), ...newest.filter(({ rule }) => rule)]) {
+    const key = causeOf(alert);
+    groups.set(key, groups.get(key) ?? []);
+    groups.get(key)?.push(alert);
+  }
+  return h(
+    "ul.lines.alerts",
+    {},
+    [...groups].map(([key, members]) => h("li", { key }, group(members))),
+  );
+}
+
+/**
+ * Errors that differ only in words with digits, such as ids, have one cause.
+ * @param {Api.Alert} alert
+ */
+const causeOf = ({ namespace, rule, kind, job_id, skip_reason, error }) =>
+  JSON.stringify([namespace, rule, kind, !job_id, skip_reason, errorLine(error).replace(/[\w-]*\d[\w-]*/g, "*")]);
+
+/** @param {Api.Alert[]} members newest first */
+function group(members) {
+  const [{ namespace, rule, kind, message, error, raise_time }] = members;
+  const amount = h("span.badge", { class: rule ? "warn" : "bad" }, count(members.length));
+  const more = members.length > 1 && ` And ${plural(members.length - 1, "other")}.`;
+  return h(
+    "details",
+    {},
+    h(
+      "summary",
+      {},
+      amount,
+      h(
+        "span",
+        {},
+        h("span.clamped", {}, h("strong", {}, message), more),
+        error && h("span.clamped", {}, errorLine(error)),
+        h(
+          "span.detail",
+          {},
+          rule ? ["Rule ", code(inNamespace(namespace, rule))] : words(kind ?? ""),
+          " · ",
+          ago(raise_time),
+        ),
+      ),
+    ),
+    h("ul.lines", {}, members.slice(0, SHOWN).map(member)),
+    members.length > SHOWN && h("p.muted", {}, prose("`raftsched alert list` shows the older ones too.")),
+  );
+}
+
+/** @param {Api.Alert} alert */
+function member({ id, message, next_step, execution_id, job_id, queue, node, raise_time }) {
+  const path =
+    (execution_id && `runs/${execution_id}`) ||
+    (job_id && `jobs/${job_id}`) ||
+    (queue && `queues/${queue}`) ||
+    (node ? "nodes" : "");
+  return h(
+    "li",
+    { key: id },
+    h("div", {}, path ? link(message, path) : message),
+    h("div.detail", {}, ago(raise_time), " · ", prose(next_step.replace(/: (raftsched [^`]+)$/, ": `$1`"))),
+  );
+}
