@@ -19,10 +19,10 @@ from raftsched.state.queries.failures import failure_of
 from raftsched.state.queries.jobs import DEFAULT_NAME, get_profile, interned_id
 from raftsched.state.queries.search import executions
 from raftsched.state.queries.search.matchers import FAILURE_COST, LOOKUP_COST
-from raftsched.state.queries.step_names import step_name
 from raftsched.store import keys, rows
 from raftsched.store.environment import Store, View
 from raftsched.store.executions import index as execution_index
+from raftsched.store.jobs.step_names import step_name
 from raftsched.v1 import execution_pb2
 
 MAX_GROUP_HANDLERS = 10

@@ -12,9 +12,9 @@ from raftsched.state.memory.catalog import Profile, decode_profile
 from raftsched.state.memory.queues import QueueStats
 from raftsched.state.queries.backlogs import queue_figures
 from raftsched.state.queries.executions import get_execution
-from raftsched.state.queries.step_names import step_name
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
+from raftsched.store.jobs.step_names import step_name
 from raftsched.v1.explain_pb2 import ExplainReason, Explanation
 
 # The most jobs or executions that an explanation lists, and that its sentence names.

@@ -14,11 +14,11 @@ from raftsched.state.queries.executions import ExecutionRecord, SkippedRecord
 from raftsched.state.queries.jobs import JobRecord
 from raftsched.state.queries.occurrences import OccurrenceRecord
 from raftsched.state.queries.search.steps import Found
-from raftsched.state.queries.step_names import StepName
 from raftsched.state.queries.workflows import NodeRecord
 from raftsched.store import id_columns, rows
 from raftsched.store.executions import attempt_rows
 from raftsched.store.executions.note_rows import ProgressRow
+from raftsched.store.jobs.step_names import StepName
 from raftsched.v1 import execution_pb2, job_pb2, workflow_pb2
 
 _WAITS_TO_RUN_AGAIN = (ExecutionState.FAILED, ExecutionState.SNOOZED)

@@ -9,13 +9,13 @@ from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.failures import failure_of
 from raftsched.state.queries.jobs import get_profile
 from raftsched.state.queries.pages import Page
-from raftsched.state.queries.step_names import StepName, step_name
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions import attempt_rows, shared_attempts
 from raftsched.store.executions.index import change_ms
 from raftsched.store.executions.note_rows import ProgressRow
 from raftsched.store.executions.table import ExecutionReader
+from raftsched.store.jobs.step_names import StepName, step_name
 from raftsched.v1 import execution_pb2
 
 # How the newest attempt ended, or that it has not: for states in which it is not written among the attempts.

@@ -7,7 +7,6 @@ from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import StoreCorrupt, UnknownName
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.audit import holders_of
-from raftsched.state.queries.step_names import StepName, step_name
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions.table import ExecutionReader
@@ -15,6 +14,7 @@ from raftsched.store.jobs import leaving, namesakes
 from raftsched.store.jobs import names as job_names
 from raftsched.store.jobs.etag import etag_of
 from raftsched.store.jobs.graph_rows import WAIT_RECURRING, Wait
+from raftsched.store.jobs.step_names import StepName, step_name
 from raftsched.store.meta import sweep_rows
 from raftsched.v1 import job_pb2
 
