@@ -12,7 +12,8 @@ from statistics import median
 JOBS = 10_000_000_000
 EXECUTIONS_PER_S = 1_000_000
 NAMESPACES = 10_000
-CLUSTER_PER_S = 33_000
+# Mixed jobs, on a core for each node.
+CLUSTER_PER_S = 24_000
 CLUSTER_JOBS = 100_000_000
 CLUSTERS = 128
 # Larger namespaces are split into parts of at most this share of everything.
@@ -90,7 +91,7 @@ def placement_table() -> str:
 def midnight_table() -> str:
     lines = ["| Jitter | Longest wait, hash | Longest wait, directory |", "|---" * 3 + "|"]
     placed = [fleets(place, splits=True) for place in (by_hash, by_directory)]
-    for minutes in (0, 1, 5, 10):
+    for minutes in (0, 1, 5, 10, 15):
         hashed_s, listed_s = (
             median(max(longest_wait_s(cluster, 60 * minutes) for cluster in fleet) for fleet in runs) for runs in placed
         )

@@ -22,4 +22,4 @@ def test_splitting_and_placing_lose_no_load(place: growing.Placement) -> None:
 
 @pytest.mark.parametrize(("jitter_s", "wait_s"), [(0, 100), (100, 50), (300, 0)])
 def test_a_half_busy_cluster_needs_twice_the_length_of_a_burst_as_jitter(jitter_s: int, wait_s: int) -> None:
-    assert growing.longest_wait_s((0.0033, 0.0165), jitter_s) == pytest.approx(wait_s)
+    assert growing.longest_wait_s((0.0024, 0.012), jitter_s) == pytest.approx(wait_s)

@@ -87,6 +87,9 @@ class OnCall:
         # A replaced or pruned job is explained by its end, unless its drain waits for it.
         if expected not in map(reason_of, found) and retirement(scene.view, job_id):
             expected = expected and "CANCELLED"
+        # A blocked job waits for nothing if a root has no run at the time of its newest instance.
+        if job.state == job_pb2.JOB_STATE_BLOCKED and any("no run at that time" in one.summary for one in found):
+            expected = "UPSTREAM_FAILED"
         if not found or not past or (expected and expected not in map(reason_of, found)):
             raise Violation(f"job {job_id} in state {job.state} is explained as {found}, and its past as {past}")
         for one in (*found, *past):

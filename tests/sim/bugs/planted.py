@@ -84,7 +84,7 @@ def _settle_unfenced(
     stale: list[int],
 ) -> None:
     """As settle._settle, for whoever claims to hold the executions."""
-    for one in context.executions.find(places.runs):
+    for one in context.executions.find(places.ranges):
         if not settle_group(one.status, [one]):
             stale += range(one.first, one.end)
 

@@ -1,1 +1,4 @@
-"""Create or update by name, for `ensure` and `apply`: decides what is created, changed, replaced or pruned."""
+"""Create or update by name, for `ensure` and `apply`: decides what is created, changed, replaced or pruned.
+
+`resources` chooses the prunes, and `state/commands/succession.py` ends the jobs that are pruned or replaced.
+"""
