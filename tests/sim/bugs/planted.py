@@ -265,7 +265,7 @@ BUGS = (
     Bug(
         "removes what is under way",
         "retention's look at the state removed",
-        lambda: mock.patch.object(retention, "_is_finished", return_value=True),
+        lambda: mock.patch.object(retention, "is_finished", return_value=True),
         "and was removed",
         (),
         retention=RetentionSettings(age_ms=1_000),

@@ -180,7 +180,7 @@ SCHEDULE_BUGS = (
     Bug(
         "removes dead letters",
         "retention's look at whether a dead letter was replayed removed",
-        _patched(retention, "_is_finished", _is_terminal),
+        _patched(retention, "is_finished", _is_terminal),
         "waits for its replay, and was removed",
         (),
         fault_s=30.0,
