@@ -232,7 +232,7 @@ BUGS = (
         workers=1,
         client_pause_s=(0.02, 0.2),
         fault_s=12.0,
-        first_seed=32,
+        first_seed=10,
     ),
     Bug(
         "forgets request ids",
