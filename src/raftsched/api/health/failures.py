@@ -57,6 +57,9 @@ def _describe(view: View, jobs: Sequence[FailingJob], is_partial: bool) -> Healt
         amount, since_ms = f"{'At least ' if is_partial else ''}{len(jobs):,}", min(job.since_ms for job in jobs)
         subject = f"steps named {step}" if step else f"jobs of the handler {profile.handler}"
         summary = f"{amount} {subject}{place} have failed."
+        if first.is_recurring:
+            # Only one history is read, so another job may have begun to fail earlier.
+            since_ms, is_partial = min(since_ms, streak_of(view, first).since_ms), True
     else:
         failed, since_ms, is_partial = streak_of(view, first)
         if failed > 1:

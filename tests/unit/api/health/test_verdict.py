@@ -62,6 +62,17 @@ async def test_a_failing_step_is_named_with_its_first_failure_among_other_failur
     assert dead.summary == "33 runs failed for good, and are dead letters."
 
 
+async def test_recurring_jobs_that_are_alike_fail_since_an_early_run(desk: Desk) -> None:
+    await desk.client.create_many([JobSpec("sync", every=HOUR)] * 4)
+    failed_at = []
+    for _ in range(3):
+        desk.core.fail(desk.lease_after(hours=1))
+        failed_at.append(desk.now)
+    (alike,) = await problems(desk, "FAILING")
+    assert alike.summary == "4 jobs of the handler sync have failed."
+    assert (alike.since_time, alike.may_be_older) == (failed_at[0], True)
+
+
 async def test_a_job_stops_failing_with_a_success_but_its_dead_letter_stays(desk: Desk) -> None:
     await desk.create(name="nightly", every=HOUR)
     dead = desk.lease_after(hours=1)
