@@ -11,7 +11,7 @@ from raftsched.cli.executions.commands import newest_skipped, print_executions
 from raftsched.cli.help_sections import JobCommand
 from raftsched.cli.jobs.settings import setting_facts, setting_options
 from raftsched.cli.jobs.several_jobs import change_each
-from raftsched.cli.jobs.spec import job_spec, read_payload
+from raftsched.cli.jobs.spec import checked_first, job_spec, read_payload
 from raftsched.cli.jobs.waiting import conclude, wait_option
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP, failure_of
 from raftsched.cli.printing.output import local_time, print_facts, print_json, print_table
@@ -71,6 +71,7 @@ def job() -> None:
 @setting_options
 @click.option("--request-id", type=GIVEN, metavar="KEY", help="Idempotency key: repeated commands register one job.")
 @wait_option
+@checked_first(lambda options: job_spec("", b"", options))
 @connects
 def create(
     connection: Connection,

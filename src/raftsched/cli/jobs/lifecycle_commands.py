@@ -213,12 +213,12 @@ def _warn_of_unfinished(connection: Connection, client: SyncClient, job: int | s
         warn(f"the job's other executions could not be read: {error}")
         return
     others = [one for one in newest if one.state not in _ENDED and one.id < (started.execution_id or math.inf)]
-    if waiting := next((one for one in others if one.retry_time), None):
+    if not started.skipped and (waiting := next((one for one in others if one.retry_time), None)):
         warn(
             f"execution {waiting.id} of this job still waits for its retry, so the work may be done twice. To run it"
             f" once, use `raftsched job retry` in place of a trigger, or `raftsched execution cancel {waiting.id}` now"
         )
-    elif others:
+    elif others and started.execution_id:
         warn(f"execution {others[0].id} of this job has not finished, so the work may be done twice")
     if not connection.as_json:
         # A wait may be long, or end with a failure.

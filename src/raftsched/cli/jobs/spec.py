@@ -1,6 +1,8 @@
 """Turns the options of `job create` and `job update` into a JobSpec."""
 
+import functools
 import sys
+from collections.abc import Callable
 from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any
@@ -14,6 +16,22 @@ from raftsched.client import DependencyRule, JobSpec
 
 # One byte more than the API's limit is read from a file, so that the cluster refuses the payload by its own rule.
 _MAX_PAYLOAD_BYTES = 256 * 1024
+
+_Command = Callable[..., None]
+
+
+def checked_first(check: Callable[[dict[str, Any]], object]) -> Callable[[_Command], _Command]:
+    """Lets a command refuse options that contradict each other before `connects` asks a node about its ids."""
+
+    def decorate(command: _Command) -> _Command:
+        @functools.wraps(command)
+        def checked(**options: Any) -> None:
+            check(options)
+            command(**options)
+
+        return checked
+
+    return decorate
 
 
 def job_spec(handler: str, payload: bytes, options: dict[str, Any]) -> JobSpec:

@@ -13,7 +13,7 @@ from raftsched.cli.connection import Connection, connects
 from raftsched.cli.help_sections import JobCommand
 from raftsched.cli.jobs.commands import create, job_facts
 from raftsched.cli.jobs.settings import FIELDS, GROUPS, chosen
-from raftsched.cli.jobs.spec import job_spec, read_payload
+from raftsched.cli.jobs.spec import checked_first, job_spec, read_payload
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
 from raftsched.cli.printing.output import cell, local_time, print_json, shortened
 from raftsched.cli.reading.names import JOB, chosen_job
@@ -42,6 +42,12 @@ UNSETTABLE = {
 }
 
 
+def _check(options: dict[str, Any]) -> None:
+    _unset_options(options["unset"])
+    # Without --tz, times are read later, in the job's own zone.
+    _spec(options if options["tz"] else {**options, "start": None, "end": None}, b"")
+
+
 @click.command("update", cls=JobCommand, epilog=EXIT_CODES_HELP)
 @click.argument("job_id", metavar="JOB", type=JOB, required=False)
 @click.option("--namespace", cls=OneValue, default="", help="Namespace of the job's name.")
@@ -54,6 +60,7 @@ UNSETTABLE = {
     metavar="OPTION",
     help="Reset this option, such as start-deadline, to its default; repeat for several.",
 )
+@checked_first(_check)
 @connects
 def update(
     connection: Connection,
@@ -113,12 +120,16 @@ def _shown(value: Any) -> str:
     return "none" if value in (None, "", b"", (), {}) else shortened(cell(value).plain)
 
 
-def _changes(options: dict[str, Any], dropped: Sequence[str]) -> dict[str, Any]:
-    """The arguments of `client.update`. Raises UsageError and BadParameter."""
+def _spec(options: dict[str, Any], payload: bytes) -> JobSpec:
     keeps_schedule = all(options[name] in (None, ()) for name in _SCHEDULES)
     # Parts of the schedule that the job already has are read as those of some cron schedule.
     described = {**options, "cron": ("* * * * *",)} if keeps_schedule else options
-    spec = job_spec("", read_payload(options["payload"], options["payload_file"]), described)
+    return job_spec("", payload, described)
+
+
+def _changes(options: dict[str, Any], dropped: Sequence[str]) -> dict[str, Any]:
+    """The arguments of `client.update`. Raises UsageError and BadParameter."""
+    spec = _spec(options, read_payload(options["payload"], options["payload_file"]))
     changes = {name: getattr(spec, name) for name in _given_fields(options)}
     for name in dropped:
         field = FIELD_OF_OPTION.get(name, name)
