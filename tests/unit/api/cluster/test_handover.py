@@ -164,8 +164,15 @@ async def test_a_change_after_an_outage_settles_the_ticks_beyond_the_table(
         wanted = {"ensure": [etl(cron="0 0 * * *")], "replace": [etl(INDEX)], "prune": []}[how]
         await with_leader(api, sdk.apply(wanted, application="shop", prune=True))
     ran = [at_s for handler, at_s in run_all(api) if handler == "extract"]
-    assert ran == ([] if before == "paused" else [7_200])
-    assert len(ran) + sum(count for _, count, _ in skipped(api, 1)) == 120
+    assert ran == ([] if before == "paused" or how == "prune" else [7_200])
+    holder = 1
+    if (before, how) == ("paused", "replace"):
+        # The successor has taken over the pause with its ticks.
+        holder = (await sdk.get_workflow("etl")).id
+        await with_leader(api, sdk.resume(holder))
+        ran = [at_s for handler, at_s in run_all(api) if handler == "extract"]
+        assert ran == [7_200]
+    assert len(ran) + sum(count for _, count, _ in skipped(api, holder)) == 120
 
 
 async def test_a_change_just_after_the_end_of_a_table_runs_its_last_tick(api: Api, sdk: Client) -> None:

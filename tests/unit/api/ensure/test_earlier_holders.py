@@ -172,7 +172,7 @@ async def test_why_does_not_wait_for_a_root_that_was_not_triggered(api: Api, sdk
     run_all(api)
     answer = await sdk.explain(4)
     assert (answer.reason, answer.blocking_job_ids) == ("UPSTREAM_FAILED", (2,))
-    assert "job 2 has no run at that time" in answer.summary
+    assert "job 2 (workflow 1 / s) has no run at that time" in answer.summary
     api.core.now_ms += 60_000
     api.core.fire()
     worker = api.core.open_session()
