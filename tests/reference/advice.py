@@ -1,0 +1,69 @@
+"""Rule 10: asks `why` about everything that a step has touched, judges the causes, and runs the advised commands."""
+
+from collections.abc import Callable, Iterator
+
+from raftsched.client import Explanation
+from tests.reference.model import Execution, Job
+from tests.reference.world import Step, World
+
+# These commands change nothing. Any other runs on a copy of the node.
+_READS = ("why", "audit", "job get", "job occurrences", "execution get", "queue get", "queue workers", "schedule load")
+
+# The condition under which a reason is true of a job, or of the execution that the answer names.
+_OF_JOB: dict[str, Callable[[World, Job], bool]] = {
+    "NOT_DUE": lambda world, job: job.state == "SCHEDULED" and job not in world.model.due(),
+    "FIRE_BACKLOG": lambda world, job: job in world.model.due(),
+    "JOB_PAUSED": lambda _, job: job.paused_ms > 0 or job.is_retired,
+    "CANCELLED": lambda _, job: job.is_cancelled or job.is_retired,
+    "COMPLETED": lambda _, job: job.state == "COMPLETED",
+    "UPSTREAM_UNFINISHED": lambda _, job: job.state == "BLOCKED",
+    "UPSTREAM_FAILED": lambda _, job: job.state == "UPSTREAM_FAILED" or job.was_unmet,
+    "OVERLAP": lambda _, job: bool(job.skipped or job.queued),
+    "MISSED": lambda _, job: bool(job.skipped),
+    "START_DEADLINE": lambda _, job: bool(job.spec.start_deadline),
+    "SCHEDULE_CHANGED": lambda _, job: bool(job.skipped),
+}
+_OF_EXECUTION: dict[str, Callable[[Execution], bool]] = {
+    "RUNNING": lambda one: one.state == "RUNNING",
+    "SUCCEEDED": lambda one: one.state == "SUCCEEDED",
+    "FAILED": lambda one: one.state == "DEAD_LETTER",
+    "CANCELLED": lambda one: one.state == "CANCELLED",
+    "START_DEADLINE": lambda one: one.state == "CANCELLED" and one.deadline_ms is not None,
+    "BACKOFF": lambda one: one.state == "WAITING" and one.attempts_left < one.job.spec.retry.max_attempts,
+    "WORKERS_BUSY": lambda one: one.state == "WAITING",
+}
+
+
+def why_is_true_and_useful(world: World, step: Step) -> Iterator[str]:
+    touched = {event.job_id for event in world.seen.events}
+    jobs = [
+        job for job in world.model.present() if job.id in touched or any(one.id in touched for one in job.upstreams)
+    ]
+    for job in step.rng.sample(jobs, min(len(jobs), 4)):
+        answer = world.client.explain(job.id)
+        for one in (answer, *answer.also):
+            if not _is_true(world, job, one):
+                yield f"`why {job.id}` says {one.reason} of a job that is {job.state}: {one.summary}"
+            question = one.command, one.reason, job.state
+            if one.command and question not in world.advised:
+                world.advised.add(question)
+                code, output = _follow(world, one.command.removeprefix("raftsched "))
+                if code or "no matching" in output:
+                    yield f"`why {job.id}` advises `{one.command}`, which exits with {code}: {output.strip()}"
+
+
+def _is_true(world: World, job: Job, answer: Explanation) -> bool:
+    if answer.execution_id:
+        (execution,) = [one for one in job.executions if one.id == answer.execution_id]
+        return answer.reason in _OF_EXECUTION and _OF_EXECUTION[answer.reason](execution)
+    return answer.reason in _OF_JOB and _OF_JOB[answer.reason](world, job)
+
+
+def _follow(world: World, line: str) -> tuple[int, str]:
+    if line.startswith(_READS):
+        return world.wire.run(line)
+    with world.node.copy() as world.wire.node:
+        try:
+            return world.wire.run(line)
+        finally:
+            world.wire.node = world.node

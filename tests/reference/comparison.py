@@ -1,0 +1,98 @@
+"""Compares the jobs and executions that callers see with those of the model, and names the rule behind a difference."""
+
+from tests.reference.model import ENDS, Job, ms
+from tests.reference.node import READY_ENOUGH
+from tests.reference.world import Broken, Step, World
+
+_STATES = {"PENDING": "WAITING", "FAILED": "WAITING", "LEASED": "RUNNING"}
+
+
+def follow_time(world: World) -> None:
+    """Lets the model do whatever needs no call. Behind a full queue, the cluster chooses the due jobs that fire."""
+    model, seen = world.model, world.seen
+    is_full = sum(one.state == "PENDING" for one in seen.executions.values()) >= READY_ENOUGH
+    may_wait = is_full and "backlogs" in world.features
+
+    def is_held(job: Job) -> bool:
+        real = seen.jobs.get(job.id)
+        return may_wait and real is not None and real.state == "SCHEDULED" and ms(real.next_run_time) == job.next_ms
+
+    model.settle()
+    model.expire()
+    model.settle()
+    while due := [job for job in model.due() if not is_held(job)]:
+        model.fire(min(due, key=lambda job: job.next_ms))
+    model.settle()
+
+
+def compare(world: World, step: Step) -> None:
+    """Raises Broken for the first difference. The model learns the ids of new executions, and retention's choice."""
+    model, seen = world.model, world.seen
+    if step.removes_history:
+        _follow_retention(world)
+    for number in seen.jobs.keys() - {job.id for job in model.present()}:
+        raise Broken(step.rule, f"job {number} must not exist")
+    for job in model.present():
+        if difference := _of_executions(world, job) or _of_job(world, job):
+            raise Broken(_rule_of(step, job, difference), f"{job} {difference}")
+
+
+def _of_job(world: World, job: Job) -> str | None:
+    real, spec = world.seen.jobs.get(job.id), job.spec
+    if real is None:
+        return "is gone"
+    # The manual leaves open how a retired job reads while it finishes its work.
+    is_draining = job.is_retired and not job.is_cancelled and real.state != "CANCELLED"
+    pairs = {
+        "state": (real.state, real.state if is_draining else job.state),
+        "namespace": (real.namespace, spec.namespace),
+        "upstreams": (sorted(real.depends_on), sorted(one.id for one in job.upstreams)),
+        "settings": (
+            (real.handler, real.payload.decode(), real.labels, real.every, real.max_runs),
+            (spec.handler, spec.payload, spec.labels, spec.every, spec.max_runs),
+        ),
+    }
+    if real.state == job.state == "SCHEDULED":
+        pairs["next time"] = ms(real.next_run_time), job.next_ms
+    return next((f"has the {name} {is_}, not {must}" for name, (is_, must) in pairs.items() if is_ != must), None)
+
+
+def _of_executions(world: World, job: Job) -> str | None:
+    known = {one.id for one in job.executions}
+    real = {one.id: one for one in reversed(world.seen.executions.values()) if one.job_id == job.id}
+    for new in [one for one in real.values() if one.id not in known]:
+        expected = next((one for one in job.executions if not one.id and one.time_ms == ms(new.scheduled_for)), None)
+        if expected is None:
+            return f"has started execution {new.id} for {new.scheduled_for:%T}, which it must not"
+        expected.id = new.id
+    for one in job.executions:
+        if not one.id:
+            return f"has not started its execution for {one.time_ms // 1000 % 3600} s past the hour"
+        state = _STATES.get(real[one.id].state, real[one.id].state) if one.id in real else "gone"
+        if state != one.state and not one.is_removed:
+            return f"has execution {one.id} {state}, not {one.state}"
+    return None
+
+
+def _follow_retention(world: World) -> None:
+    for job in world.model.present():
+        for one in job.executions:
+            is_kept = one.state not in ENDS or (one.state == "DEAD_LETTER" and not one.is_resolved)
+            one.is_removed |= bool(one.id) and not is_kept and one.id not in world.seen.executions
+        is_over = (job.is_cancelled or job.has_fired) and all(one.is_removed for one in job.executions)
+        job.is_gone = is_over and job.id not in world.seen.jobs
+
+
+def _rule_of(step: Step, job: Job, difference: str) -> int:
+    has_started = difference.startswith("has started")
+    if job.spec.namespace != step.namespace and step.targets:
+        return 2
+    if has_started and job in step.targets and (job.is_cancelled or step.ends):
+        return 1
+    if job.is_retired:
+        return 7
+    if has_started and job.is_paused:
+        return 6
+    if difference.startswith("has not started") and job.workflow and job.upstreams:
+        return 5
+    return step.rule

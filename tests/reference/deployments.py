@@ -1,0 +1,203 @@
+"""The reference model of names, workflows and declarations, written from the manual."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from raftsched.client import JobSpec, Node, WorkflowSpec
+from tests.reference.model import Job, Model
+
+Resource = JobSpec | WorkflowSpec
+# A namespace and a name. Jobs and workflows never share a name here.
+Key = tuple[str, str]
+
+
+def in_order(resources: Sequence[Resource]) -> list[Resource]:
+    """Puts every job after its upstreams."""
+    by_name, done = {one.name: one for one in resources}, {}
+
+    def visit(one: Resource) -> None:
+        for name in getattr(one, "depends_on", ()):
+            if name in by_name:
+                visit(by_name[name])
+        done.setdefault(one.name, one)
+
+    for one in resources:
+        visit(one)
+    return [*done.values()]
+
+
+def _shape(nodes: Sequence[Node]) -> dict[str, object]:
+    return {node.name: (set(node.depends_on), node.rule, node.job.every) for node in nodes}
+
+
+class Deployments(Model):
+    def __init__(self, now_ms: int) -> None:
+        super().__init__(now_ms)
+        # The ids that have held a name, oldest first. A workflow has the id of its first step.
+        self.holders: dict[Key, list[int]] = {}
+        self.workflows: dict[int, Sequence[Node]] = {}
+        # The names that the application owns.
+        self.owned: set[Key] = set()
+
+    def named(self, key: Key) -> list[Job]:
+        """The job or the steps that a name means now. Retention may have removed them."""
+        return self.members(self.holders[key][-1]) if self.holders.get(key) else []
+
+    def members(self, number: int) -> list[Job]:
+        return self.steps(number) or [self.jobs[number]]
+
+    def predecessors(self, key: Key) -> list[Job]:
+        return [job for number in self.holders.get(key, [])[:-1] for job in self.members(number) if not job.is_gone]
+
+    def name(self, key: Key, number: int) -> None:
+        self.holders.setdefault(key, []).append(number)
+
+    def delete(self, job: Job) -> bool:
+        if not super().delete(job):
+            return False
+        if not job.workflow:
+            self._forget(job.id)
+        return True
+
+    def _forget(self, number: int) -> None:
+        for key, holders in self.holders.items():
+            if holders[-1:] == [number]:
+                holders.clear()
+                self.owned.discard(key)
+
+    # --- calls about workflows ---
+
+    def create_workflow(self, first: int, namespace: str, nodes: Sequence[Node]) -> list[Job]:
+        self.workflows[first], made = nodes, {}
+        for number, node in enumerate(nodes, first):
+            spec = replace(node.job, namespace=namespace, rule=node.rule)
+            made[node.name] = self.create(number, spec, map(made.get, node.depends_on), first, node.name)
+        return [*made.values()]
+
+    def change_workflow(self, verb: str, workflow: int) -> bool:
+        steps = [job for job in self.steps(workflow) if not job.is_gone]
+        if verb in ("pause", "resume"):
+            if all(job.is_cancelled or job.has_fired for job in steps):
+                return False
+            for job in steps:
+                getattr(self, verb)(job)
+            return True
+        for job in steps:
+            self.stop(job)
+            job.is_gone = job.is_deleted = verb == "delete"
+        if verb == "delete":
+            self._forget(workflow)
+        return True
+
+    def roots_to_trigger(self, workflow: int) -> list[Job]:
+        """Empty if a trigger must be refused."""
+        roots = [job for job in self.steps(workflow) if not (job.upstreams or job.is_cancelled or job.has_fired)]
+        is_refused = any(job.is_paused or job.is_retired or (job.recurs and self.would_overlap(job)) for job in roots)
+        return [] if is_refused else roots
+
+    # --- deployments ---
+
+    def leaving(self, namespace: str, resources: Sequence[Resource]) -> list[Key]:
+        """The names that a prune removes."""
+        kept = {one.name for one in resources}
+        return sorted(key for key in self.owned if key[0] == namespace and key[1] not in kept)
+
+    def lacks_upstream(self, namespace: str, resources: Sequence[Resource], *, prune: bool) -> bool:
+        """Whether a job follows a name that is neither in the list nor stays in the cluster."""
+        leaving = self.leaving(namespace, resources) if prune else []
+        outside = {name for one in resources for name in getattr(one, "depends_on", ())}
+        return any(
+            (namespace, name) in leaving or all(job.is_gone or job.is_retired for job in self.named((namespace, name)))
+            for name in outside - {one.name for one in resources}
+        )
+
+    def deploy(self, namespace: str, resources: Sequence[Resource], ids: Mapping[str, int]) -> dict[str, str]:
+        """Returns the outcome for each name. `ids` holds the ids that the cluster has given to the names."""
+        outcomes = {}
+        for one in in_order(resources):
+            ensure = self._ensure_job if isinstance(one, JobSpec) else self._ensure_workflow
+            outcomes[one.name] = ensure((namespace, one.name), one, ids[one.name])
+        return outcomes
+
+    def own(self, key: Key, outcome: str) -> str:
+        """Returns the outcome of a resource that the application has applied: a new owner is a change."""
+        is_new = key not in self.owned
+        self.owned.add(key)
+        return "UPDATED" if is_new and outcome == "UNCHANGED" else outcome
+
+    def prune(self, key: Key) -> None:
+        self.owned.discard(key)
+        self._retire(self.named(key))
+
+    def _ensure_job(self, key: Key, spec: JobSpec, number: int) -> str:
+        spec, old = replace(spec, namespace=key[0]), self.named(key)
+        upstreams = [self.named((key[0], name))[0] for name in spec.depends_on]
+        outcome = self._outcome_of_ended(old, recurs=bool(spec.every))
+        if outcome is None:
+            if (set(old[0].upstreams), old[0].spec.rule) == (set(upstreams), spec.rule):
+                return self._update(old, [spec])
+            outcome = "REPLACED"
+        if outcome != "ALREADY_RAN" and number not in self.jobs:
+            self._succeed(key, old, [self.create(number, spec, upstreams)], outcome)
+        return outcome
+
+    def _ensure_workflow(self, key: Key, spec: WorkflowSpec, number: int) -> str:
+        if spec.adopt_id and not self.named(key):
+            self.name(key, spec.adopt_id)
+        old = self.named(key)
+        outcome = self._outcome_of_ended(old, recurs=bool(spec.nodes[0].job.every))
+        if outcome is None:
+            is_whole = not any(job.is_cancelled for job in old)
+            if is_whole and _shape(self.workflows[old[0].id]) == _shape(spec.nodes):
+                specs = {node.name: replace(node.job, namespace=key[0], rule=node.rule) for node in spec.nodes}
+                outcome = self._update(old, [specs[job.step] for job in old])
+                return "UPDATED" if spec.adopt_id else outcome
+            outcome = "REPLACED"
+        if outcome != "ALREADY_RAN" and number not in self.jobs:
+            self._succeed(key, old, self.create_workflow(number, key[0], spec.nodes), outcome)
+        return outcome
+
+    def _outcome_of_ended(self, old: list[Job], *, recurs: bool) -> str | None:
+        """The outcome if the name has no holder that could be compared with the request."""
+        if not old or old[0].is_retired:
+            return "CREATED"
+        if any(job.has_fired and not job.is_cancelled for job in old):
+            return "REPLACED" if recurs else "ALREADY_RAN"
+        if all(job.is_cancelled for job in old):
+            return "CREATED" if all(job.is_gone for job in old) else "REVIVED"
+        return None
+
+    def _update(self, jobs: list[Job], specs: list[JobSpec]) -> str:
+        changed = [(job, spec) for job, spec in zip(jobs, specs, strict=True) if job.spec != spec]
+        for job, spec in changed:
+            self.update(job, spec)
+        return "UPDATED" if changed else "UNCHANGED"
+
+    def _succeed(self, key: Key, old: list[Job], new: list[Job], outcome: str) -> None:
+        """Gives the name to new jobs. Pauses carry over to a replacement."""
+        self.name(key, new[0].id)
+        live = {job.step: job for job in old if job.state in ("SCHEDULED", "BLOCKED", "PAUSED")}
+        roots = [job for job in live.values() if not job.upstreams] or [*live.values()]
+        is_paused = bool(roots) and all(job.is_paused for job in roots)
+        for job in new if outcome == "REPLACED" else ():
+            before = live.get(job.step)
+            if before and job.spec.delay is not None and job.spec.delay == before.spec.delay:
+                # A delay counts from the first call that named it.
+                job.next_ms = before.next_ms
+            if (before and before.is_paused) or (is_paused and not (job.upstreams and before)):
+                self.pause(job)
+        self._retire(old)
+
+    def _retire(self, jobs: list[Job]) -> None:
+        for job in jobs:
+            if job.is_gone or job.is_retired:
+                continue
+            while job.recurs and job in self.due():
+                self.fire(job)
+            job.is_retired = True
+            if job.recurs:
+                self.drop_due(job)
+            if not job.workflow:
+                self.drop_queued(job)
+            if not job.recurs and not job.upstreams and not job.has_fired:
+                job.is_paused = True

@@ -1,0 +1,365 @@
+"""The intentions of users, workers and time. Each draws its way in, makes its call, and tells the model.
+
+An intention that finds nothing to act on leaves the step's text empty.
+"""
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+from raftsched.client import BulkKind, JobSpec, WorkflowSpec
+from raftsched.internal.v1 import command_pb2
+from raftsched.store import id_columns
+from tests.reference import rules
+from tests.reference.deployments import Resource
+from tests.reference.model import MINUTE_MS, Execution, Job, ms
+from tests.reference.node import READY_ENOUGH
+from tests.reference.specs import LABELS, WORKFLOW_NAMES, Specs, words
+from tests.reference.world import Broken, Step, World, attempt, expect
+
+APPLICATION = "shop"
+
+# --- registering ---
+
+
+def create_job(world: World, step: Step) -> None:
+    specs, upstreams = Specs(step.rng, world.features), _jobs(world, step)
+    upstreams = step.rng.sample(upstreams, min(len(upstreams), step.rng.randint(0, 2)))
+    if upstreams:
+        spec = specs.follower([job.id for job in upstreams], recurs=any(job.recurs for job in upstreams))
+    else:
+        spec = specs.root(recurs=specs.recurs())
+    step.text, step.is_audited = f"create {words(spec)}", True
+    number = world.clients[step.namespace].create_spec(spec).id
+    step.targets = [world.model.create(number, replace(spec, namespace=step.namespace), upstreams)]
+
+
+def create_backlog(world: World, step: Step) -> None:
+    if len(world.model.due()) < READY_ENOUGH:
+        spec = replace(Specs(step.rng, world.features).root(recurs=False), namespace=step.namespace)
+        count = step.rng.randint(2 * READY_ENOUGH, 6 * READY_ENOUGH)
+        step.text, step.is_audited = f"create {count} times {words(spec)} for {spec.handler}", True
+        created = world.clients[step.namespace].create_many([spec] * count)
+        step.targets = [world.model.create(number, spec, ()) for number in created]
+
+
+def create_workflow(world: World, step: Step) -> None:
+    specs = Specs(step.rng, world.features)
+    nodes = specs.nodes(recurs=specs.recurs())
+    step.text, step.is_audited = f"create {words(WorkflowSpec('workflow', nodes))}", True
+    created = world.clients[step.namespace].create_workflow(nodes)
+    step.targets = world.model.create_workflow(created.id, step.namespace, nodes)
+
+
+def deploy(world: World, step: Step) -> None:
+    """Edits the application's file, and applies it whole or ensures one resource of it."""
+    file, specs = world.files[step.namespace], Specs(step.rng, world.features)
+    way = step.rng.choice(("ensure", "apply", "prune", "prune"))
+    edited = [specs.edit(file) for _ in range(step.rng.randint(0 if file else 3, 4) if way != "ensure" else 1)]
+    resources = [one for one in edited if one] if way == "ensure" else step.rng.sample([*file.values()], len(file))
+    if way == "prune" and step.rng.random() < 0.15:
+        resources = []
+    if resources or way == "prune":
+        _deploy(world, step, way, resources)
+
+
+def adopt(world: World, step: Step) -> None:
+    """Gives a free name to a workflow of either namespace."""
+    model = world.model
+    held = {number for holders in model.holders.values() for number in holders}
+    nameless = [
+        number
+        for number in model.workflows
+        if number not in held and all(job.state in ("SCHEDULED", "BLOCKED") for job in model.steps(number))
+        if not any(job.is_gone for job in model.steps(number))
+    ]
+    free = [name for name in WORKFLOW_NAMES if not model.named((step.namespace, name))]
+    if nameless and free:
+        number = step.rng.choice(nameless)
+        spec = WorkflowSpec(free[0], model.workflows[number], adopt_id=number)
+        if model.jobs[number].spec.namespace == step.namespace:
+            world.files[step.namespace][spec.name] = replace(spec, adopt_id=0)
+            _deploy(world, step, step.rng.choice(("ensure", "apply")), [spec])
+        else:
+            step.text = f"ensure {words(spec)}"
+            expect(attempt(world.clients[step.namespace].ensure_workflow, spec), False, 2)
+
+
+def _deploy(world: World, step: Step, way: str, resources: list[Resource]) -> None:
+    model, client, namespace = world.model, world.clients[step.namespace], step.namespace
+    step.text = f"{way.replace('prune', 'apply --prune')} {' '.join(map(words, resources))}"
+    step.rule, prune = 3, way == "prune"
+    if way == "ensure":
+        answer = attempt(client.ensure_job if isinstance(resources[0], JobSpec) else client.ensure_workflow, *resources)
+    else:
+        answer = attempt(client.apply, resources, application=APPLICATION, prune=prune)
+    if not expect(answer, not model.lacks_upstream(namespace, resources, prune=prune), 3):
+        return
+    results = {one.name: one for one in ([answer] if way == "ensure" else answer)}
+    leaving = model.leaving(namespace, resources) if prune else []
+    step.text += " -> " + ", ".join(f"{name} {one.outcome} {one.id}" for name, one in results.items())
+    step.targets = [job for name in results for job in model.named((namespace, name))]
+    outcomes = model.deploy(namespace, resources, {name: one.id for name, one in results.items()})
+    for key in leaving:
+        outcomes[key[1]] = "PRUNED"
+        model.prune(key)
+    for one in resources if way != "ensure" else ():
+        outcomes[one.name] = model.own((namespace, one.name), outcomes[one.name])
+    step.targets += [job for name in results for job in model.named((namespace, name))]
+    step.is_audited = any(one.changed for one in results.values())
+    rules.check_outcomes(world, step, outcomes, results)
+
+
+# --- changing jobs ---
+
+
+def change_jobs(world: World, step: Step) -> None:
+    """Pauses, resumes, cancels or deletes: by id, by name, several ids, or a filter."""
+    verb = step.rng.choice(("pause", "pause", "resume", "resume", "cancel", "cancel", "delete"))
+    way, jobs = step.rng.choice(("one", "one", "several", "filter")), _jobs(world, step)
+    jobs = [job for job in jobs if job.is_paused] or jobs if verb == "resume" else jobs
+    if not jobs:
+        return
+    change, step.ends = getattr(world.model, verb), verb in ("cancel", "delete")
+    if way == "one":
+        job = step.rng.choice(jobs)
+        key = _id_or_name(world, step, job)
+        step.text, step.targets, step.rule = f"job {verb} {key}", [job], rules.of_reaching(job)
+        before = job.state
+        expect(attempt(getattr(world.clients[step.namespace], verb), key), change(job), step.rule)
+        step.is_audited = job.is_gone or job.state != before
+        return
+    if way == "several":
+        step.targets = step.rng.sample(jobs, min(len(jobs), step.rng.randint(2, 4)))
+        _run(world, step, f"job {verb} {' '.join(str(_id_or_name(world, step, job)) for job in step.targets)}")
+    else:
+        step.targets = _by_filter(world, step, f"job {verb}", BulkKind(f"{verb.upper()}_JOBS"))[::-1]
+    before = [job.state for job in step.targets]
+    step.rule = max(map(rules.of_reaching, step.targets), default=0)
+    for job in step.targets:
+        change(job)
+    step.is_audited = before != [job.state for job in step.targets] or any(job.is_gone for job in step.targets)
+
+
+def update_job(world: World, step: Step) -> None:
+    if jobs := [job for job in _jobs(world, step) if not job.is_retired]:
+        job, payload = step.rng.choice(jobs), Specs(step.rng, world.features).payload()
+        key = _id_or_name(world, step, job)
+        step.text, step.targets = f"job update {key} --payload {payload}", [job]
+        answer = attempt(world.clients[step.namespace].update, key, payload=payload)
+        expect(answer, world.model.update(job, replace(job.spec, payload=payload)), 0)
+
+
+def trigger_job(world: World, step: Step) -> None:
+    if jobs := [job for job in _jobs(world, step) if job.spec.every and not job.is_retired]:
+        job, payload = step.rng.choice(jobs), step.rng.choice((None, Specs(step.rng, world.features).payload()))
+        key = _id_or_name(world, step, job)
+        step.text, step.targets = f"job trigger {key}" + (f" --payload {payload}" if payload else ""), [job]
+        answer = attempt(world.clients[step.namespace].trigger, key, payload=payload)
+        if expect(answer, not job.is_cancelled, 0):
+            world.model.trigger(job, ms(answer.scheduled_for), payload)
+            step.is_audited = not answer.skipped
+
+
+def change_workflow(world: World, step: Step) -> None:
+    model, verb = world.model, step.rng.choice(("pause", "pause", "resume", "resume", "trigger", "cancel", "delete"))
+    if not (workflows := sorted({job.workflow for job in _jobs(world, step) if job.workflow})):
+        return
+    number = step.rng.choice(workflows)
+    names = [key for key, holders in model.holders.items() if holders[-1:] == [number]]
+    key = step.rng.choice([number, *(name for _, name in names if not model.jobs[number].is_retired)])
+    step.text, step.targets, step.ends = f"workflow {verb} {key}", model.steps(number), verb in ("cancel", "delete")
+    earlier = model.predecessors((step.namespace, key)) if step.ends else []
+    step.rule = max(map(rules.of_reaching, step.targets + earlier))
+    answer = attempt(getattr(world.clients[step.namespace], f"{verb}_workflow"), key)
+    if verb == "trigger":
+        roots = model.roots_to_trigger(number)
+        for job in roots if expect(answer, bool(roots), step.rule) else ():
+            if job.recurs:
+                model.trigger(job, ms(answer))
+            else:
+                job.next_ms = model.now_ms
+        step.is_audited = bool(roots)
+        return
+    before = [job.state for job in step.targets]
+    expect(answer, model.change_workflow(verb, number), step.rule)
+    step.is_audited = verb == "delete" or before != [job.state for job in step.targets]
+    for job in earlier:
+        model.stop(job)
+    step.targets += earlier
+
+
+def change_with_bad_filter(world: World, step: Step) -> None:
+    """Gives a filter with an empty or contradictory part, which must be refused."""
+    command = step.rng.choice(("job pause", "job cancel", "job delete", "execution cancel", "dead-letter discard"))
+    options = step.rng.choice(
+        (
+            f"--namespace {step.namespace} --label env=test --label env=prod",
+            f"--namespace {step.namespace} --handler '' --label env=test",
+            "--namespace '' --label env=test",
+            "--namespace '' --all",
+        )
+    )
+    step.text, step.rule = f"{command} {options} --yes --wait", 2
+    code, output = world.wire.run(step.text)
+    if code != 2:
+        raise Broken(2, f"the filter must be refused, but the command exits with {code}: {output.strip()}")
+
+
+# --- changing executions ---
+
+
+def change_executions(world: World, step: Step) -> None:
+    """Replays, discards or cancels: by id, several ids, or a filter."""
+    verb = step.rng.choice(("replay", "replay", "replay", "discard", "cancel_execution", "cancel_execution"))
+    step.ends = verb == "cancel_execution"
+    found = [
+        one
+        for one in world.model.executions()
+        if one.job.spec.namespace == step.namespace
+        and (one in one.job.unfinished if step.ends else one.state == "DEAD_LETTER" and not one.is_resolved)
+    ]
+    if not found:
+        return
+    change, client = getattr(world.model, verb), world.clients[step.namespace]
+    if step.rng.random() < 0.3:
+        command, kind = {
+            "replay": ("dead-letter replay", BulkKind.REPLAY_DEAD_LETTERS),
+            "discard": ("dead-letter discard", BulkKind.DISCARD_DEAD_LETTERS),
+            "cancel_execution": ("execution cancel", BulkKind.CANCEL_EXECUTIONS),
+        }[verb]
+        jobs = _by_filter(world, step, command, kind)
+        chosen = sorted((one for one in found if one.job in jobs), key=lambda one: one.id, reverse=verb != "replay")
+        for one in chosen:
+            change(one)
+    else:
+        chosen = step.rng.sample(found, 1 if step.ends else min(len(found), step.rng.randint(1, 2)))
+        ids = [one.id for one in chosen]
+        step.text = f"{verb.replace('_', ' ')} {ids} of {[one.job for one in chosen]}"
+        is_possible = verb != "replay" or not any(one.job.is_cancelled for one in chosen)
+        step.is_audited = is_possible and not chosen[0].is_told_to_stop
+        if expect(attempt(getattr(client, verb), ids[0] if step.ends else ids), is_possible, 0):
+            for one in chosen:
+                change(one)
+    step.targets, step.ends = [one.job for one in chosen], False
+
+
+# --- workers and time ---
+
+
+def work(world: World, step: Step) -> None:
+    """Leases executions, and mostly reports their end at once."""
+    leased = world.node.lease(world.session, limit=step.rng.choice((1, 2, 4, 8)))
+    if leased.executions:
+        step.text = f"lease {[*leased.executions]} of jobs {[*leased.jobs]}"
+        world.node.started(leased)
+        world.tokens |= dict.fromkeys(leased.executions, leased.token)
+        by_id = {one.id: one for one in world.model.executions()}
+        taken = [by_id[number] for number in leased.executions]
+        rules.check_input(world, leased, taken)
+        for one in taken:
+            world.model.lease(one)
+        if step.rng.random() < 0.75:
+            _report(world, step, taken)
+
+
+def finish(world: World, step: Step) -> None:
+    if running := [one for one in world.model.executions() if one.state == "RUNNING"]:
+        _report(world, step, [step.rng.choice(running)])
+
+
+def _report(world: World, step: Step, executions: list[Execution]) -> None:
+    failures = ("failure", "permanent failure") if "failures" in world.features else ()
+    outcome, now_ms = step.rng.choice(("success", "success", "success", *failures)), world.node.now_ms
+    executions = sorted(executions, key=lambda one: one.id)
+    ids, token = [one.id for one in executions], world.tokens[executions[0].id]
+    step.text += f": {outcome}" if step.text else f"{outcome} of {ids[0]} of {executions[0].job}"
+    command = command_pb2.Command()
+    if outcome == "success":
+        times = id_columns.pack_ids([now_ms] * len(ids))
+        block = command.ack.blocks.add(
+            token=token, executions=id_columns.pack_ids(ids), started_ms=times, ended_ms=times
+        )
+        block.results.extend(b"result of %d" % number for number in ids)
+    for number in ids if outcome != "success" else ():
+        failure = command.fail.failures.add(token=token, execution=number, started_ms=now_ms, ended_ms=now_ms)
+        failure.error, failure.permanent = "no such host", outcome == "permanent failure"
+    world.node.apply(command)
+    for one in executions:
+        world.model.report(one, outcome)
+
+
+def wait(world: World, step: Step) -> None:
+    """Moves the clock within the minute, to the next tick, or past several ticks as in an outage."""
+    now_ms = world.node.now_ms
+    tick_ms = (now_ms // MINUTE_MS + 1) * MINUTE_MS
+    later_ms = step.rng.choice((now_ms + 35_000, tick_ms, tick_ms, tick_ms + 2_000, tick_ms + 2 * MINUTE_MS + 2_000))
+    step.text = f"wait {(later_ms - now_ms) / 1000:.0f} s, for {later_ms // MINUTE_MS - now_ms // MINUTE_MS} ticks"
+    world.move_clock(later_ms)
+
+
+def remove_history(world: World, step: Step) -> None:
+    step.text, step.removes_history = "retention", True
+    world.move_clock(world.node.now_ms + 1_100)
+    world.node.reclaim()
+
+
+# --- ways in ---
+
+
+def _jobs(world: World, step: Step) -> list[Job]:
+    return [job for job in world.model.present() if job.spec.namespace == step.namespace]
+
+
+def _id_or_name(world: World, step: Step, job: Job) -> int | str:
+    holds_name = job.spec.name and not job.is_retired and world.model.named((step.namespace, job.spec.name)) == [job]
+    return job.spec.name if holds_name and step.rng.random() < 0.5 else job.id
+
+
+def _by_filter(world: World, step: Step, command: str, kind: BulkKind) -> list[Job]:
+    """Runs a bulk action through the command line or the client. Returns the jobs that match its filter."""
+    # The cluster refuses a handler that no job has had.
+    handlers = sorted({job.spec.handler for job in world.model.present()})
+    handler, label = step.rng.choice((None, *handlers)), step.rng.choice((None, None, *LABELS))
+    options = [f"--handler {handler}"] * bool(handler) + [f"--label env={label}"] * bool(label) or ["--all"]
+    line = f"{command} {' '.join(options)} --yes --wait"
+    if step.rng.random() < 0.5:
+        _run(world, step, line)
+    else:
+        step.text = f"as a client: {line}"
+        where: dict[str, Any] = {"handler": handler or "", "labels": {"env": label} if label else None}
+        world.clients[step.namespace].create_bulk_action(kind, all=not (handler or label), **where)
+    return [
+        job
+        for job in _jobs(world, step)
+        if handler in (None, job.spec.handler) and label in (None, job.spec.labels["env"])
+    ]
+
+
+def _run(world: World, step: Step, line: str) -> None:
+    """The command may refuse some of its items; the comparison of the states shows whether it was right."""
+    step.text = line
+    code, output = world.wire.run(f"{line} --namespace {step.namespace}")
+    if code == 2:
+        raise Broken(0, f"the command line is not understood: {output.strip()}")
+
+
+Intention = Callable[[World, Step], None]
+# The weight of each intention, and the feature that it needs.
+INTENTIONS: dict[Intention, tuple[int, str | None]] = {
+    create_job: (3, "jobs"),
+    create_backlog: (2, "backlogs"),
+    create_workflow: (2, "workflows"),
+    deploy: (10, "deployments"),
+    adopt: (1, "deployments"),
+    change_jobs: (8, "job commands"),
+    update_job: (3, "job commands"),
+    trigger_job: (2, "schedules"),
+    change_workflow: (6, "workflow commands"),
+    change_with_bad_filter: (1, "job commands"),
+    change_executions: (10, None),
+    work: (25, None),
+    finish: (8, None),
+    wait: (12, None),
+    remove_history: (6, "retention"),
+}

@@ -1,0 +1,404 @@
+"""The reference model of jobs and their executions, written from the manual. `deployments.py` adds the names.
+
+Every method says what a call must do. A method that returns False says that the call must be refused.
+"""
+
+from collections import Counter, deque
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from datetime import datetime, timedelta
+
+from raftsched.client import JobSpec
+
+MINUTE_MS = 60_000
+# The key of the only occurrence of a job that runs once.
+ONCE = 0
+ENDS = {"SUCCEEDED": "succeeded", "DEAD_LETTER": "failed", "CANCELLED": "skipped"}
+
+
+def ms(value: datetime | timedelta) -> int:
+    return round(1000 * (value.timestamp() if isinstance(value, datetime) else value.total_seconds()))
+
+
+@dataclass(eq=False)
+class Execution:
+    job: "Job"
+    time_ms: int
+    payload: str
+    # The payload came with a trigger, so a replay keeps it.
+    has_own_payload: bool = False
+    deadline_ms: int | None = None
+    is_replay: bool = False
+    # The id is learned from the cluster.
+    id: int = 0
+    # WAITING (for a worker or a retry), RUNNING, or a key of ENDS.
+    state: str = "WAITING"
+    attempts_left: int = 0
+    is_told_to_stop: bool = False
+    # A dead letter that was replayed or discarded.
+    is_resolved: bool = False
+    is_removed: bool = False
+
+
+@dataclass(eq=False)
+class Job:
+    id: int
+    spec: JobSpec
+    upstreams: list["Job"]
+    # The id of its workflow, and its name there.
+    workflow: int = 0
+    step: str = ""
+    # The next scheduled time; None if no time is to come.
+    next_ms: int | None = None
+    fired: int = 0
+    is_paused: bool = False
+    # The start and the end of its last pause.
+    paused_ms: int = 0
+    resumed_ms: int = 0
+    is_cancelled: bool = False
+    # Replaced or pruned: it finishes its work, and is then cancelled.
+    is_retired: bool = False
+    # Deleted, or removed by retention.
+    is_gone: bool = False
+    is_deleted: bool = False
+    was_unmet: bool = False
+    # Upstreams whose results retention had removed before this job was created.
+    lost_results: list["Job"] = field(default_factory=list)
+    executions: list[Execution] = field(default_factory=list)
+    queued: list[Execution] = field(default_factory=list)
+    skipped: set[int] = field(default_factory=set)
+    # By occurrence: how each upstream has ended, and whether the rule has "started" the job or is "unmet".
+    heard: dict[int, dict["Job", str]] = field(default_factory=dict)
+    decided: dict[int, str] = field(default_factory=dict)
+
+    def __repr__(self) -> str:
+        return f"job {self.id} ({self.spec.namespace}/{self.step or self.spec.name or ''})"
+
+    @property
+    def recurs(self) -> bool:
+        return bool(self.spec.every) or any(upstream.recurs for upstream in self.upstreams)
+
+    @property
+    def unfinished(self) -> list[Execution]:
+        return [one for one in self.executions if one.state not in ENDS]
+
+    @property
+    def is_running(self) -> bool:
+        return any(one.state == "RUNNING" for one in self.executions)
+
+    @property
+    def has_fired(self) -> bool:
+        """Whether a job that runs once has had its run."""
+        return not self.recurs and (self.decided.get(ONCE) == "started" if self.upstreams else self.fired > 0)
+
+    @property
+    def is_dry(self) -> bool:
+        """Whether a recurring job is cancelled, or follows only such jobs."""
+        sources = [upstream for upstream in self.upstreams if upstream.recurs]
+        return self.is_cancelled or (bool(sources) and not self.is_paused and all(one.is_dry for one in sources))
+
+    @property
+    def state(self) -> str:
+        if self.is_cancelled:
+            return "CANCELLED"
+        if self.has_fired:
+            return self.executions[-1].state if self.executions[-1].state in ENDS else "ACTIVE"
+        if self.is_paused:
+            return "PAUSED"
+        if self.upstreams:
+            is_unmet = self.is_dry if self.recurs else self.decided.get(ONCE) == "unmet"
+            return "UPSTREAM_FAILED" if is_unmet else "BLOCKED"
+        return "COMPLETED" if self.next_ms is None else "SCHEDULED"
+
+
+def verdict(rule: str, ends: list[str | None]) -> str | None:
+    """Returns "started" or "unmet", or None while the rule waits. `ends` has an item for each upstream."""
+    have_ended = None not in ends
+    is_met, is_unmet = {
+        "ALL_SUCCESS": (set(ends) == {"succeeded"}, "failed" in ends or "skipped" in ends),
+        "ALL_DONE": (have_ended, False),
+        "ANY_SUCCESS": ("succeeded" in ends, have_ended),
+        "NONE_FAILED": (have_ended and "failed" not in ends, "failed" in ends),
+    }[rule]
+    return "started" if is_met else "unmet" if is_unmet else None
+
+
+class Model:
+    def __init__(self, now_ms: int) -> None:
+        self.now_ms = now_ms
+        self.jobs: dict[int, Job] = {}
+        # Occurrences by namespace and outcome, as the metrics count them.
+        self.counts: Counter[tuple[str, str]] = Counter()
+        # Ends that followers have yet to hear: the job, the time, the end, and whether it may begin an occurrence.
+        self._news: deque[tuple[Job, int, str | None, bool]] = deque()
+
+    def present(self) -> list[Job]:
+        return [job for job in self.jobs.values() if not job.is_gone]
+
+    def steps(self, workflow: int) -> list[Job]:
+        return [job for job in self.jobs.values() if job.workflow == workflow]
+
+    def executions(self) -> list[Execution]:
+        return [one for job in self.present() for one in job.executions if not one.is_removed]
+
+    def due(self) -> list[Job]:
+        return [job for job in self.present() if job.state == "SCHEDULED" and (job.next_ms or 0) <= self.now_ms]
+
+    # --- calls about jobs ---
+
+    def create(self, number: int, spec: JobSpec, upstreams: Iterable[Job], workflow: int = 0, step: str = "") -> Job:
+        job = self.jobs[number] = Job(number, spec, [*upstreams], workflow, step)
+        if spec.every:
+            job.next_ms = (self.now_ms // MINUTE_MS + 1) * MINUTE_MS
+        elif not job.upstreams:
+            job.next_ms = self.now_ms + ms(spec.delay)
+        for upstream in job.upstreams:
+            if upstream.is_gone:
+                job.lost_results.append(upstream)
+            if not upstream.recurs and (end := ENDS.get(upstream.state.replace("UPSTREAM_FAILED", "DEAD_LETTER"))):
+                job.heard.setdefault(ONCE, {})[upstream] = end
+        return job
+
+    def pause(self, job: Job) -> bool:
+        if job.state not in ("SCHEDULED", "BLOCKED", "UPSTREAM_FAILED", "PAUSED"):
+            return False
+        if not job.is_paused:
+            job.is_paused, job.paused_ms = True, self.now_ms
+        return True
+
+    def resume(self, job: Job) -> bool:
+        if job.state == "PAUSED":
+            job.is_paused, job.resumed_ms = False, self.now_ms
+            self._start_queued(job)
+        return job.state not in (*ENDS, "COMPLETED")
+
+    def cancel(self, job: Job) -> bool:
+        if not job.is_cancelled:
+            if job.is_running or ((job.has_fired or job.state == "COMPLETED") and not job.unfinished):
+                return False
+            self.stop(job)
+            job.is_cancelled = True
+        return True
+
+    def delete(self, job: Job) -> bool:
+        if job.is_running:
+            return False
+        self.stop(job)
+        job.is_gone = job.is_deleted = True
+        return True
+
+    def stop(self, job: Job) -> None:
+        """Cancels a job by force. A job that has had its only run keeps the state of that run."""
+        if job.is_cancelled:
+            return
+        self.drop_queued(job)
+        for execution in job.unfinished:
+            self._end(execution, "CANCELLED")
+        if not job.has_fired:
+            self.drop_due(job)
+            job.is_cancelled = True
+            if not job.recurs and not job.executions:
+                self._news.append((job, ONCE, "skipped", True))
+
+    def update(self, job: Job, spec: JobSpec) -> bool:
+        if job.is_cancelled:
+            return False
+        job.spec = spec
+        if spec.overlap != "QUEUE":
+            self.drop_queued(job)
+        return True
+
+    def trigger(self, job: Job, time_ms: int, payload: str | None = None) -> None:
+        self._offer(Execution(job, time_ms, payload or "", payload is not None, self._deadline_ms(job, time_ms)))
+
+    # --- calls about executions ---
+
+    def cancel_execution(self, execution: Execution) -> bool:
+        if execution.state == "RUNNING":
+            execution.is_told_to_stop = True
+        elif execution.state == "WAITING":
+            self._end(execution, "CANCELLED")
+        return execution.state in ("RUNNING", "CANCELLED")
+
+    def replay(self, execution: Execution) -> bool:
+        if execution.job.is_cancelled:
+            return False
+        execution.is_resolved = True
+        self._start(
+            Execution(execution.job, execution.time_ms, execution.payload, execution.has_own_payload, None, True)
+        )
+        return True
+
+    def discard(self, execution: Execution) -> bool:
+        execution.is_resolved = True
+        return True
+
+    # --- workers and time ---
+
+    def lease(self, execution: Execution) -> None:
+        execution.state, execution.deadline_ms = "RUNNING", None
+        execution.attempts_left -= 1
+
+    def report(self, execution: Execution, outcome: str) -> None:
+        """`outcome` is "success", "failure" or "permanent failure"."""
+        if outcome == "success":
+            self._end(execution, "SUCCEEDED")
+        elif execution.is_told_to_stop:
+            self._end(execution, "CANCELLED")
+        elif outcome == "failure" and execution.attempts_left:
+            execution.state = "WAITING"
+        else:
+            self._end(execution, "DEAD_LETTER")
+
+    def expire(self) -> None:
+        """Skips the occurrences that have missed their start deadline."""
+        for job in self.present():
+            for one in [*job.queued, *job.unfinished]:
+                if one.deadline_ms is not None and one.deadline_ms <= self.now_ms:
+                    if one in job.queued:
+                        job.queued.remove(one)
+                        self.skip(job, one.time_ms)
+                    else:
+                        self._end(one, "CANCELLED", "skipped")
+
+    def fire(self, job: Job) -> None:
+        """Settles the oldest due time of a job that its catch-up policy keeps."""
+        spec, time_ms = job.spec, job.next_ms
+        assert time_ms is not None
+        job.next_ms = time_ms + MINUTE_MS if spec.every else None
+        is_latest = job.next_ms is None or job.next_ms > self.now_ms
+        was_paused = job.paused_ms <= time_ms <= job.resumed_ms
+        is_kept = spec.catch_up == "ALL" or (is_latest and not (spec.catch_up == "NONE" and was_paused))
+        execution = Execution(job, time_ms, "", deadline_ms=self._deadline_ms(job, time_ms))
+        if not spec.every:
+            job.fired = 1
+            self._start(execution)
+            self.expire()
+        elif not is_kept or (execution.deadline_ms or self.now_ms + 1) <= self.now_ms:
+            self.skip(job, time_ms)
+        elif self._offer(execution):
+            job.fired += 1
+            if job.fired == spec.max_runs:
+                job.next_ms = None
+
+    def settle(self) -> None:
+        """Tells followers of every end, and cancels the retired jobs that have nothing left to do."""
+        while True:
+            while self._news:
+                self._tell(*self._news.popleft())
+            for job in self.present():
+                for key in sorted(job.heard):
+                    self._judge(job, key)
+            if not self._news and not self._cancel_drained():
+                return
+
+    # --- occurrences ---
+
+    def skip(self, job: Job, time_ms: int) -> None:
+        self.counts[job.spec.namespace, "skipped"] += 1
+        job.skipped.add(time_ms)
+        if job.upstreams or not job.recurs:
+            self._news.append((job, time_ms, "skipped", True))
+
+    def drop_queued(self, job: Job) -> None:
+        while job.queued:
+            self.skip(job, job.queued.pop(0).time_ms)
+
+    def drop_due(self, job: Job) -> None:
+        """Records the due times as skipped, and ends the schedule."""
+        while job.next_ms is not None and job.next_ms <= self.now_ms:
+            self.skip(job, job.next_ms)
+            job.next_ms = job.next_ms + MINUTE_MS if job.spec.every else None
+        job.next_ms = None
+
+    def would_overlap(self, job: Job) -> bool:
+        """Whether the overlap policy skips an occurrence that comes now."""
+        if job.spec.overlap == "QUEUE":
+            return len(job.queued) >= job.spec.overlap_limit
+        return job.spec.overlap == "SKIP" and bool(job.unfinished)
+
+    def _offer(self, execution: Execution) -> bool:
+        """Applies the overlap policy. Returns whether the occurrence has started or waits."""
+        job = execution.job
+        if self.would_overlap(job):
+            self.skip(job, execution.time_ms)
+            return False
+        if job.spec.overlap == "QUEUE" and (job.unfinished or job.queued):
+            job.queued.append(execution)
+            return True
+        for older in job.unfinished if job.spec.overlap == "REPLACE" else ():
+            self._end(older, "CANCELLED")
+        self._start(execution)
+        return True
+
+    def _start(self, execution: Execution) -> None:
+        spec = execution.job.spec
+        if not execution.has_own_payload:
+            execution.payload = spec.payload
+        execution.attempts_left = spec.retry.max_attempts
+        execution.job.executions.append(execution)
+
+    def _start_queued(self, job: Job) -> None:
+        if job.queued and not job.unfinished and not job.is_paused:
+            self._start(job.queued.pop(0))
+
+    def _end(self, execution: Execution, state: str, counted_as: str = "") -> None:
+        job, execution.state = execution.job, state
+        self.counts[job.spec.namespace, counted_as or state.lower()] += 1
+        same = [one for one in job.executions if not job.recurs or one.time_ms == execution.time_ms]
+        if not any(newer.state in ENDS for newer in same[same.index(execution) + 1 :]):
+            self._news.append((job, execution.time_ms, ENDS[state], not execution.is_replay))
+        self._start_queued(job)
+
+    def _deadline_ms(self, job: Job, time_ms: int) -> int | None:
+        return time_ms + ms(job.spec.start_deadline) if job.spec.start_deadline else None
+
+    # --- dependencies ---
+
+    def _tell(self, upstream: Job, time_ms: int, end: str | None, may_begin: bool) -> None:
+        key = time_ms if upstream.recurs else ONCE
+        for job in self.present():
+            if upstream in job.upstreams and (may_begin or key == ONCE or key in job.heard):
+                job.heard.setdefault(key, {})[upstream] = end
+                self._judge(job, key)
+
+    def ends(self, job: Job, key: int) -> list[str | None]:
+        """How each upstream has ended for an occurrence; None while it may still run."""
+        heard = job.heard.get(ONCE, {}) | job.heard.get(key, {})
+        return [heard.get(one) or ("skipped" if self._stays_out(one, key) else None) for one in job.upstreams]
+
+    def _stays_out(self, upstream: Job, time_ms: int) -> bool:
+        is_open = time_ms in upstream.heard and time_ms not in upstream.decided and not upstream.is_cancelled
+        is_under_way = any(one.time_ms == time_ms for one in [*upstream.unfinished, *upstream.queued])
+        is_left_out = upstream.is_dry or time_ms in upstream.skipped
+        return upstream.recurs and is_left_out and not is_open and not is_under_way
+
+    def _judge(self, job: Job, key: int) -> None:
+        is_held = job.is_paused or job.is_cancelled or (job.is_retired and not job.workflow)
+        before = job.decided.get(key)
+        if is_held or before == "started" or job.recurs == (key == ONCE):
+            return
+        now = verdict(job.spec.rule, self.ends(job, key))
+        if now == before:
+            return
+        if before == "unmet":
+            del job.decided[key]
+            self._news.append((job, key, None, False))
+        if now is not None:
+            job.decided[key] = now
+        if now == "started":
+            self._offer(Execution(job, key or self.now_ms, ""))
+        elif now == "unmet":
+            job.was_unmet = True
+            self.counts[job.spec.namespace, "skipped"] += job.recurs
+            self._news.append((job, key, "failed", True))
+
+    def _cancel_drained(self) -> bool:
+        for job in self.present():
+            together = self.steps(job.workflow) if job.workflow else [job]
+            is_live = job.is_retired and not job.is_cancelled and not job.has_fired
+            if is_live and not any(one.unfinished for one in together):
+                for one in together:
+                    self.stop(one)
+                return True
+        return False

@@ -1,0 +1,203 @@
+"""One node without ports, threads or Raft: the real services, state machine and pumps, on a clock that the test moves.
+
+The real client and the real command line reach it through `reachable`.
+"""
+
+import asyncio
+import shlex
+import shutil
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, NoReturn
+from unittest import mock
+
+import grpc
+from click.testing import CliRunner
+
+from raftsched.api.calls.interceptor import CallInterceptor
+from raftsched.api.http.calls import CallContext, LocalCalls, Metadata
+from raftsched.api.server import _public_services
+from raftsched.cli.main import main
+from raftsched.client import SyncClient, sync
+from raftsched.client.transport import channels
+from raftsched.dispatch import bulk_pump, fire_ahead, fire_pump
+from raftsched.internal.v1 import command_pb2
+from raftsched.model.limits import DAY_MS
+from raftsched.node.alerts.settings import AlertSettings
+from raftsched.state.commands import bulk
+from raftsched.state.memory import lanes
+from raftsched.state.results import Reclaimed, Result, SessionOpened
+from raftsched.state.rules.graphs import work_list
+from raftsched.store import keys
+from tests.unit.api.support import LocalCore
+
+ADDRESS = "in-process:1"
+# A queue with so many ready executions is full: further due jobs wait unfired.
+READY_ENOUGH = 4
+# These keep their proportions, so a few jobs behave as thousands do.
+SMALL_BACKLOGS = (
+    (fire_pump, "READY_ENOUGH", READY_ENOUGH),
+    (fire_pump, "FIRE_LIMIT", 1),
+    (fire_pump, "LIGHT_FIRE_LIMIT", 2),
+    (fire_pump, "BEHIND_MS", 0),
+    (lanes, "FULL", 3 * READY_ENOUGH),
+    (fire_ahead, "FULL", 3 * READY_ENOUGH),
+    (fire_ahead, "CHUNK_ROWS", 2),
+)
+SMALL_STEPS = ((bulk, "STEP_ITEMS", 1), (bulk_pump, "STEP_ITEMS", 1), (work_list, "MAX_STEPS", 6))
+_MOST_ROUNDS = 5_000
+
+
+class Node(LocalCore):
+    """A call returns once the work list and the bulk actions are through. Due jobs fire only in `settle`."""
+
+    def __init__(self, path: Path) -> None:
+        super().__init__(path)
+        self.path = path
+        self._monotonic_s = 0.0
+        self._bulk = bulk_pump.BulkPump(self.machine, self._propose, self, refusal_of_work=lambda: None)
+        self._fire = fire_pump.FirePump(
+            node_id=1, machine=self.machine, submit=self._propose, clock=self, served_queues=self.machine.served_queues
+        )
+        services = _public_services(self, self.wall_ms, AlertSettings())
+        self.calls = LocalCalls(SimpleNamespace(interceptor=CallInterceptor(), services=services))
+
+    def open(self) -> int:
+        """Takes all shards, and returns the session of the only worker."""
+        self.apply(command_pb2.Command(assign_shards=command_pb2.AssignShards(owners=[1] * keys.SHARDS)))
+        opened = command_pb2.OpenSession(worker="worker", queues=["default"], ttl_ms=DAY_MS)
+        return self.apply_as(SessionOpened, command_pb2.Command(open_session=opened)).session
+
+    def wall_ms(self) -> int:
+        return self.now_ms
+
+    def monotonic(self) -> float:
+        return self._monotonic_s
+
+    async def _tell(self) -> None:
+        self._pump(self._tick, self._step_bulk)
+        await super()._tell()
+
+    def settle(self) -> None:
+        """Runs every pump until none has anything to do."""
+        self.apply(command_pb2.Command(tick=command_pb2.Tick(limit=1)))
+        self._pump(self._tick, self._step_bulk, self._step_fire)
+        self.machine.commit()
+
+    def reclaim(self) -> None:
+        """Makes one whole pass of retention."""
+        command = command_pb2.Command(reclaim=command_pb2.Reclaim(limit=1_000, age_ms=30 * DAY_MS))
+        while not self.apply_as(Reclaimed, command).done:
+            pass
+
+    def _pump(self, *pumps: Callable[[], bool]) -> None:
+        for _ in range(_MOST_ROUNDS):
+            self._monotonic_s += 1.0
+            if not any(pump() for pump in pumps):
+                return
+        raise AssertionError("the pumps never come to rest")
+
+    def _tick(self) -> bool:
+        deadline_ms = self.machine.next_deadline_ms()
+        if deadline_ms is None or deadline_ms > self.now_ms:
+            return False
+        self.apply(command_pb2.Command(tick=command_pb2.Tick(limit=1_000)))
+        return True
+
+    def _step_bulk(self) -> bool:
+        index = self.machine.applied_index
+        self._bulk.step(self._monotonic_s)
+        return self.machine.applied_index > index
+
+    def _step_fire(self) -> bool:
+        index = self.machine.applied_index
+        return self._fire.step() == 0.0 or self.machine.applied_index > index
+
+    def _propose(self, command: command_pb2.Command, _ops: int, on_result: Callable[[Result], None], **_: Any) -> None:
+        on_result(self.apply(command))
+
+    @contextmanager
+    def copy(self) -> Iterator["Node"]:
+        """A node with the same state, for commands whose effects are thrown away."""
+        path = self.path / "copy"
+        (path / "state").mkdir(parents=True)
+        self.machine.snapshot_to(path / "state" / "data.mdb")
+        other = Node(path)
+        other.now_ms = self.now_ms
+        try:
+            yield other
+        finally:
+            other.machine.close()
+            shutil.rmtree(path)
+
+
+class _Context(CallContext):
+    async def abort(self, code: grpc.StatusCode, details: str, trailing_metadata: Metadata) -> NoReturn:
+        raise grpc.aio.AioRpcError(code, grpc.aio.Metadata(), grpc.aio.Metadata(*trailing_metadata), details)
+
+
+class _Channel:
+    """Hands unary calls to a node's interceptor."""
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+
+    def unary_unary(self, path: str, **_: Any) -> Callable[..., Any]:
+        return partial(self._call, path)
+
+    unary_stream = unary_unary
+
+    async def _call(self, path: str, request: Any, *, metadata: Metadata, **_: Any) -> Any:
+        _, service, name = path.split("/")
+        method = SimpleNamespace(containing_service=SimpleNamespace(full_name=service), name=name)
+        return await self._node.calls.call(method, request, _Context("test", metadata, ""))
+
+    async def close(self, _grace_s: float | None) -> None:
+        """Nothing is open."""
+
+
+class _Loop(asyncio.SelectorEventLoop):
+    """Stands in for the client's thread and for the services' thread pool."""
+
+    def run_in_executor(self, _executor: Any, func: Callable[..., Any], *args: Any) -> Any:
+        async def run() -> Any:
+            return func(*args)
+
+        return run()
+
+    def submit(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
+        return SimpleNamespace(result=lambda *_: self.run_until_complete(coroutine))
+
+
+class Wire:
+    """Leads every client of this process to `node`."""
+
+    def __init__(self, node: Node) -> None:
+        self.node = node
+
+    def client(self, namespace: str) -> SyncClient:
+        return SyncClient([ADDRESS], namespace, timeout_s=5.0, caller="test")
+
+    def run(self, line: str) -> tuple[int, str]:
+        """Runs a command line, given without the program's name. Returns the exit code and the output."""
+        with mock.patch("time.time_ns", lambda: self.node.now_ms * 1_000_000):
+            result = CliRunner().invoke(main, ["--node", ADDRESS, *shlex.split(line)], "y\n", catch_exceptions=False)
+        return result.exit_code, result.output
+
+
+@contextmanager
+def reachable(path: Path, constants: tuple[tuple[Any, str, int], ...]) -> Iterator[Wire]:
+    """Starts a node in the folder. `constants` replace those of the product meanwhile."""
+    with ExitStack() as stack:
+        loop = _Loop()
+        stack.callback(loop.close)
+        thread = SimpleNamespace(is_inherited=False, submit=loop.submit, close=lambda *_: None)
+        local = (sync, "LoopThread", lambda: thread), (channels, "open_channel", lambda *_: _Channel(wire.node))
+        for module, name, value in (*constants, *local):
+            stack.enter_context(mock.patch.object(module, name, value))
+        wire = Wire(Node(path))
+        stack.callback(wire.node.machine.close)
+        yield wire

@@ -1,0 +1,190 @@
+"""The ten rules. `comparison.py` finds the breaches that leave a job in a wrong state; these checks find the rest."""
+
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
+from itertools import takewhile
+
+from raftsched.client import Ensured, RaftschedError
+from raftsched.state.results import Leased
+from tests.reference import advice
+from tests.reference.model import ONCE, Execution, Job, ms
+from tests.reference.specs import SECRET
+from tests.reference.world import Broken, Step, World, attempt
+
+RULES = {
+    0: "The cluster does as the manual says.",
+    1: "A command that ends several jobs starts none of them.",
+    2: "A call stays in its namespace, and never drops a part of its filter.",
+    3: "After an apply, the cluster is as the list says, or the call is refused.",
+    4: "No audit record shows a payload. Each change is in its namespace's trail. An occurrence counts once.",
+    5: "A run is SUCCEEDED only if every step has succeeded. A run in which nothing more can start ends.",
+    6: "UPSTREAM_FAILED can come back, so pauses, cancels and the feed reach it.",
+    7: "Replacing or pruning loses no owed work and starts nothing more. The name still reaches work and history.",
+    8: "Due jobs that have not fired count for turns, figures and commands.",
+    9: "An execution gets the right payload, and the results of its upstreams.",
+    10: "`why` gives the true cause, and only commands that work.",
+}
+
+# --- checks within a step ---
+
+
+def of_reaching(job: Job) -> int:
+    """The rule that a command breaks if it misses this job."""
+    if job.is_retired or (job.state == "COMPLETED" and job.unfinished):
+        return 7
+    return 6 if job.state == "UPSTREAM_FAILED" else 0
+
+
+def check_outcomes(world: World, step: Step, outcomes: Mapping[str, str], results: Mapping[str, Ensured]) -> None:
+    """Rule 3: the call reports what it must have done."""
+    for name in sorted({*outcomes, *results}):
+        told = results[name].outcome if name in results else None
+        is_forgotten = all(job.is_gone for job in world.model.named((step.namespace, name)))
+        if told != outcomes.get(name) and not (told is None and is_forgotten):
+            raise Broken(3, f"{name} is reported as {told}, not as {outcomes.get(name)}")
+
+
+def check_input(world: World, leased: Leased, taken: list[Execution]) -> None:
+    """Rule 9: the payloads and the upstreams' results of executions that a worker has just leased."""
+    upstreams = dict(leased.upstreams)
+    for one, payload in zip(taken, leased.payloads, strict=True):
+        if one.state != "WAITING":
+            raise Broken(0, f"execution {one.id} was leased though it is {one.state}")
+        if payload.decode() != one.payload:
+            raise Broken(9, f"execution {one.id} of {one.job} has the payload {payload.decode()}, not {one.payload}")
+        told = {upstream.job: upstream.execution for upstream in upstreams.get(one.id, ())}
+        ends = world.model.ends(one.job, one.time_ms if one.job.recurs else ONCE)
+        for upstream, end in zip(one.job.upstreams, ends, strict=True):
+            if end == "succeeded" and not upstream.is_deleted and upstream not in one.job.lost_results:
+                result = attempt(world.client.get_result, told.get(upstream.id) or 1)
+                if result != b"result of %d" % told.get(upstream.id, 0):
+                    raise Broken(9, f"execution {one.id} of {one.job} cannot read the result of {upstream}: {result}")
+
+
+# --- checks after a step ---
+
+
+def ending_starts_nothing(world: World, step: Step) -> Iterator[str]:
+    """A worker may take an execution that outlives its entry, even if the same command cancels it later."""
+    ended = {job.id for job in step.targets if (job.is_cancelled or job.is_gone) and (step.ends or job.is_retired)}
+    cancelled = {(one.index, one.execution_id) for one in world.seen.events if one.type == "EXECUTION_CANCELLED"}
+    for event in world.seen.events:
+        is_new = event.type == "EXECUTION_PENDING" and event.execution_id not in world.before.executions
+        if is_new and event.job_id in ended and (event.index, event.execution_id) not in cancelled:
+            yield f"{world.model.jobs[event.job_id]} has started execution {event.execution_id}"
+
+
+def other_namespace_is_untouched(world: World, step: Step) -> Iterator[str]:
+    for event in world.seen.events if step.targets else ():
+        is_deed = event.type in ("JOB_CREATED", "JOB_UPDATED", "JOB_PAUSED", "JOB_RESUMED", "JOB_DELETED")
+        if is_deed and event.namespace != step.namespace:
+            yield f"the call has caused {event.type} for job {event.job_id} in {event.namespace}"
+
+
+def names_mean_their_holders(world: World, step: Step) -> Iterator[str]:
+    for (namespace, name), holders in world.model.holders.items() if step.rule == 3 else ():
+        jobs, client = world.model.named((namespace, name)), world.clients[namespace]
+        if namespace == step.namespace and any(not job.is_gone and not job.is_retired for job in jobs):
+            found = attempt(client.get_workflow if jobs[0].workflow else client.get, name)
+            if isinstance(found, RaftschedError) or found.id != holders[-1]:
+                yield f"the name {name} does not lead to {holders[-1]}"
+
+
+def records_are_true(world: World, step: Step) -> Iterator[str]:
+    records = [*takewhile(lambda one: one.id > world.newest_record, world.client.audit(page_size=4))]
+    known, world.newest_record = world.newest_record, max((one.id for one in records), default=world.newest_record)
+    for record in records:
+        if SECRET in repr(record.changes):
+            yield f"the record of {record.action} shows a payload: {record.changes}"
+        if record.namespace != step.namespace:
+            yield f"the record of {record.action} is in the namespace {record.namespace!r}"
+    if step.is_audited:
+        newest = next(world.client.audit(namespace=step.namespace, page_size=1), None)
+        if newest is None or newest.id <= known:
+            yield f"the trail of {step.namespace} lacks the change"
+
+
+def occurrences_count_once(world: World, _step: Step) -> Iterator[str]:
+    counted: Counter[tuple[str, str]] = Counter()
+    for (namespace, outcome, _), series in world.node.machine.tally.occurrences.read(world.node.now_ms).items():
+        counted[namespace, outcome] += sum(series.buckets)
+    if counted != world.model.counts:
+        more, fewer = counted - world.model.counts, world.model.counts - counted
+        yield f"the metrics count too many of {dict(more)}, and too few of {dict(fewer)}"
+    world.model.counts = counted
+
+
+def runs_read_as_they_went(world: World, step: Step) -> Iterator[str]:
+    model = world.model
+    touched = {model.jobs[one.job_id].workflow for one in world.seen.events if one.job_id in model.jobs}
+    for workflow in sorted(
+        {job.workflow for job in model.present() if step.removes_history or job.workflow in touched}
+    ):
+        steps = model.steps(workflow) if workflow else []
+        for run in world.client.workflow_runs(workflow) if steps else ():
+            time_ms = ms(run.scheduled_for)
+            ends = {job: _end_in_run(job, time_ms) for job in steps}
+            said = f"the run of workflow {workflow} for {run.scheduled_for:%T} is {run.state}"
+            if run.state == "SUCCEEDED" and set(ends.values()) != {"SUCCEEDED"}:
+                yield f"{said}, but its steps went so: {ends}"
+            is_open = any(end in ("WAITING", "RUNNING") or _may_start(job, time_ms) for job, end in ends.items())
+            if run.state in ("RUNNING", "WAITING", "PAUSED") and not is_open:
+                yield f"{said}, but nothing more can start in it: {ends}"
+
+
+def _end_in_run(job: Job, time_ms: int) -> str | None:
+    found = [one for one in [*job.executions, *job.queued] if one.time_ms == time_ms or not job.recurs]
+    return found[-1].state if found else None
+
+
+def _may_start(job: Job, time_ms: int) -> bool:
+    """Whether the step waits for its time or for a resume."""
+    if job.is_cancelled or job.has_fired:
+        return False
+    if job.upstreams:
+        return job.is_paused and job.decided.get(time_ms if job.recurs else ONCE) != "started"
+    return job.next_ms is not None and (not job.recurs or job.next_ms <= time_ms)
+
+
+def feed_shows_returns(world: World, _step: Step) -> Iterator[str]:
+    told = {event.job_id for event in world.seen.events}
+    for number, job in world.seen.jobs.items():
+        before = world.before.jobs.get(number)
+        if before and before.state != job.state and number not in told:
+            yield f"the feed has no event for job {number}, which went from {before.state} to {job.state}"
+
+
+def names_reach_history(world: World, step: Step) -> Iterator[str]:
+    model = world.model
+    for key, holders in model.holders.items() if step.rule == 3 else ():
+        jobs, client = model.named(key), world.clients[key[0]]
+        if jobs and not jobs[0].workflow and not jobs[0].is_gone and jobs[0] in step.targets:
+            for call in (client.explain, lambda name, client=client: [*client.executions(name)]):
+                if isinstance(error := attempt(call, key[1]), RaftschedError):
+                    yield f"the name {key[1]} no longer finds {jobs[0]}: {error}"
+            recorded = {record.job_id for record in client.audit(key[1])}
+            if missing := set(holders) - recorded:
+                yield f"the trail of the name {key[1]} lacks its holders {missing}"
+
+
+def backlog_counts(world: World, _step: Step) -> Iterator[str]:
+    ready = sum(one.state == "PENDING" for one in world.seen.executions.values())
+    if due := len(world.model.due()):
+        queue = world.client.get_queue("default")
+        if queue.ready + getattr(queue, "due", 0) < ready + due:
+            yield f"the queue shows {queue.ready}, but {ready} executions are ready and {due} jobs are due"
+
+
+Check = Callable[[World, Step], Iterator[str]]
+# These checks read only events, so they hold even where the comparison fails.
+FIRST: dict[Check, int] = {ending_starts_nothing: 1, other_namespace_is_untouched: 2}
+THEN: dict[Check, int] = {
+    names_mean_their_holders: 3,
+    records_are_true: 4,
+    occurrences_count_once: 4,
+    runs_read_as_they_went: 5,
+    feed_shows_returns: 6,
+    names_reach_history: 7,
+    backlog_counts: 8,
+    advice.why_is_true_and_useful: 10,
+}

@@ -1,0 +1,157 @@
+"""Draws jobs, workflows and changes to an application's file."""
+
+import random
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+from raftsched.client import (
+    CatchUpPolicy,
+    DependencyRule,
+    JobSpec,
+    Node,
+    OverlapPolicy,
+    Retention,
+    RetryPolicy,
+    WorkflowSpec,
+)
+from tests.reference.deployments import Resource
+from tests.unit.api.support import START_MS
+
+# Every payload holds this word, and no audit record may.
+SECRET = "password"
+HANDLERS = ("mail", "report")
+LABELS = ("test", "prod")
+# A job follows only the names before its own. This order differs from that of the alphabet.
+JOB_NAMES = ("b", "e", "a", "d", "c")
+WORKFLOW_NAMES = ("etl", "sync")
+_RULES = [rule for rule in DependencyRule if rule != DependencyRule.UNSPECIFIED]
+_OVERLAPS = [policy for policy in OverlapPolicy if policy != OverlapPolicy.UNSPECIFIED]
+_CATCH_UPS = [policy for policy in CatchUpPolicy if policy != CatchUpPolicy.UNSPECIFIED]
+_EACH_MINUTE = {"every": timedelta(minutes=1), "start": datetime.fromtimestamp(START_MS / 1000, UTC)}
+
+
+class Specs:
+    """Draws only the settings that `features` names."""
+
+    def __init__(self, rng: random.Random, features: frozenset[str]) -> None:
+        self._rng, self._features = rng, features
+
+    def payload(self) -> str:
+        return f"{SECRET}-{self._rng.randrange(10_000)}"
+
+    def recurs(self) -> bool:
+        return self._rng.choice([kind == "schedules" for kind in ("schedules", "one-offs") if kind in self._features])
+
+    def root(self, *, recurs: bool, name: str | None = None) -> JobSpec:
+        rng = self._rng
+        if not recurs:
+            return self._job(name=name, delay=timedelta(seconds=rng.choice((0, 0, 50))))
+        return self._job(
+            name=name,
+            **_EACH_MINUTE,
+            **self._overlap(rng.choice(_OVERLAPS)),
+            catch_up=rng.choice(_CATCH_UPS),
+            start_deadline=timedelta(seconds=30) if self._draws("start deadlines") else None,
+            max_runs=rng.randint(1, 3) if name and self._draws("max_runs") else 0,
+        )
+
+    def follower(self, upstreams: list[Any], *, recurs: bool, name: str | None = None) -> JobSpec:
+        policy = self._rng.choice(_OVERLAPS) if recurs and self._draws("overlapping followers") else OverlapPolicy.ALLOW
+        overlap = self._overlap(policy) if recurs else {}
+        return self._job(name=name, depends_on=upstreams, rule=self._rng.choice(_RULES), **overlap)
+
+    def nodes(self, *, recurs: bool) -> list[Node]:
+        rng = self._rng
+        nodes = [Node(f"root{number}", self.root(recurs=recurs)) for number in range(rng.randint(1, 2))]
+        for number in range(rng.randint(1, 3)):
+            spec = self.follower([], recurs=recurs)
+            upstreams = self._some([node.name for node in nodes])
+            job = replace(spec, rule=DependencyRule.UNSPECIFIED)
+            nodes.append(Node(f"step{number}", job, depends_on=upstreams, rule=spec.rule))
+        return nodes
+
+    def edit(self, file: dict[str, Resource]) -> Resource | None:
+        """Makes one change to a file. Returns the resource, unless the change removes it."""
+        rng = self._rng
+        kinds = [
+            names for kind, names in (("jobs", JOB_NAMES), ("workflows", WORKFLOW_NAMES)) if kind in self._features
+        ]
+        name = rng.choice(rng.choice(kinds))
+        old, change = file.get(name), rng.choice(("settings", "edges", "edges", "remove"))
+        if old is not None and change == "remove":
+            _remove(file, name)
+            return None
+        if isinstance(old, JobSpec) and change == "settings":
+            file[name] = replace(old, payload=self.payload())
+        elif isinstance(old, WorkflowSpec) and change == "settings":
+            nodes = [replace(node, job=replace(node.job, payload=self.payload())) for node in old.nodes]
+            file[name] = WorkflowSpec(name, nodes)
+        elif name in WORKFLOW_NAMES:
+            nodes = self.nodes(recurs=bool(old.nodes[0].job.every) if old else self.recurs())
+            roots = {node.name: node for node in old.nodes if not node.depends_on} if old else {}
+            file[name] = WorkflowSpec(name, [roots.get(node.name, node) for node in nodes])
+        else:
+            file[name] = self._listed_job(file, name)
+        return file[name]
+
+    def _listed_job(self, file: dict[str, Resource], name: str) -> JobSpec:
+        """A name keeps its kind, one-off or recurring, for as long as the file has it."""
+        old = file.get(name)
+        recurs = _recurs(file, name) if old else self.recurs()
+        earlier = [one for one in JOB_NAMES[: JOB_NAMES.index(name)] if one in file and _recurs(file, one) == recurs]
+        if earlier and self._rng.random() < 0.8:
+            return self.follower(self._some(earlier), recurs=recurs, name=name)
+        return old if old and not old.depends_on else self.root(recurs=recurs, name=name)
+
+    def _job(self, **settings: Any) -> JobSpec:
+        rng = self._rng
+        return JobSpec(
+            rng.choice(HANDLERS),
+            payload=self.payload(),
+            labels={"env": rng.choice(LABELS)},
+            retry=RetryPolicy(max_attempts=rng.randint(1, 2), initial_backoff=timedelta(seconds=20)),
+            retention=Retention(max_age=timedelta(seconds=1)) if self._draws("retention") else None,
+            **settings,
+        )
+
+    def _overlap(self, policy: OverlapPolicy) -> dict[str, Any]:
+        return {"overlap": policy, "overlap_limit": 3 if policy == OverlapPolicy.QUEUE else 0}
+
+    def _draws(self, feature: str) -> bool:
+        return feature in self._features and self._rng.random() < 0.5
+
+    def _some(self, names: list[str]) -> list[str]:
+        """Mostly the last name, so that chains grow long."""
+        return sorted({self._rng.choice([*names, names[-1]]) for _ in range(self._rng.randint(1, 3))})
+
+
+def _recurs(file: dict[str, Resource], name: str) -> bool:
+    return bool(file[name].every) or any(_recurs(file, upstream) for upstream in file[name].depends_on)
+
+
+def _remove(file: dict[str, Resource], name: str) -> None:
+    """Removes a resource with its followers."""
+    file.pop(name, None)
+    for follower in [one.name for one in file.values() if name in getattr(one, "depends_on", ())]:
+        _remove(file, follower)
+
+
+def words(resource: Resource | Node) -> str:
+    """The settings that matter, for the list of steps."""
+    if isinstance(resource, WorkflowSpec):
+        adopted = f" adopting {resource.adopt_id}" if resource.adopt_id else ""
+        return f"{resource.name}{adopted}[{'; '.join(map(words, resource.nodes))}]"
+    spec = resource.job if isinstance(resource, Node) else resource
+    if resource.depends_on:
+        parts = [f"{resource.rule.lower()} of {','.join(map(str, resource.depends_on))}"]
+    else:
+        parts = [f"every minute, catch-up {spec.catch_up.lower()}" if spec.every else f"in {spec.delay.seconds} s"]
+    is_default = spec.overlap == "UNSPECIFIED" or (resource.depends_on and spec.overlap == "ALLOW")
+    optional = {
+        f"overlap {spec.overlap.lower()}": not is_default,
+        "deadline 30 s": spec.start_deadline,
+        f"max_runs {spec.max_runs}": spec.max_runs,
+        "kept 1 s": spec.retention,
+    }
+    return f"{resource.name or 'job'}({', '.join(parts + [text for text, is_set in optional.items() if is_set])})"

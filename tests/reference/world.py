@@ -1,0 +1,94 @@
+"""The two sides of one trial, the cluster and the model, and the cluster's state as callers see it."""
+
+import random
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Any
+
+from raftsched.client import Event, EventBatch, Execution, Job, RaftschedError, SyncClient
+from raftsched.state.queries.feed import FeedFilter, read_batch
+from tests.reference import model
+from tests.reference.deployments import Deployments, Resource
+from tests.reference.node import Wire
+
+NAMESPACES = ("default", "staging")
+
+
+class Broken(Exception):
+    """A rule does not hold. Rule 0 stands for any other difference between the cluster and the model."""
+
+    def __init__(self, rule: int, text: str) -> None:
+        super().__init__(text)
+        self.rule = rule
+
+
+@dataclass
+class Step:
+    """One intention. It fills this in before its call, so that a failure can be told."""
+
+    rng: random.Random
+    namespace: str
+    text: str = ""
+    # The rule that a wrong effect on `targets` breaks.
+    rule: int = 0
+    targets: list[model.Job] = field(default_factory=list)
+    # The call ends its targets or their executions.
+    ends: bool = False
+    # The call changes something, and so belongs in the audit trail.
+    is_audited: bool = False
+    removes_history: bool = False
+
+
+@dataclass(frozen=True)
+class Seen:
+    """All jobs and executions by their ids, and the events since the last look."""
+
+    jobs: dict[int, Job]
+    executions: dict[int, Execution]
+    events: list[Event]
+
+
+class World:
+    def __init__(self, wire: Wire, features: frozenset[str]) -> None:
+        self.wire, self.node, self.features = wire, wire.node, features
+        self.session = self.node.open()
+        self.model = Deployments(self.node.now_ms)
+        self.clients: dict[str, SyncClient] = {namespace: wire.client(namespace) for namespace in NAMESPACES}
+        self.client = self.clients["default"]
+        # The application's file for each namespace.
+        self.files: dict[str, dict[str, Resource]] = {namespace: {} for namespace in NAMESPACES}
+        # The fencing tokens of the running executions.
+        self.tokens: dict[int, int] = {}
+        self.newest_record = 0
+        # Questions to `why` whose advice has been followed.
+        self.advised: set[object] = set()
+        self._index = 0
+        self.before = self.seen = Seen({}, {}, [])
+
+    def move_clock(self, now_ms: int) -> None:
+        self.node.now_ms = self.model.now_ms = now_ms
+
+    def look(self) -> None:
+        with self.node.store.read() as view:
+            batch = EventBatch(read_batch(view, self._index, FeedFilter()))
+        self._index = batch.index
+        jobs = {job.id: job for job in self.client.list(namespace="*", page_size=1_000)}
+        executions = {one.id: one for one in self.client.find_executions(namespace="*", page_size=1_000)}
+        self.before, self.seen = self.seen, Seen(jobs, executions, [*batch])
+
+
+def attempt(call: Callable[..., Any], *arguments: Any, **named: Any) -> Any:
+    """Returns the answer, or the error if the call is refused."""
+    try:
+        return call(*arguments, **named)
+    except RaftschedError as error:
+        if "error_id" in error.metadata or error.retryable:
+            raise
+        return error
+
+
+def expect(answer: Any, is_accepted: bool, rule: int) -> bool:
+    """Compares an answer of `attempt` with the model's. Returns whether the call was accepted."""
+    if isinstance(answer, RaftschedError) == is_accepted:
+        raise Broken(rule, f"the call was refused: {answer}" if is_accepted else "the call must be refused")
+    return is_accepted
