@@ -47,7 +47,9 @@ class Deployments(Model):
         return self.steps(number) or [self.jobs[number]]
 
     def predecessors(self, key: Key) -> list[Job]:
-        return [job for number in self.holders.get(key, [])[:-1] for job in self.members(number) if not job.is_gone]
+        """The earlier holders of a name that still finish their work. Commands by name reach them too."""
+        earlier = [self.members(number) for number in self.holders.get(key, [])[:-1]]
+        return [job for jobs in earlier if any(one.unfinished or one.owes_run for one in jobs) for job in jobs]
 
     def name(self, key: Key, number: int) -> None:
         self.holders.setdefault(key, []).append(number)
@@ -127,7 +129,15 @@ class Deployments(Model):
 
     def prune(self, key: Key) -> None:
         self.owned.discard(key)
-        self._retire(self.named(key))
+        jobs = self.named(key)
+        for job in jobs:
+            job.is_pruned = True
+            if not (job.workflow and job.upstreams):
+                self.drop_queued(job)
+            unbegun = [one for one in job.unfinished if one.attempts_left == one.attempts]
+            for execution in unbegun if not job.workflow else ():
+                self.cancel_execution(execution)
+        self._retire(jobs)
 
     def _ensure_job(self, key: Key, spec: JobSpec, number: int) -> str:
         spec, old = replace(spec, namespace=key[0]), self.named(key)
@@ -174,30 +184,59 @@ class Deployments(Model):
         return "UPDATED" if changed else "UNCHANGED"
 
     def _succeed(self, key: Key, old: list[Job], new: list[Job], outcome: str) -> None:
-        """Gives the name to new jobs. Pauses carry over to a replacement."""
+        """Gives the name to new jobs. A replacement takes over the pauses, and the work that has not begun."""
         self.name(key, new[0].id)
-        live = {job.step: job for job in old if job.state in ("SCHEDULED", "BLOCKED", "PAUSED")}
-        roots = [job for job in live.values() if not job.upstreams] or [*live.values()]
-        is_paused = bool(roots) and all(job.is_paused for job in roots)
-        for job in new if outcome == "REPLACED" else ():
+        live = {job.step: job for job in old if not job.is_retired and job.state in ("SCHEDULED", "BLOCKED", "PAUSED")}
+        roots = [job for job in live.values() if not job.upstreams]
+        is_paused = bool(live) and all(job.is_paused for job in roots or live.values())
+        for job in new:
+            job.forerunners = [one for one in self.predecessors(key) if one.step == job.step]
             before = live.get(job.step)
             if before and job.spec.delay is not None and job.spec.delay == before.spec.delay:
                 # A delay counts from the first call that named it.
                 job.next_ms = before.next_ms
-            if (before and before.is_paused) or (is_paused and not (job.upstreams and before)):
+            is_new_in_pause = is_paused and not (job.upstreams and before)
+            if outcome == "REPLACED" and ((before and before.is_paused) or is_new_in_pause):
                 self.pause(job)
+        for job in live.values():
+            if job.spec.every:
+                heirs = [one for one in new if one.spec.every and (live.get(one.step) or roots[0]) is job]
+                self._hand_over_ticks(job, heirs)
+            elif job.upstreams and not job.workflow:
+                self._hand_over_occurrences(job, new[0])
         self._retire(old)
+
+    def _hand_over_ticks(self, job: Job, heirs: list[Job]) -> None:
+        while job in self.due():
+            self.fire(job)
+        if job.is_paused:
+            queueing = [heir for heir in heirs if heir.is_paused and heir.spec.overlap == "QUEUE"]
+            for heir in queueing:
+                heir.queued = [replace(one, job=heir) for one in job.queued]
+            if queueing:
+                job.queued = []
+            self.drop_queued(job)
+            for heir in heirs:
+                heir.next_ms, heir.paused_ms = job.next_ms, job.paused_ms
+            if heirs:
+                job.next_ms = None
+
+    def _hand_over_occurrences(self, job: Job, heir: Job) -> None:
+        """The heir cannot hear of a new upstream's past ends, so a new upstream means that the occurrences are lost."""
+        known = {one: old for one in heir.upstreams for old in job.upstreams if old in (one, *one.forerunners[-1:])}
+        sources = [one for one in heir.upstreams if one.recurs]
+        for time_ms in job.unstarted if job.recurs else ():
+            ends = job.heard.pop(time_ms)
+            if not sources or not known.keys() >= set(sources):
+                self.counts[job.spec.namespace, "skipped"] += 1
+                job.skipped.add(time_ms)
+            elif passed := {one: ends[known[one]] for one in sources if ends.get(known[one])}:
+                heir.heard[time_ms] = passed
+        job.queued = []
 
     def _retire(self, jobs: list[Job]) -> None:
         for job in jobs:
-            if job.is_gone or job.is_retired:
-                continue
-            while job.recurs and job in self.due():
-                self.fire(job)
             job.is_retired = True
-            if job.recurs:
+            if job.spec.every and not job.is_cancelled:
                 self.drop_due(job)
-            if not job.workflow:
-                self.drop_queued(job)
-            if not job.recurs and not job.upstreams and not job.has_fired:
-                job.is_paused = True
+                job.is_paused = False

@@ -5,7 +5,6 @@ An intention that finds nothing to act on leaves the step's text empty.
 
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Any
 
 from raftsched.client import BulkKind, JobSpec, WorkflowSpec
 from raftsched.internal.v1 import command_pb2
@@ -120,25 +119,36 @@ def change_jobs(world: World, step: Step) -> None:
     jobs = [job for job in jobs if job.is_paused] or jobs if verb == "resume" else jobs
     if not jobs:
         return
-    change, step.ends = getattr(world.model, verb), verb in ("cancel", "delete")
+    step.ends = verb in ("cancel", "delete")
     if way == "one":
         job = step.rng.choice(jobs)
         key = _id_or_name(world, step, job)
         step.text, step.targets, step.rule = f"job {verb} {key}", [job], rules.of_reaching(job)
         before = job.state
-        expect(attempt(getattr(world.clients[step.namespace], verb), key), change(job), step.rule)
+        answer = attempt(getattr(world.clients[step.namespace], verb), key)
+        expect(answer, _change_job(world, step, verb, job, key), step.rule)
         step.is_audited = job.is_gone or job.state != before
         return
     if way == "several":
-        step.targets = step.rng.sample(jobs, min(len(jobs), step.rng.randint(2, 4)))
-        _run(world, step, f"job {verb} {' '.join(str(_id_or_name(world, step, job)) for job in step.targets)}")
+        keys = {job: _id_or_name(world, step, job) for job in step.rng.sample(jobs, min(len(jobs), 3))}
+        _run(world, step, f"job {verb} {' '.join(map(str, keys.values()))}")
     else:
-        step.targets = _by_filter(world, step, f"job {verb}", BulkKind(f"{verb.upper()}_JOBS"))[::-1]
+        keys = {job: job.id for job in _by_filter(world, step, f"job {verb}", BulkKind(f"{verb.upper()}_JOBS"))[::-1]}
+    step.targets = [*keys]
     before = [job.state for job in step.targets]
     step.rule = max(map(rules.of_reaching, step.targets), default=0)
-    for job in step.targets:
-        change(job)
-    step.is_audited = before != [job.state for job in step.targets] or any(job.is_gone for job in step.targets)
+    for job, key in keys.items():
+        _change_job(world, step, verb, job, key)
+    step.is_audited = before != [job.state for job in keys] or any(job.is_gone for job in keys)
+
+
+def _change_job(world: World, step: Step, verb: str, job: Job, key: int | str) -> bool:
+    """A cancel or delete by name also ends the work of the name's earlier holders."""
+    earlier = world.model.predecessors((step.namespace, key)) if step.ends else []
+    step.targets, step.rule = step.targets + earlier, 7 if earlier else step.rule
+    if (step.ends and job.is_running) or any(one.is_running for one in earlier):
+        return False
+    return any([getattr(world.model, verb)(job), *map(world.model.cancel, earlier)])
 
 
 def update_job(world: World, step: Step) -> None:
@@ -169,7 +179,7 @@ def change_workflow(world: World, step: Step) -> None:
     names = [key for key, holders in model.holders.items() if holders[-1:] == [number]]
     key = step.rng.choice([number, *(name for _, name in names if not model.jobs[number].is_retired)])
     step.text, step.targets, step.ends = f"workflow {verb} {key}", model.steps(number), verb in ("cancel", "delete")
-    earlier = model.predecessors((step.namespace, key)) if step.ends else []
+    earlier = model.predecessors((step.namespace, key))
     step.rule = max(map(rules.of_reaching, step.targets + earlier))
     answer = attempt(getattr(world.clients[step.namespace], f"{verb}_workflow"), key)
     if verb == "trigger":
@@ -182,10 +192,9 @@ def change_workflow(world: World, step: Step) -> None:
         step.is_audited = bool(roots)
         return
     before = [job.state for job in step.targets]
-    expect(answer, model.change_workflow(verb, number), step.rule)
+    reached = [*sorted({job.workflow for job in earlier}), number]
+    expect(answer, any([model.change_workflow(verb, one) for one in reached]), step.rule)
     step.is_audited = verb == "delete" or before != [job.state for job in step.targets]
-    for job in earlier:
-        model.stop(job)
     step.targets += earlier
 
 
@@ -257,6 +266,7 @@ def work(world: World, step: Step) -> None:
         by_id = {one.id: one for one in world.model.executions()}
         taken = [by_id[number] for number in leased.executions]
         rules.check_input(world, leased, taken)
+        rules.check_turns(world, taken)
         for one in taken:
             world.model.lease(one)
         if step.rng.random() < 0.75:
@@ -327,8 +337,8 @@ def _by_filter(world: World, step: Step, command: str, kind: BulkKind) -> list[J
         _run(world, step, line)
     else:
         step.text = f"as a client: {line}"
-        where: dict[str, Any] = {"handler": handler or "", "labels": {"env": label} if label else None}
-        world.clients[step.namespace].create_bulk_action(kind, all=not (handler or label), **where)
+        where = ({"handler": handler} if handler else {}) | ({"labels": {"env": label}} if label else {})
+        world.clients[step.namespace].create_bulk_action(kind, all=not where, **where)
     return [
         job
         for job in _jobs(world, step)

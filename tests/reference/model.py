@@ -33,6 +33,7 @@ class Execution:
     id: int = 0
     # WAITING (for a worker or a retry), RUNNING, or a key of ENDS.
     state: str = "WAITING"
+    attempts: int = 0
     attempts_left: int = 0
     is_told_to_stop: bool = False
     # A dead letter that was replayed or discarded.
@@ -58,10 +59,13 @@ class Job:
     is_cancelled: bool = False
     # Replaced or pruned: it finishes its work, and is then cancelled.
     is_retired: bool = False
+    is_pruned: bool = False
     # Deleted, or removed by retention.
     is_gone: bool = False
     is_deleted: bool = False
     was_unmet: bool = False
+    # The earlier holders of its name. Their executions count for its overlap policy.
+    forerunners: list["Job"] = field(default_factory=list)
     # Upstreams whose results retention had removed before this job was created.
     lost_results: list["Job"] = field(default_factory=list)
     executions: list[Execution] = field(default_factory=list)
@@ -83,6 +87,10 @@ class Job:
         return [one for one in self.executions if one.state not in ENDS]
 
     @property
+    def in_the_way(self) -> list[Execution]:
+        return [one for job in (self, *self.forerunners) for one in job.unfinished]
+
+    @property
     def is_running(self) -> bool:
         return any(one.state == "RUNNING" for one in self.executions)
 
@@ -90,6 +98,17 @@ class Job:
     def has_fired(self) -> bool:
         """Whether a job that runs once has had its run."""
         return not self.recurs and (self.decided.get(ONCE) == "started" if self.upstreams else self.fired > 0)
+
+    @property
+    def unstarted(self) -> list[int]:
+        """The occurrences that an upstream's end has begun, and that have yet to start."""
+        waiting = [key for key in self.heard if key not in self.decided and self.recurs != (key == ONCE)]
+        return sorted(waiting + [one.time_ms for one in self.queued if self.upstreams])
+
+    @property
+    def owes_run(self) -> bool:
+        """Whether a replaced workflow waits for this step's resume."""
+        return bool(self.workflow and self.state == "PAUSED" and not self.is_pruned and self.unstarted)
 
     @property
     def is_dry(self) -> bool:
@@ -142,7 +161,11 @@ class Model:
         return [one for job in self.present() for one in job.executions if not one.is_removed]
 
     def due(self) -> list[Job]:
-        return [job for job in self.present() if job.state == "SCHEDULED" and (job.next_ms or 0) <= self.now_ms]
+        return [
+            job
+            for job in self.present()
+            if job.state == "SCHEDULED" and not job.is_retired and (job.next_ms or 0) <= self.now_ms
+        ]
 
     # --- calls about jobs ---
 
@@ -167,6 +190,8 @@ class Model:
         return True
 
     def resume(self, job: Job) -> bool:
+        if job.is_retired and not (job.workflow and job.upstreams):
+            return False
         if job.state == "PAUSED":
             job.is_paused, job.resumed_ms = False, self.now_ms
             self._start_queued(job)
@@ -287,6 +312,7 @@ class Model:
             while self._news:
                 self._tell(*self._news.popleft())
             for job in self.present():
+                self._start_queued(job)
                 for key in sorted(job.heard):
                     self._judge(job, key)
             if not self._news and not self._cancel_drained():
@@ -315,7 +341,7 @@ class Model:
         """Whether the overlap policy skips an occurrence that comes now."""
         if job.spec.overlap == "QUEUE":
             return len(job.queued) >= job.spec.overlap_limit
-        return job.spec.overlap == "SKIP" and bool(job.unfinished)
+        return job.spec.overlap == "SKIP" and bool(job.in_the_way)
 
     def _offer(self, execution: Execution) -> bool:
         """Applies the overlap policy. Returns whether the occurrence has started or waits."""
@@ -323,10 +349,10 @@ class Model:
         if self.would_overlap(job):
             self.skip(job, execution.time_ms)
             return False
-        if job.spec.overlap == "QUEUE" and (job.unfinished or job.queued):
+        if job.spec.overlap == "QUEUE" and (job.in_the_way or job.queued):
             job.queued.append(execution)
             return True
-        for older in job.unfinished if job.spec.overlap == "REPLACE" else ():
+        for older in job.in_the_way if job.spec.overlap == "REPLACE" else ():
             self._end(older, "CANCELLED")
         self._start(execution)
         return True
@@ -335,11 +361,11 @@ class Model:
         spec = execution.job.spec
         if not execution.has_own_payload:
             execution.payload = spec.payload
-        execution.attempts_left = spec.retry.max_attempts
+        execution.attempts = execution.attempts_left = spec.retry.max_attempts
         execution.job.executions.append(execution)
 
     def _start_queued(self, job: Job) -> None:
-        if job.queued and not job.unfinished and not job.is_paused:
+        if job.queued and not job.in_the_way and not job.is_paused:
             self._start(job.queued.pop(0))
 
     def _end(self, execution: Execution, state: str, counted_as: str = "") -> None:
@@ -397,7 +423,7 @@ class Model:
         for job in self.present():
             together = self.steps(job.workflow) if job.workflow else [job]
             is_live = job.is_retired and not job.is_cancelled and not job.has_fired
-            if is_live and not any(one.unfinished for one in together):
+            if is_live and not any(one.unfinished or one.owes_run for one in together):
                 for one in together:
                     self.stop(one)
                 return True

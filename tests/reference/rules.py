@@ -24,6 +24,7 @@ RULES = {
     9: "An execution gets the right payload, and the results of its upstreams.",
     10: "`why` gives the true cause, and only commands that work.",
 }
+_MOST_LEASES_WITHOUT_A_TURN = 2
 
 # --- checks within a step ---
 
@@ -59,6 +60,17 @@ def check_input(world: World, leased: Leased, taken: list[Execution]) -> None:
                 result = attempt(world.client.get_result, told.get(upstream.id) or 1)
                 if result != b"result of %d" % told.get(upstream.id, 0):
                     raise Broken(9, f"execution {one.id} of {one.job} cannot read the result of {upstream}: {result}")
+
+
+def check_turns(world: World, taken: list[Execution]) -> None:
+    """Rule 8: handlers take turns, also with jobs that are due and have not fired."""
+    ready = {one.handler for one in world.seen.executions.values() if one.state == "PENDING"}
+    due = {job.spec.handler for job in world.model.due() if not job.recurs}
+    served = {world.seen.executions[one.id].handler for one in taken}
+    world.passed_over = {handler: world.passed_over.get(handler, 0) + 1 for handler in (ready | due) - served}
+    for handler, leases in world.passed_over.items():
+        if leases > _MOST_LEASES_WITHOUT_A_TURN:
+            raise Broken(8, f"the handler {handler} has had no turn in {leases} leases")
 
 
 # --- checks after a step ---

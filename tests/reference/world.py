@@ -59,6 +59,8 @@ class World:
         self.files: dict[str, dict[str, Resource]] = {namespace: {} for namespace in NAMESPACES}
         # The fencing tokens of the running executions.
         self.tokens: dict[int, int] = {}
+        # By handler: the leases in a row that have left out its waiting work.
+        self.passed_over: dict[str, int] = {}
         self.newest_record = 0
         # Questions to `why` whose advice has been followed.
         self.advised: set[object] = set()
