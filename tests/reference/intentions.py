@@ -357,9 +357,9 @@ def _run(world: World, step: Step, line: str) -> None:
 Intention = Callable[[World, Step], None]
 # The weight of each intention, and the feature that it needs.
 INTENTIONS: dict[Intention, tuple[int, str | None]] = {
-    create_job: (3, "jobs"),
+    create_job: (4, "jobs"),
     create_backlog: (2, "backlogs"),
-    create_workflow: (2, "workflows"),
+    create_workflow: (3, "workflows"),
     deploy: (10, "deployments"),
     adopt: (1, "deployments"),
     change_jobs: (8, "job commands"),
@@ -370,6 +370,6 @@ INTENTIONS: dict[Intention, tuple[int, str | None]] = {
     change_executions: (10, None),
     work: (25, None),
     finish: (8, None),
-    wait: (12, None),
-    remove_history: (6, "retention"),
+    wait: (8, None),
+    remove_history: (4, "retention"),
 }

@@ -393,11 +393,13 @@ class Model:
         heard = job.heard.get(ONCE, {}) | job.heard.get(key, {})
         return [heard.get(one) or ("skipped" if self._stays_out(one, key) else None) for one in job.upstreams]
 
-    def _stays_out(self, upstream: Job, time_ms: int) -> bool:
-        is_open = time_ms in upstream.heard and time_ms not in upstream.decided and not upstream.is_cancelled
-        is_under_way = any(one.time_ms == time_ms for one in [*upstream.unfinished, *upstream.queued])
-        is_left_out = upstream.is_dry or time_ms in upstream.skipped
-        return upstream.recurs and is_left_out and not is_open and not is_under_way
+    def _stays_out(self, job: Job, time_ms: int) -> bool:
+        """Whether a recurring job will have no execution for a tick: it or its upstreams have skipped, or are gone."""
+        if not job.recurs or any(one.time_ms == time_ms for one in [*job.unfinished, *job.queued]):
+            return False
+        if job.is_cancelled or not job.upstreams:
+            return job.is_cancelled or time_ms in job.skipped
+        return time_ms not in job.heard and all(self._stays_out(one, time_ms) for one in job.upstreams if one.recurs)
 
     def _judge(self, job: Job, key: int) -> None:
         is_held = job.is_paused or job.is_cancelled or (job.is_retired and not job.workflow)

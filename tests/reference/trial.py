@@ -4,15 +4,15 @@ import random
 import tempfile
 import traceback
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from tests.reference import comparison, node, rules
-from tests.reference.intentions import INTENTIONS
+from tests.reference.intentions import INTENTIONS, Intention
 from tests.reference.world import NAMESPACES, Broken, Step, World
 
-STEPS = 80
+STEPS = 64
 # A seed has at least one feature of each of these pairs, and each other feature by its chance. Few features at a time
 # reach deeper states than all at once.
 _PAIRS = (("schedules", "one-offs"), ("jobs", "workflows"))
@@ -40,7 +40,8 @@ class Fault:
     steps: Sequence[str]
 
     def __str__(self) -> str:
-        lines = [f"seed {self.seed} breaks rule {self.rule}: {rules.RULES[self.rule]}", *self.steps, f"=> {self.text}"]
+        lines = [f"seed {self.seed} breaks rule {self.rule}: {rules.RULES[self.rule]}"]
+        lines += [f"with {', '.join(sorted(features_of(self.seed)))}", *self.steps, f"=> {self.text}"]
         return "\n  ".join([*lines, f"Repeat it in few steps: python -m tests.reference --seeds {self.seed} --shrink"])
 
 
@@ -61,13 +62,12 @@ def features_of(seed: int) -> frozenset[str]:
 
 def run(seed: int, numbers: Sequence[int] = range(STEPS)) -> Outcome:
     """Makes the steps with these numbers. A difference between the cluster and the model ends the trial."""
-    features, outcome, told = features_of(seed), Outcome(seed), []
+    features, outcome, steps = features_of(seed), Outcome(seed), []
     constants = node.SMALL_BACKLOGS * ("backlogs" in features) + node.SMALL_STEPS * ("small steps" in features)
-    weights = {one: weight for one, (weight, feature) in INTENTIONS.items() if feature in (None, *features)}
+    namespaces = NAMESPACES if "two namespaces" in features else [NAMESPACES[seed % 2]]
 
     def note(rule: int, text: str) -> None:
-        steps = [f"with {', '.join(sorted(features))}", *(f"{one.namespace}: {one.text}" for one in told if one.text)]
-        outcome.faults.setdefault(rule, Fault(rule, seed, text, steps))
+        outcome.faults.setdefault(rule, Fault(rule, seed, text, [f"{step.namespace}: {step.text}" for step in steps]))
 
     with (
         tempfile.TemporaryDirectory(dir=_MEMORY if _MEMORY.is_dir() else None) as folder,
@@ -76,25 +76,12 @@ def run(seed: int, numbers: Sequence[int] = range(STEPS)) -> Outcome:
         world = World(wire, features)
         try:
             for number in numbers:
+                # Each step has draws of its own, so that `shrink` can leave out the others.
                 rng = random.Random(f"step {seed} {number}")
-                step = Step(rng, rng.choice(NAMESPACES if "two namespaces" in features else NAMESPACES[seed % 2 :][:1]))
-                told.append(step)
-                (intention,) = rng.choices([*weights], [*weights.values()])
-                world.move_clock(world.node.now_ms + 10)
-                intention(world, step)
-                if not step.text:
-                    world.move_clock(world.node.now_ms - 10)
-                    continue
-                outcome.made[intention.__name__] += 1
-                world.node.settle()
-                world.look()
-                comparison.follow_time(world)
-                for checks in (rules.FIRST, rules.THEN):
-                    for check, rule in checks.items():
-                        for text in check(world, step):
-                            note(rule, text)
-                    if checks is rules.FIRST:
-                        comparison.compare(world, step)
+                steps.append(Step(rng, rng.choice(namespaces)))
+                outcome.made[_make(world, steps[-1]).__name__] += 1
+                for rule, text in _breaches(world, steps[-1]):
+                    note(rule, text)
         except Broken as broken:
             note(broken.rule, str(broken))
         except Exception as error:  # noqa: BLE001  reported with its seed and steps
@@ -102,9 +89,29 @@ def run(seed: int, numbers: Sequence[int] = range(STEPS)) -> Outcome:
     return outcome
 
 
+def _make(world: World, step: Step) -> Intention:
+    """Draws intentions until one finds something to act on."""
+    weights = {one: weight for one, (weight, feature) in INTENTIONS.items() if feature in (None, *world.features)}
+    world.move_clock(world.node.now_ms + 10)
+    while not step.text:
+        (intention,) = step.rng.choices([*weights], [*weights.values()])
+        intention(world, step)
+    return intention
+
+
+def _breaches(world: World, step: Step) -> Iterator[tuple[int, str]]:
+    world.node.settle()
+    world.look()
+    comparison.follow_time(world)
+    yield from ((rule, text) for check, rule in rules.FIRST.items() for text in check(world, step))
+    comparison.compare(world, step)
+    yield from ((rule, text) for check, rule in rules.THEN.items() for text in check(world, step))
+
+
 def shrink(fault: Fault) -> Fault:
     """Leaves out steps for as long as the seed still breaks the same rule."""
-    numbers, size = [*range(STEPS)], STEPS // 2
+    numbers = [*range(len(fault.steps))]
+    size = len(numbers) // 2
     while size:
         for start in reversed(range(0, len(numbers), size)):
             fewer = numbers[:start] + numbers[start + size :]
