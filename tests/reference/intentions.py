@@ -36,7 +36,7 @@ def create_job(world: World, step: Step) -> None:
 def create_backlog(world: World, step: Step) -> None:
     if len(world.model.due()) < READY_ENOUGH:
         spec = replace(Specs(step.rng, world.features).root(recurs=False), namespace=step.namespace)
-        count = step.rng.randint(2 * READY_ENOUGH, 6 * READY_ENOUGH)
+        count = step.rng.randint(3 * READY_ENOUGH, 7 * READY_ENOUGH)
         step.text, step.is_audited = f"create {count} times {words(spec)} for {spec.handler}", True
         created = world.clients[step.namespace].create_many([spec] * count)
         step.targets = [world.model.create(number, spec, ()) for number in created]

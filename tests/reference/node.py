@@ -40,6 +40,7 @@ READY_ENOUGH = 4
 # These keep their proportions, so a few jobs behave as thousands do.
 SMALL_BACKLOGS = (
     (fire_pump, "READY_ENOUGH", READY_ENOUGH),
+    (fire_pump, "READY_ENOUGH_SHARED", 4 * READY_ENOUGH),
     (fire_pump, "FIRE_LIMIT", 1),
     (fire_pump, "LIGHT_FIRE_LIMIT", 2),
     (fire_pump, "BEHIND_MS", 0),

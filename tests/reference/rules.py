@@ -183,7 +183,7 @@ def backlog_counts(world: World, _step: Step) -> Iterator[str]:
     ready = sum(one.state == "PENDING" for one in world.seen.executions.values())
     if due := len(world.model.due()):
         queue = world.client.get_queue("default")
-        if queue.ready + getattr(queue, "due", 0) < ready + due:
+        if queue.ready < ready + due:
             yield f"the queue shows {queue.ready}, but {ready} executions are ready and {due} jobs are due"
 
 
