@@ -127,7 +127,7 @@ class Node(LocalCore):
         (path / "state").mkdir(parents=True)
         self.machine.snapshot_to(path / "state" / "data.mdb")
         other = Node(path)
-        other.now_ms = self.now_ms
+        other.now_ms, other._requests = self.now_ms, self._requests
         try:
             yield other
         finally:
