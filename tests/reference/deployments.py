@@ -30,6 +30,11 @@ def _shape(nodes: Sequence[Node]) -> dict[str, object]:
     return {node.name: (set(node.depends_on), node.rule, node.job.every) for node in nodes}
 
 
+def _is_remembered(job: Job) -> bool:
+    """Whether a name still leads to the job. A declared one-off's run outlasts retention."""
+    return not job.is_gone or (job.has_fired and not job.is_pruned and not job.is_cancelled)
+
+
 class Deployments(Model):
     def __init__(self, now_ms: int) -> None:
         super().__init__(now_ms)
@@ -109,7 +114,7 @@ class Deployments(Model):
         leaving = self.leaving(namespace, resources) if prune else []
         outside = {name for one in resources for name in getattr(one, "depends_on", ())}
         return any(
-            (namespace, name) in leaving or all(job.is_gone or job.is_retired for job in self.named((namespace, name)))
+            (namespace, name) in leaving or not any(map(_is_remembered, self.named((namespace, name))))
             for name in outside - {one.name for one in resources}
         )
 
@@ -125,6 +130,8 @@ class Deployments(Model):
         """Returns the outcome of a resource that the application has applied: a new owner is a change."""
         is_new = key not in self.owned
         self.owned.add(key)
+        for job in self.named(key):
+            job.is_pruned = False
         return "UPDATED" if is_new and outcome == "UNCHANGED" else outcome
 
     def prune(self, key: Key) -> None:
@@ -135,6 +142,8 @@ class Deployments(Model):
             if not (job.workflow and job.upstreams):
                 self.drop_queued(job)
             unbegun = [one for one in job.unfinished if one.attempts_left == one.attempts]
+            if not job.workflow and unbegun and unbegun == job.unfinished:
+                self.cancel(job)
             for execution in unbegun if not job.workflow else ():
                 self.cancel_execution(execution)
         self._retire(jobs)
@@ -169,7 +178,9 @@ class Deployments(Model):
 
     def _outcome_of_ended(self, old: list[Job], *, recurs: bool) -> str | None:
         """The outcome if the name has no holder that could be compared with the request."""
-        if not old or old[0].is_retired:
+        # The name of a pruned one-off stays with its job for as long as that is kept.
+        is_known = len(old) == 1 and old[0].has_fired and not (old[0].is_gone or old[0].is_cancelled)
+        if not old or (old[0].is_pruned and not is_known):
             return "CREATED"
         if any(job.has_fired and not job.is_cancelled for job in old):
             return "REPLACED" if recurs else "ALREADY_RAN"

@@ -241,6 +241,9 @@ def change_executions(world: World, step: Step) -> None:
         chosen = sorted((one for one in found if one.job in jobs), key=lambda one: one.id, reverse=verb != "replay")
         for one in chosen:
             change(one)
+        for job in [job for job in reversed(world.model.due()) if step.ends and job in jobs]:
+            chosen += world.model.cancel_due(job)
+            step.rule = 8
     else:
         chosen = step.rng.sample(found, 1 if step.ends else min(len(found), step.rng.randint(1, 2)))
         ids = [one.id for one in chosen]

@@ -111,10 +111,15 @@ class Job:
         return bool(self.workflow and self.state == "PAUSED" and not self.is_pruned and self.unstarted)
 
     @property
+    def is_held(self) -> bool:
+        """Whether the ends of upstreams start nothing. The steps of a retired workflow finish its runs."""
+        return self.is_paused or (self.is_retired and not self.workflow)
+
+    @property
     def is_dry(self) -> bool:
         """Whether a recurring job is cancelled, or follows only such jobs."""
         sources = [upstream for upstream in self.upstreams if upstream.recurs]
-        return self.is_cancelled or (bool(sources) and not self.is_paused and all(one.is_dry for one in sources))
+        return self.is_cancelled or (bool(sources) and not self.is_held and all(one.is_dry for one in sources))
 
     @property
     def state(self) -> str:
@@ -244,6 +249,16 @@ class Model:
         elif execution.state == "WAITING":
             self._end(execution, "CANCELLED")
         return execution.state in ("RUNNING", "CANCELLED")
+
+    def cancel_due(self, job: Job) -> list[Execution]:
+        """Fires a job that waits behind a full queue, and cancels the executions that this gives."""
+        known = len(job.executions)
+        while job in self.due():
+            self.fire(job)
+        fired = job.executions[known:]
+        for execution in reversed(fired):
+            self.cancel_execution(execution)
+        return fired
 
     def replay(self, execution: Execution) -> bool:
         if execution.job.is_cancelled:
@@ -402,9 +417,8 @@ class Model:
         return time_ms not in job.heard and all(self._stays_out(one, time_ms) for one in job.upstreams if one.recurs)
 
     def _judge(self, job: Job, key: int) -> None:
-        is_held = job.is_paused or job.is_cancelled or (job.is_retired and not job.workflow)
         before = job.decided.get(key)
-        if is_held or before == "started" or job.recurs == (key == ONCE):
+        if job.is_held or job.is_cancelled or before == "started" or job.recurs == (key == ONCE):
             return
         now = verdict(job.spec.rule, self.ends(job, key))
         if now == before:
