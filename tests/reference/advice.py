@@ -17,7 +17,7 @@ _OF_JOB: dict[str, Callable[[World, Job], bool]] = {
     "CANCELLED": lambda _, job: job.is_cancelled or job.is_retired,
     "COMPLETED": lambda _, job: job.state == "COMPLETED",
     "UPSTREAM_UNFINISHED": lambda _, job: job.state == "BLOCKED",
-    "UPSTREAM_FAILED": lambda _, job: job.state == "UPSTREAM_FAILED" or job.was_unmet,
+    "UPSTREAM_FAILED": lambda _, job: job.state == "UPSTREAM_FAILED" or job.was_unmet or job.is_retired,
     "OVERLAP": lambda _, job: bool(job.skipped or job.queued),
     "MISSED": lambda _, job: bool(job.skipped),
     "START_DEADLINE": lambda _, job: bool(job.spec.start_deadline),

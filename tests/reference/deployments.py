@@ -31,8 +31,9 @@ def _shape(nodes: Sequence[Node]) -> dict[str, object]:
 
 
 def _is_remembered(job: Job) -> bool:
-    """Whether a name still leads to the job. A declared one-off's run outlasts retention."""
-    return not job.is_gone or (job.has_fired and not job.is_pruned and not job.is_cancelled)
+    """Whether a deployment finds the job by its name. A one-off's run outlasts retention or a prune, but not both."""
+    has_run = job.has_fired and not job.is_cancelled
+    return has_run and not job.is_gone if job.is_pruned else has_run or not job.is_gone
 
 
 class Deployments(Model):
@@ -178,9 +179,7 @@ class Deployments(Model):
 
     def _outcome_of_ended(self, old: list[Job], *, recurs: bool) -> str | None:
         """The outcome if the name has no holder that could be compared with the request."""
-        # The name of a pruned one-off stays with its job for as long as that is kept.
-        is_known = len(old) == 1 and old[0].has_fired and not (old[0].is_gone or old[0].is_cancelled)
-        if not old or (old[0].is_pruned and not is_known):
+        if not old or (old[0].is_pruned and (old[0].workflow or not _is_remembered(old[0]))):
             return "CREATED"
         if any(job.has_fired and not job.is_cancelled for job in old):
             return "REPLACED" if recurs else "ALREADY_RAN"

@@ -54,7 +54,8 @@ def deploy(world: World, step: Step) -> None:
     """Edits the application's file, and applies it whole or ensures one resource of it."""
     file, specs = world.files[step.namespace], Specs(step.rng, world.features)
     way = step.rng.choice(("ensure", "apply", "prune", "prune"))
-    edited = [specs.edit(file) for _ in range(step.rng.randint(0 if file else 3, 4) if way != "ensure" else 1)]
+    kinds = {job.spec.name: job.recurs for job in _jobs(world, step) if job.next_ms is not None or job.recurs}
+    edited = [specs.edit(file, kinds) for _ in range(step.rng.randint(0 if file else 3, 4) if way != "ensure" else 1)]
     resources = [one for one in edited if one] if way == "ensure" else step.rng.sample([*file.values()], len(file))
     if way == "prune" and step.rng.random() < 0.15:
         resources = []

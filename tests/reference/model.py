@@ -63,6 +63,8 @@ class Job:
     # Deleted, or removed by retention.
     is_gone: bool = False
     is_deleted: bool = False
+    # A recurring follower whose recurring upstreams are all cancelled or dry.
+    is_dry: bool = False
     was_unmet: bool = False
     # The earlier holders of its name. Their executions count for its overlap policy.
     forerunners: list["Job"] = field(default_factory=list)
@@ -114,12 +116,6 @@ class Job:
     def is_held(self) -> bool:
         """Whether the ends of upstreams start nothing. The steps of a retired workflow finish its runs."""
         return self.is_paused or (self.is_retired and not self.workflow)
-
-    @property
-    def is_dry(self) -> bool:
-        """Whether a recurring job is cancelled, or follows only such jobs."""
-        sources = [upstream for upstream in self.upstreams if upstream.recurs]
-        return self.is_cancelled or (bool(sources) and not self.is_held and all(one.is_dry for one in sources))
 
     @property
     def state(self) -> str:
@@ -233,6 +229,8 @@ class Model:
     def update(self, job: Job, spec: JobSpec) -> bool:
         if job.is_cancelled:
             return False
+        if spec.delay != job.spec.delay:
+            job.next_ms = self.now_ms + ms(spec.delay)
         job.spec = spec
         if spec.overlap != "QUEUE":
             self.drop_queued(job)
@@ -304,7 +302,9 @@ class Model:
     def fire(self, job: Job) -> None:
         """Settles the oldest due time of a job that its catch-up policy keeps."""
         spec, time_ms = job.spec, job.next_ms
-        assert time_ms is not None
+        if 0 < spec.max_runs <= job.fired:
+            job.next_ms = None
+            return
         job.next_ms = time_ms + MINUTE_MS if spec.every else None
         is_latest = job.next_ms is None or job.next_ms > self.now_ms
         was_paused = job.paused_ms <= time_ms <= job.resumed_ms
@@ -328,6 +328,8 @@ class Model:
                 self._tell(*self._news.popleft())
             for job in self.present():
                 self._start_queued(job)
+                sources = [one.is_cancelled or one.is_dry for one in job.upstreams if one.recurs]
+                job.is_dry |= bool(sources) and all(sources) and not job.is_held
                 for key in sorted(job.heard):
                     self._judge(job, key)
             if not self._news and not self._cancel_drained():

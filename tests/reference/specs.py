@@ -1,6 +1,7 @@
 """Draws jobs, workflows and changes to an application's file."""
 
 import random
+from collections.abc import Mapping
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import Any
@@ -71,13 +72,16 @@ class Specs:
             nodes.append(Node(f"step{number}", job, depends_on=upstreams, rule=spec.rule))
         return nodes
 
-    def edit(self, file: dict[str, Resource]) -> Resource | None:
-        """Makes one change to a file. Returns the resource, unless the change removes it."""
+    def edit(self, file: dict[str, Resource], kinds: Mapping[str, bool]) -> Resource | None:
+        """Makes one change to a file. Returns the resource, unless the change removes it.
+
+        `kinds` says of each job that is still to run whether it recurs. Such a job keeps its kind.
+        """
         rng = self._rng
-        kinds = [
+        groups = [
             names for kind, names in (("jobs", JOB_NAMES), ("workflows", WORKFLOW_NAMES)) if kind in self._features
         ]
-        name = rng.choice(rng.choice(kinds))
+        name = rng.choice(rng.choice(groups))
         old, change = file.get(name), rng.choice(("settings", "edges", "edges", "remove"))
         if old is not None and change == "remove":
             _remove(file, name)
@@ -92,13 +96,13 @@ class Specs:
             roots = {node.name: node for node in old.nodes if not node.depends_on} if old else {}
             file[name] = WorkflowSpec(name, [roots.get(node.name, node) for node in nodes])
         else:
-            file[name] = self._listed_job(file, name)
+            file[name] = self._listed_job(file, name, kinds.get(name, self.recurs()))
         return file[name]
 
-    def _listed_job(self, file: dict[str, Resource], name: str) -> JobSpec:
+    def _listed_job(self, file: dict[str, Resource], name: str, recurs: bool) -> JobSpec:
         """A name keeps its kind, one-off or recurring, for as long as the file has it."""
         old = file.get(name)
-        recurs = _recurs(file, name) if old else self.recurs()
+        recurs = _recurs(file, name) if old else recurs
         earlier = [one for one in JOB_NAMES[: JOB_NAMES.index(name)] if one in file and _recurs(file, one) == recurs]
         if earlier and self._rng.random() < 0.8:
             return self.follower(self._some(earlier), recurs=recurs, name=name)
