@@ -142,7 +142,7 @@ class Deployments(Model):
             job.is_pruned = True
             if not (job.workflow and job.upstreams):
                 self.drop_queued(job)
-            unbegun = [one for one in job.unfinished if one.attempts_left == one.attempts]
+            unbegun = [one for one in job.unfinished if not one.has_begun]
             if not job.workflow and unbegun and unbegun == job.unfinished:
                 self.cancel(job)
             for execution in unbegun if not job.workflow else ():
@@ -152,7 +152,7 @@ class Deployments(Model):
     def _ensure_job(self, key: Key, spec: JobSpec, number: int) -> str:
         spec, old = replace(spec, namespace=key[0]), self.named(key)
         upstreams = [self.named((key[0], name))[0] for name in spec.depends_on]
-        outcome = self._outcome_of_ended(old, recurs=bool(spec.every))
+        outcome = self._outcome_of_ended(old, recurs=bool(spec.every) or any(one.recurs for one in upstreams))
         if outcome is None:
             if (set(old[0].upstreams), old[0].spec.rule) == (set(upstreams), spec.rule):
                 return self._update(old, [spec])
@@ -167,7 +167,7 @@ class Deployments(Model):
         old = self.named(key)
         outcome = self._outcome_of_ended(old, recurs=bool(spec.nodes[0].job.every))
         if outcome is None:
-            is_whole = not any(job.is_cancelled for job in old)
+            is_whole = not any(job.is_cancelled or job.is_deleted for job in old)
             if is_whole and _shape(self.workflows[old[0].id]) == _shape(spec.nodes):
                 specs = {node.name: replace(node.job, namespace=key[0], rule=node.rule) for node in spec.nodes}
                 outcome = self._update(old, [specs[job.step] for job in old])
@@ -181,9 +181,9 @@ class Deployments(Model):
         """The outcome if the name has no holder that could be compared with the request."""
         if not old or (old[0].is_pruned and (old[0].workflow or not _is_remembered(old[0]))):
             return "CREATED"
-        if any(job.has_fired and not job.is_cancelled for job in old):
+        if any(job.has_fired and not (job.is_cancelled or job.is_deleted) for job in old):
             return "REPLACED" if recurs else "ALREADY_RAN"
-        if all(job.is_cancelled for job in old):
+        if all(job.is_cancelled or job.is_deleted for job in old):
             return "CREATED" if all(job.is_gone for job in old) else "REVIVED"
         return None
 
@@ -204,7 +204,7 @@ class Deployments(Model):
             before = live.get(job.step)
             if before and job.spec.delay is not None and job.spec.delay == before.spec.delay:
                 # A delay counts from the first call that named it.
-                job.next_ms = before.next_ms
+                job.next_ms = max(before.next_ms, self.now_ms)
             is_new_in_pause = is_paused and not (job.upstreams and before)
             if outcome == "REPLACED" and ((before and before.is_paused) or is_new_in_pause):
                 self.pause(job)
@@ -214,6 +214,8 @@ class Deployments(Model):
                 self._hand_over_ticks(job, heirs)
             elif job.upstreams and not job.workflow:
                 self._hand_over_occurrences(job, new[0])
+        if old and not old[0].workflow and not old[0].is_retired:
+            old[0].successor = new[0]
         self._retire(old)
 
     def _hand_over_ticks(self, job: Job, heirs: list[Job]) -> None:
@@ -233,7 +235,7 @@ class Deployments(Model):
 
     def _hand_over_occurrences(self, job: Job, heir: Job) -> None:
         """The heir cannot hear of a new upstream's past ends, so a new upstream means that the occurrences are lost."""
-        known = {one: old for one in heir.upstreams for old in job.upstreams if old in (one, *one.forerunners[-1:])}
+        known = {one: old for one in heir.upstreams for old in job.upstreams if one in (old, old.successor)}
         sources = [one for one in heir.upstreams if one.recurs]
         for time_ms in job.unstarted if job.recurs else ():
             ends = job.heard.pop(time_ms)

@@ -40,6 +40,10 @@ class Execution:
     is_resolved: bool = False
     is_removed: bool = False
 
+    @property
+    def has_begun(self) -> bool:
+        return self.attempts_left < self.attempts
+
 
 @dataclass(eq=False)
 class Job:
@@ -68,6 +72,8 @@ class Job:
     was_unmet: bool = False
     # The earlier holders of its name. Their executions count for its overlap policy.
     forerunners: list["Job"] = field(default_factory=list)
+    # The job that has replaced this single job. Its followers hear of this job's last runs.
+    successor: "Job | None" = None
     # Upstreams whose results retention had removed before this job was created.
     lost_results: list["Job"] = field(default_factory=list)
     executions: list[Execution] = field(default_factory=list)
@@ -191,7 +197,7 @@ class Model:
         return True
 
     def resume(self, job: Job) -> bool:
-        if job.is_retired and not (job.workflow and job.upstreams):
+        if job.is_retired and not job.has_fired and not (job.workflow and job.upstreams):
             return False
         if job.state == "PAUSED":
             job.is_paused, job.resumed_ms = False, self.now_ms
@@ -400,10 +406,13 @@ class Model:
 
     def _tell(self, upstream: Job, time_ms: int, end: str | None, may_begin: bool) -> None:
         key = time_ms if upstream.recurs else ONCE
-        for job in self.present():
-            if upstream in job.upstreams and (may_begin or key == ONCE or key in job.heard):
+        followers = [job for job in self.present() if upstream in job.upstreams]
+        for job in followers:
+            if may_begin or key == ONCE or key in job.heard:
                 job.heard.setdefault(key, {})[upstream] = end
                 self._judge(job, key)
+        if followers and upstream.recurs and upstream.successor and upstream.successor.recurs:
+            self._news.append((upstream.successor, time_ms, end, may_begin))
 
     def ends(self, job: Job, key: int) -> list[str | None]:
         """How each upstream has ended for an occurrence; None while it may still run."""
@@ -438,11 +447,15 @@ class Model:
             self._news.append((job, key, "failed", True))
 
     def _cancel_drained(self) -> bool:
-        for job in self.present():
-            together = self.steps(job.workflow) if job.workflow else [job]
-            is_live = job.is_retired and not job.is_cancelled and not job.has_fired
-            if is_live and not any(one.unfinished or one.owes_run for one in together):
-                for one in together:
-                    self.stop(one)
+        """Cancels one retired job or workflow whose work is done. Returns whether there was any."""
+        for job in [job for job in self.present() if job.is_retired]:
+            jobs = self.steps(job.workflow) if job.workflow else [job]
+            work = [one for step in jobs for one in step.unfinished]
+            if job.is_pruned and sum(not step.upstreams for step in jobs) == 1:
+                work = [one for one in work if one.job.upstreams or one.has_begun]
+            is_over = all(step.is_cancelled or (step.has_fired and not step.unfinished) for step in jobs)
+            if not (is_over or work or any(step.owes_run for step in jobs)):
+                for step in jobs:
+                    self.stop(step)
                 return True
         return False

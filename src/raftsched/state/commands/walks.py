@@ -100,7 +100,8 @@ def _act(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes, job_row:
         if state == rows.JOB_HELD or (state == rows.JOB_PAUSED and not leaving.is_retired(context.writer, job_key)):
             pause.resume_job(context, command_pb2.ResumeJob(job=job))
     elif walk.action == command_pb2.WALK_ACTION_RELEASE:
-        if state == rows.JOB_BLOCKED:
+        # A job whose upstreams have all been cancelled may still have instances to start.
+        if state in (rows.JOB_BLOCKED, rows.JOB_UPSTREAM_FAILED):
             context.graph.add(Work(WorkKind.JUDGE, job))
     else:
         _cancel(context, job_key, job_row)
