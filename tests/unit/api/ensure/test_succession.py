@@ -166,6 +166,14 @@ async def test_a_backfill_outlasts_a_replacement_but_no_prune(api: Api, sdk: Cli
     assert ([handler for handler, _ in ran].count("mail"), (await sdk.get(1)).state) == (runs, "CANCELLED")
 
 
+async def test_a_policy_that_a_successor_gets_later_counts_the_old_run(api: Api, sdk: Client) -> None:
+    await outcomes(sdk, [A])
+    lease(api, 60)
+    for specs in ([], [replace(A, overlap=OverlapPolicy.ALLOW)], [A]):
+        await outcomes(sdk, specs)
+    assert run_all(api, 60) == []
+
+
 async def test_a_new_follower_hears_of_the_last_run_of_a_replaced_job(api: Api, sdk: Client) -> None:
     await outcomes(sdk, [A, follower("b", "a"), follower("c", "b")])
     api.core.succeed(lease(api, 60))

@@ -233,6 +233,19 @@ async def test_ending_the_steps_of_a_workflow_starts_only_those_that_stay(
     assert sorted(started.jobs) == ([1, 2] if is_stopped else [1])
 
 
+async def test_a_step_that_stays_runs_for_the_last_tick_of_its_cancelled_root(
+    api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(bulk, "STEP_ITEMS", 1)
+    stays = Node("stays", JobSpec("other"), depends_on=["root"], rule=DependencyRule.ALL_DONE)
+    goes = Node("goes", JobSpec("h"), depends_on=["root"])
+    await client.create_workflow([goes, Node("root", JobSpec("h", every=HOUR)), stays])
+    api.core.now_ms += 3_600_000
+    api.core.fire()
+    await finish(api, client, await client.create_bulk_action(BulkKind.CANCEL_JOBS, handler="h"))
+    assert list(api.core.lease(api.core.open_session()).jobs) == [3]
+
+
 @pytest.mark.parametrize("overlap", [OverlapPolicy.SKIP, OverlapPolicy.ALLOW, OverlapPolicy.QUEUE])
 async def test_a_cancel_takes_a_completed_job_while_it_retries(
     api: Api, client: Client, overlap: OverlapPolicy

@@ -7,19 +7,15 @@ from collections.abc import Iterable
 
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.occurrences import unfinished
-from raftsched.store import id_columns, keys, rows
+from raftsched.store import id_columns, keys
 from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs.declarations import draining, with_prefix
 from raftsched.store.meta import meta_keys
-from raftsched.v1 import apply_pb2, job_pb2
+from raftsched.v1 import apply_pb2
 
 
 def link(context: ApplyContext, job_key: bytes, predecessors: Iterable[bytes]) -> None:
-    """Makes a new job the heir of jobs that are being drained, unless its policy allows any overlap."""
-    job_row = context.writer.get_all(context.tables.jobs, [job_key])[0]
-    settings = context.catalog.profile(job_row[rows.JOB_PROFILE])
-    if settings.overlap == job_pb2.OVERLAP_POLICY_ALLOW and not settings.overlap_limit:
-        return
+    """Makes a new job the heir of jobs that are being drained, whatever its policy: an update may change that."""
     if found := sorted(predecessors):
         context.writer.put_same(context.tables.declared, [declared_keys.heirs_of(key) + job_key for key in found], b"")
         _save(context, job_key, found)
