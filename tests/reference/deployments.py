@@ -2,20 +2,22 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from typing import TypeVar
 
 from raftsched.client import JobSpec, Node, WorkflowSpec
 from tests.reference.model import Job, Model
 
 Resource = JobSpec | WorkflowSpec
+Named = TypeVar("Named", Resource, Node)
 # A namespace and a name. Jobs and workflows never share a name here.
 Key = tuple[str, str]
 
 
-def in_order(resources: Sequence[Resource]) -> list[Resource]:
-    """Puts every job after its upstreams."""
+def in_order(resources: Sequence[Named]) -> list[Named]:
+    """Puts every job or step after its upstreams."""
     by_name, done = {one.name: one for one in resources}, {}
 
-    def visit(one: Resource) -> None:
+    def visit(one: Named) -> None:
         for name in getattr(one, "depends_on", ()):
             if name in by_name:
                 visit(by_name[name])
@@ -55,7 +57,7 @@ class Deployments(Model):
     def predecessors(self, key: Key) -> list[Job]:
         """The earlier holders of a name that still finish their work. Commands by name reach them too."""
         earlier = [self.members(number) for number in self.holders.get(key, [])[:-1]]
-        return [job for jobs in earlier if any(one.unfinished or one.owes_run for one in jobs) for job in jobs]
+        return [job for jobs in earlier for job in jobs if job.is_retired and not job.is_drained]
 
     def name(self, key: Key, number: int) -> None:
         self.holders.setdefault(key, []).append(number)
@@ -77,10 +79,11 @@ class Deployments(Model):
 
     def create_workflow(self, first: int, namespace: str, nodes: Sequence[Node]) -> list[Job]:
         self.workflows[first], made = nodes, {}
-        for number, node in enumerate(nodes, first):
+        for node in in_order(nodes):
+            number = first + nodes.index(node)
             spec = replace(node.job, namespace=namespace, rule=node.rule)
             made[node.name] = self.create(number, spec, map(made.get, node.depends_on), first, node.name)
-        return [*made.values()]
+        return self.steps(first)
 
     def change_workflow(self, verb: str, workflow: int) -> bool:
         steps = [job for job in self.steps(workflow) if not job.is_gone]
@@ -165,7 +168,7 @@ class Deployments(Model):
         if spec.adopt_id and not self.named(key):
             self.name(key, spec.adopt_id)
         old = self.named(key)
-        outcome = self._outcome_of_ended(old, recurs=bool(spec.nodes[0].job.every))
+        outcome = self._outcome_of_ended(old, recurs=any(node.job.every for node in spec.nodes))
         if outcome is None:
             is_whole = not any(job.is_cancelled or job.is_deleted for job in old)
             if is_whole and _shape(self.workflows[old[0].id]) == _shape(spec.nodes):
@@ -181,7 +184,8 @@ class Deployments(Model):
         """The outcome if the name has no holder that could be compared with the request."""
         if not old or (old[0].is_pruned and (old[0].workflow or not _is_remembered(old[0]))):
             return "CREATED"
-        if any(job.has_fired and not (job.is_cancelled or job.is_deleted) for job in old):
+        left = [job for job in old if not job.is_deleted] or old
+        if any(job.has_fired and not job.is_cancelled for job in left):
             return "REPLACED" if recurs else "ALREADY_RAN"
         if all(job.is_cancelled or job.is_deleted for job in old):
             return "CREATED" if all(job.is_gone for job in old) else "REVIVED"

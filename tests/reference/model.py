@@ -64,6 +64,7 @@ class Job:
     # Replaced or pruned: it finishes its work, and is then cancelled.
     is_retired: bool = False
     is_pruned: bool = False
+    is_drained: bool = False
     # Deleted, or removed by retention.
     is_gone: bool = False
     is_deleted: bool = False
@@ -96,7 +97,7 @@ class Job:
 
     @property
     def in_the_way(self) -> list[Execution]:
-        return [one for job in (self, *self.forerunners) for one in job.unfinished]
+        return [one for job in (self, *self.forerunners) if job is self or not job.is_drained for one in job.unfinished]
 
     @property
     def is_running(self) -> bool:
@@ -116,7 +117,8 @@ class Job:
     @property
     def owes_run(self) -> bool:
         """Whether a replaced workflow waits for this step's resume."""
-        return bool(self.workflow and self.state == "PAUSED" and not self.is_pruned and self.unstarted)
+        is_reached = self.unstarted if self.recurs else self.heard
+        return bool(self.workflow and self.state == "PAUSED" and not self.is_pruned and is_reached)
 
     @property
     def is_held(self) -> bool:
@@ -162,7 +164,7 @@ class Model:
         return [job for job in self.jobs.values() if not job.is_gone]
 
     def steps(self, workflow: int) -> list[Job]:
-        return [job for job in self.jobs.values() if job.workflow == workflow]
+        return sorted((job for job in self.jobs.values() if job.workflow == workflow), key=lambda job: job.id)
 
     def executions(self) -> list[Execution]:
         return [one for job in self.present() for one in job.executions if not one.is_removed]
@@ -448,14 +450,14 @@ class Model:
 
     def _cancel_drained(self) -> bool:
         """Cancels one retired job or workflow whose work is done. Returns whether there was any."""
-        for job in [job for job in self.present() if job.is_retired]:
+        for job in [job for job in self.jobs.values() if job.is_retired and not job.is_drained]:
             jobs = self.steps(job.workflow) if job.workflow else [job]
             work = [one for step in jobs for one in step.unfinished]
             if job.is_pruned and sum(not step.upstreams for step in jobs) == 1:
                 work = [one for one in work if one.job.upstreams or one.has_begun]
-            is_over = all(step.is_cancelled or (step.has_fired and not step.unfinished) for step in jobs)
-            if not (is_over or work or any(step.owes_run for step in jobs)):
+            if not work and not any(step.owes_run for step in jobs):
                 for step in jobs:
                     self.stop(step)
+                    step.is_drained = True
                 return True
         return False

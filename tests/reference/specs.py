@@ -70,7 +70,7 @@ class Specs:
             upstreams = self._some([node.name for node in nodes])
             job = replace(spec, rule=DependencyRule.UNSPECIFIED)
             nodes.append(Node(f"step{number}", job, depends_on=upstreams, rule=spec.rule))
-        return nodes
+        return rng.sample(nodes, len(nodes))
 
     def edit(self, file: dict[str, Resource], kinds: Mapping[str, bool]) -> Resource | None:
         """Makes one change to a file. Returns the resource, unless the change removes it.
@@ -87,12 +87,13 @@ class Specs:
             _remove(file, name)
             return None
         if isinstance(old, JobSpec) and change == "settings":
-            file[name] = replace(old, payload=self.payload())
+            overlap = self._overlap(rng.choice(_OVERLAPS)) if old.every else {}
+            file[name] = replace(old, payload=self.payload(), **overlap)
         elif isinstance(old, WorkflowSpec) and change == "settings":
             nodes = [replace(node, job=replace(node.job, payload=self.payload())) for node in old.nodes]
             file[name] = WorkflowSpec(name, nodes)
         elif name in WORKFLOW_NAMES:
-            nodes = self.nodes(recurs=bool(old.nodes[0].job.every) if old else self.recurs())
+            nodes = self.nodes(recurs=any(node.job.every for node in old.nodes) if old else self.recurs())
             roots = {node.name: node for node in old.nodes if not node.depends_on} if old else {}
             file[name] = WorkflowSpec(name, [roots.get(node.name, node) for node in nodes])
         else:

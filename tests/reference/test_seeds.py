@@ -2,9 +2,6 @@
 
 from collections import Counter
 
-import pytest
-
-from raftsched.state.commands import walks
 from tests.reference import trial
 from tests.reference.intentions import INTENTIONS
 
