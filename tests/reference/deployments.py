@@ -57,7 +57,7 @@ class Deployments(Model):
     def predecessors(self, key: Key) -> list[Job]:
         """The earlier holders of a name that still finish their work. Commands by name reach them too."""
         earlier = [self.members(number) for number in self.holders.get(key, [])[:-1]]
-        return [job for jobs in earlier for job in jobs if job.is_retired and not job.is_drained]
+        return [job for jobs in earlier for job in jobs if not job.is_drained]
 
     def name(self, key: Key, number: int) -> None:
         self.holders.setdefault(key, []).append(number)

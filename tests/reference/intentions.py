@@ -194,7 +194,7 @@ def change_workflow(world: World, step: Step) -> None:
         return
     before = [job.state for job in step.targets]
     reached = [*sorted({job.workflow for job in earlier}), number]
-    expect(answer, any([model.change_workflow(verb, one) for one in reached]), step.rule)
+    expect(answer, True in [model.change_workflow(verb, one) for one in reached], step.rule)
     step.is_audited = verb == "delete" or before != [job.state for job in step.targets]
     step.targets += earlier
 

@@ -184,7 +184,7 @@ class Wire:
 
     def run(self, line: str) -> tuple[int, str]:
         """Runs a command line, given without the program's name. Returns the exit code and the output."""
-        with mock.patch("time.time_ns", lambda: self.node.now_ms * 1_000_000):
+        with mock.patch("time.time_ns", return_value=self.node.now_ms * 1_000_000):
             result = CliRunner().invoke(main, ["--node", ADDRESS, *shlex.split(line)], "y\n", catch_exceptions=False)
         return result.exit_code, result.output
 
