@@ -29,7 +29,7 @@ _OF_EXECUTION: dict[str, Callable[[Execution], bool]] = {
     "FAILED": lambda one: one.state == "DEAD_LETTER",
     "CANCELLED": lambda one: one.state == "CANCELLED",
     "START_DEADLINE": lambda one: one.state == "CANCELLED" and one.deadline_ms is not None,
-    "BACKOFF": lambda one: one.state == "WAITING" and one.has_begun,
+    "BACKOFF": lambda one: one.state == "WAITING" and one.attempts > 0,
     "WORKERS_BUSY": lambda one: one.state == "WAITING",
 }
 

@@ -141,14 +141,15 @@ class Deployments(Model):
     def prune(self, key: Key) -> None:
         self.owned.discard(key)
         jobs = self.named(key)
+        roots = [job for job in jobs if not job.upstreams]
         for job in jobs:
             job.is_pruned = True
             if not (job.workflow and job.upstreams):
                 self.drop_queued(job)
-            unbegun = [one for one in job.unfinished if not one.has_begun]
+            unbegun = [one for one in job.unfinished if not one.attempts]
             if not job.workflow and unbegun and unbegun == job.unfinished:
                 self.cancel(job)
-            for execution in unbegun if not job.workflow else ():
+            for execution in unbegun if not job.workflow or [job] == roots else ():
                 self.cancel_execution(execution)
         self._retire(jobs)
 

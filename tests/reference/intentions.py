@@ -134,7 +134,8 @@ def change_jobs(world: World, step: Step) -> None:
         keys = {job: _id_or_name(world, step, job) for job in step.rng.sample(jobs, min(len(jobs), 3))}
         _run(world, step, f"job {verb} {' '.join(map(str, keys.values()))}")
     else:
-        keys = {job: job.id for job in _by_filter(world, step, f"job {verb}", BulkKind(f"{verb.upper()}_JOBS"))[::-1]}
+        matches = _by_filter(world, step, f"job {verb}", BulkKind(f"{verb.upper()}_JOBS"))
+        keys = {job: job.id for job in reversed(_jobs(world, step)) if matches(job, job.spec.handler)}
     step.targets = [*keys]
     before = [job.state for job in step.targets]
     step.rule = max(map(rules.of_reaching, step.targets), default=0)
@@ -238,11 +239,12 @@ def change_executions(world: World, step: Step) -> None:
             "discard": ("dead-letter discard", BulkKind.DISCARD_DEAD_LETTERS),
             "cancel_execution": ("execution cancel", BulkKind.CANCEL_EXECUTIONS),
         }[verb]
-        jobs = _by_filter(world, step, command, kind)
-        chosen = sorted((one for one in found if one.job in jobs), key=lambda one: one.id, reverse=verb != "replay")
+        matches = _by_filter(world, step, command, kind)
+        chosen = [one for one in found if matches(one.job, one.spec.handler)]
+        chosen.sort(key=lambda one: one.id, reverse=verb != "replay")
         for one in chosen:
             change(one)
-        for job in [job for job in reversed(world.model.due()) if step.ends and job in jobs]:
+        for job in [job for job in reversed(world.model.due()) if step.ends and matches(job, job.spec.handler)]:
             chosen += world.model.cancel_due(job)
             step.rule = 8
     else:
@@ -330,8 +332,8 @@ def _id_or_name(world: World, step: Step, job: Job) -> int | str:
     return job.spec.name if holds_name and step.rng.random() < 0.5 else job.id
 
 
-def _by_filter(world: World, step: Step, command: str, kind: BulkKind) -> list[Job]:
-    """Runs a bulk action through the command line or the client. Returns the jobs that match its filter."""
+def _by_filter(world: World, step: Step, command: str, kind: BulkKind) -> Callable[[Job, str], bool]:
+    """Runs a bulk action through the command line or the client. Returns its filter, for a job and a handler."""
     # The cluster refuses a handler that no job has had.
     handlers = sorted({job.spec.handler for job in world.model.present()})
     handler, label = step.rng.choice((None, *handlers)), step.rng.choice((None, None, *LABELS))
@@ -343,11 +345,11 @@ def _by_filter(world: World, step: Step, command: str, kind: BulkKind) -> list[J
         step.text = f"as a client: {line}"
         where = ({"handler": handler} if handler else {}) | ({"labels": {"env": label}} if label else {})
         world.clients[step.namespace].create_bulk_action(kind, all=not where, **where)
-    return [
-        job
-        for job in _jobs(world, step)
-        if handler in (None, job.spec.handler) and label in (None, job.spec.labels["env"])
-    ]
+    return lambda job, its_handler: (
+        job.spec.namespace == step.namespace
+        and handler in (None, its_handler)
+        and label in (None, job.spec.labels["env"])
+    )
 
 
 def _run(world: World, step: Step, line: str) -> None:

@@ -5,12 +5,13 @@ Every method says what a call must do. A method that returns False says that the
 
 from collections import Counter, deque
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 
 from raftsched.client import JobSpec
 
 MINUTE_MS = 60_000
+MISSED_AFTER_MS = 1_000
 # The key of the only occurrence of a job that runs once.
 ONCE = 0
 ENDS = {"SUCCEEDED": "succeeded", "DEAD_LETTER": "failed", "CANCELLED": "skipped"}
@@ -28,21 +29,19 @@ class Execution:
     # The payload came with a trigger, so a replay keeps it.
     has_own_payload: bool = False
     deadline_ms: int | None = None
-    is_replay: bool = False
+    # The settings that it was fired with. A replay keeps them, except for the payload.
+    spec: JobSpec | None = None
+    # Whether its end may begin an occurrence of a follower. The work that a replay causes does not.
+    may_begin: bool = True
     # The id is learned from the cluster.
     id: int = 0
     # WAITING (for a worker or a retry), RUNNING, or a key of ENDS.
     state: str = "WAITING"
     attempts: int = 0
-    attempts_left: int = 0
     is_told_to_stop: bool = False
     # A dead letter that was replayed or discarded.
     is_resolved: bool = False
     is_removed: bool = False
-
-    @property
-    def has_begun(self) -> bool:
-        return self.attempts_left < self.attempts
 
 
 @dataclass(eq=False)
@@ -83,6 +82,7 @@ class Job:
     # By occurrence: how each upstream has ended, and whether the rule has "started" the job or is "unmet".
     heard: dict[int, dict["Job", str]] = field(default_factory=dict)
     decided: dict[int, str] = field(default_factory=dict)
+    revived: set[int] = field(default_factory=set)
 
     def __repr__(self) -> str:
         return f"job {self.id} ({self.spec.namespace}/{self.step or self.spec.name or ''})"
@@ -187,7 +187,8 @@ class Model:
         for upstream in job.upstreams:
             if upstream.is_gone:
                 job.lost_results.append(upstream)
-            if not upstream.recurs and (end := ENDS.get(upstream.state.replace("UPSTREAM_FAILED", "DEAD_LETTER"))):
+            is_unmet = upstream.decided.get(ONCE) == "unmet" and not upstream.is_cancelled
+            if not upstream.recurs and (end := "failed" if is_unmet else ENDS.get(upstream.state)):
                 job.heard.setdefault(ONCE, {})[upstream] = end
         return job
 
@@ -270,9 +271,8 @@ class Model:
         if execution.job.is_cancelled:
             return False
         execution.is_resolved = True
-        self._start(
-            Execution(execution.job, execution.time_ms, execution.payload, execution.has_own_payload, None, True)
-        )
+        fresh = Execution(execution.job, execution.time_ms, execution.payload, execution.has_own_payload)
+        self._start(replace(fresh, spec=execution.spec, may_begin=False))
         return True
 
     def discard(self, execution: Execution) -> bool:
@@ -283,7 +283,7 @@ class Model:
 
     def lease(self, execution: Execution) -> None:
         execution.state, execution.deadline_ms = "RUNNING", None
-        execution.attempts_left -= 1
+        execution.attempts += 1
 
     def report(self, execution: Execution, outcome: str) -> None:
         """`outcome` is "success", "failure" or "permanent failure"."""
@@ -291,7 +291,7 @@ class Model:
             self._end(execution, "SUCCEEDED")
         elif execution.is_told_to_stop:
             self._end(execution, "CANCELLED")
-        elif outcome == "failure" and execution.attempts_left:
+        elif outcome == "failure" and execution.attempts < execution.spec.retry.max_attempts:
             execution.state = "WAITING"
         else:
             self._end(execution, "DEAD_LETTER")
@@ -315,7 +315,7 @@ class Model:
             return
         job.next_ms = time_ms + MINUTE_MS if spec.every else None
         is_latest = job.next_ms is None or job.next_ms > self.now_ms
-        was_paused = job.paused_ms <= time_ms <= job.resumed_ms
+        was_paused = job.paused_ms <= time_ms <= job.resumed_ms and self.now_ms - time_ms > MISSED_AFTER_MS
         is_kept = spec.catch_up == "ALL" or (is_latest and not (spec.catch_up == "NONE" and was_paused))
         execution = Execution(job, time_ms, "", deadline_ms=self._deadline_ms(job, time_ms))
         if not spec.every:
@@ -349,7 +349,7 @@ class Model:
         self.counts[job.spec.namespace, "skipped"] += 1
         job.skipped.add(time_ms)
         if job.upstreams or not job.recurs:
-            self._news.append((job, time_ms, "skipped", True))
+            self._news.append((job, time_ms, "skipped", time_ms not in job.revived))
 
     def drop_queued(self, job: Job) -> None:
         while job.queued:
@@ -383,10 +383,9 @@ class Model:
         return True
 
     def _start(self, execution: Execution) -> None:
-        spec = execution.job.spec
+        execution.spec = execution.spec or execution.job.spec
         if not execution.has_own_payload:
-            execution.payload = spec.payload
-        execution.attempts = execution.attempts_left = spec.retry.max_attempts
+            execution.payload = execution.job.spec.payload
         execution.job.executions.append(execution)
 
     def _start_queued(self, job: Job) -> None:
@@ -396,9 +395,10 @@ class Model:
     def _end(self, execution: Execution, state: str, counted_as: str = "") -> None:
         job, execution.state = execution.job, state
         self.counts[job.spec.namespace, counted_as or state.lower()] += 1
+        is_dropped = job.is_pruned and not job.upstreams and not execution.attempts
         same = [one for one in job.executions if not job.recurs or one.time_ms == execution.time_ms]
         if not any(newer.state in ENDS for newer in same[same.index(execution) + 1 :]):
-            self._news.append((job, execution.time_ms, ENDS[state], not execution.is_replay))
+            self._news.append((job, execution.time_ms, ENDS[state], execution.may_begin and not is_dropped))
         self._start_queued(job)
 
     def _deadline_ms(self, job: Job, time_ms: int) -> int | None:
@@ -438,24 +438,22 @@ class Model:
             return
         if before == "unmet":
             del job.decided[key]
+            job.revived.add(key)
             self._news.append((job, key, None, False))
         if now is not None:
             job.decided[key] = now
         if now == "started":
-            self._offer(Execution(job, key or self.now_ms, ""))
+            self._offer(Execution(job, key or self.now_ms, "", may_begin=key not in job.revived))
         elif now == "unmet":
             job.was_unmet = True
             self.counts[job.spec.namespace, "skipped"] += job.recurs
-            self._news.append((job, key, "failed", True))
+            self._news.append((job, key, "failed", key not in job.revived))
 
     def _cancel_drained(self) -> bool:
         """Cancels one retired job or workflow whose work is done. Returns whether there was any."""
         for job in [job for job in self.jobs.values() if job.is_retired and not job.is_drained]:
             jobs = self.steps(job.workflow) if job.workflow else [job]
-            work = [one for step in jobs for one in step.unfinished]
-            if job.is_pruned and sum(not step.upstreams for step in jobs) == 1:
-                work = [one for one in work if one.job.upstreams or one.has_begun]
-            if not work and not any(step.owes_run for step in jobs):
+            if not any(step.unfinished or step.owes_run for step in jobs):
                 for step in jobs:
                     self.stop(step)
                     step.is_drained = True
