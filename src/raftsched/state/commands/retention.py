@@ -13,7 +13,7 @@ from enum import IntEnum
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField
-from raftsched.model.limits import RETENTION_AGE_MAX_MS
+from raftsched.model.limits import DAY_MS, RETENTION_AGE_MAX_MS
 from raftsched.model.retention import RetentionSettings
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.commands import dedup
@@ -28,6 +28,7 @@ from raftsched.state.rules.retention.kept_executions import OldestKept, oldest_k
 from raftsched.state.rules.retention.readers import Readers, is_finished
 from raftsched.state.rules.retention.removal import remove_closed_jobs, remove_executions
 from raftsched.store import keys, rows
+from raftsched.store.jobs.graph_rows import EDGES_RECURRING
 from raftsched.store.meta import meta_keys
 
 # Rows one command may look at: more would hold up everything else that waits for its turn.
@@ -39,6 +40,8 @@ _DEAD_LETTER = int(ExecutionState.DEAD_LETTER)
 _WAITS = (rows.JOB_BLOCKED, rows.JOB_HELD, rows.JOB_UPSTREAM_FAILED)
 # Dead letters in a row that one look passes.
 _PASS_AT_MOST = 1_000
+# A follower reads a skip only when another upstream ends for that tick (graphs/left_out.py), so skips stay this long.
+FOLLOWED_SKIPS_MS = 7 * DAY_MS
 
 
 class _Phase(IntEnum):
@@ -373,6 +376,9 @@ def _skips_since_ms(context: ApplyContext, rules: _Rules, job_key: bytes) -> int
         oldest = context.executions.get(keys.pack_id(oldest_kept(context, job_key)))
         if oldest is not None:
             since_ms = max(since_ms, keys.unpack_id(oldest[rows.EXECUTION_SCHEDULED_FOR]))
+    is_followed = context.writer.get(context.tables.edges, keys.edges_of(job_key)) == EDGES_RECURRING
+    if is_followed and job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE and context.level >= levels.LEVEL_3:
+        since_ms = min(since_ms, context.now_ms - FOLLOWED_SKIPS_MS)
     return since_ms
 
 

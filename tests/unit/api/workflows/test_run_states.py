@@ -199,3 +199,24 @@ async def test_other_ways_to_hold_or_end_a_job_reach_it_while_it_is_upstream_fai
         await sdk.apply([first], application="shop", prune=True)
     api.core.succeed(replayed)
     assert run_all(api) == []
+
+
+async def test_a_join_hears_of_a_skip_whose_retention_is_short(api: Api, sdk: Client) -> None:
+    brief = step("brief", every=MINUTE, retention=Retention(max_age=MINUTE))
+    slow = step("slow", every=MINUTE, overlap=OverlapPolicy.ALLOW)
+    await create(sdk, brief, slow, step("join", "brief", "slow", rule="ALL_DONE"))
+    first, second = lease(api, 60), lease(api, 60)
+    api.core.succeed(first)
+    await sdk.pause_workflow("etl")
+    expire(api)
+    api.core.succeed(second)
+    await sdk.resume(3)
+    assert ("join", 120) in run_all(api)
+
+
+async def test_a_new_follower_hears_of_a_failure_that_was_paused(api: Api, sdk: Client) -> None:
+    await create(sdk, step("a"), step("b", "a"))
+    run_all(api, failing=["a"])
+    await sdk.pause_workflow("etl")
+    await sdk.create("report", depends_on=[2], rule=DependencyRule.ALL_DONE)
+    assert run_all(api) == [("report", 0)]

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from raftsched.internal.v1 import command_pb2
-from raftsched.model import limits
+from raftsched.model import levels, limits
 from raftsched.model.dag import Rule, ordered
 from raftsched.model.errors import InvalidField, JobNotFound
 from raftsched.model.transitions import ExecutionState
@@ -15,6 +15,7 @@ from raftsched.store.jobs.graph_rows import (
     EDGES_RECURRING,
     Ended,
     Instance,
+    InstanceState,
     Outcome,
     Wait,
     Work,
@@ -185,7 +186,7 @@ def _find(context: ApplyContext, outside: dict[int, list[bytes]], removed: Mappi
                 upstreams.gone.append(job_key)
         elif job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
             upstreams.outcomes[job_key] = Outcome(Ended.SKIPPED, keys.unpack_id(job_row[rows.JOB_LAST_EXECUTION]))
-        elif job_row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED:
+        elif job_row[rows.JOB_STATE] == rows.JOB_UPSTREAM_FAILED or _is_paused_unmet(context, job_key, job_row):
             upstreams.outcomes[job_key] = Outcome(Ended.FAILED, 0)
         elif job_row[rows.JOB_STATE] == rows.JOB_FIRED:
             fired[job_key] = job_row[rows.JOB_LAST_EXECUTION]
@@ -195,6 +196,14 @@ def _find(context: ApplyContext, outside: dict[int, list[bytes]], removed: Mappi
         if ended is not None:
             upstreams.outcomes[job_key] = Outcome(ended, keys.unpack_id(execution_key))
     return upstreams
+
+
+def _is_paused_unmet(context: ApplyContext, job_key: bytes, job_row: bytes) -> bool:
+    """Whether a one-off was paused while it was UPSTREAM_FAILED. Its resume tells no follower of that again."""
+    if job_row[rows.JOB_STATE] != rows.JOB_HELD or context.level < levels.LEVEL_3:
+        return False
+    value = context.writer.get(context.tables.waits, job_key + keys.NO_INSTANCE)
+    return value is not None and Instance.unpack(value).state == InstanceState.UNMET
 
 
 def _mark(context: ApplyContext, job_key: bytes, job_row: bytes) -> bytes:
