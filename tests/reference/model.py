@@ -67,7 +67,8 @@ class Job:
     # Deleted, or removed by retention.
     is_gone: bool = False
     is_deleted: bool = False
-    # A recurring follower whose recurring upstreams are all cancelled or dry.
+    # The recurring upstreams that will bring no further tick. The job is dry once that holds for all of them.
+    dried_up: set["Job"] = field(default_factory=set)
     is_dry: bool = False
     was_unmet: bool = False
     # The earlier holders of its name. Their executions count for its overlap policy.
@@ -336,8 +337,9 @@ class Model:
                 self._tell(*self._news.popleft())
             for job in self.present():
                 self._start_queued(job)
-                sources = [one.is_cancelled or one.is_dry for one in job.upstreams if one.recurs]
-                job.is_dry |= bool(sources) and all(sources) and not job.is_held
+                sources = {one for one in job.upstreams if one.recurs}
+                job.dried_up |= {one for one in sources if one.is_cancelled or (one.is_dry and not one.is_held)}
+                job.is_dry |= bool(sources) and sources == job.dried_up and not job.is_held
                 for key in sorted(job.heard):
                     self._judge(job, key)
             if not self._news and not self._cancel_drained():
