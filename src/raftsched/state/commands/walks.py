@@ -17,7 +17,7 @@ from raftsched.state.rules.graphs import handover, holds
 from raftsched.state.rules.occurrences import heirs, overlap, unfinished
 from raftsched.store import keys, rows
 from raftsched.store.jobs import declared_keys, leaving
-from raftsched.store.jobs.declarations import graph_work, with_prefix
+from raftsched.store.jobs.declarations import graph_work, is_changing, with_prefix
 from raftsched.store.jobs.graph_rows import Work, WorkKind
 from raftsched.v1 import execution_pb2, worker_pb2
 
@@ -80,7 +80,12 @@ def go_on(context: ApplyContext, work_key: bytes, work: Work, limit: int) -> int
 
 
 def follow_ends(context: ApplyContext, ended: EndedExecutions, _status: ExecutionState) -> None:
-    """Wakes the drains that wait for these executions. Blocks of other profiles cost a seek for each profile."""
+    """Wakes the heirs and drains that wait for these executions. Other profiles cost a seek for each profile."""
+    for _, execution_row in ended.items if context.heirs else ():
+        for heir in heirs.of_job(context, execution_row[rows.EXECUTION_JOB]):
+            # A walk that is about to pause or cancel the heir goes first.
+            if not is_changing(context.writer, holds.workflow_of(context, heir)):
+                overlap.start_waiting(context, heir)
     writer, table, prefix = context.writer, context.tables.declared, declared_keys.PARKED
     if not any(with_prefix(writer, table, prefix)):
         return

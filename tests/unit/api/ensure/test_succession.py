@@ -264,3 +264,15 @@ async def test_the_trail_of_a_name_covers_its_earlier_holders(api: Api, sdk: Cli
         await outcomes(sdk, specs)
     actions = [record.action.removeprefix("job.") async for record in sdk.audit("a", page_size=2)]
     assert actions == ["create", "prune", "create", "cancel", "pause", "create"]
+
+
+async def test_a_queue_waits_only_for_the_old_step_of_its_name(api: Api, sdk: Client) -> None:
+    idle = Node("idle", JobSpec("idle", queue="idle"), depends_on=["root"])
+    root = Node("root", replace(A, overlap=OverlapPolicy.QUEUE))
+    await outcomes(sdk, [WorkflowSpec("w", [idle, root])])
+    api.core.succeed(lease(api, 60))
+    leased = lease(api, 60)
+    await outcomes(sdk, [WorkflowSpec("w", [root])])
+    assert run_all(api, 60) == []
+    api.core.succeed(leased)
+    assert run_all(api) == [("a", 180)]

@@ -7,6 +7,7 @@ import pytest
 
 from raftsched.client import (
     BulkKind,
+    CatchUpPolicy,
     Client,
     DependencyRule,
     EventType,
@@ -220,3 +221,15 @@ async def test_a_new_follower_hears_of_a_failure_that_was_paused(api: Api, sdk: 
     await sdk.pause_workflow("etl")
     await sdk.create("report", depends_on=[2], rule=DependencyRule.ALL_DONE)
     assert run_all(api) == [("report", 0)]
+
+
+@pytest.mark.parametrize("overlap", [OverlapPolicy.SKIP, OverlapPolicy.QUEUE])
+@pytest.mark.parametrize(("late_s", "ran"), [(0, [("a", 120)]), (2, [])])
+async def test_a_tick_that_is_on_time_at_a_resume_is_not_missed(
+    api: Api, sdk: Client, overlap: OverlapPolicy, late_s: int, ran: list[tuple[str, int]]
+) -> None:
+    await create(sdk, step("a", every=MINUTE, overlap=overlap, catch_up=CatchUpPolicy.NONE))
+    await sdk.pause_workflow("etl")
+    assert run_all(api, 120 + late_s) == []
+    await sdk.resume_workflow("etl")
+    assert run_all(api) == ran

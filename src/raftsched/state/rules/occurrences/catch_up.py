@@ -6,6 +6,7 @@ An occurrence is missed when it fires more than a second after it was due. A job
 
 from dataclasses import dataclass
 
+from raftsched.model import levels
 from raftsched.model.limits import CATCH_UP_MAX, CATCH_UP_NONE_WINDOW_MS, MISSED_AFTER_MS, SECOND_MS
 from raftsched.state.context import ApplyContext
 from raftsched.state.memory.catalog import Profile
@@ -120,12 +121,15 @@ def _never_after_pause(profile: Profile) -> bool:
 
 
 def _was_paused(context: ApplyContext, profile: Profile, job_key: bytes, tick_ms: int) -> bool:
-    """Whether the job's occurrence of that tick was due in its last pause."""
+    """Whether the job's occurrence of that tick was missed in its last pause."""
     pause = context.writer.get(context.tables.extras, keys.extra(job_key, keys.EXTRA_PAUSE))
     if pause is None:
         return False
     paused_ms, resumed_ms = keys.unpack_pair(pause[: rows.PAUSE.size])
-    return paused_ms <= profile.due_ms(keys.unpack_id(job_key), tick_ms) <= resumed_ms
+    due_ms = profile.due_ms(keys.unpack_id(job_key), tick_ms)
+    # A batch fires a tick that is on time without a look at the pause, and both paths must agree.
+    is_on_time = context.level >= levels.LEVEL_3 and not is_missed(due_ms, context.now_ms)
+    return paused_ms <= due_ms <= resumed_ms and not is_on_time
 
 
 def number_beside_table(context: ApplyContext, timetable: Timetable, job_key: bytes, tick_ms: int) -> int | None:
