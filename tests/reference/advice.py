@@ -1,4 +1,4 @@
-"""Rule 10: asks `why` about everything that a step has touched, judges the causes, and runs the advised commands."""
+"""Rule 10: asks `why` about the jobs that a step has touched, judges the causes, and runs the advised commands."""
 
 from collections.abc import Callable, Iterator
 
@@ -6,6 +6,8 @@ from raftsched.client import Explanation
 from tests.reference.model import Execution, Job
 from tests.reference.world import Step, World
 
+# A backlog has many jobs that are alike.
+_MOST_QUESTIONS = 12
 # These commands change nothing. Any other runs on a copy of the node.
 _READS = ("why", "audit", "job get", "job occurrences", "execution get", "queue get", "queue workers", "schedule load")
 
@@ -17,7 +19,9 @@ _OF_JOB: dict[str, Callable[[World, Job], bool]] = {
     "CANCELLED": lambda _, job: job.is_cancelled or job.is_retired,
     "COMPLETED": lambda _, job: job.state == "COMPLETED",
     "UPSTREAM_UNFINISHED": lambda _, job: job.state == "BLOCKED",
-    "UPSTREAM_FAILED": lambda _, job: job.state == "UPSTREAM_FAILED" or job.was_unmet or job.is_retired,
+    "UPSTREAM_FAILED": lambda _, job: (
+        job.state == "UPSTREAM_FAILED" or job.was_unmet or job.is_retired or job.is_cancelled
+    ),
     "OVERLAP": lambda _, job: bool(job.skipped or job.queued),
     "MISSED": lambda _, job: bool(job.skipped),
     "START_DEADLINE": lambda _, job: bool(job.spec.start_deadline),
@@ -39,7 +43,7 @@ def why_is_true_and_useful(world: World, step: Step) -> Iterator[str]:
     jobs = [
         job for job in world.model.present() if job.id in touched or any(one.id in touched for one in job.upstreams)
     ]
-    for job in step.rng.sample(jobs, min(len(jobs), 4)):
+    for job in step.rng.sample(jobs, min(len(jobs), _MOST_QUESTIONS)):
         answer = world.client.explain(job.id)
         for one in (answer, *answer.also):
             if not _is_true(world, job, one):

@@ -113,14 +113,23 @@ class Deployments(Model):
         kept = {one.name for one in resources}
         return sorted(key for key in self.owned if key[0] == namespace and key[1] not in kept)
 
-    def lacks_upstream(self, namespace: str, resources: Sequence[Resource], *, prune: bool) -> bool:
-        """Whether a job follows a name that is neither in the list nor stays in the cluster."""
-        leaving = self.leaving(namespace, resources) if prune else []
-        outside = {name for one in resources for name in getattr(one, "depends_on", ())}
-        return any(
-            (namespace, name) in leaving or not any(map(_is_remembered, self.named((namespace, name))))
-            for name in outside - {one.name for one in resources}
-        )
+    def accepts(self, namespace: str, resources: Sequence[Resource], *, prune: bool) -> bool | None:
+        """Whether every upstream is in the list, or stays in the cluster.
+
+        Returns None if the manual leaves it open: a job already follows each upstream that has left its name.
+        """
+        leaving, listed = self.leaving(namespace, resources) if prune else [], {one.name for one in resources}
+        outside = [(one, name) for one in resources for name in getattr(one, "depends_on", ()) if name not in listed]
+        if any((namespace, name) in leaving for _, name in outside):
+            return False
+        lost = [(one, name) for one, name in outside if not any(map(_is_remembered, self.named((namespace, name))))]
+        if any(name not in self._followed((namespace, one.name)) for one, name in lost):
+            return False
+        return None if lost else True
+
+    def _followed(self, key: Key) -> dict[str | None, Job]:
+        """The upstreams of a name's holder, by their names."""
+        return {upstream.spec.name: upstream for job in self.named(key) for upstream in job.upstreams}
 
     def deploy(self, namespace: str, resources: Sequence[Resource], ids: Mapping[str, int]) -> dict[str, str]:
         """Returns the outcome for each name. `ids` holds the ids that the cluster has given to the names."""
@@ -152,10 +161,13 @@ class Deployments(Model):
             for execution in unbegun if not job.workflow or [job] == roots else ():
                 self.cancel_execution(execution)
         self._retire(jobs)
+        # The cancel comes before the steps can hear of a dropped run.
+        while self._cancel_drained():
+            pass
 
     def _ensure_job(self, key: Key, spec: JobSpec, number: int) -> str:
         spec, old = replace(spec, namespace=key[0]), self.named(key)
-        upstreams = [self.named((key[0], name))[0] for name in spec.depends_on]
+        upstreams = [(self.named((key[0], name)) or [self._followed(key)[name]])[0] for name in spec.depends_on]
         outcome = self._outcome_of_ended(old, recurs=bool(spec.every) or any(one.recurs for one in upstreams))
         if outcome is None:
             if (set(old[0].upstreams), old[0].spec.rule) == (set(upstreams), spec.rule):

@@ -93,7 +93,7 @@ def _deploy(world: World, step: Step, way: str, resources: list[Resource]) -> No
         answer = attempt(client.ensure_job if isinstance(resources[0], JobSpec) else client.ensure_workflow, *resources)
     else:
         answer = attempt(client.apply, resources, application=APPLICATION, prune=prune)
-    if not expect(answer, not model.lacks_upstream(namespace, resources, prune=prune), 3):
+    if not expect(answer, model.accepts(namespace, resources, prune=prune), 3):
         return
     results = {one.name: one for one in ([answer] if way == "ensure" else answer)}
     leaving = model.leaving(namespace, resources) if prune else []
@@ -367,7 +367,7 @@ INTENTIONS: dict[Intention, tuple[int, str | None]] = {
     create_backlog: (2, "backlogs"),
     create_workflow: (3, "workflows"),
     deploy: (10, "deployments"),
-    adopt: (1, "deployments"),
+    adopt: (4, "deployments"),
     change_jobs: (8, "job commands"),
     update_job: (3, "job commands"),
     trigger_job: (2, "schedules"),

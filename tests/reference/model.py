@@ -326,8 +326,8 @@ class Model:
         elif not is_kept or (execution.deadline_ms or self.now_ms + 1) <= self.now_ms:
             self.skip(job, time_ms)
         elif self._offer(execution):
-            job.fired += 1
-            if job.fired == spec.max_runs:
+            job.fired += bool(spec.max_runs)
+            if 0 < spec.max_runs <= job.fired:
                 job.next_ms = None
 
     def settle(self) -> None:
@@ -433,7 +433,7 @@ class Model:
 
     def _judge(self, job: Job, key: int) -> None:
         before = job.decided.get(key)
-        if job.is_held or job.is_cancelled or before == "started" or job.recurs == (key == ONCE):
+        if job.is_cancelled or before == "started" or job.recurs == (key == ONCE):
             return
         now = verdict(job.spec.rule, self.ends(job, key))
         if now == before:
@@ -442,6 +442,8 @@ class Model:
             del job.decided[key]
             job.revived.add(key)
             self._news.append((job, key, None, False))
+        if job.is_held:
+            return
         if now is not None:
             job.decided[key] = now
         if now == "started":

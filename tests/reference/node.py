@@ -18,6 +18,7 @@ import grpc
 from click.testing import CliRunner
 
 from raftsched.api.calls.interceptor import CallInterceptor
+from raftsched.api.core_gate import CoreGate
 from raftsched.api.http.calls import CallContext, LocalCalls, Metadata
 from raftsched.api.server import _public_services
 from raftsched.cli.main import main
@@ -63,7 +64,8 @@ class Node(LocalCore):
         self._fire = fire_pump.FirePump(
             node_id=1, machine=self.machine, submit=self._propose, clock=self, served_queues=self.machine.served_queues
         )
-        services = _public_services(self, self.wall_ms, AlertSettings())
+        gate = CoreGate(self)
+        services = _public_services(gate, self.wall_ms, AlertSettings())
         self.calls = LocalCalls(SimpleNamespace(interceptor=CallInterceptor(), services=services))
 
     def open(self) -> int:

@@ -121,8 +121,9 @@ def occurrences_count_once(world: World, _step: Step) -> Iterator[str]:
     for (namespace, outcome, _), series in world.node.machine.tally.occurrences.read(world.node.now_ms).items():
         counted[namespace, outcome] += sum(series.buckets)
     for event in world.seen.events:
-        # The manual leaves open which of a retired follower's open occurrences are recorded.
-        if event.type == "JOB_SKIPPED" and (job := world.model.jobs[event.job_id]).is_retired and job.upstreams:
+        # The manual leaves open whether a follower that ends with its upstream still records that upstream's end.
+        job = world.model.jobs.get(event.job_id)
+        if event.type == "JOB_SKIPPED" and job.upstreams and (job.is_retired or job.is_cancelled):
             world.model.counts[event.namespace, "skipped"] = counted[event.namespace, "skipped"]
     if counted != world.model.counts:
         more, fewer = counted - world.model.counts, world.model.counts - counted

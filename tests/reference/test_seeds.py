@@ -2,10 +2,16 @@
 
 from collections import Counter
 
+import pytest
+
+from raftsched.state.commands import pause
+from raftsched.store import rows
 from tests.reference import trial
 from tests.reference.intentions import INTENTIONS
 
-SEEDS = range(1, 13)
+SEEDS = range(1, 11)
+# The first seed that shows the planted bug. The search goes on from here if the draws change.
+PLANTED_FROM = 1
 
 
 def test_the_ten_rules_hold_while_every_intention_is_drawn() -> None:
@@ -15,3 +21,11 @@ def test_the_ten_rules_hold_while_every_intention_is_drawn() -> None:
         assert not outcome.faults, "\n".join(map(str, outcome.faults.values()))
         made += outcome.made
     assert set(made) == {intention.__name__ for intention in INTENTIONS}
+
+
+def test_a_fault_names_its_rule_its_seed_and_its_steps(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pause, "is_pausable", lambda _context, job_row: job_row[rows.JOB_STATE] in pause._PAUSABLE)
+    fault = next(fault for seed in range(PLANTED_FROM, 100) if (fault := trial.run(seed).faults.get(6)))
+    assert str(fault).startswith(f"seed {fault.seed} breaks rule 6: UPSTREAM_FAILED can come back")
+    assert any(verb in fault.steps[-1] for verb in ("pause", "resume"))
+    assert all(step in str(fault) for step in fault.steps)

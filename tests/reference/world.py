@@ -89,8 +89,8 @@ def attempt(call: Callable[..., Any], *arguments: Any, **named: Any) -> Any:
         return error
 
 
-def expect(answer: Any, is_accepted: bool, rule: int) -> bool:
-    """Compares an answer of `attempt` with the model's. Returns whether the call was accepted."""
+def expect(answer: Any, is_accepted: bool | None, rule: int) -> bool:
+    """Compares an answer of `attempt` with the model's, where None allows both. Returns whether it was accepted."""
     if isinstance(answer, RaftschedError) == is_accepted:
         raise Broken(rule, f"the call was refused: {answer}" if is_accepted else "the call must be refused")
-    return is_accepted
+    return not isinstance(answer, RaftschedError)
