@@ -19,12 +19,10 @@ _OF_JOB: dict[str, Callable[[World, Job], bool]] = {
     "CANCELLED": lambda _, job: job.is_cancelled or job.is_retired,
     "COMPLETED": lambda _, job: job.state == "COMPLETED",
     "UPSTREAM_UNFINISHED": lambda _, job: job.state == "BLOCKED",
-    "UPSTREAM_FAILED": lambda _, job: (
-        job.state == "UPSTREAM_FAILED" or job.was_unmet or job.is_retired or job.is_cancelled
-    ),
+    "UPSTREAM_FAILED": lambda _, job: job.is_dry or job.was_unmet or job.is_retired or job.is_cancelled,
     "OVERLAP": lambda _, job: bool(job.skipped or job.queued),
     "MISSED": lambda _, job: bool(job.skipped),
-    "START_DEADLINE": lambda _, job: bool(job.spec.start_deadline),
+    "START_DEADLINE": lambda _, job: bool(job.skipped or job.spec.start_deadline),
     "SCHEDULE_CHANGED": lambda _, job: bool(job.skipped),
 }
 _OF_EXECUTION: dict[str, Callable[[Execution], bool]] = {

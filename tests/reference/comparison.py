@@ -17,6 +17,10 @@ def follow_time(world: World) -> None:
         real = seen.jobs.get(job.id)
         return may_wait and real is not None and real.state == "SCHEDULED" and ms(real.next_run_time) == job.next_ms
 
+    for job in model.present():
+        # A retired follower starts nothing more. The cluster may tell its followers so before it cancels the job.
+        if job.id in seen.jobs and seen.jobs[job.id].state == "UPSTREAM_FAILED":
+            job.dried_up |= {one for one in job.upstreams if one.recurs and one.upstreams and one.is_retired}
     model.settle()
     model.expire()
     model.settle()

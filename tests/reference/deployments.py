@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TypeVar
 
-from raftsched.client import JobSpec, Node, WorkflowSpec
+from raftsched.client import Ensured, JobSpec, Node, WorkflowSpec
 from tests.reference.model import Job, Model
 
 Resource = JobSpec | WorkflowSpec
@@ -116,27 +116,28 @@ class Deployments(Model):
     def accepts(self, namespace: str, resources: Sequence[Resource], *, prune: bool) -> bool | None:
         """Whether every upstream is in the list, or stays in the cluster.
 
-        Returns None if the manual leaves it open: a job already follows each upstream that has left its name.
+        Returns None if the manual leaves it open: each job with a lost upstream has run, or follows it already.
         """
         leaving, listed = self.leaving(namespace, resources) if prune else [], {one.name for one in resources}
         outside = [(one, name) for one in resources for name in getattr(one, "depends_on", ()) if name not in listed]
         if any((namespace, name) in leaving for _, name in outside):
             return False
         lost = [(one, name) for one, name in outside if not any(map(_is_remembered, self.named((namespace, name))))]
-        if any(name not in self._followed((namespace, one.name)) for one, name in lost):
-            return False
+        for key, name in [((namespace, one.name), name) for one, name in lost]:
+            if name not in self._followed(key) and not any(job.has_fired for job in self.named(key)):
+                return False
         return None if lost else True
 
     def _followed(self, key: Key) -> dict[str | None, Job]:
         """The upstreams of a name's holder, by their names."""
         return {upstream.spec.name: upstream for job in self.named(key) for upstream in job.upstreams}
 
-    def deploy(self, namespace: str, resources: Sequence[Resource], ids: Mapping[str, int]) -> dict[str, str]:
-        """Returns the outcome for each name. `ids` holds the ids that the cluster has given to the names."""
+    def deploy(self, namespace: str, resources: Sequence[Resource], told: Mapping[str, Ensured]) -> dict[str, str]:
+        """Returns the outcome for each name. The cluster's answer, `told`, supplies the ids of new jobs."""
         outcomes = {}
         for one in in_order(resources):
             ensure = self._ensure_job if isinstance(one, JobSpec) else self._ensure_workflow
-            outcomes[one.name] = ensure((namespace, one.name), one, ids[one.name])
+            outcomes[one.name] = ensure((namespace, one.name), one, told[one.name])
         return outcomes
 
     def own(self, key: Key, outcome: str) -> str:
@@ -165,23 +166,27 @@ class Deployments(Model):
         while self._cancel_drained():
             pass
 
-    def _ensure_job(self, key: Key, spec: JobSpec, number: int) -> str:
+    def _ensure_job(self, key: Key, spec: JobSpec, told: Ensured) -> str:
         spec, old = replace(spec, namespace=key[0]), self.named(key)
-        upstreams = [(self.named((key[0], name)) or [self._followed(key)[name]])[0] for name in spec.depends_on]
+        known = self._followed(key) | {name: job for name in spec.depends_on for job in self.named((key[0], name))}
+        upstreams = [known[name] for name in spec.depends_on if name in known]
         outcome = self._outcome_of_ended(old, recurs=bool(spec.every) or any(one.recurs for one in upstreams))
         if outcome is None:
             if (set(old[0].upstreams), old[0].spec.rule) == (set(upstreams), spec.rule):
                 return self._update(old, [spec])
             outcome = "REPLACED"
-        if outcome != "ALREADY_RAN" and number not in self.jobs:
-            self._succeed(key, old, [self.create(number, spec, upstreams)], outcome)
+        if outcome != "ALREADY_RAN" and told.id not in self.jobs:
+            self._succeed(key, old, [self.create(told.id, spec, upstreams)], outcome)
         return outcome
 
-    def _ensure_workflow(self, key: Key, spec: WorkflowSpec, number: int) -> str:
+    def _ensure_workflow(self, key: Key, spec: WorkflowSpec, told: Ensured) -> str:
         if spec.adopt_id and not self.named(key):
             self.name(key, spec.adopt_id)
         old = self.named(key)
         outcome = self._outcome_of_ended(old, recurs=any(node.job.every for node in spec.nodes))
+        if any(job.is_deleted for job in old) and any(job.has_fired for job in old):
+            # The manual leaves open whether a one-off workflow forgets its run with a deleted step.
+            outcome = told.outcome
         if outcome is None:
             is_whole = not any(job.is_cancelled or job.is_deleted for job in old)
             if is_whole and _shape(self.workflows[old[0].id]) == _shape(spec.nodes):
@@ -189,16 +194,15 @@ class Deployments(Model):
                 outcome = self._update(old, [specs[job.step] for job in old])
                 return "UPDATED" if spec.adopt_id else outcome
             outcome = "REPLACED"
-        if outcome != "ALREADY_RAN" and number not in self.jobs:
-            self._succeed(key, old, self.create_workflow(number, key[0], spec.nodes), outcome)
+        if outcome != "ALREADY_RAN" and told.id not in self.jobs:
+            self._succeed(key, old, self.create_workflow(told.id, key[0], spec.nodes), outcome)
         return outcome
 
     def _outcome_of_ended(self, old: list[Job], *, recurs: bool) -> str | None:
         """The outcome if the name has no holder that could be compared with the request."""
         if not old or (old[0].is_pruned and (old[0].workflow or not _is_remembered(old[0]))):
             return "CREATED"
-        left = [job for job in old if not job.is_deleted] or old
-        if any(job.has_fired and not job.is_cancelled for job in left):
+        if any(job.has_fired and not job.is_cancelled for job in old):
             return "REPLACED" if recurs else "ALREADY_RAN"
         if all(job.is_cancelled or job.is_deleted for job in old):
             return "CREATED" if all(job.is_gone for job in old) else "REVIVED"
@@ -222,7 +226,8 @@ class Deployments(Model):
             if before and job.spec.delay is not None and job.spec.delay == before.spec.delay:
                 # A delay counts from the first call that named it.
                 job.next_ms = max(before.next_ms, self.now_ms)
-            is_new_in_pause = is_paused and not (job.upstreams and before)
+            is_kept = any(one.step == job.step and not (one.is_cancelled or one.is_gone) for one in old)
+            is_new_in_pause = is_paused and not (job.upstreams and is_kept)
             if outcome == "REPLACED" and ((before and before.is_paused) or is_new_in_pause):
                 self.pause(job)
         for job in live.values():

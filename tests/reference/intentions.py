@@ -99,7 +99,7 @@ def _deploy(world: World, step: Step, way: str, resources: list[Resource]) -> No
     leaving = model.leaving(namespace, resources) if prune else []
     step.text += " -> " + ", ".join(f"{name} {one.outcome} {one.id}" for name, one in results.items())
     step.targets = [job for name in results for job in model.named((namespace, name))]
-    outcomes = model.deploy(namespace, resources, {name: one.id for name, one in results.items()})
+    outcomes = model.deploy(namespace, resources, results)
     for key in leaving:
         outcomes[key[1]] = "PRUNED"
         model.prune(key)
@@ -128,7 +128,7 @@ def change_jobs(world: World, step: Step) -> None:
         before = job.state
         answer = attempt(getattr(world.clients[step.namespace], verb), key)
         expect(answer, _change_job(world, step, verb, job, key), step.rule)
-        step.is_audited = job.is_gone or job.state != before
+        step.is_audited = _has_changed(job, before)
         return
     if way == "several":
         keys = {job: _id_or_name(world, step, job) for job in step.rng.sample(jobs, min(len(jobs), 3))}
@@ -141,7 +141,12 @@ def change_jobs(world: World, step: Step) -> None:
     step.rule = max(map(rules.of_reaching, step.targets), default=0)
     for job, key in keys.items():
         _change_job(world, step, verb, job, key)
-    step.is_audited = before != [job.state for job in keys] or any(job.is_gone for job in keys)
+    step.is_audited = any(_has_changed(job, state) for job, state in zip(keys, before, strict=True))
+
+
+def _has_changed(job: Job, state_before: str) -> bool:
+    """A retired job may count as paused already."""
+    return job.is_gone or (job.state != state_before and not (job.is_retired and job.is_paused))
 
 
 def _change_job(world: World, step: Step, verb: str, job: Job, key: int | str) -> bool:

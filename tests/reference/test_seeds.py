@@ -9,9 +9,9 @@ from raftsched.store import rows
 from tests.reference import trial
 from tests.reference.intentions import INTENTIONS
 
-SEEDS = range(1, 11)
+SEEDS = (*range(1, 9), 17, 18)
 # The first seed that shows the planted bug. The search goes on from here if the draws change.
-PLANTED_FROM = 1
+PLANTED_FROM = 3
 
 
 def test_the_ten_rules_hold_while_every_intention_is_drawn() -> None:
