@@ -22,7 +22,7 @@ _OF_JOB: dict[str, Callable[[World, Job], bool]] = {
     "UPSTREAM_FAILED": lambda _, job: job.is_dry or job.was_unmet or job.is_retired or job.is_cancelled,
     "OVERLAP": lambda _, job: bool(job.skipped or job.queued),
     "MISSED": lambda _, job: bool(job.skipped),
-    "START_DEADLINE": lambda _, job: bool(job.skipped or job.spec.start_deadline),
+    "START_DEADLINE": lambda _, job: bool(job.skipped) or any(one.deadline_ms for one in job.executions),
     "SCHEDULE_CHANGED": lambda _, job: bool(job.skipped),
 }
 _OF_EXECUTION: dict[str, Callable[[Execution], bool]] = {

@@ -230,9 +230,10 @@ class Deployments(Model):
             is_new_in_pause = is_paused and not (job.upstreams and is_kept)
             if outcome == "REPLACED" and ((before and before.is_paused) or is_new_in_pause):
                 self.pause(job)
+        namesakes = {job.step: job for job in old}
         for job in live.values():
             if job.spec.every:
-                heirs = [one for one in new if one.spec.every and (live.get(one.step) or roots[0]) is job]
+                heirs = [one for one in new if one.spec.every and namesakes.get(one.step, roots[0]) is job]
                 self._hand_over_ticks(job, heirs)
             elif job.upstreams and not job.workflow:
                 self._hand_over_occurrences(job, new[0])
