@@ -5,7 +5,7 @@ from dataclasses import replace
 from typing import TypeVar
 
 from raftsched.client import Ensured, JobSpec, Node, WorkflowSpec
-from tests.reference.model import Job, Model
+from tests.reference.model import ONCE, Job, Model
 
 Resource = JobSpec | WorkflowSpec
 Named = TypeVar("Named", Resource, Node)
@@ -58,6 +58,10 @@ class Deployments(Model):
         """The earlier holders of a name that still finish their work. Commands by name reach them too."""
         earlier = [self.members(number) for number in self.holders.get(key, [])[:-1]]
         return [job for jobs in earlier for job in jobs if not job.is_drained]
+
+    def replaced_by(self, workflow: int) -> list[Job]:
+        """The steps of the earlier workflows of this workflow's name. Its pauses and resumes reach them too."""
+        return [job for key, ids in self.holders.items() if ids[-1:] == [workflow] for job in self.predecessors(key)]
 
     def name(self, key: Key, number: int) -> None:
         self.holders.setdefault(key, []).append(number)
@@ -149,22 +153,30 @@ class Deployments(Model):
         return "UPDATED" if is_new and outcome == "UNCHANGED" else outcome
 
     def prune(self, key: Key) -> None:
+        """Ends the holder of a name, and the earlier holders that still work."""
         self.owned.discard(key)
-        jobs = self.named(key)
-        roots = [job for job in jobs if not job.upstreams]
-        for job in jobs:
-            job.is_pruned = True
-            if not (job.workflow and job.upstreams):
-                self.drop_queued(job)
-            unbegun = [one for one in job.unfinished if not one.attempts]
-            if not job.workflow and unbegun and unbegun == job.unfinished:
-                self.cancel(job)
-            for execution in unbegun if not job.workflow or [job] == roots else ():
-                self.cancel_execution(execution)
-        self._retire(jobs)
+        earlier = sorted({job.workflow or job.id for job in self.predecessors(key)})
+        for jobs in [self.named(key), *map(self.members, earlier)]:
+            self._drop_unbegun(jobs)
+            self._retire(jobs)
         # The cancel comes before the steps can hear of a dropped run.
         while self._cancel_drained():
             pass
+
+    def _drop_unbegun(self, jobs: list[Job]) -> None:
+        """Drops the occurrences of a single job, or the runs of a workflow, that no worker has begun."""
+        roots = [job for job in jobs if not (job.workflow and job.upstreams)]
+        begun = {(one.time_ms if job.recurs else ONCE) for job in roots for one in job.executions if one.attempts}
+        for job in jobs:
+            job.is_pruned = True
+        for job in roots:
+            self.drop_queued(job)
+            unbegun = [one for one in job.unfinished if not one.attempts]
+            if not job.workflow and unbegun and unbegun == job.unfinished:
+                self.cancel(job)
+            for one in unbegun:
+                if len(roots) == 1 or (one.time_ms if job.recurs else ONCE) not in begun:
+                    self.cancel_execution(one)
 
     def _ensure_job(self, key: Key, spec: JobSpec, told: Ensured) -> str:
         spec, old = replace(spec, namespace=key[0]), self.named(key)

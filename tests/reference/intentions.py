@@ -127,7 +127,8 @@ def change_jobs(world: World, step: Step) -> None:
         step.text, step.targets, step.rule = f"job {verb} {key}", [job], rules.of_reaching(job)
         before = job.state
         answer = attempt(getattr(world.clients[step.namespace], verb), key)
-        expect(answer, _change_job(world, step, verb, job, key), step.rule)
+        if expect(answer, _change_job(world, step, verb, job, key), step.rule):
+            _change_earlier_steps(world, verb, job)
         step.is_audited = _has_changed(job, before)
         return
     if way == "several":
@@ -140,8 +141,16 @@ def change_jobs(world: World, step: Step) -> None:
     before = [job.state for job in step.targets]
     step.rule = max(map(rules.of_reaching, step.targets), default=0)
     for job, key in keys.items():
-        _change_job(world, step, verb, job, key)
+        if _change_job(world, step, verb, job, key) and way == "several":
+            _change_earlier_steps(world, verb, job)
     step.is_audited = any(_has_changed(job, state) for job, state in zip(keys, before, strict=True))
+
+
+def _change_earlier_steps(world: World, verb: str, job: Job) -> None:
+    """The pause or resume of a step reaches its namesakes in replaced workflows. A filter must match them itself."""
+    for earlier in world.model.replaced_by(job.workflow) if verb in ("pause", "resume") else ():
+        if earlier.step == job.step and not earlier.is_gone:
+            getattr(world.model, verb)(earlier)
 
 
 def _has_changed(job: Job, state_before: str) -> bool:
@@ -186,7 +195,7 @@ def change_workflow(world: World, step: Step) -> None:
     names = [key for key, holders in model.holders.items() if holders[-1:] == [number]]
     key = step.rng.choice([number, *(name for _, name in names if not model.jobs[number].is_retired)])
     step.text, step.targets, step.ends = f"workflow {verb} {key}", model.steps(number), verb in ("cancel", "delete")
-    earlier = model.predecessors((step.namespace, key))
+    earlier = model.replaced_by(number) if key != number or verb in ("pause", "resume") else []
     step.rule = max(map(rules.of_reaching, step.targets + earlier))
     answer = attempt(getattr(world.clients[step.namespace], f"{verb}_workflow"), key)
     if verb == "trigger":
