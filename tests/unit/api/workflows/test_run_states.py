@@ -233,3 +233,11 @@ async def test_a_tick_that_is_on_time_at_a_resume_is_not_missed(
     assert run_all(api, 120 + late_s) == []
     await sdk.resume_workflow("etl")
     assert run_all(api) == ran
+
+
+async def test_a_join_waits_for_all_steps_of_a_cancelled_roots_last_run(api: Api, sdk: Client) -> None:
+    join = step("join", "a", "b", rule="ALL_DONE")
+    await create(sdk, step("root", every=MINUTE), join, step("a", "root"), step("b", "a"))
+    api.core.succeed(lease(api, 60))
+    await sdk.cancel(1)
+    assert run_all(api) == [("a", 60), ("b", 60), ("join", 60)]

@@ -9,7 +9,7 @@ from raftsched.model.dag import judge as judge_rule
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.context import ApplyContext
 from raftsched.state.rules.graphs import holds
-from raftsched.state.rules.graphs.left_out import LeftOut
+from raftsched.state.rules.graphs.left_out import LeftOut, is_on_its_way
 from raftsched.state.rules.occurrences import overlap, skipped
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.jobs.graph_rows import Ended, Instance, InstanceState, Kept, Outcome, Wait, Work, WorkKind
@@ -159,7 +159,7 @@ def _is_to_end(context: ApplyContext, upstream: bytes, instance: bytes) -> bool:
     """Whether an instance of an upstream that waits for others itself is open, or its execution is under way."""
     value = context.writer.get(context.tables.waits, upstream + instance)
     if value is None or _load(context, upstream) is None:
-        return False
+        return context.level >= levels.LEVEL_3 and is_on_its_way(context, upstream, instance)
     own = Instance.unpack(value)
     return own.state in (InstanceState.OPEN, InstanceState.QUEUED) or (
         own.state == InstanceState.FIRED and not _is_finished(context, own.execution)

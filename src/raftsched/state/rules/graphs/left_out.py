@@ -16,6 +16,25 @@ from raftsched.v1 import execution_pb2
 
 # The skipped triggers that may stand within a range, and the executions that may have followed a missed deadline.
 _LOOKED_BACK = 10
+# The jobs above a job that are searched for an instance.
+_MOST_ABOVE = 1_000
+
+
+def is_on_its_way(context: ApplyContext, job_key: bytes, instance: bytes) -> bool:
+    """Whether a job without this instance is yet to get it, since a follower above it has that instance."""
+    writer, tables = context.writer, context.tables
+    found, seen = [job_key], {job_key}
+    while found and len(seen) <= _MOST_ABOVE:
+        key = found.pop()
+        value, job_row = writer.get(tables.waits, key), writer.get(tables.jobs, key)
+        if value is None or job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
+            continue
+        if writer.get(tables.waits, key + instance) is not None:
+            return True
+        above = [upstream for upstream in id_columns.split_ids(Wait.unpack(value).upstreams) if upstream not in seen]
+        found += above
+        seen.update(above)
+    return False
 
 
 class LeftOut:
