@@ -19,7 +19,7 @@ _OF_JOB: dict[str, Callable[[World, Job], bool]] = {
     "CANCELLED": lambda _, job: job.is_cancelled or job.is_retired,
     "COMPLETED": lambda _, job: job.state == "COMPLETED",
     "UPSTREAM_UNFINISHED": lambda _, job: job.state == "BLOCKED",
-    "UPSTREAM_FAILED": lambda _, job: job.is_dry or job.was_unmet or job.is_retired or job.is_cancelled,
+    "UPSTREAM_FAILED": lambda _, job: _may_lack_upstream(job),
     "OVERLAP": lambda _, job: bool(job.skipped or job.queued),
     "MISSED": lambda _, job: bool(job.skipped),
     "START_DEADLINE": lambda _, job: bool(job.skipped) or any(one.deadline_ms for one in job.executions),
@@ -59,6 +59,11 @@ def _is_true(world: World, job: Job, answer: Explanation) -> bool:
         (execution,) = [one for one in job.executions if one.id == answer.execution_id]
         return answer.reason in _OF_EXECUTION and _OF_EXECUTION[answer.reason](execution)
     return answer.reason in _OF_JOB and _OF_JOB[answer.reason](world, job)
+
+
+def _may_lack_upstream(job: Job) -> bool:
+    """An occurrence that is still open may wait for an upstream without that tick, such as after a trigger."""
+    return job.is_dry or job.was_unmet or job.is_retired or job.is_cancelled or bool(job.recurs and job.unstarted)
 
 
 def _follow(world: World, line: str) -> tuple[int, str]:

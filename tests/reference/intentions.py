@@ -256,11 +256,20 @@ def change_executions(world: World, step: Step) -> None:
         matches = _by_filter(world, step, command, kind)
         chosen = [one for one in found if matches(one.job, one.spec.handler)]
         chosen.sort(key=lambda one: one.id, reverse=verb != "replay")
+        had_due = bool(world.model.due())
         for one in chosen:
             change(one)
+        moved_up = [one for job in dict.fromkeys(one.job for one in chosen) for one in job.unfinished if not one.id]
         for job in [job for job in reversed(world.model.due()) if step.ends and matches(job, job.spec.handler)]:
             chosen += world.model.cancel_due(job)
             step.rule = 8
+        # A cancel that takes unfired jobs may also take a tick that has just left an overlap queue.
+        for one in moved_up if step.ends and had_due else ():
+            if any(
+                ms(real.scheduled_for) == one.time_ms and real.state == "CANCELLED"
+                for real in client.executions(one.job.id)
+            ):
+                change(one)
     else:
         chosen = step.rng.sample(found, 1 if step.ends else min(len(found), step.rng.randint(1, 2)))
         ids = [one.id for one in chosen]
