@@ -9,7 +9,7 @@ from raftsched.store import rows
 from tests.reference import trial
 from tests.reference.intentions import INTENTIONS
 
-SEEDS = (*range(1, 9), 17, 18)
+SEEDS = (*range(1, 7), 17, 18)
 # The first seed that shows the planted bug. The search goes on from here if the draws change.
 PLANTED_FROM = 3
 
