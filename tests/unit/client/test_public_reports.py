@@ -132,6 +132,7 @@ async def test_a_handler_terminates_its_forks_without_stopping_the_worker(cluste
         await succeeds(cluster, "pool")
         await succeeds(cluster, "pool")
         assert "stopping" not in started.err
+        assert "fork() handlers" not in started.err
 
 
 async def test_a_stuck_thread_pool_does_not_keep_a_stopped_worker_alive(cluster, tmp_path):

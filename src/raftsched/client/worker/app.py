@@ -207,6 +207,8 @@ class Worker:
             finally:
                 await leave_tasks_behind(_TASKS_TIMEOUT_S)
 
+        # gRPC would start its threads anew in each fork that a handler makes, and they can crash that fork.
+        os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
         print_at_once()
         with default_logging():
             run_despite_exits(serve())
