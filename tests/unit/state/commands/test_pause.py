@@ -265,7 +265,8 @@ def test_what_is_delayed_beyond_a_pause_was_not_missed_in_it(
     begin_ms = due_ms - 1_000 if due_in_pause else first_ms - 1_000
     node.now_ms = begin_ms
     node.do(pause(job))
-    node.advance(2_000)
+    # An occurrence is missed only after a second.
+    node.advance(3_000)
     node.do(resume(job))
     node.now_ms = max(node.now_ms, due_ms)
     node.fire()
@@ -285,7 +286,8 @@ def test_after_ten_years_of_minutes_the_next_one_fires_and_one_range_is_recorded
     else:
         (job,) = node.create(every_ms=MINUTE_MS, due_ms=START_MS + MINUTE_MS, catch_up=NONE)
     node.do(pause(job))
-    node.advance(TEN_YEARS * MINUTE_MS)
+    last_ms = START_MS + TEN_YEARS * MINUTE_MS
+    node.now_ms = last_ms + 2_000
     if kind == "cron":
         # As the leader has it: the ticks of the last hour, and of the next.
         first = TEN_YEARS - 60
@@ -296,9 +298,9 @@ def test_after_ten_years_of_minutes_the_next_one_fires_and_one_range_is_recorded
     node.do(resume(job))
     node.fire()
     assert node.executions_of(job) == []
-    assert node.skipped(job) == [(START_MS + MINUTE_MS, node.now_ms, TEN_YEARS, PAUSED)]
+    assert node.skipped(job) == [(START_MS + MINUTE_MS, last_ms, TEN_YEARS, PAUSED)]
     node.check()
-    node.advance(MINUTE_MS)
+    node.now_ms = last_ms + MINUTE_MS
     node.fire()
     assert [row.scheduled_for_ms for row in node.executions_of(job)] == [node.now_ms]
     assert len(node.skipped(job)) == 1
