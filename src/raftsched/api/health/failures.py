@@ -7,12 +7,10 @@ from raftsched.model.phrases import counted
 from raftsched.state.queries.failing import Failing, FailingJob, streak_of
 from raftsched.state.queries.failures import error_of
 from raftsched.state.queries.jobs import DEFAULT_NAME, get_profile
-from raftsched.state.queries.workflows import node_name
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions.index import change_ms
-from raftsched.store.jobs import declared_keys
-from raftsched.store.jobs.declarations import get_declaration
+from raftsched.store.jobs.step_names import StepName, step_name
 from raftsched.v1.cluster_pb2 import HealthProblem
 
 # More jobs that are alike make one problem.
@@ -24,7 +22,7 @@ def failing_problems(view: View, failing: Failing) -> list[HealthProblem]:
     alike: dict[tuple[str, str, str, bool], list[FailingJob]] = {}
     for job in sorted(failing.jobs, key=_rank, reverse=True):
         profile = get_profile(view, job.latest[1][rows.EXECUTION_PROFILE])
-        alike.setdefault((profile.namespace, profile.handler, _step(view, job), job.is_recurring), []).append(job)
+        alike.setdefault((profile.namespace, profile.handler, _names(view, job).step, job.is_recurring), []).append(job)
     causes = [
         cause for jobs in alike.values() for cause in ([jobs] if len(jobs) > _MOST_NAMED else [[job] for job in jobs])
     ]
@@ -50,7 +48,8 @@ def _rank(job: FailingJob) -> tuple[bool, bool, int, int]:
 def _describe(view: View, jobs: Sequence[FailingJob], is_partial: bool) -> HealthProblem:
     first, (execution, execution_row) = jobs[0], jobs[0].latest
     profile = get_profile(view, execution_row[rows.EXECUTION_PROFILE])
-    step, workflow = _step(view, first), _workflow_name(view, first)
+    names = _names(view, first)
+    step = names.step
     place = "" if profile.namespace == DEFAULT_NAME else f" in the namespace {profile.namespace}"
     is_dead = any(job.has_dead_letter for job in jobs)
     if len(jobs) > 1:
@@ -66,11 +65,7 @@ def _describe(view: View, jobs: Sequence[FailingJob], is_partial: bool) -> Healt
             predicate = f"has failed in {'at least ' if is_partial else ''}{failed:,} runs in a row"
         else:
             predicate = "has failed" if is_dead else "has failed, and is being retried"
-        subject = (
-            f"The step {workflow or f'workflow {first.workflow}'} / {step}"
-            if step
-            else _job(view, first.id, profile.handler)
-        )
+        subject = f"The step {names.title}" if step else _job(view, first.id, profile.handler)
         summary = f"{subject}{place} {predicate}."
     return problem(
         "FAILING",
@@ -85,7 +80,7 @@ def _describe(view: View, jobs: Sequence[FailingJob], is_partial: bool) -> Healt
         job_id=first.id,
         execution_id=execution,
         workflow_id=first.workflow,
-        workflow_name=workflow,
+        workflow_name=names.workflow_name,
         step=step,
         error=error_of(execution_row),
     )
@@ -96,10 +91,5 @@ def _job(view: View, job: int, handler: str) -> str:
     return f"The job {name}" if name else f"Job {job} ({handler})"
 
 
-def _step(view: View, job: FailingJob) -> str:
-    return node_name(view, job.workflow, job.id - job.workflow) if job.workflow else ""
-
-
-def _workflow_name(view: View, job: FailingJob) -> str:
-    declared = get_declaration(view, declared_keys.workflow_name(job.workflow))
-    return declared.name if declared is not None else ""
+def _names(view: View, job: FailingJob) -> StepName:
+    return step_name(view, job.id) or StepName(job.workflow, "", "")

@@ -10,13 +10,12 @@ from typing import NamedTuple
 
 from raftsched.model.limits import DAY_MS
 from raftsched.model.transitions import ExecutionState
-from raftsched.state.queries.jobs import get_profile
+from raftsched.state.queries.jobs import is_recurring
 from raftsched.state.queries.search.executions import chain, newest_first
 from raftsched.state.queries.search.steps import Found, take
 from raftsched.store import keys, rows
 from raftsched.store.environment import View
 from raftsched.store.executions.index import change_ms
-from raftsched.store.jobs.graph_rows import WAIT_RECURRING
 from raftsched.v1.execution_pb2 import ExecutionFilter
 
 # Each of three searches takes so many executions, for so much work in about microseconds.
@@ -97,20 +96,13 @@ def _if_failing(view: View, job: int, failed: Found, now_ms: int) -> FailingJob 
     job_row = view.get(view.tables.jobs, job_key)
     if job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
         return None
-    is_recurring, is_dead = _is_recurring(view, job_key, job_row), _is_dead(execution_row)
-    if is_dead and not is_recurring and change_ms(execution_row) < now_ms - DAY_MS:
+    recurs, is_dead = is_recurring(view, job_key, job_row), _is_dead(execution_row)
+    if is_dead and not recurs and change_ms(execution_row) < now_ms - DAY_MS:
         return None
     if is_dead and _has_recovered(view, job, job_row, execution):
         return None
     workflow = int.from_bytes(view.get(view.tables.extras, keys.extra(job_key, keys.EXTRA_WORKFLOW)) or b"")
-    return FailingJob(job, failed, is_recurring, workflow, _began_ms(execution_row), is_dead)
-
-
-def _is_recurring(view: View, job_key: bytes, job_row: bytes) -> bool:
-    if not get_profile(view, job_row[rows.JOB_PROFILE]).dependency_rule:
-        return job_row[rows.JOB_SCHEDULE] != rows.NO_SCHEDULE
-    wait = view.get(view.tables.waits, job_key)
-    return wait is not None and bool(wait[WAIT_RECURRING])
+    return FailingJob(job, failed, recurs, workflow, _began_ms(execution_row), is_dead)
 
 
 def _has_recovered(view: View, job: int, job_row: bytes, dead_letter: int) -> bool:
