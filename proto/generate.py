@@ -1,17 +1,19 @@
 """Regenerates the gRPC stubs in src/ from the .proto files here: `python proto/generate.py [TARGET_DIR]`."""
 
+import os
+import subprocess
 import sys
 import sysconfig
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-import grpc_tools
 from google.protobuf import descriptor_pb2
-from grpc_tools import protoc
 
 PROTO_DIR = Path(__file__).resolve().parent
 SRC_DIR = PROTO_DIR.parent / "src"
+# Stubs refuse a grpcio or protobuf older than their compiler's, so this version sets the floors in pyproject.toml.
+COMPILER = "grpcio-tools==1.66.2"
 # The plugin of mypy-protobuf that types the services. protoc types only the messages.
 TYPES_PLUGIN = Path(sysconfig.get_path("scripts")) / "protoc-gen-mypy_grpc"
 
@@ -20,14 +22,15 @@ def generate(target_dir: Path) -> None:
     """Writes *_pb2.py and *_pb2_grpc.py, each with its .pyi, and *_pb2_comments.py, in packages below target_dir."""
     if not TYPES_PLUGIN.exists():
         raise SystemExit("mypy-protobuf is not installed; `tests/run --version` brings .venv up to date")
+    target_dir = target_dir.resolve()
     target_dir.mkdir(parents=True, exist_ok=True)
     sources = sorted(str(path.relative_to(PROTO_DIR)) for path in PROTO_DIR.rglob("*.proto"))
-    includes = Path(grpc_tools.__file__).parent / "_proto"
-    arguments = ["protoc", f"-I{PROTO_DIR}", f"-I{includes}"]
+    arguments = [sys.executable, "-m", "grpc_tools.protoc", f"-I{PROTO_DIR}"]
     arguments += [f"--{kind}={target_dir}" for kind in ("python_out", "pyi_out", "grpc_python_out")]
     arguments += [f"--plugin={TYPES_PLUGIN}", f"--mypy_grpc_out=quiet:{target_dir}"]
     with tempfile.NamedTemporaryFile() as described:
-        if protoc.main([*arguments, "--include_source_info", f"--descriptor_set_out={described.name}", *sources]) != 0:
+        arguments += ["--include_source_info", f"--descriptor_set_out={described.name}", *sources]
+        if subprocess.run(arguments, env=os.environ | {"PYTHONPATH": str(_compiler_dir())}, check=False).returncode:
             raise SystemExit("protoc failed; its message is above")
         for file in descriptor_pb2.FileDescriptorSet.FromString(described.read()).file:
             if file.package == "raftsched.v1":
@@ -37,6 +40,26 @@ def generate(target_dir: Path) -> None:
         if "def add_" not in path.read_text():
             path.unlink()
             path.with_suffix(".pyi").unlink()
+
+
+def _compiler_dir() -> Path:
+    """The folder that holds the compiler, apart from the newer packages of .venv. The first call installs it there."""
+    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "raftsched"
+    folder = cache / f"{COMPILER.replace('==', '-')}-{sysconfig.get_config_var('SOABI')}"
+    if not folder.exists():
+        cache.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=cache) as scratch:
+            fresh = Path(scratch) / "compiler"
+            install = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", f"--target={fresh}", COMPILER]
+            if subprocess.run(install, check=False).returncode:
+                raise SystemExit(f"{COMPILER} could not be installed; it has wheels for Python 3.11 to 3.13")
+            try:
+                fresh.rename(folder)
+            except OSError:
+                # Another checkout may have been quicker.
+                if not folder.exists():
+                    raise
+    return folder
 
 
 def _write_comments(file: descriptor_pb2.FileDescriptorProto, target_dir: Path) -> None:

@@ -1,5 +1,3 @@
-import datetime
-
 from google.protobuf import duration_pb2 as _duration_pb2
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from raftsched.v1 import execution_pb2 as _execution_pb2
@@ -8,8 +6,7 @@ from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Iterable as _Iterable, Mapping as _Mapping
-from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -133,7 +130,7 @@ class Alert(_message.Message):
     workflow_name: str
     step_name: str
     end: AlertEnd
-    def __init__(self, id: _Optional[int] = ..., kind: _Optional[_Union[AlertKind, str]] = ..., message: _Optional[str] = ..., next_step: _Optional[str] = ..., raise_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., resolve_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., namespace: _Optional[str] = ..., rule: _Optional[str] = ..., job_id: _Optional[int] = ..., job_name: _Optional[str] = ..., execution_id: _Optional[int] = ..., queue: _Optional[str] = ..., handler: _Optional[str] = ..., node: _Optional[int] = ..., since_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., skip_reason: _Optional[_Union[_execution_pb2.SkipReason, str]] = ..., failures: _Optional[int] = ..., error: _Optional[str] = ..., workflow_id: _Optional[int] = ..., workflow_name: _Optional[str] = ..., step_name: _Optional[str] = ..., end: _Optional[_Union[AlertEnd, str]] = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., kind: _Optional[_Union[AlertKind, str]] = ..., message: _Optional[str] = ..., next_step: _Optional[str] = ..., raise_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., resolve_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., namespace: _Optional[str] = ..., rule: _Optional[str] = ..., job_id: _Optional[int] = ..., job_name: _Optional[str] = ..., execution_id: _Optional[int] = ..., queue: _Optional[str] = ..., handler: _Optional[str] = ..., node: _Optional[int] = ..., since_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., skip_reason: _Optional[_Union[_execution_pb2.SkipReason, str]] = ..., failures: _Optional[int] = ..., error: _Optional[str] = ..., workflow_id: _Optional[int] = ..., workflow_name: _Optional[str] = ..., step_name: _Optional[str] = ..., end: _Optional[_Union[AlertEnd, str]] = ...) -> None: ...
 
 class AlertRule(_message.Message):
     __slots__ = ("namespace", "name", "kind", "job_id", "job_name", "labels", "queue", "handler", "threshold", "failures", "skip_reasons", "channels")
@@ -168,7 +165,7 @@ class AlertRule(_message.Message):
     failures: int
     skip_reasons: _containers.RepeatedScalarFieldContainer[_execution_pb2.SkipReason]
     channels: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, namespace: _Optional[str] = ..., name: _Optional[str] = ..., kind: _Optional[_Union[AlertKind, str]] = ..., job_id: _Optional[int] = ..., job_name: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., queue: _Optional[str] = ..., handler: _Optional[str] = ..., threshold: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., failures: _Optional[int] = ..., skip_reasons: _Optional[_Iterable[_Union[_execution_pb2.SkipReason, str]]] = ..., channels: _Optional[_Iterable[str]] = ...) -> None: ...
+    def __init__(self, namespace: _Optional[str] = ..., name: _Optional[str] = ..., kind: _Optional[_Union[AlertKind, str]] = ..., job_id: _Optional[int] = ..., job_name: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., queue: _Optional[str] = ..., handler: _Optional[str] = ..., threshold: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., failures: _Optional[int] = ..., skip_reasons: _Optional[_Iterable[_Union[_execution_pb2.SkipReason, str]]] = ..., channels: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AlertChannel(_message.Message):
     __slots__ = ("name", "url", "secret", "email", "cluster_alarms", "health")
@@ -184,7 +181,7 @@ class AlertChannel(_message.Message):
     email: str
     cluster_alarms: bool
     health: ChannelHealth
-    def __init__(self, name: _Optional[str] = ..., url: _Optional[str] = ..., secret: _Optional[str] = ..., email: _Optional[str] = ..., cluster_alarms: _Optional[bool] = ..., health: _Optional[_Union[ChannelHealth, _Mapping]] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., url: _Optional[str] = ..., secret: _Optional[str] = ..., email: _Optional[str] = ..., cluster_alarms: bool = ..., health: _Optional[_Union[ChannelHealth, _Mapping]] = ...) -> None: ...
 
 class ChannelHealth(_message.Message):
     __slots__ = ("state", "attempt_time", "error", "failures", "since_time", "retry_time", "refused_number")
@@ -202,7 +199,7 @@ class ChannelHealth(_message.Message):
     since_time: _timestamp_pb2.Timestamp
     retry_time: _timestamp_pb2.Timestamp
     refused_number: int
-    def __init__(self, state: _Optional[_Union[ChannelState, str]] = ..., attempt_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., error: _Optional[str] = ..., failures: _Optional[int] = ..., since_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., retry_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., refused_number: _Optional[int] = ...) -> None: ...
+    def __init__(self, state: _Optional[_Union[ChannelState, str]] = ..., attempt_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., error: _Optional[str] = ..., failures: _Optional[int] = ..., since_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., retry_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., refused_number: _Optional[int] = ...) -> None: ...
 
 class AlertDelivery(_message.Message):
     __slots__ = ("channel", "number", "message_id", "type", "alert", "state", "create_time", "attempt_count", "attempts", "retry_time")
@@ -226,7 +223,7 @@ class AlertDelivery(_message.Message):
     attempt_count: int
     attempts: _containers.RepeatedCompositeFieldContainer[DeliveryAttempt]
     retry_time: _timestamp_pb2.Timestamp
-    def __init__(self, channel: _Optional[str] = ..., number: _Optional[int] = ..., message_id: _Optional[str] = ..., type: _Optional[str] = ..., alert: _Optional[_Union[Alert, _Mapping]] = ..., state: _Optional[_Union[DeliveryState, str]] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., attempt_count: _Optional[int] = ..., attempts: _Optional[_Iterable[_Union[DeliveryAttempt, _Mapping]]] = ..., retry_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+    def __init__(self, channel: _Optional[str] = ..., number: _Optional[int] = ..., message_id: _Optional[str] = ..., type: _Optional[str] = ..., alert: _Optional[_Union[Alert, _Mapping]] = ..., state: _Optional[_Union[DeliveryState, str]] = ..., create_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., attempt_count: _Optional[int] = ..., attempts: _Optional[_Iterable[_Union[DeliveryAttempt, _Mapping]]] = ..., retry_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class DeliveryAttempt(_message.Message):
     __slots__ = ("time", "node", "error")
@@ -236,7 +233,7 @@ class DeliveryAttempt(_message.Message):
     time: _timestamp_pb2.Timestamp
     node: int
     error: str
-    def __init__(self, time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., node: _Optional[int] = ..., error: _Optional[str] = ...) -> None: ...
+    def __init__(self, time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., node: _Optional[int] = ..., error: _Optional[str] = ...) -> None: ...
 
 class ListAlertsRequest(_message.Message):
     __slots__ = ("resolved", "namespace", "job_id", "job_name", "page_size", "page_token", "read")
@@ -254,7 +251,7 @@ class ListAlertsRequest(_message.Message):
     page_size: int
     page_token: str
     read: _job_pb2.ReadOptions
-    def __init__(self, resolved: _Optional[bool] = ..., namespace: _Optional[str] = ..., job_id: _Optional[int] = ..., job_name: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
+    def __init__(self, resolved: bool = ..., namespace: _Optional[str] = ..., job_id: _Optional[int] = ..., job_name: _Optional[str] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
 
 class ListAlertsResponse(_message.Message):
     __slots__ = ("alerts", "next_page_token", "index")

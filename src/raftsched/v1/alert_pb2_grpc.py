@@ -5,7 +5,7 @@ import warnings
 
 from raftsched.v1 import alert_pb2 as raftsched_dot_v1_dot_alert__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.66.2'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in raftsched/v1/alert_pb2_grpc.py depends on'
+        + f' but the generated code in raftsched/v1/alert_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class AlertServiceStub:
+class AlertServiceStub(object):
     """An alert is raised once when a job breaches a rule or the cluster has an alarm, and resolved once when that is over.
     Both events appear in the change feed, and the leader delivers them to channels: webhooks and e-mail addresses.
     """
@@ -83,7 +83,7 @@ class AlertServiceStub:
                 _registered_method=True)
 
 
-class AlertServiceServicer:
+class AlertServiceServicer(object):
     """An alert is raised once when a job breaches a rule or the cluster has an alarm, and resolved once when that is over.
     Both events appear in the change feed, and the leader delivers them to channels: webhooks and e-mail addresses.
     """
@@ -209,7 +209,7 @@ def add_AlertServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class AlertService:
+class AlertService(object):
     """An alert is raised once when a job breaches a rule or the cluster has an alarm, and resolved once when that is over.
     Both events appear in the change feed, and the leader delivers them to channels: webhooks and e-mail addresses.
     """

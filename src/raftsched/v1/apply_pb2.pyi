@@ -6,8 +6,7 @@ from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Iterable as _Iterable, Mapping as _Mapping
-from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -59,7 +58,7 @@ class Ensured(_message.Message):
     id: int
     differences: _containers.RepeatedCompositeFieldContainer[FieldDifference]
     paused: bool
-    def __init__(self, kind: _Optional[_Union[ResourceKind, str]] = ..., name: _Optional[str] = ..., outcome: _Optional[_Union[EnsureOutcome, str]] = ..., id: _Optional[int] = ..., differences: _Optional[_Iterable[_Union[FieldDifference, _Mapping]]] = ..., paused: _Optional[bool] = ...) -> None: ...
+    def __init__(self, kind: _Optional[_Union[ResourceKind, str]] = ..., name: _Optional[str] = ..., outcome: _Optional[_Union[EnsureOutcome, str]] = ..., id: _Optional[int] = ..., differences: _Optional[_Iterable[_Union[FieldDifference, _Mapping]]] = ..., paused: bool = ...) -> None: ...
 
 class FieldDifference(_message.Message):
     __slots__ = ("field", "before", "after")
@@ -79,7 +78,7 @@ class EnsureJobRequest(_message.Message):
     job: _job_pb2.Job
     dry_run: bool
     request_id: str
-    def __init__(self, job: _Optional[_Union[_job_pb2.Job, _Mapping]] = ..., dry_run: _Optional[bool] = ..., request_id: _Optional[str] = ...) -> None: ...
+    def __init__(self, job: _Optional[_Union[_job_pb2.Job, _Mapping]] = ..., dry_run: bool = ..., request_id: _Optional[str] = ...) -> None: ...
 
 class EnsureJobResponse(_message.Message):
     __slots__ = ("result", "job", "index")
@@ -111,7 +110,7 @@ class EnsureWorkflowRequest(_message.Message):
     workflow: WorkflowDefinition
     dry_run: bool
     request_id: str
-    def __init__(self, workflow: _Optional[_Union[WorkflowDefinition, _Mapping]] = ..., dry_run: _Optional[bool] = ..., request_id: _Optional[str] = ...) -> None: ...
+    def __init__(self, workflow: _Optional[_Union[WorkflowDefinition, _Mapping]] = ..., dry_run: bool = ..., request_id: _Optional[str] = ...) -> None: ...
 
 class EnsureWorkflowResponse(_message.Message):
     __slots__ = ("result", "index")
@@ -129,7 +128,7 @@ class EnsureCalendarRequest(_message.Message):
     calendar: _calendar_pb2.Calendar
     dry_run: bool
     request_id: str
-    def __init__(self, calendar: _Optional[_Union[_calendar_pb2.Calendar, _Mapping]] = ..., dry_run: _Optional[bool] = ..., request_id: _Optional[str] = ...) -> None: ...
+    def __init__(self, calendar: _Optional[_Union[_calendar_pb2.Calendar, _Mapping]] = ..., dry_run: bool = ..., request_id: _Optional[str] = ...) -> None: ...
 
 class EnsureCalendarResponse(_message.Message):
     __slots__ = ("result", "index")
@@ -147,7 +146,7 @@ class EnsureLimitRequest(_message.Message):
     limit: _limit_pb2.Limit
     dry_run: bool
     request_id: str
-    def __init__(self, limit: _Optional[_Union[_limit_pb2.Limit, _Mapping]] = ..., dry_run: _Optional[bool] = ..., request_id: _Optional[str] = ...) -> None: ...
+    def __init__(self, limit: _Optional[_Union[_limit_pb2.Limit, _Mapping]] = ..., dry_run: bool = ..., request_id: _Optional[str] = ...) -> None: ...
 
 class EnsureLimitResponse(_message.Message):
     __slots__ = ("result", "index")
@@ -179,7 +178,7 @@ class ApplyRequest(_message.Message):
     prune: bool
     take_over: bool
     request_id: str
-    def __init__(self, namespace: _Optional[str] = ..., application: _Optional[str] = ..., jobs: _Optional[_Iterable[_Union[_job_pb2.Job, _Mapping]]] = ..., workflows: _Optional[_Iterable[_Union[WorkflowDefinition, _Mapping]]] = ..., calendars: _Optional[_Iterable[_Union[_calendar_pb2.Calendar, _Mapping]]] = ..., limits: _Optional[_Iterable[_Union[_limit_pb2.Limit, _Mapping]]] = ..., dry_run: _Optional[bool] = ..., prune: _Optional[bool] = ..., take_over: _Optional[bool] = ..., request_id: _Optional[str] = ...) -> None: ...
+    def __init__(self, namespace: _Optional[str] = ..., application: _Optional[str] = ..., jobs: _Optional[_Iterable[_Union[_job_pb2.Job, _Mapping]]] = ..., workflows: _Optional[_Iterable[_Union[WorkflowDefinition, _Mapping]]] = ..., calendars: _Optional[_Iterable[_Union[_calendar_pb2.Calendar, _Mapping]]] = ..., limits: _Optional[_Iterable[_Union[_limit_pb2.Limit, _Mapping]]] = ..., dry_run: bool = ..., prune: bool = ..., take_over: bool = ..., request_id: _Optional[str] = ...) -> None: ...
 
 class ApplyResponse(_message.Message):
     __slots__ = ("results", "index")

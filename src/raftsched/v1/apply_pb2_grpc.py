@@ -5,7 +5,7 @@ import warnings
 
 from raftsched.v1 import apply_pb2 as raftsched_dot_v1_dot_apply__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.66.2'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in raftsched/v1/apply_pb2_grpc.py depends on'
+        + f' but the generated code in raftsched/v1/apply_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class ApplyServiceStub:
+class ApplyServiceStub(object):
     """Creates or updates jobs, workflows, calendars and limits by name. Since 0.2.0.
 
     A request describes the whole resource: settings that it leaves out return to their defaults. A resource that matches
@@ -65,7 +65,7 @@ class ApplyServiceStub:
                 _registered_method=True)
 
 
-class ApplyServiceServicer:
+class ApplyServiceServicer(object):
     """Creates or updates jobs, workflows, calendars and limits by name. Since 0.2.0.
 
     A request describes the whole resource: settings that it leaves out return to their defaults. A resource that matches
@@ -146,7 +146,7 @@ def add_ApplyServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class ApplyService:
+class ApplyService(object):
     """Creates or updates jobs, workflows, calendars and limits by name. Since 0.2.0.
 
     A request describes the whole resource: settings that it leaves out return to their defaults. A resource that matches

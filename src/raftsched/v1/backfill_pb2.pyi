@@ -1,5 +1,3 @@
-import datetime
-
 from google.protobuf import duration_pb2 as _duration_pb2
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from raftsched.v1 import job_pb2 as _job_pb2
@@ -7,8 +5,7 @@ from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Iterable as _Iterable, Mapping as _Mapping
-from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -47,7 +44,7 @@ class Backfill(_message.Message):
     fired: int
     passed_over: int
     create_time: _timestamp_pb2.Timestamp
-    def __init__(self, id: _Optional[int] = ..., job_id: _Optional[int] = ..., start: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., end: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., interval: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., priority: _Optional[int] = ..., state: _Optional[_Union[BackfillState, str]] = ..., total: _Optional[int] = ..., fired: _Optional[int] = ..., passed_over: _Optional[int] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., job_id: _Optional[int] = ..., start: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., interval: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., priority: _Optional[int] = ..., state: _Optional[_Union[BackfillState, str]] = ..., total: _Optional[int] = ..., fired: _Optional[int] = ..., passed_over: _Optional[int] = ..., create_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class PreviewBackfillRequest(_message.Message):
     __slots__ = ("job_id", "start", "end", "read", "job_name")
@@ -61,7 +58,7 @@ class PreviewBackfillRequest(_message.Message):
     end: _timestamp_pb2.Timestamp
     read: _job_pb2.ReadOptions
     job_name: _job_pb2.JobName
-    def __init__(self, job_id: _Optional[int] = ..., start: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., end: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ..., job_name: _Optional[_Union[_job_pb2.JobName, _Mapping]] = ...) -> None: ...
+    def __init__(self, job_id: _Optional[int] = ..., start: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ..., job_name: _Optional[_Union[_job_pb2.JobName, _Mapping]] = ...) -> None: ...
 
 class PreviewBackfillResponse(_message.Message):
     __slots__ = ("total", "passed_over", "index")

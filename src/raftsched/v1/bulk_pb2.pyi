@@ -1,5 +1,3 @@
-import datetime
-
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from raftsched.v1 import audit_pb2 as _audit_pb2
 from raftsched.v1 import execution_pb2 as _execution_pb2
@@ -8,8 +6,7 @@ from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Iterable as _Iterable, Mapping as _Mapping
-from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -79,7 +76,7 @@ class BulkAction(_message.Message):
     caller: _audit_pb2.Caller
     create_time: _timestamp_pb2.Timestamp
     end_time: _timestamp_pb2.Timestamp
-    def __init__(self, id: _Optional[int] = ..., kind: _Optional[_Union[BulkKind, str]] = ..., jobs: _Optional[_Union[_job_pb2.JobFilter, _Mapping]] = ..., executions: _Optional[_Union[_execution_pb2.ExecutionFilter, _Mapping]] = ..., all: _Optional[bool] = ..., note: _Optional[str] = ..., newest_id: _Optional[int] = ..., expected: _Optional[int] = ..., due_jobs: _Optional[_Union[DueJobs, _Mapping]] = ..., state: _Optional[_Union[BulkState, str]] = ..., changed: _Optional[int] = ..., refused: _Optional[int] = ..., refusals: _Optional[_Iterable[_Union[BulkRefusal, _Mapping]]] = ..., progress: _Optional[float] = ..., caller: _Optional[_Union[_audit_pb2.Caller, _Mapping]] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., kind: _Optional[_Union[BulkKind, str]] = ..., jobs: _Optional[_Union[_job_pb2.JobFilter, _Mapping]] = ..., executions: _Optional[_Union[_execution_pb2.ExecutionFilter, _Mapping]] = ..., all: bool = ..., note: _Optional[str] = ..., newest_id: _Optional[int] = ..., expected: _Optional[int] = ..., due_jobs: _Optional[_Union[DueJobs, _Mapping]] = ..., state: _Optional[_Union[BulkState, str]] = ..., changed: _Optional[int] = ..., refused: _Optional[int] = ..., refusals: _Optional[_Iterable[_Union[BulkRefusal, _Mapping]]] = ..., progress: _Optional[float] = ..., caller: _Optional[_Union[_audit_pb2.Caller, _Mapping]] = ..., create_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class DueJobs(_message.Message):
     __slots__ = ("first_job_id", "last_job_id", "due_time")
@@ -89,7 +86,7 @@ class DueJobs(_message.Message):
     first_job_id: int
     last_job_id: int
     due_time: _timestamp_pb2.Timestamp
-    def __init__(self, first_job_id: _Optional[int] = ..., last_job_id: _Optional[int] = ..., due_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+    def __init__(self, first_job_id: _Optional[int] = ..., last_job_id: _Optional[int] = ..., due_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class BulkRefusal(_message.Message):
     __slots__ = ("id", "reason", "message")

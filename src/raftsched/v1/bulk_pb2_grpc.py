@@ -5,7 +5,7 @@ import warnings
 
 from raftsched.v1 import bulk_pb2 as raftsched_dot_v1_dot_bulk__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.66.2'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in raftsched/v1/bulk_pb2_grpc.py depends on'
+        + f' but the generated code in raftsched/v1/bulk_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class BulkServiceStub:
+class BulkServiceStub(object):
     """A bulk action does one thing to every job or execution that matches a filter. The cluster works through them in small
     steps beside its other work, also across leader changes. Needs level 2.
     """
@@ -63,7 +63,7 @@ class BulkServiceStub:
                 _registered_method=True)
 
 
-class BulkServiceServicer:
+class BulkServiceServicer(object):
     """A bulk action does one thing to every job or execution that matches a filter. The cluster works through them in small
     steps beside its other work, also across leader changes. Needs level 2.
     """
@@ -139,7 +139,7 @@ def add_BulkServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class BulkService:
+class BulkService(object):
     """A bulk action does one thing to every job or execution that matches a filter. The cluster works through them in small
     steps beside its other work, also across leader changes. Needs level 2.
     """

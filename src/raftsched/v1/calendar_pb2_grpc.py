@@ -5,7 +5,7 @@ import warnings
 
 from raftsched.v1 import calendar_pb2 as raftsched_dot_v1_dot_calendar__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.66.2'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in raftsched/v1/calendar_pb2_grpc.py depends on'
+        + f' but the generated code in raftsched/v1/calendar_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class CalendarServiceStub:
+class CalendarServiceStub(object):
     """A calendar is a named set of days and time windows. Schedules leave out or move the ticks within it.
     """
 
@@ -57,7 +57,7 @@ class CalendarServiceStub:
                 _registered_method=True)
 
 
-class CalendarServiceServicer:
+class CalendarServiceServicer(object):
     """A calendar is a named set of days and time windows. Schedules leave out or move the ticks within it.
     """
 
@@ -120,7 +120,7 @@ def add_CalendarServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class CalendarService:
+class CalendarService(object):
     """A calendar is a named set of days and time windows. Schedules leave out or move the ticks within it.
     """
 

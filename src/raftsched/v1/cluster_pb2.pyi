@@ -1,5 +1,3 @@
-import datetime
-
 from google.protobuf import duration_pb2 as _duration_pb2
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from raftsched.v1 import job_pb2 as _job_pb2
@@ -7,8 +5,7 @@ from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Iterable as _Iterable, Mapping as _Mapping
-from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -176,7 +173,7 @@ class GetStatusResponse(_message.Message):
     clock_set_back_time: _timestamp_pb2.Timestamp
     clock_set_back_by: _duration_pb2.Duration
     waits_for: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, node: _Optional[int] = ..., leader: _Optional[int] = ..., has_quorum: _Optional[bool] = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., first_log_index: _Optional[int] = ..., state_digest: _Optional[str] = ..., replicated_clock: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., version: _Optional[str] = ..., nodes: _Optional[_Iterable[_Union[Node, _Mapping]]] = ..., shard_owners: _Optional[_Iterable[int]] = ..., queues: _Optional[_Iterable[_Union[Queue, _Mapping]]] = ..., workers: _Optional[_Iterable[_Union[Worker, _Mapping]]] = ..., jobs: _Optional[int] = ..., executions: _Optional[int] = ..., dead_letters: _Optional[int] = ..., oldest_due_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., health: _Optional[_Union[NodeHealth, str]] = ..., cluster_id: _Optional[str] = ..., time_zone_database: _Optional[str] = ..., alarms: _Optional[_Iterable[_Union[Alarm, _Mapping]]] = ..., kept: _Optional[_Union[Kept, _Mapping]] = ..., level: _Optional[int] = ..., highest_level: _Optional[int] = ..., level_held_back_by: _Optional[_Iterable[str]] = ..., warnings: _Optional[_Iterable[str]] = ..., clock_ahead: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., clock_set_back_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., clock_set_back_by: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., waits_for: _Optional[_Iterable[int]] = ...) -> None: ...
+    def __init__(self, node: _Optional[int] = ..., leader: _Optional[int] = ..., has_quorum: bool = ..., term: _Optional[int] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., first_log_index: _Optional[int] = ..., state_digest: _Optional[str] = ..., replicated_clock: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., version: _Optional[str] = ..., nodes: _Optional[_Iterable[_Union[Node, _Mapping]]] = ..., shard_owners: _Optional[_Iterable[int]] = ..., queues: _Optional[_Iterable[_Union[Queue, _Mapping]]] = ..., workers: _Optional[_Iterable[_Union[Worker, _Mapping]]] = ..., jobs: _Optional[int] = ..., executions: _Optional[int] = ..., dead_letters: _Optional[int] = ..., oldest_due_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., health: _Optional[_Union[NodeHealth, str]] = ..., cluster_id: _Optional[str] = ..., time_zone_database: _Optional[str] = ..., alarms: _Optional[_Iterable[_Union[Alarm, _Mapping]]] = ..., kept: _Optional[_Union[Kept, _Mapping]] = ..., level: _Optional[int] = ..., highest_level: _Optional[int] = ..., level_held_back_by: _Optional[_Iterable[str]] = ..., warnings: _Optional[_Iterable[str]] = ..., clock_ahead: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., clock_set_back_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., clock_set_back_by: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., waits_for: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class GetHealthRequest(_message.Message):
     __slots__ = ("read",)
@@ -232,7 +229,7 @@ class HealthProblem(_message.Message):
     step: str
     channel: str
     error: str
-    def __init__(self, kind: _Optional[_Union[HealthProblemKind, str]] = ..., severe: _Optional[bool] = ..., summary: _Optional[str] = ..., next_step: _Optional[str] = ..., command: _Optional[str] = ..., since_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., may_be_older: _Optional[bool] = ..., node: _Optional[int] = ..., queue: _Optional[str] = ..., handler: _Optional[str] = ..., job_id: _Optional[int] = ..., execution_id: _Optional[int] = ..., workflow_id: _Optional[int] = ..., workflow_name: _Optional[str] = ..., step: _Optional[str] = ..., channel: _Optional[str] = ..., error: _Optional[str] = ...) -> None: ...
+    def __init__(self, kind: _Optional[_Union[HealthProblemKind, str]] = ..., severe: bool = ..., summary: _Optional[str] = ..., next_step: _Optional[str] = ..., command: _Optional[str] = ..., since_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., may_be_older: bool = ..., node: _Optional[int] = ..., queue: _Optional[str] = ..., handler: _Optional[str] = ..., job_id: _Optional[int] = ..., execution_id: _Optional[int] = ..., workflow_id: _Optional[int] = ..., workflow_name: _Optional[str] = ..., step: _Optional[str] = ..., channel: _Optional[str] = ..., error: _Optional[str] = ...) -> None: ...
 
 class Alarm(_message.Message):
     __slots__ = ("kind", "message")
@@ -272,7 +269,7 @@ class Node(_message.Message):
     role: NodeRole
     version: str
     http_url: str
-    def __init__(self, id: _Optional[int] = ..., address: _Optional[str] = ..., connected: _Optional[bool] = ..., match_index: _Optional[int] = ..., role: _Optional[_Union[NodeRole, str]] = ..., version: _Optional[str] = ..., http_url: _Optional[str] = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., address: _Optional[str] = ..., connected: bool = ..., match_index: _Optional[int] = ..., role: _Optional[_Union[NodeRole, str]] = ..., version: _Optional[str] = ..., http_url: _Optional[str] = ...) -> None: ...
 
 class Queue(_message.Message):
     __slots__ = ("name", "ready", "workers")
@@ -300,7 +297,7 @@ class Worker(_message.Message):
     expire_time: _timestamp_pb2.Timestamp
     handlers: _containers.RepeatedScalarFieldContainer[str]
     draining: bool
-    def __init__(self, session: _Optional[int] = ..., name: _Optional[str] = ..., queues: _Optional[_Iterable[str]] = ..., leased: _Optional[int] = ..., expire_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., handlers: _Optional[_Iterable[str]] = ..., draining: _Optional[bool] = ...) -> None: ...
+    def __init__(self, session: _Optional[int] = ..., name: _Optional[str] = ..., queues: _Optional[_Iterable[str]] = ..., leased: _Optional[int] = ..., expire_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., handlers: _Optional[_Iterable[str]] = ..., draining: bool = ...) -> None: ...
 
 class StartVerificationRequest(_message.Message):
     __slots__ = ()
@@ -344,7 +341,7 @@ class BackupRequest(_message.Message):
     __slots__ = ("without_quorum",)
     WITHOUT_QUORUM_FIELD_NUMBER: _ClassVar[int]
     without_quorum: bool
-    def __init__(self, without_quorum: _Optional[bool] = ...) -> None: ...
+    def __init__(self, without_quorum: bool = ...) -> None: ...
 
 class BackupResponse(_message.Message):
     __slots__ = ("data",)

@@ -5,7 +5,7 @@ import warnings
 
 from raftsched.v1 import dedup_pb2 as raftsched_dot_v1_dot_dedup__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.66.2'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in raftsched/v1/dedup_pb2_grpc.py depends on'
+        + f' but the generated code in raftsched/v1/dedup_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class DedupServiceStub:
+class DedupServiceStub(object):
     """Dedup: lets a handler that may run twice do something once. Keys are durable on a quorum before Claim answers.
     """
 
@@ -52,7 +52,7 @@ class DedupServiceStub:
                 _registered_method=True)
 
 
-class DedupServiceServicer:
+class DedupServiceServicer(object):
     """Dedup: lets a handler that may run twice do something once. Keys are durable on a quorum before Claim answers.
     """
 
@@ -105,7 +105,7 @@ def add_DedupServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class DedupService:
+class DedupService(object):
     """Dedup: lets a handler that may run twice do something once. Keys are durable on a quorum before Claim answers.
     """
 

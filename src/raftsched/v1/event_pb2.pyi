@@ -1,5 +1,3 @@
-import datetime
-
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from raftsched.v1 import alert_pb2 as _alert_pb2
 from raftsched.v1 import execution_pb2 as _execution_pb2
@@ -7,8 +5,7 @@ from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Iterable as _Iterable, Mapping as _Mapping
-from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -83,7 +80,7 @@ class Event(_message.Message):
     ids: _containers.RepeatedCompositeFieldContainer[IdRange]
     skip_reason: _execution_pb2.SkipReason
     alert: _alert_pb2.Alert
-    def __init__(self, index: _Optional[int] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., type: _Optional[_Union[EventType, str]] = ..., namespace: _Optional[str] = ..., queue: _Optional[str] = ..., handler: _Optional[str] = ..., count: _Optional[int] = ..., ids: _Optional[_Iterable[_Union[IdRange, _Mapping]]] = ..., skip_reason: _Optional[_Union[_execution_pb2.SkipReason, str]] = ..., alert: _Optional[_Union[_alert_pb2.Alert, _Mapping]] = ...) -> None: ...
+    def __init__(self, index: _Optional[int] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., type: _Optional[_Union[EventType, str]] = ..., namespace: _Optional[str] = ..., queue: _Optional[str] = ..., handler: _Optional[str] = ..., count: _Optional[int] = ..., ids: _Optional[_Iterable[_Union[IdRange, _Mapping]]] = ..., skip_reason: _Optional[_Union[_execution_pb2.SkipReason, str]] = ..., alert: _Optional[_Union[_alert_pb2.Alert, _Mapping]] = ...) -> None: ...
 
 class IdRange(_message.Message):
     __slots__ = ("job_id", "execution_id", "count")
@@ -121,7 +118,7 @@ class WatchEventsRequest(_message.Message):
     after_index: int
     from_oldest: bool
     counts_only: bool
-    def __init__(self, filter: _Optional[_Union[EventFilter, _Mapping]] = ..., after_index: _Optional[int] = ..., from_oldest: _Optional[bool] = ..., counts_only: _Optional[bool] = ...) -> None: ...
+    def __init__(self, filter: _Optional[_Union[EventFilter, _Mapping]] = ..., after_index: _Optional[int] = ..., from_oldest: bool = ..., counts_only: bool = ...) -> None: ...
 
 class WatchEventsResponse(_message.Message):
     __slots__ = ("events", "index")

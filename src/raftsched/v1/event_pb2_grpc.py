@@ -5,7 +5,7 @@ import warnings
 
 from raftsched.v1 import event_pb2 as raftsched_dot_v1_dot_event__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.66.2'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in raftsched/v1/event_pb2_grpc.py depends on'
+        + f' but the generated code in raftsched/v1/event_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class EventServiceStub:
+class EventServiceStub(object):
     """The change feed lists the changes of jobs, executions and alerts in the order of the Raft log. It is part of the
     replicated state, so every node has the same events at the same indexes. It keeps the newest 32 MiB.
     """
@@ -43,7 +43,7 @@ class EventServiceStub:
                 _registered_method=True)
 
 
-class EventServiceServicer:
+class EventServiceServicer(object):
     """The change feed lists the changes of jobs, executions and alerts in the order of the Raft log. It is part of the
     replicated state, so every node has the same events at the same indexes. It keeps the newest 32 MiB.
     """
@@ -75,7 +75,7 @@ def add_EventServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class EventService:
+class EventService(object):
     """The change feed lists the changes of jobs, executions and alerts in the order of the Raft log. It is part of the
     replicated state, so every node has the same events at the same indexes. It keeps the newest 32 MiB.
     """

@@ -1,13 +1,10 @@
-import datetime
-
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from raftsched.v1 import job_pb2 as _job_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Iterable as _Iterable, Mapping as _Mapping
-from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -114,7 +111,7 @@ class ExplainRequest(_message.Message):
     day: str
     time_zone: str
     read: _job_pb2.ReadOptions
-    def __init__(self, job_id: _Optional[int] = ..., job_name: _Optional[_Union[_job_pb2.JobName, _Mapping]] = ..., execution_id: _Optional[int] = ..., queue: _Optional[str] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., day: _Optional[str] = ..., time_zone: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
+    def __init__(self, job_id: _Optional[int] = ..., job_name: _Optional[_Union[_job_pb2.JobName, _Mapping]] = ..., execution_id: _Optional[int] = ..., queue: _Optional[str] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., day: _Optional[str] = ..., time_zone: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
 
 class ExplainResponse(_message.Message):
     __slots__ = ("explanation", "also", "index")
@@ -152,4 +149,4 @@ class Explanation(_message.Message):
     blocking_execution_ids: _containers.RepeatedScalarFieldContainer[int]
     error: str
     error_class: str
-    def __init__(self, reason: _Optional[_Union[ExplainReason, str]] = ..., summary: _Optional[str] = ..., remedy: _Optional[str] = ..., command: _Optional[str] = ..., job_id: _Optional[int] = ..., execution_id: _Optional[int] = ..., queue: _Optional[str] = ..., until: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., blocking_job_ids: _Optional[_Iterable[int]] = ..., blocking_execution_ids: _Optional[_Iterable[int]] = ..., error: _Optional[str] = ..., error_class: _Optional[str] = ...) -> None: ...
+    def __init__(self, reason: _Optional[_Union[ExplainReason, str]] = ..., summary: _Optional[str] = ..., remedy: _Optional[str] = ..., command: _Optional[str] = ..., job_id: _Optional[int] = ..., execution_id: _Optional[int] = ..., queue: _Optional[str] = ..., until: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., blocking_job_ids: _Optional[_Iterable[int]] = ..., blocking_execution_ids: _Optional[_Iterable[int]] = ..., error: _Optional[str] = ..., error_class: _Optional[str] = ...) -> None: ...

@@ -5,7 +5,7 @@ import warnings
 
 from raftsched.v1 import explain_pb2 as raftsched_dot_v1_dot_explain__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.66.2'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in raftsched/v1/explain_pb2_grpc.py depends on'
+        + f' but the generated code in raftsched/v1/explain_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class ExplainServiceStub:
+class ExplainServiceStub(object):
     """Missing associated documentation comment in .proto file."""
 
     def __init__(self, channel):
@@ -41,7 +41,7 @@ class ExplainServiceStub:
                 _registered_method=True)
 
 
-class ExplainServiceServicer:
+class ExplainServiceServicer(object):
     """Missing associated documentation comment in .proto file."""
 
     def Explain(self, request, context):
@@ -68,7 +68,7 @@ def add_ExplainServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class ExplainService:
+class ExplainService(object):
     """Missing associated documentation comment in .proto file."""
 
     @staticmethod

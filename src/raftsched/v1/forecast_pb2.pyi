@@ -1,5 +1,3 @@
-import datetime
-
 from google.protobuf import duration_pb2 as _duration_pb2
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from raftsched.v1 import job_pb2 as _job_pb2
@@ -7,8 +5,7 @@ from raftsched.v1 import queue_pb2 as _queue_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Iterable as _Iterable, Mapping as _Mapping
-from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -40,7 +37,7 @@ class GetLoadResponse(_message.Message):
     running: int
     rates: _queue_pb2.QueueRates
     index: int
-    def __init__(self, count_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., minutes: _Optional[_Iterable[_Union[LoadMinute, _Mapping]]] = ..., overdue: _Optional[int] = ..., oldest_overdue_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., estimated: _Optional[bool] = ..., ready: _Optional[int] = ..., running: _Optional[int] = ..., rates: _Optional[_Union[_queue_pb2.QueueRates, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
+    def __init__(self, count_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., minutes: _Optional[_Iterable[_Union[LoadMinute, _Mapping]]] = ..., overdue: _Optional[int] = ..., oldest_overdue_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., estimated: bool = ..., ready: _Optional[int] = ..., running: _Optional[int] = ..., rates: _Optional[_Union[_queue_pb2.QueueRates, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
 
 class LoadMinute(_message.Message):
     __slots__ = ("start_time", "due")
@@ -48,7 +45,7 @@ class LoadMinute(_message.Message):
     DUE_FIELD_NUMBER: _ClassVar[int]
     start_time: _timestamp_pb2.Timestamp
     due: int
-    def __init__(self, start_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., due: _Optional[int] = ...) -> None: ...
+    def __init__(self, start_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., due: _Optional[int] = ...) -> None: ...
 
 class ListClockChangesRequest(_message.Message):
     __slots__ = ("days", "page_size", "page_token", "read")
@@ -86,7 +83,7 @@ class ClockChange(_message.Message):
     note: str
     jobs: int
     affected: _containers.RepeatedCompositeFieldContainer[AffectedSchedule]
-    def __init__(self, time_zone: _Optional[str] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., shift: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., note: _Optional[str] = ..., jobs: _Optional[int] = ..., affected: _Optional[_Iterable[_Union[AffectedSchedule, _Mapping]]] = ...) -> None: ...
+    def __init__(self, time_zone: _Optional[str] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., shift: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., note: _Optional[str] = ..., jobs: _Optional[int] = ..., affected: _Optional[_Iterable[_Union[AffectedSchedule, _Mapping]]] = ...) -> None: ...
 
 class AffectedSchedule(_message.Message):
     __slots__ = ("expression", "description", "jobs", "mark")
@@ -114,7 +111,7 @@ class CompareSchedulesRequest(_message.Message):
     new_job: _job_pb2.Job
     after: _timestamp_pb2.Timestamp
     count: int
-    def __init__(self, job_id: _Optional[int] = ..., job_name: _Optional[_Union[_job_pb2.JobName, _Mapping]] = ..., old_job: _Optional[_Union[_job_pb2.Job, _Mapping]] = ..., new_job: _Optional[_Union[_job_pb2.Job, _Mapping]] = ..., after: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., count: _Optional[int] = ...) -> None: ...
+    def __init__(self, job_id: _Optional[int] = ..., job_name: _Optional[_Union[_job_pb2.JobName, _Mapping]] = ..., old_job: _Optional[_Union[_job_pb2.Job, _Mapping]] = ..., new_job: _Optional[_Union[_job_pb2.Job, _Mapping]] = ..., after: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., count: _Optional[int] = ...) -> None: ...
 
 class CompareSchedulesResponse(_message.Message):
     __slots__ = ("ticks", "old_preview", "new_preview", "index")
@@ -136,4 +133,4 @@ class ComparedTick(_message.Message):
     time: _timestamp_pb2.Timestamp
     in_old: bool
     in_new: bool
-    def __init__(self, time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., in_old: _Optional[bool] = ..., in_new: _Optional[bool] = ...) -> None: ...
+    def __init__(self, time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., in_old: bool = ..., in_new: bool = ...) -> None: ...

@@ -1,5 +1,3 @@
-import datetime
-
 from google.protobuf import any_pb2 as _any_pb2
 from google.protobuf import duration_pb2 as _duration_pb2
 from google.protobuf import field_mask_pb2 as _field_mask_pb2
@@ -8,8 +6,7 @@ from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Iterable as _Iterable, Mapping as _Mapping
-from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -280,7 +277,7 @@ class Job(_message.Message):
     jitter_mode: JitterMode
     start_delay: _duration_pb2.Duration
     end_delay: _duration_pb2.Duration
-    def __init__(self, id: _Optional[int] = ..., namespace: _Optional[str] = ..., name: _Optional[str] = ..., handler: _Optional[str] = ..., payload: _Optional[bytes] = ..., content_type: _Optional[str] = ..., queue: _Optional[str] = ..., priority: _Optional[int] = ..., tenant: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., run_at: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., cron: _Optional[_Union[Cron, _Mapping]] = ..., interval: _Optional[_Union[Interval, _Mapping]] = ..., dependencies: _Optional[_Union[Dependencies, _Mapping]] = ..., delay: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., jitter: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., retry: _Optional[_Union[RetryPolicy, _Mapping]] = ..., run_timeout: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., start_deadline: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., overlap: _Optional[_Union[OverlapPolicy, str]] = ..., catch_up: _Optional[_Union[CatchUpPolicy, str]] = ..., retention: _Optional[_Union[Retention, _Mapping]] = ..., max_runs: _Optional[int] = ..., overlap_limit: _Optional[int] = ..., catch_up_window: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., catch_up_limit: _Optional[int] = ..., catch_up_interval: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., concurrency_key: _Optional[str] = ..., concurrency_limit: _Optional[int] = ..., pause_after_failures: _Optional[int] = ..., state: _Optional[_Union[JobState, str]] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., next_run_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., last_execution_id: _Optional[int] = ..., cancel_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., etag: _Optional[str] = ..., pause_note: _Optional[str] = ..., pause_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., workflow_id: _Optional[int] = ..., workflow_name: _Optional[str] = ..., step: _Optional[str] = ..., wait_reason: _Optional[str] = ..., last_run: _Optional[_Union[Run, _Mapping]] = ..., recent_runs: _Optional[_Iterable[_Union[Run, _Mapping]]] = ..., jitter_mode: _Optional[_Union[JitterMode, str]] = ..., start_delay: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., end_delay: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., namespace: _Optional[str] = ..., name: _Optional[str] = ..., handler: _Optional[str] = ..., payload: _Optional[bytes] = ..., content_type: _Optional[str] = ..., queue: _Optional[str] = ..., priority: _Optional[int] = ..., tenant: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., run_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., cron: _Optional[_Union[Cron, _Mapping]] = ..., interval: _Optional[_Union[Interval, _Mapping]] = ..., dependencies: _Optional[_Union[Dependencies, _Mapping]] = ..., delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., jitter: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., retry: _Optional[_Union[RetryPolicy, _Mapping]] = ..., run_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., start_deadline: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., overlap: _Optional[_Union[OverlapPolicy, str]] = ..., catch_up: _Optional[_Union[CatchUpPolicy, str]] = ..., retention: _Optional[_Union[Retention, _Mapping]] = ..., max_runs: _Optional[int] = ..., overlap_limit: _Optional[int] = ..., catch_up_window: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., catch_up_limit: _Optional[int] = ..., catch_up_interval: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., concurrency_key: _Optional[str] = ..., concurrency_limit: _Optional[int] = ..., pause_after_failures: _Optional[int] = ..., state: _Optional[_Union[JobState, str]] = ..., create_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., next_run_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., last_execution_id: _Optional[int] = ..., cancel_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., etag: _Optional[str] = ..., pause_note: _Optional[str] = ..., pause_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., workflow_id: _Optional[int] = ..., workflow_name: _Optional[str] = ..., step: _Optional[str] = ..., wait_reason: _Optional[str] = ..., last_run: _Optional[_Union[Run, _Mapping]] = ..., recent_runs: _Optional[_Iterable[_Union[Run, _Mapping]]] = ..., jitter_mode: _Optional[_Union[JitterMode, str]] = ..., start_delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., end_delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class Cron(_message.Message):
     __slots__ = ("expression", "time_zone", "more_expressions", "exclude", "gap", "fold", "start", "end", "calendars")
@@ -302,7 +299,7 @@ class Cron(_message.Message):
     start: _timestamp_pb2.Timestamp
     end: _timestamp_pb2.Timestamp
     calendars: _containers.RepeatedCompositeFieldContainer[CalendarUse]
-    def __init__(self, expression: _Optional[str] = ..., time_zone: _Optional[str] = ..., more_expressions: _Optional[_Iterable[str]] = ..., exclude: _Optional[_Iterable[str]] = ..., gap: _Optional[_Union[GapPolicy, str]] = ..., fold: _Optional[_Union[FoldPolicy, str]] = ..., start: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., end: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., calendars: _Optional[_Iterable[_Union[CalendarUse, _Mapping]]] = ...) -> None: ...
+    def __init__(self, expression: _Optional[str] = ..., time_zone: _Optional[str] = ..., more_expressions: _Optional[_Iterable[str]] = ..., exclude: _Optional[_Iterable[str]] = ..., gap: _Optional[_Union[GapPolicy, str]] = ..., fold: _Optional[_Union[FoldPolicy, str]] = ..., start: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., calendars: _Optional[_Iterable[_Union[CalendarUse, _Mapping]]] = ...) -> None: ...
 
 class CalendarUse(_message.Message):
     __slots__ = ("calendar", "rule")
@@ -320,7 +317,7 @@ class Interval(_message.Message):
     every: _duration_pb2.Duration
     start: _timestamp_pb2.Timestamp
     end: _timestamp_pb2.Timestamp
-    def __init__(self, every: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., start: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., end: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+    def __init__(self, every: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., start: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class Dependencies(_message.Message):
     __slots__ = ("job_ids", "rule", "job_names")
@@ -350,7 +347,7 @@ class RetryPolicy(_message.Message):
     backoff: Backoff
     max_elapsed: _duration_pb2.Duration
     non_retryable_errors: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, max_attempts: _Optional[int] = ..., initial_backoff: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_backoff: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., multiplier: _Optional[float] = ..., jitter: _Optional[float] = ..., backoff: _Optional[_Union[Backoff, str]] = ..., max_elapsed: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., non_retryable_errors: _Optional[_Iterable[str]] = ...) -> None: ...
+    def __init__(self, max_attempts: _Optional[int] = ..., initial_backoff: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., max_backoff: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., multiplier: _Optional[float] = ..., jitter: _Optional[float] = ..., backoff: _Optional[_Union[Backoff, str]] = ..., max_elapsed: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., non_retryable_errors: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Retention(_message.Message):
     __slots__ = ("max_age", "max_executions")
@@ -358,7 +355,7 @@ class Retention(_message.Message):
     MAX_EXECUTIONS_FIELD_NUMBER: _ClassVar[int]
     max_age: _duration_pb2.Duration
     max_executions: int
-    def __init__(self, max_age: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_executions: _Optional[int] = ...) -> None: ...
+    def __init__(self, max_age: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., max_executions: _Optional[int] = ...) -> None: ...
 
 class Run(_message.Message):
     __slots__ = ("scheduled_for", "outcome", "execution_id", "attempt", "start_time", "end_time", "error", "skip_reason", "skip_count")
@@ -380,7 +377,7 @@ class Run(_message.Message):
     error: str
     skip_reason: str
     skip_count: int
-    def __init__(self, scheduled_for: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., outcome: _Optional[_Union[RunOutcome, str]] = ..., execution_id: _Optional[int] = ..., attempt: _Optional[int] = ..., start_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., error: _Optional[str] = ..., skip_reason: _Optional[str] = ..., skip_count: _Optional[int] = ...) -> None: ...
+    def __init__(self, scheduled_for: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., outcome: _Optional[_Union[RunOutcome, str]] = ..., execution_id: _Optional[int] = ..., attempt: _Optional[int] = ..., start_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., error: _Optional[str] = ..., skip_reason: _Optional[str] = ..., skip_count: _Optional[int] = ...) -> None: ...
 
 class CreateJobRequest(_message.Message):
     __slots__ = ("job", "request_id")
@@ -398,7 +395,7 @@ class CreateJobResponse(_message.Message):
     job: Job
     existed: bool
     index: int
-    def __init__(self, job: _Optional[_Union[Job, _Mapping]] = ..., existed: _Optional[bool] = ..., index: _Optional[int] = ...) -> None: ...
+    def __init__(self, job: _Optional[_Union[Job, _Mapping]] = ..., existed: bool = ..., index: _Optional[int] = ...) -> None: ...
 
 class BatchCreateJobsRequest(_message.Message):
     __slots__ = ("jobs", "request_id")
@@ -416,7 +413,7 @@ class BatchCreateJobsResponse(_message.Message):
     job_ids: _containers.RepeatedScalarFieldContainer[int]
     existed: bool
     index: int
-    def __init__(self, job_ids: _Optional[_Iterable[int]] = ..., existed: _Optional[bool] = ..., index: _Optional[int] = ...) -> None: ...
+    def __init__(self, job_ids: _Optional[_Iterable[int]] = ..., existed: bool = ..., index: _Optional[int] = ...) -> None: ...
 
 class BulkCreateJobsRequest(_message.Message):
     __slots__ = ("requests",)
@@ -454,7 +451,7 @@ class ReadOptions(_message.Message):
     MIN_INDEX_FIELD_NUMBER: _ClassVar[int]
     linearizable: bool
     min_index: int
-    def __init__(self, linearizable: _Optional[bool] = ..., min_index: _Optional[int] = ...) -> None: ...
+    def __init__(self, linearizable: bool = ..., min_index: _Optional[int] = ...) -> None: ...
 
 class GetJobRequest(_message.Message):
     __slots__ = ("id", "name", "read")
@@ -531,7 +528,7 @@ class JobFilter(_message.Message):
     last_outcomes: _containers.RepeatedScalarFieldContainer[RunOutcome]
     recurring: bool
     search_steps: bool
-    def __init__(self, namespace: _Optional[str] = ..., state: _Optional[_Union[JobState, str]] = ..., handler: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., queue: _Optional[str] = ..., name_contains: _Optional[str] = ..., last_outcomes: _Optional[_Iterable[_Union[RunOutcome, str]]] = ..., recurring: _Optional[bool] = ..., search_steps: _Optional[bool] = ...) -> None: ...
+    def __init__(self, namespace: _Optional[str] = ..., state: _Optional[_Union[JobState, str]] = ..., handler: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., queue: _Optional[str] = ..., name_contains: _Optional[str] = ..., last_outcomes: _Optional[_Iterable[_Union[RunOutcome, str]]] = ..., recurring: bool = ..., search_steps: bool = ...) -> None: ...
 
 class ListJobsResponse(_message.Message):
     __slots__ = ("jobs", "next_page_token", "index", "progress")
@@ -641,7 +638,7 @@ class TriggerJobRequest(_message.Message):
     name: JobName
     content_type: str
     derived_content_type: str
-    def __init__(self, id: _Optional[int] = ..., payload: _Optional[bytes] = ..., ignore_overlap: _Optional[bool] = ..., refuse_overlap: _Optional[bool] = ..., request_id: _Optional[str] = ..., name: _Optional[_Union[JobName, _Mapping]] = ..., content_type: _Optional[str] = ..., derived_content_type: _Optional[str] = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., payload: _Optional[bytes] = ..., ignore_overlap: bool = ..., refuse_overlap: bool = ..., request_id: _Optional[str] = ..., name: _Optional[_Union[JobName, _Mapping]] = ..., content_type: _Optional[str] = ..., derived_content_type: _Optional[str] = ...) -> None: ...
 
 class TriggerJobResponse(_message.Message):
     __slots__ = ("execution_id", "scheduled_for", "skipped", "index")
@@ -653,7 +650,7 @@ class TriggerJobResponse(_message.Message):
     scheduled_for: _timestamp_pb2.Timestamp
     skipped: bool
     index: int
-    def __init__(self, execution_id: _Optional[int] = ..., scheduled_for: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., skipped: _Optional[bool] = ..., index: _Optional[int] = ...) -> None: ...
+    def __init__(self, execution_id: _Optional[int] = ..., scheduled_for: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., skipped: bool = ..., index: _Optional[int] = ...) -> None: ...
 
 class RescheduleJobRequest(_message.Message):
     __slots__ = ("id", "run_at", "request_id", "name")
@@ -665,7 +662,7 @@ class RescheduleJobRequest(_message.Message):
     run_at: _timestamp_pb2.Timestamp
     request_id: str
     name: JobName
-    def __init__(self, id: _Optional[int] = ..., run_at: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., request_id: _Optional[str] = ..., name: _Optional[_Union[JobName, _Mapping]] = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., run_at: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., request_id: _Optional[str] = ..., name: _Optional[_Union[JobName, _Mapping]] = ...) -> None: ...
 
 class RescheduleJobResponse(_message.Message):
     __slots__ = ("job", "index")
@@ -693,7 +690,7 @@ class PreviewScheduleRequest(_message.Message):
     job: Job
     after: _timestamp_pb2.Timestamp
     count: int
-    def __init__(self, job: _Optional[_Union[Job, _Mapping]] = ..., after: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., count: _Optional[int] = ...) -> None: ...
+    def __init__(self, job: _Optional[_Union[Job, _Mapping]] = ..., after: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., count: _Optional[int] = ...) -> None: ...
 
 class PreviewScheduleResponse(_message.Message):
     __slots__ = ("ticks", "index", "description", "marks", "marks_incomplete")
@@ -707,7 +704,7 @@ class PreviewScheduleResponse(_message.Message):
     description: str
     marks: _containers.RepeatedCompositeFieldContainer[ScheduleMark]
     marks_incomplete: bool
-    def __init__(self, ticks: _Optional[_Iterable[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]]] = ..., index: _Optional[int] = ..., description: _Optional[str] = ..., marks: _Optional[_Iterable[_Union[ScheduleMark, _Mapping]]] = ..., marks_incomplete: _Optional[bool] = ...) -> None: ...
+    def __init__(self, ticks: _Optional[_Iterable[_Union[_timestamp_pb2.Timestamp, _Mapping]]] = ..., index: _Optional[int] = ..., description: _Optional[str] = ..., marks: _Optional[_Iterable[_Union[ScheduleMark, _Mapping]]] = ..., marks_incomplete: bool = ...) -> None: ...
 
 class ScheduleMark(_message.Message):
     __slots__ = ("kind", "time", "tick", "note", "cause", "count")
@@ -723,7 +720,7 @@ class ScheduleMark(_message.Message):
     note: str
     cause: str
     count: int
-    def __init__(self, kind: _Optional[_Union[ScheduleMarkKind, str]] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., tick: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., note: _Optional[str] = ..., cause: _Optional[str] = ..., count: _Optional[int] = ...) -> None: ...
+    def __init__(self, kind: _Optional[_Union[ScheduleMarkKind, str]] = ..., time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., tick: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., note: _Optional[str] = ..., cause: _Optional[str] = ..., count: _Optional[int] = ...) -> None: ...
 
 class DeleteJobResponse(_message.Message):
     __slots__ = ("index",)

@@ -5,7 +5,7 @@ import warnings
 
 from raftsched.v1 import job_pb2 as raftsched_dot_v1_dot_job__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.66.2'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in raftsched/v1/job_pb2_grpc.py depends on'
+        + f' but the generated code in raftsched/v1/job_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class JobServiceStub:
+class JobServiceStub(object):
     """A job says what to run and when. Every node accepts every call.
 
     Errors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For bad input,
@@ -106,7 +106,7 @@ class JobServiceStub:
                 _registered_method=True)
 
 
-class JobServiceServicer:
+class JobServiceServicer(object):
     """A job says what to run and when. Every node accepts every call.
 
     Errors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For bad input,
@@ -284,7 +284,7 @@ def add_JobServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class JobService:
+class JobService(object):
     """A job says what to run and when. Every node accepts every call.
 
     Errors carry google.rpc.ErrorInfo, with the domain "raftsched" and a stable reason. For bad input,

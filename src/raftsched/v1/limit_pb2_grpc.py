@@ -5,7 +5,7 @@ import warnings
 
 from raftsched.v1 import limit_pb2 as raftsched_dot_v1_dot_limit__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.66.2'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in raftsched/v1/limit_pb2_grpc.py depends on'
+        + f' but the generated code in raftsched/v1/limit_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class LimitServiceStub:
+class LimitServiceStub(object):
     """A limit bounds the rate and the concurrency of leases for a queue, tenant or handler. Limits are exact for the whole
     cluster, by the replicated clock, and count each attempt. An execution must be within every limit that applies to it.
     Executions that must wait hold up no others.
@@ -54,7 +54,7 @@ class LimitServiceStub:
                 _registered_method=True)
 
 
-class LimitServiceServicer:
+class LimitServiceServicer(object):
     """A limit bounds the rate and the concurrency of leases for a queue, tenant or handler. Limits are exact for the whole
     cluster, by the replicated clock, and count each attempt. An execution must be within every limit that applies to it.
     Executions that must wait hold up no others.
@@ -108,7 +108,7 @@ def add_LimitServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class LimitService:
+class LimitService(object):
     """A limit bounds the rate and the concurrency of leases for a queue, tenant or handler. Limits are exact for the whole
     cluster, by the replicated clock, and count each attempt. An execution must be within every limit that applies to it.
     Executions that must wait hold up no others.

@@ -1,5 +1,3 @@
-import datetime
-
 from google.protobuf import duration_pb2 as _duration_pb2
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from raftsched.v1 import cluster_pb2 as _cluster_pb2
@@ -7,8 +5,7 @@ from raftsched.v1 import job_pb2 as _job_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Iterable as _Iterable, Mapping as _Mapping
-from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -28,7 +25,7 @@ class QueueStatus(_message.Message):
     oldest_ready_age: _duration_pb2.Duration
     rates: QueueRates
     pause: QueuePause
-    def __init__(self, name: _Optional[str] = ..., ready: _Optional[int] = ..., running: _Optional[int] = ..., workers: _Optional[int] = ..., oldest_ready_age: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., rates: _Optional[_Union[QueueRates, _Mapping]] = ..., pause: _Optional[_Union[QueuePause, _Mapping]] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., ready: _Optional[int] = ..., running: _Optional[int] = ..., workers: _Optional[int] = ..., oldest_ready_age: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., rates: _Optional[_Union[QueueRates, _Mapping]] = ..., pause: _Optional[_Union[QueuePause, _Mapping]] = ...) -> None: ...
 
 class QueueRates(_message.Message):
     __slots__ = ("ready_per_s", "leased_per_s", "succeeded_per_s", "failed_per_s")
@@ -50,7 +47,7 @@ class QueuePause(_message.Message):
     pause_time: _timestamp_pb2.Timestamp
     paused_by: str
     note: str
-    def __init__(self, pause_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., paused_by: _Optional[str] = ..., note: _Optional[str] = ...) -> None: ...
+    def __init__(self, pause_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., paused_by: _Optional[str] = ..., note: _Optional[str] = ...) -> None: ...
 
 class ListQueuesRequest(_message.Message):
     __slots__ = ("page_size", "page_token", "read", "prefix", "busy")
@@ -64,7 +61,7 @@ class ListQueuesRequest(_message.Message):
     read: _job_pb2.ReadOptions
     prefix: str
     busy: bool
-    def __init__(self, page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ..., prefix: _Optional[str] = ..., busy: _Optional[bool] = ...) -> None: ...
+    def __init__(self, page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ..., prefix: _Optional[str] = ..., busy: bool = ...) -> None: ...
 
 class ListQueuesResponse(_message.Message):
     __slots__ = ("queues", "next_page_token", "index")
@@ -108,7 +105,7 @@ class GetQueueHistoryResponse(_message.Message):
     steps: _containers.RepeatedCompositeFieldContainer[QueueHistoryStep]
     step_length: _duration_pb2.Duration
     index: int
-    def __init__(self, steps: _Optional[_Iterable[_Union[QueueHistoryStep, _Mapping]]] = ..., step_length: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
+    def __init__(self, steps: _Optional[_Iterable[_Union[QueueHistoryStep, _Mapping]]] = ..., step_length: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
 
 class QueueHistoryStep(_message.Message):
     __slots__ = ("start_time", "succeeded", "failed", "mean_wait", "longest_wait", "mean_duration", "longest_duration")
@@ -126,7 +123,7 @@ class QueueHistoryStep(_message.Message):
     longest_wait: _duration_pb2.Duration
     mean_duration: _duration_pb2.Duration
     longest_duration: _duration_pb2.Duration
-    def __init__(self, start_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., succeeded: _Optional[int] = ..., failed: _Optional[int] = ..., mean_wait: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., longest_wait: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., mean_duration: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., longest_duration: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    def __init__(self, start_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., succeeded: _Optional[int] = ..., failed: _Optional[int] = ..., mean_wait: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., longest_wait: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., mean_duration: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., longest_duration: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class GetQueueOutlookRequest(_message.Message):
     __slots__ = ("name", "read")
@@ -148,7 +145,7 @@ class GetQueueOutlookResponse(_message.Message):
     retrying_is_partial: bool
     scheduled_is_partial: bool
     index: int
-    def __init__(self, retrying: _Optional[int] = ..., scheduled: _Optional[int] = ..., retrying_is_partial: _Optional[bool] = ..., scheduled_is_partial: _Optional[bool] = ..., index: _Optional[int] = ...) -> None: ...
+    def __init__(self, retrying: _Optional[int] = ..., scheduled: _Optional[int] = ..., retrying_is_partial: bool = ..., scheduled_is_partial: bool = ..., index: _Optional[int] = ...) -> None: ...
 
 class PauseQueueRequest(_message.Message):
     __slots__ = ("name", "note", "request_id")

@@ -5,7 +5,7 @@ import warnings
 
 from raftsched.v1 import queue_pb2 as raftsched_dot_v1_dot_queue__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.66.2'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in raftsched/v1/queue_pb2_grpc.py depends on'
+        + f' but the generated code in raftsched/v1/queue_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class QueueServiceStub:
+class QueueServiceStub(object):
     """A queue holds ready executions until a worker takes them. Queues are the same in all namespaces. A queue exists
     while a job, an execution, a limit, a pause or a worker names it.
     """
@@ -73,7 +73,7 @@ class QueueServiceStub:
                 _registered_method=True)
 
 
-class QueueServiceServicer:
+class QueueServiceServicer(object):
     """A queue holds ready executions until a worker takes them. Queues are the same in all namespaces. A queue exists
     while a job, an execution, a limit, a pause or a worker names it.
     """
@@ -174,7 +174,7 @@ def add_QueueServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class QueueService:
+class QueueService(object):
     """A queue holds ready executions until a worker takes them. Queues are the same in all namespaces. A queue exists
     while a job, an execution, a limit, a pause or a worker names it.
     """

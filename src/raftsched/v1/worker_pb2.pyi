@@ -2,8 +2,7 @@ from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Iterable as _Iterable, Mapping as _Mapping
-from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -91,7 +90,7 @@ class Hello(_message.Message):
     cluster_id: str
     handlers: _containers.RepeatedScalarFieldContainer[str]
     sends_receipts: bool
-    def __init__(self, worker: _Optional[str] = ..., session: _Optional[int] = ..., queues: _Optional[_Iterable[str]] = ..., cluster_id: _Optional[str] = ..., handlers: _Optional[_Iterable[str]] = ..., sends_receipts: _Optional[bool] = ...) -> None: ...
+    def __init__(self, worker: _Optional[str] = ..., session: _Optional[int] = ..., queues: _Optional[_Iterable[str]] = ..., cluster_id: _Optional[str] = ..., handlers: _Optional[_Iterable[str]] = ..., sends_receipts: bool = ...) -> None: ...
 
 class Welcome(_message.Message):
     __slots__ = ("session", "node", "session_ttl_ms", "heartbeat_interval_ms", "started_after_ms", "cluster_id")
@@ -115,7 +114,7 @@ class Credit(_message.Message):
     WITHDRAW_FIELD_NUMBER: _ClassVar[int]
     total: int
     withdraw: bool
-    def __init__(self, total: _Optional[int] = ..., withdraw: _Optional[bool] = ...) -> None: ...
+    def __init__(self, total: _Optional[int] = ..., withdraw: bool = ...) -> None: ...
 
 class LeaseBatch(_message.Message):
     __slots__ = ("token", "execution_ids", "job_ids", "scheduled_for_ms", "attempts", "kinds", "kind_indexes", "payloads", "upstreams", "wants_receipt", "traces", "progress")
@@ -150,7 +149,7 @@ class LeaseBatch(_message.Message):
     wants_receipt: bool
     traces: _containers.RepeatedCompositeFieldContainer[TraceContext]
     progress: _containers.MessageMap[int, ProgressReport]
-    def __init__(self, token: _Optional[int] = ..., execution_ids: _Optional[_Iterable[int]] = ..., job_ids: _Optional[_Iterable[int]] = ..., scheduled_for_ms: _Optional[_Iterable[int]] = ..., attempts: _Optional[_Iterable[int]] = ..., kinds: _Optional[_Iterable[_Union[JobKind, _Mapping]]] = ..., kind_indexes: _Optional[_Iterable[int]] = ..., payloads: _Optional[_Iterable[bytes]] = ..., upstreams: _Optional[_Iterable[_Union[Upstreams, _Mapping]]] = ..., wants_receipt: _Optional[bool] = ..., traces: _Optional[_Iterable[_Union[TraceContext, _Mapping]]] = ..., progress: _Optional[_Mapping[int, ProgressReport]] = ...) -> None: ...
+    def __init__(self, token: _Optional[int] = ..., execution_ids: _Optional[_Iterable[int]] = ..., job_ids: _Optional[_Iterable[int]] = ..., scheduled_for_ms: _Optional[_Iterable[int]] = ..., attempts: _Optional[_Iterable[int]] = ..., kinds: _Optional[_Iterable[_Union[JobKind, _Mapping]]] = ..., kind_indexes: _Optional[_Iterable[int]] = ..., payloads: _Optional[_Iterable[bytes]] = ..., upstreams: _Optional[_Iterable[_Union[Upstreams, _Mapping]]] = ..., wants_receipt: bool = ..., traces: _Optional[_Iterable[_Union[TraceContext, _Mapping]]] = ..., progress: _Optional[_Mapping[int, ProgressReport]] = ...) -> None: ...
 
 class TraceContext(_message.Message):
     __slots__ = ("execution_ids", "traceparent", "tracestate", "is_link")
@@ -162,7 +161,7 @@ class TraceContext(_message.Message):
     traceparent: str
     tracestate: str
     is_link: bool
-    def __init__(self, execution_ids: _Optional[_Iterable[int]] = ..., traceparent: _Optional[str] = ..., tracestate: _Optional[str] = ..., is_link: _Optional[bool] = ...) -> None: ...
+    def __init__(self, execution_ids: _Optional[_Iterable[int]] = ..., traceparent: _Optional[str] = ..., tracestate: _Optional[str] = ..., is_link: bool = ...) -> None: ...
 
 class Receipt(_message.Message):
     __slots__ = ("token",)
@@ -234,7 +233,7 @@ class Heartbeat(_message.Message):
     sequence: int
     held_tokens: _containers.RepeatedScalarFieldContainer[int]
     draining: bool
-    def __init__(self, sequence: _Optional[int] = ..., held_tokens: _Optional[_Iterable[int]] = ..., draining: _Optional[bool] = ...) -> None: ...
+    def __init__(self, sequence: _Optional[int] = ..., held_tokens: _Optional[_Iterable[int]] = ..., draining: bool = ...) -> None: ...
 
 class Renewed(_message.Message):
     __slots__ = ("sequence",)
@@ -298,7 +297,7 @@ class Failure(_message.Message):
     retry_after_ms: int
     snooze: bool
     error_bases: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, token: _Optional[int] = ..., execution_id: _Optional[int] = ..., started_ms: _Optional[int] = ..., ended_ms: _Optional[int] = ..., error: _Optional[str] = ..., permanent: _Optional[bool] = ..., error_class: _Optional[str] = ..., retry_after_ms: _Optional[int] = ..., snooze: _Optional[bool] = ..., error_bases: _Optional[_Iterable[str]] = ...) -> None: ...
+    def __init__(self, token: _Optional[int] = ..., execution_id: _Optional[int] = ..., started_ms: _Optional[int] = ..., ended_ms: _Optional[int] = ..., error: _Optional[str] = ..., permanent: bool = ..., error_class: _Optional[str] = ..., retry_after_ms: _Optional[int] = ..., snooze: bool = ..., error_bases: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Note(_message.Message):
     __slots__ = ("token", "execution_id", "output", "progress")
@@ -332,7 +331,7 @@ class Confirm(_message.Message):
     sequence: int
     stale_execution_ids: _containers.RepeatedScalarFieldContainer[int]
     retry: bool
-    def __init__(self, sequence: _Optional[int] = ..., stale_execution_ids: _Optional[_Iterable[int]] = ..., retry: _Optional[bool] = ...) -> None: ...
+    def __init__(self, sequence: _Optional[int] = ..., stale_execution_ids: _Optional[_Iterable[int]] = ..., retry: bool = ...) -> None: ...
 
 class CancelExecution(_message.Message):
     __slots__ = ("execution_id", "token", "question", "reason")
@@ -352,7 +351,7 @@ class CancelAnswer(_message.Message):
     BEGUN_FIELD_NUMBER: _ClassVar[int]
     question: int
     begun: bool
-    def __init__(self, question: _Optional[int] = ..., begun: _Optional[bool] = ...) -> None: ...
+    def __init__(self, question: _Optional[int] = ..., begun: bool = ...) -> None: ...
 
 class Release(_message.Message):
     __slots__ = ("leases",)

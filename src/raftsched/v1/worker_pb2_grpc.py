@@ -5,7 +5,7 @@ import warnings
 
 from raftsched.v1 import worker_pb2 as raftsched_dot_v1_dot_worker__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.66.2'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in raftsched/v1/worker_pb2_grpc.py depends on'
+        + f' but the generated code in raftsched/v1/worker_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class WorkerServiceStub:
+class WorkerServiceStub(object):
     """Workers take and finish executions over this service; see docs/worker-protocol.md. A worker process opens one stream
     to every node it can reach, all in one session, and gives each a share of its credit. Leases belong to the session,
     not to a stream, so the worker may acknowledge through any node. A single stream works too; further streams keep the
@@ -45,7 +45,7 @@ class WorkerServiceStub:
                 _registered_method=True)
 
 
-class WorkerServiceServicer:
+class WorkerServiceServicer(object):
     """Workers take and finish executions over this service; see docs/worker-protocol.md. A worker process opens one stream
     to every node it can reach, all in one session, and gives each a share of its credit. Leases belong to the session,
     not to a stream, so the worker may acknowledge through any node. A single stream works too; further streams keep the
@@ -74,7 +74,7 @@ def add_WorkerServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class WorkerService:
+class WorkerService(object):
     """Workers take and finish executions over this service; see docs/worker-protocol.md. A worker process opens one stream
     to every node it can reach, all in one session, and gives each a share of its credit. Leases belong to the session,
     not to a stream, so the worker may acknowledge through any node. A single stream works too; further streams keep the

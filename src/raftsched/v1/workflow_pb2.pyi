@@ -1,5 +1,3 @@
-import datetime
-
 from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from raftsched.v1 import execution_pb2 as _execution_pb2
 from raftsched.v1 import job_pb2 as _job_pb2
@@ -7,8 +5,7 @@ from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Iterable as _Iterable, Mapping as _Mapping
-from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -84,7 +81,7 @@ class CreateWorkflowResponse(_message.Message):
     job_ids: _containers.RepeatedScalarFieldContainer[int]
     existed: bool
     index: int
-    def __init__(self, workflow_id: _Optional[int] = ..., job_ids: _Optional[_Iterable[int]] = ..., existed: _Optional[bool] = ..., index: _Optional[int] = ...) -> None: ...
+    def __init__(self, workflow_id: _Optional[int] = ..., job_ids: _Optional[_Iterable[int]] = ..., existed: bool = ..., index: _Optional[int] = ...) -> None: ...
 
 class GetWorkflowRequest(_message.Message):
     __slots__ = ("id", "page_size", "page_token", "read", "name")
@@ -140,7 +137,7 @@ class Workflow(_message.Message):
     next_run_time: _timestamp_pb2.Timestamp
     last_run: WorkflowRun
     pause_note: str
-    def __init__(self, id: _Optional[int] = ..., namespace: _Optional[str] = ..., name: _Optional[str] = ..., application: _Optional[str] = ..., state: _Optional[_Union[WorkflowState, str]] = ..., node_count: _Optional[int] = ..., first_node: _Optional[str] = ..., cron: _Optional[_Union[_job_pb2.Cron, _Mapping]] = ..., interval: _Optional[_Union[_job_pb2.Interval, _Mapping]] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., next_run_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., last_run: _Optional[_Union[WorkflowRun, _Mapping]] = ..., pause_note: _Optional[str] = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., namespace: _Optional[str] = ..., name: _Optional[str] = ..., application: _Optional[str] = ..., state: _Optional[_Union[WorkflowState, str]] = ..., node_count: _Optional[int] = ..., first_node: _Optional[str] = ..., cron: _Optional[_Union[_job_pb2.Cron, _Mapping]] = ..., interval: _Optional[_Union[_job_pb2.Interval, _Mapping]] = ..., create_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., next_run_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., last_run: _Optional[_Union[WorkflowRun, _Mapping]] = ..., pause_note: _Optional[str] = ...) -> None: ...
 
 class WorkflowRun(_message.Message):
     __slots__ = ("scheduled_for", "state", "counts", "failed_nodes", "start_time", "end_time")
@@ -156,7 +153,7 @@ class WorkflowRun(_message.Message):
     failed_nodes: _containers.RepeatedScalarFieldContainer[str]
     start_time: _timestamp_pb2.Timestamp
     end_time: _timestamp_pb2.Timestamp
-    def __init__(self, scheduled_for: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., state: _Optional[_Union[RunState, str]] = ..., counts: _Optional[_Iterable[_Union[RunStateCount, _Mapping]]] = ..., failed_nodes: _Optional[_Iterable[str]] = ..., start_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+    def __init__(self, scheduled_for: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., state: _Optional[_Union[RunState, str]] = ..., counts: _Optional[_Iterable[_Union[RunStateCount, _Mapping]]] = ..., failed_nodes: _Optional[_Iterable[str]] = ..., start_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., end_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class RunStateCount(_message.Message):
     __slots__ = ("state", "count")
@@ -226,7 +223,7 @@ class GetWorkflowRunRequest(_message.Message):
     page_size: int
     page_token: str
     read: _job_pb2.ReadOptions
-    def __init__(self, id: _Optional[int] = ..., name: _Optional[_Union[_job_pb2.JobName, _Mapping]] = ..., scheduled_for: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., name: _Optional[_Union[_job_pb2.JobName, _Mapping]] = ..., scheduled_for: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., page_size: _Optional[int] = ..., page_token: _Optional[str] = ..., read: _Optional[_Union[_job_pb2.ReadOptions, _Mapping]] = ...) -> None: ...
 
 class GetWorkflowRunResponse(_message.Message):
     __slots__ = ("workflow", "run", "nodes", "next_page_token", "index")
@@ -348,7 +345,7 @@ class TriggerWorkflowRequest(_message.Message):
     name: _job_pb2.JobName
     request_id: str
     ignore_overlap: bool
-    def __init__(self, id: _Optional[int] = ..., name: _Optional[_Union[_job_pb2.JobName, _Mapping]] = ..., request_id: _Optional[str] = ..., ignore_overlap: _Optional[bool] = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., name: _Optional[_Union[_job_pb2.JobName, _Mapping]] = ..., request_id: _Optional[str] = ..., ignore_overlap: bool = ...) -> None: ...
 
 class TriggerWorkflowResponse(_message.Message):
     __slots__ = ("id", "scheduled_for", "index")
@@ -358,4 +355,4 @@ class TriggerWorkflowResponse(_message.Message):
     id: int
     scheduled_for: _timestamp_pb2.Timestamp
     index: int
-    def __init__(self, id: _Optional[int] = ..., scheduled_for: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., scheduled_for: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., index: _Optional[int] = ...) -> None: ...

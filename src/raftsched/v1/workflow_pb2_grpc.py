@@ -5,7 +5,7 @@ import warnings
 
 from raftsched.v1 import workflow_pb2 as raftsched_dot_v1_dot_workflow__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.66.2'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in raftsched/v1/workflow_pb2_grpc.py depends on'
+        + f' but the generated code in raftsched/v1/workflow_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class WorkflowServiceStub:
+class WorkflowServiceStub(object):
     """Workflows: jobs that depend on each other, created in one step.
     """
 
@@ -87,7 +87,7 @@ class WorkflowServiceStub:
                 _registered_method=True)
 
 
-class WorkflowServiceServicer:
+class WorkflowServiceServicer(object):
     """Workflows: jobs that depend on each other, created in one step.
     """
 
@@ -226,7 +226,7 @@ def add_WorkflowServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class WorkflowService:
+class WorkflowService(object):
     """Workflows: jobs that depend on each other, created in one step.
     """
 

@@ -6,8 +6,7 @@ from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Iterable as _Iterable, Mapping as _Mapping
-from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -38,7 +37,7 @@ class Entry(_message.Message):
     commands: _containers.RepeatedScalarFieldContainer[bytes]
     membership: bytes
     rewinds: bool
-    def __init__(self, now_ms: _Optional[int] = ..., commands: _Optional[_Iterable[bytes]] = ..., membership: _Optional[bytes] = ..., rewinds: _Optional[bool] = ...) -> None: ...
+    def __init__(self, now_ms: _Optional[int] = ..., commands: _Optional[_Iterable[bytes]] = ..., membership: _Optional[bytes] = ..., rewinds: bool = ...) -> None: ...
 
 class Membership(_message.Message):
     __slots__ = ("members",)
@@ -54,7 +53,7 @@ class Member(_message.Message):
     node: int
     address: str
     voter: bool
-    def __init__(self, node: _Optional[int] = ..., address: _Optional[str] = ..., voter: _Optional[bool] = ...) -> None: ...
+    def __init__(self, node: _Optional[int] = ..., address: _Optional[str] = ..., voter: bool = ...) -> None: ...
 
 class Command(_message.Message):
     __slots__ = ("origin", "request", "once", "clock_epoch", "trace", "audit", "naming", "create_jobs", "cancel_job", "replay_dead_letters", "discard_dead_letters", "fire", "tick", "extend_ticks", "assign_shards", "leader_started", "verify", "set_level", "open_session", "close_session", "renew", "lease", "release", "started", "ack", "fail", "name_handlers", "relay_cancel", "keep_notes", "put_calendar", "delete_calendar", "replace_ticks", "pause_job", "resume_job", "cancel_execution", "trigger_job", "update_job", "reschedule_job", "delete_job", "create_backfill", "create_each", "cancel_backfill", "retry_now", "reclaim", "claim_key", "complete_key", "sweep", "change_keys", "ensure", "change_workflow", "trigger_workflow", "hold_jobs", "put_limit", "delete_limit", "put_alert_rule", "delete_alert_rule", "put_alert_channel", "delete_alert_channel", "test_alert_channel", "report_alerts", "record_delivery", "announce_member", "note_transfer", "create_bulk_action", "cancel_bulk_action", "bulk_step", "pause_queue", "resume_queue", "record_timings")
@@ -312,7 +311,7 @@ class Profile(_message.Message):
     pause_after_failures: int
     dependency_rule: int
     jitter_around: bool
-    def __init__(self, namespace: _Optional[str] = ..., handler: _Optional[str] = ..., queue: _Optional[str] = ..., content_type: _Optional[str] = ..., tenant: _Optional[str] = ..., priority: _Optional[int] = ..., max_attempts: _Optional[int] = ..., initial_backoff_ms: _Optional[int] = ..., max_backoff_ms: _Optional[int] = ..., multiplier: _Optional[float] = ..., backoff_jitter: _Optional[float] = ..., run_timeout_ms: _Optional[int] = ..., jitter_ms: _Optional[int] = ..., overlap: _Optional[int] = ..., catch_up: _Optional[int] = ..., overlap_limit: _Optional[int] = ..., catch_up_window_ms: _Optional[int] = ..., catch_up_limit: _Optional[int] = ..., catch_up_interval_ms: _Optional[int] = ..., max_runs: _Optional[int] = ..., start_deadline_ms: _Optional[int] = ..., backoff: _Optional[int] = ..., max_elapsed_ms: _Optional[int] = ..., non_retryable_errors: _Optional[_Iterable[str]] = ..., retention_age_ms: _Optional[int] = ..., retention_executions: _Optional[int] = ..., concurrency_key: _Optional[str] = ..., concurrency_limit: _Optional[int] = ..., pause_after_failures: _Optional[int] = ..., dependency_rule: _Optional[int] = ..., jitter_around: _Optional[bool] = ...) -> None: ...
+    def __init__(self, namespace: _Optional[str] = ..., handler: _Optional[str] = ..., queue: _Optional[str] = ..., content_type: _Optional[str] = ..., tenant: _Optional[str] = ..., priority: _Optional[int] = ..., max_attempts: _Optional[int] = ..., initial_backoff_ms: _Optional[int] = ..., max_backoff_ms: _Optional[int] = ..., multiplier: _Optional[float] = ..., backoff_jitter: _Optional[float] = ..., run_timeout_ms: _Optional[int] = ..., jitter_ms: _Optional[int] = ..., overlap: _Optional[int] = ..., catch_up: _Optional[int] = ..., overlap_limit: _Optional[int] = ..., catch_up_window_ms: _Optional[int] = ..., catch_up_limit: _Optional[int] = ..., catch_up_interval_ms: _Optional[int] = ..., max_runs: _Optional[int] = ..., start_deadline_ms: _Optional[int] = ..., backoff: _Optional[int] = ..., max_elapsed_ms: _Optional[int] = ..., non_retryable_errors: _Optional[_Iterable[str]] = ..., retention_age_ms: _Optional[int] = ..., retention_executions: _Optional[int] = ..., concurrency_key: _Optional[str] = ..., concurrency_limit: _Optional[int] = ..., pause_after_failures: _Optional[int] = ..., dependency_rule: _Optional[int] = ..., jitter_around: bool = ...) -> None: ...
 
 class Schedule(_message.Message):
     __slots__ = ("expression", "time_zone", "every_ms", "more_expressions", "exclude", "gap", "fold", "start_ms", "end_ms", "calendars")
@@ -418,7 +417,7 @@ class NewSchedule(_message.Message):
     final: bool
     rules: TickRules
     has_ended: bool
-    def __init__(self, schedule: _Optional[bytes] = ..., ticks_ms: _Optional[_Iterable[int]] = ..., final: _Optional[bool] = ..., rules: _Optional[_Union[TickRules, _Mapping]] = ..., has_ended: _Optional[bool] = ...) -> None: ...
+    def __init__(self, schedule: _Optional[bytes] = ..., ticks_ms: _Optional[_Iterable[int]] = ..., final: bool = ..., rules: _Optional[_Union[TickRules, _Mapping]] = ..., has_ended: bool = ...) -> None: ...
 
 class NewJob(_message.Message):
     __slots__ = ("profile", "schedule", "due_ms", "name", "payload", "labels", "upstreams", "upstream_positions")
@@ -455,7 +454,7 @@ class CancelJob(_message.Message):
     job: int
     dropped: _containers.RepeatedCompositeFieldContainer[LeasedBlock]
     by_name: bool
-    def __init__(self, job: _Optional[int] = ..., dropped: _Optional[_Iterable[_Union[LeasedBlock, _Mapping]]] = ..., by_name: _Optional[bool] = ...) -> None: ...
+    def __init__(self, job: _Optional[int] = ..., dropped: _Optional[_Iterable[_Union[LeasedBlock, _Mapping]]] = ..., by_name: bool = ...) -> None: ...
 
 class ReplayDeadLetters(_message.Message):
     __slots__ = ("executions",)
@@ -541,7 +540,7 @@ class ExtendTicks(_message.Message):
     final: bool
     rules: TickRules
     omitted: int
-    def __init__(self, schedule: _Optional[int] = ..., after_ms: _Optional[int] = ..., ticks_ms: _Optional[_Iterable[int]] = ..., final: _Optional[bool] = ..., rules: _Optional[_Union[TickRules, _Mapping]] = ..., omitted: _Optional[int] = ...) -> None: ...
+    def __init__(self, schedule: _Optional[int] = ..., after_ms: _Optional[int] = ..., ticks_ms: _Optional[_Iterable[int]] = ..., final: bool = ..., rules: _Optional[_Union[TickRules, _Mapping]] = ..., omitted: _Optional[int] = ...) -> None: ...
 
 class TickRules(_message.Message):
     __slots__ = ("time_zone_database", "calendars_version")
@@ -565,7 +564,7 @@ class ReplaceTicks(_message.Message):
     ticks_ms: _containers.RepeatedScalarFieldContainer[int]
     final: bool
     rules: TickRules
-    def __init__(self, schedule: _Optional[int] = ..., replaced: _Optional[_Union[TickRules, _Mapping]] = ..., after_ms: _Optional[int] = ..., ticks_ms: _Optional[_Iterable[int]] = ..., final: _Optional[bool] = ..., rules: _Optional[_Union[TickRules, _Mapping]] = ...) -> None: ...
+    def __init__(self, schedule: _Optional[int] = ..., replaced: _Optional[_Union[TickRules, _Mapping]] = ..., after_ms: _Optional[int] = ..., ticks_ms: _Optional[_Iterable[int]] = ..., final: bool = ..., rules: _Optional[_Union[TickRules, _Mapping]] = ...) -> None: ...
 
 class PutCalendar(_message.Message):
     __slots__ = ("calendar", "replaced")
@@ -669,7 +668,7 @@ class RenewSession(_message.Message):
     held_tokens: bytes
     sequence: int
     draining: bool
-    def __init__(self, session: _Optional[int] = ..., held_tokens: _Optional[bytes] = ..., sequence: _Optional[int] = ..., draining: _Optional[bool] = ...) -> None: ...
+    def __init__(self, session: _Optional[int] = ..., held_tokens: _Optional[bytes] = ..., sequence: _Optional[int] = ..., draining: bool = ...) -> None: ...
 
 class Lease(_message.Message):
     __slots__ = ("session", "queues", "limit", "payload_bytes_limit")
@@ -757,7 +756,7 @@ class FailedBlock(_message.Message):
     permanent: bool
     error_classes: _containers.RepeatedScalarFieldContainer[str]
     retry_after_ms: int
-    def __init__(self, token: _Optional[int] = ..., executions: _Optional[bytes] = ..., started_ms: _Optional[bytes] = ..., ended_ms: _Optional[bytes] = ..., errors: _Optional[bytes] = ..., permanent: _Optional[bool] = ..., error_classes: _Optional[_Iterable[str]] = ..., retry_after_ms: _Optional[int] = ...) -> None: ...
+    def __init__(self, token: _Optional[int] = ..., executions: _Optional[bytes] = ..., started_ms: _Optional[bytes] = ..., ended_ms: _Optional[bytes] = ..., errors: _Optional[bytes] = ..., permanent: bool = ..., error_classes: _Optional[_Iterable[str]] = ..., retry_after_ms: _Optional[int] = ...) -> None: ...
 
 class FailedExecution(_message.Message):
     __slots__ = ("token", "execution", "started_ms", "ended_ms", "error", "permanent", "error_classes", "retry_after_ms", "snooze")
@@ -779,7 +778,7 @@ class FailedExecution(_message.Message):
     error_classes: _containers.RepeatedScalarFieldContainer[str]
     retry_after_ms: int
     snooze: bool
-    def __init__(self, token: _Optional[int] = ..., execution: _Optional[int] = ..., started_ms: _Optional[int] = ..., ended_ms: _Optional[int] = ..., error: _Optional[str] = ..., permanent: _Optional[bool] = ..., error_classes: _Optional[_Iterable[str]] = ..., retry_after_ms: _Optional[int] = ..., snooze: _Optional[bool] = ...) -> None: ...
+    def __init__(self, token: _Optional[int] = ..., execution: _Optional[int] = ..., started_ms: _Optional[int] = ..., ended_ms: _Optional[int] = ..., error: _Optional[str] = ..., permanent: bool = ..., error_classes: _Optional[_Iterable[str]] = ..., retry_after_ms: _Optional[int] = ..., snooze: bool = ...) -> None: ...
 
 class Reclaim(_message.Message):
     __slots__ = ("limit", "age_ms", "executions", "request_id_age_ms", "audit_age_ms", "audit_records")
@@ -885,7 +884,7 @@ class RetryNow(_message.Message):
     job: int
     key: str
     by_name: bool
-    def __init__(self, execution: _Optional[int] = ..., job: _Optional[int] = ..., key: _Optional[str] = ..., by_name: _Optional[bool] = ...) -> None: ...
+    def __init__(self, execution: _Optional[int] = ..., job: _Optional[int] = ..., key: _Optional[str] = ..., by_name: bool = ...) -> None: ...
 
 class TriggerJob(_message.Message):
     __slots__ = ("job", "payload", "ignore_overlap", "refuse_overlap", "key", "content_type")
@@ -901,7 +900,7 @@ class TriggerJob(_message.Message):
     refuse_overlap: bool
     key: str
     content_type: str
-    def __init__(self, job: _Optional[int] = ..., payload: _Optional[bytes] = ..., ignore_overlap: _Optional[bool] = ..., refuse_overlap: _Optional[bool] = ..., key: _Optional[str] = ..., content_type: _Optional[str] = ...) -> None: ...
+    def __init__(self, job: _Optional[int] = ..., payload: _Optional[bytes] = ..., ignore_overlap: bool = ..., refuse_overlap: bool = ..., key: _Optional[str] = ..., content_type: _Optional[str] = ...) -> None: ...
 
 class UpdateJob(_message.Message):
     __slots__ = ("job", "etag", "settings", "changes_name", "changes_payload", "changes_schedule")
@@ -917,7 +916,7 @@ class UpdateJob(_message.Message):
     changes_name: bool
     changes_payload: bool
     changes_schedule: bool
-    def __init__(self, job: _Optional[int] = ..., etag: _Optional[str] = ..., settings: _Optional[_Union[CreateJobs, _Mapping]] = ..., changes_name: _Optional[bool] = ..., changes_payload: _Optional[bool] = ..., changes_schedule: _Optional[bool] = ...) -> None: ...
+    def __init__(self, job: _Optional[int] = ..., etag: _Optional[str] = ..., settings: _Optional[_Union[CreateJobs, _Mapping]] = ..., changes_name: bool = ..., changes_payload: bool = ..., changes_schedule: bool = ...) -> None: ...
 
 class Ensure(_message.Message):
     __slots__ = ("declaration", "guard", "updates", "create", "put_calendar", "delete_calendar", "put_limit", "delete_limit", "pauses", "prunes", "removed_upstreams")
@@ -950,7 +949,7 @@ class Ensure(_message.Message):
     pauses: _containers.RepeatedCompositeFieldContainer[PauseJob]
     prunes: bool
     removed_upstreams: _containers.ScalarMap[int, int]
-    def __init__(self, declaration: _Optional[_Union[Declaration, _Mapping]] = ..., guard: _Optional[bytes] = ..., updates: _Optional[_Iterable[_Union[UpdateJob, _Mapping]]] = ..., create: _Optional[_Union[CreateJobs, _Mapping]] = ..., put_calendar: _Optional[_Union[PutCalendar, _Mapping]] = ..., delete_calendar: _Optional[_Union[DeleteCalendar, _Mapping]] = ..., put_limit: _Optional[_Union[PutLimit, _Mapping]] = ..., delete_limit: _Optional[_Union[DeleteLimit, _Mapping]] = ..., pauses: _Optional[_Iterable[_Union[PauseJob, _Mapping]]] = ..., prunes: _Optional[bool] = ..., removed_upstreams: _Optional[_Mapping[int, int]] = ...) -> None: ...
+    def __init__(self, declaration: _Optional[_Union[Declaration, _Mapping]] = ..., guard: _Optional[bytes] = ..., updates: _Optional[_Iterable[_Union[UpdateJob, _Mapping]]] = ..., create: _Optional[_Union[CreateJobs, _Mapping]] = ..., put_calendar: _Optional[_Union[PutCalendar, _Mapping]] = ..., delete_calendar: _Optional[_Union[DeleteCalendar, _Mapping]] = ..., put_limit: _Optional[_Union[PutLimit, _Mapping]] = ..., delete_limit: _Optional[_Union[DeleteLimit, _Mapping]] = ..., pauses: _Optional[_Iterable[_Union[PauseJob, _Mapping]]] = ..., prunes: bool = ..., removed_upstreams: _Optional[_Mapping[int, int]] = ...) -> None: ...
 
 class HoldJobs(_message.Message):
     __slots__ = ("jobs",)
@@ -994,7 +993,7 @@ class Declaration(_message.Message):
     has_run: bool
     remembered: int
     ended: int
-    def __init__(self, kind: _Optional[int] = ..., namespace: _Optional[str] = ..., name: _Optional[str] = ..., owner: _Optional[str] = ..., version: _Optional[int] = ..., id: _Optional[int] = ..., count: _Optional[int] = ..., times: _Optional[_Iterable[_Union[AskedTimes, _Mapping]]] = ..., has_run: _Optional[bool] = ..., remembered: _Optional[int] = ..., ended: _Optional[int] = ...) -> None: ...
+    def __init__(self, kind: _Optional[int] = ..., namespace: _Optional[str] = ..., name: _Optional[str] = ..., owner: _Optional[str] = ..., version: _Optional[int] = ..., id: _Optional[int] = ..., count: _Optional[int] = ..., times: _Optional[_Iterable[_Union[AskedTimes, _Mapping]]] = ..., has_run: bool = ..., remembered: _Optional[int] = ..., ended: _Optional[int] = ...) -> None: ...
 
 class AskedTimes(_message.Message):
     __slots__ = ("run", "start", "end")
@@ -1034,7 +1033,7 @@ class TriggerWorkflow(_message.Message):
     workflow: WorkflowKey
     ignore_overlap: bool
     key: str
-    def __init__(self, workflow: _Optional[_Union[WorkflowKey, _Mapping]] = ..., ignore_overlap: _Optional[bool] = ..., key: _Optional[str] = ...) -> None: ...
+    def __init__(self, workflow: _Optional[_Union[WorkflowKey, _Mapping]] = ..., ignore_overlap: bool = ..., key: _Optional[str] = ...) -> None: ...
 
 class Walk(_message.Message):
     __slots__ = ("action", "first", "count", "note", "token", "position", "has_waited", "declaration", "drops_unbegun")
@@ -1056,7 +1055,7 @@ class Walk(_message.Message):
     has_waited: bool
     declaration: bytes
     drops_unbegun: bool
-    def __init__(self, action: _Optional[_Union[WalkAction, str]] = ..., first: _Optional[int] = ..., count: _Optional[int] = ..., note: _Optional[str] = ..., token: _Optional[int] = ..., position: _Optional[int] = ..., has_waited: _Optional[bool] = ..., declaration: _Optional[bytes] = ..., drops_unbegun: _Optional[bool] = ...) -> None: ...
+    def __init__(self, action: _Optional[_Union[WalkAction, str]] = ..., first: _Optional[int] = ..., count: _Optional[int] = ..., note: _Optional[str] = ..., token: _Optional[int] = ..., position: _Optional[int] = ..., has_waited: bool = ..., declaration: _Optional[bytes] = ..., drops_unbegun: bool = ...) -> None: ...
 
 class RescheduleJob(_message.Message):
     __slots__ = ("job", "due_ms")
@@ -1072,7 +1071,7 @@ class DeleteJob(_message.Message):
     BY_NAME_FIELD_NUMBER: _ClassVar[int]
     job: int
     by_name: bool
-    def __init__(self, job: _Optional[int] = ..., by_name: _Optional[bool] = ...) -> None: ...
+    def __init__(self, job: _Optional[int] = ..., by_name: bool = ...) -> None: ...
 
 class CreateBackfill(_message.Message):
     __slots__ = ("job", "start_ms", "end_ms", "interval_ms", "profile", "job_profile", "job_schedule", "ticks_ms", "key")

@@ -2,8 +2,7 @@ from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Iterable as _Iterable, Mapping as _Mapping
-from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -78,7 +77,7 @@ class Hello(_message.Message):
     lowest_level: int
     highest_level: int
     holds_level: bool
-    def __init__(self, node: _Optional[int] = ..., cluster: _Optional[str] = ..., to: _Optional[int] = ..., address: _Optional[str] = ..., membership_index: _Optional[int] = ..., version: _Optional[str] = ..., run: _Optional[int] = ..., release: _Optional[str] = ..., lowest_level: _Optional[int] = ..., highest_level: _Optional[int] = ..., holds_level: _Optional[bool] = ...) -> None: ...
+    def __init__(self, node: _Optional[int] = ..., cluster: _Optional[str] = ..., to: _Optional[int] = ..., address: _Optional[str] = ..., membership_index: _Optional[int] = ..., version: _Optional[str] = ..., run: _Optional[int] = ..., release: _Optional[str] = ..., lowest_level: _Optional[int] = ..., highest_level: _Optional[int] = ..., holds_level: bool = ...) -> None: ...
 
 class Welcome(_message.Message):
     __slots__ = ("node", "run")
@@ -112,7 +111,7 @@ class AppendEntries(_message.Message):
     round: int
     notice: bool
     lacks_quorum: bool
-    def __init__(self, prev_index: _Optional[int] = ..., prev_term: _Optional[int] = ..., commit_index: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[LogEntry, _Mapping]]] = ..., round: _Optional[int] = ..., notice: _Optional[bool] = ..., lacks_quorum: _Optional[bool] = ...) -> None: ...
+    def __init__(self, prev_index: _Optional[int] = ..., prev_term: _Optional[int] = ..., commit_index: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[LogEntry, _Mapping]]] = ..., round: _Optional[int] = ..., notice: bool = ..., lacks_quorum: bool = ...) -> None: ...
 
 class LogEntry(_message.Message):
     __slots__ = ("term", "command", "checksum")
@@ -142,7 +141,7 @@ class AppendReply(_message.Message):
     needs_snapshot: bool
     prev_index: int
     recovery: RecoveryStage
-    def __init__(self, success: _Optional[bool] = ..., match_index: _Optional[int] = ..., hint_index: _Optional[int] = ..., last_index: _Optional[int] = ..., round: _Optional[int] = ..., needs_snapshot: _Optional[bool] = ..., prev_index: _Optional[int] = ..., recovery: _Optional[_Union[RecoveryStage, str]] = ...) -> None: ...
+    def __init__(self, success: bool = ..., match_index: _Optional[int] = ..., hint_index: _Optional[int] = ..., last_index: _Optional[int] = ..., round: _Optional[int] = ..., needs_snapshot: bool = ..., prev_index: _Optional[int] = ..., recovery: _Optional[_Union[RecoveryStage, str]] = ...) -> None: ...
 
 class VoteRequest(_message.Message):
     __slots__ = ("pre_vote", "for_term", "last_index", "last_term", "transfer", "question")
@@ -158,7 +157,7 @@ class VoteRequest(_message.Message):
     last_term: int
     transfer: bool
     question: int
-    def __init__(self, pre_vote: _Optional[bool] = ..., for_term: _Optional[int] = ..., last_index: _Optional[int] = ..., last_term: _Optional[int] = ..., transfer: _Optional[bool] = ..., question: _Optional[int] = ...) -> None: ...
+    def __init__(self, pre_vote: bool = ..., for_term: _Optional[int] = ..., last_index: _Optional[int] = ..., last_term: _Optional[int] = ..., transfer: bool = ..., question: _Optional[int] = ...) -> None: ...
 
 class VoteReply(_message.Message):
     __slots__ = ("pre_vote", "for_term", "granted", "joined", "is_learner", "question")
@@ -174,7 +173,7 @@ class VoteReply(_message.Message):
     joined: bool
     is_learner: bool
     question: int
-    def __init__(self, pre_vote: _Optional[bool] = ..., for_term: _Optional[int] = ..., granted: _Optional[bool] = ..., joined: _Optional[bool] = ..., is_learner: _Optional[bool] = ..., question: _Optional[int] = ...) -> None: ...
+    def __init__(self, pre_vote: bool = ..., for_term: _Optional[int] = ..., granted: bool = ..., joined: bool = ..., is_learner: bool = ..., question: _Optional[int] = ...) -> None: ...
 
 class TimeoutNow(_message.Message):
     __slots__ = ()
@@ -264,4 +263,4 @@ class SnapshotReply(_message.Message):
     rewind: bool
     damaged: bool
     installed_index: int
-    def __init__(self, transfer: _Optional[int] = ..., received: _Optional[int] = ..., rewind: _Optional[bool] = ..., damaged: _Optional[bool] = ..., installed_index: _Optional[int] = ...) -> None: ...
+    def __init__(self, transfer: _Optional[int] = ..., received: _Optional[int] = ..., rewind: bool = ..., damaged: bool = ..., installed_index: _Optional[int] = ...) -> None: ...
