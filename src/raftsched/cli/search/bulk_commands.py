@@ -4,7 +4,6 @@ import sys
 
 import click
 from rich.console import Console
-from rich.progress import Progress
 
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.printing.answers import print_answer, print_list, table
@@ -115,6 +114,9 @@ def cancel(connection: Connection, action_id: int) -> None:
 
 def follow(connection: Connection, client: SyncClient, action: BulkAction) -> BulkAction:
     """Waits for the action's end, and shows its progress on standard error."""
+    # Imported here, since it slows the start of every command on jobs.
+    from rich.progress import Progress
+
     has_bar = sys.stderr.isatty() and not connection.as_json
     bar = Progress(console=Console(stderr=True, quiet=not has_bar), transient=True, disable=not has_bar)
     task = bar.add_task(_progress(action), total=1)
