@@ -47,6 +47,8 @@ _OF_SERIES = ("overlap", "overlap_limit", "catch_up")
 
 # A job's indexes of profile and schedule, the time that it asks for, and its due time.
 Placement = tuple[int, int, int, int]
+# The same without the profile.
+Times = tuple[int, int, int]
 
 
 def create_jobs_command(
@@ -183,36 +185,11 @@ class CommandBuilder:
 
     def _place(self, job: job_pb2.Job, waits_for: WaitsFor | None = None) -> Placement:
         """Checks everything but the job's name, payload, labels and upstreams, and adds its profile and schedule."""
-        kind = job.WhichOneof("schedule")
-        if (
-            job.id
-            or job.state
-            or job.last_execution_id
-            or job.HasField("create_time")
-            or job.HasField("next_run_time")
-            or job.HasField("cancel_time")
-            or job.etag
-            or job.pause_note
-            or job.workflow_id
-            or job.HasField("pause_time")
-        ):
-            refuse_output_fields(job)
+        refuse_output_fields(job)
         bounds = delays.NO_BOUNDS
         if job.HasField("start_delay") or job.HasField("end_delay"):
             bounds, job = delays.bounds_of(job), delays.with_times(job, self._now_ms)
-        if kind in ("run_at", "delay"):
-            schedule, asked_ms, due_ms = 0, *self._one_off(job, kind)
-        elif kind == "cron":
-            schedule, asked_ms, due_ms = self._cron(job, bounds)
-        elif kind == "interval":
-            schedule, asked_ms, due_ms = self._interval(job.interval, bounds)
-        elif kind == "dependencies" or waits_for is not None:
-            schedule, asked_ms, due_ms = 0, 0, 0
-        else:
-            raise InvalidField(
-                "unset; set run_at or delay for one occurrence, cron or interval for a series, or dependencies",
-                field="schedule",
-            )
+        schedule, asked_ms, due_ms = self._times(job, bounds, waits_for)
         settings = job_settings(job, recurring=schedule != 0)
         if waits_for is not None:
             settings = settings._replace(dependency_rule=waits_for.rule)
@@ -224,6 +201,22 @@ class CommandBuilder:
         if schedule and job.jitter_mode == AROUND:
             check_window(job, self._create.schedules[schedule - 1], self._now_ms)
         return profile, schedule, asked_ms, due_ms
+
+    def _times(self, job: job_pb2.Job, bounds: delays.Bounds, waits_for: WaitsFor | None = None) -> Times:
+        """Checks and adds the job's schedule."""
+        kind = job.WhichOneof("schedule")
+        if kind in ("run_at", "delay"):
+            return 0, *self._one_off(job, kind)
+        if kind == "cron":
+            return self._cron(job, bounds)
+        if kind == "interval":
+            return self._interval(job.interval, bounds)
+        if kind == "dependencies" or waits_for is not None:
+            return 0, 0, 0
+        raise InvalidField(
+            "unset; set run_at or delay for one occurrence, cron or interval for a series, or dependencies",
+            field="schedule",
+        )
 
     def _one_off(self, job: job_pb2.Job, kind: str) -> tuple[int, int]:
         """The time that was asked for, and the due time."""

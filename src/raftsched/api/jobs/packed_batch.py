@@ -1,20 +1,34 @@
 """Converts a batch of jobs column by column, which is several times cheaper than job by job. Needs level 2.
 
-Most jobs of a batch differ only in name, payload, labels and time. The rest of a job is its kind, and is checked once.
-The command has the same fingerprint and the same effect as the command from api/jobs/convert.py.
+Most jobs of a batch differ only in name, payload, labels and time. Each schedule and each set of settings is checked
+once. The command has the same fingerprint and the same effect as the command from api/jobs/convert.py.
 """
 
 from collections import defaultdict
 from collections.abc import Sequence
+from functools import lru_cache
 
 from raftsched.api.calls import validate
-from raftsched.api.jobs.convert import FINGERPRINT_JOB, CommandBuilder, Placement, with_length
-from raftsched.api.jobs.settings import DEFAULT_NAMESPACE
+from raftsched.api.jobs import delays
+from raftsched.api.jobs.convert import (
+    FINGERPRINT_JOB,
+    CommandBuilder,
+    Placement,
+    Times,
+    refuse_output_fields,
+    with_length,
+)
+from raftsched.api.jobs.settings import DEFAULT_NAMESPACE, job_settings, profile_bytes
+from raftsched.api.schedules.jitter import AROUND
+from raftsched.api.schedules.recurrence import is_hashed_cron
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import RaftschedError
 from raftsched.state.rules.occurrences.calendars import FindCalendar
 from raftsched.v1 import job_pb2
+
+# A schedule as asked for: its field and bytes, and the namespace of its calendars.
+_Asked = tuple[str, bytes, str]
 
 
 class _UnfitError(Exception):
@@ -24,7 +38,7 @@ class _UnfitError(Exception):
 def packed_command(
     request: job_pb2.BatchCreateJobsRequest, request_id: str, now_ms: int, find: FindCalendar
 ) -> command_pb2.Command | None:
-    """None for a batch with dependencies or with any mistake: the conversion job by job names the first mistake."""
+    """None for a batch with dependencies, an H or any mistake: the conversion job by job names the first mistake."""
     builder = _PackedBuilder(now_ms, find)
     try:
         validate.check_request_id(request_id)
@@ -77,10 +91,10 @@ class _PackedBuilder(CommandBuilder):
         return counts, prints
 
     def _place_all(self, jobs: Sequence[job_pb2.Job]) -> list[Placement]:
-        """Clears the fields of the jobs that are not part of their kind."""
+        """Clears the fields of the jobs that are their own."""
         placements = []
-        by_kind: dict[bytes, Placement] = {}
-        by_kind_and_time: dict[bytes, tuple[Placement, bool]] = {}
+        by_rest: dict[bytes, tuple[Placement, bool]] = {}
+        by_schedule: dict[_Asked, Times] = {}
         for number, job in enumerate(jobs):
             clear = job.ClearField
             clear("labels")
@@ -88,27 +102,45 @@ class _PackedBuilder(CommandBuilder):
             if job.name:
                 clear("name")
             rest = job.SerializeToString()
-            if (known := by_kind_and_time.get(rest)) is None:
-                known = by_kind_and_time[rest] = self._place_new(job, by_kind), job.HasField("delay")
+            if (known := by_rest.get(rest)) is None:
+                known = by_rest[rest] = self._place_new(job, by_schedule), job.HasField("delay")
             placement, is_delayed = known
             placements.append(placement)
             if is_delayed:
                 self._create.delayed.append(number)
         return placements
 
-    def _place_new(self, job: job_pb2.Job, by_kind: dict[bytes, Placement]) -> Placement:
-        schedule = job.WhichOneof("schedule")
-        # A name that is still there is empty.
-        if schedule == "dependencies" or job.HasField("name"):
+    def _place_new(self, job: job_pb2.Job, by_schedule: dict[_Asked, Times]) -> Placement:
+        """Places schedule and settings apart, since a batch has far fewer of each than of their pairs."""
+        kind = job.WhichOneof("schedule")
+        if kind is None or kind == "dependencies":
             raise _UnfitError
-        if schedule not in ("run_at", "delay"):
-            return self._place(job)
-        times_ms = self._one_off(job, schedule)
-        getattr(job, schedule).Clear()
-        kind = job.SerializeToString()
-        if kind not in by_kind:
-            by_kind[kind] = self._place(job)
-        return by_kind[kind][:2] + times_ms
+        part = getattr(job, kind)
+        asked = kind, part.SerializeToString(), job.namespace
+        part.Clear()
+        profile = _profile_alone(job.SerializeToString())
+        if profile is None or (times := by_schedule.get(asked)) is None:
+            part.MergeFromString(asked[1])
+            if is_hashed_cron(job.cron):
+                # An H goes by the job's name.
+                raise _UnfitError
+            if profile is None:
+                return self._place(job)
+            times = by_schedule[asked] = self._times(job, delays.NO_BOUNDS)
+        return self._profile_indexes.setdefault(profile, len(self._profile_indexes)), *times
+
+
+@lru_cache(maxsize=32_768)
+def _profile_alone(serialized: bytes) -> bytes | None:
+    """The profile of a job with an empty schedule; None if its settings must be checked together with the schedule."""
+    job = job_pb2.Job.FromString(serialized)
+    # A name that is still there is empty.
+    if job.HasField("name"):
+        raise _UnfitError
+    if job.jitter_mode == AROUND or any(map(job.HasField, ("start_delay", "end_delay", "catch_up_interval"))):
+        return None
+    refuse_output_fields(job)
+    return profile_bytes(job_settings(job, recurring=job.WhichOneof("schedule") in ("cron", "interval")))
 
 
 def _known_copy(request: job_pb2.BatchCreateJobsRequest) -> job_pb2.BatchCreateJobsRequest:

@@ -45,9 +45,13 @@ def no_calendar(_namespace: str, _name: str) -> bytes | None:
 def cron_key(job: job_pb2.Job, namespace: str) -> CronKey:
     """Equal for jobs that have one schedule in common; cheap."""
     cron = job.cron
-    texts = (cron.expression, *cron.more_expressions, *cron.exclude)
-    seed = _seed(job) if any(map(is_hashed, texts)) else ""
+    seed = _seed(job) if is_hashed_cron(cron) else ""
     return cron.SerializeToString(deterministic=True), seed, namespace if cron.calendars else ""
+
+
+def is_hashed_cron(cron: job_pb2.Cron) -> bool:
+    """Whether the schedule has an H, whose number depends on the job."""
+    return any(map(is_hashed, (cron.expression, *cron.more_expressions, *cron.exclude)))
 
 
 def resolve_hashed(job: job_pb2.Job) -> None:

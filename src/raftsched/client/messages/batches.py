@@ -1,12 +1,13 @@
-"""Turns the specs of create_many into requests. The settings that specs share are converted once."""
+"""Turns the specs of create_many into requests. Each distinct schedule and set of settings is converted once."""
 
 import dataclasses
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable
+from functools import partial
 from operator import attrgetter
 
 from raftsched.client.errors import InvalidField
 from raftsched.client.messages import convert
-from raftsched.client.messages.convert_schedules import set_one_off
+from raftsched.client.messages.convert_schedules import SCHEDULE_FIELDS, set_one_off, set_schedule
 from raftsched.client.values import JobSpec
 from raftsched.v1 import job_pb2
 
@@ -16,10 +17,11 @@ BATCH_JOBS = 10_000
 BATCH_BYTES = 3 * 1024 * 1024
 # Room for a job's tag and length in the request.
 _FRAME_BYTES = 8
-_MOST_KINDS = 10_000
+_MOST_PARTS = 50_000
 
-_OWN = ("name", "payload", "labels", "run_at", "delay")
-_shared_values = attrgetter(*(field.name for field in dataclasses.fields(JobSpec) if field.name not in _OWN))
+_NO_SETTINGS = ("name", "payload", "labels", *SCHEDULE_FIELDS)
+_setting_values = attrgetter(*(field.name for field in dataclasses.fields(JobSpec) if field.name not in _NO_SETTINGS))
+_schedule_values = attrgetter(*(name for name in SCHEDULE_FIELDS if name not in ("run_at", "delay")))
 
 
 class Batcher:
@@ -27,12 +29,11 @@ class Batcher:
 
     def __init__(self, namespace: str) -> None:
         self.batch = job_pb2.BatchCreateJobsRequest()
-        self._namespace = namespace
         self._jobs = self.batch.jobs
         self._size_bytes = 0
         self._specs = 0
-        # The first spec of each kind, as its `run_at`, its `delay`, and its message without name, payload and labels.
-        self._kinds: dict[Hashable, tuple[object, object, bytes]] = {}
+        self._settings = _Parts(partial(convert.set_settings, namespace=namespace))
+        self._schedules = _Parts(partial(set_schedule, is_needed=True))
 
     def add(self, spec: JobSpec) -> job_pb2.BatchCreateJobsRequest | None:
         """Returns the full batch if this spec begins a new one. Raises InvalidField."""
@@ -55,21 +56,35 @@ class Batcher:
     def _fill(self, job: job_pb2.Job, spec: JobSpec) -> None:
         # Datetimes that differ only in their fold are equal, though they may be an hour apart.
         folds = getattr(spec.start, "fold", 0), getattr(spec.end, "fold", 0)
-        kind = _shared_values(spec), folds, spec.run_at is None, spec.delay is None
+        schedule = _schedule_values(spec), folds, spec.run_at is None, spec.delay is None
+        settings = self._settings.of(_setting_values(spec), spec)[2]
+        run_at, delay, when = self._schedules.of(schedule, spec)
+        job.MergeFromString(settings + when)
+        if spec.run_at is not run_at or spec.delay is not delay:
+            set_one_off(job, spec)
+        convert.set_own_parts(job, spec)
+
+
+class _Parts:
+    """Remembers one part of the messages of specs, as `fill` sets it."""
+
+    def __init__(self, fill: Callable[[job_pb2.Job, JobSpec], None]) -> None:
+        self._fill = fill
+        self._known: dict[Hashable, tuple[object, object, bytes]] = {}
+
+    def of(self, key: Hashable, spec: JobSpec) -> tuple[object, object, bytes]:
+        """The `run_at` and `delay` of the first spec with this key, and its part, serialized."""
         try:
-            known = self._kinds.get(kind)
+            return self._known[key]
+        except KeyError:
+            is_key = True
         except TypeError:
             # A list cannot be a key, and may have changed since the last spec.
-            convert.set_shared_parts(job, spec, self._namespace)
-        else:
-            if known is None:
-                convert.set_shared_parts(job, spec, self._namespace)
-                if len(self._kinds) == _MOST_KINDS:
-                    self._kinds.clear()
-                self._kinds[kind] = spec.run_at, spec.delay, job.SerializeToString()
-            else:
-                run_at, delay, shared = known
-                job.MergeFromString(shared)
-                if spec.run_at is not run_at or spec.delay is not delay:
-                    set_one_off(job, spec)
-        convert.set_own_parts(job, spec)
+            is_key = False
+        self._fill(job := job_pb2.Job(), spec)
+        part = spec.run_at, spec.delay, job.SerializeToString()
+        if is_key:
+            if len(self._known) == _MOST_PARTS:
+                self._known.clear()
+            self._known[key] = part
+        return part

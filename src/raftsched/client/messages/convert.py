@@ -37,7 +37,8 @@ def job_message(spec: values.JobSpec, namespace: str, *, needs_schedule: bool = 
     """The Job to register; `namespace` serves where the spec names none. Raises InvalidField."""
     job = job_pb2.Job()
     set_own_parts(job, spec)
-    set_shared_parts(job, spec, namespace, needs_schedule=needs_schedule)
+    set_settings(job, spec, namespace)
+    set_schedule(job, spec, is_needed=needs_schedule)
     return job
 
 
@@ -55,15 +56,14 @@ def set_own_parts(job: job_pb2.Job, spec: values.JobSpec) -> None:
         set_labels(job, spec.labels)
 
 
-def set_shared_parts(job: job_pb2.Job, spec: values.JobSpec, namespace: str, *, needs_schedule: bool = True) -> None:
-    """Sets the schedule and the settings. Raises InvalidField."""
+def set_settings(job: job_pb2.Job, spec: values.JobSpec, namespace: str) -> None:
+    """Sets all but the schedule and the job's own parts. Raises InvalidField."""
     assign(job, "namespace", spec.namespace or namespace)
     if spec.handler:
         assign(job, "handler", spec.handler)
     if spec.content_type:
         assign(job, "content_type", spec.content_type)
     set_plain_settings(job, spec)
-    set_schedule(job, spec, is_needed=needs_schedule)
     if spec.retry is not None:
         require(spec.retry, values.RetryPolicy, "retry")
         with within("retry"):

@@ -23,6 +23,12 @@ from raftsched.client.messages.fields import (
 from raftsched.client.schedules import Calendar, CalendarRule, CalendarUse, FoldPolicy, GapPolicy
 from raftsched.v1 import calendar_pb2, job_pb2
 
+# The fields of a JobSpec that `set_schedule` reads.
+SCHEDULE_FIELDS = (
+    *("run_at", "delay", "cron", "every", "depends_on", "rule", "start", "end"),
+    *("time_zone", "more_crons", "exclude", "gap", "fold", "calendars"),
+)
+
 
 def set_schedule(job: job_pb2.Job, spec: values.JobSpec, *, is_needed: bool) -> None:
     """With `is_needed`, a job that names no schedule runs now. Raises InvalidField."""

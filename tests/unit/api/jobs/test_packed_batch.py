@@ -48,6 +48,7 @@ def any_job(rng: random.Random) -> job_pb2.Job:
         namespace=rng.choice(["", "default", "other"]),
         payload=rng.randbytes(rng.randrange(3)),
         labels=dict(rng.sample(LABELS, rng.randrange(4))),
+        tenant=rng.choice(["", "a", "b"]),
         jitter=rng.choice([None, span]),
         **rng.choice(schedules),
     )
@@ -64,6 +65,12 @@ def test_both_forms_write_the_same_rows(tmp_path: Path) -> None:
             assert singly.fingerprint == packed.fingerprint
             assert one.want(JobsCreated, singly) == other.want(JobsCreated, packed)
             assert one.machine.digest == other.machine.digest
+
+
+def test_each_job_of_a_batch_gets_the_h_of_its_own_name() -> None:
+    jobs = [job(name=f"n{number}", run_at=None, cron={"expression": "H * * * *"}) for number in range(5)]
+    assert command(jobs, 2) == command(jobs, 1)
+    assert len(command(jobs, 2).schedules) == 5
 
 
 @pytest.mark.parametrize(
