@@ -3,6 +3,7 @@
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import islice
 
 from raftsched.dispatch.ports import Clock, MachineViews, Submit
@@ -180,6 +181,13 @@ class LeasePump:
                     self._ask(crew, waits_s)
                     unclaimed -= self._claimed(crew)
         return min(waits_s, default=None)
+
+    def lease_for(self, queue: str, handler: str) -> Callable[[], None] | None:
+        """A call that asks for one execution before it is ready; None if no stream has room for the handler."""
+        for crew in self._crews.get(queue, {}).values():
+            if crew.with_room and handler in crew.handlers:
+                return partial(self._lease, *next(iter(crew.with_room.items())), 1)
+        return None
 
     def _awake_queues(self) -> list[str]:
         """Wakes the queues that have filled, and drops those with nothing to ask for. `_note_room` wakes queues too."""

@@ -10,6 +10,7 @@ from dataclasses import replace
 from raftsched.dispatch.bulk_pump import BulkPump
 from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.dispatch.fire_pump import FirePump
+from raftsched.dispatch.head_start import HeadStart
 from raftsched.dispatch.leader_duties import LeaderDuties
 from raftsched.dispatch.lease_pump import LeasePump
 from raftsched.dispatch.pending import OnResult, PendingTable
@@ -135,6 +136,7 @@ class Engine:
         first_request = 1 + outside.rng.getrandbits(REQUEST_BITS)
         self._pending = PendingTable(node_id=config.node_id, first_request=first_request, propose=self.replica.propose)
         self.lease_pump = LeasePump(machine=self.machine, submit=self.submit, clock=self.clock)
+        self._head_start = HeadStart(self.machine, self.submit, self.clock, self.lease_pump)
         self._fire_pump = FirePump(
             node_id=config.node_id,
             machine=self.machine,
@@ -221,6 +223,7 @@ class Engine:
             on_result(Rejected(NoQuorum()))
         else:
             self.submit(command, ops, on_result, timeout_s=timeout_s)
+            self._head_start.follow(command)
 
     @property
     def _is_leaderless(self) -> bool:

@@ -16,7 +16,7 @@ from raftsched.api.core_gate import CoreGate, remaining_s
 from raftsched.api.jobs.creation import as_one, is_plain
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.errors import InvalidField, RaftschedError
-from raftsched.state.queries.jobs import JobRecord, get_job
+from raftsched.state.queries.jobs import JobRecord, get_job, get_job_as_created
 from raftsched.state.results import CreatedEach, JobsCreated, Rejected, Result
 from raftsched.store.environment import View
 
@@ -117,7 +117,9 @@ async def create_each(gate: CoreGate, commands: Sequence[command_pb2.Command], c
 
 def read_created(view: View, result: Result) -> JobRecord | None:
     """The one job that a command created, or had created before."""
-    return get_job(view, result.job_ids[0]) if isinstance(result, JobsCreated) else None
+    if not isinstance(result, JobsCreated):
+        return None
+    return (get_job if result.existed else get_job_as_created)(view, result.job_ids[0])
 
 
 def _read_each(view: View, result: Result) -> Sequence[Answer]:

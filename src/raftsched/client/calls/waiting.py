@@ -12,7 +12,7 @@ from raftsched.client.values import Execution, ExecutionState, Job, JobState, Tr
 
 # The pause between two looks is a share of the time waited so far, so short jobs answer fast and long ones cost little.
 _PAUSE_SHARE = 0.2
-_SHORTEST_PAUSE_S = 0.01
+_SHORTEST_PAUSE_S = 0.002
 _LONGEST_PAUSE_S = 1.0
 # The look at the end of the timeout may take this long, so that a timeout of 0 still returns a result that is there.
 LAST_LOOK_S = 1.0
@@ -96,6 +96,8 @@ class _Watch:
                 if job.state in NEVER_RUNS:
                     raise JobFailed(f"{self.seen} and has not run", metadata={"state": job.state})
                 return None
+            if job.state is JobState.SUCCEEDED:
+                return await self._client.get_result(job.last_execution_id)
             self._execution_id = job.last_execution_id
         execution = await self._client.get_execution(self._execution_id, linearizable=True)
         self.seen = f"execution {execution.id} of job {execution.job_id} is {execution.state}"

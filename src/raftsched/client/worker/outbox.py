@@ -78,7 +78,8 @@ class Outbox:
     """The results under one session.
 
     `settled(block, count)` is called for confirmed results, accepted or stale. `on_flush` is called after results have
-    left, when new work may be asked for. Results gather for longer while `has_stock(their number)` is true.
+    left, when new work may be asked for. Results gather for longer while `has_stock(their number)` is true. A result
+    leaves at once if all earlier ones are confirmed and `is_idle()` says that no other will follow.
     """
 
     def __init__(
@@ -90,6 +91,7 @@ class Outbox:
         counts: OutboxCounts,
         heartbeat_interval_s: float = 2.5,
         has_stock: Callable[[int], bool] = lambda _count: False,
+        is_idle: Callable[[], bool] = lambda: False,
     ) -> None:
         self.counts = counts
         # Results that were not sent yet, and those that were sent and not confirmed.
@@ -99,6 +101,7 @@ class Outbox:
         self._settled = settled
         self._on_flush = on_flush
         self._has_stock = has_stock
+        self._is_idle = is_idle
         self._dirty: list[HeldBlock] = []
         self._result_bytes = 0
         self._error_bytes = 0
@@ -259,7 +262,8 @@ class Outbox:
         self._result_bytes += len(result)
 
     def _start_timer(self) -> None:
-        self._timer = asyncio.get_running_loop().call_later(_FLUSH_AFTER_S, self._flush_or_linger, _MOST_LINGERS)
+        wait_s = 0.0 if not self._sent and self._is_idle() else _FLUSH_AFTER_S
+        self._timer = asyncio.get_running_loop().call_later(wait_s, self._flush_or_linger, _MOST_LINGERS)
 
     def _flush_or_linger(self, lingers: int) -> None:
         if lingers and self._has_stock(self.pending):

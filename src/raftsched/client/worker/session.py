@@ -83,6 +83,7 @@ class Session:
             on_flush=on_flush,
             counts=counts,
             has_stock=pool.has_stock,
+            is_idle=lambda: not pool.unfinished,
             heartbeat_interval_s=self.heartbeat_interval_s,
         )
 

@@ -60,6 +60,16 @@ def get_job(view: View, job: int) -> JobRecord | None:
     return job_record(view, job, job_row) if job_row is not None else None
 
 
+def get_job_as_created(view: View, job: int) -> JobRecord | None:
+    """A job that the newest entry created, as it was before a Fire of the same entry."""
+    job_key = keys.pack_id(job)
+    if (job_row := view.get(view.tables.jobs, job_key)) is None:
+        return None
+    if job_row[rows.JOB_STATE] == rows.JOB_FIRED and view.get(view.tables.waits, job_key) is None:
+        job_row = rows.changed_job(job_row, state=rows.JOB_WAITING, last_execution=keys.NO_EXECUTION)
+    return job_record(view, job, job_row)
+
+
 def find_job_by_name(view: View, namespace: str, name: str) -> JobRecord | None:
     """The newest job that took this name, whatever became of it."""
     job_key = job_names.holder(view, namespace, name)

@@ -84,3 +84,24 @@ async def test_results_gather_for_a_bounded_time_while_work_is_in_stock(stock: i
     outbox.succeeded(block, 1, 1_000, 2_000)
     await asyncio.wait_for(flushed.wait(), DEADLINE_S)
     assert [len(message.ack.leases[0].execution_ids) for message in route.messages] == [together]
+
+
+async def test_an_idle_worker_sends_a_result_at_once_unless_another_is_unconfirmed() -> None:
+    route = Stream()
+    outbox = Outbox(
+        choose_route=lambda _avoid: route,
+        settled=lambda _block, _count: None,
+        on_flush=lambda: None,
+        counts=OutboxCounts(),
+        is_idle=lambda: True,
+    )
+    block = HeldBlock(worker_pb2.LeaseBatch(token=1), handlers=(), outbox=outbox, received_ms=0, received_s=0.0)
+    loop = asyncio.get_running_loop()
+    for execution in (1, 2):
+        # The look comes after the timer of a result that leaves at once, and before that of one that gathers.
+        seen: asyncio.Future[int] = loop.create_future()
+        before_s = loop.time()
+        outbox.succeeded(block, execution, 1_000, 2_000)
+        look_s = loop.time() if execution == 1 else before_s + 0.001
+        loop.call_at(look_s, lambda seen=seen: seen.set_result(len(route.messages)))
+        assert await seen == 1

@@ -1,0 +1,80 @@
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from raftsched.api.jobs.joined_creates import read_created
+from raftsched.internal.v1 import command_pb2
+from raftsched.node.engine import Engine
+from raftsched.state.queries.jobs import JobRecord
+from raftsched.state.results import Leased, SessionOpened
+from raftsched.v1 import job_pb2, limit_pb2
+from tests.unit.node.test_engine import answer_to, open_engine, run_until
+from tests.unit.state.support.machines import QUEUE, create_command
+
+
+@pytest.fixture
+def engine(tmp_path: Path) -> Iterator[Engine]:
+    engine = open_engine(tmp_path)
+    run_until(engine, lambda: engine.replica.is_leader)
+    yield engine
+    engine.close(commit=False)
+
+
+@pytest.fixture
+def granted(engine: Engine) -> list[Leased]:
+    session = command_pb2.OpenSession(worker="w", queues=[QUEUE], ttl_ms=60_000)
+    opened = answer_to(engine, command_pb2.Command(open_session=session))
+    assert isinstance(opened, SessionOpened)
+    leases: list[Leased] = []
+    engine.lease_pump.open(1, opened.session, [QUEUE], leases.append)
+    engine.lease_pump.credit(1, 10)
+    return leases
+
+
+def create(engine: Engine, *, in_ms: int = 0, **settings: str) -> tuple[int, JobRecord]:
+    """The number of commands that were proposed at once, and the job of the caller's answer."""
+    command = command_pb2.Command(create_jobs=create_command(1, due_ms=engine.clock.wall_ms() + in_ms, **settings))
+    found: list[JobRecord | None] = []
+    before = engine.proposals_pending
+    engine.submit_for_caller(
+        command, 1, lambda result: found.append(read_created(engine.machine.view(), result)), timeout_s=60
+    )
+    proposed = engine.proposals_pending - before
+    run_until(engine, lambda: bool(found))
+    assert found[0] is not None
+    return proposed, found[0]
+
+
+def test_a_job_that_is_due_at_once_is_leased_by_the_entry_that_creates_it(
+    engine: Engine, granted: list[Leased]
+) -> None:
+    for number in (1, 2):
+        proposed, job = create(engine)
+        assert (proposed, len(granted)) == (3, number)
+        assert (job.state, job.waits, job.row.last_execution) == (job_pb2.JOB_STATE_SCHEDULED, True, 0)
+
+
+@pytest.mark.usefixtures("granted")
+def test_a_later_job_and_a_job_without_a_worker_go_alone(engine: Engine) -> None:
+    assert create(engine, in_ms=60_000)[0] == 1
+    assert create(engine, queue="unserved")[0] == 1
+
+
+@pytest.mark.usefixtures("granted")
+def test_a_draining_node_asks_for_nothing(engine: Engine) -> None:
+    engine.drain()
+    assert create(engine)[0] == 1
+
+
+def test_a_limit_holds_and_the_pumps_start_the_job_later(engine: Engine, granted: list[Leased]) -> None:
+    def put_limit(concurrency: int) -> None:
+        limit = command_pb2.PutLimit(scope=limit_pb2.LIMIT_SCOPE_TENANT, name="t", concurrency=concurrency)
+        answer_to(engine, command_pb2.Command(put_limit=limit))
+
+    put_limit(1)
+    create(engine, tenant="t")
+    create(engine, tenant="t")
+    assert len(granted) == 1
+    put_limit(2)
+    run_until(engine, lambda: len(granted) == 2)
