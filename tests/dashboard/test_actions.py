@@ -125,7 +125,7 @@ def test_an_edit_shows_its_effect_and_overwrites_nobody(visitor: Visitor, shop: 
         "QUEUE",
     ]
 
-    visitor.sees("Daily at 02:30", within=visitor.heading)
+    visitor.sees("At 02:30 every day", within=visitor.heading)
     visitor.press("Edit")
     visitor.fill("Priority", "1")
     shop.call("PATCH", f"jobs/{job}", priority=9)

@@ -31,19 +31,6 @@ def call(page: Page) -> Call:
     return lambda *arguments: page.evaluate(script, list(arguments))
 
 
-def test_cron_expressions_get_right_words_or_none(call: Call) -> None:
-    words = {
-        "*/5 * * * *": "Every 5 minutes",
-        "*/10 * * * * *": "Every 10 seconds",
-        "7 */6 * * *": "Every 6 hours at :07",
-        "0 9,17 * * mon-fri": "Weekdays at 09:00 and 17:00",
-        "5 4 * * 6,7": "Saturdays and Sundays at 04:05",
-        "@monthly": "Monthly on day 1 at 00:00",
-        **dict.fromkeys(["*/7 * * * *", "0 0 1 * 1", "0 0 * 2 *", "0 0 * * 5#3", "0 0 * * 0-7", "5 0 0 * * *"]),
-    }
-    assert {expression: call("lib/cron-words", "cronWords", expression) for expression in words} == words
-
-
 def test_typed_times_follow_clock_changes(call: Call) -> None:
     for zone, typed, instant in (
         ("Europe/Berlin", "2027-03-28T02:30", "2027-03-28T01:30"),

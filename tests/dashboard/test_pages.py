@@ -15,7 +15,7 @@ VIEWS = {
     "": ["No worker serves the queue exports", "dead letters.", "with a peak of", "ConnectionRefusedError", "worker-1"],
     "failures": ["the mail relay turned away message 70416", "5 dead letters"],
     "alerts": ["tax-export", "stuck-exports"],
-    "jobs?handler=billing.invoice": ["nightly-invoices", "Daily at 02:30, with exceptions"],
+    "jobs?handler=billing.invoice": ["nightly-invoices", "At 02:30 every day, with exceptions"],
     "jobs/nightly-invoices": ["Your time (Asia/Tokyo)", "Clock change", "deploy (stated)", "wholesale", "priority"],
     "runs?status=dead_letter&q=receipt": ["receipt-70412", "turned away message 70412"],
     "workflows": ["warehouse", "1 failed"],

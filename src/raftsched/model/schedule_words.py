@@ -1,6 +1,7 @@
 """Describes schedules in English. The words follow from the parsed expression, so they agree with its ticks."""
 
 from collections.abc import Callable, Collection, Sequence
+from functools import lru_cache
 from itertools import groupby
 
 from raftsched.model.cron import CronExpression, parse_cron
@@ -18,9 +19,10 @@ _MOST_TIMES = 4
 
 def cron_words(schedule: CronSchedule) -> str:
     """Returns, for example, "at 02:30 on Monday to Friday (Europe/Berlin)"."""
-    parts = [", and ".join(map(_expression, schedule.expressions)) + f" ({schedule.time_zone})"]
+    parts = [", and ".join(map(expression_words, schedule.expressions)) + f" ({schedule.time_zone})"]
     for text in schedule.exclude:
-        parts.append(f"except {(Exclusion(text).takes_whole_days and _days(parse_cron(text))) or _expression(text)}")
+        days = Exclusion(text).takes_whole_days and _days(parse_cron(text))
+        parts.append(f"except {days or expression_words(text)}")
     for use in schedule.calendars:
         parts.append(f"{'moved to the next open day by' if use.moves else 'except in'} the calendar {use.name}")
     return ", ".join(parts + _bounds(schedule.start_ms, schedule.end_ms, schedule.time_zone))
@@ -35,7 +37,8 @@ def _bounds(start_ms: int | None, end_ms: int | None, time_zone: str) -> list[st
     return [f"{word} {moment(at_ms, time_zone)}" for word, at_ms in (("from", start_ms), ("until", end_ms)) if at_ms]
 
 
-def _expression(text: str) -> str:
+@lru_cache(maxsize=4_096)
+def expression_words(text: str) -> str:
     cron = parse_cron(text)
     if len(cron.hours) * len(cron.seconds_of_hour) <= _MOST_TIMES:
         times = listed(time_of_day(hour * 3600 + second) for hour in cron.hours for second in cron.seconds_of_hour)

@@ -110,7 +110,7 @@ class GetWorkflowResponse(_message.Message):
     def __init__(self, id: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[WorkflowNode, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., index: _Optional[int] = ...) -> None: ...
 
 class Workflow(_message.Message):
-    __slots__ = ("id", "namespace", "name", "application", "state", "node_count", "first_node", "cron", "interval", "create_time", "next_run_time", "last_run", "pause_note")
+    __slots__ = ("id", "namespace", "name", "application", "state", "node_count", "first_node", "cron", "interval", "cron_words", "create_time", "next_run_time", "last_run", "pause_note")
     ID_FIELD_NUMBER: _ClassVar[int]
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
@@ -120,6 +120,7 @@ class Workflow(_message.Message):
     FIRST_NODE_FIELD_NUMBER: _ClassVar[int]
     CRON_FIELD_NUMBER: _ClassVar[int]
     INTERVAL_FIELD_NUMBER: _ClassVar[int]
+    CRON_WORDS_FIELD_NUMBER: _ClassVar[int]
     CREATE_TIME_FIELD_NUMBER: _ClassVar[int]
     NEXT_RUN_TIME_FIELD_NUMBER: _ClassVar[int]
     LAST_RUN_FIELD_NUMBER: _ClassVar[int]
@@ -133,11 +134,12 @@ class Workflow(_message.Message):
     first_node: str
     cron: _job_pb2.Cron
     interval: _job_pb2.Interval
+    cron_words: str
     create_time: _timestamp_pb2.Timestamp
     next_run_time: _timestamp_pb2.Timestamp
     last_run: WorkflowRun
     pause_note: str
-    def __init__(self, id: _Optional[int] = ..., namespace: _Optional[str] = ..., name: _Optional[str] = ..., application: _Optional[str] = ..., state: _Optional[_Union[WorkflowState, str]] = ..., node_count: _Optional[int] = ..., first_node: _Optional[str] = ..., cron: _Optional[_Union[_job_pb2.Cron, _Mapping]] = ..., interval: _Optional[_Union[_job_pb2.Interval, _Mapping]] = ..., create_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., next_run_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., last_run: _Optional[_Union[WorkflowRun, _Mapping]] = ..., pause_note: _Optional[str] = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., namespace: _Optional[str] = ..., name: _Optional[str] = ..., application: _Optional[str] = ..., state: _Optional[_Union[WorkflowState, str]] = ..., node_count: _Optional[int] = ..., first_node: _Optional[str] = ..., cron: _Optional[_Union[_job_pb2.Cron, _Mapping]] = ..., interval: _Optional[_Union[_job_pb2.Interval, _Mapping]] = ..., cron_words: _Optional[str] = ..., create_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., next_run_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., last_run: _Optional[_Union[WorkflowRun, _Mapping]] = ..., pause_note: _Optional[str] = ...) -> None: ...
 
 class WorkflowRun(_message.Message):
     __slots__ = ("scheduled_for", "state", "counts", "failed_nodes", "start_time", "end_time")

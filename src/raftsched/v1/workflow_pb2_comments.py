@@ -26,6 +26,7 @@ COMMENTS = {
     'raftsched.v1.Workflow.application': 'The application that owns the workflow, if any.',
     'raftsched.v1.Workflow.first_node': 'The name of the first step, by which people can tell workflows without names apart.',
     'raftsched.v1.Workflow.schedule': "The roots' schedule; unset for a one-off workflow.",
+    'raftsched.v1.Workflow.cron_words': 'See Job.cron_words.',
     'raftsched.v1.Workflow.last_run': 'The newest run; unset before the first.',
     'raftsched.v1.WorkflowState.WORKFLOW_STATE_SCHEDULED': 'A root waits for its time.',
     'raftsched.v1.WorkflowState.WORKFLOW_STATE_ACTIVE': 'No further run will begin, and the last run is under way.',

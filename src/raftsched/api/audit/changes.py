@@ -56,7 +56,7 @@ def job_differences(stored: JobRecord, update: command_pb2.UpdateJob) -> list[Au
     profile = command_pb2.Profile.FromString(update.settings.profiles[0])
     payload = new.payload if update.changes_payload else stored.payload
     updated = replace(stored, row=row, profile=profile, schedule=schedule, payload=payload)
-    return differences(job_message(stored), job_message(updated), "next_run_time")
+    return differences(job_message(stored), job_message(updated), "next_run_time", "cron_words")
 
 
 def size_text(size_bytes: int) -> str:

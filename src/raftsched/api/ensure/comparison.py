@@ -125,6 +125,7 @@ class Comparison:
         elif self._moves:
             old.interval.start.FromMilliseconds(stored.row.scheduled_for_ms)
             new.interval.start.CopyFrom(job.interval.start)
+        old.cron_words = new.cron_words
         found = differences.of_messages(old, new)
         # A byte that is not UTF-8 reads like its own escape.
         if not found and job.payload != stored.payload:

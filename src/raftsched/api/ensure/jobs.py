@@ -22,7 +22,7 @@ def plan_job(job: job_pb2.Job, ground: Ground) -> Plan:
     stored = find_job_by_name(ground.view, job.namespace, job.name)
     if stored is not None and stored.workflow:
         if holds_name(stored, ground):
-            message = f"Job {stored.id}, a node of workflow {stored.workflow}, has the name {job.name!r}."
+            message = f"Job {stored.id}, a step of workflow {stored.workflow}, has the name {job.name!r}."
             raise NameTaken(message, field="name", job_id=str(stored.id))
         stored = None
     elif stored is not None and stored.row.state != rows.JOB_FIRED and _is_retired(stored, ground):

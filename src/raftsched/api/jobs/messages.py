@@ -9,6 +9,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from raftsched.api.jobs.setting_table import answer_from_table
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.failure_groups import LINE_MAX_LENGTH, main_line
+from raftsched.model.schedule_words import expression_words
 from raftsched.model.transitions import ExecutionState
 from raftsched.state.queries.executions import ExecutionRecord, SkippedRecord
 from raftsched.state.queries.jobs import JobRecord
@@ -251,6 +252,7 @@ def _describe_recurrence(job: job_pb2.Job, profile: command_pb2.Profile, schedul
             job.interval.end.CopyFrom(timestamp(schedule.end_ms))
     else:
         job.cron.CopyFrom(_cron(schedule))
+        job.cron_words = expression_words(schedule.expression)
     job.overlap = cast("job_pb2.OverlapPolicy", profile.overlap)
     job.catch_up = cast("job_pb2.CatchUpPolicy", profile.catch_up)
 

@@ -34,6 +34,7 @@ OUTPUT_ONLY = (
     "workflow_id",
     "workflow_name",
     "step",
+    "cron_words",
 )
 # Settings of a series of occurrences: they mean nothing for a job that runs once, and go when it becomes one.
 _OF_SERIES = [setting.name for setting in SETTINGS if JobKind.ONE_OFF in setting.not_for]

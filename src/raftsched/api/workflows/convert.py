@@ -53,7 +53,7 @@ def create_workflow_command(
 def check_graph(nodes: Sequence[workflow_pb2.WorkflowNode]) -> tuple[list[str], list[list[int]]]:
     """Checks names, edges and roots. Returns the names, and each step's upstreams by position."""
     if not nodes:
-        raise InvalidField("at least one node is required", field="nodes")
+        raise InvalidField("at least one step is required", field="nodes")
     if len(nodes) > limits.WORKFLOW_MAX_NODES:
         raise InvalidField(
             f"{len(nodes):,} are too many; at most {limits.WORKFLOW_MAX_NODES:,} are allowed",
@@ -84,11 +84,11 @@ def _upstreams(nodes: Sequence[workflow_pb2.WorkflowNode], names: Sequence[str])
         field = f"nodes[{number}].depends_on"
         check_count(len(node.depends_on), field)
         if len(set(node.depends_on)) != len(node.depends_on):
-            raise InvalidField("names a node twice", field=field)
+            raise InvalidField("names a step twice", field=field)
         total += len(node.depends_on)
     if total > limits.EDGES_MAX_COUNT:
         raise InvalidField(
-            f"the nodes have {total:,} dependencies together; at most {limits.EDGES_MAX_COUNT:,} are allowed",
+            f"the steps have {total:,} dependencies together; at most {limits.EDGES_MAX_COUNT:,} are allowed",
             field="nodes",
             limit=str(limits.EDGES_MAX_COUNT),
         )
@@ -103,10 +103,10 @@ def _check_roots(nodes: Sequence[workflow_pb2.WorkflowNode]) -> None:
     for number, node in enumerate(nodes):
         kind, field = node.job.WhichOneof("schedule"), f"nodes[{number}].job"
         if kind == "dependencies":
-            raise InvalidField("does not apply in a workflow; name nodes in depends_on", field=f"{field}.dependencies")
+            raise InvalidField("does not apply in a workflow; name steps in depends_on", field=f"{field}.dependencies")
         if node.depends_on:
             if kind is not None:
-                raise InvalidField("does not apply to a node with depends_on; leave it unset", field=f"{field}.{kind}")
+                raise InvalidField("does not apply to a step with depends_on; leave it unset", field=f"{field}.{kind}")
             continue
         if kind is None:
             raise InvalidField(

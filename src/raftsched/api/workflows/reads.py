@@ -105,6 +105,7 @@ def workflow_message(graph: Graph, newest: list[Run] | None = None) -> workflow_
         node_count=len(graph.nodes),
         first_node=graph.nodes[0].name,
         cron=root.cron if root.HasField("cron") else None,
+        cron_words=root.cron_words,
         interval=root.interval if root.HasField("interval") else None,
         create_time=root.create_time,
         next_run_time=optional_timestamp(min(coming_ms, default=0)),

@@ -97,8 +97,8 @@ JOB_FIELDS = {
 # Jobs and steps share the definitions of their fields.
 _SHARED = {key: replace(shape, schema={"$ref": f"#/definitions/{key}"}) for key, shape in JOB_FIELDS.items()}
 EDGES = {
-    "depends_on": list_of(TEXT).then(list).about("The nodes that come before this node."),
-    "rule": choice(DependencyRule).about("The ends of depends_on that let this node run."),
+    "depends_on": list_of(TEXT).then(list).about("The steps that come before this step."),
+    "rule": choice(DependencyRule).about("The ends of depends_on that let this step run."),
 }
 _JOB = table(JOB_FIELDS, required=["handler"])
 _NODE = table(JOB_FIELDS | EDGES, required=["handler"])

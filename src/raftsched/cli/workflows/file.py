@@ -85,5 +85,5 @@ def _check_bounds(text: str) -> None:
 def _within_node_limit(outline: Outline) -> Outline:
     for place, line in outline:
         if place == ["nodes", WORKFLOW_MAX_NODES]:
-            raise BadField("nodes", f"a workflow has at most {WORKFLOW_MAX_NODES:,} nodes; split this one")
+            raise BadField("nodes", f"a workflow has at most {WORKFLOW_MAX_NODES:,} steps; split this one")
         yield place, line

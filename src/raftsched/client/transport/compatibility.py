@@ -36,6 +36,7 @@ NEW_FIELDS: dict[str, NewField] = {
     "raftsched.v1.Job.last_run": NewField("0.2.0", is_droppable=True),
     "raftsched.v1.Job.recent_runs": NewField("0.2.0", is_droppable=True),
     "raftsched.v1.Job.workflow_name": NewField("0.3.0", is_droppable=True),
+    "raftsched.v1.Job.cron_words": NewField("0.3.0", is_droppable=True),
     "raftsched.v1.Job.step": NewField("0.3.0", is_droppable=True),
     "raftsched.v1.JobFilter.recurring": NewField("0.3.0"),
     "raftsched.v1.JobFilter.search_steps": NewField("0.3.0", is_droppable=True),

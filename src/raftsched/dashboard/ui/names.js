@@ -1,9 +1,8 @@
 // Names and links for the things that many pages mention.
 
-import { cronWords } from "../lib/cron-words.js";
-import { plural } from "../lib/format.js";
+import { capitalized, plural } from "../lib/format.js";
 import { duration, durationMs } from "../lib/time.js";
-import { code, link } from "./layout.js";
+import { link } from "./layout.js";
 
 /** @typedef {{workflow_id?: string | null, workflow_name?: string, step?: string, scheduled_for?: string | null}} Step */
 
@@ -82,11 +81,11 @@ export function latestMessage({ error_class, example, pattern }) {
   return (line.startsWith(prefix) ? line.slice(prefix.length) : line) || pattern;
 }
 
-/** @param {Pick<Api.Job, "cron" | "interval"> & Partial<Pick<Api.Job, "depends_on">>} schedule */
-export function scheduleName({ cron, interval, depends_on }) {
+/** @param {Pick<Api.Job, "cron" | "cron_words" | "interval"> & Partial<Pick<Api.Job, "depends_on">>} schedule */
+export function scheduleName({ cron, cron_words, interval, depends_on }) {
   if (interval) return `Every ${duration(durationMs(interval.every), 4)}`;
   if (!cron) return depends_on ? `After ${plural(depends_on.length, "job")}` : "Once";
   const more = cron.more_expressions.length > 0 && " and more";
   const except = cron.exclude.length + cron.calendars.length > 0 && ", with exceptions";
-  return [cronWords(cron.expression) ?? code(cron.expression), more, except];
+  return [capitalized(cron_words), more, except];
 }

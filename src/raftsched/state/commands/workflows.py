@@ -50,7 +50,7 @@ def apply_change_workflow(context: ApplyContext, command: command_pb2.ChangeWork
             for job_row in _jobs(context, workflow).values()
         )
         if is_over and not earlier and command.action != command_pb2.WALK_ACTION_CANCEL:
-            raise JobStateForbids("no node of the workflow is left to run", workflow_id=str(workflow))
+            raise JobStateForbids("no step of the workflow is left to run", workflow_id=str(workflow))
     for first in earlier:
         walks.begin(context, command.action, first, workflow_size(context.writer, first) or 0, command.note)
     walks.begin(context, command.action, workflow, size, command.note)
