@@ -47,7 +47,7 @@ from raftsched.client.cluster_values import (
     QueueStatus,
     WorkerStatus,
 )
-from raftsched.client.context import Context, ExecutionStopped, StopReason
+from raftsched.client.context import Context, ExecutionStopped, StopReason, current_context
 from raftsched.client.dedup import Dedup, KeyBusy
 from raftsched.client.ensured import Ensured, EnsureOutcome, FieldDifference, LimitSpec, ResourceKind, WorkflowSpec
 from raftsched.client.errors import (
@@ -158,14 +158,23 @@ from raftsched.client.values import (
 )
 from raftsched.client.workflow_values import NodeRun, RunState, WorkflowInfo, WorkflowRun, WorkflowState
 
+_ON_FIRST_USE = {
+    "worker.app": ("Worker", "WorkerStats"),
+    "tasks.sending": ("DirectSender", "NotSentYet", "Outgoing", "Sender"),
+    "tasks.task": ("Sent", "Task", "TaskCall"),
+}
+
 if TYPE_CHECKING:
+    from raftsched.client.tasks.sending import DirectSender, NotSentYet, Outgoing, Sender
+    from raftsched.client.tasks.task import Sent, Task, TaskCall
     from raftsched.client.worker.app import Worker, WorkerStats
 else:
 
     def __getattr__(name: str) -> object:
-        """Loads the worker on first use, so that programs which only make calls start sooner."""
-        if name in ("Worker", "WorkerStats"):
-            return getattr(import_module("raftsched.client.worker.app"), name)
+        """Loads the worker and tasks on first use, so that programs which only make calls start sooner."""
+        for module, names in _ON_FIRST_USE.items():
+            if name in names:
+                return getattr(import_module(f"raftsched.client.{module}"), name)
         if name == "worker":
             import_module("raftsched.client.worker.app")
             return import_module("raftsched.client.worker")
@@ -228,6 +237,7 @@ __all__ = [
     "DeliveryState",
     "DependencyCycle",
     "DependencyRule",
+    "DirectSender",
     "DisksNearlyFull",
     "EnsureOutcome",
     "Ensured",
@@ -296,9 +306,11 @@ __all__ = [
     "NotAMember",
     "NotDeadLetter",
     "NotImplementedField",
+    "NotSentYet",
     "Occurrence",
     "OtherEventLoop",
     "OutcomeUnknown",
+    "Outgoing",
     "OverlapPolicy",
     "OverlapRefused",
     "Overloaded",
@@ -324,11 +336,15 @@ __all__ = [
     "ScheduleMark",
     "ScheduleMarkKind",
     "SchedulePreview",
+    "Sender",
+    "Sent",
     "SkipReason",
     "SkippedOccurrence",
     "Snooze",
     "StopReason",
     "SyncClient",
+    "Task",
+    "TaskCall",
     "Triggered",
     "Unavailable",
     "UnknownName",
@@ -346,6 +362,7 @@ __all__ = [
     "WorkflowRun",
     "WorkflowSpec",
     "WorkflowState",
+    "current_context",
     "enable_tracing",
     "new_webhook_secret",
 ]

@@ -2,6 +2,7 @@
 
 import json
 import threading
+from contextvars import ContextVar
 from datetime import UTC, datetime, timedelta
 from enum import StrEnum
 from functools import partial
@@ -106,7 +107,7 @@ class Context:
         """Names the occurrence: the job and the milliseconds since the epoch of `scheduled_for`."""
         return f"{self.job_id}@{self._block.scheduled_for_ms[self._index]}"
 
-    def dedup(self, key: str = "", *, keep: timedelta | None = None) -> Dedup:
+    def dedup(self, key: str = "", *, keep: timedelta | float | None = None) -> Dedup:
         """Claims a key with the cluster for the time of a block. The default key is `idempotency_key`.
 
             async with context.dedup() as once:
@@ -270,6 +271,18 @@ class Context:
             event = self._event
         if event is not None:
             event.set()
+
+
+# Set while a handler runs. Its asyncio tasks and `asyncio.to_thread` inherit the value.
+current_execution: ContextVar[Context | None] = ContextVar("raftsched_execution", default=None)
+
+
+def current_context() -> Context:
+    """The context of the task or handler that is running. Raises LookupError anywhere else."""
+    context = current_execution.get()
+    if context is None:
+        raise LookupError("no execution runs here: a task has a context in a worker, but not in a direct call")
+    return context
 
 
 def log_fields(block: Block, index: int) -> dict[str, object]:

@@ -92,7 +92,7 @@ class Dedup:
         namespace: str,
         execution_id: int,
         token: int,
-        keep: timedelta | None,
+        keep: timedelta | float | None,
     ) -> None:
         self.key = key
         # An earlier attempt has completed the key: there is nothing left to do, and `result` is its result.

@@ -1,8 +1,13 @@
 """The policies that a job chooses from: retries, overlap, catching up, jitter, dependencies and retention."""
 
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import timedelta
 from enum import StrEnum
+from typing import TYPE_CHECKING
+
+from raftsched.client.errors import InvalidField
+from raftsched.client.messages.fields import as_span
 
 
 class Backoff(StrEnum):
@@ -70,6 +75,13 @@ class Retention:
     max_age: timedelta | None = None
     max_executions: int = 0
 
+    if TYPE_CHECKING:
+
+        def __init__(self, max_age: timedelta | float | None = ..., max_executions: int = ...) -> None: ...
+
+    def __post_init__(self) -> None:
+        _read_seconds(self, "max_age")
+
 
 @dataclass(frozen=True, slots=True)
 class RetryPolicy:
@@ -95,3 +107,28 @@ class RetryPolicy:
     backoff: Backoff = Backoff.EXPONENTIAL
     max_elapsed: timedelta | None = None
     non_retryable_errors: tuple[str, ...] = ()
+
+    if TYPE_CHECKING:
+
+        def __init__(
+            self,
+            max_attempts: int = ...,
+            initial_backoff: timedelta | float = ...,
+            max_backoff: timedelta | float | None = ...,
+            multiplier: float = ...,
+            jitter: float = ...,
+            backoff: Backoff = ...,
+            max_elapsed: timedelta | float | None = ...,
+            non_retryable_errors: tuple[str, ...] = ...,
+        ) -> None: ...
+
+    def __post_init__(self) -> None:
+        _read_seconds(self, "initial_backoff", "max_backoff", "max_elapsed")
+
+
+def _read_seconds(policy: object, *fields: str) -> None:
+    """Turns seconds into timedeltas. The call that uses the policy refuses a wrong value, and names its whole path."""
+    for field in fields:
+        if isinstance(value := getattr(policy, field), int | float):
+            with suppress(InvalidField):
+                object.__setattr__(policy, field, as_span(value, field))

@@ -22,7 +22,7 @@ from raftsched.client.calls.waiting import timeout_seconds
 from raftsched.client.errors import ClientClosed, RaftschedError
 from raftsched.client.messages.batches import Batcher
 from raftsched.client.transport.host import check_host
-from raftsched.client.transport.loop_thread import LoopThread
+from raftsched.client.transport.loop_thread import Call, LoopThread
 from raftsched.client.values import Job, JobSpec, Triggered
 
 P = ParamSpec("P")
@@ -281,11 +281,17 @@ class SyncClient:
         return self._thread
 
     def _run(self, coroutine: Coroutine[Any, Any, T], timeout_s: float | None = None) -> T:
+        return self._submit(coroutine).result(self._timeout_s, self._timeout_s if timeout_s is None else timeout_s)
+
+    async def _run_async(self, call: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
+        """Makes the call in the client's own thread, for a caller on any event loop."""
+        return await self._submit(call(self._client)).awaited()
+
+    def _submit(self, coroutine: Coroutine[Any, Any, T]) -> Call[T]:
         try:
             check_host()
             with self._lock:
-                call = self._own_thread().submit(coroutine)
+                return self._own_thread().submit(coroutine)
         except RaftschedError:
             coroutine.close()
             raise
-        return call.result(self._timeout_s, self._timeout_s if timeout_s is None else timeout_s)

@@ -87,7 +87,8 @@ class SkipReason(StrEnum):
 class JobSpec:
     """A job to register. Client.create takes the same arguments.
 
-    An argument that is None, 0, empty or UNSPECIFIED takes the default named below. Datetimes must be aware.
+    An argument that is None, 0, empty or UNSPECIFIED takes the default named below. Datetimes must be aware. A
+    duration is a timedelta, or a number of seconds.
 
     The work:
         handler: The name under which workers register the function to run.
@@ -97,14 +98,14 @@ class JobSpec:
 
     The schedule, at most one of these five. Without any, the job runs once, now:
         run_at: Runs the job once, at this time. A time in the past means now.
-        delay: Runs the job once, this long after its registration by the cluster's clock. A timedelta, or seconds.
+        delay: Runs the job once, this long after its registration by the cluster's clock.
         cron: Runs the job at each tick of this expression: five fields, or six with seconds first.
         every: Runs the job at this interval, 1 s to 10 years.
         depends_on: Runs the job after the jobs with these ids or names, up to 500.
 
     Details of the schedule:
         start: No tick comes before this time, and an interval counts from it. Default: the registration.
-        end: No tick comes at or after this time. A timedelta here or in `start` counts like `delay`. Default: no end.
+        end: No tick comes at or after this time. A duration here or in `start` counts like `delay`. Default: no end.
         max_runs: The job is COMPLETED once this many occurrences have fired or are queued. Default: no limit.
         time_zone: The IANA time zone of `cron`. Default: "UTC".
         more_crons: Further cron expressions, whose ticks are added. Default: none.
@@ -153,9 +154,9 @@ class JobSpec:
     delay: timedelta | float | None = None
     cron: str | None = None
     time_zone: str = ""
-    every: timedelta | None = None
-    start: datetime | timedelta | None = None
-    end: datetime | timedelta | None = None
+    every: timedelta | float | None = None
+    start: datetime | timedelta | float | None = None
+    end: datetime | timedelta | float | None = None
     more_crons: Sequence[str] = ()
     exclude: Sequence[str] = ()
     gap: GapPolicy = GapPolicy.UNSPECIFIED
@@ -172,19 +173,19 @@ class JobSpec:
     tenant: str = ""
     labels: Mapping[str, str] = field(default_factory=dict)
     retry: RetryPolicy | None = None
-    run_timeout: timedelta | None = None
+    run_timeout: timedelta | float | None = None
     overlap: OverlapPolicy = OverlapPolicy.UNSPECIFIED
     catch_up: CatchUpPolicy = CatchUpPolicy.UNSPECIFIED
-    jitter: timedelta | None = None
+    jitter: timedelta | float | None = None
     pause_after_failures: int = 0
     concurrency_key: str = ""
     concurrency_limit: int = 0
     overlap_limit: int = 0
-    catch_up_window: timedelta | None = None
+    catch_up_window: timedelta | float | None = None
     catch_up_limit: int = 0
-    catch_up_interval: timedelta | None = None
+    catch_up_interval: timedelta | float | None = None
     max_runs: int = 0
-    start_deadline: timedelta | None = None
+    start_deadline: timedelta | float | None = None
     retention: Retention | None = None
     jitter_mode: JitterMode = JitterMode.UNSPECIFIED
 

@@ -36,7 +36,7 @@ class BackfillCalls(ClientPart):
         start: datetime,
         end: datetime,
         *,
-        interval: timedelta | None = None,
+        interval: timedelta | float | None = None,
         priority: int = 0,
         request_id: str | None = None,
     ) -> Backfill:

@@ -14,7 +14,7 @@ class KeyCalls(ClientPart):
     """A part of Client. Concurrent calls share their requests to the cluster."""
 
     async def claim_key(
-        self, key: str, *, execution_id: int, token: int, namespace: str = "", keep: timedelta | None = None
+        self, key: str, *, execution_id: int, token: int, namespace: str = "", keep: timedelta | float | None = None
     ) -> KeyClaim:
         """Claims a key for one attempt of an execution. Safe to repeat.
 

@@ -14,6 +14,7 @@ from raftsched.client.messages.fields import (
     assign,
     counted_from,
     extend,
+    is_span,
     member_name,
     require,
     set_duration,
@@ -71,8 +72,8 @@ def set_one_off(job: job_pb2.Job, spec: values.JobSpec) -> None:
         set_time(job.run_at, EPOCH, "run_at")
 
 
-def _set_bound(job: job_pb2.Job, bound: str, value: datetime | timedelta) -> None:
-    if isinstance(value, timedelta):
+def _set_bound(job: job_pb2.Job, bound: str, value: datetime | timedelta | float) -> None:
+    if is_span(value):
         set_duration(getattr(job, f"{bound}_delay"), as_span(value, bound), bound)
     else:
         set_time(getattr(recurrence(job), bound), value, bound)

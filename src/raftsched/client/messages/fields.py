@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from datetime import MAXYEAR, MINYEAR, UTC, datetime, timedelta
 from enum import StrEnum
-from typing import Any, TypeVar, cast
+from typing import Any, TypeGuard, TypeVar, cast
 
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.duration_pb2 import Duration
@@ -22,6 +22,7 @@ EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 # Some subclasses of datetime subtract by rules of their own.
 _subtract = datetime.__sub__
 _LONGEST_SPAN = timedelta(days=36_600)
+_LEAST_TIMESTAMP_S = 1_000_000_000
 
 # Found before, by wire number: a job has eight of them.
 _members: dict[tuple[type[StrEnum], int], StrEnum] = {}
@@ -131,7 +132,7 @@ def fill(action: Callable[[], object], field: str, message: str = "") -> None:
         raise InvalidField(message or str(error), field=field) from error
 
 
-def set_time(message: Timestamp, value: datetime, field: str) -> None:
+def set_time(message: Timestamp, value: object, field: str) -> None:
     if not isinstance(value, datetime) or value.utcoffset() is None:
         raise InvalidField("must be a datetime with a time zone", field=field)
     if MINYEAR < value.year < MAXYEAR:
@@ -142,10 +143,10 @@ def set_time(message: Timestamp, value: datetime, field: str) -> None:
         fill(lambda: message.FromDatetime(value), field)
 
 
-def set_duration(message: Duration, value: timedelta, field: str) -> None:
-    """Raises InvalidField."""
+def set_duration(message: Duration, value: timedelta | float, field: str) -> None:
+    """Takes a timedelta or seconds. Raises InvalidField."""
     if not isinstance(value, timedelta):
-        raise InvalidField("must be a timedelta", field=field)
+        value = as_span(value, field)
     message.SetInParent()
     if value.days == 0:
         # The common case needs neither a sign nor a range check, which are most of the cost.
@@ -167,6 +168,11 @@ def as_span(value: float | timedelta, field: str) -> timedelta:
         )
     span = timedelta(seconds=seconds)
     return span + -span % timedelta(milliseconds=1)
+
+
+def is_span(value: object) -> TypeGuard[float | timedelta]:
+    """Whether a value that may also be a datetime is a duration. Seconds since the epoch are neither."""
+    return isinstance(value, timedelta) or (isinstance(value, int | float) and value < _LEAST_TIMESTAMP_S)
 
 
 def time_value(message: Timestamp) -> datetime:

@@ -5,7 +5,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any, TypedDict, TypeVar
 
 from raftsched.client.errors import InvalidField
-from raftsched.client.messages.fields import as_span, assign, extend, member_name, set_labels, set_time
+from raftsched.client.messages.fields import as_span, assign, extend, is_span, member_name, set_labels, set_time
 from raftsched.client.values import ExecutionState, JobState
 from raftsched.v1 import execution_pb2, job_pb2
 
@@ -43,9 +43,9 @@ class FailureConditions(_SharedFilter, total=False):
 
     # An id or a name.
     job: int | str | None
-    # Bounds on Execution.change_time; `until` is excluded. A timedelta counts back from now.
-    since: datetime | timedelta | None
-    until: datetime | timedelta | None
+    # Bounds on Execution.change_time; `until` is excluded. A timedelta, or seconds, count back from now.
+    since: datetime | timedelta | float | None
+    until: datetime | timedelta | float | None
     # With or without its module.
     error_class: str
     error_contains: str
@@ -95,7 +95,7 @@ def execution_filter(where: DeadLetterFilter, namespace: str = "default") -> exe
                 raise InvalidField(f"{value!r} is neither the id nor the name of a job", field=name)
             assign(message, "job_name" if isinstance(value, str) else "job_id", value, name)
         elif name in ("since", "until"):
-            time = datetime.now(UTC) - as_span(value, name) if isinstance(value, timedelta) else value
+            time = datetime.now(UTC) - as_span(value, name) if is_span(value) else value
             set_time(getattr(message, name), time, name)
         elif name == "labels":
             set_labels(message, value)

@@ -16,12 +16,12 @@ from raftsched.client.values import JobSpec
 from raftsched.v1 import job_pb2
 
 _WIRE_FIELDS = job_pb2.Job.DESCRIPTOR.fields_by_name
-# These have no default, or one that depends on the client or the payload.
-_BY_HAND = ("handler", "namespace", "content_type")
+# These have no default, have one that depends on the client or the payload, or belong to the schedule.
+_BY_HAND = ("handler", "namespace", "content_type", "delay")
 _FIELDS = [field for field in dataclasses.fields(JobSpec) if field.name in _WIRE_FIELDS and field.name not in _BY_HAND]
 
 SCALARS = tuple(field.name for field in _FIELDS if field.type in (int, float, bool, str))
-DURATIONS = tuple(field.name for field in _FIELDS if field.type == timedelta | None)
+DURATIONS = tuple(field.name for field in _FIELDS if field.type == timedelta | float | None)
 ENUMS = {field.name: type(field.default) for field in _FIELDS if isinstance(field.default, StrEnum)}
 
 

@@ -27,7 +27,7 @@ def encode_result(result: object, what: str = "the handler returned") -> bytes:
         encoded = result.encode(errors="replace")
     else:
         if type(result) not in _PLAIN_VALUES:
-            _refuse_unrun(result, what)
+            refuse_unrun(result, what)
         try:
             encoded = _to_json(result).encode(errors="replace")
         except (TypeError, ValueError, RecursionError) as error:
@@ -44,7 +44,8 @@ def encode_result(result: object, what: str = "the handler returned") -> bytes:
     return encoded
 
 
-def _refuse_unrun(result: object, what: str) -> None:
+def refuse_unrun(result: object, what: str) -> None:
+    """Raises PlainFailure for a coroutine or a generator."""
     if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
         if inspect.iscoroutine(result):
             result.close()

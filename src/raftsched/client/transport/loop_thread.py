@@ -56,6 +56,29 @@ class Call(Generic[T]):
             raise ClientClosed
         return self._task.result()
 
+    async def awaited(self) -> T:
+        """Waits for the coroutine on another event loop, and cancels it with the caller. Raises ClientClosed."""
+        loop, done = asyncio.get_running_loop(), asyncio.Event()
+
+        def tell(_task: object) -> None:
+            # A closed loop has no caller left.
+            with contextlib.suppress(RuntimeError):
+                loop.call_soon_threadsafe(done.set)
+
+        try:
+            self._loop.call_soon_threadsafe(lambda: self._task.add_done_callback(tell))
+        except RuntimeError:
+            # A closed loop has ended all its tasks.
+            done.set()
+        try:
+            await done.wait()
+        except BaseException:
+            self._soon(lambda: self._task.cancel())
+            raise
+        if self._task.cancelled():
+            raise ClientClosed
+        return self._task.result()
+
     def _begin(self, coroutine: Coroutine[Any, Any, T], tasks: set[asyncio.Task[Any]]) -> None:
         self._task = self._loop.create_task(coroutine)
         tasks.add(self._task)

@@ -14,11 +14,16 @@ from typing import Any, TypeVar
 import grpc
 
 from raftsched.client.errors import InvalidField
-from raftsched.client.messages.fields import require
+from raftsched.client.messages.fields import as_span, require
+from raftsched.client.tasks.app import TaskApp
+from raftsched.client.tasks.body import Body
+from raftsched.client.tasks.schedules import register_for_worker
 from raftsched.client.transport.addresses import chosen_addresses
 from raftsched.client.worker.handlers import HandlerRegistry
+from raftsched.client.worker.hooks import Hook, Hooks, checked_hook
 from raftsched.client.worker.link import Link
 from raftsched.client.worker.logs import default_logging, name_executions_in_logs, print_at_once
+from raftsched.client.worker.middleware import Middleware
 from raftsched.client.worker.orphans import reap_orphans
 from raftsched.client.worker.output import copy_logs, copy_prints, keeping_output
 from raftsched.client.worker.processes import imports_parents_main
@@ -29,7 +34,10 @@ from raftsched.client.worker.threads import ThreadsLeftBehind
 logger = logging.getLogger(__name__)
 
 F = TypeVar("F", bound=Callable[[Any, Any], Any] | Callable[[Any], Any])
+H = TypeVar("H", bound=Hook)
+M = TypeVar("M", bound=Middleware)
 
+_DEFAULT_QUEUES = ("default",)
 # How long the process waits at its end for work that coroutines have given to threads.
 _THREADS_TIMEOUT_S = 2.0
 # The same wait, for coroutines that have not ended though they were cancelled.
@@ -55,8 +63,8 @@ class WorkerStats:
     running: int = 0
 
 
-class Worker:
-    """Runs handlers for the queues that it serves.
+class Worker(TaskApp):
+    """An application's tasks and handlers. It sends the tasks' jobs, and runs jobs from the queues that it serves.
 
         app = Worker(["host:7101"], queues=["default"])
 
@@ -69,7 +77,8 @@ class Worker:
     Args:
         addresses: The nodes, as "host:port". The worker connects to all, and works while one of them has a quorum. The
             default is RAFTSCHED_NODES (separated by blanks or commas), or else the nodes of `raftsched dev`.
-        queues: The queues to take executions from.
+        queues: The queues to take executions from. Default: "default", and the queues that tasks name. Tasks that name
+            none go to "default", or to the first queue if "default" is not served.
         concurrency: The most handlers that run at once. An execution that finds no free slot or process goes back to
             the cluster after two seconds.
         processes: The most handlers that run in processes at once. Default: the number of CPUs.
@@ -81,6 +90,8 @@ class Worker:
         credentials: TLS credentials. Without them, connections are not encrypted.
         keep_output: Whether a failed attempt keeps the end of what its handler logged and printed. Everybody who may
             read jobs may read that text.
+        namespace: The namespace of the tasks' jobs and schedules.
+        application: The owner of the tasks' schedules. With a name, the schedule of a deleted task is removed.
 
     The attributes may be changed until the worker serves. Raises InvalidField, as `serve` does.
     """
@@ -89,24 +100,30 @@ class Worker:
         self,
         addresses: Sequence[str] | None = None,
         *,
-        queues: Sequence[str] = ("default",),
+        queues: Sequence[str] = _DEFAULT_QUEUES,
         concurrency: int = 100,
         processes: int | None = None,
         name: str = "",
-        grace: timedelta = timedelta(seconds=30),
+        grace: timedelta | float = timedelta(seconds=30),
         prefetch_limit: int = 4096,
         credentials: grpc.ChannelCredentials | None = None,
         keep_output: bool = True,
+        namespace: str = "default",
+        application: str = "",
     ) -> None:
-        self.addresses = chosen_addresses(addresses)
+        super().__init__(chosen_addresses(addresses), namespace, credentials, application)
         self.queues = queues
         self.concurrency = concurrency
         self.processes = processes
         self.name = name or f"{socket.gethostname()}-{os.getpid()}"
-        self.grace = grace
+        self.grace = _checked_grace(grace)
         self.prefetch_limit = prefetch_limit
         self._check_settings()
-        self.credentials = credentials
+        # The queues for as long as nobody has chosen them.
+        self._unchosen_queues = self.queues if queues is _DEFAULT_QUEUES else None
+        if self.queues and "default" not in self.queues:
+            self._task_queue = self.queues[0]
+        self._hooks = Hooks()
         self.keep_output = keep_output
         self._handlers = HandlerRegistry()
         self._link: Link | None = None
@@ -184,6 +201,45 @@ class Worker:
         self._handlers.set_fallback(function)
         return function
 
+    def middleware(self, middleware: M) -> M:
+        """Runs the decorated function around each attempt of every task and handler. The first one is outermost.
+
+            @app.middleware
+            def timed(context):
+                began = time.monotonic()
+                try:
+                    yield
+                finally:
+                    print(context.handler, time.monotonic() - began)
+
+        Middleware runs in the handler's own thread, process or coroutine, and gets the handler's error at its `yield`.
+        An `async def` surrounds async handlers only. Any callable that returns a context manager will do as well.
+        Raises InvalidField.
+        """
+        self._handlers.add_middleware(middleware)
+        return middleware
+
+    def on_start(self, hook: H) -> H:
+        """Runs the decorated function before the worker takes any work. Its error ends the worker.
+
+        A plain function runs in a thread, and an `async def` on the event loop of the handlers. Raises InvalidField.
+        """
+        self._hooks.start.append(checked_hook(hook))
+        return hook
+
+    def on_stop(self, hook: H) -> H:
+        """Runs the decorated function after the last handler, like `on_start`. The hook added last runs first."""
+        self._hooks.stop.append(checked_hook(hook))
+        return hook
+
+    def on_process_start(self, hook: H) -> H:
+        """Runs the decorated function in each new process of handlers, before the handler's module is imported.
+
+        Its error fails the attempt. Raises InvalidField.
+        """
+        self._handlers.add_process_hook(checked_hook(hook))
+        return hook
+
     def run(self) -> None:
         """Serves until SIGTERM or SIGINT, then lets handlers end; a second signal does not wait for them.
 
@@ -228,7 +284,18 @@ class Worker:
         if self._loop is not None:
             raise RuntimeError("this worker serves already")
         self._check_settings()
+        self._handlers.check_for_processes()
+        for task in self._tasks.values():
+            task.check()
         self._loop = asyncio.get_running_loop()
+        try:
+            async with self._hooks.running():
+                await self._serve(signals)
+        finally:
+            self._stop, self._hurry = asyncio.Event(), asyncio.Event()
+            self._loop, self._stopping = None, False
+
+    async def _serve(self, signals: bool) -> None:
         if self.keep_output:
             copy_prints()
             copy_logs()
@@ -246,6 +313,7 @@ class Worker:
             )
         name_executions_in_logs()
         reaper = asyncio.create_task(reap_orphans())
+        registering = asyncio.create_task(self._register(link))
         taken_signals = contextlib.ExitStack()
         try:
             if signals:
@@ -256,10 +324,9 @@ class Worker:
             await link.drain(self._grace())
         finally:
             reaper.cancel()
+            registering.cancel()
             await link.close()
             taken_signals.close()
-            self._stop, self._hurry = asyncio.Event(), asyncio.Event()
-            self._loop, self._stopping = None, False
 
     def stop(self) -> None:
         """Asks the worker to finish its running handlers and end. A second call does not wait for them.
@@ -273,10 +340,27 @@ class Worker:
         else:
             loop.call_soon_threadsafe(event.set)
 
+    def _add_task(self, body: Body, queue: str, *, process: bool, inline: bool) -> None:
+        self._handlers.add_task(body, process=process, inline=inline)
+        if self.queues is self._unchosen_queues and queue not in self.queues:
+            self.queues = self._unchosen_queues = (*self.queues, queue)
+
+    async def _register(self, link: Link) -> None:
+        """Registers the tasks' schedules while the worker serves. A schedule that is invalid ends the worker."""
+        if self._tasks or self.application:
+            is_needed = bool(self.application) or any(task.schedule for task in self._tasks.values())
+            try:
+                await register_for_worker(self.aregister_schedules, is_needed=is_needed)
+            except InvalidField as error:
+                if not link.failed.done():
+                    link.failed.set_result(error)
+
     def _check_settings(self) -> None:
         """Raises InvalidField."""
         self.queues = _checked_queues(self.queues)
-        _check_grace(self.grace)
+        self.grace = _checked_grace(self.grace)
+        require(self.namespace, str, "namespace")
+        require(self.application, str, "application")
         require(self.name, str, "name")
         _check_count(self.concurrency, "concurrency")
         _check_count(self.processes or 1, "processes")
@@ -323,10 +407,9 @@ def _checked_queues(queues: Sequence[str]) -> tuple[str, ...]:
     return tuple(queues)
 
 
-def _check_grace(grace: timedelta) -> None:
+def _checked_grace(grace: timedelta | float) -> timedelta:
     """Raises InvalidField now for a value that would otherwise fail only when the worker stops."""
-    if not isinstance(grace, timedelta):
-        raise InvalidField("must be a timedelta", field="grace")
+    return grace if isinstance(grace, timedelta) else as_span(grace, "grace")
 
 
 def _check_count(count: int, field: str) -> None:

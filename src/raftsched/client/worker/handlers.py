@@ -1,15 +1,19 @@
 """The functions a worker can run, by name, and how each is called."""
 
 import inspect
+import pickle
 import re
 import reprlib
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum, auto
 from typing import Any
 
 from raftsched.client.errors import InvalidField
 from raftsched.client.messages.failure_reports import Report, ReportedFailure, cut
+from raftsched.client.tasks.body import Body
+from raftsched.client.worker.hooks import Hook
+from raftsched.client.worker.middleware import Middleware, check_middleware, surrounded
 from raftsched.client.worker.signatures import with_two_arguments
 
 # The names that the cluster accepts for a job's handler; see job.proto.
@@ -36,6 +40,8 @@ class Handler:
     name: str
     function: Callable[..., Any]
     mode: Mode
+    # A new process runs these before it imports the function.
+    process_hooks: tuple[Hook, ...] = ()
 
 
 class HandlerRegistry:
@@ -44,6 +50,10 @@ class HandlerRegistry:
     def __init__(self) -> None:
         self._handlers: dict[str, Handler] = {}
         self._fallback: Handler | None = None
+        self._middleware: list[Middleware] = []
+        self._process_hooks: tuple[Hook, ...] = ()
+        # The handlers inside their middleware, by name.
+        self._ready: dict[str, Handler] = {}
 
     def __len__(self) -> int:
         return len(self._handlers) + (self._fallback is not None)
@@ -76,6 +86,36 @@ class HandlerRegistry:
         mode = _mode(function, process=process, inline=inline)
         self._handlers[name] = Handler(name, with_two_arguments(function, is_async=mode is Mode.ASYNC), mode)
 
+    def add_task(self, body: Body, *, process: bool, inline: bool) -> None:
+        """Raises InvalidField, like `add`."""
+        self.check_name(body.name)
+        mode = _mode(body.function, process=process, inline=inline)
+        self._handlers[body.name] = Handler(body.name, body.arun if mode is Mode.ASYNC else body.run, mode)
+
+    def add_middleware(self, middleware: Middleware) -> None:
+        """Raises InvalidField."""
+        check_middleware(middleware)
+        self._middleware.append(middleware)
+        self._ready.clear()
+
+    def add_process_hook(self, hook: Hook) -> None:
+        """Raises InvalidField."""
+        if inspect.iscoroutinefunction(hook):
+            raise InvalidField("a hook of a handler's process is a plain function, not async", field="hook")
+        self._process_hooks += (hook,)
+        self._ready.clear()
+
+    def check_for_processes(self) -> None:
+        """Raises InvalidField for middleware or a hook that a handler's process could not import."""
+        if any(handler.mode is Mode.PROCESS for handler in self._handlers.values()):
+            try:
+                pickle.dumps((surrounded(print, self._middleware, is_async=False), self._process_hooks))
+            except (pickle.PicklingError, AttributeError, TypeError) as error:
+                raise InvalidField(
+                    f"handlers in processes need middleware and hooks from the top level of a module: {error}",
+                    field="process",
+                ) from None
+
     def set_fallback(self, function: Callable[..., Any]) -> None:
         """Raises InvalidField if there is a fallback already, or the function cannot be a handler."""
         if self._fallback is not None:
@@ -85,7 +125,16 @@ class HandlerRegistry:
 
     def all_for(self, names: Iterable[str]) -> list[Handler]:
         """The handlers of these names, in order."""
-        return [self._handlers.get(name) or self._fallback or self._missing(name) for name in names]
+        return [self._ready.get(name) or self._make_ready(name) for name in names]
+
+    def _make_ready(self, name: str) -> Handler:
+        bare = self._handlers.get(name) or self._fallback
+        if bare is None:
+            return self._missing(name)
+        if bare.name not in self._ready:
+            function = surrounded(bare.function, self._middleware, is_async=bare.mode is Mode.ASYNC)
+            self._ready[bare.name] = replace(bare, function=function, process_hooks=self._process_hooks)
+        return self._ready[bare.name]
 
     def _missing(self, name: str) -> Handler:
         known = ", ".join(self.names) or "none"

@@ -7,18 +7,15 @@ import os
 import sys
 import traceback
 from collections.abc import Iterator
-from contextvars import ContextVar
 from functools import partial
 
 from raftsched.client.context import Context, log_fields
+from raftsched.client.context import current_execution as current_execution
 from raftsched.client.messages.failure_reports import PlainFailure, Report, users_traceback
 from raftsched.client.worker.log_repeats import Repeats
 
 # Failures are logged in the name of the module that runs handlers.
 logger = logging.getLogger("raftsched.client.worker.runners")
-
-# Set while a handler runs. Its tasks and `asyncio.to_thread` inherit the value.
-current_execution: ContextVar[Context | None] = ContextVar("raftsched_execution", default=None)
 
 
 def add_execution_fields(record: logging.LogRecord) -> bool:

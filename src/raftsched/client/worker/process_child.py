@@ -1,6 +1,7 @@
 """The inside of a handler's process, and the messages on its pipe to the worker.
 
-The worker sends a Run. The process sends any number of Logged, Noted and Question messages, then one Outcome.
+The worker sends a Run. The process sends any number of Logged, Noted and Question messages, then one Outcome. A
+Prepare may come before the first Run, and gets an Outcome too.
 """
 
 import contextvars
@@ -29,6 +30,13 @@ from raftsched.client.worker.signals import ignore_stop_signals
 from raftsched.v1 import worker_pb2
 
 T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class Prepare:
+    """The hooks to run before any handler is imported."""
+
+    hooks: Sequence[Callable[[], object]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,6 +174,10 @@ def serve(connection: Connection) -> None:
     while True:
         try:
             message = connection.recv()
+            if isinstance(message, Prepare):
+                for hook in message.hooks:
+                    hook()
+                pipe.end(Outcome())
         except EOFError:
             return
         except Exception as error:  # noqa: BLE001 - such as the import error of the handler's module

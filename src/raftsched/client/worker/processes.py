@@ -15,9 +15,10 @@ from typing import Any
 from raftsched.client import tracing
 from raftsched.client.context import Context
 from raftsched.client.messages.failure_reports import PlainFailure, ReportedFailure
+from raftsched.client.worker.hooks import Hook
 from raftsched.client.worker.logs import flush_output
 from raftsched.client.worker.output import keep_output, keeping_output
-from raftsched.client.worker.process_child import Answer, Noted, Outcome, Question, Run, serve
+from raftsched.client.worker.process_child import Answer, Noted, Outcome, Prepare, Question, Run, serve
 from raftsched.client.worker.process_logs import Logged, author_of, logger_settings
 from raftsched.client.worker.signals import stop_signals_blocked
 from raftsched.client.worker.threads import DaemonThreads
@@ -57,13 +58,13 @@ class HandlerProcesses:
         """Whether another handler may begin."""
         return len(self._busy) < self._limit
 
-    async def run(self, function: Callable[..., Any], context: Context) -> bytes:
+    async def run(self, function: Callable[..., Any], context: Context, hooks: tuple[Hook, ...] = ()) -> bytes:
         """Runs the handler, and returns its encoded result. Raises ReportedFailure or HandlerProcessEnded."""
         child = self._idle_child() or _Child()
         self._busy[context] = child
         usable = False
         try:
-            outcome = await self._threads.run(child.call, function, context)
+            outcome = await self._threads.run(child.call, function, context, hooks)
             usable = True
         finally:
             del self._busy[context]
@@ -104,13 +105,21 @@ class _Child:
         self._process: BaseProcess | None = None
         self._connection: Connection | None = None
         self._handlers_run: set[str] = set()
+        self._is_prepared = False
 
-    def call(self, function: Callable[..., Any], context: Context) -> Outcome:
+    def call(self, function: Callable[..., Any], context: Context, hooks: tuple[Hook, ...]) -> Outcome:
         connection = self._start()
         block, index = context.location
         loggers = () if context.handler in self._handlers_run else logger_settings()
         batch = block.single(index).SerializeToString()
         try:
+            if hooks and not self._is_prepared:
+                connection.send(Prepare(hooks))
+                if isinstance(prepared := self._receive(connection), Outcome) and prepared.report is not None:
+                    # The next process begins anew, so no hook runs twice in one.
+                    self.kill()
+                    return prepared
+                self._is_prepared = True
             connection.send(Run(function, batch, block.received_ms, context.started_ms, loggers, tracing.hand_over()))
             while not isinstance(message := self._receive(connection), Outcome):
                 if isinstance(message, Question):

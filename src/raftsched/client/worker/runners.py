@@ -399,7 +399,7 @@ class RunnerPool:
         if handler.mode is Mode.THREAD:
             return await self._threads.run(handler.function, context, context.payload)
         if handler.mode is Mode.PROCESS:
-            return await self._processes.run(handler.function, context)
+            return await self._processes.run(handler.function, context, handler.process_hooks)
         returned = handler.function(context, context.payload)
         return await returned if handler.mode is Mode.ASYNC else returned
 

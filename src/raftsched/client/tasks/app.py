@@ -1,0 +1,121 @@
+"""The part of a Worker that holds tasks and sends their jobs. It works in processes that never serve."""
+
+import copy
+import inspect
+import reprlib
+from collections.abc import Callable, Coroutine, Iterable, Mapping
+from types import MappingProxyType
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, Unpack, overload
+
+import grpc
+
+from raftsched.client.async_client import Client
+from raftsched.client.ensured import Ensured
+from raftsched.client.errors import InvalidField
+from raftsched.client.tasks.body import Body, default_name
+from raftsched.client.tasks.schedules import register_schedules
+from raftsched.client.tasks.sending import Origin, Sender
+from raftsched.client.tasks.settings import TaskSettings
+from raftsched.client.tasks.task import Sent, Task, TaskCall, TaskDecorator, asend_calls, send_calls
+
+if TYPE_CHECKING:
+    from raftsched.client.tasks.task import AsyncTask
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+
+class TaskApp(Origin):
+    """A part of Worker."""
+
+    def __init__(
+        self, addresses: tuple[str, ...], namespace: str, credentials: grpc.ChannelCredentials | None, application: str
+    ) -> None:
+        super().__init__(addresses, namespace, credentials)
+        self.application = application
+        self._tasks: dict[str, Task[..., Any]] = {}
+        # The queue of tasks that name none.
+        self._task_queue = "default"
+
+    @property
+    def tasks(self) -> Mapping[str, Task[..., Any]]:
+        """The tasks, by name."""
+        return MappingProxyType(self._tasks)
+
+    @overload
+    def task(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> "AsyncTask[P, R]": ...
+    @overload
+    def task(self, function: Callable[P, R], /) -> Task[P, R]: ...
+    @overload
+    def task(
+        self, *, name: str = "", process: bool = False, inline: bool = False, **settings: Unpack[TaskSettings]
+    ) -> TaskDecorator: ...
+    def task(  # type: ignore[misc]
+        self,
+        function: Callable[..., Any] | None = None,
+        /,
+        *,
+        name: str = "",
+        process: bool = False,
+        inline: bool = False,
+        **settings: Any,
+    ) -> Any:
+        """Makes the decorated function a task: a handler with typed arguments and its own settings.
+
+            @app.task(retry=RetryPolicy(max_attempts=10), run_timeout=30)
+            def welcome(user: Signup) -> Receipt: ...
+
+            welcome.send(Signup(...))
+
+        Args:
+            name: The handler's name in jobs. Default: "module.function".
+            process, inline: See `handler`.
+            settings: See JobSpec. With `cron` or `every`, a worker registers the schedule when it starts.
+
+        Arguments and the result travel as JSON, by their annotations. Raises InvalidField. See docs/tasks.md.
+        """
+
+        def register(function: Callable[..., Any]) -> Task[..., Any]:
+            if not inspect.isroutine(function):
+                raise InvalidField(f"a task is a function, not {reprlib.repr(function)}", field="function")
+            body, queue = Body(function, name or default_name(function)), settings.get("queue") or self._task_queue
+            task: Task[..., Any] = Task(self, body, {**settings, "queue": queue})
+            self._add_task(body, queue, process=process, inline=inline)
+            self._tasks[task.name] = task
+            return task
+
+        return register if function is None else register(function)
+
+    def send_many(
+        self, calls: Iterable[TaskCall[R]], *, request_id: str | None = None, sender: Sender | None = None
+    ) -> list[Sent[R]]:
+        """Sends many calls together: `app.send_many(welcome.prepare(user) for user in users)`.
+
+        All arguments are checked before any job is sent. `request_id` and the errors are those of Client.create_many.
+        """
+        return send_calls(self, calls, request_id, sender)
+
+    async def asend_many(
+        self, calls: Iterable[TaskCall[R]], *, request_id: str | None = None, sender: Sender | None = None
+    ) -> list[Sent[R]]:
+        """The awaitable form of `send_many`, for any event loop."""
+        return await asend_calls(self, calls, request_id, sender)
+
+    def register_schedules(self) -> list[Ensured]:
+        """Makes the cluster's schedules match those of the tasks, as a worker does at its start."""
+        blocking = self.client
+        return blocking._run(self._register_schedules(blocking._client))
+
+    async def aregister_schedules(self) -> list[Ensured]:
+        """The awaitable form of `register_schedules`."""
+        return await self.client._run_async(self._register_schedules)
+
+    async def _register_schedules(self, client: Client) -> list[Ensured]:
+        # A client that was assigned may have another namespace. The copy shares its connections.
+        client = copy.copy(client)
+        client.namespace = self.namespace
+        return await register_schedules(client, dict(self._tasks), self.application)
+
+    def _add_task(self, body: Body, queue: str, *, process: bool, inline: bool) -> None:
+        """Registers the task's handler."""
+        raise NotImplementedError

@@ -1,0 +1,67 @@
+"""A task's function as a handler: it gets its arguments from the payload, and its result becomes JSON."""
+
+import functools
+import importlib
+import inspect
+import os
+import sys
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from raftsched.client.tasks.codec import Codec
+
+_BY_NAME = (inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY)
+
+
+class Body:
+    """The function, and its name as a handler. `run` and `arun` take the arguments of any handler."""
+
+    def __init__(self, function: Callable[..., Any], name: str) -> None:
+        self.function = function
+        self.name = name
+        self.signature = inspect.signature(function)
+        by_name = all(parameter.kind in _BY_NAME for parameter in self.signature.parameters.values())
+        self._call = function if by_name else self._call_by_place
+
+    @functools.cached_property
+    def codec(self) -> "Codec":
+        """Made at first use: annotations may name later classes, and importing Pydantic takes a tenth of a second."""
+        from raftsched.client.tasks.codec import Codec
+
+        return Codec(self.function, self.name)
+
+    def run(self, _context: object, payload: bytes) -> bytes | None:
+        codec = self.codec
+        return codec.encode_result(self._call(**codec.decode_arguments(payload)))
+
+    async def arun(self, _context: object, payload: bytes) -> bytes | None:
+        codec = self.codec
+        return codec.encode_result(await self._call(**codec.decode_arguments(payload)))
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """A handler's process imports the function. Pickle cannot, because the function's name belongs to its task."""
+        return _imported, (self.function.__module__, self.function.__qualname__, self.name)
+
+    def _call_by_place(self, /, **arguments: Any) -> Any:
+        bound = self.signature.bind_partial()
+        bound.arguments.update(arguments)
+        bound.apply_defaults()
+        return self.function(*bound.args, **bound.kwargs)
+
+
+@functools.cache
+def _imported(module: str, qualified_name: str, name: str) -> Body:
+    found: Any = functools.reduce(getattr, qualified_name.split("."), importlib.import_module(module))
+    # A task and the bare function take the same arguments.
+    return Body(found, name)
+
+
+def default_name(function: Callable[..., Any]) -> str:
+    """Returns "module.function". A script has the name by which a worker imports it."""
+    module = getattr(function, "__module__", None) or ""
+    if module in ("__main__", "__mp_main__"):
+        main = sys.modules[module]
+        file = getattr(main, "__file__", None) or "__main__"
+        module = main.__spec__.name if main.__spec__ else os.path.splitext(os.path.basename(file))[0]
+    return f"{module.strip('<>')}.{function.__name__}"

@@ -1,0 +1,201 @@
+"""Turns a task's arguments and result into JSON and back, by the function's annotations. Only this file uses Pydantic.
+
+A payload is one JSON object with the arguments under their parameters' names. `*args` is a list in it, and `**kwargs`
+an object.
+"""
+
+import inspect
+import typing
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Annotated, Any, NoReturn
+
+from pydantic import (
+    ConfigDict,
+    GetCoreSchemaHandler,
+    GetPydanticSchema,
+    PydanticUserError,
+    TypeAdapter,
+    ValidationError,
+)
+from pydantic_core import PydanticSerializationError, core_schema
+
+from raftsched.client.context import Context
+from raftsched.client.errors import FieldViolation, InvalidField
+from raftsched.client.messages.failure_reports import PlainFailure
+from raftsched.client.messages.results import MAX_RESULT_BYTES, encode_result, refuse_unrun
+
+# The cluster's limit; see job.proto.
+MAX_PAYLOAD_BYTES = 256 * 1024
+_MOST_SHOWN = 5
+# By default Pydantic refuses bytes that are not UTF-8, and writes null for an infinite number.
+_LOSSLESS: Any = {"ser_json_bytes": "base64", "val_json_bytes": "base64", "ser_json_inf_nan": "strings"}
+# Pydantic writes this in place of a SecretStr.
+_MASK = b'"**********"'
+
+
+class WrongArguments(PlainFailure):
+    """A job's payload does not fit the parameters of its task."""
+
+
+class WrongResult(PlainFailure):
+    """A task has returned a value that its annotation does not allow."""
+
+
+class Codec:
+    """Raises InvalidField for an annotation that cannot be resolved, or has no form in JSON."""
+
+    def __init__(self, function: Callable[..., Any], name: str) -> None:
+        self._name = name
+        self._signature = inspect.signature(function)
+        hints = _hints(function, name)
+        fields = {
+            parameter.name: (_type_of(parameter, hints.get(parameter.name, Any)), _is_required(parameter))
+            for parameter in self._signature.parameters.values()
+        }
+        for field, (annotation, _) in fields.items():
+            if annotation is Context:
+                raise InvalidField(f"{name} cannot be sent a Context; call current_context() in it", field=field)
+            self._adapter(annotation, field)
+        self._result = self._adapter(hints.get("return", Any), "result")
+        self._arguments = self._adapter(Annotated[Any, GetPydanticSchema(partial(_object_of, fields))], "arguments")
+        # The worker's path for every execution goes past the Python layer of TypeAdapter.
+        self._read = self._arguments.validator.validate_json
+        self._write = self._result.serializer.to_json
+        self._may_return_none = _accepts_none(self._result)
+
+    def encode_arguments(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> bytes:
+        """Raises InvalidField for arguments that a type checker would refuse, or that the worker could not read."""
+        try:
+            given = self._signature.bind(*args, **kwargs).arguments
+        except TypeError as error:
+            raise InvalidField(f"{self._name}{self._signature}: {error}", field="arguments") from None
+        try:
+            checked = self._arguments.validate_python(given, strict=True)
+            payload = self._arguments.dump_json(checked, by_alias=True, round_trip=True, warnings=False)
+            # Pydantic trusts the fields of an instance. Reading them as the worker will finds the wrong ones.
+            arrived = self._read(payload)
+        except ValidationError as error:
+            violations = _violations(error)
+            raise InvalidField(_told(violations), field=violations[0].field, violations=violations) from None
+        except (PydanticSerializationError, UnicodeError) as error:
+            raise InvalidField(f"cannot be written as JSON: {error}", field="arguments") from None
+        if _MASK in payload and arrived != checked:
+            raise InvalidField("a secret would arrive as asterisks; let the task look it up", field="arguments")
+        if len(payload) > MAX_PAYLOAD_BYTES:
+            raise InvalidField(
+                f"have {len(payload):,} bytes as JSON, and a job holds {MAX_PAYLOAD_BYTES:,}: send an id instead",
+                field="arguments",
+            )
+        return payload
+
+    def decode_arguments(self, payload: bytes) -> dict[str, Any]:
+        """Raises WrongArguments, which is not retried."""
+        try:
+            arguments: dict[str, Any] = self._read(payload or b"{}")
+        except ValidationError as error:
+            raise WrongArguments(
+                f"the payload does not fit {self._name}{self._signature}: {_told(_violations(error))}", permanent=True
+            ) from None
+        return arguments
+
+    def encode_result(self, result: object) -> bytes | None:
+        """Raises WrongResult or another PlainFailure, which are not retried."""
+        if result is None and self._may_return_none:
+            return None
+        try:
+            encoded = self._write(result, by_alias=True, round_trip=True, warnings="error")
+        except (PydanticSerializationError, UnicodeError):
+            encoded = b""
+        if not encoded or result is None:
+            encoded = self._converted(result)
+        return encoded if len(encoded) <= MAX_RESULT_BYTES else encode_result(encoded, f"{self._name} returned")
+
+    def decode_result(self, result: bytes) -> Any:
+        """Raises InvalidField for the result of another version of the task."""
+        try:
+            return self._result.validate_json(result or b"null")
+        except ValidationError as error:
+            told = _told(_violations(error, "result"))
+            raise InvalidField(f"{told}; {self._name} has another result type here", field="result") from None
+
+    def _converted(self, result: object) -> bytes:
+        """The work is done, so a result that can be converted counts: a dict for a dataclass, say."""
+        refuse_unrun(result, f"{self._name} returned")
+        try:
+            converted = self._result.validate_python(result)
+            return self._result.dump_json(converted, by_alias=True, round_trip=True, warnings="error")
+        except (ValidationError, PydanticSerializationError, UnicodeError) as error:
+            why = _told(_violations(error, "result")) if isinstance(error, ValidationError) else error
+            message = f"{self._name} returned a {type(result).__name__} that does not fit its annotation: {why}"
+            raise WrongResult(message, permanent=True) from None
+
+    def _adapter(self, annotation: Any, field: str) -> TypeAdapter[Any]:
+        if annotation in (NoReturn, typing.Never):
+            annotation = None
+        try:
+            # Pydantic takes no configuration for a bare model or dataclass.
+            wrapped: Any = Annotated[Any, GetPydanticSchema(lambda _, handler: handler.generate_schema(annotation))]
+            adapter = TypeAdapter(wrapped, config=ConfigDict(**_LOSSLESS))  # type: ignore[typeddict-item]
+            adapter.rebuild(raise_errors=True)
+        except (PydanticUserError, NameError) as error:
+            why = str(error).partition("\n")[0].partition(". Set `arbitrary")[0]
+            raise InvalidField(
+                f"{self._name} needs a type that can travel as JSON, such as a dataclass or an id: {why}", field=field
+            ) from None
+        return adapter
+
+
+def _hints(function: Callable[..., Any], name: str) -> dict[str, Any]:
+    try:
+        return typing.get_type_hints(function, include_extras=True)
+    except NameError as error:
+        raise InvalidField(
+            f"the annotations of {name} are needed at run time, so import or define them in its module: {error}",
+            field="function",
+        ) from None
+
+
+def _type_of(parameter: inspect.Parameter, annotation: Any) -> Any:
+    if parameter.kind is parameter.VAR_POSITIONAL:
+        return tuple[annotation, ...]
+    return dict[str, annotation] if parameter.kind is parameter.VAR_KEYWORD else annotation
+
+
+def _is_required(parameter: inspect.Parameter) -> bool:
+    is_open = parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD)
+    return parameter.default is parameter.empty and not is_open
+
+
+def _object_of(
+    fields: Mapping[str, tuple[Any, bool]], _source: object, handler: GetCoreSchemaHandler
+) -> core_schema.CoreSchema:
+    """An unknown argument is refused. Unknown fields within an argument are left to its own type."""
+    members = {
+        name: core_schema.typed_dict_field(handler.generate_schema(annotation), required=is_required)
+        for name, (annotation, is_required) in fields.items()
+    }
+    return core_schema.typed_dict_schema(members, extra_behavior="forbid", config=_LOSSLESS)
+
+
+def _accepts_none(adapter: TypeAdapter[Any]) -> bool:
+    try:
+        adapter.validate_python(None)
+    except Exception:  # noqa: BLE001 - the type's own validators may raise anything
+        return False
+    return True
+
+
+def _violations(error: ValidationError, root: str = "") -> list[FieldViolation]:
+    return [
+        FieldViolation(
+            ".".join(map(str, (root, *found["loc"]) if root else found["loc"])) or "arguments",
+            "there is no such parameter or field" if found["type"] == "extra_forbidden" else found["msg"],
+        )
+        for found in error.errors(include_url=False, include_input=False)
+    ]
+
+
+def _told(violations: list[FieldViolation]) -> str:
+    shown = [f"{one.field}: {one.description}" for one in violations[:_MOST_SHOWN]]
+    return "; ".join(shown) + (f"; {len(violations) - _MOST_SHOWN} more" if len(violations) > _MOST_SHOWN else "")

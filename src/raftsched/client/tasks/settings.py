@@ -1,0 +1,64 @@
+"""The keywords of `Worker.task` and `Task.using`. JobSpec explains them."""
+
+from collections.abc import Mapping, Sequence
+from datetime import datetime, timedelta
+from typing import Any, TypedDict
+
+from raftsched.client.errors import InvalidField
+from raftsched.client.policies import CatchUpPolicy, DependencyRule, JitterMode, OverlapPolicy, Retention, RetryPolicy
+from raftsched.client.schedules import CalendarUse, FoldPolicy, GapPolicy
+
+
+class SharedSettings(TypedDict, total=False):
+    """Settings that a task gives all its jobs, and that a single job may change."""
+
+    queue: str
+    priority: int
+    tenant: str
+    labels: Mapping[str, str]
+    retry: RetryPolicy | None
+    run_timeout: timedelta | float | None
+    start_deadline: timedelta | float | None
+    concurrency_key: str
+    concurrency_limit: int
+    retention: Retention | None
+
+
+class TaskSettings(SharedSettings, total=False):
+    """The shared settings, and the task's schedule."""
+
+    cron: str | None
+    every: timedelta | float | None
+    time_zone: str
+    more_crons: Sequence[str]
+    exclude: Sequence[str]
+    calendars: Sequence[CalendarUse | str]
+    gap: GapPolicy
+    fold: FoldPolicy
+    start: datetime | timedelta | float | None
+    end: datetime | timedelta | float | None
+    max_runs: int
+    jitter: timedelta | float | None
+    jitter_mode: JitterMode
+    overlap: OverlapPolicy
+    overlap_limit: int
+    catch_up: CatchUpPolicy
+    catch_up_window: timedelta | float | None
+    catch_up_limit: int
+    catch_up_interval: timedelta | float | None
+    pause_after_failures: int
+
+
+class SendSettings(SharedSettings, total=False):
+    """The shared settings, and the time of a job that is sent."""
+
+    run_at: datetime | None
+    delay: timedelta | float | None
+    depends_on: Sequence[int | str]
+    rule: DependencyRule
+
+
+def require_known(settings: Mapping[str, Any], known: frozenset[str]) -> None:
+    """Raises InvalidField for any other keyword."""
+    if unknown := settings.keys() - known:
+        raise InvalidField(f"is no setting here; the settings are {', '.join(sorted(known))}", field=min(unknown))

@@ -1,0 +1,66 @@
+"""Middleware: context managers around each attempt, entered in the handler's own thread, process or coroutine."""
+
+import inspect
+import reprlib
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, contextmanager
+from typing import Any
+
+from raftsched.client.context import Context
+from raftsched.client.errors import InvalidField
+
+Middleware = Callable[
+    [Context],
+    Iterator[Any] | AsyncIterator[Any] | AbstractContextManager[Any] | AbstractAsyncContextManager[Any],
+]
+
+
+def check_middleware(middleware: Middleware) -> None:
+    """Raises InvalidField."""
+    advice = "middleware takes the context, and yields once or returns a context manager"
+    if not callable(middleware) or inspect.iscoroutinefunction(middleware):
+        raise InvalidField(f"{advice}; {reprlib.repr(middleware)} does not", field="middleware")
+    try:
+        inspect.signature(middleware, follow_wrapped=False).bind("context")
+    except TypeError as error:
+        raise InvalidField(f"{advice}: {error}", field="middleware") from None
+
+
+def surrounded(function: Callable[..., Any], middleware: Sequence[Middleware], *, is_async: bool) -> Callable[..., Any]:
+    """Returns the handler inside the middleware, the first one outermost. Without any, the handler costs no more."""
+    for one in reversed(middleware):
+        if is_async:
+            function = _Layer(one, function).call_async
+        elif not inspect.isasyncgenfunction(inspect.unwrap(one)):
+            function = _Layer(one, function).call
+    return function
+
+
+class _Layer:
+    """One middleware around a handler. An attempt whose error the middleware swallows succeeds without a result."""
+
+    def __init__(self, middleware: Middleware, inner: Callable[..., Any]) -> None:
+        self._middleware = middleware
+        self._inner = inner
+        self._manager: Callable[[Context], Any] = middleware
+        if inspect.isgeneratorfunction(middleware):
+            self._manager = contextmanager(middleware)
+        elif inspect.isasyncgenfunction(middleware):
+            self._manager = asynccontextmanager(middleware)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """For a handler's process, which imports the middleware by its name."""
+        return _Layer, (self._middleware, self._inner)
+
+    def call(self, context: Context, payload: bytes) -> Any:
+        with self._manager(context):
+            return self._inner(context, payload)
+
+    async def call_async(self, context: Context, payload: bytes) -> Any:
+        manager = self._manager(context)
+        if hasattr(manager, "__aenter__"):
+            async with manager:
+                return await self._inner(context, payload)
+        else:
+            with manager:
+                return await self._inner(context, payload)

@@ -1,0 +1,189 @@
+"""A task's arguments and result travel as plain JSON, and wrong ones are refused where they arise."""
+
+import json
+import math
+import subprocess
+import sys
+from dataclasses import dataclass, field
+from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
+from enum import Enum
+from typing import Annotated, Any, Literal
+from uuid import UUID
+
+import pytest
+from pydantic import BaseModel, Field, SecretStr, computed_field
+
+from raftsched.client import Context, InvalidField, PlainFailure, Retention, RetryPolicy, Task, Worker
+from tests.unit.client.tasks.shop import ADA, Receipt, Signup, in_thread
+
+
+class Size(Enum):
+    SMALL = "s"
+
+
+class Order(BaseModel, extra="forbid"):
+    order_id: int = Field(alias="orderId", gt=0)
+    parts: list["Order"] = []
+
+    @computed_field
+    def label(self) -> str:
+        return f"#{self.order_id}"
+
+
+@dataclass
+class Picture:
+    content: bytes
+    size_bytes: int = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.size_bytes = len(self.content)
+
+
+def echo_of(annotation: Any) -> Task[..., Any]:
+    def echo(value: Any) -> Any:
+        return value
+
+    echo.__annotations__ = {"value": annotation, "return": annotation}
+    return Worker().task(echo)
+
+
+def run(task: Task[..., Any], payload: bytes) -> Any:
+    return task.decode_result(task._body.run(None, payload) or b"")
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value"),
+    [
+        (Signup, ADA),
+        (Signup | None, None),
+        (Order, Order(orderId=1, parts=[Order(orderId=2)])),
+        (Picture, Picture(b"\xff\x00")),
+        (bytes, b"\xff\x00"),
+        (datetime, datetime(2026, 3, 1, 2, 3, 4, 5, tzinfo=UTC)),
+        (timedelta, timedelta(days=400, microseconds=1)),
+        (Decimal, Decimal("0.10000000000000000000000001")),
+        (dict[UUID, set[Size]], {UUID(int=1): {Size.SMALL}}),
+        (tuple[int, date], (2**80, date(2026, 1, 1))),
+        (float | None, math.inf),
+        (str, ""),
+        (str, "**********"),
+        (bool, False),
+        (Any, {"a": [1, None, "ü"]}),
+    ],
+)
+def test_a_value_arrives_as_it_was_sent_and_comes_back_so(annotation: Any, value: Any) -> None:
+    echo = echo_of(annotation)
+    payload = echo.prepare(value).spec.payload
+    assert list(json.loads(payload, parse_constant=pytest.fail)) == ["value"]
+    for arrived in (echo.arguments(payload)["value"], run(echo, payload)):
+        assert (arrived, type(arrived)) == (value, type(value))
+
+
+def test_the_payload_is_what_another_language_would_write() -> None:
+    spec = in_thread.prepare(ADA, price=Decimal("1.50")).spec
+    assert (spec.handler, spec.content_type) == ("tests.unit.client.tasks.shop.in_thread", "application/json")
+    assert json.loads(spec.payload) == {"user": {"id": str(ADA.id), "born": "1815-12-10"}, "price": "1.50"}
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value", "place"),
+    [
+        (int, "1", "value"),
+        (Signup, None, "value"),
+        (Signup, Signup("no id", ADA.born), "value.id"),
+        (list[date], [ADA.born, 3], "value.1"),
+        (Annotated[int, Field(gt=0)], 0, "value"),
+        (Literal["a"], "b", "value"),
+        (Any, object(), "arguments"),
+        (str, "\ud800", "arguments"),
+        (SecretStr, SecretStr("password"), "arguments"),
+        (list[int], [1] * 140_000, "arguments"),
+        (subprocess.Popen, None, "value"),
+        (Context, None, "value"),
+        ("NotImported", None, "function"),
+    ],
+    ids=lambda value: repr(value)[:20],
+)
+def test_a_wrong_argument_fails_at_send(annotation: Any, value: Any, place: str) -> None:
+    with pytest.raises(InvalidField) as refused:
+        echo_of(annotation).send(value)
+    assert refused.value.field == place
+
+
+def test_a_call_that_does_not_fit_the_parameters_fails_at_send() -> None:
+    with pytest.raises(InvalidField, match="missing a required argument: 'user'"):
+        in_thread.send()
+    with pytest.raises(InvalidField, match="unexpected keyword argument 'delay'"):
+        in_thread.send(ADA, delay=3)
+
+
+def test_every_kind_of_parameter_gets_its_argument() -> None:
+    @Worker().task
+    def gather(first: int, second: int = 2, /, *more: date, self: str = "s", **named: Decimal) -> str:
+        return repr((first, second, more, self, named))
+
+    for args, kwargs in (((1,), {}), ((1, 3, ADA.born), {"self": "t", "first": Decimal(1)})):
+        assert run(gather, gather.prepare(*args, **kwargs).spec.payload) == gather(*args, **kwargs)
+
+
+@pytest.mark.parametrize(
+    ("payload", "told"),
+    [
+        (b"", "user: Field required"),
+        (b"[]", "arguments: Input should be an object"),
+        (b"\xff", "arguments: Invalid JSON"),
+        (b'{"user": {"id": 3}, "colour": 1}', "user.born: Field required"),
+        (b'{"colour": 1}', "colour: there is no such parameter"),
+    ],
+)
+def test_a_payload_that_no_longer_fits_fails_for_good(payload: bytes, told: str) -> None:
+    with pytest.raises(PlainFailure, match=rf"does not fit .*in_thread\(user: .*{told}") as failed:
+        run(in_thread, payload)
+    assert failed.value.permanent
+
+
+@pytest.mark.parametrize(
+    ("annotation", "result"), [(Receipt, None), (int, "many"), (Any, object()), (str, "x" * 70_000)]
+)
+def test_a_wrong_result_fails_for_good(annotation: Any, result: object) -> None:
+    def work() -> Any:
+        return result
+
+    work.__annotations__["return"] = annotation
+    with pytest.raises(PlainFailure, match="work returned") as failed:
+        run(Worker().task(work), b"")
+    assert failed.value.permanent
+
+
+@pytest.mark.parametrize(
+    ("settings", "place"),
+    [
+        ({"retries": 3}, "retries"),
+        ({"delay": 3}, "delay"),
+        ({"run_timeout": "30s"}, "run_timeout"),
+        ({"retry": RetryPolicy(initial_backoff=-1)}, "retry.initial_backoff"),
+        ({"jitter": 3}, "jitter"),
+        ({"cron": "@daily"}, "function"),
+        ({"name": "no blanks"}, "name"),
+        ({"process": True}, "process"),
+    ],
+)
+def test_wrong_settings_fail_where_the_task_is_defined(settings: dict[str, Any], place: str) -> None:
+    def work(number: int) -> None: ...
+
+    app = Worker()
+    with pytest.raises(InvalidField) as refused:
+        app.task(**settings)(work)
+    assert (refused.value.field, app.has_handlers) == (place, False)
+
+
+def test_policies_read_seconds() -> None:
+    seconds = {"initial_backoff": 0.5, "max_backoff": 60, "max_elapsed": 3_600}
+    assert RetryPolicy(**seconds) == RetryPolicy(**{name: timedelta(seconds=s) for name, s in seconds.items()})
+    assert Retention(60).max_age == Worker(grace=60).grace == timedelta(minutes=1)
+
+
+def test_defining_tasks_does_not_import_pydantic() -> None:
+    program = "import sys, tests.unit.client.tasks.shop; sys.exit('pydantic' in sys.modules)"
+    subprocess.run([sys.executable, "-c", program], check=True)

@@ -1,0 +1,44 @@
+"""Mistakes with tasks that mypy must see, and the types that it must know. Nothing runs this file."""
+
+from dataclasses import dataclass
+from typing import assert_type
+
+from raftsched.client import Retention, RetryPolicy, Sent, Worker
+
+app = Worker(grace=5)
+
+
+@dataclass
+class Signup:
+    email: str
+
+
+@app.task(retry=RetryPolicy(initial_backoff=2), run_timeout=30, retention=Retention(max_age=60))
+def welcome(user: Signup, *, loud: bool = False) -> int:
+    return len(user.email) + loud
+
+
+@app.task
+async def fetch(url: str) -> bytes:
+    return url.encode()
+
+
+async def right(user: Signup) -> None:
+    assert_type(welcome(user), int)
+    assert_type(await fetch("a"), bytes)
+    assert_type(welcome.send(user, loud=True).result(), int)
+    assert_type(await (await fetch.using(delay=3).asend("a")).aresult(), bytes)
+    assert_type(app.send_many(welcome.prepare(one) for one in [user]), list[Sent[int]])
+
+
+async def wrong(user: Signup) -> None:
+    welcome.send("ada")  # type: ignore[arg-type]
+    welcome.send()  # type: ignore[call-arg]
+    welcome.send(user, delay=3)  # type: ignore[call-arg]
+    welcome.using(delay=3).send(user, loud="yes")  # type: ignore[arg-type]
+    welcome.using(cron="@daily")  # type: ignore[call-arg]
+    welcome.prepare(3)  # type: ignore[arg-type]
+    await fetch.asend(b"a")  # type: ignore[arg-type]
+    fetch.send("a").result().email  # type: ignore[attr-defined]  # noqa: B018
+    app.task(run_timeout="30s")  # type: ignore[call-overload]
+    app.send_many([user])  # type: ignore[arg-type]
