@@ -93,7 +93,7 @@ async def test_times_of_any_zone_become_utc_and_payloads_keep_their_kind() -> No
         ("time_zone", JobSpec("h", run_at=NOW, time_zone="UTC")),
         ("start", JobSpec("h", run_at=NOW, start=NOW)),
         ("run_at", JobSpec("h", run_at=datetime(2026, 1, 1))),
-        ("every", JobSpec("h", every=5)),  # type: ignore[arg-type]
+        ("every", JobSpec("h", every="5")),  # type: ignore[arg-type]
         ("priority", JobSpec("h", run_at=NOW, priority=-1)),
         ("run_at", JobSpec("h", run_at=datetime.max.replace(tzinfo=timezone(-timedelta(hours=5))))),
         ("payload", JobSpec("h", run_at=NOW, payload=object())),

@@ -346,7 +346,7 @@ async def test_a_run_timeout_ends_the_handler_and_fails_the_attempt() -> None:
     ("field", "value"),
     [
         ("queues", "default"),
-        ("grace", 30),
+        ("grace", "30"),
         ("concurrency", 0),
         ("concurrency", 2.0),  # os.cpu_count() / 2, say
         ("processes", -1),
