@@ -29,6 +29,7 @@ class Machine:
 
     data_dir: Path | None = None
     environment: Mapping[str, str] = field(default_factory=dict)
+    python: str = sys.executable
 
 
 ORDINARY = Machine()
@@ -77,7 +78,7 @@ class Cluster:
             self._settings["disk_reserve"] = disk_reserve
         if verify_every is not None:
             self._settings["verify_every"] = verify_every
-        self.nodes = {number: self._node(number) for number in self.addresses}
+        self.nodes = {number: self._node(number, self._machine(number).python) for number in self.addresses}
         # Nodes that were members once, and may still run.
         self.former_nodes: dict[int, Process] = {}
         # Every digest any node ever reported, by the index it was for.

@@ -107,7 +107,7 @@ def objection(layer: str, name: str) -> str | None:
     parts = name.split(".")
     if layer in PURE_LAYERS and parts[0] in NOT_IN_PURE_LAYERS:
         return f"{layer}/ is pure"
-    if parts[0] != "raftsched" or len(parts) < 2 or parts[1] in {"v1", layer}:
+    if parts[0] != "raftsched" or len(parts) < 2 or parts[1] in {"v1", "descriptors", layer}:
         return None
     if layer == "client":
         return "client/ knows only itself and the stubs"
@@ -246,6 +246,11 @@ def test_a_forbidden_import_is_noticed(layer: str, name: str) -> None:
 )
 def test_an_allowed_import_is_not_objected_to(layer: str, name: str) -> None:
     assert objection(layer, name) is None
+
+
+def test_the_package_does_not_use_what_the_lowest_protobuf_lacks() -> None:
+    users = [relative(path) for path in own_python_files("src") if re.search(r"\.is_repeated\b", path.read_text())]
+    assert not users, "use raftsched.descriptors.is_list"
 
 
 def test_committed_stubs_are_what_protoc_makes_of_the_protos(tmp_path: Path) -> None:

@@ -48,9 +48,8 @@ def event_formatter(log_format: LogFormat, **common: object) -> logging.Formatte
         render: list[Processor] = [traceback, structlog.processors.JSONRenderer(default=str)]
     else:
         colors = sys.stderr.isatty()
-        console = structlog.dev.ConsoleRenderer(
-            colors=colors, pad_event_to=0, exception_formatter=structlog.dev.plain_traceback
-        )
+        # The padding goes by position: its name differs between releases of structlog.
+        console = structlog.dev.ConsoleRenderer(0, colors=colors, exception_formatter=structlog.dev.plain_traceback)
         render = [console]
     return structlog.stdlib.ProcessorFormatter(
         foreign_pre_chain=shared, processors=[structlog.stdlib.ProcessorFormatter.remove_processors_meta, *render]

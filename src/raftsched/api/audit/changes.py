@@ -11,6 +11,7 @@ from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.api.jobs.messages import job_message
+from raftsched.descriptors import is_list
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.durations import format_duration
 from raftsched.state.queries.jobs import JobRecord
@@ -77,7 +78,7 @@ def _leaves(message: Message, prefix: str = "") -> Iterator[tuple[str, Any]]:
         path = prefix + field.name
         if isinstance(value, Mapping):
             yield from ((f"{path}.{key}", value[key]) for key in sorted(value))
-        elif field.is_repeated:
+        elif is_list(field):
             yield path, [_named(field, item) for item in value]
         elif isinstance(value, Message) and not isinstance(value, Timestamp | Duration):
             yield from _leaves(value, f"{path}.")

@@ -15,6 +15,8 @@ from typing import Any
 from google.protobuf.descriptor import FieldDescriptor as Field
 from google.protobuf.message import Message
 
+from raftsched.descriptors import is_list
+
 # Wire types.
 _VARINT, _EIGHT_BYTES, _WITH_LENGTH = 0, 1, 2
 _VARINT_TYPES = {
@@ -35,7 +37,7 @@ def canonical_bytes(message: Message) -> bytes:
     parts: list[bytes] = []
     for field, value in sorted(message.ListFields(), key=lambda item: item[0].number):
         number, kind = field.number, field.type
-        if not field.is_repeated:
+        if not is_list(field):
             parts.append(_field(number, kind, value))
         elif kind in _VARINT_TYPES or kind in _EIGHT_BYTE_TYPES:
             parts.append(_with_length(number, b"".join(_number(kind, item) for item in value)))

@@ -6,6 +6,7 @@ from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 from google.protobuf.unknown_fields import UnknownFieldSet
 
+from raftsched.descriptors import is_list
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
 from raftsched.v1 import apply_pb2, bulk_pb2, job_pb2, workflow_pb2
@@ -81,7 +82,7 @@ def _name_unknown_field(message: Message, path: str) -> None:
         if field.type != FieldDescriptor.TYPE_MESSAGE or _is_map(field):
             continue
         inner = f"{path}.{field.name}" if path else field.name
-        if field.is_repeated:
+        if is_list(field):
             for position, item in enumerate(value):
                 _name_unknown_field(item, f"{inner}[{position}]")
         else:

@@ -11,6 +11,7 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
+from raftsched.descriptors import is_list
 from raftsched.model.durations import format_duration
 from raftsched.v1.apply_pb2 import FieldDifference
 
@@ -56,7 +57,7 @@ def texts(message: Message, prefix: str = "", without: Container[str] = ()) -> I
         path = prefix + field.name
         if isinstance(value, Mapping):
             yield from ((f"{path}.{key}", value[key] or '""') for key in sorted(value))
-        elif field.is_repeated:
+        elif is_list(field):
             yield path, json.dumps([_text(field, item) for item in value], ensure_ascii=False)
         elif isinstance(value, Message) and not isinstance(value, Duration | Timestamp):
             yield from texts(value, f"{path}.")

@@ -10,6 +10,7 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.message import Message
 
 from raftsched.api.calls import validate
+from raftsched.descriptors import is_list
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import InvalidField, NodeTooOld
@@ -63,7 +64,7 @@ def _profiles(message: Message) -> Iterator[command_pb2.Profile]:
         yield from map(command_pb2.Profile.FromString, message.profiles)
         return
     for field, value in message.ListFields():
-        for part in value if field.is_repeated else (value,):
+        for part in value if is_list(field) else (value,):
             if isinstance(part, Message):
                 yield from _profiles(part)
 

@@ -9,6 +9,7 @@ from raftsched.api.jobs.occurrence_settings import overlap_policy
 from raftsched.api.jobs.partial_updates import with_whole_fields
 from raftsched.api.schedules.jitter import AROUND, check_new_window
 from raftsched.api.schedules.recurrence import no_calendar, resolve_hashed
+from raftsched.descriptors import is_list
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import limits
 from raftsched.model.errors import InvalidField
@@ -173,7 +174,7 @@ def _copy(source: job_pb2.Job, target: job_pb2.Job, name: str) -> None:
     field = job_pb2.Job.DESCRIPTOR.fields_by_name[name]
     target.ClearField(name)
     value = getattr(source, name)
-    if field.is_repeated:
+    if is_list(field):
         getattr(target, name).MergeFrom(value)
     elif isinstance(value, Message):
         if source.HasField(name):

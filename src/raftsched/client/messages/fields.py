@@ -14,6 +14,7 @@ from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from raftsched.client.errors import InvalidField, RaftschedError
+from raftsched.descriptors import is_list
 
 E = TypeVar("E", bound=StrEnum)
 M = TypeVar("M", bound=Message)
@@ -46,7 +47,7 @@ def build(kind: type[M], /, **fields: Any) -> M:
     except (TypeError, ValueError):
         for field, value in fields.items():
             of_kind = kind.DESCRIPTOR.fields_by_name[field]
-            if value is not None and not of_kind.is_repeated and of_kind.message_type is None:
+            if value is not None and not is_list(of_kind) and of_kind.message_type is None:
                 assign(kind(), field, value)
         raise
 

@@ -15,6 +15,7 @@ from google.protobuf.message import Message
 
 from raftsched.client.errors import InvalidField, NodeTooOld, RaftschedError, from_rpc
 from raftsched.client.transport.stubs import Answer
+from raftsched.descriptors import is_list
 from raftsched.v1.job_pb2_comments import COMMENTS
 
 
@@ -124,7 +125,7 @@ def _new_fields(message: Message, number: int, prefix: str) -> Iterator[tuple[Me
             yield message, path, NEW_FIELDS[field.full_name]
         elif field.message_type is None or field.message_type.GetOptions().map_entry:
             continue
-        elif field.is_repeated:
+        elif is_list(field):
             for position, item in enumerate(value):
                 yield from _new_fields(item, number, f"{path}[{position}].")
         else:

@@ -8,6 +8,7 @@ from raftsched.api.http.mapping.reading import unknown_key
 from raftsched.api.http.mapping.scalars import TEXT, Field, scalar_of
 from raftsched.api.http.mapping.shapes import keys_of, map_value
 from raftsched.api.http.problems import invalid
+from raftsched.descriptors import is_list
 
 
 @cache
@@ -17,7 +18,7 @@ def parameters_of(message_type: Any) -> Mapping[str, Field]:
     for key, (*_, field) in keys_of(message_type).items():
         if scalar_of(field) or map_value(field):
             found[key] = field
-        elif not field.is_repeated:
+        elif not is_list(field):
             found |= {f"{key}.{name}": inner for name, inner in parameters_of(field.message_type).items()}
     return found
 
@@ -38,7 +39,7 @@ def query_document(known: Mapping[str, Field], parameters: Iterable[tuple[str, s
             label, equals, value = text.partition("=")
             if not equals or target.setdefault(key, {}).setdefault(label, value) != value:
                 raise invalid((name,), f"write {name}=KEY=VALUE, once for each key")
-        elif field.is_repeated:
+        elif is_list(field):
             target.setdefault(key, []).extend([text] if scalar_of(field) is TEXT else text.split(","))
         elif target.setdefault(key, text) != text:
             raise invalid((name,), "takes only one value")

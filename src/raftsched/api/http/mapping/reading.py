@@ -7,6 +7,7 @@ from raftsched.api.http.mapping import json_text
 from raftsched.api.http.mapping.scalars import BASE64, TEXT, Field, Scalar, scalar_of
 from raftsched.api.http.mapping.shapes import JOB_TYPES, is_bytes, keys_of, map_value, shape_of
 from raftsched.api.http.problems import Place, invalid
+from raftsched.descriptors import is_list
 from raftsched.model import content_types
 from raftsched.model.spelling import meant_keys
 
@@ -54,7 +55,7 @@ def read_into(message: Any, document: Any, place: Place = ()) -> None:
 
 def set_path(message: Any, path: tuple[Field, ...], value: Any, place: Place) -> None:
     """Sets the last field of the path. A field that has two spellings may be set twice, but only to the same value."""
-    if value == [] and path[-1].is_repeated:
+    if value == [] and is_list(path[-1]):
         return
     field, *deeper = path
     if field.containing_oneof and (rival := message.WhichOneof(field.containing_oneof.name)) not in (None, field.name):
@@ -63,7 +64,7 @@ def set_path(message: Any, path: tuple[Field, ...], value: Any, place: Place) ->
         set_path(getattr(message, field.name), tuple(deeper), value, place)
     elif map_value(field):
         _set_map(getattr(message, field.name), field, value, place)
-    elif field.is_repeated:
+    elif is_list(field):
         _set_list(getattr(message, field.name), field, value, place)
     elif (scalar := scalar_of(field)) is None:
         getattr(message, field.name).SetInParent()

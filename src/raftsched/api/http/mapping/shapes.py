@@ -8,6 +8,7 @@ from typing import Any
 
 from raftsched.api.http.mapping.scalars import Field
 from raftsched.api.http.problems import Place
+from raftsched.descriptors import is_list
 
 # Keys that differ from their field's name, by "Message.field" or, in every message, by "field".
 RENAMED = {
@@ -80,7 +81,7 @@ def keys_of(message_type: Any) -> Mapping[str, tuple[Field, ...]]:
 
 
 def key_of(field: Field) -> str:
-    if field.number == 1 and field.is_repeated and re.fullmatch(r"List\w+Response", field.containing_type.name):
+    if field.number == 1 and is_list(field) and re.fullmatch(r"List\w+Response", field.containing_type.name):
         return "items"
     return RENAMED.get(_short_name(field)) or RENAMED.get(field.name) or str(field.name)
 
@@ -93,7 +94,7 @@ def fields_along(message_type: Any, path: str) -> tuple[Field, ...]:
 
 
 def is_bytes(field: Field) -> bool:
-    return bool(field.type == field.TYPE_BYTES and not field.is_repeated)
+    return bool(field.type == field.TYPE_BYTES and not is_list(field))
 
 
 @cache
@@ -130,7 +131,7 @@ def _short_name(field: Field) -> str:
 
 def _is_flattened(field: Field) -> bool:
     """True for read options, the filter of a list, and the resource that a call such as PauseJob is named after."""
-    if not field.message_type or field.is_repeated:
+    if not field.message_type or is_list(field):
         return False
     owner, kind = field.containing_type.name, field.message_type.name
     if kind == "ReadOptions" or (field.name == "filter" and owner.startswith(("List", "Watch"))):

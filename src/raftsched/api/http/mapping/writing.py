@@ -9,6 +9,7 @@ from raftsched.api.http.mapping import json_text
 from raftsched.api.http.mapping.scalars import BASE64, Field, scalar_of
 from raftsched.api.http.mapping.shapes import JOB_TYPES, is_bytes, map_value, place_of, shape_of
 from raftsched.api.http.problems import problem_of_status
+from raftsched.descriptors import is_list
 from raftsched.model.content_types import is_json
 from raftsched.v1 import event_pb2, job_pb2
 
@@ -49,7 +50,7 @@ def _getter(field: Field, *deeper: Field) -> _Getter:
         return lambda message: {str(key): write(value) for key, value in sorted(getattr(message, name).items())}
     if field.full_name == "raftsched.v1.Event.ids":
         return _id_ranges
-    if field.is_repeated:
+    if is_list(field):
         return lambda message: [write(value) for value in getattr(message, name)]
     if field.has_presence:
         return lambda message: write(getattr(message, name)) if message.HasField(name) else None

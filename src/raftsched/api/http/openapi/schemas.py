@@ -7,6 +7,7 @@ from raftsched.api.http.mapping.scalars import BASE64, Field, scalar_of
 from raftsched.api.http.mapping.shapes import JOB_TYPES, is_bytes, keys_of, map_value
 from raftsched.api.http.openapi.descriptions import comment, enum_description, field_description
 from raftsched.api.jobs.update import OUTPUT_ONLY
+from raftsched.descriptors import is_list
 
 Schema = dict[str, Any]
 
@@ -65,7 +66,7 @@ class Schemas:
         if enum := field.enum_type:
             self.named[enum.name] = described(schema, enum_description(enum))
             schema = reference(enum.name)
-        return {"type": "array", "items": schema} if field.is_repeated else schema
+        return {"type": "array", "items": schema} if is_list(field) else schema
 
     def _object(self, message_type: Any, without: Collection[str]) -> Schema:
         paths = {key: path for key, path in keys_of(message_type).items() if key not in without}
@@ -100,7 +101,7 @@ class Schemas:
         field = path[-1]
         if not self._for_answers or field.has_presence or any(outer.containing_oneof for outer in path):
             return True
-        return not field.is_repeated and (scalar := scalar_of(field)) is not None and scalar.nullable
+        return not is_list(field) and (scalar := scalar_of(field)) is not None and scalar.nullable
 
 
 def _is_output_only(path: tuple[Field, ...]) -> bool:
