@@ -61,7 +61,8 @@ class Deployments(Model):
 
     def replaced_by(self, workflow: int) -> list[Job]:
         """The steps of the earlier workflows of this workflow's name. Its pauses and resumes reach them too."""
-        return [job for key, ids in self.holders.items() if ids[-1:] == [workflow] for job in self.predecessors(key)]
+        keys = [key for key, ids in self.holders.items() if workflow in ids]
+        return [job for key in keys for job in self.predecessors(key) if job.workflow < workflow]
 
     def name(self, key: Key, number: int) -> None:
         self.holders.setdefault(key, []).append(number)
@@ -165,8 +166,9 @@ class Deployments(Model):
 
     def _drop_unbegun(self, jobs: list[Job]) -> None:
         """Drops the occurrences of a single job, or the runs of a workflow, that no worker has begun."""
-        roots = [job for job in jobs if not (job.workflow and job.upstreams)]
-        begun = {(one.time_ms if job.recurs else ONCE) for job in roots for one in job.executions if one.attempts}
+        roots = [job for job in jobs if not (job.is_gone or (job.workflow and job.upstreams))]
+        touched = [one for job in roots for one in job.executions if one.attempts or one.state != "WAITING"]
+        begun = {one.time_ms if one.job.recurs else ONCE for one in touched if not one.is_removed}
         for job in jobs:
             job.is_pruned = True
         for job in roots:
@@ -229,6 +231,9 @@ class Deployments(Model):
     def _succeed(self, key: Key, old: list[Job], new: list[Job], outcome: str) -> None:
         """Gives the name to new jobs. A replacement takes over the pauses, and the work that has not begun."""
         self.name(key, new[0].id)
+        if outcome == "CREATED":
+            # The owner was forgotten with the last job of the name.
+            self.owned.discard(key)
         live = {job.step: job for job in old if not job.is_retired and job.state in ("SCHEDULED", "BLOCKED", "PAUSED")}
         roots = [job for job in live.values() if not job.upstreams]
         is_paused = bool(live) and all(job.is_paused for job in roots or live.values())

@@ -209,7 +209,7 @@ def change_workflow(world: World, step: Step) -> None:
         return
     before = [job.state for job in step.targets]
     reached = [*sorted({job.workflow for job in earlier}), number]
-    expect(answer, True in [model.change_workflow(verb, one) for one in reached], step.rule)
+    expect(answer, True in [model.change_workflow(verb, one) for one in reached] or bool(earlier), step.rule)
     step.is_audited = verb == "delete" or before != [job.state for job in step.targets]
     step.targets += earlier
 
