@@ -79,10 +79,14 @@ def _of_executions(world: World, job: Job) -> str | None:
 
 
 def _follow_retention(world: World) -> None:
-    for job in world.model.present():
+    followers = world.model.present()
+    for job in followers:
         for one in job.executions:
             is_kept = one.state not in ENDS or (one.state == "DEAD_LETTER" and not one.is_resolved)
             one.is_removed |= bool(one.id) and not is_kept and one.id not in world.seen.executions
+        if job.spec.retention and job.spec.every and not any(job in one.upstreams for one in followers):
+            # A later follower cannot tell these ticks from those that ran before its time.
+            job.skipped.clear()
         is_over = (job.is_cancelled or job.has_fired) and all(one.is_removed for one in job.executions)
         job.is_gone = is_over and job.id not in world.seen.jobs
 

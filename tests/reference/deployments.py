@@ -41,7 +41,7 @@ def _is_remembered(job: Job) -> bool:
 class Deployments(Model):
     def __init__(self, now_ms: int) -> None:
         super().__init__(now_ms)
-        # The ids that have held a name, oldest first. A workflow has the id of its first step.
+        # The ids that have held a name, oldest first; 0 after a delete. A workflow has the id of its first step.
         self.holders: dict[Key, list[int]] = {}
         self.workflows: dict[int, Sequence[Node]] = {}
         # The names that the application owns.
@@ -49,10 +49,10 @@ class Deployments(Model):
 
     def named(self, key: Key) -> list[Job]:
         """The job or the steps that a name means now. Retention may have removed them."""
-        return self.members(self.holders[key][-1]) if self.holders.get(key) else []
+        return self.members(self.holders[key][-1]) if key in self.holders else []
 
     def members(self, number: int) -> list[Job]:
-        return self.steps(number) or [self.jobs[number]]
+        return self.steps(number) or [self.jobs[number]] if number else []
 
     def predecessors(self, key: Key) -> list[Job]:
         """The earlier holders of a name that still finish their work. Commands by name reach them too."""
@@ -65,7 +65,7 @@ class Deployments(Model):
         return [job for key in keys for job in self.predecessors(key) if job.workflow < workflow]
 
     def name(self, key: Key, number: int) -> None:
-        self.holders.setdefault(key, []).append(number)
+        self.holders[key] = [*filter(None, self.holders.get(key, ())), number]
 
     def delete(self, job: Job) -> bool:
         if not super().delete(job):
@@ -77,7 +77,7 @@ class Deployments(Model):
     def _forget(self, number: int) -> None:
         for key, holders in self.holders.items():
             if holders[-1:] == [number]:
-                holders.clear()
+                holders[-1] = 0
                 self.owned.discard(key)
 
     # --- calls about workflows ---
@@ -160,9 +160,8 @@ class Deployments(Model):
         for jobs in [self.named(key), *map(self.members, earlier)]:
             self._drop_unbegun(jobs)
             self._retire(jobs)
-        # The cancel comes before the steps can hear of a dropped run.
-        while self._cancel_drained():
-            pass
+            # The cancel comes before followers hear of a dropped run. A dropped tick may yet end a run that has begun.
+            self._cancel_drained([job for job in jobs if not (job.workflow and job.recurs)])
 
     def _drop_unbegun(self, jobs: list[Job]) -> None:
         """Drops the occurrences of a single job, or the runs of a workflow, that no worker has begun."""
@@ -177,7 +176,8 @@ class Deployments(Model):
             if not job.workflow and unbegun and unbegun == job.unfinished:
                 self.cancel(job)
             for one in unbegun:
-                if len(roots) == 1 or (one.time_ms if job.recurs else ONCE) not in begun:
+                is_alone = len(roots) == 1 and (job.recurs or not job.workflow)
+                if is_alone or (one.time_ms if job.recurs else ONCE) not in begun:
                     self.cancel_execution(one)
 
     def _ensure_job(self, key: Key, spec: JobSpec, told: Ensured) -> str:
@@ -278,7 +278,9 @@ class Deployments(Model):
         known = {one: old for one in heir.upstreams for old in job.upstreams if one in (old, old.successor)}
         sources = [one for one in heir.upstreams if one.recurs]
         for time_ms in job.unstarted if job.recurs else ():
-            ends = job.heard.pop(time_ms)
+            ends = dict(zip(job.upstreams, self.ends(job, time_ms), strict=True))
+            ends |= {one: "skipped" for one in ends if not ends[one] and one.is_retired and not one.unfinished}
+            del job.heard[time_ms]
             if not sources or not known.keys() >= set(sources):
                 self.counts[job.spec.namespace, "skipped"] += 1
                 job.skipped.add(time_ms)

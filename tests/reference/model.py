@@ -342,7 +342,7 @@ class Model:
                 job.is_dry |= bool(sources) and sources == job.dried_up and not job.is_held
                 for key in sorted(job.heard):
                     self._judge(job, key)
-            if not self._news and not self._cancel_drained():
+            if not self._news and not self._cancel_drained(self.jobs.values()):
                 return
 
     # --- occurrences ---
@@ -453,9 +453,9 @@ class Model:
             self.counts[job.spec.namespace, "skipped"] += job.recurs
             self._news.append((job, key, "failed", key not in job.revived))
 
-    def _cancel_drained(self) -> bool:
+    def _cancel_drained(self, among: Iterable[Job]) -> bool:
         """Cancels one retired job or workflow whose work is done. Returns whether there was any."""
-        for job in [job for job in self.jobs.values() if job.is_retired and not job.is_drained]:
+        for job in [job for job in among if job.is_retired and not job.is_drained]:
             jobs = self.steps(job.workflow) if job.workflow else [job]
             if not any(step.unfinished or step.owes_run for step in jobs):
                 for step in jobs:

@@ -1,5 +1,6 @@
 """The plan for one resource, and the state that all plans of a request are made from."""
 
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -9,13 +10,16 @@ from raftsched.api.ensure.differences import difference
 from raftsched.internal.v1 import command_pb2
 from raftsched.model import levels
 from raftsched.model.errors import OwnedByOther, RaftschedError
-from raftsched.store import keys
+from raftsched.state.queries.search.executions import dead_letters_by_job
+from raftsched.store import keys, rows
 from raftsched.store.environment import View, level_of
 from raftsched.store.jobs import declared_keys
 from raftsched.store.jobs.declarations import get_declaration, guard
 from raftsched.v1 import apply_pb2
 
 _DIFFERENCES_MAX = 100
+# Plans count among so many of the newest dead letters of a namespace.
+_DEAD_LETTERS_MAX = 10_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +52,8 @@ class Ground:
     # The jobs that the request prunes, and those that the plans so far replace.
     pruned: set[int] = field(default_factory=set)
     replaced: set[int] = field(default_factory=set)
+    # By namespace and job, once a plan has asked.
+    _dead_letters: dict[str, Counter[int]] = field(default_factory=dict)
 
     @property
     def level(self) -> int:
@@ -67,6 +73,14 @@ class Ground:
         if name in self.calendars:
             return self.calendars[name]
         return self.view.get(self.view.tables.calendars, keys.calendar(namespace, name))
+
+    def dead_letters_lost(self, namespace: str, jobs: range) -> int:
+        """The dead letters that nobody can replay after the end of these jobs. A fired one-off is not cancelled."""
+        if jobs and namespace not in self._dead_letters:
+            self._dead_letters[namespace] = dead_letters_by_job(self.view, namespace, _DEAD_LETTERS_MAX)
+        counts = {keys.pack_id(job): count for job in jobs if (count := self._dead_letters[namespace][job])}
+        found = self.view.get_many(self.view.tables.jobs, counts)
+        return sum(counts[key] for key, row in found if row[rows.JOB_STATE] not in (rows.JOB_FIRED, rows.JOB_CANCELLED))
 
 
 class Plan:
@@ -122,6 +136,8 @@ class Plan:
             declared.owner, declared.remembered = ground.owner, 0
         if result.differences and result.outcome == apply_pb2.ENSURE_OUTCOME_UNCHANGED:
             result.outcome = apply_pb2.ENSURE_OUTCOME_UPDATED
+        if lost := ground.dead_letters_lost(declared.namespace, self.ending_jobs):
+            result.differences.insert(0, difference("dead_letters", f"{lost} to replay", "only to discard"))
         del result.differences[_DIFFERENCES_MAX:]
         self.writes |= bool(result.differences or self.change.WhichOneof("op") or self.change.prunes)
         if self.writes:

@@ -97,7 +97,8 @@ def _create(context: ApplyContext, change: command_pb2.Ensure) -> None:
         _complete_ended(context, change, created)
         _pause(context, change, created)
         ended = succession.replace(context, declared, created)
-        settled_ms = max((one.had_ms for one in ended), default=0)
+        # A new root that takes over no missed ticks begins now, even if every old root has passed its ticks on.
+        settled_ms = max((one.had_ms for one in ended), default=0) or (context.now_ms if ended else 0)
         for one in ended:
             # Another root has run a tick early, so the successors leave that tick out.
             if 0 < one.had_ms < settled_ms and one.job_row[rows.JOB_STATE] != rows.JOB_COMPLETED:

@@ -101,7 +101,7 @@ def _unbegun_runs(
     runs = {run_of(execution_row) for found in waiting.values() for _, execution_row in found}
     begun = {
         run_of(execution_row)
-        for job_row in (roots.values() if runs and len(roots) > 1 else ())
+        for job_row in (roots.values() if runs and (len(roots) > 1 or not recurs) else ())
         for execution_row in _history(context, job_row, min(runs))
         if not unfinished.is_unbegun(execution_row)
     }

@@ -25,6 +25,7 @@ from raftsched.v1 import execution_pb2, worker_pb2
 _WORK_LOOKED_AT = 1_000
 # Reading so many rows counts as one step.
 _READS_A_STEP = 4
+_REPLAY = execution_pb2.EXECUTION_CAUSE_REPLAY
 
 
 def begin(context: ApplyContext, action: command_pb2.WalkAction, first: int, count: int, note: str = "") -> None:
@@ -138,7 +139,8 @@ def _parks(context: ApplyContext, walk: command_pb2.Walk, job_key: bytes, job_ro
     """Sets a drain aside if the job has an unfinished execution, or owes further ones."""
     under_way, _ = unfinished.under_way(context, job_key, job_row)
     if walk.drops_unbegun and not context.catalog.profile(job_row[rows.JOB_PROFILE]).depends:
-        under_way = [execution for execution in under_way if not unfinished.is_unbegun(execution[1])]
+        # The prune has dealt with earlier replays, so somebody has asked for this replay since.
+        under_way = [one for one in under_way if not unfinished.is_unbegun(one[1]) or rows.cause_of(one[1]) == _REPLAY]
     if not under_way and not _owes_runs(context, job_key, job_row):
         return False
     place = _parking(under_way[0][1]) if under_way else declared_keys.awaited(job_key)

@@ -110,8 +110,13 @@ def retirement(view: View, job: int) -> audit_pb2.AuditRecord | None:
 def holders_of(view: View, namespace: str, name: str) -> set[int]:
     """The jobs that have had a name, by its latest records from level 3 on."""
     found = islice(_linked(view, audit_rows.name_subject(namespace, name), keys.MAX_ID), _NAME_RECORDS)
-    records = [audit_rows.unpack(key, row) for key, row in found]
-    return {record.job_id for record in records if (record.namespace, record.name) == (namespace, name)}
+    holders = set()
+    for key, row in found:
+        record, head = audit_rows.unpack(key, row), audit_rows.head_of(row)
+        if (record.namespace, record.name) == (namespace, name):
+            # The record of a replacement or a revival has the id of the old job.
+            holders |= {record.job_id, head.jobs} if head.created == 1 else {record.job_id}
+    return holders
 
 
 def _linked(view: View, subject: bytes, below: int) -> _Rows:

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from raftsched.client import CatchUpPolicy, Client, DependencyRule, JobSpec, Node, OverlapPolicy, WorkflowSpec
+from raftsched.client import BulkKind, CatchUpPolicy, Client, DependencyRule, JobSpec, Node, OverlapPolicy, WorkflowSpec
 from raftsched.internal.v1 import command_pb2
 from tests.unit.api.ensure.ensure_support import (
     MINUTE,
@@ -19,6 +19,7 @@ from tests.unit.api.ensure.ensure_support import (
     outcomes,
     run_all,
 )
+from tests.unit.api.search.test_bulk_service import finish
 from tests.unit.api.support import Api
 
 A = JobSpec("a", name="a", cron="* * * * *")
@@ -183,3 +184,57 @@ async def test_why_does_not_wait_for_a_root_that_was_not_triggered(api: Api, sdk
     answer = await sdk.explain(4)
     assert answer.reason == "UPSTREAM_UNFINISHED"
     assert "the run of" not in answer.summary
+
+
+@pytest.mark.parametrize("after", [[], [WIDER], [flow()]])
+@pytest.mark.parametrize("dry_run", [False, True])
+async def test_an_apply_counts_the_dead_letters_that_nobody_can_replay_after_it(
+    api: Api, sdk: Client, after: list[WorkflowSpec], dry_run: bool
+) -> None:
+    once = JobSpec("b", name="once", delay=MINUTE)
+    await outcomes(sdk, [flow(), once])
+    for _ in range(2):
+        run_all(api, 60, failing=["b"])
+    results = await sdk.apply(after, application="shop", prune=True, dry_run=dry_run)
+    told = {one.name: differences(one).get("dead_letters") for one in results}
+    assert told == {"once": None, "w": None if after == [flow()] else ("2 to replay", "only to discard")}
+
+
+@pytest.mark.parametrize("root", [{"cron": "* * * * *"}, {"delay": MINUTE}])
+@pytest.mark.parametrize("replays_first", [False, True])
+async def test_a_pruned_workflow_drops_a_replay_only_with_the_waiting_ticks(
+    api: Api, sdk: Client, root: dict[str, Any], replays_first: bool
+) -> None:
+    await outcomes(sdk, [etl(**root)])
+    api.core.fail(lease(api, 60))
+    mail = lease(api)
+    if replays_first:
+        await sdk.replay([1])
+    await outcomes(sdk, [])
+    if not replays_first:
+        await sdk.replay([1])
+    api.core.succeed(mail)
+    is_dropped = replays_first and "cron" in root
+    assert [handler for handler, _ in run_all(api)] == ([] if is_dropped else ["extract", "load"])
+
+
+async def test_a_root_that_replaces_a_cancelled_root_begins_with_the_next_tick(api: Api, sdk: Client) -> None:
+    roots = [Node(name, JobSpec(name, every=MINUTE, start=START, catch_up=CatchUpPolicy.ALL)) for name in ("r", "s")]
+    workflow = WorkflowSpec("w", [*roots, Node("j", JobSpec("j"), depends_on=["r", "s"])])
+    await outcomes(sdk, [workflow])
+    run_all(api, 60)
+    await sdk.pause(1)
+    await sdk.cancel(2)
+    api.core.now_ms += 70_000
+    assert await outcomes(sdk, [workflow]) == {"w": "REPLACED"}
+    await sdk.resume_workflow("w")
+    assert run_all(api) == [("r", 120)]
+
+
+async def test_the_trail_of_a_name_has_a_revived_job_that_retention_has_removed(api: Api, sdk: Client) -> None:
+    for _ in range(2):
+        await sdk.ensure_job(A)
+        await finish(api, sdk, await sdk.create_bulk_action(BulkKind.CANCEL_JOBS, all=True))
+    expire(api)
+    await sdk.ensure_job(A)
+    assert [one.action async for one in sdk.audit("a")].count("bulk.cancel_jobs") == 2

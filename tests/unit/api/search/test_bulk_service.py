@@ -233,6 +233,21 @@ async def test_ending_the_steps_of_a_workflow_starts_only_those_that_stay(
     assert sorted(started.jobs) == ([1, 2] if is_stopped else [1])
 
 
+async def test_a_step_that_is_cancelled_after_its_upstream_counts_as_skipped(
+    api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(bulk, "STEP_ITEMS", 1)
+    stays = Node("stays", JobSpec("other"), depends_on=["goes", "runs"], rule=DependencyRule.NONE_FAILED)
+    goes = Node("goes", JobSpec("h"), depends_on=["root"])
+    roots = [Node("runs", JobSpec("other", every=HOUR)), Node("root", JobSpec("h", every=HOUR))]
+    await client.create_workflow([stays, goes, *roots])
+    api.core.now_ms += 3_600_000
+    api.core.fire()
+    await finish(api, client, await client.create_bulk_action(BulkKind.CANCEL_JOBS, handler="h"))
+    api.core.succeed(api.core.lease(api.core.open_session()))
+    assert list(api.core.lease(api.core.open_session()).jobs) == [1]
+
+
 async def test_a_step_that_stays_runs_for_the_last_tick_of_its_cancelled_root(
     api: Api, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:

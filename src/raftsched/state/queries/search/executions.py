@@ -1,6 +1,7 @@
 """Walks through the executions that match a filter: those of all jobs, those of one job, or the dead letters."""
 
 import heapq
+from collections import Counter
 from collections.abc import Iterator
 from itertools import islice
 from operator import attrgetter
@@ -87,6 +88,12 @@ def dead_letters(
             yield Step((dead_ms, before), matcher.take_cost(), (execution, execution_row))
         elif matcher.cost >= STEP_COST:
             yield Step((dead_ms, execution), matcher.take_cost())
+
+
+def dead_letters_by_job(view: View, namespace: str, most: int) -> Counter[int]:
+    """Counts the newest unresolved dead letters of a namespace."""
+    walk = dead_letters(view, ExecutionFilter(namespace=namespace), (keys.MAX_MS, 0), backwards=True)
+    return Counter(rows.number_at(found[1], rows.EXECUTION_JOB) for _, _, found in islice(walk, most) if found)
 
 
 def dead_span_ms(view: View, namespace: int) -> tuple[int, int]:

@@ -130,6 +130,9 @@ def upstream_gone(context: ApplyContext, downstream: bytes, upstream: bytes) -> 
             _save(context, waiting, time_ms, counts)
             _judge(context, waiting, time_ms)
     _end_if_none_recurs(context, waiting)
+    if context.level >= levels.LEVEL_3:
+        # The job is now left out of the ticks that only this upstream could have brought.
+        context.graph.add_left_out(downstream, 1, keys.MAX_MS)
     return 1 + len(found)
 
 
@@ -272,7 +275,8 @@ def _decide(context: ApplyContext, waiting: _Waiting, instance_ms: int, state: I
     )
     if verdict is Verdict.NEVER:
         is_resumed = not waiting.wait.recurring and waiting.job_row[rows.JOB_STATE] == rows.JOB_BLOCKED
-        if not is_held and (state.state != InstanceState.UNMET or is_resumed):
+        is_news = state.state != InstanceState.UNMET or is_resumed
+        if is_news and not is_held and not _is_to_be_ended(context, waiting, counts):
             state.state = InstanceState.UNMET
             _save(context, waiting, instance_ms, state)
             _mark_unmet(context, waiting, instance_ms, state)

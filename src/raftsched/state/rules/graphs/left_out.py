@@ -1,7 +1,8 @@
 """Finds the upstreams that are left out of a tick, so that an instance does not wait for them. From level 3 on.
 
 A job with a schedule is left out if it has skipped the tick. A job that waits for others is left out if all its
-recurring upstreams are. A skip begins no instance: it counts only where another upstream has had an execution.
+recurring upstreams are, or are cancelled. A skip begins no instance: it counts only where another upstream has had an
+execution.
 """
 
 from collections.abc import Iterator
@@ -26,8 +27,8 @@ def is_on_its_way(context: ApplyContext, job_key: bytes, instance: bytes) -> boo
     found, seen = [job_key], {job_key}
     while found and len(seen) <= _MOST_ABOVE:
         key = found.pop()
-        value, job_row = writer.get(tables.waits, key), writer.get(tables.jobs, key)
-        if value is None or job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED:
+        value = writer.get(tables.waits, key)
+        if value is None or _is_cancelled(context, key):
             continue
         if writer.get(tables.waits, key + instance) is not None:
             return True
@@ -35,6 +36,12 @@ def is_on_its_way(context: ApplyContext, job_key: bytes, instance: bytes) -> boo
         found += above
         seen.update(above)
     return False
+
+
+def _is_cancelled(context: ApplyContext, job_key: bytes) -> bool:
+    """A deleted job counts too."""
+    job_row = context.writer.get(context.tables.jobs, job_key)
+    return job_row is None or job_row[rows.JOB_STATE] == rows.JOB_CANCELLED
 
 
 class LeftOut:
@@ -61,10 +68,10 @@ class LeftOut:
                 self.looked_at += 1
                 if (wait := self._wait(job)) is None:
                     known[job] = self._has_skipped(job)
-                elif self._has_instance(job) or not (upstreams := self._recurring(wait)):
+                elif self._has_instance(job):
                     known[job] = False
                 else:
-                    waiting[job] = upstreams
+                    waiting[job] = self._recurring(wait)
             if job not in known and waiting[job]:
                 path.append(waiting[job].pop())
             elif known.setdefault(job, True):
@@ -78,8 +85,9 @@ class LeftOut:
         return Wait.unpack(value) if value is not None else None
 
     def _recurring(self, wait: Wait) -> list[bytes]:
-        """The upstreams that may still bring ticks."""
-        writer, edges, gone = self._context.writer, self._context.tables.edges, id_columns.split_ids(wait.gone)
+        """The upstreams that may still bring ticks. An UPSTREAM_FAILED job counts as gone, but may have instances."""
+        writer, edges = self._context.writer, self._context.tables.edges
+        gone = [upstream for upstream in id_columns.split_ids(wait.gone) if _is_cancelled(self._context, upstream)]
         return [
             upstream
             for upstream in id_columns.split_ids(wait.upstreams)

@@ -1,0 +1,31 @@
+"""Followers hear of a cancelled upstream in the order of its ticks, and no run waits for it afterwards."""
+
+from raftsched.client import Client, DependencyRule, JobSpec, Node, OverlapPolicy
+from tests.unit.api.ensure.ensure_support import lease, run_all
+from tests.unit.api.support import Api
+
+ALL_DONE = DependencyRule.ALL_DONE
+ROOT = JobSpec("root", cron="* * * * *", overlap=OverlapPolicy.ALLOW)
+
+
+async def test_a_follower_hears_of_the_oldest_cancelled_tick_first(api: Api, sdk: Client) -> None:
+    step = Node("step", JobSpec("step", overlap=OverlapPolicy.QUEUE), depends_on=["root"], rule=ALL_DONE)
+    await sdk.create_workflow([Node("root", ROOT), step])
+    for _ in range(2):
+        api.core.now_ms += 60_000
+        api.core.fire()
+    await sdk.cancel(1)
+    assert run_all(api) == [("step", 60), ("step", 120)]
+
+
+async def test_a_join_does_not_wait_for_a_step_below_a_cancelled_step(api: Api, sdk: Client) -> None:
+    upper = Node("upper", JobSpec("upper"), depends_on=["root"])
+    lower = Node("lower", JobSpec("lower"), depends_on=["upper"])
+    join = Node("join", JobSpec("join"), depends_on=["root", "lower"], rule=ALL_DONE)
+    await sdk.create_workflow([Node("root", ROOT), upper, lower, join])
+    await sdk.pause(2)
+    api.core.succeed(lease(api, 60))
+    await sdk.cancel(1)
+    assert run_all(api) == []
+    await sdk.cancel(2)
+    assert run_all(api) == [("join", 60)]
