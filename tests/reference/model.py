@@ -115,6 +115,12 @@ class Job:
         waiting = [key for key in self.heard if key not in self.decided and self.recurs != (key == ONCE)]
         return sorted(waiting + [one.time_ms for one in self.queued if self.upstreams])
 
+    def is_through_with(self, time_ms: int) -> bool:
+        """Whether all upstreams have ended for a tick, and nothing of this job is left to run or to replay."""
+        states = [one.state for one in [*self.executions, *self.queued] if one.time_ms == time_ms]
+        is_heard = all((self.heard.get(ONCE, {}) | self.heard.get(time_ms, {})).get(one) for one in self.upstreams)
+        return self.decided.get(time_ms) == "started" and is_heard and {*states[-1:]} <= {"SUCCEEDED", "CANCELLED"}
+
     @property
     def owes_run(self) -> bool:
         """Whether a replaced workflow waits for this step's resume."""
@@ -412,6 +418,9 @@ class Model:
         key = time_ms if upstream.recurs else ONCE
         followers = [job for job in self.present() if upstream in job.upstreams]
         for job in followers:
+            if may_begin and key != ONCE and job.is_through_with(key):
+                # Both a replaced upstream and its successor have had this tick.
+                del job.heard[key], job.decided[key]
             if may_begin or key == ONCE or key in job.heard:
                 job.heard.setdefault(key, {})[upstream] = end
                 self._judge(job, key)

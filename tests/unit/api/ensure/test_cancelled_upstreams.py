@@ -18,14 +18,14 @@ async def test_a_follower_hears_of_the_oldest_cancelled_tick_first(api: Api, sdk
     assert run_all(api) == [("step", 60), ("step", 120)]
 
 
-async def test_a_join_does_not_wait_for_a_step_below_a_cancelled_step(api: Api, sdk: Client) -> None:
+async def test_a_join_does_not_wait_for_a_paused_step_below_a_cancelled_step(api: Api, sdk: Client) -> None:
     upper = Node("upper", JobSpec("upper"), depends_on=["root"])
     lower = Node("lower", JobSpec("lower"), depends_on=["upper"])
     join = Node("join", JobSpec("join"), depends_on=["root", "lower"], rule=ALL_DONE)
     await sdk.create_workflow([Node("root", ROOT), upper, lower, join])
-    await sdk.pause(2)
+    for job in (2, 3):
+        await sdk.pause(job)
     api.core.succeed(lease(api, 60))
-    await sdk.cancel(1)
     assert run_all(api) == []
     await sdk.cancel(2)
     assert run_all(api) == [("join", 60)]
