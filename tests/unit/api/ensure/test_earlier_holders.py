@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from raftsched.client import BulkKind, CatchUpPolicy, Client, DependencyRule, JobSpec, Node, OverlapPolicy, WorkflowSpec
+from raftsched.client import CatchUpPolicy, Client, DependencyRule, JobSpec, Node, OverlapPolicy, WorkflowSpec
 from raftsched.internal.v1 import command_pb2
 from tests.unit.api.ensure.ensure_support import (
     MINUTE,
@@ -19,7 +19,6 @@ from tests.unit.api.ensure.ensure_support import (
     outcomes,
     run_all,
 )
-from tests.unit.api.search.test_bulk_service import finish
 from tests.unit.api.support import Api
 
 A = JobSpec("a", name="a", cron="* * * * *")
@@ -229,12 +228,3 @@ async def test_a_root_that_replaces_a_cancelled_root_begins_with_the_next_tick(a
     assert await outcomes(sdk, [workflow]) == {"w": "REPLACED"}
     await sdk.resume_workflow("w")
     assert run_all(api) == [("r", 120)]
-
-
-async def test_the_trail_of_a_name_has_a_revived_job_that_retention_has_removed(api: Api, sdk: Client) -> None:
-    for _ in range(2):
-        await sdk.ensure_job(A)
-        await finish(api, sdk, await sdk.create_bulk_action(BulkKind.CANCEL_JOBS, all=True))
-    expire(api)
-    await sdk.ensure_job(A)
-    assert [one.action async for one in sdk.audit("a")].count("bulk.cancel_jobs") == 2

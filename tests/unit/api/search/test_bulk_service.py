@@ -25,6 +25,7 @@ from raftsched.client import (
 from raftsched.client.errors import DisksNearlyFull
 from raftsched.dispatch import bulk_pump
 from raftsched.state.commands import bulk
+from tests.unit.api.ensure.ensure_support import expire
 from tests.unit.api.search.bulk_leader import Leader
 from tests.unit.api.support import Api
 
@@ -274,3 +275,12 @@ async def test_a_cancel_takes_a_completed_job_while_it_retries(
     assert (await client.preview_bulk_action(BulkKind.CANCEL_JOBS, handler="h")).count == 1
     await finish(api, client, await client.create_bulk_action(BulkKind.CANCEL_JOBS, handler="h"))
     assert sorted([job.state async for job in client.list()]) == ["CANCELLED", "COMPLETED"]
+
+
+async def test_the_trail_of_a_name_has_a_revived_job_that_retention_has_removed(api: Api, client: Client) -> None:
+    for _ in range(2):
+        await client.ensure_job(JobSpec("h", name="a", every=HOUR))
+        await finish(api, client, await client.create_bulk_action(BulkKind.CANCEL_JOBS, all=True))
+    expire(api)
+    await client.ensure_job(JobSpec("h", name="a", every=HOUR))
+    assert [one.action async for one in client.audit("a")].count("bulk.cancel_jobs") == 2
