@@ -1,6 +1,6 @@
 """The hot bucket in each ordinary shape, against its aim. Shapes take turns, and every aim is a ratio.
 
-python -m bench.shapes [SHAPE ...] [--rounds 3] [--jobs 300000] [--pairs]
+python -m bench.shapes [SHAPE ...] [--rounds 3] [--jobs 300000] [--pairs | --release]
 """
 
 import argparse
@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from bench import hot_bucket
 from bench.support.machine import describe_run
 from bench.support.pairs import measure_pair
-from tests.released.releases import RELEASES
+from tests.released.releases import PREVIOUS
 
 
 class Shape(NamedTuple):
@@ -28,7 +28,6 @@ class Shape(NamedTuple):
 
 SHAPES = {
     "plain": Shape("", None),
-    "first-release": Shape("", None),
     "priorities": Shape("--tenants 50 --priorities 3", 0.6),
     "tenants": Shape("--tenants 10000", 0.4),
     "failing": Shape("--handler failing", 0.3, 0.5),
@@ -46,12 +45,9 @@ OBSERVERS = ("observed", "pages", "page-requests")
 Result = dict[str, Any]
 
 
-def options_of(name: str, jobs: int) -> argparse.Namespace:
+def options_of(name: str, jobs: int, python: str = sys.executable) -> argparse.Namespace:
     jobs = round(jobs * SHAPES[name].size)
-    options = [f"--jobs={jobs}", *SHAPES[name].options.format(jobs=jobs).split()]
-    if name == "first-release":
-        options.append(f"--python={RELEASES[0].python}")
-    return hot_bucket.parse(options)
+    return hot_bucket.parse([f"--jobs={jobs}", f"--python={python}", *SHAPES[name].options.format(jobs=jobs).split()])
 
 
 def checked(name: str, result: Result) -> Result:
@@ -81,6 +77,22 @@ def in_pairs(names: Sequence[str], jobs: int, rounds: int) -> dict[str, Result]:
     return {name: summary(name, results, rates) | {"plain_per_s": rates} for name, (results, rates) in runs.items()}
 
 
+def against_release(names: Sequence[str], jobs: int, rounds: int) -> dict[str, Result]:
+    """Each shape runs on the previous release just before. `of_plain` refers to that release's plain jobs."""
+    runs: dict[str, tuple[list[Result], list[float]]] = {name: ([], []) for name in ("plain", *names)}
+    for _ in range(rounds):
+        for name, (results, earlier_rates) in runs.items():
+            pair = options_of(name, jobs, str(PREVIOUS.python)), options_of(name, jobs)
+            earlier, result = measure_pair(*pair, share=0.6 * (SHAPES[name].aim or 1.5))
+            earlier_rates.append(checked(name, earlier)["drain_per_s"])
+            results.append(checked(name, result))
+    shapes = {name: summary(name, results, runs["plain"][1]) for name, (results, _) in runs.items()}
+    for name, (_, earlier_rates) in runs.items():
+        share = median(map(truediv, shapes[name]["drain_per_s"], earlier_rates))
+        shapes[name] |= {"release_per_s": earlier_rates, "of_release": round(share, 3)}
+    return shapes
+
+
 def summary(name: str, runs: Sequence[Result], plain_rates: Sequence[float]) -> Result:
     rates = [run["drain_per_s"] for run in runs]
     return {
@@ -98,15 +110,17 @@ def main() -> None:
     parser.add_argument("shapes", nargs="*", metavar="SHAPE", help=f"some of {', '.join(SHAPES)} (all)")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--pairs", action="store_true", help="drain plain jobs seconds before each shape")
+    parser.add_argument("--release", action="store_true", help="pair each shape with itself on the previous release")
     parser.add_argument("--jobs", type=int, default=300_000)
     parser.add_argument("--out", type=Path, default=hot_bucket.RESULTS / "shapes.json")
     arguments = parser.parse_args()
     if unknown := set(arguments.shapes) - set(SHAPES):
         parser.error(f"there is no shape {min(unknown)}; choose from {', '.join(SHAPES)}")
     names = arguments.shapes or list(SHAPES)
-    if arguments.pairs and (observers := [name for name in names if name in OBSERVERS]):
-        parser.error(f"--pairs does not go with {observers[0]}, whose observers would slow the plain drain too")
-    shapes = (in_pairs if arguments.pairs else in_turns)(names, arguments.jobs, arguments.rounds)
+    if (arguments.pairs or arguments.release) and (observers := [name for name in names if name in OBSERVERS]):
+        parser.error(f"pairs do not go with {observers[0]}, whose observers would slow both drains")
+    measure = against_release if arguments.release else in_pairs if arguments.pairs else in_turns
+    shapes = measure(names, arguments.jobs, arguments.rounds)
     text = json.dumps({"benchmark": "shapes", **describe_run(None), "shapes": shapes}, indent=2)
     arguments.out.write_text(text + "\n")
     print(text)

@@ -104,6 +104,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--registered", type=int, help="jobs in all (four times --due)")
     parser.add_argument("--without", nargs="+", default=[], choices=ORDINARY, help="ordinary traits to leave out")
     parser.add_argument("--also", nargs="+", default=[], choices=FURTHER, help="further traits")
+    parser.add_argument("--each", action="store_true", help="first a load for each trait of --also alone")
     parser.add_argument("--spread-s", type=int, default=1, help="the jobs come due over so many seconds (1)")
     parser.add_argument("--mixes", type=int, default=0, help="so many mixes of traits, drawn at random")
     parser.add_argument("--seed", type=int, default=1)
@@ -113,7 +114,8 @@ def loads_of(arguments: argparse.Namespace) -> list[Load]:
     chance = random.Random(arguments.seed)
     mixes = [{trait for trait in ORDINARY + FURTHER if chance.random() < 0.5} for _ in range(arguments.mixes)]
     registered = arguments.registered or 4 * arguments.due
+    further = [[trait] for trait in arguments.also if arguments.each] + [arguments.also]
     return [
         Load(arguments.due, registered, frozenset(traits), arguments.spread_s, arguments.seed)
-        for traits in mixes or [{*ORDINARY, *arguments.also} - {*arguments.without}]
+        for traits in mixes or [{*ORDINARY, *also} - {*arguments.without} for also in further]
     ]

@@ -16,9 +16,12 @@ from tests.cluster.processes import now_ms
 SLOWEST_PLAIN_DRAIN_PER_S = 50_000
 
 
-def measure_pair(plain: argparse.Namespace, other: argparse.Namespace) -> list[dict[str, Any]]:
-    """Fills two clusters, and drains the plain one just before the other. Each is idle while the other drains."""
-    gap_s = math.ceil(plain.jobs / SLOWEST_PLAIN_DRAIN_PER_S + SETTLE_BEFORE_DUE_S)
+def measure_pair(plain: argparse.Namespace, other: argparse.Namespace, share: float = 1.0) -> list[dict[str, Any]]:
+    """Fills two clusters, and drains the plain one just before the other. Each is idle while the other drains.
+
+    `share` is the least rate of the first drain, as a share of the rate of plain jobs.
+    """
+    gap_s = math.ceil(plain.jobs / (SLOWEST_PLAIN_DRAIN_PER_S * share) + SETTLE_BEFORE_DUE_S)
     began_s: list[int] = []
     started, drained = threading.Barrier(2, lambda: began_s.append(now_ms() // 1_000)), threading.Barrier(2)
 
