@@ -99,11 +99,11 @@ groups:
           description: "Check NTP on that machine; see docs/operating/clocks.md."
 
       - alert: RaftschedCertificateExpiring
-        expr: last_over_time(raftsched_certificate_expiry_timestamp_seconds[10m]) - time() < 14 * 86400
+        expr: last_over_time(raftsched_certificate_expiry_timestamp_seconds[10m]) - time() < 30 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "The {{ $labels.use }} certificate of {{ $labels.instance }} expires within 14 days."
-          description: "Renew the certificate and restart the node; see docs/operating/security.md."
+          summary: "The {{ $labels.use }} certificate of {{ $labels.instance }} expires within 30 days."
+          description: "Renew the certificate; see docs/operating/tls.md."
 
   - name: raftsched-jobs
     rules:

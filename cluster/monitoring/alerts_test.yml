@@ -141,7 +141,7 @@ tests:
     interval: 1m
     input_series:
       - series: raftsched_certificate_expiry_timestamp_seconds{job="raftsched", instance="a", use="node"}
-        values: 1209700x2 9000000
+        values: 2592100x2 9000000
     promql_expr_test:
       - expr: &CertificateExpiring count(ALERTS{alertname="RaftschedCertificateExpiring", alertstate="firing"})
         eval_time: 1m

@@ -90,7 +90,7 @@ def test_a_stalled_queue_a_silent_job_and_a_skipped_tick_are_told_once_across_le
 
 def test_a_certificate_about_to_expire_is_told_until_it_is_replaced(tmp_path: Path, receiver: Receiver) -> None:
     authority = make_certificate(tmp_path / "authority", "IP:127.0.0.1", days=365)
-    own = make_certificate(tmp_path / "own", "IP:127.0.0.1", authority, days=2)
+    own = make_certificate(tmp_path / "own", "IP:127.0.0.1", authority, days=29)
     files = {"authority": authority / "certificate.pem", "key": own / "key.pem", "certificate": own / "certificate.pem"}
     credentials = grpc.ssl_channel_credentials(*(path.read_bytes() for path in files.values()))
     with closing(Cluster(tmp_path / "cluster", nodes=1)) as cluster:
@@ -99,10 +99,8 @@ def test_a_certificate_about_to_expire_is_told_until_it_is_replaced(tmp_path: Pa
         with SyncClient([cluster.addresses[1]], credentials=credentials, timeout_s=90) as client:
             subscribe(client, receiver)
         expect(receiver, RAISED, "CERTIFICATE_EXPIRING")
-        assert cluster.nodes[1].terminate() == 0
         shutil.rmtree(own)
         make_certificate(own, "IP:127.0.0.1", authority, days=90)
-        cluster.nodes[1].start()
         expect(receiver, CLEARED, "CERTIFICATE_EXPIRING")
 
 

@@ -6,13 +6,11 @@ import logging
 import os
 import secrets
 import signal
-import ssl
 import sys
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 
-import grpc
 import lmdb
 
 from raftsched.api.alerts.courier import Courier
@@ -20,15 +18,16 @@ from raftsched.api.alerts.sender import Sender
 from raftsched.api.executions.worker_service import WorkerService
 from raftsched.api.http.listener import open_listener
 from raftsched.api.http.server import HttpServer
+from raftsched.api.renewal import follow_files, grpc_credentials, https_context
 from raftsched.api.server import ApiServer, Service
 from raftsched.dispatch.worker_hub import WorkerHub
 from raftsched.dispatch.worker_stream import WorkerSettings
 from raftsched.internal.v1 import command_pb2
-from raftsched.node.config import NodeConfig, TlsFiles
+from raftsched.node.config import NodeConfig
 from raftsched.node.core import Core
+from raftsched.node.credentials.files import Credentials
 from raftsched.node.open_files import raise_open_files_limit
 from raftsched.node.status_warnings import warnings_of
-from raftsched.raft.peer_connection import PeerTls
 from raftsched.raft.tcp_peers import TcpPeers
 from raftsched.state.results import LeaseEnded
 from raftsched.store.environment import unusable
@@ -59,9 +58,10 @@ class Node:
 
     async def run(self) -> None:
         """Returns after a clean stop. Otherwise raises the error that stopped the node."""
-        listener = open_listener(self._config)
+        credentials = Credentials(self._config)
+        listener = open_listener(self._config, https_context(credentials.https))
         config = replace(self._config, http=replace(self._config.http, url=listener.url if listener else ""))
-        for warning in warnings_of(config):
+        for warning in warnings_of(config) + credentials.status().warnings:
             logger.warning("%s", warning)
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
@@ -73,10 +73,10 @@ class Node:
             run=1 + secrets.randbits(63),
             listen=config.listen,
             deliver=lambda call: self._core.post(call),
-            tls=peer_tls(config.tls),
+            proofs=credentials.peer_proofs(),
             routes=config.routes,
         )
-        self._core = Core(config, peers, loop, self)
+        self._core = Core(config, peers, loop, self, credentials.status)
         settings = WorkerSettings(
             node_id=config.node_id,
             cluster_id=config.cluster_id,
@@ -96,12 +96,13 @@ class Node:
                     lambda grpc_server: worker_pb2_grpc.add_WorkerServiceServicer_to_server(self._workers, grpc_server),
                 ),
             ),
-            credentials=_server_credentials(config.tls),
+            credentials=grpc_credentials(credentials),
             wall_ms=self._core.wall_ms,
             alerts=config.alerts,
         )
         http = HttpServer(self._core, server, config, listener) if listener else None
         deliveries = asyncio.create_task(self._deliver_alerts())
+        renewals = asyncio.create_task(follow_files(credentials, peers.set_proofs))
         try:
             await server.start()
             if http:
@@ -113,6 +114,7 @@ class Node:
             await self._drain(server, http, peers)
         finally:
             deliveries.cancel()
+            renewals.cancel()
             if http:
                 await http.stop()
             peers.stop()
@@ -215,31 +217,3 @@ def run_node(config: NodeConfig) -> None:
         if isinstance(refusal := unusable(config.data_dir, error), OSError):
             raise refusal from error
         raise
-
-
-def peer_tls(tls: TlsFiles | None) -> PeerTls | None:
-    """TLS between nodes: both ends show a certificate of the same authority. Raises OSError."""
-    if tls is None:
-        return None
-    logger.info("using TLS", extra={"certificate": str(tls.certificate), "authority": str(tls.authority)})
-    server, client = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    server.verify_mode = ssl.CERT_REQUIRED
-    for context in (server, client):
-        try:
-            context.load_cert_chain(tls.certificate, tls.key)
-        except ssl.SSLError as error:
-            what = f"{tls.certificate} and {tls.key} are not a certificate and its key"
-            raise OSError(f"{what}: {error.reason or error}") from error
-        try:
-            context.load_verify_locations(tls.authority)
-        except ssl.SSLError as error:
-            raise OSError(f"{tls.authority} is not the certificate of an authority: {error.reason or error}") from error
-    return PeerTls(server, client)
-
-
-def _server_credentials(tls: TlsFiles | None) -> grpc.ServerCredentials | None:
-    """Mutual: a client without a certificate of the same authority is refused."""
-    if tls is None:
-        return None
-    pair = (tls.key.read_bytes(), tls.certificate.read_bytes())
-    return grpc.ssl_server_credentials([pair], tls.authority.read_bytes(), require_client_auth=True)

@@ -6,11 +6,11 @@ They may stand before the command (`raftsched --json job list`) or after it.
 import functools
 import logging
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 import click
 import grpc
@@ -19,11 +19,10 @@ from raftsched.cli.printing.exit_codes import USAGE, Failure, reported
 from raftsched.cli.reading import scope
 from raftsched.cli.reading.values import ADDRESS, DURATION, GIVEN, ListOption
 from raftsched.client import SyncClient
+from raftsched.client.errors import InvalidField
 from raftsched.client.transport import channels
 from raftsched.client.transport.addresses import DEFAULT_NODES
-
-if TYPE_CHECKING:
-    from raftsched.node.config import TlsFiles
+from raftsched.client.transport.tls import TlsFiles
 
 DEFAULT_TIMEOUT_MS = 10_000
 
@@ -41,7 +40,7 @@ class Connection:
     nodes: tuple[str, ...] = ()
     timeout_ms: int | None = None
     as_json: bool = False
-    tls: "TlsFiles | None" = None
+    tls: tuple[Path, ...] = ()
 
     @property
     def addresses(self) -> tuple[str, ...]:
@@ -50,15 +49,10 @@ class Connection:
 
     def credentials(self) -> grpc.ChannelCredentials | None:
         """The credentials for nodes that speak TLS. Raises Failure for a file that cannot be read."""
-        if self.tls is None:
-            return None
         try:
-            authority, key, certificate = (
-                path.read_bytes() for path in (self.tls.authority, self.tls.key, self.tls.certificate)
-            )
-        except OSError as error:
-            raise Failure(f"{error.filename}: {error.strerror}", exit_code=USAGE) from error
-        return grpc.ssl_channel_credentials(authority, key, certificate)
+            return TlsFiles(*self.tls) if self.tls else None
+        except InvalidField as error:
+            raise Failure(error.message, exit_code=USAGE) from error
 
     @contextmanager
     def client(self, namespace: str = "") -> Iterator[SyncClient]:
@@ -129,19 +123,24 @@ def chosen_connection(nodes: tuple[str, ...] = (), timeout_ms: int | None = None
     )
 
 
-def tls_files(certificate: Path, key: Path, authority: Path) -> "TlsFiles":
-    # Imported here: a node's settings take long to load, and most commands need none.
-    from raftsched.node.config import TlsFiles
-
-    return TlsFiles(certificate, key, authority)
+def tls_paths(options: Mapping[str, Any]) -> tuple[Path, ...]:
+    """The arguments of TlsFiles by the main group's options; empty without TLS. Raises UsageError."""
+    paths = tuple(path for part in ("authority", "certificate", "key") if (path := options.get(f"tls_{part}")))
+    if paths and (not options.get("tls_authority") or len(paths) == 2):
+        raise click.UsageError(
+            "TLS needs all of --tls-certificate, --tls-key and --tls-authority, or --tls-authority alone"
+        )
+    return paths
 
 
 def typed_connection(context: click.Context) -> Connection:
     """The connection of an unfinished command line. No command runs during tab completion."""
     general = context.find_root().params
-    files: list[Any] = [general.get(f"tls_{part}") for part in ("certificate", "key", "authority")]
     nodes = context.params.get("nodes") or general.get("nodes") or ()
-    return Connection(nodes, tls=tls_files(*files) if all(files) else None)
+    try:
+        return Connection(nodes, tls=tls_paths(general))
+    except click.UsageError:
+        return Connection(nodes)
 
 
 def connects(function: Callable[..., None]) -> Callable[..., None]:

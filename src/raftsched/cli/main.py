@@ -5,7 +5,7 @@ from pathlib import Path
 
 import click
 
-from raftsched.cli.connection import Connection, connection_options, tls_files
+from raftsched.cli.connection import Connection, connection_options, tls_paths
 from raftsched.cli.help_sections import MainGroup
 from raftsched.cli.printing.exit_codes import EXIT_CODES_TABLE
 from raftsched.cli.reading.input_warnings import print_warnings
@@ -45,13 +45,11 @@ _PATH = HomePath(path_type=Path)
 @click.pass_context
 def main(
     context: click.Context,
+    /,
     nodes: tuple[str, ...],
     timeout_ms: int | None,
     as_json: bool,
-    tls_certificate: Path | None,
-    tls_key: Path | None,
-    tls_authority: Path | None,
-    by: str | None,  # noqa: ARG001
+    **_others: object,
 ) -> None:
     """A distributed job scheduler that needs no database, broker or ZooKeeper beside it.
 
@@ -64,12 +62,7 @@ def main(
     Run it for real:    raftsched node --help
     Tab completion:     eval "$(_RAFTSCHED_COMPLETE=bash_source raftsched)"
     """
-    tls = None
-    if tls_certificate and tls_key and tls_authority:
-        tls = tls_files(tls_certificate, tls_key, tls_authority)
-    elif tls_certificate or tls_key or tls_authority:
-        raise click.UsageError("TLS needs all of --tls-certificate, --tls-key and --tls-authority")
-    context.obj = Connection(nodes, timeout_ms, as_json, tls)
+    context.obj = Connection(nodes, timeout_ms, as_json, tls_paths(context.params))
 
 
 main.result_callback()(print_warnings)
@@ -120,6 +113,7 @@ main.add_section(
         "cluster.verify_command:verify",
         "cluster.backup_commands:backup",
     ],
+    ["certs.commands:certs"],
     ["node.repair_command:repair"],
     ["cluster.backup_commands:restore"],
 )

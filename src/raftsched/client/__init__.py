@@ -126,6 +126,7 @@ from raftsched.client.schedules import Calendar, CalendarRule, CalendarUse, Fold
 from raftsched.client.searches import FailedStep, FailureGroup, Failures, JobOrder
 from raftsched.client.sync import SyncClient
 from raftsched.client.tracing import enable_tracing
+from raftsched.client.transport.tls import NO_TLS, TlsFiles
 from raftsched.client.values import (
     Attempt,
     AttemptOutcome,
@@ -185,6 +186,7 @@ else:
 
 
 __all__ = [
+    "NO_TLS",
     "AffectedSchedule",
     "Alarm",
     "AlarmKind",
@@ -345,6 +347,7 @@ __all__ = [
     "SyncClient",
     "Task",
     "TaskCall",
+    "TlsFiles",
     "Triggered",
     "Unavailable",
     "UnknownName",

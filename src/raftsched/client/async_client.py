@@ -58,7 +58,8 @@ class Client(
             or commas), or else the nodes of `raftsched dev`.
         namespace: The namespace of calls that name none.
         timeout_s: A call is retried on other nodes until one answers or this time has passed.
-        credentials: TLS credentials. Without them, connections are not encrypted.
+        credentials: TLS credentials, such as TlsFiles. The default is the files in RAFTSCHED_TLS_AUTHORITY,
+            RAFTSCHED_TLS_CERTIFICATE and RAFTSCHED_TLS_KEY. Without these, or with NO_TLS, nothing is encrypted.
         caller: The name that the audit trail shows for this client's changes, marked as its own statement. The default
             is RAFTSCHED_CALLER, or else user@host. An empty name states nothing.
 

@@ -33,7 +33,7 @@ _ENDS: dict[int, str] = {
 _MAKE_ROOM = "Make room on the disks of all nodes, or delete jobs that are no longer needed."
 _NEXT_STEPS_OF_ALARMS: dict[int, str] = {
     alert_pb2.ALERT_KIND_QUEUE_STALLED: "Ask why: raftsched why --queue {queue}",
-    alert_pb2.ALERT_KIND_CERTIFICATE_EXPIRING: "Replace the certificate, then restart node {node}.",
+    alert_pb2.ALERT_KIND_CERTIFICATE_EXPIRING: "Renew the certificate; node {node} takes it without a restart.",
     alert_pb2.ALERT_KIND_DISK_FULL: _MAKE_ROOM,
     alert_pb2.ALERT_KIND_NO_NEW_WORK: _MAKE_ROOM,
     alert_pb2.ALERT_KIND_TOO_MANY_DEAD_LETTERS: "Replay or discard them. List them first: raftsched dead-letter list",

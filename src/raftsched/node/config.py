@@ -19,6 +19,8 @@ class TlsFiles:
     certificate: Path
     key: Path
     authority: Path
+    # Without this, the client port asks for no certificate, and callers prove themselves by tokens.
+    require_client_certificate: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +57,8 @@ class NodeConfig:
     # The interval at which the cluster verifies itself; 0: never. The leader's setting counts.
     verify_every_ms: int = 7 * 24 * 3_600_000
     tls: TlsFiles | None = None
+    # The secrets by which nodes know each other, in place of certificates.
+    cluster_secret_file: Path | None = field(default=None, kw_only=True)
     alerts: AlertSettings = field(default_factory=AlertSettings, kw_only=True)
     # Where this node reaches others' ports for nodes, if that is not where everybody does, as behind a forwarded port.
     routes: dict[int, str] = field(default_factory=dict, hash=False)

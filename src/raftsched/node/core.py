@@ -25,6 +25,7 @@ from raftsched.model.meters import DISK_BOUNDS_S, Series
 from raftsched.node.clock import SystemClock
 from raftsched.node.clock_keeper import time_for_requests_ms
 from raftsched.node.config import NodeConfig
+from raftsched.node.credentials.files import CredentialStatus
 from raftsched.node.disk_watch import measure_disk
 from raftsched.node.engine import LONGEST_WAIT_S, Engine
 from raftsched.node.outside import Outside
@@ -72,8 +73,14 @@ class Core:
     belong to the core thread, the rest to the loop."""
 
     def __init__(
-        self, config: NodeConfig, peers: TcpPeers, loop: asyncio.AbstractEventLoop, loop_side: LoopSide
+        self,
+        config: NodeConfig,
+        peers: TcpPeers,
+        loop: asyncio.AbstractEventLoop,
+        loop_side: LoopSide,
+        credential_status: Callable[[], CredentialStatus] = CredentialStatus,
     ) -> None:
+        self._credential_status = credential_status
         self._config = config
         self._peers = peers
         self._loop = loop
@@ -363,6 +370,7 @@ class Core:
             verify_background=ThreadBackground(wake, name="raftsched-verify"),
             verify_share=VERIFY_SHARE,
             measure_disk=measure_disk,
+            credential_status=self._credential_status,
         )
         self._take_engine(Engine(self._config, outside))
 

@@ -73,6 +73,7 @@ class Engine:
         self.clock = ClusterClock(outside.clock, members=len(config.peers))
         self._transport = outside.transport
         self._listener = outside.listener
+        self.credential_status = outside.credential_status
         self._draining = False
         self._closing = False
         self._diverged = False
@@ -160,7 +161,9 @@ class Engine:
             transport=outside.transport,
             alarm_after_s=config.upgrade_alarm_after_ms / 1000,
         )
-        self._alerts = AlertPump(config, self.machine, self.submit, self.clock, self.view, self.disk_watch.refusal)
+        self._alerts = AlertPump(
+            config, self.machine, self.submit, self.clock, self.view, self.disk_watch.refusal, self.credential_status
+        )
         self._timings = TimingsPump(self.machine, self.submit, first_batch=first_request)
         self._clock_keeper = ClockKeeper(self.clock, self.machine, self.replica)
         self._reports = ReportSchedule(
@@ -425,7 +428,8 @@ class Engine:
             dead_letter_quota=self._config.retention.dead_letter_quota,
             full_disk=self.disk_watch.full_disk,
             verification=self._verifications.view(),
-            warnings=warnings_of(self._config, self._verifications.view(), replica.waits_for),
+            warnings=warnings_of(self._config, self._verifications.view(), replica.waits_for)
+            + self.credential_status().warnings,
             waits_for=tuple(sorted(replica.waits_for)),
         )
 

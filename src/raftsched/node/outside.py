@@ -1,11 +1,13 @@
 """The surroundings of an engine: the parts that a real node and the simulator each supply."""
 
 import random
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Protocol
 
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.levels import Release
+from raftsched.node.credentials.files import CredentialStatus
 from raftsched.node.disk_watch import Measure
 from raftsched.raft.background import InlineBackground
 from raftsched.raft.ports import Background, Clock, PeerTransport
@@ -39,3 +41,4 @@ class Outside:
     # Tells of the node's disk; None: it is never short of room.
     measure_disk: Measure | None = None
     release: Release = field(default=Release(VERSION))
+    credential_status: Callable[[], CredentialStatus] = CredentialStatus

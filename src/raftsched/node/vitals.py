@@ -5,6 +5,7 @@ from dataclasses import dataclass
 
 from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.model.meters import Series
+from raftsched.node.credentials.expiry import CertificateExpiry
 from raftsched.node.disk_watch import DiskReading
 from raftsched.node.engine import Engine
 
@@ -23,6 +24,7 @@ class Vitals:
     refuses_work: bool
     # The lead of this machine's clock on the cluster's clocks.
     clock_offset_ms: int | None
+    certificates: tuple[CertificateExpiry, ...] = ()
 
 
 def vitals_of(engine: Engine, log_flushes: Series) -> Vitals:
@@ -37,4 +39,5 @@ def vitals_of(engine: Engine, log_flushes: Series) -> Vitals:
         disk=engine.disk_watch.reading,
         refuses_work=engine.disk_watch.refusal() is not None,
         clock_offset_ms=None if behind_ms is None else -behind_ms,
+        certificates=engine.credential_status().expiries,
     )

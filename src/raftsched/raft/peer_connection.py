@@ -8,7 +8,6 @@ import socket
 import ssl
 import struct
 import time
-from dataclasses import dataclass
 from functools import cached_property
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Any
@@ -16,6 +15,7 @@ from typing import Any
 from google.protobuf.message import DecodeError
 
 from raftsched.internal.v1 import peer_pb2
+from raftsched.raft.peer_proofs import NO_PROOF, Proof
 
 MAX_MESSAGE_BYTES = 64 << 20
 # An introduction may come from anybody.
@@ -31,15 +31,9 @@ PEER_PORT_DISTANCE = 10_000
 NO_PORT = 0
 
 _READ_BYTES = 1 << 18
+# TLS yields at most one record for each read.
+_TLS_RECORD_BYTES = 1 << 14
 _SIZE = struct.Struct(">I")
-
-
-@dataclass(frozen=True, slots=True)
-class PeerTls:
-    """The TLS contexts for incoming and outgoing connections. Both ends show a certificate."""
-
-    server: ssl.SSLContext
-    client: ssl.SSLContext
 
 
 def peer_address(address: str) -> tuple[str, int]:
@@ -60,8 +54,9 @@ def split_address(address: str) -> tuple[str, int]:
 class PeerConnection:
     """All methods raise OSError when the connection is lost, or the other end sends something that no node would."""
 
-    def __init__(self, connected: socket.socket) -> None:
+    def __init__(self, connected: socket.socket, proof: Proof = NO_PROOF) -> None:
         self._socket = connected
+        self.proof = proof
         self._until_s = time.monotonic() + PATIENCE_S
         self._unsent = bytearray()
         self._received = bytearray()
@@ -80,9 +75,16 @@ class PeerConnection:
     def fileno(self) -> int:
         return self._socket.fileno()
 
+    def require_node(self) -> None:
+        """Refuses a client's certificate, which the nodes' authority signs too."""
+        if self.proof.authorities and isinstance(self._socket, ssl.SSLSocket):
+            has_names = "subjectAltName" in (self._socket.getpeercert() or {})
+            if not has_names or not _may_serve(self._socket.getpeercert(binary_form=True) or b""):
+                raise ConnectionError("the certificate of the other end is a client's")
+
     def certifies(self, host: str) -> bool:
-        """Whether the other end's certificate names this host. Without TLS there is none, and nobody is refused."""
-        if not isinstance(self._socket, ssl.SSLSocket):
+        """Whether the other end's certificate names this host. With another proof, any host will do."""
+        if not self.proof.authorities or not isinstance(self._socket, ssl.SSLSocket):
             return True
         certificate = self._socket.getpeercert() or {}
         return _names_host(certificate.get("subjectAltName", ()), host)
@@ -98,12 +100,12 @@ class PeerConnection:
 
     def hear(self) -> peer_pb2.PeerMessage:
         """The next message, without reading beyond it."""
-        (size,) = _SIZE.unpack(self._read(_SIZE.size))
+        (size,) = _SIZE.unpack(self.read(_SIZE.size))
         if size > MAX_FIRST_BYTES:
             raise ConnectionError("the other end is no node of this version")
-        return _parsed(self._read(size))
+        return _parsed(self.read(size))
 
-    def _read(self, size: int) -> bytes:
+    def read(self, size: int) -> bytes:
         data = b""
         while len(data) < size:
             self._socket.settimeout(self._time_left_s())
@@ -151,13 +153,16 @@ class PeerConnection:
     def take(self) -> list[peer_pb2.PeerMessage]:
         """The messages that have arrived whole."""
         received = self._received
+        enough = len(received) + _READ_BYTES
         try:
             while True:
                 if not (size := self._socket.recv_into(self._buffer)):
                     raise ConnectionResetError("the other end hung up")
                 received += self._buffer[:size]
-                # Decrypted already, so that no selector would tell of it.
-                if not isinstance(self._socket, ssl.SSLSocket) or not self._socket.pending():
+                if not isinstance(self._socket, ssl.SSLSocket):
+                    break
+                # No selector would tell of pending data, which is decrypted already.
+                if not self._socket.pending() and (size < _TLS_RECORD_BYTES or len(received) >= enough):
                     break
         except (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError):
             # No more data has arrived yet.
@@ -174,6 +179,19 @@ class PeerConnection:
             at = end
         del received[:at]
         return messages
+
+
+def _may_serve(certificate: bytes) -> bool:
+    """Whether a certificate in DER is not limited to other uses than a server's."""
+    # Nodes without TLS start faster without this library.
+    from cryptography import x509
+
+    try:
+        uses = x509.load_der_x509_certificate(certificate).extensions.get_extension_for_class(x509.ExtendedKeyUsage)
+    except (x509.ExtensionNotFound, ValueError, x509.InvalidVersion, x509.UnsupportedGeneralNameType):
+        # OpenSSL accepts more than this parser. Such a certificate is judged by its names alone.
+        return True
+    return x509.OID_SERVER_AUTH in uses.value
 
 
 def _names_host(names: Any, host: str) -> bool:

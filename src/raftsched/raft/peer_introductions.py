@@ -1,6 +1,7 @@
 """How connections between nodes begin: names are looked up, keys exchanged and first words waited for, on threads.
 
-The result is handed over; tcp_peers.py decides who may speak to whom.
+A stranger that lacks the proof is hung up on here, and is sent no message. The result is handed over;
+tcp_peers.py decides who may speak to whom.
 """
 
 import itertools
@@ -10,11 +11,13 @@ import socket
 import threading
 import time
 from collections import OrderedDict
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from hmac import compare_digest
 
 from raftsched.internal.v1 import peer_pb2
-from raftsched.raft.peer_connection import PATIENCE_S, PeerConnection, PeerTls, peer_address
+from raftsched.raft.peer_connection import PATIENCE_S, PeerConnection, peer_address
+from raftsched.raft.peer_proofs import OPENING_BYTES, SECRET_MARK, Proof
 
 logger = logging.getLogger(__name__)
 
@@ -39,14 +42,14 @@ class PeerDialer:
         address: tuple[str, int],
         *,
         hello: Callable[[], peer_pb2.Hello],
-        tls: PeerTls | None,
+        proofs: Callable[[], Sequence[Proof]],
         on_answer: Callable[[PeerConnection, peer_pb2.PeerMessage], None],
     ) -> None:
         """Raises RuntimeError when there is no thread for it."""
         self._to = to
         self._address = address
         self._hello = hello
-        self._tls = tls
+        self._proofs = proofs
         self._on_answer = on_answer
         self._told = ""
         self._is_over = threading.Event()
@@ -75,16 +78,7 @@ class PeerDialer:
 
     def _call(self) -> bool:
         """Whether this node was let in. Raises _NOT_REACHED."""
-        connected = socket.create_connection(self._address, PATIENCE_S)
-        try:
-            if self._tls is not None:
-                connected = self._tls.client.wrap_socket(connected, server_hostname=self._address[0])
-            connection = PeerConnection(connected)
-            connection.tell(peer_pb2.PeerMessage(hello=self._hello()))
-            answer = connection.hear()
-        except _NOT_REACHED:
-            connected.close()
-            raise
+        connection, answer = self._introduce()
         is_welcome = answer.HasField("welcome")
         if is_welcome:
             self._told = ""
@@ -93,6 +87,24 @@ class PeerDialer:
             self._tell(answer.refusal.problem or "the other end is no node")
         self._on_answer(connection, answer)
         return is_welcome
+
+    def _introduce(self) -> tuple[PeerConnection, peer_pb2.PeerMessage]:
+        """Tries this node's proofs in turn, until the other node answers. Raises _NOT_REACHED."""
+        problems = []
+        for proof in self._proofs():
+            connected = socket.create_connection(self._address, PATIENCE_S)
+            try:
+                connected.sendall(proof.opening)
+                if proof.tls is not None:
+                    connected = proof.tls.client.wrap_socket(connected, server_hostname=self._address[0])
+                connection = PeerConnection(connected, proof)
+                connection.require_node()
+                connection.tell(peer_pb2.PeerMessage(hello=self._hello()))
+                return connection, connection.hear()
+            except _NOT_REACHED as error:
+                connected.close()
+                problems.append("it does not prove this node's cluster secret" if proof.opening else str(error))
+        raise ConnectionError("; ".join(dict.fromkeys(problems)))
 
     def _tell(self, problem: str) -> None:
         # Each reason is logged once: the next try comes soon.
@@ -112,11 +124,11 @@ class PeerDoor:
         self,
         listen: str,
         *,
-        tls: PeerTls | None,
+        proofs: Callable[[], Sequence[Proof]],
         on_caller: Callable[[PeerConnection, peer_pb2.PeerMessage], None],
     ) -> None:
         self._listen = listen
-        self._tls = tls
+        self._proofs = proofs
         self._on_caller = on_caller
         # The silent callers by number, oldest first. The door and their threads share the dict, by atomic steps.
         self._strangers: OrderedDict[int, socket.socket] = OrderedDict()
@@ -166,12 +178,13 @@ class PeerDoor:
 
     def _hear(self, number: int, connected: socket.socket) -> None:
         try:
-            if self._tls is not None:
-                connected.settimeout(PATIENCE_S)
-                connected = self._tls.server.wrap_socket(connected, server_side=True, do_handshake_on_connect=False)
+            proof = self._proof_of(connected)
+            if proof.tls is not None:
+                connected = proof.tls.server.wrap_socket(connected, server_side=True, do_handshake_on_connect=False)
                 self._strangers[number] = connected
                 connected.do_handshake()
-            connection = PeerConnection(connected)
+            connection = PeerConnection(connected, proof)
+            connection.require_node()
             first = connection.hear()
         except OSError as error:
             logger.debug("a caller did not introduce itself", extra={"error": str(error)})
@@ -180,6 +193,16 @@ class PeerDoor:
             self._on_caller(connection, first)
         finally:
             self._strangers.pop(number, None)
+
+    def _proof_of(self, connected: socket.socket) -> Proof:
+        """The proof that the caller is about to give. Raises OSError unless this node accepts it."""
+        connected.settimeout(PATIENCE_S)
+        has_secret = connected.recv(1, socket.MSG_PEEK) == SECRET_MARK
+        opening = PeerConnection(connected).read(OPENING_BYTES) if has_secret else b""
+        for proof in self._proofs():
+            if compare_digest(proof.opening, opening):
+                return proof
+        raise ConnectionError("the caller has no cluster secret of this node")
 
 
 def _listener(host: str, port: int) -> socket.socket:

@@ -7,15 +7,16 @@ Every commit passes this way twice, so each handover counts: a stream of gRPC on
 import logging
 import selectors
 import socket
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
 from raftsched.internal.v1 import peer_pb2
 from raftsched.model.levels import Release
-from raftsched.raft.peer_connection import PeerConnection, PeerTls, peer_address, split_address
+from raftsched.raft.peer_connection import PeerConnection, peer_address, split_address
 from raftsched.raft.peer_introductions import FIRST_BACKOFF_S, PeerDialer, PeerDoor
+from raftsched.raft.peer_proofs import NO_PROOF, Proof
 from raftsched.raft.peer_releases import mismatch, release_of, with_release
 from raftsched.raft.ports import PeerNode, PeerTransport
 
@@ -68,7 +69,7 @@ class _Caller:
 
 
 class TcpPeers(PeerTransport):
-    """Any thread may call `start`, `stop` and `wake`; the rest is the core thread's.
+    """Any thread may call `start`, `stop`, `set_proofs` and `wake`; the rest is the core thread's.
 
     That thread waits in `wait`, for its peers and for `wake`. Other threads reach it through the callable `deliver`,
     which must run its arguments there, in order. Until started every peer is unreachable.
@@ -86,23 +87,23 @@ class TcpPeers(PeerTransport):
         run: int,
         listen: str,
         deliver: Callable[[Callable[[], None]], None],
-        tls: PeerTls | None = None,
+        proofs: Sequence[Proof] = (NO_PROOF,),
         routes: Mapping[int, str] | None = None,
     ) -> None:
         """`peers`: where nodes serve their clients, "host:port" by node id, this node may be among them; until
         `set_peers` says otherwise. `listen`: the same for this node, as it binds it. `run`: a number above 0 that no
-        other process has. Without `tls` nothing is encrypted and nobody authenticated. `routes`: "host:port" where
+        other process has. `proofs`: another node must give one of these. `routes`: "host:port" where
         this node reaches others' ports for nodes, when that is not where everybody does."""
         super().__init__()
         self._node_id = node_id
         self._cluster_id = cluster_id
         self._deliver = deliver
-        self._tls = tls
+        self._proofs = proofs
         self._routes = dict(routes or {})
         self._own_address = peers.get(node_id, "")
         self._run = run
         self._members = _Members(dict(peers), 0, 0)
-        self._door = PeerDoor(listen, tls=tls, on_caller=self._on_caller)
+        self._door = PeerDoor(listen, proofs=lambda: self._proofs, on_caller=self._on_caller)
         self._is_started = False
         self._links: dict[int, _Link] = {}
         self._callers: dict[int, _Caller] = {}
@@ -132,6 +133,12 @@ class TcpPeers(PeerTransport):
     def stop(self) -> None:
         """Ends every connection, those that peers made too."""
         self._deliver(self._stop)
+
+    def set_proofs(self, proofs: Sequence[Proof]) -> None:
+        """New connections use these proofs. A connection ends if its own is not among them."""
+        before, self._proofs = self._proofs, proofs
+        if before != proofs:
+            self._deliver(self._drop_unproven)
 
     def wake(self) -> None:
         """Ends the `wait` under way, or else the next one."""
@@ -219,6 +226,15 @@ class TcpPeers(PeerTransport):
             for caller in list(self._callers.values()):
                 self._forget(caller)
 
+    def _drop_unproven(self) -> None:
+        for link in self._links.values():
+            if link.connection is not None and link.connection.proof not in self._proofs:
+                self._lose(link, "the secrets or authorities have changed")
+        for caller in list(self._callers.values()):
+            if caller.connection.proof not in self._proofs:
+                self._forget(caller)
+        self._follow_members()
+
     def _hear_bell(self) -> None:
         self._bell.recv(16)
         # Cleared only now: a thread that still saw the bell rung has queued its work where the core thread looks next.
@@ -260,7 +276,8 @@ class TcpPeers(PeerTransport):
         def on_answer(connection: PeerConnection, answer: peer_pb2.PeerMessage) -> None:
             self._hand_over(connection, partial(self._answered, link, connection, answer))
 
-        dialer = PeerDialer(to, address, hello=partial(self._hello_to, to), tls=self._tls, on_answer=on_answer)
+        hello = partial(self._hello_to, to)
+        dialer = PeerDialer(to, address, hello=hello, proofs=lambda: self._proofs, on_answer=on_answer)
         link = _Link(to, address, dialer)
         dialer.dial()
         return link
@@ -290,6 +307,8 @@ class TcpPeers(PeerTransport):
             self._selector.register(connection, selectors.EVENT_READ, partial(self._look_at, link))
             logger.info("connected to peer", extra={"peer": link.to})
             self._onNodeConnected(PeerNode(link.to))
+            if connection.proof not in self._proofs:
+                self._drop_unproven()
         else:
             self._mind(link, answer)
 
@@ -378,10 +397,14 @@ class TcpPeers(PeerTransport):
 
     def _objection(self, connection: PeerConnection, first: peer_pb2.PeerMessage) -> peer_pb2.Refusal | None:
         hello = first.hello
-        # The certificate must name the node's host, as a callee's must: the authority also signs clients'.
+        # The certificate must name the node's host, as a callee's must.
         host, _ = split_address(self._members.addresses.get(hello.node) or hello.address)
         if not first.HasField("hello"):
             problem = "the connection did not begin with Hello"
+        elif connection.proof not in self._proofs:
+            problem = "the secrets or authorities have just changed"
+        elif not connection.certifies(host):
+            problem = f"the certificate of node {hello.node} does not name {host[:_SHOWN]}"
         elif hello.cluster != self._cluster_id:
             problem = f"node {hello.node} is of cluster {hello.cluster[:_SHOWN]!r}, this one of {self._cluster_id!r}"
         elif hello.to != self._node_id:
@@ -392,8 +415,6 @@ class TcpPeers(PeerTransport):
             )
         elif self._runs_twice(hello):
             problem = f"another process runs as node {hello.node}: stop the one with a copy of its folder or settings"
-        elif not connection.certifies(host):
-            problem = f"the certificate of node {hello.node} does not name {host[:_SHOWN]}"
         elif len((self._callers.keys() | {hello.node}) - self._members.addresses.keys()) > MAX_GUESTS:
             problem = f"there are {MAX_GUESTS} other nodes already that are no members here"
         else:

@@ -29,7 +29,7 @@ def node(tmp_path: Path) -> Iterator[Node]:
 
 def watch_for(node: Node, view: ClusterView, seconds: int) -> list[str]:
     """The open alarms after a new term's watch has seen the view for so long."""
-    watch = AlarmWatch(node.machine, AlertSettings(), ())
+    watch = AlarmWatch(node.machine, AlertSettings(), tuple)
     for passed_s in (0, seconds):
         node.advance(passed_s * 1000)
         report = alerting_pb2.ReportAlerts(seen_index=node.machine.applied_index, seen_term=1)

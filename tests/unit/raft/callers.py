@@ -6,11 +6,12 @@ import subprocess
 from concurrent.futures import Future
 from pathlib import Path
 
-from raftsched.api.run import peer_tls
 from raftsched.internal.v1 import peer_pb2
 from raftsched.model import levels
 from raftsched.node.config import TlsFiles
-from raftsched.raft.peer_connection import PeerConnection, PeerTls, peer_address
+from raftsched.node.credentials.files import watch_tls
+from raftsched.raft.peer_connection import PeerConnection, peer_address
+from raftsched.raft.peer_proofs import Proof
 from tests.cluster.processes import free_ports
 from tests.unit.raft.live import LiveNode
 from tests.waiting import DEADLINE_S
@@ -51,13 +52,13 @@ def make_certificate(folder: Path, names: str, signed_by: Path | None = None, *,
     return folder
 
 
-def tls_of(folder: Path, authority: Path) -> PeerTls:
-    tls = peer_tls(TlsFiles(folder / "certificate.pem", folder / "key.pem", authority / "certificate.pem"))
-    assert tls is not None
-    return tls
+def tls_of(folder: Path, authority: Path) -> Proof:
+    return watch_tls(
+        TlsFiles(folder / "certificate.pem", folder / "key.pem", authority / "certificate.pem")
+    ).value.proof
 
 
-def make_tls(folder: Path) -> PeerTls:
+def make_tls(folder: Path) -> Proof:
     """A certificate for 127.0.0.1 that is its own authority."""
     made = make_certificate(folder, "IP:127.0.0.1")
     return tls_of(made, made)

@@ -9,12 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from raftsched.api.run import peer_tls
 from raftsched.internal.v1 import peer_pb2
 from raftsched.node.config import TlsFiles
+from raftsched.node.credentials.files import watch_tls
 from raftsched.raft import peer_introductions, tcp_peers
-from raftsched.raft.peer_connection import PeerConnection, PeerTls, _names_host, peer_address
+from raftsched.raft.peer_connection import PeerConnection, _names_host, peer_address
 from raftsched.raft.peer_introductions import PeerDoor
+from raftsched.raft.peer_proofs import NO_PROOF, Proof
 from raftsched.raft.tcp_peers import TcpPeers
 from tests.unit.raft.bomb import Bomb
 from tests.unit.raft.callers import (
@@ -32,8 +33,8 @@ from tests.waiting import DEADLINE_S, eventually, until
 
 
 @pytest.fixture(params=["plain", "encrypted"])
-def tls(request: pytest.FixtureRequest, tmp_path: Path) -> PeerTls | None:
-    return make_tls(tmp_path / "tls") if request.param == "encrypted" else None
+def tls(request: pytest.FixtureRequest, tmp_path: Path) -> Proof:
+    return make_tls(tmp_path / "tls") if request.param == "encrypted" else NO_PROOF
 
 
 @pytest.mark.parametrize(
@@ -164,10 +165,10 @@ async def test_the_process_at_the_nodes_address_stays_though_a_copy_of_it_was_th
 
 
 @pytest.mark.parametrize("size", [1, 100_000, 10_000_000])
-async def test_messages_of_any_size_arrive_whole_and_in_order(tmp_path: Path, size: int, tls: PeerTls | None) -> None:
+async def test_messages_of_any_size_arrive_whole_and_in_order(tmp_path: Path, size: int, tls: Proof) -> None:
     """Large ones do not fit into what the network takes at once."""
     addresses = free_addresses(2)
-    nodes = [LiveNode(number, tmp_path / f"{number}", addresses, tls=tls) for number in addresses]
+    nodes = [LiveNode(number, tmp_path / f"{number}", addresses, proof=tls) for number in addresses]
     reports = [bytes([number]) * size for number in range(3)]
     for node in nodes:
         await node.start()
@@ -229,11 +230,11 @@ async def test_a_peer_that_does_not_keep_up_is_connected_anew_and_raft_told(
 
 
 async def test_callers_that_say_nothing_make_way_for_those_that_do(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, tls: PeerTls | None
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, tls: Proof
 ) -> None:
     monkeypatch.setattr(peer_introductions, "MAX_STRANGERS", 3)
     addresses = free_addresses(2)
-    first, second = (LiveNode(number, tmp_path / f"{number}", addresses, tls=tls) for number in addresses)
+    first, second = (LiveNode(number, tmp_path / f"{number}", addresses, proof=tls) for number in addresses)
     await first.start()
     silent = [socket.create_connection(peer_address(addresses[1]), 5) for _ in range(5)]
     try:
@@ -365,7 +366,7 @@ async def test_a_guest_is_answered_that_knows_less_than_what_is_not_applied_yet(
 async def test_with_certificates_only_nodes_of_the_same_authority_are_heard(tmp_path: Path) -> None:
     ours, theirs = (make_tls(tmp_path / name) for name in ("ours", "theirs"))
     addresses = free_addresses(3)
-    nodes = {number: LiveNode(number, tmp_path / f"{number}", addresses, tls=ours) for number in addresses}
+    nodes = {number: LiveNode(number, tmp_path / f"{number}", addresses, proof=ours) for number in addresses}
     for node in nodes.values():
         await node.start()
     try:
@@ -373,7 +374,7 @@ async def test_with_certificates_only_nodes_of_the_same_authority_are_heard(tmp_
         await nodes.pop(3).stop()
         await eventually(lambda: not any(3 in node.replica.connected_ids for node in nodes.values()))
         await propose(nodes[1])
-        stranger = nodes[3] = LiveNode(3, tmp_path / "stranger", addresses, tls=theirs)
+        stranger = nodes[3] = LiveNode(3, tmp_path / "stranger", addresses, proof=theirs)
         await stranger.start()
         unencrypted = call(addresses[1], peer_pb2.PeerMessage(hello=peer_pb2.Hello(node=3, cluster="test", to=1)))
         with pytest.raises(ConnectionError):
@@ -394,13 +395,13 @@ async def test_a_clients_certificate_does_not_make_a_node(tmp_path: Path) -> Non
         for name, names in (("node", "IP:127.0.0.1"), ("client", "DNS:me"))
     )
     addresses = free_addresses(2)
-    node = LiveNode(1, tmp_path / "data", addresses, tls=node_tls)
+    node = LiveNode(1, tmp_path / "data", addresses, proof=node_tls)
     await node.start()
     hello = peer_pb2.PeerMessage(hello=peer_pb2.Hello(node=2, cluster="test", to=1, version="0.1.0"))
     try:
         for tls, answer in ((client_tls, "refusal"), (node_tls, "welcome")):
             connected = socket.create_connection(peer_address(addresses[1]))
-            connection = PeerConnection(tls.client.wrap_socket(connected, server_hostname="127.0.0.1"))
+            connection = PeerConnection(tls.tls.client.wrap_socket(connected, server_hostname="127.0.0.1"))
             connection.tell(hello)
             assert connection.hear().WhichOneof("body") == answer
             connection.close()
@@ -424,9 +425,9 @@ async def test_who_has_to_make_way_while_it_is_judged_harms_nobody(
         judged.put(connection.certifies("127.0.0.1"))
         connection.close()
 
-    door = PeerDoor(address, tls=both, on_caller=judge)
+    door = PeerDoor(address, proofs=lambda: (both,), on_caller=judge)
     door.open()
-    caller = both.client.wrap_socket(
+    caller = both.tls.client.wrap_socket(
         socket.create_connection(peer_address(address), 5), server_hostname="127.0.0.1", suppress_ragged_eofs=True
     )
     PeerConnection(caller).tell(peer_pb2.PeerMessage(hello=peer_pb2.Hello(node=2)))
@@ -479,7 +480,7 @@ def test_nodes_meet_ten_thousand_ports_above_or_below_their_clients(address: str
 def test_files_that_do_not_fit_together_are_named(tmp_path: Path) -> None:
     one, other = (make_certificate(tmp_path / name, "IP:127.0.0.1") for name in ("one", "other"))
     certificate, key = one / "certificate.pem", other / "key.pem"
-    with pytest.raises(OSError, match=f"{certificate} and {key} are not a certificate and its key: KEY"):
-        peer_tls(TlsFiles(certificate, key, certificate))
+    with pytest.raises(OSError, match=f"{certificate} and {key} are not a certificate and its unencrypted key: KEY"):
+        watch_tls(TlsFiles(certificate, key, certificate))
     with pytest.raises(OSError, match=f"{key} is not the certificate of an authority"):
-        peer_tls(TlsFiles(certificate, one / "key.pem", key))
+        watch_tls(TlsFiles(certificate, one / "key.pem", key))

@@ -25,12 +25,11 @@ class Listener:
     names: frozenset[str]
 
 
-def open_listener(config: NodeConfig) -> Listener | None:
+def open_listener(config: NodeConfig, tls: ssl.SSLContext | None = None) -> Listener | None:
     """Returns None if the port is switched off. Raises OSError."""
     settings = config.http
     if settings.listen == OFF:
         return None
-    tls = _tls_context(config)
     opened = _bind(*split_address(settings.listen)) if settings.listen else _bind_default(config)
     own_host = split_address(config.peers[config.node_id])[0]
     bound_host, port = opened.getsockname()[:2]
@@ -60,16 +59,3 @@ def _bind(host: str, port: int) -> socket.socket:
         return socket.create_server(("" if host == "*" else host, port), family=family, dualstack_ipv6=host == "::")
     except (OSError, ValueError) as error:
         raise OSError(f"cannot listen for HTTP on {host}:{port}: {error}") from error
-
-
-def _tls_context(config: NodeConfig) -> ssl.SSLContext | None:
-    certificate, key = config.http.certificate, config.http.key
-    if certificate is None:
-        return None
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    try:
-        # Without a password, OpenSSL would ask the terminal for that of an encrypted key.
-        context.load_cert_chain(certificate, key, password="")
-    except OSError as error:
-        raise OSError(f"{certificate} and {key} are not a certificate and its unencrypted key: {error}") from error
-    return context

@@ -26,7 +26,6 @@ from raftsched.api.metrics.scrape import CONTENT_TYPE, Metrics
 from raftsched.api.ports import Core
 from raftsched.api.server import ApiServer
 from raftsched.model.errors import NodeDraining, NodeNotReady, NoQuorum, NotAMember, RaftschedError
-from raftsched.node.certificates import certificate_expiries
 from raftsched.node.config import NodeConfig
 from raftsched.v1 import cluster_pb2
 
@@ -56,7 +55,7 @@ class HttpServer:
         self._listener = listener
         self._access = Access(config.http, grpc_needs_certificates=config.tls is not None)
         self._transcoder = Transcoder(LocalCalls(grpc_server), grpc_server.gate, self._access)
-        self._metrics = Metrics(core, grpc_server.interceptor.meters, certificate_expiries(config))
+        self._metrics = Metrics(core, grpc_server.interceptor.meters)
         self._runner = web.AppRunner(self._application(), handler_cancellation=True, shutdown_timeout=LAST_ANSWERS_S)
         self._accepting: asyncio.Server | None = None
         self._draining = False

@@ -1,11 +1,10 @@
 """The metrics of the node itself: consensus, disk, clock and certificates."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
 from prometheus_client.core import Metric
 
 from raftsched.api.metrics.families import counter, gauge, gauges, histograms
-from raftsched.node.certificates import CertificateExpiry
 from raftsched.node.vitals import Vitals
 from raftsched.store.environment import Store
 from raftsched.v1 import cluster_pb2
@@ -41,14 +40,14 @@ def disk(vitals: Vitals, store: Store) -> Iterator[Metric]:
     yield gauge("refuses_work", "1 if new work is refused because of full disks.", vitals.refuses_work)
 
 
-def setup(vitals: Vitals, certificates: Sequence[CertificateExpiry]) -> Iterator[Metric]:
+def setup(vitals: Vitals) -> Iterator[Metric]:
     view, offset_ms = vitals.view, vitals.clock_offset_ms
     yield gauge("clock_offset_seconds", "The lead of this clock on the others.", offset_ms and offset_ms / 1000)
     yield gauges(
         "certificate_expiry_timestamp_seconds",
         "The time at which a certificate in use expires.",
         ["use"],
-        {(one.use,): one.expires_ms / 1000 for one in certificates},
+        {(one.use,): one.expires_ms / 1000 for one in vitals.certificates},
     )
     yield gauges(
         "build_info",

@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Hashable, Iterator, Sequence
+from collections.abc import Hashable, Iterator
 from dataclasses import dataclass
 
 from prometheus_client import PROCESS_COLLECTOR, generate_latest
@@ -14,7 +14,6 @@ from raftsched.api.metrics.scrapers import Scrapers
 from raftsched.api.ports import Core
 from raftsched.model.errors import RaftschedError
 from raftsched.model.meters import Meter, Reader
-from raftsched.node.certificates import CertificateExpiry
 from raftsched.node.vitals import Vitals
 from raftsched.state.machine import Machine
 from raftsched.state.queries.backlogs import queue_figures
@@ -30,10 +29,9 @@ CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 class Metrics:
     """Lives on the event loop. Scrapes take turns, so that they never use more than one thread."""
 
-    def __init__(self, core: Core, calls: CallMeters, certificates: Sequence[CertificateExpiry]) -> None:
+    def __init__(self, core: Core, calls: CallMeters) -> None:
         self._core = core
         self._calls = calls
-        self._certificates = certificates
         self._turn = asyncio.Lock()
         self._scrapers = Scrapers()
 
@@ -41,7 +39,7 @@ class Metrics:
         """`scraper` tells apart the servers that scrape again and again. Any other caller gets the present values."""
         async with self._turn:
             core, read = self._core, Meter.read if scraper is None else self._scrapers.of(scraper).read
-            scrape = Scrape(await core.vitals(), core.machine, core.store, self._calls, self._certificates, read)
+            scrape = Scrape(await core.vitals(), core.machine, core.store, self._calls, read)
             return await asyncio.to_thread(generate_latest, scrape)
 
 
@@ -53,13 +51,12 @@ class Scrape:
     machine: Machine
     store: Store
     calls: CallMeters
-    certificates: Sequence[CertificateExpiry]
     read: Reader = Meter.read
 
     def collect(self) -> Iterator[Metric]:
         yield from of_node.consensus(self.vitals)
         yield from of_node.disk(self.vitals, self.store)
-        yield from of_node.setup(self.vitals, self.certificates)
+        yield from of_node.setup(self.vitals)
         yield from self.calls.collect(self.read)
         yield from PROCESS_COLLECTOR.collect()
         yield from of_jobs.events(self.machine.tally, self.vitals.now_ms, self.read)

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Self, TypeVar
 
 from raftsched.cli.local.processes import Child, end_children, node_arguments, taken_port
-from raftsched.client import ClusterStatus, NodeHealth, SyncClient
+from raftsched.client import NO_TLS, ClusterStatus, NodeHealth, SyncClient
 from raftsched.client.errors import RaftschedError
 
 T = TypeVar("T")
@@ -55,7 +55,7 @@ class LocalCluster:
             for number in self.addresses
         }
         self.workers: list[Child] = []
-        self._probe = SyncClient(list(self.addresses.values()), timeout_s=_PROBE_TIMEOUT_S)
+        self._probe = SyncClient(list(self.addresses.values()), timeout_s=_PROBE_TIMEOUT_S, credentials=NO_TLS)
 
     def __enter__(self) -> Self:
         return self

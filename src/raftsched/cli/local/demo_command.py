@@ -35,7 +35,7 @@ from raftsched.cli.local.demo_jobs import (
 from raftsched.cli.local.processes import ProcessEnded, free_ports
 from raftsched.cli.printing.exit_codes import USAGE, Failure, reported
 from raftsched.cli.printing.output import print_table
-from raftsched.client import JobState, SyncClient
+from raftsched.client import NO_TLS, JobState, SyncClient
 from raftsched.client.errors import JobRunning
 
 NODES = 3
@@ -110,7 +110,9 @@ class _Show:
         """Returns the verdict; every process has ended then."""
         with (
             self._cluster as cluster,
-            SyncClient(list(cluster.addresses.values()), NAMESPACE, timeout_s=_CLIENT_TIMEOUT_S) as client,
+            SyncClient(
+                list(cluster.addresses.values()), NAMESPACE, timeout_s=_CLIENT_TIMEOUT_S, credentials=NO_TLS
+            ) as client,
         ):
             self._start()
             first_run = datetime.now(UTC) + timedelta(seconds=_LEAD_S)

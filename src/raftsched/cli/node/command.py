@@ -1,5 +1,6 @@
 """`raftsched node`: one node of a cluster, in the foreground."""
 
+import signal
 from pathlib import Path
 from typing import Any
 
@@ -73,6 +74,14 @@ _PATH = HomePath(path_type=Path)
 @click.option("--tls-certificate", type=_PATH, help="PEM file: this node's certificate.")
 @click.option("--tls-key", type=_PATH, help="PEM file with the certificate's private key.")
 @click.option("--tls-authority", type=_PATH, help="PEM file: the authority that signs every node and client.")
+@click.option(
+    "--tls-require-client-certificate/--no-tls-require-client-certificate",
+    default=None,
+    help="Demand a certificate of clients and workers; without one they need tokens.  [default: demand it]",
+)
+@click.option(
+    "--cluster-secret-file", type=_PATH, help="File with the secret by which nodes know each other; see certs secret."
+)
 @http_options
 @click.option("--log-format", type=Word(LOG_FORMATS), help="Format of log lines.  [default: text]")
 @click.option("--log-level", type=Word(LOG_LEVELS), help="Lowest level to log.  [default: info]")
@@ -89,7 +98,7 @@ def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options
     """Run one node of a cluster, until SIGTERM or Ctrl-C.
 
     SIGTERM drains the node: it takes no new calls, hands its work to the other nodes, and exits with 0. SIGKILL loses
-    nothing either, because every confirmed change is on a majority's disks.
+    nothing either, because every confirmed change is on a majority's disks. SIGHUP reloads certificates and secrets.
 
     \b
     Three nodes on one machine, each in a terminal of its own:
@@ -157,6 +166,8 @@ def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options
 
 
 def _run(config: NodeConfig) -> None:
+    # A node that is still starting has its files yet to read.
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)
     # Imported here so that the commands which only ask a cluster start without Raft and the store.
     from raftsched.api.run import run_node
 

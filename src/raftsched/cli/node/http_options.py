@@ -91,6 +91,6 @@ def _token(path: Path) -> str:
     if len(token) < MIN_TOKEN_LENGTH or not re.fullmatch(r"[!-~]+", token):
         raise ValueError(
             f"{path} must hold one line of at least {MIN_TOKEN_LENGTH} ASCII characters without blanks;"
-            " make one with: openssl rand -hex 32"
+            " make one with: raftsched certs secret"
         )
     return token

@@ -13,6 +13,7 @@ from raftsched.model.errors import InvalidField
 from raftsched.model.retention import RetentionSettings
 from raftsched.node.alerts.settings import SMTP_SECURITY, AlertSettings, SmtpSettings
 from raftsched.node.config import DEFAULT_CLUSTER_ID, NodeConfig, TlsFiles
+from raftsched.node.credentials.cluster_secret import read_secrets
 
 LOG_FORMATS = ("text", "json")
 LOG_LEVELS = ("debug", "info", "warning", "error")
@@ -77,6 +78,7 @@ def node_config(settings: Mapping[str, Any]) -> NodeConfig:
             peers=dict(sorted(peers.items())),
             cluster_id=settings.get("cluster_id", DEFAULT_CLUSTER_ID),
             tls=_tls_files(settings),
+            cluster_secret_file=_secret_file(settings.get("cluster_secret_file")),
             alerts=AlertSettings(
                 allow_webhooks=tuple(settings.get("allow_webhooks", ())), **settings.get("alerts", {})
             ),
@@ -117,7 +119,20 @@ def _tls_files(settings: Mapping[str, Any]) -> TlsFiles | None:
     for name in names:
         if not settings[name].is_file():
             raise SettingsError(f"{name}: there is no file {settings[name]}")
-    return TlsFiles(settings["tls_certificate"], settings["tls_key"], settings["tls_authority"])
+    certificate, key, authority = (settings[name] for name in names)
+    return TlsFiles(certificate, key, authority, settings.get("tls_require_client_certificate", True))
+
+
+def _secret_file(path: Path | None) -> Path | None:
+    """Raises SettingsError, without the path: somebody may have given the secret in its place."""
+    if path is not None:
+        try:
+            read_secrets(path.read_bytes())
+        except OSError as error:
+            raise SettingsError(f"cluster_secret_file must name a readable file: {error.strerror}") from None
+        except ValueError as error:
+            raise SettingsError(f"cluster_secret_file: {error}") from None
+    return path
 
 
 # Settings that go to NodeConfig under their own name and have their default there.
@@ -193,11 +208,9 @@ def _choice(*choices: str) -> _Reader:
 
 
 def _tls(key: str, value: Any, folder: Path) -> dict[str, Any]:
-    _check_table(key, value, ("certificate", "key", "authority"))
-    settings: dict[str, Any] = {}
-    for part, text in value.items():
-        settings |= {f"tls_{part}": _path(f"{key}.{part}", text, folder)[f"{key}.{part}"]}
-    return settings
+    readers: dict[str, _Reader] = dict.fromkeys(("certificate", "key", "authority"), _path)
+    readers["require_client_certificate"] = _flag
+    return {f"tls_{part}": one for part, one in _parts(key, value, folder, readers).items()}
 
 
 def _flag(key: str, value: Any, _folder: Path) -> dict[str, Any]:
@@ -306,6 +319,7 @@ _KEYS: dict[str, _Reader] = {
     "peers": _peers,
     "routes": _peers,
     "tls": _tls,
+    "cluster_secret_file": _path,
     "http": _http,
     "upgrade": _upgrade,
     "alerts": _alerts,

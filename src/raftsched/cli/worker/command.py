@@ -86,7 +86,7 @@ def worker(
 
     MODULE is a module that can be imported from the current folder, and APP is a raftsched.client.Worker in it. Options
     override the application's settings. After the first signal the worker takes no new work and lets its handlers
-    finish. After a second signal it no longer waits.
+    finish. After a second signal it no longer waits. SIGHUP reloads the TLS files.
 
     With --shell the worker runs the handler shell.run. WHOEVER CAN REGISTER JOBS CAN THEN RUN ANY COMMAND HERE as the
     worker's user. A worker that runs as root switches to the user that a job names; other workers refuse jobs for other

@@ -32,6 +32,7 @@ from raftsched.client.transport.compatibility import ask_any_release
 from raftsched.client.transport.host import check_host, note_channel
 from raftsched.client.transport.network import CHANNEL_OPTIONS, explained, no_node_answers, was_never_sent
 from raftsched.client.transport.stubs import Answer, Method, Request, Stubs
+from raftsched.client.transport.tls import NO_TLS, TlsFiles, chosen_credentials
 
 logger = logging.getLogger("raftsched.client.channels")
 
@@ -97,7 +98,7 @@ def final(error: RaftschedError, before: RaftschedError | None, *, mutates: bool
 def open_channel(address: str, credentials: grpc.ChannelCredentials | None) -> grpc.aio.Channel:
     """A channel to one node; encrypted when there are credentials. Raises ForkedWhileOpen."""
     check_host()
-    if credentials is None:
+    if credentials is None or credentials is NO_TLS:
         channel = grpc.aio.insecure_channel(address, options=CHANNEL_OPTIONS)
     else:
         channel = grpc.aio.secure_channel(address, credentials, options=CHANNEL_OPTIONS)
@@ -153,7 +154,8 @@ class ChannelPool:
     def __init__(
         self, addresses: Sequence[str], credentials: grpc.ChannelCredentials | None = None, caller: str | None = None
     ) -> None:
-        self._credentials = credentials
+        self._credentials = chosen_credentials(credentials)
+        self._files = self._credentials if isinstance(self._credentials, TlsFiles) else None
         self._metadata = caller_metadata(caller)
         self._nodes = [_Node(address) for address in checked_addresses(addresses)]
         # Processes that start together should not all begin with the same node.
@@ -276,6 +278,8 @@ class ChannelPool:
     ) -> Answer:
         if self._closed:
             raise ClientClosed
+        if self._files is not None:
+            self._follow_files(self._files)
         connection = node.open(self._credentials)
         connection.calls += 1
         asked_s = time.monotonic()
@@ -300,6 +304,13 @@ class ChannelPool:
         finally:
             connection.calls -= 1
             await self._close_unused()
+
+    def _follow_files(self, files: TlsFiles) -> None:
+        """Replaces the channels after a renewal: gRPC would connect again with their old credentials."""
+        if (current := files.current()) is not self._credentials:
+            self._credentials = current
+            for node in self._nodes:
+                self._replace(node)
 
     def _timed_out(self, connection: _Connection, asked_s: float) -> None:
         """Replaces a silent connection. Idle ones go with it: a firewall that forgot one has forgotten them all."""

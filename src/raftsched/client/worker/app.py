@@ -19,6 +19,7 @@ from raftsched.client.tasks.app import TaskApp
 from raftsched.client.tasks.body import Body
 from raftsched.client.tasks.schedules import register_for_worker
 from raftsched.client.transport.addresses import chosen_addresses
+from raftsched.client.transport.tls import TlsFiles, chosen_credentials
 from raftsched.client.worker.handlers import HandlerRegistry
 from raftsched.client.worker.hooks import Hook, Hooks, checked_hook
 from raftsched.client.worker.link import Link
@@ -27,7 +28,7 @@ from raftsched.client.worker.middleware import Middleware
 from raftsched.client.worker.orphans import reap_orphans
 from raftsched.client.worker.output import copy_logs, copy_prints, keeping_output
 from raftsched.client.worker.processes import imports_parents_main
-from raftsched.client.worker.signals import on_stop_signals
+from raftsched.client.worker.signals import on_signals
 from raftsched.client.worker.tasks import leave_tasks_behind, run_despite_exits
 from raftsched.client.worker.threads import ThreadsLeftBehind
 
@@ -87,7 +88,8 @@ class Worker(TaskApp):
             that have two more seconds to clean up.
         prefetch_limit: The most executions to ask for in advance. The worker asks only for as many as its handlers can
             begin within half a second.
-        credentials: TLS credentials. Without them, connections are not encrypted.
+        credentials: TLS credentials, such as TlsFiles. The default is the files in RAFTSCHED_TLS_AUTHORITY,
+            RAFTSCHED_TLS_CERTIFICATE and RAFTSCHED_TLS_KEY. Without these, or with NO_TLS, nothing is encrypted.
         keep_output: Whether a failed attempt keeps the end of what its handler logged and printed. Everybody who may
             read jobs may read that text.
         namespace: The namespace of the tasks' jobs and schedules.
@@ -243,6 +245,7 @@ class Worker(TaskApp):
     def run(self) -> None:
         """Serves until SIGTERM or SIGINT, then lets handlers end; a second signal does not wait for them.
 
+        SIGHUP reloads the TLS files, unless the program handles that signal itself.
         Only the main thread gets signals: in another thread the worker serves until `stop` is called.
         Standard output is flushed after each line. A program that has not set up logging logs to standard error.
         Raises RuntimeError without any handler, and what `serve` does.
@@ -296,6 +299,7 @@ class Worker(TaskApp):
             self._loop, self._stopping = None, False
 
     async def _serve(self, signals: bool) -> None:
+        credentials = chosen_credentials(self.credentials)
         if self.keep_output:
             copy_prints()
             copy_logs()
@@ -309,7 +313,7 @@ class Worker(TaskApp):
                 concurrency=self.concurrency,
                 processes=self.processes or os.cpu_count() or 1,
                 prefetch_limit=self.prefetch_limit,
-                credentials=self.credentials,
+                credentials=credentials,
             )
         name_executions_in_logs()
         reaper = asyncio.create_task(reap_orphans())
@@ -317,7 +321,7 @@ class Worker(TaskApp):
         taken_signals = contextlib.ExitStack()
         try:
             if signals:
-                taken_signals.enter_context(on_stop_signals(self.stop))
+                taken_signals.enter_context(on_signals(self.stop, lambda: _reload(credentials)))
             link.start()
             await self._until_stopped(link)
             self._log_stopping(link, signals)
@@ -398,6 +402,13 @@ class Worker(TaskApp):
                 await self._hurry.wait()
         except TimeoutError:
             return
+
+
+def _reload(credentials: grpc.ChannelCredentials) -> None:
+    """Open streams go on, since a certificate counts only when a connection begins."""
+    logger.info("SIGHUP: reading the TLS files again, if there are any")
+    if isinstance(credentials, TlsFiles):
+        credentials.reload()
 
 
 def _checked_queues(queues: Sequence[str]) -> tuple[str, ...]:

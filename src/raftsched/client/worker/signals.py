@@ -1,4 +1,4 @@
-"""Takes over SIGTERM and SIGINT, and gives them back in every fork.
+"""Takes over SIGTERM, SIGINT and SIGHUP, and gives them back in every fork.
 
 A fork would inherit the handlers and asyncio's wakeup socket. `Pool.terminate()` in a handler would then leave the
 pool's processes running, and stop the worker instead.
@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
+_ALL_SIGNALS = (*STOP_SIGNALS, signal.SIGHUP)
 
 # The application's own handlers, while they are replaced.
 _replaced: dict[int, Any] = {}
@@ -21,17 +22,18 @@ _forking = threading.local()
 
 
 @contextlib.contextmanager
-def on_stop_signals(stop: Callable[[], None]) -> Iterator[None]:
-    """Calls `stop` on the running event loop for each signal. Raises RuntimeError outside the main thread."""
+def on_signals(stop: Callable[[], None], reload: Callable[[], None]) -> Iterator[None]:
+    """Calls `stop` or `reload` on the event loop for each signal. Raises RuntimeError outside the main thread."""
     loop = asyncio.get_running_loop()
-    for number in STOP_SIGNALS:
+    actions = {number: stop if number in STOP_SIGNALS else reload for number in _signals_to_take()}
+    for number, action in actions.items():
         before = signal.getsignal(number)
-        loop.add_signal_handler(number, stop)
+        loop.add_signal_handler(number, action)
         _replaced.setdefault(number, before)
     try:
         yield
     finally:
-        for number in STOP_SIGNALS:
+        for number in actions:
             loop.remove_signal_handler(number)
         _give_back()
 
@@ -39,7 +41,7 @@ def on_stop_signals(stop: Callable[[], None]) -> Iterator[None]:
 @contextlib.contextmanager
 def stop_signals_blocked() -> Iterator[None]:
     """Protects a process that is started in this block until it calls `ignore_stop_signals`."""
-    mask = signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS)
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, _ALL_SIGNALS)
     try:
         yield
     finally:
@@ -48,10 +50,15 @@ def stop_signals_blocked() -> Iterator[None]:
 
 def ignore_stop_signals() -> None:
     """Lets a handler's process finish when a service manager signals every process of the service."""
-    for number in STOP_SIGNALS:
+    for number in _signals_to_take():
         # Not SIG_IGN: commands that a handler runs would inherit it, and could not be terminated.
         _replaced[number] = signal.signal(number, lambda _number, _frame: None)
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, STOP_SIGNALS)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, _ALL_SIGNALS)
+
+
+def _signals_to_take() -> tuple[signal.Signals, ...]:
+    """SIGHUP is taken only where it would kill: the application's own handler stays, and so does nohup's choice."""
+    return _ALL_SIGNALS if signal.getsignal(signal.SIGHUP) == signal.SIG_DFL else STOP_SIGNALS
 
 
 def _give_back() -> None:
@@ -63,7 +70,7 @@ def _give_back() -> None:
 
 def _before_fork() -> None:
     # A signal that reaches the fork at once must wait until its handler is back.
-    _forking.mask = signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS) if _replaced else None
+    _forking.mask = signal.pthread_sigmask(signal.SIG_BLOCK, _ALL_SIGNALS) if _replaced else None
 
 
 def _restore_mask() -> None:

@@ -3,7 +3,7 @@
 Each node answers for its own disk and certificates. The leader answers for everything else.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime
 from itertools import islice
 
@@ -12,7 +12,7 @@ from raftsched.internal.v1.alerting_pb2 import ReportAlerts
 from raftsched.model.alerts import Subject, subject_of
 from raftsched.model.durations import format_duration
 from raftsched.node.alerts.settings import AlertSettings
-from raftsched.node.certificates import CertificateExpiry
+from raftsched.node.credentials.expiry import CertificateExpiry
 from raftsched.state.machine import Machine
 from raftsched.state.queries.backlogs import queue_figures
 from raftsched.v1 import alert_pb2
@@ -30,7 +30,9 @@ _OWN_KINDS = (alert_pb2.ALERT_KIND_DISK_FULL, alert_pb2.ALERT_KIND_CERTIFICATE_E
 class AlarmWatch:
     """Made anew for each term, and asked about once a second."""
 
-    def __init__(self, machine: Machine, settings: AlertSettings, certificates: Sequence[CertificateExpiry]) -> None:
+    def __init__(
+        self, machine: Machine, settings: AlertSettings, certificates: Callable[[], Sequence[CertificateExpiry]]
+    ) -> None:
         self._machine = machine
         self._settings = settings
         self._certificates = certificates
@@ -63,7 +65,7 @@ class AlarmWatch:
                 f" have less than {disk.reserve >> 20:,} MiB."
             )
             yield Alert(kind=alert_pb2.ALERT_KIND_DISK_FULL, node=node, message=message)
-        first = min(self._certificates, key=lambda one: one.expires_ms, default=None)
+        first = min(self._certificates(), key=lambda one: one.expires_ms, default=None)
         if first is not None and first.expires_ms - now_ms < self._settings.certificate_notice_ms:
             expiry = datetime.fromtimestamp(first.expires_ms // 1000, UTC)
             message = f"The {first.use} certificate of node {node} expires on {expiry:%Y-%m-%d at %H:%M} UTC."

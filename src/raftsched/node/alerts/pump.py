@@ -11,8 +11,8 @@ from raftsched.model import alerts, levels
 from raftsched.node.alerts.alarm_watch import AlarmWatch
 from raftsched.node.alerts.job_watch import JobWatch
 from raftsched.node.alerts.summary_watch import SummaryWatch
-from raftsched.node.certificates import certificate_expiries
 from raftsched.node.config import NodeConfig
+from raftsched.node.credentials.files import CredentialStatus
 from raftsched.state.machine import Machine
 from raftsched.state.results import Result
 from raftsched.v1 import cluster_pb2
@@ -34,9 +34,10 @@ class AlertPump:
         clock: Clock,
         view: Callable[[], ClusterView],
         refusal: Callable[[], Exception | None],
+        credential_status: Callable[[], CredentialStatus],
     ) -> None:
         self._settings = config.alerts
-        self._certificates = certificate_expiries(config)
+        self._certificates = lambda: credential_status().expiries
         self._machine = machine
         self._submit = submit
         self._clock = clock

@@ -89,7 +89,7 @@ class AlertSettings:
     proxy: str = field(default="", repr=False, kw_only=True)
     # 0: never.
     queue_stalled_after_ms: int = 300_000
-    certificate_notice_ms: int = 14 * DAY_MS
+    certificate_notice_ms: int = 30 * DAY_MS
 
     def __post_init__(self) -> None:
         for text in self.allow_webhooks:

@@ -14,7 +14,9 @@ from yarl import URL
 
 from raftsched.api.http.listener import open_listener
 from raftsched.api.http.server import HttpServer
+from raftsched.api.renewal import https_context
 from raftsched.node.config import NodeConfig, TlsFiles
+from raftsched.node.credentials.files import watch_https
 from raftsched.node.http_settings import HttpSettings
 from tests.unit.api.support import Api
 from tests.waiting import DEADLINE_S
@@ -83,7 +85,7 @@ async def read_answer(reader: asyncio.StreamReader) -> Answer:
 async def serving_http(api: Api, *, tls: TlsFiles | None = None, **settings: Any) -> AsyncIterator[Http]:
     http = HttpSettings(listen="127.0.0.1:0", **settings)
     config = NodeConfig(1, Path("unused"), api.address, {1: api.address}, tls=tls, http=http)
-    listener = open_listener(config)
+    listener = open_listener(config, https_context(watch_https(http)))
     assert listener is not None
     server = HttpServer(api.core, api.server, config, listener)
     await server.start()

@@ -14,7 +14,7 @@ from raftsched.api.metrics.scrapers import NEW_MS, Scrapers
 from raftsched.dispatch.cluster_view import ClusterView
 from raftsched.internal.v1 import command_pb2
 from raftsched.model.meters import DISK_BOUNDS_S, IDLE_MS, Meter, Reader, Series
-from raftsched.node.certificates import CertificateExpiry
+from raftsched.node.credentials.expiry import CertificateExpiry
 from raftsched.node.disk_watch import DiskReading
 from raftsched.node.vitals import Vitals
 from raftsched.v1 import cluster_pb2, execution_pb2, limit_pb2
@@ -39,9 +39,9 @@ def text_of(
     node.machine.commit()
     view = ClusterView(1, 1, True, 1, 1, 1, 1, "", node.now_ms, (), health, "test", "0")
     trips = dict.fromkeys(range(2, 8), 0.1)
-    vitals = Vitals(view, node.now_ms, 1, 0, Series(DISK_BOUNDS_S), trips, DiskReading(3, 2, 1), False, 0)
-    certificates = [CertificateExpiry(use, ROOT, 0) for use in ("node", "authority", "http")]
-    return generate_latest(Scrape(vitals, node.machine, node.store, calls or CallMeters(), certificates, read)).decode()
+    certificates = tuple(CertificateExpiry(use, ROOT, 0) for use in ("node", "authority", "http"))
+    vitals = Vitals(view, node.now_ms, 1, 0, Series(DISK_BOUNDS_S), trips, DiskReading(3, 2, 1), False, 0, certificates)
+    return generate_latest(Scrape(vitals, node.machine, node.store, calls or CallMeters(), read)).decode()
 
 
 def values(node: Node, name: str, read: Reader = Meter.read) -> dict[str, float]:

@@ -32,7 +32,7 @@ def test_a_token_file_is_read_however_it_was_saved(tmp_path: Path, text: str, en
 
 @pytest.mark.parametrize("text", ["", "\n", "secret", f"{TOKEN}\n{TOKEN}", f"Bearer {TOKEN}", f"{TOKEN}é"])
 def test_a_file_without_one_usable_token_is_refused(tmp_path: Path, text: str) -> None:
-    with pytest.raises(SettingsError, match=r"http\.write_token_file.*openssl rand") as caught:
+    with pytest.raises(SettingsError, match=r"http\.write_token_file.*certs secret") as caught:
         config_of(tmp_path, WITH_TOKEN, text.encode())
     assert TOKEN not in str(caught.value)
 

@@ -1,0 +1,1 @@
+"""`raftsched certs`: makes and renews an authority, its certificates, and cluster secrets."""

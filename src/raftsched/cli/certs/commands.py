@@ -1,0 +1,176 @@
+"""`raftsched certs`: the commands. They work on files alone, and ask no cluster."""
+
+import functools
+import secrets
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from raftsched.cli.connection import chosen_connection
+from raftsched.cli.printing.exit_codes import Failure, reported
+from raftsched.cli.printing.output import print_json
+from raftsched.cli.reading.values import HomePath, WholeNumber
+
+if TYPE_CHECKING:
+    from cryptography.x509 import Certificate
+
+    from raftsched.cli.certs.folder import CertificateFolder
+
+    Written = dict[Path, Certificate]
+
+_MOST_DAYS = 36_500
+
+
+def _days_option(default: int) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    kind = WholeNumber(1, _MOST_DAYS)
+    return click.option(
+        "--days", type=kind, default=default, show_default=True, help="Number of days until it expires."
+    )
+
+
+def _writes(function: Callable[..., "Written"]) -> Callable[..., None]:
+    """For a command: hands it the folder, and prints the certificates that it wrote."""
+
+    @click.option(
+        "--dir",
+        "path",
+        type=HomePath(path_type=Path, file_okay=False),
+        envvar="RAFTSCHED_CERTS_DIR",
+        default="certs",
+        help="Folder of the authority and its certificates.  [default: RAFTSCHED_CERTS_DIR, else certs]",
+    )
+    @click.option("--json", "as_json", is_flag=True, help="Print the answer as one JSON document.")
+    @functools.wraps(function)
+    def in_folder(path: Path, as_json: bool, **options: Any) -> None:
+        # Imported here so that help pages come without the library cryptography.
+        from raftsched.cli.certs.folder import CertificateFolder
+
+        as_json = chosen_connection(as_json=as_json).as_json
+        with reported(as_json=as_json):
+            try:
+                written = function(CertificateFolder(path), **options)
+            except OSError as error:
+                raise Failure(f"{error.filename or path}: {error.strerror}") from error
+            _print(written, as_json)
+
+    return in_folder
+
+
+def _print(written: "Written", as_json: bool) -> None:
+    facts = [
+        {
+            "file": str(file),
+            "subject": one.subject.rfc4514_string(),
+            "expire_time": f"{one.not_valid_after_utc:%Y-%m-%dT%H:%M:%SZ}",
+        }
+        for file, one in written.items()
+    ]
+    if as_json:
+        print_json({"certificates": facts})
+    else:
+        lines = [f"wrote {one['file']}: {one['subject']}, valid until {one['expire_time']}" for one in facts]
+        click.echo("\n".join(lines) or "there are no certificates to renew")
+
+
+@click.group("certs")
+def certs() -> None:
+    """Make and renew certificates and cluster secrets.
+
+    See docs/operating/tls.md.
+    """
+
+
+@certs.command("init")
+@click.option("--next", "is_next", is_flag=True, help="Begin to exchange the folder's authority for a new one.")
+@_days_option(3_650)
+@_writes
+def init(folder: "CertificateFolder", is_next: bool, days: int) -> "Written":
+    """Make an authority: authority.pem and authority.key.
+
+    Give authority.pem to all nodes, workers and clients. Keep authority.key off their machines.
+
+    With --next a new authority signs from now on. The earlier one stays in authority.pem until `certs retire`.
+
+    \b
+    Examples:
+      raftsched certs init
+      raftsched certs init --next
+    """
+    return folder.init(days, is_next=is_next)
+
+
+@certs.command("issue")
+@click.argument("name")
+@click.option(
+    "--host",
+    "hosts",
+    multiple=True,
+    metavar="HOST",
+    help="Makes it a node's certificate: a name or IP address at which the node is reached; repeat for each.",
+)
+@_days_option(365)
+@_writes
+def issue(folder: "CertificateFolder", name: str, hosts: tuple[str, ...], days: int) -> "Written":
+    """Make a certificate and its key: NAME.pem and NAME.key.
+
+    A certificate without --host is for a client or worker, and cannot act as a node. No certificate outlasts its
+    authority.
+
+    \b
+    Examples:
+      raftsched certs issue node-1 --host 10.0.0.1 --host node-1.example.org
+      raftsched certs issue billing
+    """
+    from raftsched.cli.certs.signing import host_name
+
+    try:
+        names = list(dict.fromkeys(map(host_name, hosts)))
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--host") from None
+    return folder.issue(name, names, days)
+
+
+@certs.command("renew")
+@click.argument("names", nargs=-1, metavar="[NAME]...")
+@_days_option(365)
+@_writes
+def renew(folder: "CertificateFolder", names: tuple[str, ...], days: int) -> "Written":
+    """Sign certificates again; without NAME, all in the folder.
+
+    Names, hosts and keys stay. Copy each NAME.pem over the old file: nodes, workers and clients need no restart.
+
+    \b
+    Examples:
+      raftsched certs renew
+      raftsched certs renew node-1 --days 90
+    """
+    return folder.renew(names, days)
+
+
+@certs.command("retire")
+@_writes
+def retire(folder: "CertificateFolder") -> "Written":
+    """End an exchange: drop the earlier authorities from authority.pem.
+
+    \b
+    Examples:
+      raftsched certs retire
+    """
+    return folder.retire()
+
+
+@certs.command("secret")
+def secret() -> None:
+    """Print a new cluster secret, for the nodes' --cluster-secret-file.
+
+    \b
+    Examples:
+      raftsched certs secret
+    """
+    made = secrets.token_hex(32)
+    if chosen_connection().as_json:
+        print_json({"secret": made})
+    else:
+        click.echo(made)

@@ -1,0 +1,154 @@
+"""The folder of an authority: authority.pem and authority.key, and NAME.pem and NAME.key for each certificate."""
+
+import os
+import re
+import stat
+import tempfile
+from collections.abc import Sequence
+from contextlib import suppress
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import cast
+
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric.types import CertificateIssuerPrivateKeyTypes
+
+from raftsched.cli.certs import signing
+from raftsched.cli.printing.exit_codes import USAGE, Failure
+from raftsched.store.files.durable import make_folder, sync_folder
+
+_AUTHORITY = "authority"
+_NAME = re.compile(r"\w[\w.@-]{0,63}", re.ASCII)
+
+
+class CertificateFolder:
+    """Methods return the certificates that they wrote, by file. They raise Failure and OSError."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._bundle_file, self._key_file = path / f"{_AUTHORITY}.pem", path / f"{_AUTHORITY}.key"
+
+    def init(self, days: int, *, is_next: bool) -> dict[Path, x509.Certificate]:
+        if not is_next and (self._bundle_file.exists() or self._key_file.exists()):
+            raise Failure(
+                f"{self._path} has an authority already", advice="to exchange it: raftsched certs init --next"
+            )
+        earlier = self._bundle() if is_next else []
+        authority = signing.new_authority(days)
+        make_folder(self._path)
+        # The bundle comes first, so that it always holds the key's certificate.
+        _write_certificates(self._bundle_file, [authority.certificate, *earlier])
+        _write_key(self._key_file, authority.key)
+        return {self._bundle_file: authority.certificate}
+
+    def issue(self, name: str, hosts: Sequence[x509.GeneralName], days: int) -> dict[Path, x509.Certificate]:
+        file = self._file_of(name)
+        if file.exists():
+            raise Failure(f"{file} exists already", advice=f"raftsched certs renew {name}, or delete it for a new key")
+        key = signing.new_key()
+        holder = signing.Holder(signing.subject(name), key.public_key(), hosts, is_node=bool(hosts))
+        certificate = self._authority().sign(holder, days)
+        _write_key(file.with_suffix(".key"), key)
+        _write_certificates(file, [certificate])
+        return {file: certificate}
+
+    def renew(self, names: Sequence[str], days: int) -> dict[Path, x509.Certificate]:
+        """Without names, renews all. Keys stay, so that a renewal replaces a single file."""
+        authority, bundle = self._authority(), self._bundle()
+        present = {file: _read(file)[0] for file in map(self._file_of, names)} if names else self._signed_by(bundle)
+        for file, certificate in present.items():
+            if not signing.is_signed_by(certificate, bundle):
+                raise Failure(
+                    f"no authority in {self._bundle_file} signed {file}", advice="delete it, and issue it anew"
+                )
+        renewed = {file: authority.sign(signing.holder_of(one), days) for file, one in present.items()}
+        for file, certificate in renewed.items():
+            _write_certificates(file, [certificate])
+        return renewed
+
+    def retire(self) -> dict[Path, x509.Certificate]:
+        """Leaves only the signing authority in the bundle."""
+        present = self._authority().certificate
+        if left := [
+            file for file, one in self._signed_by(self._bundle()).items() if not signing.is_signed_by(one, [present])
+        ]:
+            raise Failure(
+                f"these certificates are still of an earlier authority: {', '.join(map(str, left))}",
+                advice="renew them with raftsched certs renew, or delete those that shall stop working",
+            )
+        _write_certificates(self._bundle_file, [present])
+        return {self._bundle_file: present}
+
+    def _file_of(self, name: str) -> Path:
+        if not _NAME.fullmatch(name) or name.lower() == _AUTHORITY:
+            raise Failure(
+                f"NAME: {name!r} must be 1 to 64 letters, digits and . _ - @, such as node-1, and not {_AUTHORITY}",
+                exit_code=USAGE,
+            )
+        return self._path / f"{name}.pem"
+
+    def _signed_by(self, bundle: Sequence[x509.Certificate]) -> dict[Path, x509.Certificate]:
+        """The certificates that these authorities signed. Other PEM files, such as keys, are passed over."""
+        files = (file for file in sorted(self._path.glob("*.pem")) if b"BEGIN CERTIFICATE" in file.read_bytes())
+        found = {file: _read(file)[0] for file in files}
+        return {
+            file: one
+            for file, one in found.items()
+            if one not in bundle and one.subject != one.issuer and signing.is_signed_by(one, bundle)
+        }
+
+    def _bundle(self) -> list[x509.Certificate]:
+        if not self._bundle_file.exists():
+            raise Failure(f"there is no {self._bundle_file}", advice="run raftsched certs init, or give --dir")
+        return _read(self._bundle_file)
+
+    def _authority(self) -> signing.Authority:
+        bundle = self._bundle()
+        try:
+            key = serialization.load_pem_private_key(self._key_file.read_bytes(), None)
+        except (ValueError, TypeError, UnsupportedAlgorithm):
+            raise Failure(f"{self._key_file} is not an unencrypted key in PEM") from None
+        own = [one for one in bundle if one.public_key() == key.public_key()]
+        if not own:
+            raise Failure(f"{self._key_file} is not the key of an authority in {self._bundle_file}")
+        certificate = max(own, key=lambda one: one.not_valid_after_utc)
+        if certificate.not_valid_after_utc <= datetime.now(UTC):
+            raise Failure("the authority has expired", advice="exchange it: raftsched certs init --next")
+        return signing.Authority(certificate, cast("CertificateIssuerPrivateKeyTypes", key))
+
+
+def _read(file: Path) -> list[x509.Certificate]:
+    try:
+        return x509.load_pem_x509_certificates(file.read_bytes())
+    except (ValueError, x509.InvalidVersion):
+        raise Failure(f"{file} is not a certificate in PEM") from None
+
+
+def _write_certificates(file: Path, certificates: Sequence[x509.Certificate]) -> None:
+    content = b"".join(one.public_bytes(serialization.Encoding.PEM) for one in certificates)
+    _replace(file, content, stat.S_IMODE(file.stat().st_mode) if file.exists() else 0o644)
+
+
+def _write_key(file: Path, key: CertificateIssuerPrivateKeyTypes) -> None:
+    form = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+    _replace(file, key.private_bytes(*form), 0o600)
+
+
+def _replace(file: Path, content: bytes, mode: int) -> None:
+    """A running node sees either the old content or the new, and can read both."""
+    descriptor, new = tempfile.mkstemp(dir=file.parent, prefix=f".{file.name}.")
+    try:
+        with open(descriptor, "wb") as opened:
+            opened.write(content)
+            opened.flush()
+            os.fchmod(descriptor, mode)
+            if file.exists() and os.geteuid() == 0:
+                os.fchown(descriptor, file.stat().st_uid, file.stat().st_gid)
+            os.fsync(descriptor)
+        os.replace(new, file)
+    finally:
+        with suppress(FileNotFoundError):
+            os.unlink(new)
+    sync_folder(file.parent)

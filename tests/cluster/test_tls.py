@@ -1,0 +1,125 @@
+"""Real nodes, workers and clients take renewed certificates without a restart."""
+
+import os
+import signal
+import socket
+import ssl
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from raftsched.client import NO_TLS, NodeHealth, SyncClient, TlsFiles, Unavailable
+from raftsched.node import config
+from raftsched.raft.peer_connection import PEER_PORT_DISTANCE, split_address
+from tests.certificates import Certs, der_of, variables_of
+from tests.cluster.harness import Cluster, Machine
+from tests.cluster.processes import HTTP_PORT_DISTANCE, Process
+from tests.waiting import DEADLINE_S, until
+
+pytestmark = pytest.mark.cluster
+
+WORKER = """
+from raftsched.client import Worker
+app = Worker()
+app.handler("echo")(lambda context, payload: payload)
+app.run()
+"""
+
+
+def shown_at(port: int) -> bytes | None:
+    """The certificate of a port on this machine. TLS 1.3 shows it before it judges the caller's."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.set_alpn_protocols(["h2", "http/1.1"])
+    with socket.create_connection(("127.0.0.1", port), DEADLINE_S) as plain, context.wrap_socket(plain) as connected:
+        return connected.getpeercert(binary_form=True)
+
+
+def hand_out(files: config.TlsFiles, folder: Path) -> config.TlsFiles:
+    """Copies the files to a machine's folder."""
+    folder.mkdir(exist_ok=True)
+    copies = []
+    for file in (files.certificate, files.key, files.authority):
+        (folder / "new").write_bytes(file.read_bytes())
+        copies.append((folder / "new").replace(folder / file.name))
+    return config.TlsFiles(*copies)
+
+
+def run_a_job(client: SyncClient) -> None:
+    job = client.create("echo")
+    until(lambda: client.get(job.id).state == "SUCCEEDED", "the job has run")
+
+
+def test_the_authority_is_exchanged_node_by_node_while_jobs_run(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    certs = Certs(tmp_path / "certs")
+    issued = {number: certs.node(f"node-{number}") for number in (1, 2, 3)}
+    machines = {}
+    for number, files in issued.items():
+        own = hand_out(files, tmp_path / f"{number}")
+        https = {"RAFTSCHED_HTTP_CERTIFICATE": str(own.certificate), "RAFTSCHED_HTTP_KEY": str(own.key)}
+        machines[number] = Machine(environment=variables_of(own) | https)
+    application = certs.issue("application")
+    first = hand_out(application, tmp_path / "first")
+    variables = variables_of(hand_out(application, tmp_path / "application"))
+    with closing(Cluster(tmp_path / "cluster", machines=machines)) as cluster:
+        variables["RAFTSCHED_NODES"] = " ".join(cluster.addresses.values())
+        worker = cluster.workers["w"] = Process("w", [sys.executable, "-c", WORKER], tmp_path / "w.log", variables)
+        for process in cluster.processes:
+            process.start()
+        for name, value in variables.items():
+            monkeypatch.setenv(name, value)
+
+        def reloads(node: Process) -> int:
+            return node.log_path.read_text().count("authority.pem")
+
+        with SyncClient(timeout_s=DEADLINE_S) as client:
+            run_a_job(client)
+            for step in (("init", "--next"), ("renew",), ("retire",)):
+                certs.do(*step)
+                hand_out(application, tmp_path / "application")
+                os.kill(worker.pid, signal.SIGHUP)
+                for number, node in cluster.nodes.items():
+                    before = reloads(node)
+                    hand_out(issued[number], tmp_path / f"{number}")
+                    os.kill(node.pid, signal.SIGHUP)
+                    until(lambda node=node, before=before: reloads(node) > before, "the node has reloaded")
+                    run_a_job(client)
+            for number, address in cluster.addresses.items():
+                ports = [split_address(address)[1] + far for far in (0, HTTP_PORT_DISTANCE, PEER_PORT_DISTANCE)]
+                assert {shown_at(port) for port in ports} == {der_of(issued[number].certificate)}
+            # All connections end, so the worker and the client need their new files.
+            for node in cluster.nodes.values():
+                node.require_alive()
+                node.kill()
+            for node in cluster.nodes.values():
+                node.start()
+            run_a_job(client)
+        worker.require_alive()
+        retired = TlsFiles(certs.authority, first.certificate, first.key)
+        with SyncClient(credentials=retired, timeout_s=0.5) as client, pytest.raises(Unavailable):
+            client.status()
+
+
+def test_nodes_with_a_secret_serve_clients_that_have_only_the_authority(tmp_path: Path) -> None:
+    certs, secret = Certs(tmp_path / "certs"), "s3cret-" * 5
+    (tmp_path / "cluster.secret").write_text(secret)
+    with_secret = {"RAFTSCHED_CLUSTER_SECRET_FILE": str(tmp_path / "cluster.secret"), "RAFTSCHED_LOG_LEVEL": "debug"}
+    with_tls = variables_of(certs.node()) | {"RAFTSCHED_TLS_REQUIRE_CLIENT_CERTIFICATE": "false"}
+    # TLS is being turned on, and only the first node has it yet.
+    machines = {1: Machine(environment=with_secret | with_tls), 2: Machine(environment=with_secret)}
+    with closing(Cluster(tmp_path / "cluster", nodes=2, machines=machines)) as cluster:
+        for node in cluster.nodes.values():
+            node.start()
+        for number, credentials in ((1, TlsFiles(certs.authority)), (2, NO_TLS)):
+            with SyncClient([cluster.addresses[number]], credentials=credentials, timeout_s=DEADLINE_S) as client:
+                client.create("echo")
+                until(lambda client=client: client.status().health == NodeHealth.SERVING)
+        with SyncClient([cluster.addresses[1]], timeout_s=0.3) as client, pytest.raises(Unavailable):
+            client.status()
+    files = [file for file in cluster.folder.rglob("*") if file.is_file() and file.stat().st_size < 1 << 26]
+    assert len(files) > 4
+    assert not [file for file in files if secret.encode() in file.read_bytes()]

@@ -1,0 +1,65 @@
+"""A program's TLS files: their choice by variables, and their renewal."""
+
+from pathlib import Path
+
+import pytest
+
+from raftsched.api.renewal import grpc_credentials
+from raftsched.api.server import ApiServer
+from raftsched.client import NO_TLS, Client, InvalidField, TlsFiles
+from raftsched.client.transport import tls
+from raftsched.node.config import NodeConfig
+from raftsched.node.credentials.files import Credentials
+from tests.certificates import Certs, variables_of
+from tests.unit.api.support import LocalCore
+
+
+async def test_a_client_follows_the_files_in_the_variables(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(tls, "LOOK_EVERY_S", 0)
+    certs = Certs(tmp_path / "certs")
+    own, renewed = certs.issue("before"), certs.issue("after")
+    for name, value in variables_of(own).items():
+        monkeypatch.setenv(name, value)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv("RAFTSCHED_TLS_AUTHORITY", "~/certs/authority.pem")
+    credentials = Credentials(NodeConfig(1, tmp_path, "127.0.0.1:7100", {1: "127.0.0.1:7100"}, tls=certs.node()))
+    core = LocalCore(tmp_path)
+    server = ApiServer(core, listen="127.0.0.1:0", credentials=grpc_credentials(credentials))
+    try:
+        async with Client([f"127.0.0.1:{await server.start()}"]) as client:
+            await client.put_alert_rule("first", "DEAD_LETTER")
+            renewed.key.replace(own.key)
+            await client.put_alert_rule("halfway", "DEAD_LETTER")
+            renewed.certificate.replace(own.certificate)
+            await client.put_alert_rule("last", "DEAD_LETTER")
+            assert [one.caller.name async for one in client.audit()] == ["CN=after", "CN=before", "CN=before"]
+    finally:
+        await server.drain(0)
+        core.machine.close()
+    assert caplog.text.count("the earlier TLS files stay in use") == 1
+
+
+@pytest.mark.parametrize(
+    ("files", "field", "problem"),
+    [
+        ({"CERTIFICATE": "me.pem", "KEY": "me.key"}, "AUTHORITY", "must be set too"),
+        ({"AUTHORITY": "authority.pem", "KEY": "me.key"}, "CERTIFICATE", "must be set too"),
+        ({"AUTHORITY": "none.pem"}, "AUTHORITY", "none.pem: No such file"),
+        ({"AUTHORITY": "me.key"}, "AUTHORITY", "not the certificate of an authority"),
+        ({"AUTHORITY": "authority.pem", "CERTIFICATE": "me.pem", "KEY": "authority.key"}, "CERTIFICATE", "its unenc"),
+    ],
+)
+def test_a_wrong_variable_is_named_unless_credentials_are_given(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, files: dict[str, str], field: str, problem: str
+) -> None:
+    certs = Certs(tmp_path)
+    certs.issue("me")
+    for part, name in files.items():
+        monkeypatch.setenv(f"RAFTSCHED_TLS_{part}", str(tmp_path / name))
+    with pytest.raises(InvalidField, match=problem) as caught:
+        Client()
+    assert caught.value.field == f"RAFTSCHED_TLS_{field}"
+    for given in (NO_TLS, TlsFiles(certs.authority)):
+        assert tls.chosen_credentials(given) is given

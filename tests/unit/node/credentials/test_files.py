@@ -1,0 +1,106 @@
+"""A node's credentials: their expiry, their renewal, and the file of cluster secrets."""
+
+import time
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from raftsched.cli.node.settings import SettingsError, node_config, read_settings_file
+from raftsched.node.config import NodeConfig, TlsFiles
+from raftsched.node.credentials.cluster_secret import read_secrets
+from raftsched.node.credentials.expiry import read_certificates
+from raftsched.node.credentials.files import Credentials
+from raftsched.raft.peer_proofs import NO_PROOF, secret_proof
+from tests.certificates import Certs
+from tests.unit.raft.callers import make_certificate
+
+SECRET, OTHER = "s3cret-" * 5, "0ther-" * 6
+
+
+def credentials_of(**settings: Any) -> Credentials:
+    return Credentials(NodeConfig(1, Path(), "127.0.0.1:7100", {1: "127.0.0.1:7100"}, **settings))
+
+
+def days_left(credentials: Credentials) -> dict[str, int]:
+    return {one.use: round((one.expires_ms / 1000 - time.time()) / 86_400) for one in credentials.status().expiries}
+
+
+def test_only_the_authority_that_signed_the_node_counts(tmp_path: Path) -> None:
+    authorities = [make_certificate(tmp_path / f"for-{days}", "DNS:ca", days=days) for days in (1, 40, 900)]
+    node = make_certificate(tmp_path / "node", "DNS:node", authorities[1], days=5)
+    bundle = tmp_path / "bundle.pem"
+    bundle.write_bytes(b"".join((folder / "certificate.pem").read_bytes() for folder in authorities))
+    tls = TlsFiles(node / "certificate.pem", node / "key.pem", bundle)
+    assert days_left(credentials_of(tls=tls)) == {"node": 5, "authority": 40}
+
+
+def test_a_file_without_a_readable_certificate_is_named(caplog: pytest.LogCaptureFixture) -> None:
+    assert read_certificates(Path("odd.pem"), b"hello") == []
+    assert "odd.pem" in caplog.text
+
+
+def test_a_renewal_counts_once_its_files_fit_together(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    certs = Certs(tmp_path)
+    own, new = certs.node("own", "--days=5"), certs.node("new", "--days=90")
+    credentials = credentials_of(tls=own)
+    proofs = credentials.peer_proofs()
+    for spoil in (own.key.unlink, own.key.touch, lambda: own.key.write_bytes(new.key.read_bytes())):
+        spoil()
+        caplog.clear()
+        credentials.refresh()
+        credentials.refresh()
+        (warning,) = credentials.status().warnings
+        assert str(own.key) in warning
+        assert caplog.text.count("earlier files stay in use") == 1
+        assert days_left(credentials)["node"] == 5
+    new.certificate.replace(own.certificate)
+    credentials.refresh()
+    assert (days_left(credentials)["node"], credentials.status().warnings) == (90, ())
+    assert credentials.peer_proofs() == proofs
+    certs.do("init", "--next")
+    credentials.refresh()
+    assert credentials.peer_proofs() != proofs
+
+
+def test_the_line_none_stands_for_the_proof_without_a_secret(tmp_path: Path) -> None:
+    file, tls = tmp_path / "secret", Certs(tmp_path).node()
+    file.write_bytes(f"\ufeff# since May\r\nnone\r\n\r\n {SECRET}\r\n".encode())
+    assert credentials_of(cluster_secret_file=file).peer_proofs() == (secret_proof(SECRET), NO_PROOF)
+    credentials = credentials_of(cluster_secret_file=file, tls=tls)
+    assert credentials.peer_proofs() == (secret_proof(SECRET), *credentials_of(tls=tls).peer_proofs())
+    assert "still admits nodes without the cluster secret" in credentials.status().warnings[0]
+    file.write_text(f"{OTHER}\n{SECRET}")
+    credentials.refresh()
+    assert credentials.peer_proofs() == (secret_proof(OTHER), secret_proof(SECRET))
+    assert credentials.status().warnings == ()
+
+
+@pytest.mark.parametrize("content", ["", "# nothing\n", "s3cret", f"{SECRET} {SECRET}", f"none\n{SECRET}ü"])
+def test_a_spoilt_file_opens_nothing_and_is_not_quoted(
+    tmp_path: Path, content: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    file = tmp_path / "file"
+    file.write_text(SECRET)
+    credentials = credentials_of(cluster_secret_file=file)
+    file.write_text(content, encoding="utf-8")
+    credentials.refresh()
+    assert credentials.peer_proofs() == (secret_proof(SECRET),)
+    with pytest.raises(ValueError, match="raftsched certs secret") as caught:
+        read_secrets(file.read_bytes())
+    assert "s3cret" not in f"{caught.value}{credentials.status()}{caplog.text}{credentials.peer_proofs()}"
+
+
+def test_the_settings_name_the_files(tmp_path: Path) -> None:
+    Certs(tmp_path).node()
+    (tmp_path / "secret").write_text(SECRET)
+    (tmp_path / "node.toml").write_text(
+        'node_id = 1\ndata_dir = "d"\nlisten = "127.0.0.1:7100"\ncluster_secret_file = "secret"\n[tls]\n'
+        'certificate = "node.pem"\nkey = "node.key"\nauthority = "authority.pem"\nrequire_client_certificate = false'
+    )
+    settings = read_settings_file(tmp_path / "node.toml")
+    config = node_config(settings)
+    assert (config.cluster_secret_file, config.tls.require_client_certificate) == (tmp_path / "secret", False)
+    with pytest.raises(SettingsError, match="cluster_secret_file must name a readable file") as caught:
+        node_config(settings | {"cluster_secret_file": Path(SECRET)})
+    assert SECRET not in str(caught.value)
