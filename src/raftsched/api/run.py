@@ -99,6 +99,7 @@ class Node:
             credentials=grpc_credentials(credentials),
             wall_ms=self._core.wall_ms,
             alerts=config.alerts,
+            auth=config.auth,
         )
         http = HttpServer(self._core, server, config, listener) if listener else None
         deliveries = asyncio.create_task(self._deliver_alerts())

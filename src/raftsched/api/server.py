@@ -11,6 +11,9 @@ import grpc
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection
 
+from raftsched.api.access.guard import Guard
+from raftsched.api.access.identities import NODE_ADMIN, node_tokens
+from raftsched.api.access.service import AccessService
 from raftsched.api.alerts.service import AlertService
 from raftsched.api.audit.service import AuditService
 from raftsched.api.calls.interceptor import CallInterceptor
@@ -31,7 +34,9 @@ from raftsched.api.schedules.calendar_service import CalendarService
 from raftsched.api.search.bulk_service import BulkService
 from raftsched.api.workflows.service import WorkflowService
 from raftsched.node.alerts.settings import AlertSettings
+from raftsched.node.auth_settings import AuthSettings
 from raftsched.v1 import (
+    access_pb2_grpc,
     alert_pb2_grpc,
     apply_pb2_grpc,
     audit_pb2_grpc,
@@ -118,6 +123,7 @@ class ApiServer:
         credentials: grpc.ServerCredentials | None = None,
         wall_ms: Callable[[], int] = system_wall_ms,
         alerts: AlertSettings | None = None,
+        auth: AuthSettings | None = None,
     ) -> None:
         """`listen` is "host:port", port 0 for any free one. `services` are served beside the public ones of this
         package. Without `credentials` connections are not encrypted. `wall_ms` is what "now" means in a request.
@@ -126,12 +132,15 @@ class ApiServer:
         self._credentials = credentials
         self._serving: bool | None = None
         self._health = health.aio.HealthServicer()  # type: ignore[attr-defined]
-        self.interceptor = CallInterceptor()
+        self.gate = CoreGate(core)
+        auth = auth or AuthSettings()
+        self.guard = Guard(self.gate, wall_ms, node_tokens({NODE_ADMIN: auth.admin_token}), enforces=auth.enforce)
+        self.interceptor = CallInterceptor(self.guard)
         self._server = grpc.aio.server(
             interceptors=[self.interceptor], options=SERVER_OPTIONS, maximum_concurrent_rpcs=MAX_RPCS
         )
-        self.gate = CoreGate(core)
-        self.services = (*_public_services(self.gate, wall_ms, alerts or AlertSettings()), *services)
+        access = _service(access_pb2_grpc.add_AccessServiceServicer_to_server, AccessService(self.gate, self.guard))
+        self.services = (access, *_public_services(self.gate, wall_ms, alerts or AlertSettings()), *services)
         by_name = cast("grpc.aio.Server", _FoundByName(self._server))
         for service in self.services:
             service.add_to(by_name)
@@ -155,6 +164,7 @@ class ApiServer:
             raise OSError(f"cannot listen on {self._listen}: {error}") from error
         if port == 0:
             raise OSError(f"cannot listen on {self._listen}")
+        self.guard.start()
         await self._server.start()
         log.info("listening on %s, port %d", self._listen, port, extra={"listen": self._listen, "port": port})
         return port
@@ -180,6 +190,7 @@ class ApiServer:
         """
         await self._health.enter_graceful_shutdown()
         await self._server.stop(grace_s)
+        self.guard.stop()
 
 
 def _public_services(gate: CoreGate, wall_ms: Callable[[], int], alerts: AlertSettings) -> tuple[Service, ...]:

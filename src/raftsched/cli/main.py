@@ -114,6 +114,8 @@ main.add_section(
         "cluster.backup_commands:backup",
     ],
     ["certs.commands:certs"],
+    ["access.token_commands:token"],
+    ["access.auth_commands:auth"],
     ["node.repair_command:repair"],
     ["cluster.backup_commands:restore"],
 )

@@ -6,6 +6,7 @@ from typing import Self
 
 import grpc
 
+from raftsched.client.calls.access_calls import AccessCalls
 from raftsched.client.calls.alert_calls import AlertCalls
 from raftsched.client.calls.audit_calls import AuditCalls
 from raftsched.client.calls.backfill_calls import BackfillCalls
@@ -32,6 +33,7 @@ from raftsched.client.transport.channels import ChannelPool, checked_timeout
 
 class Client(
     EventCalls,
+    AccessCalls,
     AlertCalls,
     JobCalls,
     SearchCalls,
@@ -62,6 +64,8 @@ class Client(
             RAFTSCHED_TLS_CERTIFICATE and RAFTSCHED_TLS_KEY. Without these, or with NO_TLS, nothing is encrypted.
         caller: The name that the audit trail shows for this client's changes, marked as its own statement. The default
             is RAFTSCHED_CALLER, or else user@host. An empty name states nothing.
+        token: The token that gives this client its role. The default is RAFTSCHED_TOKEN, or else the content of the
+            file RAFTSCHED_TOKEN_FILE. An empty token sends none.
 
     Many methods share these arguments:
         job_id, job, workflow: An id, or as a string a name in the client's namespace.
@@ -83,8 +87,9 @@ class Client(
         timeout_s: float = 30.0,
         credentials: grpc.ChannelCredentials | None = None,
         caller: str | None = None,
+        token: str | None = None,
     ) -> None:
-        self._pool = ChannelPool(chosen_addresses(addresses), credentials, caller)
+        self._pool = ChannelPool(chosen_addresses(addresses), credentials, caller, token)
         self.namespace = namespace
         self._timeout_s = checked_timeout(timeout_s)
         self._creates = GatheredCreates(self._pool, timeout_s)

@@ -15,6 +15,7 @@ class CallerProof(StrEnum):
     STATED = "STATED"  # the client's own statement, which nobody has checked
     CERTIFICATE = "CERTIFICATE"
     TOKEN = "TOKEN"
+    PROXY = "PROXY"  # a person, whom a trusted proxy has named
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -49,9 +49,12 @@ class Calls(Protocol):
 class HandlerCalls:
     """Makes the calls of a worker's handlers, over connections that open when first used. Made on the loop."""
 
-    def __init__(self, addresses: Sequence[str], credentials: grpc.ChannelCredentials | None) -> None:
+    def __init__(
+        self, addresses: Sequence[str], credentials: grpc.ChannelCredentials | None, token: str | None = None
+    ) -> None:
         self._addresses = addresses
         self._credentials = credentials
+        self._token = token
         self._loop = asyncio.get_running_loop()
         self._client: Client | None = None
 
@@ -60,7 +63,9 @@ class HandlerCalls:
             # A handler in a thread runs an event loop of its own.
             return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(self.ask(call), self._loop))
         if self._client is None:
-            self._client = Client(self._addresses, timeout_s=_TIMEOUT_S, credentials=self._credentials)
+            self._client = Client(
+                self._addresses, timeout_s=_TIMEOUT_S, credentials=self._credentials, token=self._token
+            )
         return await call(self._client)
 
     def wait(self, call: Coroutine[Any, Any, T]) -> T:

@@ -142,6 +142,24 @@ class JobStateForbids(RaftschedError):
     default_reason = "JOB_STATE_FORBIDS"
 
 
+class Unauthenticated(RaftschedError):
+    """The call needs a valid token."""
+
+    default_reason = "UNAUTHENTICATED"
+
+
+class PermissionDenied(RaftschedError):
+    """The caller's role does not allow the call."""
+
+    default_reason = "PERMISSION_DENIED"
+
+
+class GrantNotFound(RaftschedError):
+    """There is no token or other grant of that name."""
+
+    default_reason = "GRANT_NOT_FOUND"
+
+
 class LeaseOver(RaftschedError):
     """The execution is not leased under that token any more: another run of it may have begun."""
 
@@ -391,6 +409,9 @@ _BY_REASON: dict[str, type[RaftschedError]] = {
         WorkflowNotFound,
         DependencyCycle,
         UnknownNode,
+        Unauthenticated,
+        PermissionDenied,
+        GrantNotFound,
         LeaseOver,
         KeyNotOwned,
         Overloaded,

@@ -118,8 +118,11 @@ class SyncClient:
         timeout_s: float = 30.0,
         credentials: grpc.ChannelCredentials | None = None,
         caller: str | None = None,
+        token: str | None = None,
     ) -> None:
-        self._client = _PageByPage(addresses, namespace, timeout_s=timeout_s, credentials=credentials, caller=caller)
+        self._client = _PageByPage(
+            addresses, namespace, timeout_s=timeout_s, credentials=credentials, caller=caller, token=token
+        )
         self._timeout_s = timeout_s
         # Reentrant, because a signal handler or a finalizer may make a call in the middle of another.
         self._lock = threading.RLock()
@@ -190,6 +193,13 @@ class SyncClient:
     get_backfill = _blocking(Client.get_backfill)
     backfills = _iterating(Client.backfills)
     cancel_backfill = _blocking(Client.cancel_backfill)
+    create_token = _blocking(Client.create_token)
+    grant_role = _blocking(Client.grant_role)
+    grants = _iterating(Client.grants)
+    revoke = _blocking(Client.revoke)
+    who_am_i = _blocking(Client.who_am_i)
+    set_access_mode = _blocking(Client.set_access_mode)
+    refusals = _blocking(Client.refusals)
     put_limit = _blocking(Client.put_limit)
     limits = _iterating(Client.limits)
     delete_limit = _blocking(Client.delete_limit)

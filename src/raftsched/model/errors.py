@@ -14,12 +14,14 @@ class Code(IntEnum):
     DEADLINE_EXCEEDED = 4
     NOT_FOUND = 5
     ALREADY_EXISTS = 6
+    PERMISSION_DENIED = 7
     RESOURCE_EXHAUSTED = 8
     FAILED_PRECONDITION = 9
     ABORTED = 10
     UNIMPLEMENTED = 12
     INTERNAL = 13
     UNAVAILABLE = 14
+    UNAUTHENTICATED = 16
 
 
 class RaftschedError(Exception):
@@ -259,6 +261,27 @@ class IllegalTransition(RaftschedError):
 
     code = Code.FAILED_PRECONDITION
     reason = "ILLEGAL_TRANSITION"
+
+
+class Unauthenticated(RaftschedError):
+    """The call needs a valid token."""
+
+    code = Code.UNAUTHENTICATED
+    reason = "UNAUTHENTICATED"
+
+
+class PermissionDenied(RaftschedError):
+    """The caller's role does not allow the call."""
+
+    code = Code.PERMISSION_DENIED
+    reason = "PERMISSION_DENIED"
+
+
+class GrantNotFound(RaftschedError):
+    """There is no token or other grant of that name."""
+
+    code = Code.NOT_FOUND
+    reason = "GRANT_NOT_FOUND"
 
 
 class TooManyRequests(RaftschedError):

@@ -6,6 +6,7 @@ from pathlib import Path
 from raftsched.model.errors import InvalidField
 from raftsched.model.retention import RetentionSettings
 from raftsched.node.alerts.settings import AlertSettings
+from raftsched.node.auth_settings import AuthSettings
 from raftsched.node.http_settings import HttpSettings
 from raftsched.raft.peer_connection import NO_PORT, split_address
 
@@ -60,6 +61,7 @@ class NodeConfig:
     # The secrets by which nodes know each other, in place of certificates.
     cluster_secret_file: Path | None = field(default=None, kw_only=True)
     alerts: AlertSettings = field(default_factory=AlertSettings, kw_only=True)
+    auth: AuthSettings = field(default_factory=AuthSettings, kw_only=True)
     # Where this node reaches others' ports for nodes, if that is not where everybody does, as behind a forwarded port.
     routes: dict[int, str] = field(default_factory=dict, hash=False)
     http: HttpSettings = field(default_factory=HttpSettings)

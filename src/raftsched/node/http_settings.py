@@ -31,6 +31,8 @@ class HttpSettings:
     write_token: str = field(default="", repr=False)
     # Allows a port that lacks TLS or tokens where it would need them.
     insecure: bool = False
+    # The node enforces roles by its own settings, so the port needs no token files.
+    is_enforced: bool = False
 
     def __post_init__(self) -> None:
         if (self.certificate is None) != (self.key is None):
@@ -40,7 +42,8 @@ class HttpSettings:
         if self.missing_protection and not self.insecure:
             raise InvalidField(
                 f"is {self.listen}, which other machines can reach, so it needs {self.missing_protection}. Give"
-                " --http-certificate, --http-key and --http-write-token-file, or accept the risk with --http-insecure",
+                " --http-certificate, --http-key and --http-write-token-file (or --auth-enforce), or accept the risk"
+                " with --http-insecure",
                 field="http.listen",
             )
 
@@ -53,7 +56,8 @@ class HttpSettings:
         """Names what a port beyond loopback lacks; empty if nothing."""
         if self.listen in ("", OFF) or is_loopback(split_address(self.listen)[0]):
             return ""
-        return " and ".join(name for name, has in (("TLS", self.certificate), ("a token", self.has_tokens)) if not has)
+        needs = (("TLS", self.certificate), ("a token", self.has_tokens or self.is_enforced))
+        return " and ".join(name for name, has in needs if not has)
 
 
 def origin_of(url: str) -> str:

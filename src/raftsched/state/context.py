@@ -9,6 +9,7 @@ from typing import TypeVar
 from raftsched.model.errors import InvalidField
 from raftsched.model.suspicion import is_suspect
 from raftsched.model.transitions import ExecutionState
+from raftsched.state.memory.access import AccessBook
 from raftsched.state.memory.alerts import AlertBook
 from raftsched.state.memory.catalog import Catalog
 from raftsched.state.memory.crews import Crews
@@ -61,6 +62,7 @@ class ApplyContext:
         self.ticks = TickTables(self.writer, self.catalog)
         self.graph = GraphWork(self.writer)
         self.alerts = AlertBook(self.writer)
+        self.access = AccessBook.load(self.writer)
         self.refusals = Refusals(self.writer)
         # Keys of jobs that were cancelled while more executions than one command looks at might be unfinished.
         self.cancelling = self._load_jobs(meta_keys.META_CANCELLING)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import struct
 from collections import ChainMap
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -32,6 +32,7 @@ from raftsched.state.commands.lease import leasable_from_ms
 from raftsched.state.commands.rewind.steps import begin_rewind
 from raftsched.state.commands.table import DATED, END_FOLLOWERS, function_of
 from raftsched.state.context import ApplyContext
+from raftsched.state.memory.access import AccessBook
 from raftsched.state.memory.catalog import decode_profile
 from raftsched.state.memory.refusals import is_refusal
 from raftsched.state.memory.tally import Tally
@@ -79,11 +80,15 @@ class Machine:
     counters: meta_rows.StateRow
     # The index of the last entry that held a membership, and that membership; (0, b"") when there was none.
     membership: tuple[int, bytes]
+    # The grants and the access mode.
+    access: AccessBook
 
     def __init__(self, store: Store, *, node_id: int) -> None:
         self._store = store
         self._node_id = node_id
         self.tally = Tally()
+        # Called on the core thread when `access` has changed.
+        self.access_watchers: list[Callable[[], None]] = []
         self.dirty_ops = 0
         self._load()
 
@@ -115,6 +120,11 @@ class Machine:
         self.alerts, self.catalog = context.alerts, context.catalog
         self.sessions = context.sessions
         self.membership = context.membership
+        if self.access_watchers and self.access is not context.access:
+            self.access = context.access
+            for tell in tuple(self.access_watchers):
+                tell()
+        self.access = context.access
 
     # --- changing ---
 

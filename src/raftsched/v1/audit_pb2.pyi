@@ -14,10 +14,12 @@ class CallerProof(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     CALLER_PROOF_STATED: _ClassVar[CallerProof]
     CALLER_PROOF_CERTIFICATE: _ClassVar[CallerProof]
     CALLER_PROOF_TOKEN: _ClassVar[CallerProof]
+    CALLER_PROOF_PROXY: _ClassVar[CallerProof]
 CALLER_PROOF_UNSPECIFIED: CallerProof
 CALLER_PROOF_STATED: CallerProof
 CALLER_PROOF_CERTIFICATE: CallerProof
 CALLER_PROOF_TOKEN: CallerProof
+CALLER_PROOF_PROXY: CallerProof
 
 class Caller(_message.Message):
     __slots__ = ("name", "proof", "stated_name", "address")

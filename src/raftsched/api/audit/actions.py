@@ -18,12 +18,12 @@ from raftsched.api.audit.changes import (
     without_payloads,
 )
 from raftsched.api.jobs.messages import timestamp
-from raftsched.internal.v1 import alerting_pb2, command_pb2
+from raftsched.internal.v1 import alerting_pb2, command_pb2, grants_pb2
 from raftsched.state.queries.jobs import get_job
 from raftsched.store import id_columns, keys, rows
 from raftsched.store.environment import Store, View
 from raftsched.store.jobs.calendar_rows import unpack_calendar
-from raftsched.v1 import alert_pb2, apply_pb2, bulk_pb2, calendar_pb2, limit_pb2
+from raftsched.v1 import access_pb2, alert_pb2, apply_pb2, bulk_pb2, calendar_pb2, limit_pb2
 from raftsched.v1.audit_pb2 import AuditChange, AuditRecord, Caller
 
 Describe = Callable[[Any, Store], AuditRecord]
@@ -163,6 +163,15 @@ def _alert_channel(put: alerting_pb2.PutAlertChannel, _store: Store) -> AuditRec
     return AuditRecord(name=put.channel.name, changes=fields_of(without_secrets(put.channel), "name"))
 
 
+def _grant(put: grants_pb2.PutGrant, _store: Store) -> AuditRecord:
+    grant = put.grant
+    return AuditRecord(namespace=grant.namespace, name=grant.name, changes=fields_of(grant, "namespace", "name"))
+
+
+def _access_mode(change: grants_pb2.SetAccessMode, _store: Store) -> AuditRecord:
+    return AuditRecord(changes=arguments(mode=access_pb2.AccessMode.Name(change.mode).removeprefix("ACCESS_MODE_")))
+
+
 # By the name of the command's field in Command.op. api/cluster/membership.py describes changes of the cluster.
 ACTIONS: dict[str, tuple[str, Describe]] = {
     "create_jobs": ("job.create", _create),
@@ -195,6 +204,9 @@ ACTIONS: dict[str, tuple[str, Describe]] = {
     "test_alert_channel": ("alert_channel.test", _showing(name="name")),
     "put_limit": ("limit.put", _limit),
     "delete_limit": ("limit.delete", _limit),
+    "put_grant": ("grant.create", _grant),
+    "revoke_grant": ("grant.revoke", _showing(name="name")),
+    "set_access_mode": ("access.set", _access_mode),
 }
 ACTION_NAMES = {
     *(action for action, _ in ACTIONS.values()),

@@ -7,19 +7,25 @@ from raftsched.v1 import audit_pb2
 
 # The metadata in which a client states its name.
 CALLER_KEY = "raftsched-caller"
-# The property of `auth_context()` in which the HTTP port names the token that it has checked.
-TOKEN_PROPERTY = "http_token"
+# The property of `auth_context()` in which the HTTP port names the person that a trusted proxy vouches for.
+PERSON_PROPERTY = "http_person"
 NAME_MAX_BYTES = 256
 
 # Properties of `auth_context()`, the best first. A certificate may have an empty subject.
 _PROOFS = (
     ("x509_subject", audit_pb2.CALLER_PROOF_CERTIFICATE),
     ("x509_subject_alternative_name", audit_pb2.CALLER_PROOF_CERTIFICATE),
-    (TOKEN_PROPERTY, audit_pb2.CALLER_PROOF_TOKEN),
+    (PERSON_PROPERTY, audit_pb2.CALLER_PROOF_PROXY),
 )
 
 
 def caller_of(context: RpcContext) -> audit_pb2.Caller:
+    """The caller as the guard has found it, which knows tokens too."""
+    known: audit_pb2.Caller | None = getattr(context, "caller", None)
+    return presented_caller(context) if known is None else known
+
+
+def presented_caller(context: RpcContext) -> audit_pb2.Caller:
     """A proven name comes before the client's own statement, which is kept beside it."""
     stated = next((str(value) for key, value in context.invocation_metadata() or () if key == CALLER_KEY), "")
     stated = _printable(unquote(stated))

@@ -1,4 +1,4 @@
-"""The steps around every call of every service: admission, unknown fields, catching up, statuses, the access log."""
+"""The steps around every call of every service: roles, admission, unknown fields, statuses, the access log."""
 
 import asyncio
 import inspect
@@ -6,6 +6,7 @@ import logging
 import uuid
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, asynccontextmanager
+from functools import partial
 from time import monotonic
 from typing import Any
 
@@ -13,6 +14,8 @@ import grpc
 from google.protobuf.message import DecodeError
 from grpc_status import rpc_status
 
+from raftsched.api.access.guard import Behaviour, Guard
+from raftsched.api.access.table import UNCHECKED_PREFIX
 from raftsched.api.calls.catching_up import call_caught_up
 from raftsched.api.calls.errors import status_of
 from raftsched.api.calls.grpc_types import Handler, Interceptor, RpcContext
@@ -47,9 +50,10 @@ SERVER_FAULTS = frozenset({Code.INTERNAL, Code.UNAVAILABLE, Code.RESOURCE_EXHAUS
 
 
 class CallInterceptor(Interceptor):
-    """Wraps the handlers of all services of one server."""
+    """Wraps the handlers of all services of one server. Without a guard, every caller may make every call."""
 
-    def __init__(self, *, max_calls: int = MAX_CALLS) -> None:
+    def __init__(self, guard: Guard | None = None, *, max_calls: int = MAX_CALLS) -> None:
+        self._access = guard
         self._max_calls = max_calls
         self._calls = 0
         self.meters = CallMeters()
@@ -76,33 +80,24 @@ class CallInterceptor(Interceptor):
         counted = checked and not handler.response_streaming
 
         if inspect.isasyncgenfunction(behaviour):
+            behaviour = partial(_write_all, behaviour)
+        if counted:
+            behaviour = partial(call_caught_up, behaviour)
+        if checked:
+            behaviour = partial(_check_and_call, behaviour)
+        if self._access is not None and not method.startswith(UNCHECKED_PREFIX):
+            is_stream = handler.request_streaming or handler.response_streaming
+            behaviour = partial(self._access.stream if is_stream else self._access.unary, method, behaviour)
 
-            async def stream(request: Any, context: RpcContext) -> AsyncIterator[Any]:
-                async with self._guard(context, method):
-                    if isinstance(request, DecodeError | RaftschedError):
-                        raise request
-                    if checked:
-                        check_on_arrival(request)
-                    async with aclosing(behaviour(request, context)) as responses:
-                        async for response in responses:
-                            yield response
+        async def wrapped(request: Any, context: RpcContext) -> Any:
+            async with self._guard(context, method):
+                if isinstance(request, DecodeError | RaftschedError):
+                    raise request
+                if not counted:
+                    return await behaviour(request, context)
+                with self.meters.timed(method), _Admission(self):
+                    return await behaviour(request, context)
 
-            wrapped: Callable[[Any, RpcContext], Any] = stream
-        else:
-
-            async def call(request: Any, context: RpcContext) -> Any:
-                async with self._guard(context, method):
-                    if isinstance(request, DecodeError | RaftschedError):
-                        raise request
-                    if not counted:
-                        if checked:
-                            check_on_arrival(request)
-                        return await behaviour(request, context)
-                    with self.meters.timed(method), _Admission(self):
-                        check_on_arrival(request)
-                        return await call_caught_up(behaviour, request, context)
-
-            wrapped = call
         deserializer = handler.request_deserializer
         if not handler.request_streaming:
             deserializer = _deferring(deserializer, MAX_REQUEST_BYTES.get(method, MAX_OTHER_REQUEST_BYTES))
@@ -168,6 +163,18 @@ class _Admission:
 
     def __exit__(self, *exc_info: object) -> None:
         self._interceptor.leave_call()
+
+
+def _check_and_call(behaviour: Behaviour, request: Any, context: RpcContext) -> Awaitable[Any]:
+    check_on_arrival(request)
+    return behaviour(request, context)
+
+
+async def _write_all(behaviour: Callable[..., Any], request: Any, context: RpcContext) -> None:
+    """Writes a generator's answers here, so that the guard can end the stream while its reader is slow."""
+    async with aclosing(behaviour(request, context)) as responses:
+        async for response in responses:
+            await context.write(response)
 
 
 def _parts(handler: Handler) -> tuple[Callable[..., Handler], Callable[..., Any]]:

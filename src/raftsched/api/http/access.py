@@ -1,44 +1,60 @@
-"""Decides by its bearer token whether a request may read, or also change."""
+"""Gives the guard the credentials of an HTTP request: its token, or the person that a trusted proxy names."""
 
-from hmac import compare_digest
-from typing import Literal
+from typing import cast
 
 from aiohttp import web
 
-from raftsched.api.http.problems import Problem
-from raftsched.node.http_settings import HttpSettings
-
-Role = Literal["read", "write"]
+from raftsched.api.access.guard import Call, Guard
+from raftsched.api.access.identities import HTTP_READ, HTTP_WRITE, node_tokens
+from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.http.calls import CallContext, context_of
+from raftsched.model.errors import PermissionDenied, Unauthenticated
+from raftsched.model.grants import has_role
+from raftsched.node.config import NodeConfig
+from raftsched.v1.access_pb2 import ACCESS_MODE_ENFORCE, ROLE_OPERATOR
 
 
 class Access:
-    """One per server. `grpc_needs_certificates` keeps the port from becoming a way around them."""
+    """One per server."""
 
-    def __init__(self, settings: HttpSettings, *, grpc_needs_certificates: bool) -> None:
-        self._tokens: dict[Role, str] = {"write": settings.write_token, "read": settings.read_token}
-        self.has_tokens = settings.has_tokens
-        self._is_closed = grpc_needs_certificates and not settings.has_tokens and not settings.insecure
+    def __init__(self, guard: Guard, config: NodeConfig) -> None:
+        self._guard = guard
+        self._auth = config.auth
+        self._tokens = node_tokens({HTTP_WRITE: config.http.write_token, HTTP_READ: config.http.read_token})
+        # The port must not become a way around client certificates.
+        self._stands_in_for_tls = config.tls is not None and not self._tokens and not config.http.insecure
 
-    def role_of(self, request: web.Request) -> Role:
-        """Raises Problem if the request has no role."""
-        if self._is_closed:
-            detail = "This cluster demands client certificates, so its HTTP API is closed until the node has a token: "
-            raise Problem("PERMISSION_DENIED", detail + "see docs/operating/security.md.")
-        if not self.has_tokens:
-            return "write"
-        scheme, _, given = request.headers.get("Authorization", "").partition(" ")
-        if scheme.lower() != "bearer":
-            raise _unauthenticated("Send a token in the header Authorization: Bearer TOKEN.")
-        for role, token in self._tokens.items():
-            if token and given.isascii() and compare_digest(given.strip(), token):
-                return role
-        raise _unauthenticated("This node does not know that token.")
+    def context_of(self, request: web.Request) -> CallContext:
+        context = context_of(request)
+        context.person = self._person(request)
+        context.port_tokens = self._tokens
+        context.demands_role = bool(self._tokens) or self._stands_in_for_tls
+        return context
 
-    def require_write(self, request: web.Request) -> None:
-        """Raises Problem."""
-        if self.role_of(request) != "write":
-            raise Problem("PERMISSION_DENIED", "This call needs the write token; the read token is not enough.")
+    async def preview(self, method: str, request: web.Request) -> Call:
+        """Refuses a caller whose role does not allow the method. Raises RaftschedError."""
+        try:
+            return await self._guard.preview(method, cast("RpcContext", self.context_of(request)))
+        except Unauthenticated:
+            if not self._stands_in_for_tls or self._guard.knows_tokens:
+                raise
+        detail = "This cluster demands client certificates, so its HTTP API is closed until there is a token: "
+        raise PermissionDenied(detail + "see docs/operating/access.md.")
+
+    async def admit(self, method: str, request: web.Request) -> Call:
+        """Checks and counts a call that no gRPC service serves. Raises RaftschedError."""
+        await self.preview(method, request)
+        return await self._guard.admit(method, cast("RpcContext", self.context_of(request)))
+
+    def _person(self, request: web.Request) -> str:
+        """A second header means that the proxy has added its own to the caller's, so neither is believed."""
+        if not self._auth.user_header or not self._auth.trusts(request.remote or ""):
+            return ""
+        names = request.headers.getall(self._auth.user_header, [])
+        return names[0].strip() if len(names) == 1 else ""
 
 
-def _unauthenticated(detail: str) -> Problem:
-    return Problem("UNAUTHENTICATED", detail, headers={"WWW-Authenticate": 'Bearer realm="raftsched"'})
+def summary_of(call: Call) -> dict[str, object]:
+    """The answer of /api/access. WhoAmI tells more."""
+    may_change = call.binding is None or has_role(call.binding, ROLE_OPERATOR)
+    return {"role": "write" if may_change else "read", "tokens": call.mode == ACCESS_MODE_ENFORCE}

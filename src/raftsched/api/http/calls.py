@@ -1,9 +1,7 @@
 """Calls the node's gRPC services from inside its process, through the interceptor that gRPC calls pass."""
 
-import inspect
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from contextlib import aclosing
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, NamedTuple, NoReturn, cast
 from urllib.parse import quote
 
@@ -13,13 +11,15 @@ from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message import Message
 from google.rpc import status_pb2
 
-from raftsched.api.calls.callers import CALLER_KEY, TOKEN_PROPERTY
+from raftsched.api.access.identities import AUTHORIZATION_KEY
+from raftsched.api.calls.callers import CALLER_KEY, PERSON_PROPERTY
 from raftsched.api.calls.grpc_types import Handler
 from raftsched.api.http.problems import problem_of_status
 from raftsched.api.server import ApiServer
+from raftsched.v1.access_pb2 import Grant
 
 Metadata = Sequence[tuple[str, str | bytes]]
-_TRACE_KEYS = ("traceparent", "tracestate")
+_PASSED_ON = ("traceparent", "tracestate", AUTHORIZATION_KEY)
 
 
 @dataclass(slots=True)
@@ -27,9 +27,12 @@ class CallContext:
     """The part of gRPC's ServicerContext that the services use."""
 
     address: str
-    metadata: Metadata
-    # The name of the token that the caller showed, for the audit; empty without tokens.
-    token: str
+    metadata: Metadata = field(repr=False)
+    # The name that a trusted proxy has sent; empty without one.
+    person: str = ""
+    # The grants of the port's token files by their hashes, and whether the port demands a role in every mode.
+    port_tokens: Mapping[bytes, Grant] = field(default_factory=dict, repr=False)
+    demands_role: bool = False
     # Takes each answer of a stream.
     receiver: Callable[[Any], Awaitable[None]] | None = None
 
@@ -43,7 +46,7 @@ class CallContext:
         return self.metadata
 
     def auth_context(self) -> Mapping[str, Iterable[bytes]]:
-        return {TOKEN_PROPERTY: [self.token.encode()]}
+        return {PERSON_PROPERTY: [self.person.encode(errors="surrogateescape")]}
 
     async def send_initial_metadata(self, _metadata: Metadata) -> None:
         """The headers wait for the first answer, so that a refusal before it still gets its status."""
@@ -56,12 +59,12 @@ class CallContext:
         raise problem_of_status(status_pb2.Status.FromString(dict(trailing_metadata)["grpc-status-details-bin"]))
 
 
-def context_of(request: web.Request, token: str) -> CallContext:
-    """Passes on the caller's stated name, and the trace that the request belongs to."""
-    metadata = [(key, text) for key in _TRACE_KEYS if (text := request.headers.get(key)) and text.isascii()]
+def context_of(request: web.Request) -> CallContext:
+    """Passes on the caller's token and stated name, and the trace that the request belongs to."""
+    metadata = [(key, text) for key in _PASSED_ON if (text := request.headers.get(key)) and text.isascii()]
     if name := request.headers.get(CALLER_KEY):
         metadata.append((CALLER_KEY, quote(name, safe="%", errors="replace")))
-    return CallContext(request.remote or "", metadata, token)
+    return CallContext(request.remote or "", metadata)
 
 
 class _CallDetails(NamedTuple):
@@ -90,13 +93,7 @@ class LocalCalls:
         handler: Any = await self._interceptor.intercept_service(self._handler_for, details)
         # The interceptor measures a request by its bytes.
         admitted = handler.request_deserializer(request.SerializeToString())
-        running = (handler.unary_unary or handler.unary_stream)(admitted, context)
-        if not inspect.isasyncgen(running):
-            return await running
-        async with aclosing(running) as answers:
-            async for answer in answers:
-                await context.write(answer)
-        return None
+        return await (handler.unary_unary or handler.unary_stream)(admitted, context)
 
     async def _handler_for(self, details: grpc.HandlerCallDetails) -> Handler:
         return self._handlers[details.method]

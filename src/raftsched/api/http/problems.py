@@ -16,6 +16,8 @@ MEDIA_TYPE = "application/problem+json"
 
 STATUS_OF_CODE: Mapping[int, int] = {
     Code.INVALID_ARGUMENT: 400,
+    Code.UNAUTHENTICATED: 401,
+    Code.PERMISSION_DENIED: 403,
     Code.NOT_FOUND: 404,
     Code.ALREADY_EXISTS: 409,
     Code.FAILED_PRECONDITION: 409,
@@ -29,8 +31,8 @@ STATUS_OF_CODE: Mapping[int, int] = {
 # Reasons that only the HTTP port gives, and reasons for which HTTP has a more exact status than their gRPC code.
 STATUS_OF_REASON = {
     "MALFORMED_REQUEST": 400,
-    "UNAUTHENTICATED": 401,
-    "PERMISSION_DENIED": 403,
+    errors.Unauthenticated.reason: 401,
+    errors.PermissionDenied.reason: 403,
     "CROSS_SITE_REQUEST": 403,
     "HOST_NOT_ALLOWED": 403,
     "PATH_NOT_FOUND": 404,

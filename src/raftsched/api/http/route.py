@@ -7,9 +7,11 @@ from functools import cached_property
 from importlib import import_module
 from typing import Any
 
+from raftsched.api.access.table import Rule, rule_of
 from raftsched.api.http.mapping.query import parameters_of
 from raftsched.api.http.mapping.scalars import Field
 from raftsched.api.http.mapping.shapes import fields_along, keys_of
+from raftsched.v1.access_pb2 import ROLE_VIEWER
 
 _VARIABLE = re.compile(r"\{(\w+)(?:=([\w.]+))?\}")
 # The headers that stand for a field of the request.
@@ -26,14 +28,17 @@ class Route:
     rpc: str
     # For a call that answers 201: the path of the new resource, with keys of the answer in braces; "" if it has none.
     creates: str | None = None
-    # Set where the verb misleads: a POST that only reads, or a GET that reveals secrets.
-    role: str = ""
     # Tells apart the routes of one RPC in the OpenAPI document.
     name: str = ""
 
     @property
+    def rule(self) -> Rule:
+        return rule_of(f"/{self.method.containing_service.full_name}/{self.method.name}")
+
+    @property
     def needs_write_role(self) -> bool:
-        return self.role == "write" if self.role else self.verb != "GET"
+        """Whether the read token of the HTTP port is not enough."""
+        return ROLE_VIEWER not in self.rule.roles
 
     @property
     def has_body(self) -> bool:

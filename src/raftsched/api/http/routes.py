@@ -9,7 +9,7 @@ from raftsched.api.http.route import Route
 GET_JOB = Route("GET", "/api/jobs/{job_id=id}", "Job.GetJob")
 LIST_EXECUTIONS = Route("GET", "/api/jobs/{job_id}/executions", "Execution.ListExecutions")
 ALL_EXECUTIONS = Route("GET", "/api/executions", "Execution.ListExecutions", name="ListAllExecutions")
-BACKUP = Route("GET", "/api/backup", "Cluster.Backup", role="write")
+BACKUP = Route("GET", "/api/backup", "Cluster.Backup")
 EVENTS = Route("GET", "/api/events", "Event.WatchEvents")
 
 ROUTES = (
@@ -25,8 +25,8 @@ ROUTES = (
     Route("POST", "/api/jobs/{job_id=id}:trigger", "Job.TriggerJob"),
     Route("POST", "/api/jobs/{job_id=id}:reschedule", "Job.RescheduleJob"),
     Route("POST", "/api/jobs/{job_id=id}:delete", "Job.DeleteJob"),
-    Route("POST", "/api/schedules:preview", "Job.PreviewSchedule", role="read"),
-    Route("POST", "/api/schedules:compare", "Forecast.CompareSchedules", role="read"),
+    Route("POST", "/api/schedules:preview", "Job.PreviewSchedule"),
+    Route("POST", "/api/schedules:compare", "Forecast.CompareSchedules"),
     Route("GET", "/api/clock-changes", "Forecast.ListClockChanges"),
     Route("GET", "/api/load", "Forecast.GetLoad"),
     Route("GET", "/api/jobs/{job_id}/explanation", "Explain.Explain", name="ExplainJob"),
@@ -45,7 +45,7 @@ ROUTES = (
     Route("POST", "/api/dead-letter:replay", "Execution.ReplayDeadLetters"),
     Route("POST", "/api/dead-letter:discard", "Execution.DiscardDeadLetters"),
     Route("GET", "/api/failure-groups", "Execution.ListFailureGroups"),
-    Route("POST", "/api/bulk-actions:preview", "Bulk.PreviewBulkAction", role="read"),
+    Route("POST", "/api/bulk-actions:preview", "Bulk.PreviewBulkAction"),
     Route("POST", "/api/bulk-actions", "Bulk.CreateBulkAction", creates="/api/bulk-actions/{id}"),
     Route("GET", "/api/bulk-actions", "Bulk.ListBulkActions"),
     Route("GET", "/api/bulk-actions/{id}", "Bulk.GetBulkAction"),
@@ -98,6 +98,12 @@ ROUTES = (
     Route("POST", "/api/dedup-keys:claim", "Dedup.Claim"),
     Route("POST", "/api/dedup-keys:complete", "Dedup.Complete"),
     Route("POST", "/api/dedup-keys:bulk-change", "Dedup.BulkChangeKeys"),
+    Route("GET", "/api/whoami", "Access.WhoAmI"),
+    Route("GET", "/api/grants", "Access.ListGrants"),
+    Route("POST", "/api/grants", "Access.CreateGrant", creates=""),
+    Route("DELETE", "/api/grants/{name}", "Access.RevokeGrant"),
+    Route("PUT", "/api/access-mode", "Access.SetAccessMode"),
+    Route("GET", "/api/refusals", "Access.ListRefusals"),
     Route("GET", "/api/status", "Cluster.GetStatus"),
     Route("GET", "/api/health", "Cluster.GetHealth"),
     Route("POST", "/api/verification", "Cluster.StartVerification"),

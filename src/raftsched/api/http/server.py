@@ -10,10 +10,11 @@ from functools import partial
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
+from raftsched.api.access.table import METRICS, WHO_AM_I
 from raftsched.api.calls.interceptor import access_log
 from raftsched.api.core_gate import ENDS_STREAMS
 from raftsched.api.http import sites
-from raftsched.api.http.access import Access
+from raftsched.api.http.access import Access, summary_of
 from raftsched.api.http.calls import LocalCalls
 from raftsched.api.http.connection import Connection, connection_of
 from raftsched.api.http.dashboard import Dashboard
@@ -53,7 +54,7 @@ class HttpServer:
     def __init__(self, core: Core, grpc_server: ApiServer, config: NodeConfig, listener: Listener) -> None:
         self._core = core
         self._listener = listener
-        self._access = Access(config.http, grpc_needs_certificates=config.tls is not None)
+        self._access = Access(grpc_server.guard, config)
         self._transcoder = Transcoder(LocalCalls(grpc_server), grpc_server.gate, self._access)
         self._metrics = Metrics(core, grpc_server.interceptor.meters)
         self._runner = web.AppRunner(self._application(), handler_cancellation=True, shutdown_timeout=LAST_ANSWERS_S)
@@ -128,7 +129,6 @@ class HttpServer:
             request[_MEMBER_ORIGIN] = origin
             if request.method == "OPTIONS":
                 return web.Response(status=204, headers=sites.PREFLIGHT_HEADERS)
-        self._access.role_of(request)
         if self._draining:
             raise NodeDraining()
         return await handler(request)
@@ -142,13 +142,14 @@ class HttpServer:
         return problem_of_error(_NOT_READY.get(health, NoQuorum)()).response()
 
     async def _scrape(self, request: web.Request) -> web.Response:
+        await self._access.admit(METRICS, request)
         # Prometheus and the agents that work like it send this header.
         repeats = "X-Prometheus-Scrape-Timeout-Seconds" in request.headers
         scraper = (request.remote, request.headers.get("User-Agent"), request.query_string) if repeats else None
         return web.Response(body=await self._metrics.scrape(scraper), headers={"Content-Type": CONTENT_TYPE})
 
     async def _own_access(self, request: web.Request) -> web.Response:
-        return web.json_response({"role": self._access.role_of(request), "tokens": self._access.has_tokens})
+        return web.json_response(summary_of(await self._access.admit(WHO_AM_I, request)))
 
 
 async def _openapi(_request: web.Request) -> web.Response:
@@ -160,7 +161,10 @@ def _refusal(request: web.Request, problem: Problem) -> web.Response:
     level = logging.INFO if problem.status in (401, 403) else logging.DEBUG
     extra = {"peer": request.remote, "reason": problem.reason}
     access_log.log(level, "%s %.200r %d", request.method, request.path, problem.status, extra=extra)
-    return problem.response()
+    response = problem.response()
+    if problem.status == 401:
+        response.headers["WWW-Authenticate"] = 'Bearer realm="raftsched"'
+    return response
 
 
 async def _add_headers(request: web.Request, response: web.StreamResponse) -> None:

@@ -14,7 +14,7 @@ from raftsched.api.http.route import Route
 from raftsched.api.jobs.names import id_of
 from raftsched.api.workflows.reads import workflow_message
 from raftsched.internal.v1 import command_pb2
-from raftsched.model.errors import InvalidField, JobNotFound, WorkflowNotFound
+from raftsched.model.errors import InvalidField, JobNotFound, PermissionDenied, WorkflowNotFound
 from raftsched.model.id_or_name import BY, Candidates
 from raftsched.state.queries.jobs import DEFAULT_NAME, get_job
 from raftsched.state.queries.workflow_runs import Graph
@@ -26,9 +26,16 @@ from raftsched.v1 import job_pb2
 _ID_MAX_DIGITS = len(str(keys.MAX_ID))
 
 
-async def id_in_path(gate: CoreGate, context: CallContext, route: Route, request: web.Request, word: str) -> int | None:
-    """Returns None for a name. Raises Problem, and the errors of a linearizable read."""
+async def id_in_path(
+    gate: CoreGate, context: CallContext, route: Route, request: web.Request, word: str, own: str
+) -> int | None:
+    """Returns None for a name. A caller with an `own` namespace learns nothing of others here.
+
+    Raises Problem, PermissionDenied, and the errors of a linearizable read.
+    """
     by, namespace = request.query.get("by"), request.query.get("namespace", "")
+    if own and namespace not in ("", own):
+        raise PermissionDenied(f"The caller has a role only in the namespace {own}.")
     if by not in (None, *BY) or len(set(request.query.getall("by", ()))) > 1:
         raise _refusal("by", "must be id or name")
     digits = re.fullmatch(r"(?:job_)?([0-9]+)", word)
@@ -43,8 +50,9 @@ async def id_in_path(gate: CoreGate, context: CallContext, route: Route, request
     kind = route.id_or_name.removesuffix("_id")
 
     def look(view: View) -> Candidates:
-        named = 0 if by else _id_of_name(view, kind, namespace or DEFAULT_NAME, word)
-        return Candidates(kind, word, number, _namespace_of(view, kind, number) if namespace else None, named)
+        named = 0 if by else _id_of_name(view, kind, namespace or own or DEFAULT_NAME, word)
+        of_id = _namespace_of(view, kind, number) if namespace else None
+        return Candidates(kind, word, number, of_id if own in ("", of_id) else None, named)
 
     found = await gate.read(look, job_pb2.ReadOptions(linearizable=True), cast("RpcContext", context))
     try:

@@ -13,7 +13,7 @@ from raftsched.api.calls.interceptor import MAX_REQUEST_BYTES
 from raftsched.api.core_gate import CoreGate
 from raftsched.api.http import bodies, links
 from raftsched.api.http.access import Access
-from raftsched.api.http.calls import LocalCalls, context_of, grpc_path
+from raftsched.api.http.calls import LocalCalls, grpc_path
 from raftsched.api.http.jobs import JobCalls
 from raftsched.api.http.mapping import json_text
 from raftsched.api.http.mapping.reading import set_path
@@ -53,12 +53,11 @@ class Transcoder:
     async def handle(self, request: web.Request) -> web.StreamResponse:
         """Raises Problem."""
         route, variables = find_route(request.method, request.rel_url.raw_path)
-        if route.needs_write_role:
-            self._access.require_write(request)
+        grant = (await self._access.preview(grpc_path(route.method), request)).binding
         max_bytes = bodies.MAX_BATCH_BYTES if grpc_path(route.method) in MAX_REQUEST_BYTES else bodies.MAX_BYTES
         async with self._bodies.receive(request, max_bytes) as body:
             try:
-                return await self._serve(route, request, variables, body)
+                return await self._serve(route, request, variables, body, grant.namespace if grant else "")
             except Problem as problem:
                 if problem.status == 404:
                     refuse_other_verb(route, request.rel_url.raw_path)
@@ -67,12 +66,13 @@ class Transcoder:
                 raise
 
     async def _serve(
-        self, route: Route, request: web.Request, variables: dict[str, str], body: bytes
+        self, route: Route, request: web.Request, variables: dict[str, str], body: bytes, own: str
     ) -> web.StreamResponse:
-        context = context_of(request, self._access.role_of(request) if self._access.has_tokens else "")
+        """`own` is the only namespace in which the caller has a role; empty for a caller of all."""
+        context = self._access.context_of(request)
         jobs = JobCalls(self._calls, context)
         word = variables.get(route.id_or_name)
-        path_id = await id_in_path(self._gate, context, route, request, word) if word else None
+        path_id = await id_in_path(self._gate, context, route, request, word, own) if word else None
         build = partial(request_message, route, request, variables, path_id, body)
         message = await _convert(self._reader, len(body), build)
         if word and route.id_or_name == "job_id":
@@ -81,16 +81,16 @@ class Transcoder:
             return await send_backup(self._calls, request, message, context)
         if route is EVENTS:
             return await self._events.send(request, message, context)
-        with self._alone(request, body):
+        with self._alone(request, body, own):
             answer = await self._calls.call(route.method, message, context)
         recent = await jobs.recent_executions(answer.job.id) if route is GET_JOB else None
         return await _convert(self._writer, answer.ByteSize(), partial(_response, route, request, answer, recent))
 
     @contextmanager
-    def _alone(self, request: web.Request, body: bytes) -> Iterator[None]:
+    def _alone(self, request: web.Request, body: bytes, own: str) -> Iterator[None]:
         """Refuses the copy of a request that this node is still working on. A copy at another node waits instead."""
         key = request.headers.get("Idempotency-Key") if request.method != "GET" else None
-        identity = (key.strip('"'), request.method, request.raw_path, body) if key else object()
+        identity = (key.strip('"'), request.method, request.raw_path, body, own) if key else object()
         if identity in self._under_way:
             detail = "The first request with this Idempotency-Key is still under way; repeat it in a moment."
             raise Problem("REQUEST_UNDER_WAY", detail, headers={"Retry-After": "1"})

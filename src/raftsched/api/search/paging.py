@@ -47,6 +47,7 @@ class Listing(IntEnum):
     WORKFLOW_RUNS = 91
     WORKFLOW_RUN = 92
     ALERTS = 130
+    GRANTS = 160
 
 
 class PagedRequest(Protocol):

@@ -11,7 +11,7 @@ import click
 import grpc
 
 from raftsched.cli.cluster.commands import ask_nodes
-from raftsched.cli.cluster.node_stubs import cluster_stub, first_answer
+from raftsched.cli.cluster.node_stubs import cluster_stub, first_answer, token_metadata
 from raftsched.cli.connection import Connection, chosen_connection, connects
 from raftsched.cli.node.data_folder import locked
 from raftsched.cli.printing.answers import print_answer
@@ -130,7 +130,7 @@ def _fetch(
 
     def ask(address: str) -> str:
         with cluster_stub(address, credentials) as stub, file.open("wb") as opened:
-            for piece in stub.Backup(request):
+            for piece in stub.Backup(request, metadata=token_metadata()):
                 opened.write(piece.data)
                 show(f"received {opened.tell() >> 20:,} MiB")
             opened.flush()

@@ -9,6 +9,7 @@ import grpc
 from raftsched.client.errors import RaftschedError, Unavailable, from_rpc
 from raftsched.client.transport.channels import more_telling
 from raftsched.client.transport.network import CHANNEL_OPTIONS
+from raftsched.client.transport.token import TokenSource
 from raftsched.v1.cluster_pb2_grpc import ClusterServiceStub
 
 T = TypeVar("T")
@@ -31,6 +32,11 @@ def first_answer(addresses: Sequence[str], ask: Callable[[str], T]) -> T:
             telling = error
     assert telling is not None
     raise telling
+
+
+def token_metadata() -> tuple[tuple[str, str], ...]:
+    """The metadata for a plain call. Raises InvalidField."""
+    return TokenSource().metadata()
 
 
 @contextmanager

@@ -8,7 +8,7 @@ from typing import Any
 import click
 import grpc
 
-from raftsched.cli.cluster.node_stubs import cluster_stub, first_answer
+from raftsched.cli.cluster.node_stubs import cluster_stub, first_answer, token_metadata
 from raftsched.cli.connection import Connection, connects
 from raftsched.cli.printing.answers import print_answer
 from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
@@ -86,7 +86,11 @@ def _start(addresses: Sequence[str], credentials: grpc.ChannelCredentials | None
 
     def ask(address: str) -> int:
         with cluster_stub(address, credentials) as stub:
-            return int(stub.StartVerification(cluster_pb2.StartVerificationRequest(), timeout=10.0).index)
+            return int(
+                stub.StartVerification(
+                    cluster_pb2.StartVerificationRequest(), timeout=10.0, metadata=token_metadata()
+                ).index
+            )
 
     return first_answer(addresses, ask)
 
@@ -128,10 +132,12 @@ def _ask(one: NodeVerdict, index: int, credentials: grpc.ChannelCredentials | No
     try:
         with cluster_stub(one.address, credentials) as stub:
             # In this order: a node that has applied the entry and knows of no verification has forgotten it.
-            status = stub.GetStatus(cluster_pb2.GetStatusRequest(), timeout=_NODE_TIMEOUT_S)
+            status = stub.GetStatus(cluster_pb2.GetStatusRequest(), timeout=_NODE_TIMEOUT_S, metadata=token_metadata())
             if status.health == cluster_pb2.NODE_HEALTH_STALLED:
                 raise NodeNotReady("Its disk or its core thread hangs.")
-            answer = stub.GetVerification(cluster_pb2.GetVerificationRequest(), timeout=_NODE_TIMEOUT_S)
+            answer = stub.GetVerification(
+                cluster_pb2.GetVerificationRequest(), timeout=_NODE_TIMEOUT_S, metadata=token_metadata()
+            )
     except RaftschedError as error:
         if now() - one.heard_s >= _SILENCE_S:
             one.verdict = _NO_ANSWER

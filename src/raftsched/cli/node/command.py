@@ -6,6 +6,7 @@ from typing import Any
 
 import click
 
+from raftsched.cli.node.auth_options import auth_options
 from raftsched.cli.node.data_folder import claimed
 from raftsched.cli.node.http_options import http_options
 from raftsched.cli.node.repair_command import not_to_be_repaired
@@ -83,6 +84,7 @@ _PATH = HomePath(path_type=Path)
     "--cluster-secret-file", type=_PATH, help="File with the secret by which nodes know each other; see certs secret."
 )
 @http_options
+@auth_options
 @click.option("--log-format", type=Word(LOG_FORMATS), help="Format of log lines.  [default: text]")
 @click.option("--log-level", type=Word(LOG_LEVELS), help="Lowest level to log.  [default: info]")
 @click.option(

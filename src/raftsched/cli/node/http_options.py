@@ -62,9 +62,10 @@ def http_settings(settings: Mapping[str, Any]) -> HttpSettings:
         hosts=read("hosts", lambda texts: tuple(map(_host_name, " ".join(texts).replace(",", " ").split())), ()),
         certificate=read("certificate", _existing, None),
         key=read("key", _existing, None),
-        read_token=read("read_token_file", _token),
-        write_token=read("write_token_file", _token),
+        read_token=read("read_token_file", read_token),
+        write_token=read("write_token_file", read_token),
         insecure=settings.get("http_insecure", False),
+        is_enforced=settings.get("auth_enforce", False),
     )
 
 
@@ -81,7 +82,7 @@ def _existing(path: Path) -> Path:
     return path
 
 
-def _token(path: Path) -> str:
+def read_token(path: Path) -> str:
     """The file's only line, apart from blank lines and comments. Messages never quote it."""
     try:
         lines = [line.strip() for line in decoded(read_file(path, max_mib=1)).splitlines()]

@@ -5,6 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from raftsched.cli.node.auth_options import auth_settings
 from raftsched.cli.node.http_options import http_settings
 from raftsched.cli.reading.amounts import read_duration_ms
 from raftsched.cli.reading.text_files import decoded, has_undecoded, read_file, with_unix_line_ends
@@ -83,6 +84,7 @@ def node_config(settings: Mapping[str, Any]) -> NodeConfig:
                 allow_webhooks=tuple(settings.get("allow_webhooks", ())), **settings.get("alerts", {})
             ),
             http=http_settings(settings),
+            auth=auth_settings(settings),
             retention=RetentionSettings(**settings.get("retention", {})),
             **{name: settings[name] for name in _PASSED_ON if name in settings},
         )
@@ -230,6 +232,12 @@ def _http(key: str, value: Any, folder: Path) -> dict[str, Any]:
     return {f"http_{part}": readers[part](f"{key}.{part}", one, folder)[f"{key}.{part}"] for part, one in value.items()}
 
 
+def _auth(key: str, value: Any, folder: Path) -> dict[str, Any]:
+    readers: dict[str, _Reader] = {"admin_token_file": _path, "enforce": _flag, "user_header": _text}
+    found = _parts(key, value, folder, readers | {"trusted_proxies": _texts})
+    return {f"auth_{part}": one for part, one in found.items()}
+
+
 def _retention(key: str, value: Any, folder: Path) -> dict[str, Any]:
     _check_table(
         key, value, ("max_age", "max_executions", "request_ids", "dead_letter_quota", "audit_age", "audit_records")
@@ -321,6 +329,7 @@ _KEYS: dict[str, _Reader] = {
     "tls": _tls,
     "cluster_secret_file": _path,
     "http": _http,
+    "auth": _auth,
     "upgrade": _upgrade,
     "alerts": _alerts,
     "retention": _retention,

@@ -62,6 +62,7 @@ _EXIT_CODES_BY_REASON = {
     "NODE_NOT_FOUND": NOT_FOUND,
     "QUEUE_NOT_FOUND": NOT_FOUND,
     "CALENDAR_NOT_FOUND": NOT_FOUND,
+    "GRANT_NOT_FOUND": NOT_FOUND,
     "CALENDAR_IN_USE": CONFLICT,
     "CALENDAR_CHANGED": CONFLICT,
     "MEMBERSHIP_CHANGE_IN_PROGRESS": CONFLICT,
@@ -95,6 +96,9 @@ _ADVICE = {
     "CALENDAR_IN_USE": "cancel or update the jobs whose schedule uses it: raftsched job list",
     "CALENDAR_CHANGED": "repeat the command",
     "NOT_DEAD_LETTER": "see the dead letters with: raftsched dead-letter list",
+    "UNAUTHENTICATED": "set RAFTSCHED_TOKEN or RAFTSCHED_TOKEN_FILE to a valid token",
+    "PERMISSION_DENIED": "see your role, namespace and queues with: raftsched auth whoami",
+    "GRANT_NOT_FOUND": "see the names with: raftsched token list",
     "OVERLOADED": "try again in a moment, with fewer requests at once",
     "DISK_FULL": "make room on that node's disk, or name another node with --node",
     "DISKS_NEARLY_FULL": "delete jobs that are not needed any more (raftsched job delete JOB), or make room on the "

@@ -33,6 +33,7 @@ from raftsched.client.transport.host import check_host, note_channel
 from raftsched.client.transport.network import CHANNEL_OPTIONS, explained, no_node_answers, was_never_sent
 from raftsched.client.transport.stubs import Answer, Method, Request, Stubs
 from raftsched.client.transport.tls import NO_TLS, TlsFiles, chosen_credentials
+from raftsched.client.transport.token import TokenSource
 
 logger = logging.getLogger("raftsched.client.channels")
 
@@ -152,11 +153,16 @@ class ChannelPool:
     """Channels to the nodes at `addresses` ("host:port"), opened when first used, on the running event loop."""
 
     def __init__(
-        self, addresses: Sequence[str], credentials: grpc.ChannelCredentials | None = None, caller: str | None = None
+        self,
+        addresses: Sequence[str],
+        credentials: grpc.ChannelCredentials | None = None,
+        caller: str | None = None,
+        token: str | None = None,
     ) -> None:
         self._credentials = chosen_credentials(credentials)
         self._files = self._credentials if isinstance(self._credentials, TlsFiles) else None
         self._metadata = caller_metadata(caller)
+        self._token = TokenSource(token)
         self._nodes = [_Node(address) for address in checked_addresses(addresses)]
         # Processes that start together should not all begin with the same node.
         self._next = random.randrange(len(self._nodes))
@@ -283,7 +289,7 @@ class ChannelPool:
         connection = node.open(self._credentials)
         connection.calls += 1
         asked_s = time.monotonic()
-        metadata = (*self._metadata, *tracing.trace_headers().items())
+        metadata = (*self._metadata, *self._token.metadata(), *tracing.trace_headers().items())
         try:
             answer = await ask_any_release(partial(method(connection.stubs), metadata=metadata), request, timeout_s)
         except grpc.aio.AioRpcError as failure:

@@ -5,6 +5,7 @@ from typing import Protocol, TypeAlias, TypeVar
 
 import grpc.aio
 
+from raftsched.v1.access_pb2_grpc import AccessServiceStub
 from raftsched.v1.alert_pb2_grpc import AlertServiceStub
 from raftsched.v1.apply_pb2_grpc import ApplyServiceStub
 from raftsched.v1.audit_pb2_grpc import AuditServiceStub
@@ -40,6 +41,7 @@ class Stubs:
         self.calendars = CalendarServiceStub(channel)
         self.apply = ApplyServiceStub(channel)
         self.workflows = WorkflowServiceStub(channel)
+        self.access = AccessServiceStub(channel)
         self.audit = AuditServiceStub(channel)
         self.bulk = BulkServiceStub(channel)
         self.events = EventServiceStub(channel)

@@ -90,6 +90,8 @@ class Worker(TaskApp):
             begin within half a second.
         credentials: TLS credentials, such as TlsFiles. The default is the files in RAFTSCHED_TLS_AUTHORITY,
             RAFTSCHED_TLS_CERTIFICATE and RAFTSCHED_TLS_KEY. Without these, or with NO_TLS, nothing is encrypted.
+        token: The token that gives this worker its role. The default is RAFTSCHED_TOKEN, or else the content of the
+            file RAFTSCHED_TOKEN_FILE.
         keep_output: Whether a failed attempt keeps the end of what its handler logged and printed. Everybody who may
             read jobs may read that text.
         namespace: The namespace of the tasks' jobs and schedules.
@@ -110,6 +112,7 @@ class Worker(TaskApp):
         prefetch_limit: int = 4096,
         credentials: grpc.ChannelCredentials | None = None,
         keep_output: bool = True,
+        token: str | None = None,
         namespace: str = "default",
         application: str = "",
     ) -> None:
@@ -127,6 +130,7 @@ class Worker(TaskApp):
             self._task_queue = self.queues[0]
         self._hooks = Hooks()
         self.keep_output = keep_output
+        self.token = token
         self._handlers = HandlerRegistry()
         self._link: Link | None = None
         # The event loop, while the worker serves.
@@ -314,6 +318,7 @@ class Worker(TaskApp):
                 processes=self.processes or os.cpu_count() or 1,
                 prefetch_limit=self.prefetch_limit,
                 credentials=credentials,
+                token=self.token,
             )
         name_executions_in_logs()
         reaper = asyncio.create_task(reap_orphans())

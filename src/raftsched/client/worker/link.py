@@ -58,6 +58,7 @@ class Link:
         processes: int,
         prefetch_limit: int,
         credentials: grpc.ChannelCredentials | None,
+        token: str | None = None,
     ) -> None:
         self.session: Session | None = None
         # The cluster of the first node that welcomed this worker.
@@ -79,8 +80,8 @@ class Link:
         self._stalls = StallWatch(
             self.pool, slots=self._slots, withdraw_credit=self._withdraw_credit, give_back=self._give_back_unbegun
         )
-        self._calls = HandlerCalls(addresses, credentials)
-        self._streams = [NodeStream(address, self, credentials) for address in addresses]
+        self._calls = HandlerCalls(addresses, credentials, token)
+        self._streams = [NodeStream(address, self, credentials, token) for address in addresses]
         self._turn = 0
         self._heartbeat_turn = 0
         self._unanswered = 0

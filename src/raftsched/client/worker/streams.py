@@ -12,8 +12,10 @@ import grpc
 import grpc.aio
 
 from raftsched.client.errors import InvalidField, RaftschedError, from_rpc
+from raftsched.client.transport.caller import caller_metadata
 from raftsched.client.transport.channels import open_channel
 from raftsched.client.transport.network import explained, no_node_answers, was_never_sent
+from raftsched.client.transport.token import TokenSource
 from raftsched.client.worker.credit import CreditLine
 from raftsched.client.worker.session import Session
 from raftsched.v1 import worker_pb2
@@ -69,7 +71,9 @@ class SessionOver(Exception):
 class NodeStream:
     """A Route for messages while `usable`."""
 
-    def __init__(self, address: str, owner: StreamOwner, credentials: grpc.ChannelCredentials | None) -> None:
+    def __init__(
+        self, address: str, owner: StreamOwner, credentials: grpc.ChannelCredentials | None, token: str | None = None
+    ) -> None:
         self.address = address
         self.node = 0
         # The session this stream has joined.
@@ -81,6 +85,7 @@ class NodeStream:
         self._excused = False
         self._owner = owner
         self._credentials = credentials
+        self._token = TokenSource(token)
         self._call: _Call | None = None
         # Each message with its kind.
         self._queue: deque[tuple[str, bytes]] = deque()
@@ -198,7 +203,7 @@ class NodeStream:
         connect = channel.stream_stream(
             _METHOD, request_serializer=None, response_deserializer=worker_pb2.ServerMessage.FromString
         )
-        call: _Call = connect(None)
+        call: _Call = connect(None, metadata=(*caller_metadata(None), *self._token.metadata()))
         writer: asyncio.Task[None] | None = None
         try:
             # A stream that still connects must not keep the others from opening the session.

@@ -14,6 +14,7 @@ from raftsched.state.commands import (
     deadlines,
     dedup,
     ensure,
+    grants,
     retention,
     succession,
     sweep,
@@ -127,6 +128,9 @@ _APPLY_FROM_LEVEL: dict[int, dict[str, _Apply]] = {
         "keep_notes": apply_keep_notes,
         "hold_jobs": succession.apply_hold_jobs,
         "record_timings": apply_record_timings,
+        "put_grant": grants.apply_put_grant,
+        "revoke_grant": grants.apply_revoke_grant,
+        "set_access_mode": grants.apply_set_access_mode,
     },
 }
 # Told of executions that have ended, in this order.

@@ -48,6 +48,10 @@ META_MEMBERSHIP = b"membership"
 META_REMOVED = b"removed_executions"
 # The newest id given to a backfill u64.
 META_BACKFILLS = b"backfills"
+# With a grant's name: internal.v1.PutGrant. From level 3 on.
+META_GRANT = b"grant/"
+# A value of raftsched.v1.AccessMode, u8; absent: open. From level 3 on.
+META_ACCESS_MODE = b"access_mode"
 
 
 def meta_tick_table(schedule: int) -> bytes:

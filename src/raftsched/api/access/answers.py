@@ -1,0 +1,80 @@
+"""Keeps an answer to the namespace of its caller. The boundary has confined the request already."""
+
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from google.protobuf import message_factory
+
+from raftsched.api.access import owners
+from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.core_gate import CoreGate
+from raftsched.model.errors import UnknownName
+from raftsched.store.environment import View
+from raftsched.v1 import bulk_pb2, cluster_pb2, explain_pb2
+from raftsched.v1.access_pb2 import Grant
+
+# The part of a node's status that holds nothing of any namespace.
+_STATUS_OF_NODES = {
+    *("node", "leader", "has_quorum", "term", "commit_index", "applied_index", "first_log_index", "state_digest"),
+    *("replicated_clock", "version", "nodes", "shard_owners", "health", "cluster_id", "time_zone_database"),
+    *("level", "highest_level", "level_held_back_by", "waits_for"),
+}
+
+
+async def confined(
+    gate: CoreGate,
+    grant: Grant,
+    behaviour: Callable[[Any, RpcContext], Awaitable[Any]],
+    request: Any,
+    context: RpcContext,
+) -> Any:
+    """Makes the call, and removes from its answer all that belongs to other namespaces."""
+    try:
+        answer = await behaviour(request, context)
+    except UnknownName:
+        # The error would tell the names that other namespaces use from those that nobody uses.
+        if not hasattr(request, "page_token"):
+            raise
+        return _empty_answer(request)
+    if isinstance(answer, cluster_pb2.GetStatusResponse):
+        for field, _ in answer.ListFields():
+            if field.name not in _STATUS_OF_NODES:
+                answer.ClearField(field.name)
+    elif isinstance(answer, explain_pb2.ExplainResponse):
+        with gate.core.store.read() as view:
+            for explanation in (answer.explanation, *answer.also):
+                _hide_others(view, explanation, grant.namespace)
+    else:
+        _drop_others(answer, grant.namespace)
+    return answer
+
+
+def _empty_answer(request: Any) -> Any:
+    name = request.DESCRIPTOR.name.removesuffix("Request") + "Response"
+    return message_factory.GetMessageClass(request.DESCRIPTOR.file.message_types_by_name[name])()
+
+
+def _drop_others(answer: Any, namespace: str) -> None:
+    """Goes through every list whose items have a namespace."""
+    for field, items in answer.ListFields():
+        if field.message_type is None or hasattr(items, "DESCRIPTOR"):
+            continue
+        is_bulk = field.message_type is bulk_pb2.BulkAction.DESCRIPTOR
+        if is_bulk or "namespace" in field.message_type.fields_by_name:
+            for position in reversed(range(len(items))):
+                if (owners.bulk_namespace(items[position]) if is_bulk else items[position].namespace) != namespace:
+                    del items[position]
+
+
+def _hide_others(view: View, explanation: explain_pb2.Explanation, namespace: str) -> None:
+    """Namespaces share queues and limits, so the cause of a wait may be another team's job."""
+    jobs = (explanation.job_id, *explanation.blocking_job_ids)
+    executions = (explanation.execution_id, *explanation.blocking_execution_ids)
+    found = [
+        *(profile for job in jobs for profile in owners.JOB.profiles(view, job)),
+        *(profile for execution in executions for profile in owners.EXECUTION.profiles(view, execution)),
+    ]
+    if any(profile.namespace != namespace for profile in found):
+        summary = "the cause lies with jobs of another namespace"
+        remedy = "wait, or ask somebody who may see all namespaces"
+        explanation.CopyFrom(explain_pb2.Explanation(reason=explanation.reason, summary=summary, remedy=remedy))

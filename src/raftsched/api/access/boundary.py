@@ -1,0 +1,221 @@
+"""Keeps a request to the namespace and the queues of its caller's grant.
+
+The boundary knows no service. It walks through any request, and goes by the names of its fields:
+
+| Field | Treatment |
+|---|---|
+| `namespace` | must be the caller's, and is filled in when empty |
+| an id | must belong to the caller's namespace; otherwise it is "not found" |
+| a job, an id or a name, in a call that can get code run | its queue must be one of the caller's |
+
+A field that looks like an id and is missing in `meaning_of` stops every request that could hold it.
+"""
+
+import asyncio
+import re
+from collections.abc import Sequence
+from functools import cache
+from typing import Any
+
+from raftsched.api.access import owners
+from raftsched.api.access.owners import Kind
+from raftsched.api.access.table import Rule, bulk_rule
+from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.core_gate import CoreGate
+from raftsched.model import grants
+from raftsched.model.bulk_kinds import ON_EXECUTIONS
+from raftsched.model.errors import PermissionDenied
+from raftsched.state.queries.jobs import DEFAULT_NAME
+from raftsched.store.environment import View
+from raftsched.store.jobs.declarations import get_declaration, owned_keys
+from raftsched.v1 import apply_pb2, job_pb2
+from raftsched.v1.access_pb2 import Grant
+
+_CURRENT = job_pb2.ReadOptions(linearizable=True)
+# Walking through this much takes a millisecond or two. Anything larger leaves the event loop.
+_THREAD_FROM_BYTES = 16_384
+_LOOKS_LIKE_ID = re.compile(r"(.*_)?ids?")
+_KIND_OF_FIELD = {
+    "job_id": owners.JOB,
+    "job_ids": owners.JOB,
+    "execution_id": owners.EXECUTION,
+    "execution_ids": owners.EXECUTION,
+    "adopt_id": owners.WORKFLOW,
+}
+# The kind of a field `id`, by a word in its message's name.
+_KIND_OF_WORD = {
+    "BulkAction": owners.BULK_ACTION,
+    "Backfill": owners.BACKFILL,
+    "Workflow": owners.WORKFLOW,
+    "Execution": owners.EXECUTION,
+    "Job": owners.JOB,
+}
+# Ids that select nothing: keys of requests, bounds of a filter, output that services refuse or ignore, members, and
+# the proof of a lease, which comes with its fencing token.
+_PLAIN = re.compile(
+    r".*\.(request_id|cluster_id)|BulkAction\.(id|newest_id)|DueJobs\..*|BulkRefusal\.id|Backfill\.id|Run\..*"
+    r"|Job\.(last_execution_id|workflow_id)|(Add|Remove)NodeRequest\.id|ClaimRequest\.execution_id"
+)
+# These requests may ask about a job that has been deleted.
+_OF_HISTORY = ("ListAuditRecordsRequest", "WatchEventsRequest", "ListAlertsRequest")
+
+
+def meaning_of(field: Any) -> Kind | None:
+    """The kind of thing whose id the field holds; None for other fields. Raises LookupError for an unknown id."""
+    owner = field.containing_type.name
+    if not _LOOKS_LIKE_ID.fullmatch(field.name) or _PLAIN.fullmatch(f"{owner}.{field.name}"):
+        return None
+    if field.name == "id":
+        return [kind for word, kind in _KIND_OF_WORD.items() if word in owner][0]  # noqa: RUF015 It must raise LookupError.
+    return _KIND_OF_FIELD[field.name]
+
+
+@cache
+def layout_of(descriptor: Any) -> tuple[bool, dict[str, Kind], tuple[str, ...]]:
+    """Whether a message has a namespace, its fields with ids, and its fields with messages that matter."""
+    ids = {field.name: kind for field in descriptor.fields if (kind := meaning_of(field))}
+    nested = [field.name for field in descriptor.fields if field.message_type and any(layout_of(field.message_type))]
+    return "namespace" in descriptor.fields_by_name, ids, tuple(nested)
+
+
+async def confine(gate: CoreGate, grant: Grant, rule: Rule, request: Any, context: RpcContext) -> None:
+    """Changes the request in place. Raises PermissionDenied, "not found", and the errors of a read."""
+    walk = _Walk(grant, rule, request)
+    if not (grant.namespace or walk.checks_queues or hasattr(request, "action")):
+        return
+    is_large = request.ByteSize() >= _THREAD_FROM_BYTES
+    if is_large:
+        await asyncio.to_thread(walk.visit, request)
+    else:
+        walk.visit(request)
+    if not walk.subjects and not walk.prunes:
+        return
+
+    async def check(*, is_current: bool) -> bool:
+        def look() -> bool:
+            with gate.core.store.read() as view:
+                return walk.check(view, is_current=is_current)
+
+        return await asyncio.to_thread(look) if is_large or len(walk.subjects) > 1 else look()
+
+    # A job keeps its namespace for good, so any state that knows it will do. Queues and names change.
+    if walk.checks_queues or walk.prunes or not await check(is_current=False):
+        await gate.wait_readable(_CURRENT, context)
+        await check(is_current=True)
+
+
+class _Walk:
+    """One request: the namespaces are settled on the way, and the things that it names are gathered."""
+
+    def __init__(self, grant: Grant, rule: Rule, request: Any) -> None:
+        self._grant = grant
+        self._namespace = grant.namespace
+        self._request = request
+        self._name: str = request.DESCRIPTOR.name
+        self._takes_deleted = not rule.reads or self._name in _OF_HISTORY
+        self.checks_queues = rule.runs and grants.ANY not in grant.queues
+        self.prunes = self._name == "ApplyRequest" and request.prune and not grants.is_cluster_admin(grant)
+        # Each with whether the call can get its jobs' code run.
+        self.subjects: dict[tuple[Kind, Any], bool] = {}
+
+    def visit(self, message: Any, inherited: str = DEFAULT_NAME) -> None:
+        """`inherited` is the namespace of the enclosing message. Raises PermissionDenied."""
+        has_namespace, ids, nested = layout_of(message.DESCRIPTOR)
+        kind = message.DESCRIPTOR.name
+        if has_namespace:
+            self._settle_namespace(message)
+            inherited = message.namespace or inherited
+        if kind == "BulkAction":
+            self._narrow(message)
+        if self.checks_queues:
+            self._visit_queues(message, kind, inherited)
+        # A new job waits for its upstreams, and does not run them.
+        runs = self.checks_queues and kind != "Dependencies"
+        for name, of_id in ids.items():
+            value = getattr(message, name)
+            for number in filter(None, (value,) if isinstance(value, int) else value):
+                self.subjects[of_id, number] = runs or self.subjects.get((of_id, number), False)
+        for name in nested:
+            value = getattr(message, name)
+            if not hasattr(value, "DESCRIPTOR"):
+                for item in value:
+                    self.visit(item, inherited)
+            # A missing filter would match all namespaces.
+            elif name == "filter" or message.HasField(name):
+                self.visit(value, inherited)
+
+    def _settle_namespace(self, message: Any) -> None:
+        if not self._namespace or message.namespace == self._namespace:
+            return
+        if message.namespace:
+            raise PermissionDenied(
+                f"{self._grant.name} has a role only in the namespace {self._namespace}, not in {message.namespace}."
+            )
+        message.namespace = self._namespace
+
+    def _narrow(self, action: Any) -> None:
+        """Gives a bulk action its filter. An action that gets code run is kept to the caller's queue."""
+        wanted = action.executions if action.kind in ON_EXECUTIONS else action.jobs
+        if action.WhichOneof("filter") is None:
+            wanted.SetInParent()
+        queues = self._grant.queues
+        if grants.ANY in queues or not bulk_rule(action.kind).runs:
+            return
+        if not wanted.queue and len(queues) > 1:
+            raise PermissionDenied(f"{self._grant.name} may run code only on some queues; give one in the filter.")
+        # The service must still refuse a filter that is empty by mistake.
+        given = {field.name for field, _ in wanted.ListFields()} - {"namespace", "unresolved", "search_steps"}
+        if action.all or given:
+            wanted.queue = wanted.queue or queues[0]
+            self._check_queue(wanted.queue)
+
+    def _visit_queues(self, message: Any, kind: str, namespace: str) -> None:
+        if kind == "Job":
+            is_update = self._name == "UpdateJobRequest"
+            if message.queue or not is_update or {"queue", "*"} & set(self._request.update_mask.paths):
+                self._check_queue(message.queue or DEFAULT_NAME)
+            if message.name and self._name in ("EnsureJobRequest", "EnsureWorkflowRequest", "ApplyRequest"):
+                self.subjects[owners.JOB_NAME, (namespace, message.name)] = True
+        elif kind in ("JobName", "WorkflowDefinition") and message.name:
+            is_workflow = "Workflow" in kind + self._name
+            self.subjects[owners.WORKFLOW_NAME if is_workflow else owners.JOB_NAME, (namespace, message.name)] = True
+        elif kind in ("PauseQueueRequest", "ResumeQueueRequest"):
+            self._check_queue(message.name)
+        elif kind == "Hello":
+            for queue in message.queues:
+                self._check_queue(queue)
+
+    def _check_queue(self, queue: str) -> None:
+        if queue not in self._grant.queues:
+            named = ", ".join(self._grant.queues)
+            raise PermissionDenied(f"{self._grant.name} may not use the queue {queue}; its grant names {named}.")
+
+    def check(self, view: View, *, is_current: bool) -> bool:
+        """Raises the refusal. Returns False if only a current state can tell."""
+        for (kind, key), runs in self.subjects.items():
+            profiles = kind.profiles(view, key)
+            if not profiles and not is_current:
+                return False
+            self._check_namespaces(view, kind, key, [profile.namespace for profile in profiles])
+            for profile in profiles if runs else ():
+                self._check_queue(profile.queue)
+        if self.prunes:
+            self._check_prunes(view)
+        return True
+
+    def _check_namespaces(self, view: View, kind: Kind, key: Any, namespaces: Sequence[str]) -> None:
+        if not namespaces and kind.not_found is not None:
+            # Ids are never used again, so a repeated delete may pass. A thing that is still to come might be anybody's.
+            if not (self._takes_deleted and key <= kind.newest(view)):
+                raise kind.not_found(key)
+        elif self._namespace and set(namespaces) - {self._namespace}:
+            reason = PermissionDenied(f"The request names something outside the namespace {self._namespace}.")
+            if kind.not_found is None:
+                raise reason
+            raise kind.not_found(key) from reason
+
+    def _check_prunes(self, view: View) -> None:
+        owner = f"{self._request.namespace or DEFAULT_NAME}/{self._request.application}"
+        owned = (get_declaration(view, key) for key in owned_keys(view, owner))
+        if any(one is not None and one.kind == apply_pb2.RESOURCE_KIND_LIMIT for one in owned):
+            raise PermissionDenied("The application owns limits, which only an admin of all namespaces may prune.")

@@ -1,0 +1,244 @@
+"""The one place where calls are checked. The interceptor passes every call through it, from gRPC and from HTTP."""
+
+import asyncio
+import copy
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from time import monotonic
+from typing import Any, cast
+
+from google.protobuf.message import Message
+
+from raftsched.api.access import answers, table
+from raftsched.api.access.boundary import confine
+from raftsched.api.access.identities import Identity, identify
+from raftsched.api.access.quotas import Quotas
+from raftsched.api.access.refusals import RefusalLog
+from raftsched.api.calls.grpc_types import RpcContext
+from raftsched.api.core_gate import CoreGate
+from raftsched.model import grants
+from raftsched.model.errors import ClockUnsure, Code, NodeNotReady, RaftschedError
+from raftsched.v1 import cluster_pb2, job_pb2
+from raftsched.v1.access_pb2 import ACCESS_MODE_ENFORCE, ACCESS_MODE_OPEN, Grant
+
+Behaviour = Callable[[Any, RpcContext], Awaitable[Any]]
+
+_CURRENT = job_pb2.ReadOptions(linearizable=True)
+_REFUSALS = (Code.UNAUTHENTICATED, Code.PERMISSION_DENIED)
+
+
+class Call:
+    """Stands in for a call's context, and adds the caller. Services find it by `call_of`."""
+
+    def __init__(self, guard: "Guard", method: str, context: RpcContext) -> None:
+        self.method = method
+        self.context = context
+        self.guard = guard
+        self.identity = guard.identify(context)
+        self.caller = self.identity.caller
+        self.mode = guard.mode_for(context)
+        # The request as it was judged, or the first message of a stream.
+        self.request: Message | None = None
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.context, name)
+
+    @property
+    def binding(self) -> Grant | None:
+        """The grant that limits this call; None where roles are not enforced."""
+        return self.identity.grant if self.mode == ACCESS_MODE_ENFORCE else None
+
+
+def call_of(context: RpcContext) -> Call | None:
+    """None for a call that the guard has had no reason to look at."""
+    found: object = context
+    return found if isinstance(found, Call) else None
+
+
+class Guard:
+    """One per server, on its event loop. `of_node` has the tokens from the node's files."""
+
+    def __init__(
+        self, gate: CoreGate, wall_ms: Callable[[], int], of_node: Mapping[bytes, Grant], *, enforces: bool
+    ) -> None:
+        self.refusals = RefusalLog()
+        self.of_node = of_node
+        self.enforces = enforces
+        self._gate = gate
+        self._core = gate.core
+        self._wall_ms = wall_ms
+        self._quotas = Quotas()
+        self._loop = asyncio.get_running_loop()
+        # Whether this node's state has once been the cluster's. Before that, an open cluster may be an illusion.
+        self._was_current = False
+        # Each open stream, with the function that ends it.
+        self._streams: dict[Call, Callable[[RaftschedError], None]] = {}
+        self._reviews: set[asyncio.Task[None]] = set()
+
+    def start(self) -> None:
+        self._core.machine.access_watchers.append(self._on_change)
+
+    def stop(self) -> None:
+        with suppress(ValueError):
+            self._core.machine.access_watchers.remove(self._on_change)
+
+    @property
+    def knows_tokens(self) -> bool:
+        return bool(self.of_node or self._core.machine.access.by_name)
+
+    def now_ms(self) -> int:
+        try:
+            return self._wall_ms()
+        except ClockUnsure:
+            return self._core.machine.now_ms
+
+    def identify(self, context: RpcContext) -> Identity:
+        """The token files of the HTTP port count only there, so its contexts bring them along."""
+        of_node = {**getattr(context, "port_tokens", {}), **self.of_node}
+        return identify(context, self._core.machine.access, of_node, self.now_ms)
+
+    def mode_for(self, context: RpcContext) -> int:
+        """An HTTP port with token files demands a role in every mode, and says so in its contexts."""
+        is_strict = self.enforces or getattr(context, "demands_role", False)
+        return ACCESS_MODE_ENFORCE if is_strict else self._core.machine.access.mode
+
+    # --- single calls ---
+
+    async def unary(self, method: str, behaviour: Behaviour, request: Any, context: RpcContext) -> Any:
+        """Makes the call if its caller may, and returns the part of the answer that the caller may see."""
+        if self._was_current and not self.knows_tokens and self.mode_for(context) == ACCESS_MODE_OPEN:
+            return await behaviour(request, context)
+        call = await self.admit(method, context, request)
+        book, grant = self._core.machine.access, call.binding
+        if grant is not None and grant.namespace:
+            answer = await answers.confined(self._gate, grant, behaviour, request, cast("RpcContext", call))
+        else:
+            answer = await behaviour(request, cast("RpcContext", call))
+        if book is not self._core.machine.access and table.rule_of(method).reads and self._has_changed(call):
+            # The node has caught up during the read, so the answer is newer than the decision.
+            return await self.unary(method, behaviour, request, context)
+        return answer
+
+    async def admit(self, method: str, context: RpcContext, request: Message | None = None) -> Call:
+        """Confines the request in place. Raises the refusal, TooManyRequests, and the errors of a read."""
+        call = await self._identified(method, context)
+        await self.judge(call, request)
+        if (grant := call.binding) is not None:
+            self._quotas.count_call(call.caller.name, grant, monotonic())
+        return call
+
+    async def preview(self, method: str, context: RpcContext) -> Call:
+        """Refuses by the role alone, so that the HTTP port need not read a stranger's request."""
+        call = await self._identified(method, context, waits=False)
+        if call.mode == ACCESS_MODE_ENFORCE:
+            await self.judge(call, None)
+        return call
+
+    async def _identified(self, method: str, context: RpcContext, *, waits: bool = True) -> Call:
+        is_serving = self._core.health == cluster_pb2.NODE_HEALTH_SERVING
+        self._was_current |= is_serving
+        is_doubtful = not is_serving and (not self._was_current or self.mode_for(context) == ACCESS_MODE_ENFORCE)
+        if waits and is_doubtful and not table.rule_of(method).reads:
+            # A change would wait here for the quorum, and then go through by the rules of an outdated state.
+            await self._gate.wait_readable(_CURRENT, context)
+        call = Call(self, method, context)
+        if call.identity.is_unknown and call.mode == ACCESS_MODE_ENFORCE:
+            # Another node may have confirmed the grant just now.
+            await self._gate.wait_readable(_CURRENT, context)
+            call = Call(self, method, context)
+        return call
+
+    async def judge(self, call: Call, request: Message | None) -> None:
+        """Applies the table and the boundary. Raises the refusal where roles are enforced."""
+        call.request = request
+        if call.mode == ACCESS_MODE_OPEN:
+            return
+        is_enforced = call.mode == ACCESS_MODE_ENFORCE
+        try:
+            await self._check(call, request if is_enforced else copy.deepcopy(request))
+        except RaftschedError as error:
+            # The boundary keeps the true reason in the cause, where the caller gets "not found".
+            reason = error.__cause__ if isinstance(error.__cause__, RaftschedError) else error
+            if reason.code in _REFUSALS:
+                self.refusals.note(call.caller, table.call_name(call.method), str(reason), self.now_ms())
+            if is_enforced:
+                raise
+
+    async def _check(self, call: Call, request: Message | None) -> None:
+        grant, rule = call.identity.grant, table.rule_of(call.method, request)
+        if grant is None:
+            assert call.identity.refusal is not None
+            raise call.identity.refusal
+        table.check_role(grant, rule, call.method)
+        if request is not None and grants.is_confined(grant):
+            await confine(self._gate, grant, rule, request, call.context)
+
+    def _has_changed(self, call: Call) -> bool:
+        """Whether the call would now be bound by another grant, or by none."""
+        now = Call(self, call.method, call.context)
+        return now.mode == ACCESS_MODE_ENFORCE and (now.binding is None or now.binding != call.binding)
+
+    # --- streams ---
+
+    async def stream(self, method: str, behaviour: Behaviour, request: Any, context: RpcContext) -> Any:
+        """Runs a stream for as long as its caller may have it."""
+        call = await self.admit(method, context, request if isinstance(request, Message) else None)
+        reasons: list[RaftschedError] = []
+
+        def end(reason: RaftschedError) -> None:
+            if not reasons:
+                reasons.append(reason)
+                scope.reschedule(0)
+
+        try:
+            async with asyncio.timeout(None) as scope:
+                with self._quotas.stream(call.caller.name, call.binding.streams if call.binding else 0):
+                    self._streams[call] = end
+                    expiry = self._loop.create_task(self._follow_expiry(call))
+                    try:
+                        return await behaviour(request, cast("RpcContext", call))
+                    finally:
+                        expiry.cancel()
+                        del self._streams[call]
+        except TimeoutError:
+            if not reasons:
+                raise
+        raise reasons[0]
+
+    async def _follow_expiry(self, call: Call) -> None:
+        if self._has_changed(call):
+            # The book has changed while the stream was being admitted.
+            await self._review(call)
+        grant = call.identity.grant
+        if grant is not None and grant.HasField("expire_time"):
+            while (left_ms := grant.expire_time.ToMilliseconds() - self.now_ms()) > 0:  # noqa: ASYNC110 The clock may be set.
+                await asyncio.sleep(left_ms / 1000)
+            await self._review(call)
+
+    def _on_change(self) -> None:
+        """Called on the core thread."""
+        self._loop.call_soon_threadsafe(self._start_review)
+
+    def _start_review(self) -> None:
+        task = self._loop.create_task(self._review(*self._streams))
+        self._reviews.add(task)
+        task.add_done_callback(self._reviews.discard)
+
+    async def _review(self, *calls: Call) -> None:
+        """Judges open streams again. A stream whose limits have changed ends too, and its caller opens it anew."""
+        for call in calls:
+            if call not in self._streams:
+                continue
+            now, reason = Call(self, call.method, call.context), None
+            if now.mode == call.mode and now.identity.grant == call.identity.grant:
+                continue
+            asked = copy.deepcopy(call.request)
+            try:
+                await self.judge(now, asked)
+            except RaftschedError as error:
+                reason = error
+            if reason is None and now.binding is not None and grants.is_confined(now.binding):
+                reason = NodeNotReady("The rules of access have changed; open the stream again.")
+            if reason is not None and call in self._streams:
+                self._streams[call](reason)
+            call.mode, call.identity = now.mode, now.identity

@@ -1,0 +1,94 @@
+"""Finds the jobs behind an id or a name, and so the namespaces and queues that a request touches."""
+
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from raftsched.internal.v1.command_pb2 import Profile, WorkflowKey
+from raftsched.model import errors
+from raftsched.state.queries.backfills import get_backfill
+from raftsched.state.queries.jobs import get_profile
+from raftsched.state.rules.jobs import bulk_actions
+from raftsched.store import keys, rows
+from raftsched.store.environment import View
+from raftsched.store.executions.table import ExecutionReader
+from raftsched.store.jobs import declared_keys
+from raftsched.store.jobs import names as job_names
+from raftsched.store.jobs.declarations import find_workflow, get_declaration, workflow_size
+from raftsched.v1 import apply_pb2, bulk_pb2
+
+
+@dataclass(frozen=True, slots=True)
+class Kind:
+    """A kind of thing that requests name."""
+
+    # The profiles of the thing's jobs; empty if there is no such thing.
+    profiles: Callable[[View, Any], Sequence[Profile]]
+    # The answer for an id that the caller may not know of. A name has none: its namespace is in the request.
+    not_found: Callable[[int], errors.RaftschedError] | None = None
+    # The newest id that was given out, for a kind that callers delete.
+    newest: Callable[[View], int] = lambda _view: 0
+
+
+def _of_jobs(view: View, jobs: Iterable[int]) -> list[Profile]:
+    found = view.get_many(view.tables.jobs, [keys.pack_id(job) for job in jobs])
+    return [get_profile(view, profile) for profile in {job_row[rows.JOB_PROFILE] for _, job_row in found}]
+
+
+def _of_execution(view: View, execution: int) -> list[Profile]:
+    """A replay runs with the job's present settings, and a retry with the execution's own."""
+    row = ExecutionReader(view).get(keys.pack_id(execution))
+    if row is None:
+        return []
+    return [get_profile(view, row[rows.EXECUTION_PROFILE]), *_of_jobs(view, [rows.number_at(row, rows.EXECUTION_JOB)])]
+
+
+def _of_workflow(view: View, workflow: int) -> list[Profile]:
+    return _of_jobs(view, range(workflow, workflow + (workflow_size(view, workflow) or 0)))
+
+
+def _of_backfill(view: View, backfill: int) -> list[Profile]:
+    record = get_backfill(view, backfill)
+    return _of_jobs(view, [record.row.job]) if record is not None else []
+
+
+def _of_bulk_action(view: View, number: int) -> list[Profile]:
+    try:
+        return [Profile(namespace=bulk_namespace(bulk_actions.whole(bulk_actions.get_action(view, number))))]
+    except errors.BulkActionNotFound:
+        return []
+
+
+def bulk_namespace(action: bulk_pb2.BulkAction) -> str:
+    return action.jobs.namespace or action.executions.namespace
+
+
+def _of_job_name(view: View, name: tuple[str, str]) -> list[Profile]:
+    declared = get_declaration(view, declared_keys.declaration(apply_pb2.RESOURCE_KIND_JOB, *name))
+    return _of_jobs(view, {int.from_bytes(job_names.holder(view, *name) or b""), declared.id if declared else 0})
+
+
+def _of_workflow_name(view: View, name: tuple[str, str]) -> list[Profile]:
+    try:
+        return _of_workflow(view, find_workflow(view, WorkflowKey(namespace=name[0], name=name[1])))
+    except errors.WorkflowNotFound:
+        return []
+
+
+JOB = Kind(
+    lambda view, job: _of_jobs(view, [job]),
+    lambda job: errors.JobNotFound(job_id=str(job)),
+    lambda view: view.state().jobs,
+)
+EXECUTION = Kind(
+    _of_execution,
+    lambda execution: errors.ExecutionNotFound(execution_id=str(execution)),
+    lambda view: view.state().executions,
+)
+WORKFLOW = Kind(
+    _of_workflow, lambda workflow: errors.WorkflowNotFound(workflow_id=str(workflow)), lambda view: view.state().jobs
+)
+BACKFILL = Kind(_of_backfill, lambda backfill: errors.BackfillNotFound(id=str(backfill)))
+BULK_ACTION = Kind(_of_bulk_action, lambda action: errors.BulkActionNotFound(id=str(action)))
+JOB_NAME = Kind(_of_job_name)
+WORKFLOW_NAME = Kind(_of_workflow_name)

@@ -1,0 +1,159 @@
+"""The table of calls: the role that each one needs. A call that is missing here needs an admin of all namespaces."""
+
+from dataclasses import dataclass
+from typing import Any
+
+from raftsched.model import grants
+from raftsched.model.errors import PermissionDenied
+from raftsched.v1 import bulk_pb2, job_pb2
+from raftsched.v1.access_pb2 import ROLE_ADMIN, ROLE_EDITOR, ROLE_OPERATOR, ROLE_VIEWER, ROLE_WORKER, Grant
+
+
+@dataclass(frozen=True, slots=True)
+class Rule:
+    """The demands of one call."""
+
+    # Any one of these will do.
+    roles: tuple[int, ...]
+    # The call changes nothing.
+    reads: bool = False
+    # The call can get code run, so the caller's grant must name the queues of its jobs.
+    runs: bool = False
+    # The call is about all namespaces, so it is closed to the grant of a single one.
+    cluster: bool = False
+
+
+_ANYONE = Rule((ROLE_VIEWER, ROLE_WORKER), reads=True)
+_VIEW = Rule((ROLE_VIEWER,), reads=True)
+_VIEW_CLUSTER = Rule((ROLE_VIEWER,), reads=True, cluster=True)
+_STOP = Rule((ROLE_OPERATOR,))
+_START = Rule((ROLE_OPERATOR,), runs=True)
+_EDIT = Rule((ROLE_EDITOR,))
+_DEFINE = Rule((ROLE_EDITOR,), runs=True)
+_ADMINISTER = Rule((ROLE_ADMIN,), cluster=True)
+
+# The HTTP path of the metrics counts as a call.
+METRICS = "/metrics"
+WHO_AM_I = "/raftsched.v1.AccessService/WhoAmI"
+# Load balancers and orchestrators have no token, and learn only whether the node serves.
+UNCHECKED_PREFIX = "/grpc.health.v1.Health/"
+
+_SERVICES: dict[str, dict[Rule, str]] = {
+    "Job": {
+        _VIEW: "GetJob ListJobs PreviewSchedule",
+        _STOP: "PauseJob CancelJob",
+        _START: "ResumeJob TriggerJob",
+        _EDIT: "DeleteJob",
+        _DEFINE: "CreateJob BatchCreateJobs BulkCreateJobs UpdateJob RescheduleJob",
+    },
+    "Execution": {
+        # Handlers read the results of their upstreams.
+        _ANYONE: "GetResult",
+        _VIEW: "GetExecution ListExecutions ListOccurrences ListSkippedOccurrences ListDeadLetters ListFailureGroups",
+        _STOP: "CancelExecution DiscardDeadLetters",
+        _START: "RetryExecution RetryJob ReplayDeadLetters",
+    },
+    "Workflow": {
+        _VIEW: "GetWorkflow ListWorkflows GetWorkflowRun ListWorkflowRuns",
+        _STOP: "PauseWorkflow CancelWorkflow",
+        _START: "ResumeWorkflow TriggerWorkflow",
+        _EDIT: "DeleteWorkflow",
+        _DEFINE: "CreateWorkflow",
+    },
+    "Apply": {_EDIT: "EnsureCalendar", _DEFINE: "EnsureJob EnsureWorkflow Apply", _ADMINISTER: "EnsureLimit"},
+    "Backfill": {_VIEW: "PreviewBackfill GetBackfill ListBackfills", _STOP: "CancelBackfill", _START: "CreateBackfill"},
+    "Bulk": {_VIEW: "PreviewBulkAction GetBulkAction ListBulkActions", _STOP: "CreateBulkAction CancelBulkAction"},
+    "Calendar": {_VIEW: "GetCalendar ListCalendars", _EDIT: "PutCalendar DeleteCalendar"},
+    "Alert": {
+        _VIEW: "ListAlerts ListAlertRules",
+        _VIEW_CLUSTER: "ListAlertChannels ListAlertDeliveries",
+        _EDIT: "PutAlertRule DeleteAlertRule",
+        _ADMINISTER: "PutAlertChannel DeleteAlertChannel TestAlertChannel",
+    },
+    "Audit": {_VIEW: "ListAuditRecords"},
+    "Event": {_VIEW: "WatchEvents"},
+    "Explain": {_VIEW: "Explain"},
+    "Forecast": {_VIEW: "CompareSchedules", _VIEW_CLUSTER: "GetLoad ListClockChanges"},
+    "Queue": {
+        _VIEW_CLUSTER: "ListQueues GetQueue GetQueueHistory GetQueueOutlook ListWorkers",
+        Rule((ROLE_OPERATOR,), runs=True, cluster=True): "PauseQueue ResumeQueue",
+    },
+    "Limit": {_VIEW_CLUSTER: "ListLimits", _ADMINISTER: "PutLimit DeleteLimit"},
+    "Dedup": {Rule((ROLE_EDITOR, ROLE_WORKER)): "Claim Complete BulkChangeKeys"},
+    "Worker": {Rule((ROLE_WORKER,), runs=True): "Connect"},
+    "Cluster": {
+        _VIEW: "GetStatus",
+        _VIEW_CLUSTER: "GetHealth GetVerification",
+        Rule((ROLE_ADMIN,), reads=True, cluster=True): "Backup",
+        _ADMINISTER: "StartVerification AddNode RemoveNode TransferLeadership",
+    },
+    "Access": {
+        _ANYONE: "WhoAmI",
+        Rule((ROLE_ADMIN,), reads=True): "ListGrants",
+        Rule((ROLE_ADMIN,)): "CreateGrant RevokeGrant",
+        Rule((ROLE_ADMIN,), reads=True, cluster=True): "ListRefusals",
+        _ADMINISTER: "SetAccessMode",
+    },
+}
+# By the method's path.
+PUBLIC_RULES = {
+    f"/raftsched.v1.{service}Service/{name}": rule
+    for service, rules in _SERVICES.items()
+    for rule, names in rules.items()
+    for name in names.split()
+}
+_RULES = PUBLIC_RULES | {
+    METRICS: _VIEW_CLUSTER,
+    "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo": _ANYONE,
+}
+_BULK_RULES: dict[int, Rule] = {
+    bulk_pb2.BULK_KIND_REPLAY_DEAD_LETTERS: _START,
+    bulk_pb2.BULK_KIND_DISCARD_DEAD_LETTERS: _STOP,
+    bulk_pb2.BULK_KIND_CANCEL_EXECUTIONS: _STOP,
+    bulk_pb2.BULK_KIND_PAUSE_JOBS: _STOP,
+    bulk_pb2.BULK_KIND_RESUME_JOBS: _START,
+    bulk_pb2.BULK_KIND_CANCEL_JOBS: _STOP,
+    bulk_pb2.BULK_KIND_DELETE_JOBS: _EDIT,
+}
+
+
+def rule_of(method: str, request: Any = None) -> Rule:
+    """The rule of a call. Some arguments make a call do the work of another, whose rule then applies."""
+    name = call_name(method)
+    if request is None:
+        return _RULES.get(method, _ADMINISTER)
+    if name == "TriggerJob" and _brings_payload(request):
+        # For a shell worker, the payload is the command.
+        return _DEFINE
+    if name == "CreateBulkAction":
+        return bulk_rule(request.action.kind)
+    if name == "Apply" and request.limits:
+        return Rule((ROLE_ADMIN,), runs=True, cluster=True)
+    if name == "Explain" and request.HasField("queue"):
+        return _VIEW_CLUSTER
+    return _RULES.get(method, _ADMINISTER)
+
+
+def bulk_rule(kind: int) -> Rule:
+    return _BULK_RULES.get(kind, _DEFINE)
+
+
+def _brings_payload(request: job_pb2.TriggerJobRequest) -> bool:
+    return request.HasField("payload") or bool(request.content_type or request.derived_content_type)
+
+
+def call_name(method: str) -> str:
+    return method.rpartition("/")[2]
+
+
+def allows(grant: Grant, rule: Rule) -> bool:
+    return any(grants.has_role(grant, role) for role in rule.roles) and not (rule.cluster and grant.namespace)
+
+
+def check_role(grant: Grant, rule: Rule, method: str) -> None:
+    """Raises PermissionDenied."""
+    if allows(grant, rule):
+        return
+    needed = " or ".join(map(grants.role_word, rule.roles)) + (" for all namespaces" if rule.cluster else "")
+    held = grants.role_word(grant.role) + (f" for the namespace {grant.namespace}" if grant.namespace else "")
+    raise PermissionDenied(f"This {call_name(method)} call needs the role {needed}; {grant.name} has the role {held}.")

@@ -1,0 +1,1 @@
+"""`raftsched token` and `raftsched auth`."""

@@ -1,0 +1,145 @@
+"""`raftsched auth`: switches the checks of callers on and off, and gives roles to certificates and people."""
+
+from typing import Any
+
+import click
+
+from raftsched.cli.access.grant_options import grant_arguments, grant_options, grant_words
+from raftsched.cli.connection import Connection, connects
+from raftsched.cli.printing.answers import print_answer
+from raftsched.cli.printing.exit_codes import EXIT_CODES_HELP
+from raftsched.cli.printing.output import harmless, print_table
+from raftsched.cli.reading.values import GIVEN
+from raftsched.client import AccessMode, GrantKind, Refusal, SyncClient, errors
+
+_NODE_TIMEOUT_S = 3.0
+_MODE_WORDS = {
+    AccessMode.OPEN: "the cluster is open: every caller may do everything",
+    AccessMode.OBSERVE: "the cluster observes: every caller may do everything, and refusals are only noted",
+    AccessMode.ENFORCE: "the cluster enforces roles: callers without one are refused",
+}
+
+
+@click.group("auth", epilog=EXIT_CODES_HELP)
+def auth() -> None:
+    """Switch the checks of tokens and roles on or off.
+
+    A new cluster is open. Create tokens, hand them out, observe until no caller is listed, and then enforce.
+    """
+
+
+@auth.command("observe", epilog=EXIT_CODES_HELP)
+@connects
+def observe(connection: Connection) -> None:
+    """List the callers that would be refused.
+
+    The first use makes an open cluster take notes; nobody is refused yet. Repeat the command to see them. A cluster
+    that enforces goes on doing so, and lists the callers that it has refused.
+
+    \b
+    Examples:
+      raftsched auth observe
+    """
+    with connection.client() as client:
+        if (mode := client.who_am_i(linearizable=True).mode) == AccessMode.OPEN:
+            client.set_access_mode(mode := AccessMode.OBSERVE)
+        addresses = [node.address for node in client.status().nodes]
+        found, silent = _refusals(connection, list(dict.fromkeys([*connection.nodes, *addresses])))
+
+    def show() -> None:
+        click.echo(_MODE_WORDS[mode])
+        rows = [
+            (one.caller, one.caller.address, one.call, one.node, one.count, one.last_time, one.message) for one in found
+        ]
+        print_table(("caller", "from", "call", "node", "count", "last", "why"), rows, empty="no caller has been noted")
+        for address in silent:
+            click.echo(f"the notes of {address} are missing, because it does not answer")
+
+    print_answer(connection, {"mode": mode, "refusals": found, "silent_nodes": silent}, show)
+
+
+def _refusals(connection: Connection, addresses: list[str]) -> tuple[list[Refusal], list[str]]:
+    """The notes of all nodes, newest first, and the addresses that do not answer."""
+    by_node: dict[int, list[Refusal]] = {}
+    silent = []
+    with SyncClient(addresses, timeout_s=_NODE_TIMEOUT_S, credentials=connection.credentials()) as client:
+        for address in addresses:
+            try:
+                if noted := client.refusals(address):
+                    by_node[noted[0].node] = noted
+            except (errors.Unavailable, errors.DeadlineExceeded):
+                silent.append(address)
+    found = [one for noted in by_node.values() for one in noted]
+    return sorted(found, key=lambda one: one.last_time, reverse=True), silent
+
+
+@auth.command("enforce", epilog=EXIT_CODES_HELP)
+@connects
+def enforce(connection: Connection) -> None:
+    """Refuse every caller whose role does not allow its call.
+
+    An admin of all namespaces must exist. Running jobs go on, if their workers have tokens.
+
+    \b
+    Examples:
+      raftsched auth enforce
+    """
+    _switch(connection, AccessMode.ENFORCE)
+
+
+@auth.command("open", epilog=EXIT_CODES_HELP)
+@connects
+def open_cluster(connection: Connection) -> None:
+    """Let every caller do everything again.
+
+    The tokens are kept.
+
+    \b
+    Examples:
+      raftsched auth open
+    """
+    _switch(connection, AccessMode.OPEN)
+
+
+def _switch(connection: Connection, mode: AccessMode) -> None:
+    with connection.client() as client:
+        client.set_access_mode(mode)
+    print_answer(connection, {"mode": mode}, _MODE_WORDS[mode])
+
+
+@auth.command("grant", epilog=EXIT_CODES_HELP)
+@click.option("--person", type=GIVEN, metavar="NAME", help="The name that a trusted proxy sends; '*' for everybody.")
+@click.option("--certificate", type=GIVEN, metavar="SUBJECT", help="The subject of a client certificate.")
+@grant_options
+@connects
+def grant(connection: Connection, person: str | None, certificate: str | None, **options: Any) -> None:
+    """Give a role to a person or a certificate.
+
+    `raftsched token list` shows the grant, and `raftsched token revoke` ends it.
+
+    \b
+    Examples:
+      raftsched auth grant --person ann@example.com --role operator --namespace shop
+      raftsched auth grant --certificate CN=billing --role editor
+    """
+    if (person is None) == (certificate is None):
+        raise click.UsageError("give either --person or --certificate")
+    kind = GrantKind.PERSON if person else GrantKind.CERTIFICATE
+    with connection.client() as client:
+        given = client.grant_role(kind, person or certificate or "", **grant_arguments(options))
+    print_answer(connection, given, harmless(grant_words(given)))
+
+
+@auth.command("whoami", epilog=EXIT_CODES_HELP)
+@connects
+def whoami(connection: Connection) -> None:
+    """Show your role, and whether the cluster enforces roles.
+
+    \b
+    Examples:
+      raftsched auth whoami
+    """
+    with connection.client() as client:
+        found = client.who_am_i()
+    role = grant_words(found.grant) if found.grant else f"{found.caller} has no role"
+    print_answer(connection, found, f"{harmless(role)}\n{_MODE_WORDS[found.mode]}")

@@ -1,0 +1,65 @@
+"""The options of `raftsched node` for checking its callers, and their way into the node's settings."""
+
+import re
+from collections.abc import Callable, Mapping
+from ipaddress import ip_network
+from pathlib import Path
+from typing import Any, TypeVar
+
+import click
+
+from raftsched.cli.node.http_options import read_token
+from raftsched.cli.reading.values import HomePath
+from raftsched.model.errors import InvalidField
+from raftsched.node.auth_settings import AuthSettings
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+_OPTIONS = (
+    click.option(
+        "--auth-admin-token-file", type=HomePath(path_type=Path), help="File with an admin's token for this node."
+    ),
+    click.option(
+        "--auth-enforce/--no-auth-enforce", default=None, help="Refuse callers without a role from the first start on."
+    ),
+    click.option("--auth-user-header", metavar="NAME", help="HTTP header in which a trusted proxy names the person."),
+    click.option(
+        "--auth-trusted-proxy",
+        "auth_trusted_proxies",
+        multiple=True,
+        envvar="RAFTSCHED_AUTH_TRUSTED_PROXY",
+        metavar="ADDRESS",
+        help="IP address or network of a proxy whose header is believed; repeat for each.",
+    ),
+)
+
+
+def auth_options(command: F) -> F:
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command
+
+
+def auth_settings(settings: Mapping[str, Any]) -> AuthSettings:
+    """Reads the settings that begin with "auth_", and the token file. Raises InvalidField."""
+
+    def read(name: str, parse: Callable[[Any], Any], default: Any = "") -> Any:
+        try:
+            return parse(settings[f"auth_{name}"]) if f"auth_{name}" in settings else default
+        except ValueError as error:
+            raise InvalidField(f"is wrong: {error}", field=f"auth.{name}") from None
+
+    return AuthSettings(
+        admin_token=read("admin_token_file", read_token),
+        enforce=settings.get("auth_enforce", False),
+        user_header=read("user_header", _header_name),
+        trusted_proxies=read(
+            "trusted_proxies", lambda texts: tuple(map(ip_network, " ".join(texts).replace(",", " ").split())), ()
+        ),
+    )
+
+
+def _header_name(text: str) -> str:
+    if not re.fullmatch(r"[A-Za-z0-9-]+", text):
+        raise ValueError(f"{text!r} is not the name of a header, such as X-Forwarded-User")
+    return text

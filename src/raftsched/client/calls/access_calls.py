@@ -1,0 +1,126 @@
+"""The client's calls about tokens, roles and the access mode."""
+
+import hashlib
+import secrets
+from collections.abc import AsyncIterator, Sequence
+from datetime import timedelta
+from typing import Any
+
+from raftsched.client import access
+from raftsched.client.access import AccessMode, Grant, GrantKind, Identity, NewToken, Refusal, Role
+from raftsched.client.calls.part import ClientPart
+from raftsched.client.errors import InvalidField
+from raftsched.client.messages import convert
+from raftsched.client.messages.fields import assign, build, extend, member_name, set_duration
+from raftsched.v1 import access_pb2
+
+
+class AccessCalls(ClientPart):
+    """A part of Client."""
+
+    async def create_token(
+        self,
+        name: str,
+        role: Role,
+        *,
+        namespace: str = "",
+        queues: Sequence[str] = (),
+        expires_in: timedelta | None = None,
+        note: str = "",
+        calls_per_s: int = 0,
+        streams: int = 0,
+    ) -> NewToken:
+        """Makes a token and gives it a role. The cluster gets only its hash. Raises NameTaken.
+
+        Args:
+            name: The token's name in lists and in the audit trail.
+            namespace: The only namespace in which the role counts. Default: all that the caller has.
+            queues: The queues that the token may serve or get code run on; "*" stands for all. Default: all for a
+                viewer, an operator and an admin of all namespaces, and otherwise "default".
+            expires_in: The token's life. Default: until it is revoked.
+            calls_per_s: The most calls a second at each node. Default: 5,000.
+            streams: The most open streams at each node. Default: 10,000 for a worker, and otherwise 200.
+        """
+        token = f"rst_{secrets.token_hex(32)}"
+        settings = {"name": name, "namespace": namespace, "note": note, "calls_per_s": calls_per_s, "streams": streams}
+        request = _request(GrantKind.TOKEN, role, queues, expires_in, settings)
+        request.token_sha256 = hashlib.sha256(token.encode()).hexdigest()
+        answer = await self._mutate(lambda stubs: stubs.access.CreateGrant, request)
+        return NewToken(token=token, grant=access.grant_value(answer.grant))
+
+    async def grant_role(
+        self,
+        kind: GrantKind,
+        name: str,
+        role: Role,
+        *,
+        namespace: str = "",
+        queues: Sequence[str] = (),
+        expires_in: timedelta | None = None,
+        note: str = "",
+        calls_per_s: int = 0,
+        streams: int = 0,
+    ) -> Grant:
+        """Gives a role to a certificate or a person. The other arguments are those of `create_token`.
+
+        Args:
+            kind: CERTIFICATE or PERSON.
+            name: The certificate's subject, such as "CN=billing", or the name that a trusted proxy sends. The person
+                "*" stands for everybody without a grant of their own.
+        """
+        settings = {"name": name, "namespace": namespace, "note": note, "calls_per_s": calls_per_s, "streams": streams}
+        request = _request(kind, role, queues, expires_in, settings)
+        if request.grant.kind not in (access_pb2.GRANT_KIND_CERTIFICATE, access_pb2.GRANT_KIND_PERSON):
+            raise InvalidField("must be CERTIFICATE or PERSON; create_token makes tokens", field="kind")
+        return access.grant_value((await self._mutate(lambda stubs: stubs.access.CreateGrant, request)).grant)
+
+    def grants(self, *, namespace: str = "", page_size: int = 0, linearizable: bool = False) -> AsyncIterator[Grant]:
+        """The tokens and other grants in order of their names: all that the caller may see, or those of a namespace."""
+        request = build(access_pb2.ListGrantsRequest, namespace=namespace, page_size=page_size)
+        pages = self._pages(lambda stubs: stubs.access.ListGrants, request, linearizable)
+        return self._items(pages, lambda page: map(access.grant_value, page.grants))
+
+    async def revoke(self, name: str, *, request_id: str | None = None) -> None:
+        """Revokes a token or another grant, and ends its open streams. Raises GrantNotFound."""
+        request = build(access_pb2.RevokeGrantRequest, name=name, request_id=convert.request_id(request_id))
+        await self._mutate(lambda stubs: stubs.access.RevokeGrant, request)
+
+    async def who_am_i(self, *, linearizable: bool = False) -> Identity:
+        """This client's name and role, and the calls that it may make."""
+        request = access_pb2.WhoAmIRequest(read=self._read(linearizable))
+        return access.identity_value(await self._call(lambda stubs: stubs.access.WhoAmI, request))
+
+    async def set_access_mode(self, mode: AccessMode, *, request_id: str | None = None) -> None:
+        """Switches the cluster's checks on or off. ENFORCE needs an admin of all namespaces to exist."""
+        name = f"ACCESS_MODE_{member_name(AccessMode, mode, 'mode')}"
+        request = build(access_pb2.SetAccessModeRequest, mode=name, request_id=convert.request_id(request_id))
+        await self._mutate(lambda stubs: stubs.access.SetAccessMode, request)
+
+    async def refusals(self, address: str | None = None) -> list[Refusal]:
+        """The callers that one node has refused since its start, or would have refused, newest first.
+
+        Args:
+            address: The node to ask, one of the client's. Default: any.
+        """
+        answer = await self._pool.call(
+            lambda stubs: stubs.access.ListRefusals,
+            access_pb2.ListRefusalsRequest(),
+            timeout_s=self._timeout_s,
+            address=address,
+        )
+        return [access.refusal_value(answer.node, one) for one in answer.refusals]
+
+
+def _request(
+    kind: GrantKind, role: Role, queues: Sequence[str], expires_in: timedelta | None, settings: dict[str, Any]
+) -> access_pb2.CreateGrantRequest:
+    grant = access_pb2.Grant(
+        kind=f"GRANT_KIND_{member_name(GrantKind, kind, 'kind')}", role=f"ROLE_{member_name(Role, role, 'role')}"
+    )
+    request = access_pb2.CreateGrantRequest(grant=grant, request_id=convert.request_id(None))
+    for field, value in settings.items():
+        assign(request.grant, field, value)
+    extend(request.grant, "queues", queues)
+    if expires_in is not None:
+        set_duration(request.expires_in, expires_in, "expires_in")
+    return request

@@ -1,0 +1,34 @@
+"""The settings with which a node checks its callers, whatever the replicated state says."""
+
+from dataclasses import dataclass, field
+from ipaddress import IPv4Network, IPv6Address, IPv6Network, ip_address
+
+from raftsched.model.errors import InvalidField
+
+
+@dataclass(frozen=True, slots=True)
+class AuthSettings:
+    """Raises InvalidField."""
+
+    # An admin of all namespaces, at this node alone.
+    admin_token: str = field(default="", repr=False)
+    # This node enforces roles in every mode of the cluster.
+    enforce: bool = False
+    # The HTTP header in which a proxy names the person, and the addresses of the proxies that are believed.
+    user_header: str = ""
+    trusted_proxies: tuple[IPv4Network | IPv6Network, ...] = ()
+
+    def __post_init__(self) -> None:
+        if bool(self.user_header) != bool(self.trusted_proxies):
+            raise InvalidField("and auth.trusted_proxies belong together; give both", field="auth.user_header")
+        if any(network.prefixlen == 0 for network in self.trusted_proxies):
+            raise InvalidField("would let anybody pose as anybody; name the proxies", field="auth.trusted_proxies")
+
+    def trusts(self, host: str) -> bool:
+        """Whether the host is a trusted proxy."""
+        try:
+            address = ip_address(host)
+        except ValueError:
+            return False
+        address = (address.ipv4_mapped if isinstance(address, IPv6Address) else None) or address
+        return any(address in network for network in self.trusted_proxies)

@@ -1,0 +1,34 @@
+"""The grants and the access mode, for the checks that the API makes before each call."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import cached_property
+
+from raftsched.internal.v1.grants_pb2 import PutGrant
+from raftsched.store.jobs.declarations import with_prefix
+from raftsched.store.meta import meta_keys
+from raftsched.store.writer import Writer
+from raftsched.v1.access_pb2 import ACCESS_MODE_OPEN, Grant
+
+
+@dataclass(frozen=True, eq=False)
+class AccessBook:
+    """Each change makes a new book, so any thread may read one."""
+
+    mode: int
+    by_name: Mapping[str, PutGrant]
+
+    @classmethod
+    def load(cls, writer: Writer) -> "AccessBook":
+        meta = writer.tables.meta
+        stored = [PutGrant.FromString(value) for _, value in with_prefix(writer, meta, meta_keys.META_GRANT)]
+        mode = int.from_bytes(writer.get(meta, meta_keys.META_ACCESS_MODE) or b"")
+        return cls(mode or ACCESS_MODE_OPEN, {one.grant.name: one for one in stored})
+
+    @cached_property
+    def by_hash(self) -> Mapping[bytes, Grant]:
+        return {one.token_sha256: one.grant for one in self.by_name.values() if one.token_sha256}
+
+    def find(self, kind: int, name: str) -> Grant | None:
+        stored = self.by_name.get(name)
+        return stored.grant if stored is not None and stored.grant.kind == kind else None
