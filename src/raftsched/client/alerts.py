@@ -133,6 +133,8 @@ class AlertChannel:
     cluster_alarms: bool
     # Only in lists, and not part of a comparison.
     health: ChannelHealth | None = field(default=None, compare=False)
+    # The file on the nodes that holds the secret; empty if the cluster stores it.
+    secret_file: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -218,7 +220,7 @@ def rule_value(message: alert_pb2.AlertRule) -> AlertRule:
 
 def channel_value(message: alert_pb2.AlertChannel) -> AlertChannel:
     health = _health_value(message.health) if message.HasField("health") else None
-    return AlertChannel(message.name, message.url, message.email, message.cluster_alarms, health)
+    return AlertChannel(message.name, message.url, message.email, message.cluster_alarms, health, message.secret_file)
 
 
 def _health_value(message: alert_pb2.ChannelHealth) -> ChannelHealth:

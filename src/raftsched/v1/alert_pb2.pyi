@@ -168,20 +168,22 @@ class AlertRule(_message.Message):
     def __init__(self, namespace: _Optional[str] = ..., name: _Optional[str] = ..., kind: _Optional[_Union[AlertKind, str]] = ..., job_id: _Optional[int] = ..., job_name: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., queue: _Optional[str] = ..., handler: _Optional[str] = ..., threshold: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., failures: _Optional[int] = ..., skip_reasons: _Optional[_Iterable[_Union[_execution_pb2.SkipReason, str]]] = ..., channels: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AlertChannel(_message.Message):
-    __slots__ = ("name", "url", "secret", "email", "cluster_alarms", "health")
+    __slots__ = ("name", "url", "secret", "email", "cluster_alarms", "health", "secret_file")
     NAME_FIELD_NUMBER: _ClassVar[int]
     URL_FIELD_NUMBER: _ClassVar[int]
     SECRET_FIELD_NUMBER: _ClassVar[int]
     EMAIL_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ALARMS_FIELD_NUMBER: _ClassVar[int]
     HEALTH_FIELD_NUMBER: _ClassVar[int]
+    SECRET_FILE_FIELD_NUMBER: _ClassVar[int]
     name: str
     url: str
     secret: str
     email: str
     cluster_alarms: bool
     health: ChannelHealth
-    def __init__(self, name: _Optional[str] = ..., url: _Optional[str] = ..., secret: _Optional[str] = ..., email: _Optional[str] = ..., cluster_alarms: bool = ..., health: _Optional[_Union[ChannelHealth, _Mapping]] = ...) -> None: ...
+    secret_file: str
+    def __init__(self, name: _Optional[str] = ..., url: _Optional[str] = ..., secret: _Optional[str] = ..., email: _Optional[str] = ..., cluster_alarms: bool = ..., health: _Optional[_Union[ChannelHealth, _Mapping]] = ..., secret_file: _Optional[str] = ...) -> None: ...
 
 class ChannelHealth(_message.Message):
     __slots__ = ("state", "attempt_time", "error", "failures", "since_time", "retry_time", "refused_number")

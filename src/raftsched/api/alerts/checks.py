@@ -1,9 +1,8 @@
 """Checks the rules and channels that callers send."""
 
-import base64
-
 from yarl import URL
 
+from raftsched.api.alerts.signing_keys import signing_key
 from raftsched.api.calls import validate
 from raftsched.model import alerts, limits
 from raftsched.model.errors import InvalidField
@@ -11,9 +10,6 @@ from raftsched.node.alerts.settings import AlertSettings
 from raftsched.state.queries.jobs import DEFAULT_NAME
 from raftsched.v1 import alert_pb2, execution_pb2
 from raftsched.v1.alert_pb2 import AlertChannel, AlertRule
-
-# The key sizes that Standard Webhooks allows.
-_KEY_BYTES = range(24, 65)
 
 
 def checked_rule(given: AlertRule) -> AlertRule:
@@ -51,30 +47,21 @@ def check_channel(channel: AlertChannel, settings: AlertSettings) -> None:
         raise InvalidField("needs either a url or an email", field="channel")
     if channel.url:
         settings.allowed_url(channel.url)
-        signing_key(channel.secret)
-    elif channel.secret:
-        raise InvalidField("only webhooks are signed; leave it unset", field="channel.secret")
+        signing_key(channel, settings)
+    elif channel.secret or channel.secret_file:
+        field = "channel.secret" if channel.secret else "channel.secret_file"
+        raise InvalidField("only webhooks are signed; leave it unset", field=field)
     else:
         settings.server_for(channel.email)
-
-
-def signing_key(secret: str) -> bytes:
-    """The key in a webhook's secret. Raises InvalidField."""
-    encoded = secret.removeprefix("whsec_")
-    wrong = InvalidField(
-        'must be "whsec_" and the base64 of 24 to 64 random bytes, such as whsec_$(openssl rand -base64 32)',
-        field="channel.secret",
-    )
-    try:
-        key = base64.b64decode(encoded + "=" * (-len(encoded) % 4), validate=True)
-    except ValueError:
-        raise wrong from None
-    if len(key) not in _KEY_BYTES:
-        raise wrong
-    return key
 
 
 def without_secrets(channel: AlertChannel) -> AlertChannel:
     """The channel as answers and the audit show it: without its secret, and without the path of its URL."""
     origin = str(URL(channel.url).origin()) if channel.url else ""
-    return AlertChannel(name=channel.name, url=origin, email=channel.email, cluster_alarms=channel.cluster_alarms)
+    return AlertChannel(
+        name=channel.name,
+        url=origin,
+        email=channel.email,
+        cluster_alarms=channel.cluster_alarms,
+        secret_file=channel.secret_file,
+    )

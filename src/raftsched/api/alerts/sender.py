@@ -15,9 +15,9 @@ from http import HTTPStatus
 
 import aiohttp
 
-from raftsched.api.alerts.checks import signing_key
 from raftsched.api.alerts.mail import Dialogue
 from raftsched.api.alerts.outcome import Outcome, Verdict
+from raftsched.api.alerts.signing_keys import signing_key
 from raftsched.api.http.mapping.writing import document_of
 from raftsched.model import alerts, http_answers
 from raftsched.model.errors import InvalidField
@@ -86,9 +86,8 @@ class Sender:
             "data": document_of(delivery.alert) if delivery.HasField("alert") else {},
         }
         body, sent_s = json.dumps(document).encode(), str(int(time.time()))
-        signature = hmac.digest(
-            signing_key(channel.secret), f"{delivery.message_id}.{sent_s}.".encode() + body, "sha256"
-        )
+        key = signing_key(channel, self._settings)
+        signature = hmac.digest(key, f"{delivery.message_id}.{sent_s}.".encode() + body, "sha256")
         headers = {
             "Content-Type": "application/json",
             "User-Agent": f"raftsched/{VERSION}",

@@ -1,5 +1,6 @@
 """`raftsched alert`: open alerts, the rules that raise them, and the channels that deliver them."""
 
+import os
 from collections.abc import Sequence
 
 import click
@@ -193,7 +194,7 @@ def delete_rule(connection: Connection, name: str, namespace: str) -> None:
 
 @channel.command("put", epilog=EXIT_CODES_HELP)
 @click.argument("name", type=GIVEN)
-@click.option("--url", type=GIVEN, metavar="URL", help="Webhook to post to.")
+@click.option("--url", type=GIVEN, metavar="URL", help="Webhook to post to.  [default: RAFTSCHED_WEBHOOK_URL]")
 @click.option(
     "--secret",
     type=GIVEN,
@@ -201,29 +202,42 @@ def delete_rule(connection: Connection, name: str, namespace: str) -> None:
     metavar="SECRET",
     help="Secret that signs the webhook's messages.  [default: RAFTSCHED_WEBHOOK_SECRET, else a new one, shown once]",
 )
+@click.option(
+    "--secret-file", type=GIVEN, metavar="NAME", help="File in the nodes' secrets_dir that holds the secret instead."
+)
 @click.option("--email", type=GIVEN, metavar="ADDRESS", help="E-mail address to write to.")
 @click.option("--cluster-alarms", is_flag=True, help="Also deliver the cluster's alarms, such as a full disk.")
 @connects
 def put_channel(
-    connection: Connection, name: str, url: str | None, secret: str | None, email: str | None, cluster_alarms: bool
+    connection: Connection,
+    name: str,
+    url: str | None,
+    secret: str | None,
+    secret_file: str | None,
+    email: str | None,
+    cluster_alarms: bool,
 ) -> None:
     """Create or replace a channel.
 
-    The nodes' settings must allow the address, under [alerts]. Give the old secret again to keep it.
+    The nodes' settings must allow the address, under [alerts]. Give the old secret again to keep it. Other
+    users of this machine can see options in the process list, so put secrets into the variables.
 
     \b
     Examples:
       raftsched alert channel put ops --url https://example.com/hooks/ops
       raftsched alert channel put mail --email ops@example.com --cluster-alarms
     """
+    if not url and not email:
+        url = os.environ.get("RAFTSCHED_WEBHOOK_URL")
     if bool(url) == bool(email):
         raise click.UsageError("give either --url or --email")
-    made = new_webhook_secret() if url and not secret else ""
+    made = new_webhook_secret() if url and not secret and not secret_file else ""
     with connection.client() as client:
         stored = client.put_alert_channel(
             name,
             url=url or "",
             secret=(secret or made) if url else "",
+            secret_file=secret_file or "",
             email=email or "",
             cluster_alarms=cluster_alarms,
         )

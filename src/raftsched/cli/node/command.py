@@ -96,6 +96,7 @@ _PATH = HomePath(path_type=Path)
     metavar="URL",
     help="Let alerts be posted to this URL and the paths below it; repeat for several.",
 )
+@click.option("--alert-secrets-dir", type=_PATH, help="Folder with the files that channels name by --secret-file.")
 def node(config_file: Path | None, peers: tuple[tuple[int, str], ...], **options: Any) -> None:
     """Run one node of a cluster, until SIGTERM or Ctrl-C.
 

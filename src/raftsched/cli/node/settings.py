@@ -81,7 +81,9 @@ def node_config(settings: Mapping[str, Any]) -> NodeConfig:
             tls=_tls_files(settings),
             cluster_secret_file=_secret_file(settings.get("cluster_secret_file")),
             alerts=AlertSettings(
-                allow_webhooks=tuple(settings.get("allow_webhooks", ())), **settings.get("alerts", {})
+                allow_webhooks=tuple(settings.get("allow_webhooks", ())),
+                secrets_dir=settings.get("alert_secrets_dir"),
+                **settings.get("alerts", {}),
             ),
             http=http_settings(settings),
             auth=auth_settings(settings),
@@ -161,7 +163,10 @@ def _integer(key: str, value: Any, _folder: Path) -> dict[str, Any]:
 
 def _text(key: str, value: Any, _folder: Path) -> dict[str, Any]:
     if not isinstance(value, str) or not value:
-        raise ValueError(f"{key} must be a string, not {value!r}")
+        # A list or table may hold a URL with a password.
+        raise ValueError(
+            f"{key} must be a string, not {'a list or table' if isinstance(value, list | dict) else repr(value)}"
+        )
     if has_undecoded(value):
         raise ValueError(f"{key} is not valid UTF-8; save the file as UTF-8")
     return {key: value}
@@ -259,11 +264,17 @@ def _retention(key: str, value: Any, folder: Path) -> dict[str, Any]:
 def _alerts(key: str, value: Any, folder: Path) -> dict[str, Any]:
     readers: dict[str, _Reader] = {"allow_webhooks": _texts, "allow_emails": _texts, "authority": _path, "smtp": _smtp}
     readers |= {"proxy": _text, "queue_stalled_after": _duration, "certificate_notice": _duration}
+    readers["secrets_dir"] = _path
     settings = _parts(key, value, folder, readers)
     if "authority" in settings and not settings["authority"].is_file():
         raise ValueError(f"{key}.authority: there is no file {settings['authority']}")
     settings["allow_emails"] = tuple(settings.get("allow_emails", ()))
-    return {"allow_webhooks": settings.pop("allow_webhooks", ()), key: settings}
+    # Options may override these two.
+    options = {
+        "allow_webhooks": settings.pop("allow_webhooks", ()),
+        "alert_secrets_dir": settings.pop("secrets_dir", None),
+    }
+    return options | {key: settings}
 
 
 def _smtp(key: str, value: Any, folder: Path) -> dict[str, Any]:

@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import re
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime
@@ -53,9 +54,7 @@ class HttpHandler:
             async with asyncio.timeout(None if context.deadline else self._timeout_s), request as response:
                 body = await _start_of_body(response)
         except aiohttp.ClientError as error:
-            # The text of a ClientResponseError has the URL, which may hold a secret.
-            why = error.message if isinstance(error, aiohttp.ClientResponseError) else str(error)
-            raise ReportedFailure(Report(cut(f"no answer: {why}"), classes=(NO_ANSWER_CLASS,))) from error
+            raise ReportedFailure(Report(cut(f"no answer: {_cause(error)}"), classes=(NO_ANSWER_CLASS,))) from None
         except TimeoutError as error:
             report = Report(f"no answer within {self._timeout_s:g} s", classes=(NO_ANSWER_CLASS,))
             raise ReportedFailure(report) from error
@@ -64,6 +63,12 @@ class HttpHandler:
         if len(body) > MAX_RESULT_BYTES:
             log.warning("the result keeps only the first %d bytes of the answer", MAX_RESULT_BYTES)
         return body[:MAX_RESULT_BYTES]
+
+
+def _cause(error: aiohttp.ClientError) -> str:
+    """The error's text without the URL, which may hold a secret."""
+    text = error.message if isinstance(error, aiohttp.ClientResponseError) else str(error)
+    return re.sub(r"https?://\S+", "the URL", text)
 
 
 def _headers_of(context: Context) -> dict[str, str]:

@@ -40,8 +40,9 @@ def _checked_url(text: str) -> URL:
     advice = "give an http or https URL, such as http://localhost:8000/jobs"
     try:
         url = URL(text.strip())
-    except ValueError as error:
-        raise Failure(f"--http: {error}; {advice}", exit_code=USAGE) from error
+    except ValueError:
+        # The parser's message may quote a password.
+        raise Failure(f"--http: {advice}", exit_code=USAGE) from None
     if url.scheme not in ("http", "https") or not url.host:
         raise Failure(f"--http: {advice}", exit_code=USAGE)
     return url

@@ -123,6 +123,7 @@ class AlertCalls(ClientPart):
         secret: str = "",
         email: str = "",
         cluster_alarms: bool = False,
+        secret_file: str = "",
         request_id: str | None = None,
     ) -> AlertChannel:
         """Creates or replaces a channel. The nodes' settings must allow its address. Safe to repeat.
@@ -131,11 +132,18 @@ class AlertCalls(ClientPart):
 
         Args:
             url, secret: A webhook, and the secret that signs its messages; `new_webhook_secret` makes one.
+            secret_file: In place of `secret`, the name of a file in the nodes' secrets_dir. No backup holds it.
             email: An address to write to instead.
             cluster_alarms: The channel also gets the cluster's alarms.
         """
         channel = build(
-            alert_pb2.AlertChannel, name=name, url=url, secret=secret, email=email, cluster_alarms=cluster_alarms
+            alert_pb2.AlertChannel,
+            name=name,
+            url=url,
+            secret=secret,
+            email=email,
+            cluster_alarms=cluster_alarms,
+            secret_file=secret_file,
         )
         request = build(alert_pb2.PutAlertChannelRequest, channel=channel, request_id=convert.request_id(request_id))
         return channel_value((await self._mutate(lambda stubs: stubs.alerts.PutAlertChannel, request)).channel)

@@ -73,6 +73,7 @@ NEW_FIELDS: dict[str, NewField] = {
     "raftsched.v1.TriggerJobRequest.content_type": NewField("0.3.0"),
     "raftsched.v1.TriggerJobRequest.derived_content_type": NewField("0.3.0", is_droppable=True),
     "raftsched.v1.AlertChannel.health": NewField("0.3.0", is_droppable=True),
+    "raftsched.v1.AlertChannel.secret_file": NewField("0.3.0"),
     "raftsched.v1.BulkAction.due_jobs": NewField("0.3.0"),
 }
 

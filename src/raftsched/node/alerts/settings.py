@@ -79,7 +79,7 @@ class AlertSettings:
     """By default a node sends nothing anywhere. Raises InvalidField."""
 
     # URLs that allow themselves and the paths below them.
-    allow_webhooks: tuple[str, ...] = ()
+    allow_webhooks: tuple[str, ...] = field(default=(), repr=False)
     # Addresses, or "@domain" for a whole domain.
     allow_emails: tuple[str, ...] = ()
     smtp: SmtpSettings | None = None
@@ -87,6 +87,8 @@ class AlertSettings:
     authority: Path | None = None
     # The proxy for webhooks, or NO_PROXY. Empty: HTTP_PROXY and HTTPS_PROXY decide.
     proxy: str = field(default="", repr=False, kw_only=True)
+    # The only folder from which channels may take their secrets.
+    secrets_dir: Path | None = field(default=None, kw_only=True)
     # 0: never.
     queue_stalled_after_ms: int = 300_000
     certificate_notice_ms: int = 30 * DAY_MS
@@ -99,6 +101,8 @@ class AlertSettings:
             check_email("anybody" + text if text.startswith("@") else text, "alerts.allow_emails")
         if self.proxy not in ("", NO_PROXY):
             _parse_proxy(self.proxy, "alerts.proxy")
+        if self.secrets_dir is not None and not self.secrets_dir.is_dir():
+            raise InvalidField(f"must be a folder, which {self.secrets_dir} is not", field="alerts.secrets_dir")
         if self.allow_emails and self.smtp is None:
             raise InvalidField("needs a mail server in [alerts.smtp]", field="alerts.allow_emails")
 

@@ -49,7 +49,8 @@ def health(name: str) -> bytes:
 
 
 def channel_digest(message: AlertChannel) -> bytes:
-    return keys.digest_key(part.encode() for part in (message.url, message.secret, message.email))
+    secret = f"file {message.secret_file}" if message.secret_file else message.secret
+    return keys.digest_key(part.encode() for part in (message.url, secret, message.email))
 
 
 def subject_digest(alert: Alert) -> bytes:

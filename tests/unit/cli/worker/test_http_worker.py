@@ -9,8 +9,10 @@ from datetime import UTC, datetime, timedelta
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
+import aiohttp
 import pytest
 
+from raftsched.cli.worker.http_handler import _cause
 from raftsched.cli.worker.http_worker import HttpWorker
 from raftsched.client import Execution, ExecutionState, RetryPolicy, SyncClient
 from raftsched.model.http_answers import retry_after_ms
@@ -127,6 +129,11 @@ def test_a_refusal_fails_for_good(client: SyncClient, order: dict[str, Any], err
     execution = run(client, order)
     assert (execution.state, execution.attempt) == (ExecutionState.DEAD_LETTER, 1)
     assert execution.error.endswith(error)
+
+
+def test_no_failure_quotes_the_url() -> None:
+    error = aiohttp.ConnectionTimeoutError("Connection timeout to host http://127.0.0.1:8000/jobs?key=s3cret")
+    assert _cause(error) == "Connection timeout to host the URL"
 
 
 def test_retry_after_replaces_the_backoff(client: SyncClient) -> None:
