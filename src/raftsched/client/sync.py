@@ -279,6 +279,12 @@ class SyncClient:
     ) -> None:
         self.close()
 
+    def _disconnect(self) -> None:
+        """Closes the idle connections, so that the client works on both sides of a fork."""
+        thread = self._thread
+        if thread is not None and not thread.is_inherited and not thread.is_current:
+            self._run(self._client._pool.disconnect())
+
     def _own_thread(self) -> LoopThread:
         """Starts the thread at the first call: servers fork, and gevent patches, after the application is imported."""
         if self._closed:

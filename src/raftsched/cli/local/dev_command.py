@@ -38,6 +38,7 @@ _LOOK_EVERY_S = 0.3
 @click.option(
     "--worker", "application", metavar="MODULE:APP", help="Also run a worker with these handlers; see raftsched worker."
 )
+@click.option("--reload", is_flag=True, help="Restart that worker when a Python file in this folder changes.")
 @click.option("--shell", is_flag=True, help="Also run a worker that runs shell commands; see raftsched worker --shell.")
 @click.option(
     "--allow-webhook",
@@ -47,7 +48,13 @@ _LOOK_EVERY_S = 0.3
     help="Let alerts be posted to this URL and the paths below it; repeat for several.",
 )
 def dev(
-    folder: Path, count: str, base_port: int, application: str | None, shell: bool, webhooks: tuple[str, ...]
+    folder: Path,
+    count: str,
+    base_port: int,
+    application: str | None,
+    reload: bool,
+    shell: bool,
+    webhooks: tuple[str, ...],
 ) -> None:
     """Run a whole cluster on this machine, until Ctrl-C.
 
@@ -62,6 +69,8 @@ def dev(
       raftsched cluster status
     """
     with reported(as_json=False):
+        if reload and not application:
+            raise Failure("--reload goes with --worker MODULE:APP", exit_code=USAGE)
         if base_port + int(count) > 65_536:
             raise Failure("--base-port leaves no room for all nodes", exit_code=USAGE)
         try:
@@ -85,7 +94,7 @@ def dev(
             signal.signal(number, ask_to_stop)
         with cluster:
             try:
-                _start(cluster, application, shell, stop)
+                _start(cluster, application, reload, shell, stop)
                 while not stop.wait(_LOOK_EVERY_S):
                     cluster.check()
             except OtherPorts as error:
@@ -114,7 +123,7 @@ def _other_ports_advice(ports: Sequence[int]) -> str:
     return f"say --base-port {ports[0]} --nodes {len(ports)}, or {other}"
 
 
-def _start(cluster: LocalCluster, application: str | None, shell: bool, stop: threading.Event) -> None:
+def _start(cluster: LocalCluster, application: str | None, reload: bool, shell: bool, stop: threading.Event) -> None:
     cluster.start_nodes()
     for number, address in cluster.addresses.items():
         node = cluster.nodes[number]
@@ -123,7 +132,7 @@ def _start(cluster: LocalCluster, application: str | None, shell: bool, stop: th
     if stop.is_set():
         return
     if application:
-        cluster.start_worker("worker", [application, "--name", "dev"])
+        cluster.start_worker("worker", [application, "--name", "dev", *(["--reload"] if reload else [])])
     if shell:
         cluster.start_worker("shell worker", ["--shell", "--name", "dev-shell", "--queue", "shell"])
     for worker in cluster.workers:

@@ -12,6 +12,7 @@ from raftsched.cli.connection import Connection, chosen_connection, node_option
 from raftsched.cli.node.settings import LOG_FORMATS, LOG_LEVELS
 from raftsched.cli.printing.exit_codes import USAGE, Failure, reported
 from raftsched.cli.reading.values import DURATION, WholeNumber, Word
+from raftsched.cli.reload import own_command_without, run_reloading
 from raftsched.cli.worker.bounded_exit import bounded_exit
 from raftsched.cli.worker.log_setup import add_worker_logging
 from raftsched.cli.worker.shell_handler import SHELL_HANDLER, run_shell
@@ -63,6 +64,7 @@ _HTTP_TIMEOUT_MS = 600_000
     metavar="DURATION",
     help="Time that handlers get to finish when the worker stops.  [default: the application's]",
 )
+@click.option("--reload", is_flag=True, help="For development: restart when a Python file in this folder changes.")
 @click.option("--trace", is_flag=True, help="Export a span for each attempt; see docs/traces.md.")
 @click.option("--log-format", type=Word(LOG_FORMATS), default="text", show_default=True, help="Format of log lines.")
 @click.option("--log-level", type=Word(LOG_LEVELS), default="info", show_default=True, help="Lowest level to log.")
@@ -78,6 +80,7 @@ def worker(
     concurrency: int | None,
     name: str,
     grace_ms: int | None,
+    reload: bool,
     trace: bool,
     log_format: str,
     log_level: str,
@@ -103,6 +106,7 @@ def worker(
     \b
     Examples:
       raftsched worker mail:app
+      raftsched worker mail:app --reload
       raftsched worker mail:app --node 10.0.0.1:7100 --node 10.0.0.2:7100 --queue mail --concurrency 500
       raftsched worker --shell --queue shell
       raftsched worker --http http://localhost:8000/jobs --queue web
@@ -115,7 +119,12 @@ def worker(
             raise Failure("give either MODULE:APP or --shell or --http URL", exit_code=USAGE)
         if url is None and (handlers or headers or timeout_ms is not None):
             raise Failure("--handler, --http-header and --http-timeout go with --http URL", exit_code=USAGE)
+        if reload and not application:
+            raise Failure("--reload goes with MODULE:APP", exit_code=USAGE)
         connection = chosen_connection(nodes)
+        if reload:
+            _module_and_attribute(application or "")
+            sys.exit(run_reloading(own_command_without("--reload")))
         print_at_once()
         # Before the import, so that the application can choose another level.
         logging.root.setLevel(log_level.upper())
@@ -155,10 +164,15 @@ def _if_given(option: str, value: str) -> str | None:
     return None if source is click.core.ParameterSource.DEFAULT else value
 
 
-def _load(application: str) -> Worker:
+def _module_and_attribute(application: str) -> tuple[str, str]:
     module_name, colon, attribute = application.partition(":")
     if not colon or not module_name or not attribute:
         raise Failure(f"{application!r} is not MODULE:APP, such as mail:app", exit_code=USAGE)
+    return module_name, attribute
+
+
+def _load(application: str) -> Worker:
+    module_name, attribute = _module_and_attribute(application)
     # Modules in the current folder can be imported, as with `python -m`.
     sys.path.insert(0, os.getcwd())
     try:

@@ -2,7 +2,7 @@
 
 import re
 import traceback
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from datetime import timedelta
 from functools import lru_cache
 from types import CodeType, TracebackType
@@ -127,11 +127,24 @@ def describe(error: BaseException) -> str:
     """The exception's type and message first, then its traceback without the worker's own frames, then its causes."""
     if isinstance(error, PlainFailure):
         return cut(str(error))
-    text, seen, cause = _with_frames(error), [id(error)], _cause(error)
-    while cause is not None and id(cause) not in seen and len(seen) <= _MAX_CAUSES:
-        seen.append(id(cause))
-        text, cause = f"{text}\ncaused by: {_with_frames(cause)}", _cause(cause)
+    text = _with_frames(error)
+    for cause in causes_of(error):
+        text = f"{text}\ncaused by: {_with_frames(cause)}"
     return cut(text)
+
+
+def causes_of(error: BaseException) -> Iterator[BaseException]:
+    """The first few errors behind this one."""
+    seen, cause = [id(error)], _cause(error)
+    while cause is not None and id(cause) not in seen and len(seen) <= _MAX_CAUSES:
+        yield cause
+        seen.append(id(cause))
+        cause = _cause(cause)
+
+
+def is_own_file(filename: str) -> bool:
+    """Whether a file belongs to the SDK. Tracebacks leave out its frames."""
+    return filename.startswith(_OWN_FOLDER)
 
 
 def _with_frames(error: BaseException) -> str:
@@ -168,7 +181,7 @@ def _cause(error: BaseException) -> BaseException | None:
 def users_traceback(error: BaseException) -> TracebackType | None:
     """Returns the traceback from the handler's own frame on."""
     trace = error.__traceback__
-    while trace is not None and trace.tb_frame.f_code.co_filename.startswith(_OWN_FOLDER):
+    while trace is not None and is_own_file(trace.tb_frame.f_code.co_filename):
         trace = trace.tb_next
     return trace
 
@@ -192,7 +205,7 @@ def _frames(trace: TracebackType | None) -> str:
     if known is None:
         if len(_tracebacks) >= _MAX_REMEMBERED:
             _tracebacks.clear()
-        frames = [frame for frame in traceback.extract_tb(trace) if not frame.filename.startswith(_OWN_FOLDER)]
+        frames = [frame for frame in traceback.extract_tb(trace) if not is_own_file(frame.filename)]
         text = _formatted(frames)
         known = _tracebacks[tuple(places)] = text, [frame.f_code for frame, _ in traceback.walk_tb(trace)]
     return known[0]

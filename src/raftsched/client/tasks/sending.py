@@ -1,6 +1,8 @@
 """The way of a task's jobs to the cluster: the sender that every send passes, and the client behind it."""
 
 import contextlib
+import os
+import weakref
 from collections.abc import Iterator, Sequence
 from typing import Protocol
 
@@ -13,6 +15,18 @@ from raftsched.client.values import JobSpec
 
 # The clients of `tasks_use`; the last one counts.
 _imposed: list[SyncClient] = []
+_own_clients: weakref.WeakSet[SyncClient] = weakref.WeakSet()
+
+
+def _disconnect_own_clients() -> None:
+    """A server that imports the application before it forks may have sent jobs. gRPC's connections cannot go along."""
+    for client in list(_own_clients):
+        # A client that cannot work here has nothing to prepare, and its next call tells why.
+        with contextlib.suppress(RaftschedError):
+            client._disconnect()
+
+
+os.register_at_fork(before=_disconnect_own_clients)
 
 
 class NotSentYet(RaftschedError):
@@ -94,6 +108,7 @@ class Origin:
         if own is None or own[1] != settings or own[0]._closed:
             # Without a lock: a client that loses a race ends with its last call.
             client = SyncClient(self.addresses, self.namespace, credentials=self.credentials)
+            _own_clients.add(client)
             own = self._own_client = client, settings
         return own[0]
 

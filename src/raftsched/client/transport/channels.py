@@ -269,6 +269,12 @@ class ChannelPool:
         while self._replaced:
             await self._replaced.pop().stubs.channel.close(None)
 
+    async def disconnect(self) -> None:
+        """Closes each channel after its last call. The next call connects anew."""
+        for node in self._nodes:
+            self._replace(node)
+        await self._close_unused()
+
     def _answered(self, node: _Node, took_s: float) -> None:
         node.silences = 0
         node.sits_out_until_s = 0.0

@@ -6,7 +6,7 @@ import logging
 import os
 import sys
 import traceback
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 
 from raftsched.client.context import Context, log_fields
@@ -16,6 +16,7 @@ from raftsched.client.worker.log_repeats import Repeats
 
 # Failures are logged in the name of the module that runs handlers.
 logger = logging.getLogger("raftsched.client.worker.runners")
+dead_letter_logger = logger.getChild("dead_letters")
 
 
 def add_execution_fields(record: logging.LogRecord) -> bool:
@@ -47,33 +48,35 @@ class FailureLog:
     """Logs the handlers that did not return. Above DEBUG, repeats of a handler and error class are summed up."""
 
     def __init__(self) -> None:
-        self._failures = Repeats(partial(_sum_up, logging.WARNING, "failures"))
-        self._snoozes = Repeats(partial(_sum_up, logging.INFO, "snoozes"))
+        self._last_attempts = Repeats(partial(_sum_up, dead_letter_logger.error, "last attempts"))
+        self._failures = Repeats(partial(_sum_up, logger.warning, "failures"))
+        self._snoozes = Repeats(partial(_sum_up, logger.info, "snoozes"))
 
-    def add(self, handler: str, context: Context, error: BaseException, report: Report) -> None:
-        repeats = self._snoozes if report.snooze else self._failures
-        kind = f"{handler} with {report.classes[0]}" if report.classes else handler
+    def add(self, context: Context, error: BaseException, report: Report, *, is_last: bool) -> None:
+        """A last attempt is an ERROR, and any other failure a WARNING."""
+        repeats = self._last_attempts if is_last else self._snoozes if report.snooze else self._failures
+        kind = f"{context.handler} with {report.classes[0]}" if report.classes else context.handler
         if logger.isEnabledFor(logging.DEBUG) or repeats.admits(kind, report.error):
-            _log_failure(context, error, report)
+            _log_failure(dead_letter_logger.error if is_last else logger.warning, context, error, report)
 
     def close(self) -> None:
-        self._failures.end_period()
-        self._snoozes.end_period()
+        for repeats in (self._last_attempts, self._failures, self._snoozes):
+            repeats.end_period()
 
 
-def _sum_up(level: int, events: str, kind: str, count: int, last: str) -> None:
-    logger.log(level, "%d more %s of %s; the last: %s", count, events, kind, last, extra={"count": count})
+def _sum_up(log: Callable[..., None], events: str, kind: str, count: int, last: str) -> None:
+    log("%d more %s of %s; the last: %s", count, events, kind, last, extra={"count": count})
 
 
-def _log_failure(context: Context, error: BaseException, report: Report) -> None:
+def _log_failure(log: Callable[..., None], context: Context, error: BaseException, report: Report) -> None:
     fields = log_fields(*context.location)
     if report.snooze:
         logger.info("handler put its execution off: %s", report.error, extra=fields)
     elif isinstance(error, PlainFailure) or not _is_printable(error):
-        logger.warning("handler failed: %s", report.error, extra=fields)
+        log("handler failed: %s", report.error, extra=fields)
     else:
         exc_info = (type(error), error, users_traceback(error))
-        logger.warning("handler failed: %s: %s", type(error).__name__, error, exc_info=exc_info, extra=fields)
+        log("handler failed: %s: %s", type(error).__name__, error, exc_info=exc_info, extra=fields)
 
 
 def _is_printable(error: BaseException) -> bool:

@@ -27,6 +27,7 @@ from raftsched.client.worker.logs import current_execution, flush_output, print_
 from raftsched.client.worker.output import copy_prints, keeping_output
 from raftsched.client.worker.process_logs import Author, Forwarder, Logged, LoggerSetting, author_of
 from raftsched.client.worker.signals import ignore_stop_signals
+from raftsched.client.worker.stacks import Raised, chain_of
 from raftsched.v1 import worker_pb2
 
 T = TypeVar("T")
@@ -85,6 +86,7 @@ class Outcome:
     result: bytes = b""
     # False if the handler could not be imported.
     began: bool = True
+    chain: tuple[Raised, ...] = ()
 
 
 class _Pipe:
@@ -181,7 +183,7 @@ def serve(connection: Connection) -> None:
         except EOFError:
             return
         except Exception as error:  # noqa: BLE001 - such as the import error of the handler's module
-            pipe.end(Outcome(report_of(error), began=False))
+            pipe.end(Outcome(report_of(error), began=False, chain=chain_of(error)))
             continue
         if isinstance(message, Run):
             forwarder.take_over(message.loggers)
@@ -206,7 +208,7 @@ def _outcome(run: Run, pipe: _Pipe) -> Outcome:
     except BaseException as error:  # noqa: BLE001 - whatever a handler raises is its failure
         if pipe.in_fork:
             _end_fork(error)
-        return Outcome(report_of(error))
+        return Outcome(report_of(error), chain=chain_of(error))
     finally:
         # This process ends by SIGKILL, which flushes nothing.
         flush_output()

@@ -14,13 +14,14 @@ from typing import Any
 
 from raftsched.client import tracing
 from raftsched.client.context import Context
-from raftsched.client.messages.failure_reports import PlainFailure, ReportedFailure
+from raftsched.client.messages.failure_reports import PlainFailure
 from raftsched.client.worker.hooks import Hook
 from raftsched.client.worker.logs import flush_output
 from raftsched.client.worker.output import keep_output, keeping_output
 from raftsched.client.worker.process_child import Answer, Noted, Outcome, Prepare, Question, Run, serve
 from raftsched.client.worker.process_logs import Logged, author_of, logger_settings
 from raftsched.client.worker.signals import stop_signals_blocked
+from raftsched.client.worker.stacks import TracedFailure
 from raftsched.client.worker.threads import DaemonThreads
 
 # How often a process that runs a handler is looked at, for the case that nothing tells of its end.
@@ -59,7 +60,7 @@ class HandlerProcesses:
         return len(self._busy) < self._limit
 
     async def run(self, function: Callable[..., Any], context: Context, hooks: tuple[Hook, ...] = ()) -> bytes:
-        """Runs the handler, and returns its encoded result. Raises ReportedFailure or HandlerProcessEnded."""
+        """Runs the handler, and returns its encoded result. Raises TracedFailure or HandlerProcessEnded."""
         child = self._idle_child() or _Child()
         self._busy[context] = child
         usable = False
@@ -73,7 +74,7 @@ class HandlerProcesses:
             else:
                 child.kill()
         if outcome.report is not None:
-            raise ReportedFailure(outcome.report)
+            raise TracedFailure(outcome.report, outcome.chain)
         return outcome.result
 
     def _idle_child(self) -> "_Child | None":

@@ -15,12 +15,14 @@ from collections.abc import Sequence
 
 from raftsched.client import tracing
 from raftsched.client.context import Context, StopReason, log_fields
-from raftsched.client.messages.failure_reports import RUN_TIMEOUT_CLASS, PlainFailure, Report, as_raised, report_of
+from raftsched.client.messages.failure_reports import PlainFailure, as_raised, report_of
 from raftsched.client.messages.results import encode_result
+from raftsched.client.worker.failures import Failures, timeout_report
 from raftsched.client.worker.handlers import Handler, Mode
 from raftsched.client.worker.leases import HeldBlock, Released
-from raftsched.client.worker.logs import FailureLog, current_execution
+from raftsched.client.worker.logs import current_execution
 from raftsched.client.worker.processes import HandlerProcesses
+from raftsched.client.worker.stacks import awaiting_places
 from raftsched.client.worker.threads import DaemonThreads
 from raftsched.client.worker.watcher import Running, Watcher
 
@@ -84,7 +86,7 @@ class RunnerPool:
         self._concurrency = concurrency
         self._watcher = watcher
         self._closing = False
-        self._failure_log = FailureLog()
+        self._failures = Failures()
         self._threads = DaemonThreads(concurrency, "raftsched-handler")
         self._processes = HandlerProcesses(processes, self._threads)
         self._waiting: deque[HeldBlock] = deque()
@@ -233,13 +235,18 @@ class RunnerPool:
             for task in late:
                 task.cancel()
         self._threads.close()
-        self._failure_log.close()
+        await self._failures.close()
 
     def _stop(self, runner: _Runner, context: Context, reason: StopReason) -> bool:
         if context.stop_reason is not None and (
             context.stop_reason is not StopReason.CANCELLED or reason is StopReason.CANCELLED
         ):
             return False
+        places = None
+        if reason is StopReason.RUN_TIMEOUT and context.stop_reason is None and runner.task is not None:
+            # Before the handler hears of the stop, and leaves the place at which it has spent its time.
+            places = [*awaiting_places(runner.task)] if runner.mode is ASYNC else self._threads.places_of(context)
+            places = [] if runner.mode is PROCESS else places
         runner.stopped_s = time.monotonic()
         context.mark_stopped(reason)
         # Now, because a thread may never end.
@@ -250,6 +257,8 @@ class RunnerPool:
             self._processes.kill(context)
         extra = {**log_fields(runner.block, runner.index), "reason": str(reason)}
         logger.warning("stopping a handler: %s", reason, extra=extra)
+        if places is not None:
+            self._failures.add_timeout(context, runner.block.kind(runner.index).run_timeout_ms, places)
         return True
 
     def _spawn(self) -> None:
@@ -413,7 +422,7 @@ class RunnerPool:
         _send_notes(runner, context, with_output=not report.snooze, precedes_failure=True)
         # Before the log, which may raise: filters and the error's text are the user's.
         block.outbox.failed(block, block.ids[index], context.started_ms, ended_ms, report)
-        self._failure_log.add(block.kind(index).handler, context, error, report)
+        self._failures.add(context, error, report)
 
     def _look(self) -> None:
         """Finds handlers that have run for long: to report them, and to end those whose time is up."""
@@ -464,9 +473,8 @@ class RunnerPool:
     def _time_out(self, runner: _Runner, context: Context, timeout_ms: int) -> None:
         block, index = runner.block, runner.index
         # The cluster does the same by its own clock; whichever is first counts.
-        report = Report(f"run timeout of {timeout_ms} ms exceeded", classes=(RUN_TIMEOUT_CLASS,))
         _send_notes(runner, context, precedes_failure=True)
-        block.outbox.failed(block, block.ids[index], context.started_ms, _wall_ms(), report)
+        block.outbox.failed(block, block.ids[index], context.started_ms, _wall_ms(), timeout_report(timeout_ms))
         self._stop(runner, context, StopReason.RUN_TIMEOUT)
 
 

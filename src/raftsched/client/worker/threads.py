@@ -8,12 +8,15 @@ import asyncio
 import contextlib
 import contextvars
 import queue
+import sys
 import threading
 import time
+import traceback
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
+from types import FrameType
 from typing import Any, ParamSpec, TypeVar
 
 from raftsched.client.messages.failure_reports import REPLACED_STOP_ITERATION
@@ -62,6 +65,18 @@ class DaemonThreads:
         finally:
             # The traceback refers to this frame: a cycle would keep the handler's variables until the next collection.
             del error, future
+
+    def places_of(self, argument: object) -> list[tuple[FrameType, int]]:
+        """The frames and lines of the running call with that argument, the outermost first."""
+        for innermost in sys._current_frames().values():
+            places: list[tuple[FrameType, int]] = []
+            for frame, line in traceback.walk_stack(innermost):
+                if frame.f_code is DaemonThreads._call_next.__code__:
+                    if any(one is argument for one in getattr(frame.f_locals.get("call"), "args", ())):
+                        return places[::-1]
+                    break
+                places.append((frame, line))
+        return []
 
     def close(self) -> None:
         """Lets the threads end, each when it has nothing to do any more."""

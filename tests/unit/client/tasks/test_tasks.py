@@ -10,8 +10,6 @@ from typing import Any
 
 import pytest
 
-from raftsched.cli.local.cluster import LocalCluster
-from raftsched.cli.local.processes import free_ports
 from raftsched.client import (
     InvalidField,
     JobFailed,
@@ -24,23 +22,12 @@ from raftsched.client import (
     Worker,
 )
 from raftsched.client.tasks.sending import tasks_use
-from raftsched.model import levels
 from tests.unit.client.scripted_cluster import serving
 from tests.unit.client.tasks import shop
 from tests.unit.client.tasks.shop import ADA, Receipt
 from tests.waiting import DEADLINE_S
 
 pytestmark = pytest.mark.cluster
-
-
-@pytest.fixture(scope="module")
-def address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    with LocalCluster(tmp_path_factory.mktemp("cluster"), free_ports(1), "tasks") as cluster:
-        cluster.start_nodes()
-        cluster.wait_for(
-            lambda: (status := cluster.status(1)) and status.level == levels.HIGHEST, 2 * DEADLINE_S, "the node's start"
-        )
-        yield cluster.addresses[1]
 
 
 @pytest.fixture

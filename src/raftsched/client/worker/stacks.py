@@ -1,0 +1,67 @@
+"""Errors and their frames as plain values, for a handler that failed in another process or ran out of time."""
+
+import asyncio
+import traceback
+from collections.abc import Iterable, Iterator
+from types import FrameType
+from typing import NamedTuple
+
+from raftsched.client.messages.failure_reports import Report, ReportedFailure, causes_of, class_names, cut, is_own_file
+
+# The innermost frames of an error that are kept.
+_MOST_FRAMES = 100
+
+
+class Frame(NamedTuple):
+    module: str
+    file: str
+    line: int
+    function: str
+
+
+class Raised(NamedTuple):
+    """One error. `kind` is its class with its module, and `frames` begins with the outermost."""
+
+    kind: str
+    message: str
+    frames: tuple[Frame, ...]
+
+
+class TracedFailure(ReportedFailure):
+    """A failure whose exception is not at hand. `chain` has the error, and then its causes."""
+
+    def __init__(self, report: Report, chain: tuple[Raised, ...]) -> None:
+        super().__init__(report)
+        self.chain = chain
+
+
+def chain_of(error: BaseException) -> tuple[Raised, ...]:
+    """The error, and then its causes."""
+    return tuple(
+        Raised(class_names(one)[0], _message(one), users_frames(traceback.walk_tb(one.__traceback__)))
+        for one in (error, *causes_of(error))
+    )
+
+
+def users_frames(places: Iterable[tuple[FrameType, int]]) -> tuple[Frame, ...]:
+    """Leaves out the worker's own frames."""
+    return tuple(
+        Frame(str(frame.f_globals.get("__name__", "")), frame.f_code.co_filename, line or 0, frame.f_code.co_name)
+        for frame, line in places
+        if not is_own_file(frame.f_code.co_filename)
+    )[-_MOST_FRAMES:]
+
+
+def awaiting_places(task: asyncio.Task[None]) -> Iterator[tuple[FrameType, int]]:
+    """The places at which a task's coroutines wait. `Task.get_stack` gives only the outermost."""
+    awaited: object = task.get_coro()
+    while (frame := getattr(awaited, "cr_frame", None)) is not None:
+        yield frame, frame.f_lineno
+        awaited = getattr(awaited, "cr_await", None)
+
+
+def _message(error: BaseException) -> str:
+    try:
+        return cut(str(error))
+    except Exception:  # noqa: BLE001 - the error's own __str__ may raise anything
+        return "<the error has no readable text>"

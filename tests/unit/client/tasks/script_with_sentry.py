@@ -1,0 +1,96 @@
+"""Makes dead letters of every kind, and prints Sentry's events. Sentry patches the process that it is set up in."""
+
+import asyncio
+import json
+import logging
+import sys
+import time
+
+import sentry_sdk
+from sentry_sdk.envelope import Envelope
+from sentry_sdk.integrations.logging import LoggingIntegration
+from sentry_sdk.transport import Transport
+
+from raftsched.client import JobFailed, PermanentError, RetryPolicy, Snooze, Worker, current_context
+
+app = Worker(queues=["sentry"], processes=2, grace=0)
+TWICE = RetryPolicy(max_attempts=2, initial_backoff=0.01)
+ONCE = RetryPolicy(max_attempts=1)
+FLOOD = 25
+
+
+class Printing(Transport):
+    def capture_envelope(self, envelope: Envelope) -> None:
+        if (event := envelope.get_event()) is not None:
+            print(json.dumps(event))
+
+
+def work(hangs: bool) -> None:
+    if hangs:
+        time.sleep(600)
+    try:
+        {}["key"]
+    except KeyError as error:
+        raise ValueError("no key") from error
+
+
+@app.task(name="thread", retry=TWICE)
+def in_thread(hangs: bool = False) -> None:
+    work(hangs)
+
+
+@app.task(name="process", retry=TWICE, process=True)
+def in_process(hangs: bool = False) -> None:
+    work(hangs)
+
+
+@app.task(name="async", retry=TWICE)
+async def on_loop(hangs: bool = False) -> None:
+    await asyncio.sleep(600 if hangs else 0)
+    work(False)
+
+
+@app.task(name="permanent")
+async def permanent() -> None:
+    raise PermanentError("no use")
+
+
+@app.task(name="recovers", retry=TWICE)
+async def recovers() -> None:
+    if current_context().attempt == 1:
+        raise OSError("not yet")
+    if not snoozed:
+        snoozed.append(True)
+        raise Snooze(0)
+
+
+snoozed: list[bool] = []
+
+
+async def main() -> None:
+    serving = asyncio.create_task(app.serve())
+    await (await recovers.asend()).aresult()
+    tasks = (in_thread, in_process, on_loop)
+    calls = [
+        *(task.prepare() for task in tasks),
+        *(task.using(run_timeout=1, retry=ONCE).prepare(hangs=True) for task in tasks),
+        on_loop.using(retry=RetryPolicy(non_retryable_errors=("ValueError",))).prepare(),
+        on_loop.using(retry=RetryPolicy(initial_backoff=60, max_elapsed=1)).prepare(),
+        *[permanent.prepare()] * FLOOD,
+    ]
+    sent = await app.asend_many(calls)
+    ends = await asyncio.gather(*(one.aresult() for one in sent), return_exceptions=True)
+    assert all(isinstance(end, JobFailed) for end in ends), ends
+    while app.stats.running > 1:  # noqa: ASYNC110 - the cluster may time out a handler before its worker does
+        await asyncio.sleep(0.01)
+    app.stop()
+    await serving
+    print(json.dumps([one.job_id for one in sent]))
+
+
+if __name__ == "__main__":
+    logging.basicConfig(format="%(levelname)s %(message)s")
+    # Before its release 3, Sentry made an event of each ERROR record by default.
+    integrations = [LoggingIntegration(event_level=logging.ERROR)] if "errors" in sys.argv else []
+    sentry_sdk.init("http://key@localhost/1", transport=Printing, integrations=integrations)
+    asyncio.run(main())

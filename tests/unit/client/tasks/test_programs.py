@@ -1,0 +1,112 @@
+"""Tasks in whole programs: with Sentry, across a server's forks, and under `--reload`."""
+
+import json
+import signal
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+
+from raftsched.cli.main import main
+from raftsched.client import SyncClient
+from tests.waiting import DEADLINE_S, until
+
+pytestmark = pytest.mark.cluster
+
+
+@pytest.fixture(autouse=True)
+def _in_an_empty_folder(address: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("RAFTSCHED_NODES", address)
+    monkeypatch.delenv("PYTHONDONTWRITEBYTECODE", raising=False)
+    monkeypatch.chdir(tmp_path)
+
+
+def run(*arguments: object) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, *map(str, arguments)]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=3 * DEADLINE_S, check=False)
+    assert done.returncode == 0, done.stderr
+    return done
+
+
+def summary(event: dict[str, Any]) -> tuple[str, list[str], list[str]]:
+    """The handler, the errors from the first cause on, and the last error's functions."""
+    errors = event["exception"]["values"]
+    frames = errors[-1].get("stacktrace", {"frames": []})["frames"]
+    assert all(frame["context_line"] for frame in frames)
+    return event["tags"]["handler"], [error["type"] for error in errors], [frame["function"] for frame in frames]
+
+
+@pytest.mark.parametrize("setup", ["plain", "errors"])
+def test_sentry_gets_each_dead_letter_once_with_its_traceback(setup: str) -> None:
+    done = run(Path(__file__).with_name("script_with_sentry.py"), setup)
+    *events, job_ids = map(json.loads, done.stdout.splitlines())
+    by_job = {int(event["contexts"]["raftsched"]["job"]): summary(event) for event in events}
+    assert len(events) == len(job_ids)
+    errors = ["KeyError", "ValueError"]
+    assert [by_job[job_id] for job_id in job_ids] == [
+        ("thread", errors, ["in_thread", "work"]),
+        ("process", errors, ["in_process", "work"]),
+        ("async", errors, ["on_loop", "work"]),
+        ("thread", ["RunTimeout"], ["in_thread", "work"]),
+        ("process", ["RunTimeout"], []),
+        ("async", ["RunTimeout"], ["on_loop", "sleep"]),
+        *[("async", errors, ["on_loop", "work"])] * 2,
+        *[("permanent", ["PermanentError"], ["permanent"])] * 25,
+    ]
+    assert done.stderr.count("ERROR handler failed: ValueError") == 3
+    assert done.stderr.count("ERROR handler failed: run timeout") == 3
+    assert "WARNING handler failed: OSError" in done.stderr
+    assert "ERROR 5 more last attempts of permanent" in done.stderr
+    assert "Exception in callback" not in done.stderr
+
+
+def test_tasks_are_sent_on_both_sides_of_a_fork() -> None:
+    """The first fork is made in C before any send, as by uWSGI. The others are those of `gunicorn --preload`."""
+    Path("web.py").write_text("""if True:
+        import ctypes, os
+        from raftsched.client import Worker
+
+        app = Worker(queues=["forks"])
+
+        @app.task
+        def work(): ...
+
+        app.client
+        for fork in (ctypes.PyDLL(None).fork, os.fork, os.fork):
+            if fork() == 0:
+                os.write(1, b"%d " % work.send().job_id)
+                os._exit(0)
+            os.wait()
+            os.write(1, b"%d " % work.send().job_id)
+    """)
+    job_ids = run("web.py").stdout.split()
+    assert len(set(job_ids)) == 6
+    with SyncClient() as client:
+        assert {client.get(int(job_id), linearizable=True).handler for job_id in job_ids} == {"web.work"}
+
+
+def test_a_worker_reloads_and_outlives_a_broken_file() -> None:
+    source = "from raftsched.client import Worker\napp = Worker(queues=['reload'])\napp.task(name='v')(lambda: {})\n"
+    module, log = Path("versions.py"), Path("log")
+    module.write_text(source.format(1))
+    command = [sys.executable, "-m", "raftsched.cli.main", "worker", "versions:app", "--reload"]
+    with log.open("w") as output, subprocess.Popen(command, stderr=output) as worker, SyncClient() as client:
+        try:
+            assert client.wait_result(client.create("v", queue="reload"), 2 * DEADLINE_S) == b"1"
+            module.write_text(source.format("("))
+            until(lambda: "starts again when a file changes" in log.read_text(), "the failed start")
+            module.write_text(source.format(2))
+            assert client.wait_result(client.create("v", queue="reload"), 2 * DEADLINE_S) == b"2"
+        finally:
+            worker.send_signal(signal.SIGINT)
+    assert worker.returncode == 0, log.read_text()
+    assert log.read_text().count("stopping: no handler is running") == 2
+
+
+@pytest.mark.parametrize("command", ["worker --shell --reload", "worker versions --reload", "dev --reload"])
+def test_reloading_needs_an_application(command: str) -> None:
+    result = CliRunner().invoke(main, command)
+    assert (result.exit_code, "MODULE:APP" in result.output) == (2, True)
