@@ -26,6 +26,7 @@ from tests.unit.pages import PAGES, ROOT, code_blocks, relative
 from tests.waiting import DEADLINE_S
 
 PROGRAMS = sorted((ROOT / "examples").glob("*.py"))
+SDK = {name: getattr(raftsched.client, name) for name in raftsched.client.__all__}
 README = ROOT / "README.md"
 QUICK_START = ROOT / "docs" / "quickstart.md"
 # Each command of a console block, with the lines that follow it.
@@ -120,9 +121,11 @@ def test_a_program_prints_what_its_last_comment_says(program: Path) -> None:
 def test_a_first_job_runs(cluster: LocalCluster, page: Path) -> None:
     blocks = code_blocks(page, "python")
     Path("mail.py").write_text(blocks[0])
+    script = Path("send.py" if blocks[1:] else "mail.py")
+    script.write_text(blocks[-1])
     worker = cluster.start_worker(page.stem, ["mail:app"])
     try:
-        assert output_of("-c", blocks[-1]) == ["hello, Ada"]
+        assert output_of(str(script)) == ["hello, Ada"]
     finally:
         worker.kill()
 
@@ -151,7 +154,7 @@ async def test_the_python_blocks_of_a_page_run(page: Path) -> None:
     """A block may use the names of the SDK and of datetime, a `client` and a worker `app` without defining them."""
     for block in code_blocks(page, "python"):
         code = compile(block, relative(page), "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
-        names = {**vars(raftsched.client), **vars(datetime), "__name__": "example", "json": json, "app": Worker()}
+        names = {**SDK, **vars(datetime), "__name__": "example", "json": json, "app": Worker()}
         if "await client." in block:
             async with Client(namespace=page.stem) as client:
                 await asyncio.wait_for(eval(code, {**names, "client": client}), 2 * DEADLINE_S)

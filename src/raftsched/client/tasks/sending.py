@@ -15,6 +15,8 @@ from raftsched.client.values import JobSpec
 
 # The clients of `tasks_use`; the last one counts.
 _imposed: list[SyncClient] = []
+# In a handler's process: the addresses that an application was made with, and those that its worker uses.
+_redirected: dict[tuple[str, ...], tuple[str, ...]] = {}
 _own_clients: weakref.WeakSet[SyncClient] = weakref.WeakSet()
 
 
@@ -107,7 +109,8 @@ class Origin:
         own, settings = self._own_client, (self.addresses, self.namespace, self.credentials)
         if own is None or own[1] != settings or own[0]._closed:
             # Without a lock: a client that loses a race ends with its last call.
-            client = SyncClient(self.addresses, self.namespace, credentials=self.credentials)
+            addresses = _redirected.get(tuple(self.addresses), self.addresses)
+            client = SyncClient(addresses, self.namespace, credentials=self.credentials)
             _own_clients.add(client)
             own = self._own_client = client, settings
         return own[0]
@@ -115,6 +118,11 @@ class Origin:
     @client.setter
     def client(self, client: SyncClient | None) -> None:
         self._given_client = client
+
+
+def redirect(made_with: tuple[str, ...], addresses: tuple[str, ...]) -> None:
+    """A handler's process imports the application anew, and would not know of the worker's option `--node`."""
+    _redirected[made_with] = addresses
 
 
 @contextlib.contextmanager

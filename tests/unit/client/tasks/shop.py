@@ -56,6 +56,11 @@ async def on_loop(user: Signup, price: Decimal = Decimal("0.10")) -> Receipt:
     return _receipt(user, price)
 
 
+@app.task(process=True)
+def send_another() -> int:
+    return in_thread.send(ADA).job_id
+
+
 def outer(_context: Context) -> Iterator[None]:
     marks.append(f"outer at {place()}")
     yield

@@ -69,6 +69,8 @@ async def test_a_task_runs_in_a_thread_a_process_or_on_the_loop(address: str, mo
                 with pytest.raises(JobFailed, match="the payload does not fit"):
                     await old.aresult(DEADLINE_S)
                 assert [execution.attempt for execution in shop.app.client.executions(old.job_id)] == [1]
+            another = await shop.send_another.send().aresult(2 * DEADLINE_S)
+            assert (await shop.in_thread.sent(another).aresult(DEADLINE_S)).job_id == another
     assert shop.in_thread.sent(sent.job_id).result(0).age == 185, "a closed client is replaced"
     shop.app.client.close()
 
@@ -177,6 +179,11 @@ def test_later_deploys_change_and_remove_schedules(
         assert schedules(client) == (left if application else left | {"shop.deleted": daily["cron"]})
         assert ("shop.deleted has no task here" in caplog.text) == (not application)
         assert client.get("shop.changed").id == before.id
+        for name in schedules(client).keys() - {"shop.changed"}:
+            client.cancel(name)
+        caplog.clear()
+        again = deployed(client, application, changed=weekly, unscheduled={}).register_schedules()
+        assert ([effect.outcome for effect in again], caplog.text) == (["UNCHANGED"], "")
 
 
 def test_a_worker_serves_the_queues_of_its_tasks_unless_it_names_queues() -> None:

@@ -1,0 +1,10 @@
+"""Adds two numbers. Start `raftsched worker arithmetic:app`, and call `add.send(4, 4).result()` in a shell."""
+
+from raftsched.client import Worker
+
+app = Worker()
+
+
+@app.task
+def add(x: int, y: int) -> int:
+    return x + y

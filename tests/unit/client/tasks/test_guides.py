@@ -1,0 +1,78 @@
+"""The programs of the guides work: the FastAPI page, and the counterparts of other libraries' tutorials."""
+
+import asyncio
+import runpy
+import sys
+from pathlib import Path
+from typing import Any
+
+import httpx
+import pytest
+
+from raftsched.client import Worker
+from raftsched.client.worker import default
+from tests.unit.client.scripted_cluster import serving
+from tests.unit.pages import ROOT, code_blocks
+from tests.waiting import DEADLINE_S
+
+pytestmark = pytest.mark.cluster
+
+TUTORIALS = ROOT / "examples" / "tutorials"
+# The lines of code of the first program in the tutorials of Celery, Dramatiq and Procrastinate.
+LINES_THERE = {"arithmetic": 5, "words": 7, "slow_sum": 25}
+
+
+@pytest.fixture(autouse=True)
+def _nodes(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("RAFTSCHED_NODES", address)
+    monkeypatch.setattr(default, "app", Worker())
+
+
+def tutorial(name: str) -> dict[str, Any]:
+    return runpy.run_path(str(TUTORIALS / f"{name}.py"), run_name=name)
+
+
+@pytest.mark.parametrize(("name", "most"), LINES_THERE.items())
+def test_a_tutorial_is_no_longer_than_elsewhere(name: str, most: int) -> None:
+    _docstring, *lines = (TUTORIALS / f"{name}.py").read_text().splitlines()
+    assert sum(map(bool, lines)) <= most
+
+
+async def test_numbers_are_added() -> None:
+    program = tutorial("arithmetic")
+    async with serving(program["app"]):
+        assert await program["add"].send(4, 4).aresult(DEADLINE_S) == 8
+
+
+async def test_words_are_counted(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    program, page = tutorial("words"), tmp_path / "page"
+    page.write_text("one two\nthree")
+    async with serving(program["app"]):
+        await program["count"].send(page.as_uri()).aresult(DEADLINE_S)
+    assert capsys.readouterr().out == f"{page.as_uri()} has 3 words\n"
+
+
+async def test_a_script_sends_jobs_under_the_name_by_which_its_worker_imports_it() -> None:
+    program = tutorial("slow_sum")
+    script = await asyncio.create_subprocess_exec(
+        sys.executable, TUTORIALS / "slow_sum.py", "2", "3", stdout=asyncio.subprocess.PIPE
+    )
+    told, _ = await script.communicate()
+    async with serving(program["app"]):
+        assert await program["add"].sent(int(told.split()[1])).aresult(DEADLINE_S) == 5
+
+
+async def test_the_fastapi_page_serves_exports_through_two_lifespans() -> None:
+    routes, with_worker = code_blocks(ROOT / "docs" / "fastapi.md", "python")
+    shop: dict[str, Any] = {"__name__": "shop"}
+    exec(routes, shop)
+    transport, jobs = httpx.ASGITransport(shop["api"]), shop["jobs"]
+    exec(with_worker, shop)
+    shop["jobs"] = jobs
+    for table in ("customers", "orders"):
+        async with shop["lifespan"](None), httpx.AsyncClient(transport=transport, base_url="http://shop") as browser:
+            post = {"json": {"table": table}, "headers": {"Idempotency-Key": table}}
+            first, second = [await browser.post("/exports", **post) for _ in range(2)]
+            assert (first.status_code, first.json()) == (202, second.json())
+            assert (await browser.get(f"/exports/{first.json()}")).json() == {"url": f"/files/{table}.csv"}
+            assert (await browser.get("/exports/987654321")).status_code == 404
