@@ -6,9 +6,11 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
+from raftsched.client.access import Role
 from raftsched.client.async_client import Client
+from raftsched.client.calls.waiting import NEVER_RUNS
 from raftsched.client.ensured import Ensured, EnsureOutcome
-from raftsched.client.errors import InvalidField, JobFinished, JobNotFound, RaftschedError
+from raftsched.client.errors import InvalidField, JobFinished, JobNotFound, NodeTooOld, RaftschedError
 from raftsched.client.tasks.task import Task
 
 logger = logging.getLogger(__name__)
@@ -16,6 +18,7 @@ logger = logging.getLogger(__name__)
 # The owner of the schedules of all applications without a name. Named ones add theirs after a dot.
 _OWNER = "tasks"
 _RETRY_AFTER_S = 5.0
+_ADVICE = "cancel its job, or give the Worker an application, which removes such schedules from then on"
 
 
 async def register_schedules(client: Client, tasks: Mapping[str, Task[..., Any]], application: str) -> list[Ensured]:
@@ -31,20 +34,21 @@ async def register_schedules(client: Client, tasks: Mapping[str, Task[..., Any]]
         effects = [*await client.apply(specs, application=_OWNER, take_over=True)] if specs else []
     except InvalidField as error:
         raise _naming_the_task(error, [spec.handler for spec in specs]) from None
+    if not specs and not await _may_edit(client):
+        return []
     modules = {name.rpartition(".")[0] for name in tasks}
     for left in await client.apply(specs, application=_OWNER, take_over=True, prune=True, dry_run=True):
-        if left.outcome is not EnsureOutcome.PRUNED:
-            continue
-        if left.name in tasks:
-            # Another process may be first.
-            with contextlib.suppress(JobFinished, JobNotFound):
+        is_related = left.outcome is EnsureOutcome.PRUNED and left.name.rpartition(".")[0] in modules
+        # Another process may remove the job first.
+        with contextlib.suppress(JobFinished, JobNotFound):
+            # A job that has ended still has its owner.
+            if not is_related or (await client.get(left.id, linearizable=True)).state in NEVER_RUNS:
+                continue
+            if left.name in tasks:
                 await client.cancel(left.id)
-            effects.append(left)
-        elif left.name.rpartition(".")[0] in modules:
-            logger.warning(
-                "the schedule %s has no task here: cancel its job, or name the Worker's application to have it removed",
-                left.name,
-            )
+                effects.append(left)
+            else:
+                logger.warning("the schedule %s has no task here: %s", left.name, _ADVICE)
     return effects
 
 
@@ -66,6 +70,15 @@ async def register_for_worker(register: Callable[[], Awaitable[list[Ensured]]], 
                 if effect.changed:
                     logger.info("schedule %s: %s", effect.name, effect.outcome.lower())
             return
+
+
+async def _may_edit(client: Client) -> bool:
+    """A worker without schedules needs no role beyond its own, and must not show up among the refused callers."""
+    try:
+        grant = (await client.who_am_i()).grant
+    except NodeTooOld:
+        return True
+    return grant is None or grant.role in (Role.EDITOR, Role.ADMIN)
 
 
 def _naming_the_task(error: InvalidField, names: list[str]) -> InvalidField:

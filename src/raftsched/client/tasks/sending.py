@@ -91,6 +91,7 @@ class Origin:
         self.addresses = addresses
         self.namespace = namespace
         self.credentials = credentials
+        self.token: str | None = None
         self.sender: Sender = DirectSender()
         self._given_client: SyncClient | None = None
         # The application's own client, and the settings that it was made with.
@@ -106,11 +107,11 @@ class Origin:
             return _imposed[-1]
         if self._given_client is not None:
             return self._given_client
-        own, settings = self._own_client, (self.addresses, self.namespace, self.credentials)
+        own, settings = self._own_client, (self.addresses, self.namespace, self.credentials, self.token)
         if own is None or own[1] != settings or own[0]._closed:
             # Without a lock: a client that loses a race ends with its last call.
             addresses = _redirected.get(tuple(self.addresses), self.addresses)
-            client = SyncClient(addresses, self.namespace, credentials=self.credentials)
+            client = SyncClient(addresses, self.namespace, credentials=self.credentials, token=self.token)
             _own_clients.add(client)
             own = self._own_client = client, settings
         return own[0]

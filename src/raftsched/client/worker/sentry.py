@@ -11,7 +11,7 @@ from typing import Any
 
 from raftsched.client.async_client import Client
 from raftsched.client.context import Context
-from raftsched.client.errors import RaftschedError
+from raftsched.client.errors import PermissionDenied, RaftschedError
 from raftsched.client.messages.failure_reports import users_traceback
 from raftsched.client.values import ExecutionState
 from raftsched.client.worker.logs import dead_letter_logger
@@ -37,6 +37,7 @@ class SentryReports:
     def __init__(self) -> None:
         self._undecided: deque[tuple[Context, BaseException]] = deque(maxlen=_MOST_UNDECIDED)
         self._asking: asyncio.Task[None] | None = None
+        self._may_ask = True
 
     def add(self, context: Context, error: BaseException, *, is_last: bool) -> None:
         """Takes a failed attempt."""
@@ -46,10 +47,10 @@ class SentryReports:
             return
         if is_last:
             _capture(context, error)
-            return
-        self._undecided.append((context, error))
-        if self._asking is None or self._asking.done():
-            self._asking = asyncio.create_task(self._ask())
+        elif self._may_ask:
+            self._undecided.append((context, error))
+            if self._asking is None or self._asking.done():
+                self._asking = asyncio.create_task(self._ask())
 
     async def close(self) -> None:
         if self._asking is not None:
@@ -62,6 +63,10 @@ class SentryReports:
             try:
                 if await _became_dead_letter(context):
                     _capture(context, error)
+            except PermissionDenied as refusal:
+                self._may_ask = False
+                self._undecided.clear()
+                logger.warning("Sentry will miss dead letters by max_elapsed and non_retryable_errors: %s", refusal)
             except RaftschedError as refusal:
                 logger.debug("cannot tell whether execution %d is a dead letter: %s", context.execution_id, refusal)
 

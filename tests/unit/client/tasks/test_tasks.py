@@ -17,6 +17,7 @@ from raftsched.client import (
     NotSentYet,
     Outgoing,
     RetryPolicy,
+    Role,
     SyncClient,
     WaitTimeout,
     Worker,
@@ -184,6 +185,16 @@ def test_later_deploys_change_and_remove_schedules(
         caplog.clear()
         again = deployed(client, application, changed=weekly, unscheduled={}).register_schedules()
         assert ([effect.outcome for effect in again], caplog.text) == (["UNCHANGED"], "")
+
+
+def test_tasks_use_the_token_of_their_application(address: str) -> None:
+    with SyncClient([address]) as admin:
+        token = admin.create_token("mailer", Role.WORKER).token
+    app = Worker([address], token=token)
+    app.task(name="plain")(lambda: None)
+    with app.client as client:
+        assert client.who_am_i(linearizable=True).grant.name == "mailer"
+        assert app.register_schedules() == []
 
 
 def test_a_worker_serves_the_queues_of_its_tasks_unless_it_names_queues() -> None:
