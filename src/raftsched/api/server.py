@@ -111,7 +111,25 @@ def system_wall_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
-class ApiServer:
+class Api:
+    """The services of a node and the interceptor around them, without a port. Lives on the event loop that makes it."""
+
+    def __init__(
+        self,
+        core: Core,
+        services: Sequence[Service],
+        wall_ms: Callable[[], int],
+        alerts: AlertSettings,
+        auth: AuthSettings,
+    ) -> None:
+        self.gate = CoreGate(core)
+        self.guard = Guard(self.gate, wall_ms, node_tokens({NODE_ADMIN: auth.admin_token}), enforces=auth.enforce)
+        self.interceptor = CallInterceptor(self.guard)
+        access = _service(access_pb2_grpc.add_AccessServiceServicer_to_server, AccessService(self.gate, self.guard))
+        self.services = (access, *_public_services(self.gate, wall_ms, alerts), *services)
+
+
+class ApiServer(Api):
     """Lives on the event loop that makes it. Health starts as NOT_SERVING: `set_serving` says when that changes."""
 
     def __init__(
@@ -128,19 +146,14 @@ class ApiServer:
         """`listen` is "host:port", port 0 for any free one. `services` are served beside the public ones of this
         package. Without `credentials` connections are not encrypted. `wall_ms` is what "now" means in a request.
         """
+        super().__init__(core, services, wall_ms, alerts or AlertSettings(), auth or AuthSettings())
         self._listen = listen
         self._credentials = credentials
         self._serving: bool | None = None
         self._health = health.aio.HealthServicer()  # type: ignore[attr-defined]
-        self.gate = CoreGate(core)
-        auth = auth or AuthSettings()
-        self.guard = Guard(self.gate, wall_ms, node_tokens({NODE_ADMIN: auth.admin_token}), enforces=auth.enforce)
-        self.interceptor = CallInterceptor(self.guard)
         self._server = grpc.aio.server(
             interceptors=[self.interceptor], options=SERVER_OPTIONS, maximum_concurrent_rpcs=MAX_RPCS
         )
-        access = _service(access_pb2_grpc.add_AccessServiceServicer_to_server, AccessService(self.gate, self.guard))
-        self.services = (access, *_public_services(self.gate, wall_ms, alerts or AlertSettings()), *services)
         by_name = cast("grpc.aio.Server", _FoundByName(self._server))
         for service in self.services:
             service.add_to(by_name)

@@ -43,10 +43,11 @@ class RaftLog:
         map_size: int = 1 << 40,
         cache_bytes: int = 64 * MIB,
         verify_bytes: int = 64 * MIB,
+        durable: bool = True,
     ) -> None:
         """`verify_bytes`: how much of the log's end is checked now; the rest is checked when it is read.
 
-        Raises OtherFormat too.
+        A log that is not `durable` never waits for the disk. Raises OtherFormat too.
         """
         self._path = path
         self._background = background if background is not None else InlineBackground()
@@ -77,7 +78,7 @@ class RaftLog:
         try:
             # metasync too, unlike the state's store: an acknowledged entry must survive a power loss of all nodes.
             self._env = lmdb.open(
-                str(path), map_size=map_size, max_dbs=2, sync=True, metasync=True, lib_version=LMDB_MAJOR
+                str(path), map_size=map_size, max_dbs=2, sync=durable, metasync=durable, lib_version=LMDB_MAJOR
             )
         except lmdb.Error as error:
             raise unusable(path, error) from error

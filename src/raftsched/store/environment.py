@@ -197,12 +197,14 @@ class Store:
     commit or at the one before.
     """
 
-    def __init__(self, path: Path, *, map_size: int | None = None) -> None:
+    def __init__(self, path: Path, *, map_size: int | None = None, durable: bool = True) -> None:
         """Opens the store, making an empty one if there is none. It holds `map_size` bytes, or as many as its disk.
 
-        Raises StoreCorrupt when the files are damaged, OtherFormat, and OSError when the system refuses.
+        A store that is not `durable` never waits for the disk. Raises StoreCorrupt when the files are damaged,
+        OtherFormat, and OSError when the system refuses.
         """
         self.path = path
+        self._durable = durable
         self._write: lmdb.Transaction[bytes] | None = None
         # Writes that many commands share, and that are made once before the commit. Each call clears its own work.
         self.deferred: dict[Callable[[], None], None] = {}
@@ -379,7 +381,7 @@ class Store:
 
     def _open(self) -> None:
         self._has_leak = False
-        self._env = _open_environment(self.path, self._map_size)
+        self._env = _open_environment(self.path, self._map_size, durable=self._durable)
         try:
             # The format is checked first, so that another version's data is left as it is.
             meta = self._env.open_db(b"meta")
@@ -404,7 +406,7 @@ def _map_bytes(folder: Path) -> int:
     return min(max(disks, 1) * LEAST_MAP_BYTES, MOST_MAP_BYTES)
 
 
-def _open_environment(path: Path, map_size: int, *, is_file: bool = False) -> lmdb.Environment:
+def _open_environment(path: Path, map_size: int, *, is_file: bool = False, durable: bool = True) -> lmdb.Environment:
     """Opens and checks that the file is as long as its root says."""
     data = path if is_file else path / "data.mdb"
     try:
@@ -414,7 +416,7 @@ def _open_environment(path: Path, map_size: int, *, is_file: bool = False) -> lm
             subdir=not is_file,
             readonly=is_file,
             lock=not is_file,
-            sync=True,
+            sync=durable,
             metasync=False,
             max_readers=MAX_READERS,
             max_dbs=len(TABLE_NAMES),

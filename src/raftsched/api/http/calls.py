@@ -1,8 +1,8 @@
 """Calls the node's gRPC services from inside its process, through the interceptor that gRPC calls pass."""
 
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple, NoReturn, cast
+from typing import Any, NoReturn
 from urllib.parse import quote
 
 import grpc
@@ -13,12 +13,11 @@ from google.rpc import status_pb2
 
 from raftsched.api.access.identities import AUTHORIZATION_KEY
 from raftsched.api.calls.callers import CALLER_KEY, PERSON_PROPERTY
-from raftsched.api.calls.grpc_types import Handler
+from raftsched.api.calls.local_handlers import LocalHandlers, Metadata
 from raftsched.api.http.problems import problem_of_status
 from raftsched.api.server import ApiServer
 from raftsched.v1.access_pb2 import Grant
 
-Metadata = Sequence[tuple[str, str | bytes]]
 _PASSED_ON = ("traceparent", "tracestate", AUTHORIZATION_KEY)
 
 
@@ -67,36 +66,20 @@ def context_of(request: web.Request) -> CallContext:
     return CallContext(request.remote or "", metadata)
 
 
-class _CallDetails(NamedTuple):
-    method: str
-    invocation_metadata: Metadata
-
-
 class LocalCalls:
-    """Services register here as they do with a gRPC server."""
+    """The services of a server, for the HTTP port."""
 
     def __init__(self, server: ApiServer) -> None:
-        self._interceptor = server.interceptor
-        self._handlers: dict[str, Handler] = {}
+        self._handlers = LocalHandlers(server.interceptor)
         for service in server.services:
-            service.add_to(cast("grpc.aio.Server", self))
-
-    def add_registered_method_handlers(self, service: str, handlers: Mapping[str, Handler]) -> None:
-        self._handlers |= {f"/{service}/{name}": handler for name, handler in handlers.items()}
-
-    def add_generic_rpc_handlers(self, _handlers: object) -> None:
-        """Generated code registers every handler in both ways."""
+            self._handlers.add(service.add_to)
 
     async def call(self, method: MethodDescriptor, request: Message, context: CallContext) -> Any:
         """Returns the answer, or writes the answers of a stream to the context. Raises Problem."""
-        details = cast("grpc.HandlerCallDetails", _CallDetails(grpc_path(method), context.metadata))
-        handler: Any = await self._interceptor.intercept_service(self._handler_for, details)
+        handler: Any = await self._handlers.find(grpc_path(method), context.metadata)
         # The interceptor measures a request by its bytes.
         admitted = handler.request_deserializer(request.SerializeToString())
         return await (handler.unary_unary or handler.unary_stream)(admitted, context)
-
-    async def _handler_for(self, details: grpc.HandlerCallDetails) -> Handler:
-        return self._handlers[details.method]
 
 
 def grpc_path(method: MethodDescriptor) -> str:

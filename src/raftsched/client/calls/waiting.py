@@ -8,6 +8,7 @@ from typing import Protocol
 from raftsched.client.calls.part import ClientPart
 from raftsched.client.errors import InvalidField, JobFailed, WaitTimeout
 from raftsched.client.messages.fields import as_span
+from raftsched.client.transport import stand_in
 from raftsched.client.values import Execution, ExecutionState, Job, JobState, Triggered
 
 # The pause between two looks is a share of the time waited so far, so short jobs answer fast and long ones cost little.
@@ -44,7 +45,9 @@ class WaitCalls(ClientPart):
         Raises JobFailed if the job became a dead letter, was cancelled or can no longer run. Raises WaitTimeout, which
         is a TimeoutError, when the time is over; the job goes on. Raises JobNotFound.
         """
-        timeout_s = timeout_seconds(timeout)
+        timeout_s, advice = timeout_seconds(timeout), ""
+        if (local := stand_in.current) is not None:
+            timeout_s, advice = local.longest_wait_s if timeout_s == math.inf else timeout_s, f" {local.wait_advice}"
         watch = _Watch(self, job)
         now_s = asyncio.get_running_loop().time
         began_s = now_s()
@@ -56,7 +59,7 @@ class WaitCalls(ClientPart):
                         raise TimeoutError
                     await asyncio.sleep(min(pause_after_s(waited_s), timeout_s - waited_s))
         except TimeoutError:
-            raise WaitTimeout(f"No result after {timeout_s:g} s: {watch.seen}.") from None
+            raise WaitTimeout(f"No result after {timeout_s:g} s: {watch.seen}.{advice}") from None
         return result
 
 

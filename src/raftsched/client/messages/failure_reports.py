@@ -30,7 +30,8 @@ REPLACED_STOP_ITERATION = "coroutine raised StopIteration"
 # A handler's process imports the worker's script under this name.
 _SPAWNED_MAIN = "__mp_main__"
 _SPAWNED_PREFIX = f"{_SPAWNED_MAIN}."
-_OWN_FOLDER = __file__.rsplit("/", 2)[0] + "/"
+# The code that calls handlers.
+_OWN_FOLDERS = tuple(f"{__file__.rsplit('/', 3)[0]}/{name}/" for name in ("client", "testing"))
 # Python may add more than the message to these: a source line, or a suggestion.
 _EMBELLISHED = (SyntaxError, NameError, AttributeError, ImportError)
 _MAX_REMEMBERED = 1_000
@@ -144,7 +145,7 @@ def causes_of(error: BaseException) -> Iterator[BaseException]:
 
 def is_own_file(filename: str) -> bool:
     """Whether a file belongs to the SDK. Tracebacks leave out its frames."""
-    return filename.startswith(_OWN_FOLDER)
+    return filename.startswith(_OWN_FOLDERS)
 
 
 def _with_frames(error: BaseException) -> str:

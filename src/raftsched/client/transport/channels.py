@@ -27,6 +27,7 @@ from raftsched.client.errors import (
     Unavailable,
     from_rpc,
 )
+from raftsched.client.transport import stand_in
 from raftsched.client.transport.caller import caller_metadata
 from raftsched.client.transport.compatibility import ask_any_release
 from raftsched.client.transport.host import check_host, note_channel
@@ -99,6 +100,8 @@ def final(error: RaftschedError, before: RaftschedError | None, *, mutates: bool
 def open_channel(address: str, credentials: grpc.ChannelCredentials | None) -> grpc.aio.Channel:
     """A channel to one node; encrypted when there are credentials. Raises ForkedWhileOpen."""
     check_host()
+    if stand_in.current is not None:
+        return stand_in.current.open_channel()
     if credentials is None or credentials is NO_TLS:
         channel = grpc.aio.insecure_channel(address, options=CHANNEL_OPTIONS)
     else:
@@ -167,6 +170,7 @@ class ChannelPool:
         # Processes that start together should not all begin with the same node.
         self._next = random.randrange(len(self._nodes))
         self._loop: asyncio.AbstractEventLoop | None = None
+        self._stand_in = stand_in.current
         self._closed = False
         # Connections that were replaced; each is closed after its last call.
         self._replaced: set[_Connection] = set()
@@ -185,6 +189,10 @@ class ChannelPool:
         if self._closed:
             raise ClientClosed
         check_host()
+        if self._stand_in is not stand_in.current:
+            self._stand_in = stand_in.current
+            for node in self._nodes:
+                self._replace(node)
         loop = asyncio.get_running_loop()
         if loop is self._loop:
             return

@@ -293,12 +293,9 @@ class Worker(TaskApp):
             return
         if self._loop is not None:
             raise RuntimeError("this worker serves already")
-        self._check_settings()
+        self._check_for_serving()
         if self._tasks and self.addresses != self._first_addresses:
             self._handlers.add_process_hook(partial(redirect, self._first_addresses, tuple(self.addresses)))
-        self._handlers.check_for_processes()
-        for task in self._tasks.values():
-            task.check()
         self._loop = asyncio.get_running_loop()
         try:
             async with self._hooks.running():
@@ -362,12 +359,23 @@ class Worker(TaskApp):
     async def _register(self, link: Link) -> None:
         """Registers the tasks' schedules while the worker serves. A schedule that is invalid ends the worker."""
         if self._tasks or self.application:
-            is_needed = bool(self.application) or any(task.schedule for task in self._tasks.values())
             try:
-                await register_for_worker(self.aregister_schedules, is_needed=is_needed)
+                await register_for_worker(self.aregister_schedules, is_needed=self._has_schedules)
             except InvalidField as error:
                 if not link.failed.done():
                     link.failed.set_result(error)
+
+    @property
+    def _has_schedules(self) -> bool:
+        """Whether there are schedules to register, or perhaps to remove."""
+        return bool(self.application) or any(task.schedule for task in self._tasks.values())
+
+    def _check_for_serving(self) -> None:
+        """Raises InvalidField."""
+        self._check_settings()
+        self._handlers.check_for_processes()
+        for task in self._tasks.values():
+            task.check()
 
     def _check_settings(self) -> None:
         """Raises InvalidField."""

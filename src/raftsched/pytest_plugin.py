@@ -1,0 +1,33 @@
+"""The pytest fixture `raftsched_cluster`. pytest loads this module at every start, so it imports the rest on demand."""
+
+from collections.abc import Iterator
+from pkgutil import resolve_name
+from typing import TYPE_CHECKING
+
+import pytest
+
+if TYPE_CHECKING:
+    from raftsched.testing import LocalCluster
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addini("raftsched_workers", "the workers of the fixture raftsched_cluster, as module:name", type="args")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "raftsched(*workers, now, raise_errors): the arguments of raftsched_cluster")
+
+
+@pytest.fixture
+def raftsched_cluster(request: pytest.FixtureRequest) -> Iterator["LocalCluster"]:
+    """An empty raftsched cluster in this process, to which all clients talk; see raftsched.testing.LocalCluster."""
+    from raftsched.testing import LocalCluster
+
+    workers = [resolve_name(name) for name in request.config.getini("raftsched_workers")]
+    settings = {}
+    # The test's own marker comes last, after those of its module and class.
+    for marker in reversed([*request.node.iter_markers("raftsched")]):
+        workers += marker.args
+        settings |= marker.kwargs
+    with LocalCluster(*workers, **settings) as cluster:
+        yield cluster

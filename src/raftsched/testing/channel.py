@@ -1,0 +1,186 @@
+"""A gRPC channel without a network: it carries serialized messages from any event loop to the local node's services."""
+
+import asyncio
+import contextlib
+import contextvars
+import inspect
+import time
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, NoReturn, Self
+
+import grpc
+
+from raftsched.api.executions.worker_service import END_OF_STREAM
+from raftsched.testing.node import LocalNode
+
+Metadata = Sequence[tuple[str, Any]]
+Serialize = Callable[[Any], bytes]
+Deserialize = Callable[[bytes], Any]
+
+
+def _failure(code: grpc.StatusCode, details: str, trailing: Metadata = ()) -> grpc.aio.AioRpcError:
+    return grpc.aio.AioRpcError(code, grpc.aio.Metadata(), grpc.aio.Metadata(*trailing), details, "")
+
+
+def _closed() -> grpc.aio.AioRpcError:
+    return _failure(grpc.StatusCode.UNAVAILABLE, "the LocalCluster is closed")
+
+
+class _Serving:
+    """The node's end of one call, and the context that its service sees. `answer` takes bytes, then the call's end."""
+
+    def __init__(self, metadata: Metadata, timeout_s: float | None, answer: Callable[[object], None]) -> None:
+        self.requests: asyncio.Queue[Any] = asyncio.Queue()
+        self._metadata = metadata
+        self._deadline_s = None if timeout_s is None else time.monotonic() + timeout_s
+        self._answer = answer
+        self._end: object = _closed()
+
+    async def serve(self, node: LocalNode, method: str) -> None:
+        try:
+            with contextlib.suppress(grpc.aio.AbortError):
+                self._handler: Any = await node.handlers.find(method, self._metadata)
+                await self._run_handler()
+                self._end = END_OF_STREAM
+        finally:
+            self._answer(self._end)
+
+    async def _run_handler(self) -> None:
+        handler = self._handler
+        request = None if handler.request_streaming else await self.read()
+        running = (handler.unary_unary or handler.unary_stream or handler.stream_stream)(request, self)
+        if inspect.isasyncgen(running):
+            async with contextlib.aclosing(running) as answers:
+                async for answer in answers:
+                    await self.write(answer)
+        elif (answer := await running) is not None:
+            await self.write(answer)
+
+    async def read(self) -> Any:
+        data = await self.requests.get()
+        return data if data is END_OF_STREAM else self._handler.request_deserializer(data)
+
+    async def write(self, message: object) -> None:
+        self._answer(self._handler.response_serializer(message))
+
+    async def abort(self, code: grpc.StatusCode, details: str, trailing_metadata: Metadata = ()) -> NoReturn:
+        self._end = _failure(code, details, trailing_metadata)
+        raise grpc.aio.AbortError
+
+    async def send_initial_metadata(self, _metadata: Metadata) -> None:
+        """No client reads it."""
+
+    def time_remaining(self) -> float | None:
+        return None if self._deadline_s is None else max(0.0, self._deadline_s - time.monotonic())
+
+    def invocation_metadata(self) -> Metadata:
+        return self._metadata
+
+    def peer(self) -> str:
+        return "in-process"
+
+    def auth_context(self) -> dict[str, Iterable[bytes]]:
+        return {}
+
+
+class _Call:
+    """The client's end of one call of any kind."""
+
+    def __init__(
+        self, node: LocalNode, method: str, deserialize: Deserialize, metadata: Metadata, timeout_s: float | None
+    ) -> None:
+        self._node = node
+        self._deserialize = deserialize
+        self._loop = asyncio.get_running_loop()
+        self._answers: asyncio.Queue[object] = asyncio.Queue()
+        self._serving = _Serving(metadata, timeout_s, self._answer)
+        self._task: asyncio.Task[None]
+        self._on_node(self._begin, method)
+
+    def send(self, data: object) -> None:
+        self._on_node(self._serving.requests.put_nowait, data)
+
+    async def write(self, data: bytes) -> None:
+        self.send(data)
+
+    async def done_writing(self) -> None:
+        self.send(END_OF_STREAM)
+
+    async def wait_for_connection(self) -> None:
+        """The node is always there."""
+
+    async def read(self) -> Any:
+        answer = await self._answers.get()
+        if isinstance(answer, BaseException):
+            raise answer
+        return self._deserialize(answer) if isinstance(answer, bytes) else answer
+
+    def cancel(self) -> None:
+        self._answers.put_nowait(asyncio.CancelledError())
+        self._on_node(lambda: self._task.cancel())
+
+    def _begin(self, method: str) -> None:
+        self._task = asyncio.create_task(self._serving.serve(self._node, method))
+
+    def _on_node(self, call: Callable[..., object], *arguments: object) -> None:
+        try:
+            # A real node sees none of its caller's context variables either.
+            self._node.loop.call_soon_threadsafe(call, *arguments, context=contextvars.Context())
+        except RuntimeError:
+            self._answers.put_nowait(_closed())
+
+    def _answer(self, answer: object) -> None:
+        # Nobody waits for the answer if the client's event loop has ended.
+        with contextlib.suppress(RuntimeError):
+            self._loop.call_soon_threadsafe(self._answers.put_nowait, answer)
+
+
+class LocalChannel:
+    """The part of grpc.aio.Channel that clients and workers use."""
+
+    def __init__(self, node: LocalNode) -> None:
+        self._node = node
+
+    def unary_stream(
+        self, method: str, request_serializer: Serialize, response_deserializer: Deserialize, **_options: object
+    ) -> Callable[..., _Call]:
+        def begin(request: object, *, timeout: float | None = None, metadata: Metadata = ()) -> _Call:
+            data = request_serializer(request)
+            call = _Call(self._node, method, response_deserializer, metadata, timeout)
+            call.send(data)
+            return call
+
+        return begin
+
+    def unary_unary(self, method: str, **codecs: Any) -> Callable[..., Any]:
+        begin = self.unary_stream(method, **codecs)
+
+        async def ask(request: object, *, timeout: float | None = None, metadata: Metadata = ()) -> Any:  # noqa: ASYNC109
+            call = begin(request, timeout=timeout, metadata=metadata)
+            try:
+                async with asyncio.timeout(timeout):
+                    return await call.read()
+            except TimeoutError:
+                raise _failure(grpc.StatusCode.DEADLINE_EXCEEDED, "Deadline Exceeded") from None
+            finally:
+                call.cancel()
+
+        return ask
+
+    def stream_stream(
+        self, method: str, *, response_deserializer: Deserialize, **_options: object
+    ) -> Callable[..., _Call]:
+        """Workers write serialized messages."""
+        return lambda _requests, metadata=(): _Call(self._node, method, response_deserializer, metadata, None)
+
+    def get_state(self) -> grpc.ChannelConnectivity:
+        return grpc.ChannelConnectivity.READY
+
+    async def close(self, _grace_s: float | None = None) -> None:
+        """A channel holds nothing."""
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_error: object) -> None:
+        await self.close()

@@ -1,0 +1,268 @@
+"""LocalCluster: the calls with which a test looks at jobs, runs handlers and moves the clock."""
+
+import asyncio
+import contextvars
+import tempfile
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import AsyncExitStack, ExitStack, contextmanager
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any, Self, TypeVar, cast
+
+import grpc
+
+from raftsched.client.errors import InvalidField
+from raftsched.client.messages.fields import as_span, require
+from raftsched.client.messages.filters import ALL_NAMESPACES
+from raftsched.client.sync import SyncClient
+from raftsched.client.tasks.task import Task
+from raftsched.client.transport import stand_in
+from raftsched.client.transport.loop_thread import LoopThread
+from raftsched.client.values import Job
+from raftsched.client.worker.app import Worker
+from raftsched.client.worker.output import copy_logs, copy_prints
+from raftsched.testing.attempts import Ran
+from raftsched.testing.channel import LocalChannel
+from raftsched.testing.node import ADDRESS, LocalNode
+from raftsched.testing.shift import EPOCH
+from raftsched.testing.working import Working
+
+T = TypeVar("T")
+# A span, in seconds or as a timedelta, or the time at its end.
+Until = timedelta | float | datetime
+
+_MS = timedelta(milliseconds=1)
+_LATEST = datetime(9000, 1, 1, tzinfo=UTC)
+# The node's thread answers nothing while it applies a large batch, or while a debugger holds it.
+_PATIENCE_S = 3_600.0
+# A test that waits for a job which nobody runs should fail, and not hang.
+LONGEST_WAIT_S = 10.0
+_WAIT_ADVICE = "A LocalCluster runs handlers only within run_one, run_until_idle and advance."
+
+
+class LocalCluster:
+    """An empty cluster in this process, for one test. Use it as a context manager, or close it.
+
+        with LocalCluster(app) as cluster:
+            sign_up("ada@example.com")
+            assert [ran.handler for ran in cluster.run_until_idle()] == ["welcome"]
+
+    While it is open, every client of the process talks to it, whatever its addresses. Its clock stands still, and
+    handlers run only within `run_one`, `run_until_idle` and `advance`, one at a time, in the calling thread.
+
+    Args:
+        workers: The workers whose handlers run; see `add_worker`.
+        now: The time at which the clock starts. Default: this machine's time.
+        raise_errors: Whether a failed attempt ends the call that ran it, which then raises the handler's error. The
+            cluster hears of the failure in any case. The attribute may be changed later.
+
+    Raises InvalidField, and RuntimeError while another LocalCluster is open.
+    """
+
+    def __init__(self, *workers: Worker, now: datetime | None = None, raise_errors: bool = True) -> None:
+        if stand_in.current is not None:
+            raise RuntimeError("another LocalCluster is open in this process: close it first")
+        now_ms = _time_ms(datetime.now(UTC) if now is None else now, "now")
+        self.raise_errors = raise_errors
+        self._workers: list[Worker] = []
+        self._is_working = False
+        self._is_closed = False
+        with ExitStack() as stack:
+            folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="raftsched-testing-")))
+            self._thread = LoopThread()
+            stack.callback(self._thread.close, _end_other_tasks, _PATIENCE_S)
+            self._node = self._on_node(_start_node(folder, now_ms))
+            stack.callback(lambda: self._on_node(_stop_node(self._node)))
+            channel = cast("grpc.aio.Channel", LocalChannel(self._node))
+            stack.enter_context(stand_in.serving(stand_in.StandIn(lambda: channel, LONGEST_WAIT_S, _WAIT_ADVICE)))
+            # The event loop for the asynchronous handlers of a blocking test. It is made when one runs.
+            self._runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)
+            stack.callback(self._runner.close)
+            self.client = stack.enter_context(SyncClient([ADDRESS]))
+            for worker in workers:
+                self.add_worker(worker)
+            self._opened = stack.pop_all()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Deletes the cluster, and lets clients go to their own addresses again. Harmless when repeated."""
+        self._is_closed = True
+        self._opened.close()
+
+    @property
+    def now(self) -> datetime:
+        """The cluster's time, in UTC."""
+        return EPOCH + self._node.now_ms * _MS
+
+    def add_worker(self, worker: Worker) -> None:
+        """Lets the worker's handlers run, for the queues that it serves, and registers its tasks' schedules.
+
+        Raises InvalidField.
+        """
+        require(worker, Worker, "worker")
+        if not worker.has_handlers:
+            raise InvalidField("has no handlers: import the modules that register them first", field="worker")
+        worker._check_for_serving()
+        if worker not in self._workers:
+            if worker._has_schedules:
+                worker.register_schedules()
+            self._workers.append(worker)
+
+    def jobs(self, handler: str | Task[..., Any] = "") -> list[Job]:
+        """The jobs of all namespaces, or those of one handler, the oldest first. Finished jobs are among them."""
+        name = handler.name if isinstance(handler, Task) else handler
+        return [*self.client.list(namespace=ALL_NAMESPACES, handler=name, linearizable=True)]
+
+    def sent(self, task: Task[..., Any]) -> list[dict[str, Any]]:
+        """The arguments of each job that was sent for the task, by their parameters' names. Schedules are left out."""
+        require(task, Task, "task")
+        return [task.arguments(job.payload) for job in self.jobs(task) if job.cron is None and job.every is None]
+
+    def run_one(self) -> Ran | None:
+        """Runs the attempt that the cluster leases next; None if no execution is ready."""
+        return next(iter(self._work(0, only_one=True)), None)
+
+    def run_until_idle(self) -> list[Ran]:
+        """Runs all executions that are ready, and those that they make ready. The clock does not move."""
+        return self._work(0)
+
+    def advance(self, until: Until) -> list[Ran]:
+        """Moves the clock by a span or to a time, and runs each execution on the way at its own time."""
+        return self._work(until)
+
+    async def arun_one(self) -> Ran | None:
+        """`run_one` for asynchronous tests. Asynchronous handlers run on the test's event loop, others in a thread."""
+        return next(iter(await self._awork(0, only_one=True)), None)
+
+    async def arun_until_idle(self) -> list[Ran]:
+        """`run_until_idle` for asynchronous tests."""
+        return await self._awork(0)
+
+    async def aadvance(self, until: Until) -> list[Ran]:
+        """`advance` for asynchronous tests."""
+        return await self._awork(until)
+
+    def jump(self, until: Until) -> None:
+        """Moves the clock in one step and runs nothing, as if the cluster had been down. Schedules then catch up."""
+        self._check_idle()
+        self._on_node(_jump(self._node, self._end_ms(until)))
+
+    def _work(self, until: Until, *, only_one: bool = False) -> list[Ran]:
+        __tracebackhide__ = True
+        if asyncio._get_running_loop() is not None and not self._is_working:
+            raise RuntimeError("an asynchronous test awaits arun_one, arun_until_idle or aadvance")
+        with self._working(until, only_one) as working, ExitStack() as stack:
+            if any(worker._hooks.start or worker._hooks.stop for worker in self._workers):
+                hooks = self._runner.run(self._run_start_hooks())
+                stack.callback(lambda: self._runner.run(hooks.aclose()))
+            while call := self._on_node(working.next_call()):
+                if call.is_async:
+                    self._runner.run(call.amake())
+                else:
+                    call.make()
+        return self._ended(working.ran)
+
+    async def _awork(self, until: Until, *, only_one: bool = False) -> list[Ran]:
+        __tracebackhide__ = True
+        with self._working(until, only_one) as working:
+            async with await self._run_start_hooks():
+                # The event loop waits for the node, which needs nothing from it. Only handlers can be cancelled so.
+                while call := self._on_node(working.next_call()):
+                    await call.amake()
+        return self._ended(working.ran)
+
+    async def _run_start_hooks(self) -> AsyncExitStack:
+        """Closing the answer runs the stop hooks."""
+        async with AsyncExitStack() as stack:
+            for worker in self._workers:
+                await stack.enter_async_context(worker._hooks.running())
+            return stack.pop_all()
+
+    @contextmanager
+    def _working(self, until: Until, only_one: bool) -> Iterator[Working]:
+        self._check_idle()
+        if not self._workers:
+            raise RuntimeError("no worker could run a handler: pass yours to LocalCluster, or to add_worker")
+        is_last: Callable[[Ran], bool] = (lambda _ran: True) if only_one else self._must_raise
+        working = Working(self._node, self._workers, until_ms=self._end_ms(until), is_last=is_last)
+        if any(worker.keep_output for worker in self._workers):
+            copy_prints()
+            copy_logs()
+        self._is_working = True
+        try:
+            yield working
+        finally:
+            self._is_working = False
+            self._on_node(working.close())
+
+    def _ended(self, ran: list[Ran]) -> list[Ran]:
+        __tracebackhide__ = True
+        if ran and (last := ran[-1]).error is not None and self._must_raise(last):
+            last.error.add_note(
+                f"Attempt {last.attempt} of {last.handler!r} failed so at {last.time.isoformat()}."
+                " With `raise_errors = False` the LocalCluster goes on after a failure."
+            )
+            raise last.error
+        return ran
+
+    def _must_raise(self, ran: Ran) -> bool:
+        """Ctrl-C and the test runner's own signals, such as a time limit, always get through."""
+        return ran.error is not None and (self.raise_errors or not isinstance(ran.error, Exception | SystemExit))
+
+    def _check_idle(self) -> None:
+        if self._is_closed:
+            raise RuntimeError("this LocalCluster is closed")
+        if self._is_working:
+            raise RuntimeError("a handler runs: it cannot run other handlers, or move the clock")
+
+    def _end_ms(self, until: Until) -> int:
+        if not isinstance(until, datetime):
+            span = as_span(until, "until")
+            until = self.now + min(span, _LATEST - self.now)
+        end_ms = _time_ms(until, "until")
+        if end_ms < self._node.now_ms:
+            raise InvalidField(
+                f"lies before the cluster's time, {self.now.isoformat()}: start the cluster with an earlier `now`",
+                field="until",
+            )
+        return end_ms
+
+    def _on_node(self, work: Coroutine[Any, Any, T]) -> T:
+        """Waits for the node's thread. Handlers get none of the test's context variables, as on a real worker."""
+        return contextvars.Context().run(self._thread.submit, work).result(_PATIENCE_S)
+
+
+def _time_ms(time: datetime, field: str) -> int:
+    require(time, datetime, field)
+    if time.utcoffset() is None:
+        raise InvalidField("needs a time zone, such as tzinfo=UTC", field=field)
+    if not EPOCH < time < _LATEST:
+        raise InvalidField(f"must lie between the years {EPOCH.year} and {_LATEST.year}", field=field)
+    return (time - EPOCH) // _MS
+
+
+async def _start_node(folder: Path, now_ms: int) -> LocalNode:
+    return LocalNode(folder, now_ms)
+
+
+async def _jump(node: LocalNode, time_ms: int) -> None:
+    node.move_to(time_ms)
+
+
+async def _stop_node(node: LocalNode) -> None:
+    await _end_other_tasks()
+    # Searches in threads must not read a store that is closed.
+    await node.loop.shutdown_default_executor()
+    node.core.close()
+
+
+async def _end_other_tasks() -> None:
+    tasks = asyncio.all_tasks() - {asyncio.current_task()}
+    for task in tasks:
+        task.cancel()
+    await asyncio.gather(*tasks, return_exceptions=True)

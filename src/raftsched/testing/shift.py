@@ -1,0 +1,198 @@
+"""A worker's session at one time of day: the real session, runners and outbox, wired straight to the node's stream.
+
+It takes the place of the worker's link, whose heartbeats and credit go by the machine's clock. It leases one execution
+at a time, so the order of attempts is the cluster's order.
+"""
+
+import asyncio
+import copy
+import time
+from collections.abc import Iterable, Sequence
+from datetime import UTC, datetime, timedelta
+from functools import partial
+
+from raftsched.api.calls.validate import check_hello
+from raftsched.client.context import Context
+from raftsched.client.dedup import HandlerCalls
+from raftsched.client.messages.failure_reports import users_traceback
+from raftsched.client.worker.app import Worker
+from raftsched.client.worker.handlers import Handler, HandlerRegistry, Mode
+from raftsched.client.worker.outbox import OutboxCounts
+from raftsched.client.worker.output import keeping_output
+from raftsched.client.worker.runners import RunnerPool
+from raftsched.client.worker.session import Session
+from raftsched.client.worker.watcher import Running
+from raftsched.testing.attempts import HandlerCall, HandlerFailed, Ran
+from raftsched.testing.node import LocalNode
+from raftsched.v1 import worker_pb2
+
+EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+
+
+class _Relayed(HandlerRegistry):
+    """A worker's handlers as the runners see them: each hands its call to the shift, and awaits the outcome."""
+
+    def __init__(self, handlers: HandlerRegistry, shift: "Shift") -> None:
+        super().__init__()
+        self._real = handlers
+        self._shift = shift
+
+    def all_for(self, names: Iterable[str]) -> list[Handler]:
+        return [Handler(real.name, partial(self._shift.relay, real), Mode.ASYNC) for real in self._real.all_for(names)]
+
+
+class Shift:
+    """Lives on the node's event loop. Call `open`, then `lease` and `finish` in turn, then `close`."""
+
+    def __init__(self, node: LocalNode, worker: Worker, calls: HandlerCalls) -> None:
+        self._node = node
+        self._worker = worker
+        self._calls = calls
+        self._stream = node.open_stream()
+        self._sending: asyncio.Queue[worker_pb2.WorkerMessage] = asyncio.Queue()
+        with keeping_output(worker.keep_output):
+            self._pool = RunnerPool(concurrency=1, processes=1, watcher=self)
+        self._leased = 0
+        self._wants_lease = False
+        self._call: HandlerCall | None = None
+        self._made = asyncio.Event()
+        # The report of the latest attempt.
+        self._result = b""
+        self._failure: worker_pb2.Failure | None = None
+
+    async def open(self) -> None:
+        worker = self._worker
+        hello = worker_pb2.Hello(worker=worker.name, queues=worker.queues, handlers=worker._handlers.wanted)
+        check_hello(hello)
+        await self._stream.hello(worker_pb2.WorkerMessage(hello=hello))
+        welcome = self._stream.outbox.get_nowait()
+        assert welcome is not None
+        self._session = Session(
+            welcome.welcome,
+            opened_s=time.monotonic(),
+            handlers=_Relayed(worker._handlers, self),
+            pool=self._pool,
+            choose_route=lambda _avoid: self,
+            on_flush=lambda: None,
+            counts=OutboxCounts(),
+            calls=self._calls,
+        )
+        self._carriers = asyncio.create_task(self._carry_up()), asyncio.create_task(self._carry_down())
+
+    async def lease(self) -> HandlerCall | None:
+        """Begins the next attempt; None if the node has none for this worker."""
+        self._call, self._result, self._failure, self._wants_lease = None, b"", None, True
+        self.send(worker_pb2.WorkerMessage(credit=worker_pb2.Credit(total=self._leased + 1)))
+        await self._until_quiet()
+        self._wants_lease = False
+        return self._call
+
+    async def finish(self, call: HandlerCall) -> Ran:
+        """Reports the outcome of the call, and waits until the node has drawn all consequences."""
+        self._made.set()
+        await self._pool.wait_idle()
+        self._made.clear()
+        self._session.outbox.flush()
+        await self._until_quiet()
+        context, failure, error = call.context, self._failure, None
+        if failure is not None and not failure.snooze:
+            is_handlers = call.error is not None and not isinstance(call.error, asyncio.CancelledError)
+            error = call.error if is_handlers else HandlerFailed(failure.error)
+        return Ran(
+            handler=context.handler,
+            job_id=context.job_id,
+            execution_id=context.execution_id,
+            attempt=context.attempt,
+            scheduled_for=context.scheduled_for,
+            time=EPOCH + timedelta(milliseconds=self._node.now_ms),
+            payload=context.payload,
+            result=self._result,
+            error=error and error.with_traceback(users_traceback(error)),
+            snoozed=failure is not None and failure.snooze,
+        )
+
+    def refills_ms(self) -> list[int]:
+        """The times at which rates let this worker's next executions through."""
+        machine = self._node.core.machine
+        handlers = machine.handlers_of(self._session.id)
+        return [time_ms for queue in self._worker.queues if (time_ms := machine.refill_ms(queue, handlers))]
+
+    async def close(self) -> None:
+        self.send(worker_pb2.WorkerMessage(goodbye=worker_pb2.Goodbye()))
+        try:
+            await self._until_quiet()
+        finally:
+            for carrier in self._carriers:
+                carrier.cancel()
+            self._stream.closed()
+            self._session.outbox.close()
+            await self._pool.close()
+
+    async def _until_quiet(self) -> None:
+        """Returns once no message is under way, and the runner has come to its handler or has ended."""
+        while True:
+            await asyncio.sleep(0)
+            for carrier in self._carriers:
+                if carrier.done():
+                    carrier.result()
+            is_beginning = self._pool.unfinished and self._call is None
+            if not (is_beginning or self._node.core.is_busy or self._sending.qsize() or self._stream.outbox.qsize()):
+                return
+
+    async def _carry_up(self) -> None:
+        while True:
+            await self._stream.handle(await self._sending.get())
+
+    async def _carry_down(self) -> None:
+        while True:
+            message = await self._stream.outbox.get()
+            if self._stream.refusal is not None:
+                raise self._stream.refusal
+            if message is None:
+                continue
+            if message.HasField("lease_batch"):
+                self._take(message.lease_batch)
+            elif message.HasField("confirm"):
+                self._session.outbox.confirm(self, message.confirm)
+            elif message.HasField("cancel_execution"):
+                self._session.cancel(self, message.cancel_execution)
+
+    def _take(self, batch: worker_pb2.LeaseBatch) -> None:
+        self._leased += len(batch.execution_ids)
+        if self._wants_lease:
+            self._session.take(batch)
+        else:
+            # Another thread has sent a job just as the shift ends.
+            self._session.give_back(batch.token, batch.execution_ids)
+
+    # Calls from the session and the runners.
+
+    async def relay(self, handler: Handler, context: Context, _payload: bytes) -> object:
+        self._call = HandlerCall(handler, context)
+        return await self._call.outcome(self._made)
+
+    def send(self, message: worker_pb2.WorkerMessage) -> None:
+        """Queues a message for the node, with the cluster's time in place of this machine's."""
+        message, now_ms = copy.deepcopy(message), self._node.now_ms
+        for done in message.ack.leases:
+            done.started_ms[:] = done.ended_ms[:] = [now_ms] * len(done.execution_ids)
+            self._result = b"".join(done.results)
+        for failure in message.fail.failures:
+            failure.started_ms = failure.ended_ms = now_ms
+            self._failure = failure
+        if message.HasField("started"):
+            message.started.started_ms = now_ms
+        self._sending.put_nowait(message)
+
+    @property
+    def started_after_s(self) -> float:
+        return self._session.started_after_s
+
+    def report_started(self, running: Sequence[Running]) -> None:
+        self._session.report_started(running)
+
+    def notice_sleep(self) -> None:
+        """The session cannot expire while the cluster's clock stands still."""
+
+    def all_stuck(self, handlers: str) -> None:
+        """The stuck handler holds the test's own thread, where a debugger or a time limit finds it."""

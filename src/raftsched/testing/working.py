@@ -1,0 +1,83 @@
+"""Lets workers take turns until none has work, and moves the clock from one event to the next."""
+
+from collections.abc import AsyncGenerator, Callable, Sequence
+from contextlib import aclosing
+
+from raftsched.client.dedup import HandlerCalls
+from raftsched.client.worker.app import Worker
+from raftsched.dispatch.worker_stream import MAX_MESSAGES_PER_S
+from raftsched.testing.attempts import HandlerCall, Ran
+from raftsched.testing.node import ADDRESS, LocalNode
+from raftsched.testing.shift import Shift
+
+# So many attempts at one time of day are taken for handlers that send jobs to each other without end.
+MOST_AT_ONE_TIME = 20_000
+# A node ends a stream that sends too fast. An attempt takes two messages, and sometimes a few more.
+_MOST_IN_A_SHIFT = MAX_MESSAGES_PER_S // 8
+
+
+class Working:
+    """One stretch of work, on the node's event loop. It ends at `until_ms`, or after an attempt that `is_last`."""
+
+    def __init__(
+        self, node: LocalNode, workers: Sequence[Worker], *, until_ms: int, is_last: Callable[[Ran], bool]
+    ) -> None:
+        self.ran: list[Ran] = []
+        self._node = node
+        self._workers = workers
+        self._until_ms = until_ms
+        self._is_last = is_last
+        self._is_over = False
+        self._refills_ms: list[int] = []
+        self._calls = self._until_the_end()
+
+    async def next_call(self) -> HandlerCall | None:
+        """Reports the previous call, which the test has made by now. Returns the next one, or None at the end."""
+        return await anext(self._calls, None)
+
+    async def close(self) -> None:
+        await self._calls.aclose()
+
+    async def _until_the_end(self) -> AsyncGenerator[HandlerCall, None]:
+        node, cluster = self._node, HandlerCalls([ADDRESS], None)
+        try:
+            while True:
+                async with aclosing(self._until_idle(cluster)) as calls:
+                    async for call in calls:
+                        yield call
+                if self._is_over or node.now_ms >= self._until_ms:
+                    return
+                refills_ms = (time_ms for time_ms in self._refills_ms if time_ms > node.now_ms)
+                node.move_to(min(self._until_ms, node.next_event_ms(), *refills_ms))
+        finally:
+            await cluster.close()
+
+    async def _until_idle(self, cluster: HandlerCalls) -> AsyncGenerator[HandlerCall, None]:
+        at_first, before = len(self.ran), -1
+        while before < len(self.ran):
+            before = len(self.ran)
+            if before - at_first >= MOST_AT_ONE_TIME:
+                raise RuntimeError(
+                    f"the cluster is not idle after {MOST_AT_ONE_TIME:,} attempts; the last was of"
+                    f" {self.ran[-1].handler!r}. A job that sends itself again needs a delay"
+                )
+            self._refills_ms.clear()
+            for worker in filter(self._may_have_work, self._workers):
+                shift = Shift(self._node, worker, cluster)
+                await shift.open()
+                try:
+                    while len(self.ran) < before + _MOST_IN_A_SHIFT and (call := await shift.lease()):
+                        try:
+                            yield call
+                        finally:
+                            self.ran.append(await shift.finish(call))
+                        if self._is_last(self.ran[-1]):
+                            self._is_over = True
+                            return
+                    self._refills_ms += shift.refills_ms()
+                finally:
+                    await shift.close()
+
+    def _may_have_work(self, worker: Worker) -> bool:
+        ready = self._node.core.machine.ready_by_queue
+        return any(ready.get(queue) for queue in worker.queues)
